@@ -19,12 +19,17 @@ mod tests;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use crate::history::{History, RECORD_BYTES};
 use crate::record::{Address, KeyPointer};
 use crate::span::Span;
 use fences::{Fences, Separator, between, counted};
 use leaf::Leaf;
 use node::{Branch, Child, Node};
+
+/// Adds a tombstone for the key with this pointer to the history. Returns its address.
+pub(crate) type MakeTombstone<'a> = &'a mut dyn FnMut(&mut History, KeyPointer) -> Address;
 
 /// The index of all keys, by key; see the module.
 #[derive(Clone, Debug)]
@@ -96,7 +101,7 @@ impl Tree {
         &mut self,
         history: &mut History,
         span: &Span<'_>,
-        tombstone: &mut dyn FnMut(&mut History, KeyPointer) -> Address,
+        tombstone: MakeTombstone<'_>,
     ) -> u64 {
         match *span {
             Span::From(from, to) => self.root.delete_live(history, Some(from), to, tombstone),
@@ -108,6 +113,18 @@ impl Tree {
                 1
             }
         }
+    }
+
+    /// Has a tombstone made for each of these live keys, in order, and points the key to it. They are given with the
+    /// addresses of their newest versions, and no leaf is searched for twice. Returns the number of keys.
+    pub(crate) fn delete_each(
+        &mut self,
+        history: &mut History,
+        mut keys: Vec<(Bytes, Address)>,
+        tombstone: MakeTombstone<'_>,
+    ) -> u64 {
+        fences::sort(&mut keys);
+        self.root.delete_each(history, &mut &keys[..], None, tombstone)
     }
 
     /// Removes a key. Returns the bytes of memory that this moved.

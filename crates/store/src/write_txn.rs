@@ -5,10 +5,12 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 
 use crate::command::{DeleteRange, KeyValue, LeaseId, Op, Put, Revision, Txn};
+use crate::history::History;
 use crate::leases::LeasedKeys;
 use crate::outcome::{OpOutcome, TxnOutcome};
 use crate::record::{Address, KeyPointer, NewRecord, Record};
 use crate::span::Span;
+use crate::tree::{MakeTombstone, Tree};
 use crate::view::View;
 
 /// A write transaction: the changes of one command, all at one revision. Nothing in it can fail.
@@ -88,10 +90,30 @@ impl<'a> WriteTxn<'a> {
                 ControlFlow::Continue(())
             });
         }
+        let deleted = self
+            .delete_with(|tree, history, tombstone| tree.delete_live(history, &span, tombstone));
+        (deleted as i64, prevs)
+    }
+
+    /// Removes a lease, and deletes its keys in their order. Returns their number.
+    pub(crate) fn revoke(&mut self, lease: LeaseId) -> i64 {
+        let View { history, leases, .. } = &mut *self.view;
+        leases.remove(lease);
+        let key = |at| Some((history.get(at)?.share_key(), at));
+        let keys: Vec<(Bytes, Address)> = self.leased.take(lease).filter_map(key).collect();
+        self.delete_with(|tree, history, tombstone| tree.delete_each(history, keys, tombstone))
+            as i64
+    }
+
+    /// Deletes the keys for which `delete` has a tombstone made. Returns their number.
+    fn delete_with(
+        &mut self,
+        delete: impl FnOnce(&mut Tree, &mut History, MakeTombstone<'_>) -> u64,
+    ) -> u64 {
         let View { tree, history, compacted, leases, .. } = &mut *self.view;
         let (revision, compacted, leased) = (self.revision, *compacted, &mut *self.leased);
         let (mut key, mut sub_revision) = (Vec::new(), self.changes);
-        let deleted = tree.delete_live(history, &span, &mut |history, newest| {
+        let deleted = delete(tree, history, &mut |history, newest| {
             let at = history.end();
             key.clear();
             let link = history.get(newest.at()).map(|before| {
@@ -104,23 +126,7 @@ impl<'a> WriteTxn<'a> {
             at
         });
         self.changes += deleted;
-        (deleted as i64, prevs)
-    }
-
-    /// Removes a lease, and deletes its keys in their order. Returns their number.
-    pub(crate) fn revoke(&mut self, lease: LeaseId) -> i64 {
-        let View { tree, history, compacted, leases, .. } = &mut *self.view;
-        leases.remove(lease);
-        let key = |at| Some((history.get(at)?.share_key(), at));
-        let mut keys: Vec<(Bytes, Address)> = self.leased.take(lease).filter_map(key).collect();
-        keys.sort_unstable();
-        for (key, at) in &keys {
-            let link = history.get(*at).map(|before| history.link(&before, *compacted));
-            tree.put(history, key, KeyPointer::new(history.end(), false));
-            history.push(&NewRecord::tombstone(key, self.revision, self.changes, link));
-            self.changes += 1;
-        }
-        keys.len() as i64
+        deleted
     }
 
     /// Carries out the branches that `path` has, which was decided before the first change.

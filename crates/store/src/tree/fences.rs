@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 /// Length from which on a separator is held no longer than a key needs it, in bytes.
 pub(super) const LONG: usize = if cfg!(test) { 4 } else { 64 };
 
@@ -54,6 +56,13 @@ pub(super) fn head(key: &[u8], shared: usize) -> u64 {
             u64::from_be_bytes(head)
         }
     }
+}
+
+/// Sorts keys, each with something that belongs to it. Most are looked at twice only, however many there are: their
+/// heads are compared.
+pub(super) fn sort<T>(keys: &mut [(Bytes, T)]) {
+    let shared = keys.iter().map(|(key, _)| common(&keys[0].0, key)).min().unwrap_or(0);
+    keys.sort_by_cached_key(|(key, _)| (head(key, shared), key.clone()));
 }
 
 /// Returns how many bytes two keys share at their beginning.

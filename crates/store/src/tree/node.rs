@@ -4,6 +4,9 @@ use std::cmp::Ordering;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+use bytes::Bytes;
+
+use super::MakeTombstone;
 use super::fences::{Fences, Separator, between, counted, head};
 use super::leaf::{LEAF_MAX, Leaf, Placed, Slot, key_of};
 use crate::history::{History, PREFETCH, RECORD_BYTES};
@@ -125,7 +128,7 @@ impl Node {
         history: &mut History,
         from: Option<&[u8]>,
         to: Option<&[u8]>,
-        tombstone: &mut dyn FnMut(&mut History, KeyPointer) -> Address,
+        tombstone: MakeTombstone<'_>,
     ) -> u64 {
         let mut deleted = 0;
         match self {
@@ -152,6 +155,49 @@ impl Node {
                         child.live -= died;
                         deleted += died;
                     }
+                }
+            }
+        }
+        deleted
+    }
+
+    /// Has tombstones made for the first of `keys`, those before `to`, which are below this node, and takes them
+    /// from there.
+    pub(super) fn delete_each(
+        &mut self,
+        history: &mut History,
+        keys: &mut &[(Bytes, Address)],
+        to: Option<&[u8]>,
+        tombstone: MakeTombstone<'_>,
+    ) -> u64 {
+        let mut deleted = 0;
+        match self {
+            Node::Leaf(leaf) => {
+                let leaf = Arc::make_mut(leaf);
+                for slot in &mut leaf.slots[..leaf.len] {
+                    let Some(((_, newest), later)) = keys.split_first() else { break };
+                    if slot.newest == KeyPointer::new(*newest, true) {
+                        if deleted % PREFETCH as u64 == 0 {
+                            history.prefetch(keys.iter().take(PREFETCH).map(|(_, newest)| *newest));
+                        }
+                        slot.newest = KeyPointer::new(tombstone(history, slot.newest), false);
+                        deleted += 1;
+                        *keys = later;
+                    }
+                }
+            }
+            Node::Branch(branch) => {
+                let branch = Arc::make_mut(branch);
+                while let Some((key, _)) = keys.first()
+                    && to.is_none_or(|to| key[..] < *to)
+                {
+                    let at = branch.child_of(key);
+                    let to = branch.separators.get(at).map(|separator| &*separator.key).or(to);
+                    let child = &mut branch.children[at];
+                    let died = child.node.delete_each(history, keys, to, tombstone);
+                    assert!(died > 0, "keys that are to be deleted are there");
+                    child.live -= died;
+                    deleted += died;
                 }
             }
         }
