@@ -42,7 +42,8 @@ pub struct ContentId {
 /// Writes a file whose content is checked when it is read.
 pub struct CheckedWriter<F: DiskFile> {
     file: F,
-    /// The end of the content, which is not written yet. Begins with a chunk.
+    /// The end of the content, which is not written yet. Begins with a chunk. As long as a write, but in
+    /// a short file.
     buffer: BlockBuffer,
     filled: usize,
     /// Bytes that are written.
@@ -54,9 +55,7 @@ pub struct CheckedWriter<F: DiskFile> {
 impl<F: DiskFile> CheckedWriter<F> {
     /// Begins to write a file that is empty.
     pub fn new(file: F) -> CheckedWriter<F> {
-        let mut buffer = BlockBuffer::default();
-        buffer.set_len(WRITE);
-        let (checksums, hasher) = (Vec::new(), Hasher::new(MAGIC));
+        let (buffer, checksums, hasher) = (BlockBuffer::default(), Vec::new(), Hasher::new(MAGIC));
         CheckedWriter { file, buffer, filled: 0, written: 0, checksums, hasher }
     }
 
@@ -77,6 +76,7 @@ impl<F: DiskFile> CheckedWriter<F> {
     pub fn write(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() {
             let (now, later) = bytes.split_at(bytes.len().min(WRITE - self.filled));
+            self.make_room(self.filled + now.len());
             self.buffer[self.filled..][..now.len()].copy_from_slice(now);
             self.filled += now.len();
             bytes = later;
@@ -99,10 +99,9 @@ impl<F: DiskFile> CheckedWriter<F> {
         let id = ContentId { digest: self.hasher.finish(), len: self.len() };
         let content = self.filled.next_multiple_of(BLOCK);
         let table = (self.checksums.len() + TRAILER).next_multiple_of(BLOCK);
-        self.buffer[self.filled..].fill(0);
-        let extended = (content + table).saturating_sub(self.buffer.len());
-        self.buffer.extend_with_zeros(extended.next_multiple_of(BLOCK));
+        self.make_room(content + table);
         self.buffer.set_len(content + table);
+        self.buffer[self.filled..].fill(0);
         let end = &mut self.buffer[content..];
         end[..self.checksums.len()].copy_from_slice(&self.checksums);
         let trailer = table - TRAILER;
@@ -113,6 +112,14 @@ impl<F: DiskFile> CheckedWriter<F> {
         end[table - 4..].copy_from_slice(&checksum.to_le_bytes());
         self.file.write_durably(&self.buffer, self.written)?;
         Ok(id)
+    }
+
+    /// Makes the buffer at least as long as `len`.
+    fn make_room(&mut self, len: usize) {
+        if len > self.buffer.len() {
+            let len = len.next_power_of_two().max(BLOCK);
+            self.buffer.extend_with_zeros(len - self.buffer.len());
+        }
     }
 
     fn note_chunks(&mut self) {
