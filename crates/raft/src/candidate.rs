@@ -129,7 +129,7 @@ impl Candidate {
     /// Counts the first answer of a voter; later ones are copies.
     fn count(&mut self, core: &Core, from: NodeId, granted: bool) -> Transition {
         self.votes.entry(from).or_insert(granted);
-        match core.membership.vote_result(&self.votes) {
+        match core.membership().vote_result(&self.votes) {
             VoteResult::Pending => Transition::Stay,
             VoteResult::Won if self.phase == Phase::PreVote => {
                 Transition::Campaign { transfer: false }

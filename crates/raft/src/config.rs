@@ -2,6 +2,7 @@
 
 use crate::admissions::{Admission, Incarnation};
 use crate::entry::{HardState, Index, NodeId, Position};
+use crate::membership::Membership;
 
 /// Configuration of a node. Times are in ticks; the driver decides how long a tick is.
 #[derive(Clone, Debug)]
@@ -47,6 +48,8 @@ pub struct Restored {
     pub positions: Vec<Position>,
     /// The admissions among these entries, ascending.
     pub admissions: Vec<(Index, Admission)>,
+    /// The memberships among these entries, ascending.
+    pub memberships: Vec<(Index, Membership)>,
     /// An index that is known to be committed; 0 if none is. It may lie behind.
     pub commit: Index,
     /// The last entry that the log may have held, if it was damaged and does not hold all of that any more;
@@ -66,4 +69,6 @@ pub struct LogBase {
     pub admitted: Admission,
     /// The name of the log; see [`crate::Node::history`].
     pub history: u64,
+    /// The members of the cluster after these entries; `None` if no entry has changed them.
+    pub membership: Option<Membership>,
 }

@@ -17,7 +17,6 @@ use std::hash::{Hash, Hasher};
 #[derive(Clone, Debug)]
 pub(crate) struct Core {
     pub(crate) config: Config,
-    pub(crate) membership: Membership,
     pub(crate) incarnation: Incarnation,
     pub(crate) hard_state: HardState,
     pub(crate) log: Log,
@@ -54,12 +53,11 @@ pub(crate) struct Core {
 impl Core {
     pub(crate) fn new(config: Config, membership: Membership, restored: Restored) -> Core {
         let Restored { incarnation, hard_state, lost, .. } = restored;
-        let log = Log::restore(restored, config.tail_bytes_max);
+        let log = Log::restore(restored, membership, config.tail_bytes_max);
         assert!(log.last().term <= hard_state.term, "a log is no newer than the term");
         Core {
             rng: config.seed,
             config,
-            membership,
             incarnation,
             hard_state,
             log,
@@ -206,11 +204,21 @@ impl Core {
 
     /// Returns whether this member may campaign: not before its term and vote are on disk. Until
     /// then it could not win, and its new terms would keep others from winning.
+    ///
+    /// A voter that is being removed may, as long as its removal is not known to be committed: its log may
+    /// be the longest of those whose votes are needed. See [`Core::campaign_delay`].
     pub(crate) fn may_campaign(&self) -> bool {
         let admission_status = self.log.admission_status(self.config.id, self.incarnation);
         let is_whole = !matches!(admission_status, AdmissionStatus::Replaced { .. });
         let is_whole = is_whole && !self.lacks_entries();
-        self.is_voter() && is_whole && self.durable_hard_state == self.hard_state
+        self.is_voter_still() && is_whole && self.durable_hard_state == self.hard_state
+    }
+
+    /// Returns the ticks by which this member campaigns later than others. Who is being removed would only
+    /// have to hand leadership over, and campaigns when none of the others could win.
+    pub(crate) fn campaign_delay(&self) -> u32 {
+        let is_staying = self.membership().is_incoming(self.config.id);
+        if is_staying { 0 } else { 2 * self.config.election_ticks }
     }
 
     /// Returns whether the log may lack entries that it had acknowledged before it was damaged.
@@ -222,7 +230,7 @@ impl Core {
     /// vote for a log that ends before that (section 5.4.1). A candidate without whom there is no quorum has all
     /// that was ever committed.
     pub(crate) fn last_acknowledged(&self, candidate: NodeId) -> Position {
-        let is_needed = !self.membership.is_quorum(|id| id != candidate);
+        let is_needed = !self.membership().is_quorum(|id| id != candidate);
         if is_needed { self.log.last() } else { self.log.last().max(self.lost) }
     }
 
@@ -248,7 +256,8 @@ impl Core {
                 Some(true)
             }
             admission_status @ (AdmissionStatus::Admitted | AdmissionStatus::Unknown) => {
-                if admissions.latest(from) != Some(presented) {
+                let is_member = self.log.memberships().latest().contains(from);
+                if admissions.latest(from) != Some(presented) && is_member {
                     self.unadmitted.insert(from, presented);
                 } else if !self.unadmitted.is_empty() {
                     self.unadmitted.remove(&from);
@@ -309,14 +318,25 @@ impl Core {
         (!due.is_empty()).then_some(due)
     }
 
+    /// Returns the members of the cluster, as the last entry that names them says.
+    pub(crate) fn membership(&self) -> &Membership {
+        self.log.memberships().latest()
+    }
+
     /// Returns the other members, ascending.
     pub(crate) fn peers(&self) -> Vec<NodeId> {
-        self.membership.members().filter(|id| *id != self.config.id).collect()
+        self.membership().members().filter(|id| *id != self.config.id).collect()
+    }
+
+    /// Returns whether this member is a voter, or was until an entry that is not known to be committed.
+    pub(crate) fn is_voter_still(&self) -> bool {
+        let mut memberships = self.log.memberships().since(self.log.committed());
+        self.is_voter() || memberships.any(|membership| membership.is_voter(self.config.id))
     }
 
     /// Returns whether this member is a voter.
     pub(crate) fn is_voter(&self) -> bool {
-        self.membership.is_voter(self.config.id)
+        self.membership().is_voter(self.config.id)
     }
 
     pub(crate) fn fetch(&mut self, purpose: FetchFor, from: Index, to: Index) {
@@ -420,7 +440,6 @@ impl Hash for Core {
     fn hash<H: Hasher>(&self, state: &mut H) {
         let Core {
             config,
-            membership: _,
             incarnation,
             hard_state,
             log,

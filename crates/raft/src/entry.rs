@@ -34,6 +34,8 @@ pub enum EntryKind {
     Command,
     /// Incarnations of members' logs whose votes count from here on; see [`crate::Admission`].
     Admission,
+    /// The members of the cluster from here on; see [`crate::Membership`].
+    Membership,
 }
 
 impl EntryKind {
@@ -43,12 +45,13 @@ impl EntryKind {
             EntryKind::Noop => 0,
             EntryKind::Command => 1,
             EntryKind::Admission => 2,
+            EntryKind::Membership => 3,
         }
     }
 
     /// Returns the kind with this number; `None` if only a newer release knows it.
     pub fn of_number(number: u8) -> Option<EntryKind> {
-        [EntryKind::Noop, EntryKind::Command, EntryKind::Admission]
+        [EntryKind::Noop, EntryKind::Command, EntryKind::Admission, EntryKind::Membership]
             .into_iter()
             .find(|kind| kind.number() == number)
     }
@@ -62,7 +65,7 @@ pub struct Entry {
     pub at: Position,
     /// The entry's purpose.
     pub kind: EntryKind,
-    /// The command, or the encoded admission; empty for a no-op.
+    /// The command, or the encoded admission or membership; empty for a no-op.
     pub payload: Bytes,
 }
 

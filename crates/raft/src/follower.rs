@@ -44,7 +44,7 @@ impl Follower {
     pub(crate) fn new(core: &mut Core, leader: Option<NodeId>) -> Follower {
         let range = core.config.election_ticks;
         // The only voter has nobody to wait for.
-        let is_alone = core.membership.voters().eq([core.config.id]);
+        let is_alone = core.membership().voters().eq([core.config.id]);
         let election_timeout = if is_alone { 1 } else { range + core.random_ticks(range) };
         Follower {
             leader,
@@ -91,7 +91,10 @@ impl Follower {
     pub(crate) fn on_tick(&mut self, core: &mut Core) -> Transition {
         self.elapsed += 1;
         let election_timeout = self.early_timeout.unwrap_or(self.election_timeout);
-        if self.elapsed >= election_timeout && core.may_campaign() {
+        if self.elapsed >= election_timeout
+            && self.elapsed >= election_timeout + core.campaign_delay()
+            && core.may_campaign()
+        {
             return if core.config.pre_vote {
                 Transition::PreCampaign
             } else {
@@ -188,7 +191,7 @@ impl Follower {
         // first turn is the leader's: if it is alive, it is connected again.
         let id = core.config.id;
         let earlier =
-            core.membership.voters().filter(|voter| *voter < id && *voter != peer).count();
+            core.membership().voters().filter(|voter| *voter < id && *voter != peer).count();
         let soon = Follower::turn(&core.config) * (1 + earlier as u32);
         let sooner = self.election_timeout.min(self.elapsed.saturating_add(soon));
         self.early_timeout.get_or_insert(sooner);

@@ -19,6 +19,8 @@ pub(crate) struct Invariants {
     last: Position,
     committed: Position,
     applied: Index,
+    /// The position of the entry that named the members.
+    membership: Position,
     /// The latest term whose leader is known, and that leader.
     known_leader: Option<(Term, NodeId)>,
 }
@@ -39,6 +41,7 @@ impl Invariants {
             last: core.log.last(),
             committed: committed(core),
             applied: core.log.applied(),
+            membership: core.log.memberships().latest_at(),
             known_leader: None,
         }
     }
@@ -59,6 +62,7 @@ impl Invariants {
             self.committed = committed(core);
         }
         self.applied = core.log.applied();
+        self.membership = core.log.memberships().latest_at();
         if let Some(leader) = role.leader(core) {
             self.known_leader = Some((core.hard_state.term, leader));
         }
@@ -77,9 +81,24 @@ impl Invariants {
         assert!(self.committed.index <= log.committed(), "the commit index never goes back");
         assert!(log.contains(self.committed), "committed entries stay");
         assert!(self.applied <= log.applied(), "what is applied stays applied");
+        if role.name() == RoleName::Leader && log.memberships().latest_at() != self.membership {
+            self.check_member_change(core);
+        }
         if let (Some((term, before)), Some(leader)) = (self.known_leader, role.leader(core)) {
             assert!(term < now.term || before == leader, "at most one leader in a term");
         }
+    }
+
+    /// Checks the change of members that this leader has just made.
+    fn check_member_change(&self, core: &Core) {
+        let memberships = core.log.memberships();
+        let now = memberships.latest();
+        let before = memberships.before(memberships.latest_at().index);
+        assert!(now.shares_voters(before), "no two sets of members decide without each other");
+        // A joint one that is not committed may only be taken back.
+        let is_return = before.is_joint() && memberships.before(self.membership.index) == now;
+        let is_committed = self.membership.index <= core.log.committed();
+        assert!(is_committed || is_return, "one change of members at a time");
     }
 }
 
@@ -104,6 +123,7 @@ fn check_state(core: &Core, role: &Role) {
         }
         Role::Leader(leader) => {
             assert!(vote == Some(me), "a leader voted for itself");
+            assert!(core.is_voter_still(), "a leader is a voter until its removal is committed");
             let term_start = Position::new(term, leader.term_start());
             assert!(core.log.contains(term_start), "a leader opened its term");
             assert!(core.log.last().term == term, "a leader's last entry is its own");
@@ -116,7 +136,13 @@ fn check_state(core: &Core, role: &Role) {
             // A loss at a peer does not undo that an entry was committed.
             let committed = core.log.committed();
             let own = committed < leader.term_start();
-            let on_quorum = || leader.is_on_quorum(core, committed, Progress::acknowledged);
+            let on_quorum_of =
+                |by| leader.is_on_quorum(core, by, committed, Progress::acknowledged);
+            // Who the members were when it was committed is not known exactly.
+            let on_quorum = || {
+                on_quorum_of(core.membership())
+                    || core.log.memberships().since(committed).any(on_quorum_of)
+            };
             assert!(own || on_quorum(), "what is committed is on a quorum");
         }
     }

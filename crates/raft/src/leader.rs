@@ -1,9 +1,13 @@
 //! A leader: appends commands, commits what a quorum holds, confirms reads, transfers leadership.
+//! `member_change` has how it changes the members.
+
+mod member_change;
 
 use crate::admissions::{Incarnation, encode_admission};
 use crate::core_state::Core;
 use crate::entry::{Entry, EntryKind, Index, NodeId, Position};
 use crate::error::RequestError;
+use crate::membership::Membership;
 use crate::message::Body;
 use crate::progress::Progress;
 use crate::reads::{ReadId, Reads, Waiter};
@@ -20,6 +24,8 @@ pub(crate) struct Leader {
     progress: BTreeMap<NodeId, Progress>,
     reads: Reads,
     transfer: Option<Transfer>,
+    /// Whether a transfer was given up since the last change of members began.
+    transfer_failed: bool,
     /// The index of the first entry of this term.
     term_start: Index,
     /// The index of the last admission, until it is committed.
@@ -27,6 +33,8 @@ pub(crate) struct Leader {
     /// Ticks since the last heartbeat, and since the last check for a quorum.
     heartbeat_elapsed: u32,
     quorum_elapsed: u32,
+    /// The commit index at the last check for a quorum, or the index of the first entry of this term.
+    checked_commit: Index,
     disk: DiskWatch,
 }
 
@@ -66,11 +74,13 @@ impl Leader {
             progress,
             reads: Reads::default(),
             transfer: None,
+            transfer_failed: false,
             term_start,
             // It may be an earlier leader's: whoever saw it committed may be gone.
             pending_admission: core.log.admissions().last_pending(),
             heartbeat_elapsed: 0,
             quorum_elapsed: 0,
+            checked_commit: term_start,
             disk: DiskWatch::default(),
         }
     }
@@ -84,6 +94,7 @@ impl Leader {
             transfer.elapsed += 1;
             if transfer.elapsed >= core.config.election_ticks {
                 self.transfer = None;
+                self.transfer_failed = true;
             }
         }
         self.quorum_elapsed += 1;
@@ -132,7 +143,7 @@ impl Leader {
 
     /// Returns the voter with the highest `matched`, preferring peers that are alive.
     fn most_caught_up(&self, core: &Core) -> Option<NodeId> {
-        let voters = self.progress.iter().filter(|(id, _)| core.membership.is_voter(**id));
+        let voters = self.progress.iter().filter(|(id, _)| core.membership().is_incoming(**id));
         // Right after a check for a quorum nobody has answered the next heartbeat yet.
         let is_early = self.quorum_elapsed <= core.config.heartbeat_ticks;
         let is_alive = |progress: &Progress| progress.active || is_early && progress.was_active;
@@ -270,7 +281,7 @@ impl Leader {
         to: Option<NodeId>,
     ) -> Result<NodeId, RequestError> {
         let to = to.or_else(|| self.most_caught_up(core)).unwrap_or(core.config.id);
-        if !self.progress.contains_key(&to) || !core.membership.is_voter(to) {
+        if !self.progress.contains_key(&to) || !core.membership().is_incoming(to) {
             return Err(RequestError::UnknownPeer(to));
         }
         if self.transfer.as_ref().is_none_or(|transfer| transfer.to != to) {
@@ -291,6 +302,7 @@ impl Leader {
     /// of reads, however many inputs there were.
     pub(crate) fn flush(&mut self, core: &mut Core) {
         self.commit(core);
+        self.leave_joint(core);
         self.append_admission(core);
         self.begin_reads(core);
         for (id, progress) in &mut self.progress {
@@ -303,6 +315,9 @@ impl Leader {
     /// Commits the entries that a quorum holds on disk. This member counts only if it holds them,
     /// too.
     fn commit(&mut self, core: &mut Core) {
+        if core.log.committed() == core.log.last().index {
+            return;
+        }
         let index = self.quorum_index(core);
         // Section 5.4.2: an entry of an earlier term can be on a quorum and still be replaced
         // (figure 8). Counting only entries of the current term is what makes this commit final.
@@ -334,25 +349,26 @@ impl Leader {
 
     /// Returns the highest index that a quorum holds on disk.
     pub(crate) fn quorum_index(&self, core: &Core) -> Index {
-        core.membership.quorum_index(|id| self.held(core, id, Progress::matched))
+        core.membership().quorum_index(|id| self.held(core, id, Progress::matched))
     }
 
-    /// Returns whether a quorum holds the entries up to `index` on disk, where `count` says what a
-    /// peer holds.
+    /// Returns whether a quorum of these members holds the entries up to `index` on disk, where `count`
+    /// says what a peer holds.
     pub(crate) fn is_on_quorum(
         &self,
         core: &Core,
+        membership: &Membership,
         index: Index,
         count: impl Fn(&Progress) -> Index,
     ) -> bool {
-        core.membership.is_quorum(|id| self.held(core, id, &count) >= index)
+        membership.is_quorum(|id| self.held(core, id, &count) >= index)
     }
 
     /// Returns the last index that a member holds on disk, this one included.
     fn held(&self, core: &Core, id: NodeId, count: impl Fn(&Progress) -> Index) -> Index {
         match self.progress.get(&id) {
             Some(progress) => count(progress),
-            None if core.is_admitted() => core.log.durable(),
+            None if id == core.config.id && core.is_admitted() => core.log.durable(),
             None => Index(0),
         }
     }
@@ -381,7 +397,7 @@ impl Leader {
     }
 
     fn confirm_reads(&mut self, core: &mut Core, from: NodeId, round: u64) {
-        let confirmed = self.reads.confirm(from, round, &core.membership);
+        let confirmed = self.reads.confirm(from, round, core.membership());
         let Some((index, waiters)) = confirmed else { return };
         for Waiter { member, id } in waiters {
             if member == core.config.id {
@@ -407,12 +423,10 @@ impl Leader {
 
     /// Steps down if no quorum was heard since the last check: another leader may be elected, and
     /// clients should look for it.
-    fn check_quorum(&mut self, core: &Core) -> Transition {
-        let active = |id| match self.progress.get(&id) {
-            Some(progress) => progress.active,
-            None => true,
-        };
-        let quorum = core.membership.is_quorum(active);
+    fn check_quorum(&mut self, core: &mut Core) -> Transition {
+        let quorum = self.hears_quorum(core, core.membership()) || self.give_up_change(core);
+        self.forget_removed(core);
+        self.checked_commit = core.log.committed().max(self.term_start);
         for progress in self.progress.values_mut() {
             progress.was_active = std::mem::take(&mut progress.active);
         }
@@ -420,6 +434,14 @@ impl Leader {
             return Transition::Follow { term: core.hard_state.term, leader: None };
         }
         Transition::Stay
+    }
+
+    /// Returns whether a quorum of these members was heard since the last check.
+    fn hears_quorum(&self, core: &Core, membership: &Membership) -> bool {
+        membership.is_quorum(|id| match self.progress.get(&id) {
+            Some(progress) => progress.active,
+            None => id == core.config.id,
+        })
     }
 
     fn matched(&self, peer: NodeId) -> Index {

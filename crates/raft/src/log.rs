@@ -3,6 +3,7 @@
 use crate::admissions::{AdmissionStatus, Admissions, Incarnation, decode_admission};
 use crate::config::{LogBase, Restored};
 use crate::entry::{Entry, EntryKind, HardState, Index, NodeId, Position};
+use crate::membership::{Membership, Memberships, decode_membership};
 use crate::ready::Ticket;
 use std::collections::VecDeque;
 use std::hash::{Hash, Hasher};
@@ -34,6 +35,8 @@ pub(crate) struct Log {
     applied: Index,
     /// The admissions among all entries.
     admissions: Admissions,
+    /// The memberships among all entries.
+    memberships: Memberships,
 }
 
 /// A write that was handed out and is not completed.
@@ -70,17 +73,19 @@ impl Hash for Log {
             committed,
             applied,
             admissions,
+            memberships,
         } = self;
         let mut claims: Vec<_> = writes.iter().map(|w| (w.last, w.hard_state)).collect();
         claims.dedup();
-        (runs, last, tail, tail_bytes, claims, durable, committed, applied, admissions).hash(state);
+        (runs, last, tail, tail_bytes, claims, durable, committed, applied).hash(state);
+        (admissions, memberships).hash(state);
     }
 }
 
 impl Log {
     /// Creates a log that begins after `base` and holds nothing yet.
-    fn new(base: LogBase, tail_bytes_max: usize) -> Log {
-        let LogBase { position: base, admitted, history } = base;
+    fn new(base: LogBase, first: Membership, tail_bytes_max: usize) -> Log {
+        let LogBase { position: base, admitted, history, membership } = base;
         Log {
             runs: vec![base],
             last: base.index,
@@ -93,22 +98,27 @@ impl Log {
             committed: base.index,
             applied: base.index,
             admissions: Admissions::restore(admitted, history),
+            memberships: Memberships::new(first, base, membership),
         }
     }
 
-    /// Restores the log that was found on disk.
+    /// Restores the log that was found on disk. `first` are the cluster's first members.
     ///
     /// # Panics
     /// If the positions do not start after the base or have gaps, if terms go back, or if the state
     /// machine has applied less than the base or more than the last entry.
-    pub(crate) fn restore(restored: Restored, tail_bytes_max: usize) -> Log {
-        let Restored { base, positions, admissions, applied, commit, .. } = restored;
-        let mut log = Log::new(base, tail_bytes_max);
+    pub(crate) fn restore(restored: Restored, first: Membership, tail_bytes_max: usize) -> Log {
+        let Restored { base, positions, admissions, memberships, applied, commit, .. } = restored;
+        let mut log = Log::new(base, first, tail_bytes_max);
         for at in positions {
             log.push_position(at);
         }
         for (index, admission) in admissions {
             log.admissions.append(index, admission);
+        }
+        for (index, membership) in memberships {
+            let at = log.position(index).expect("only entries that exist name members");
+            log.memberships.append(at, membership);
         }
         log.durable = log.last;
         assert!(applied >= log.base().index, "what is gone is durable and applied");
@@ -149,6 +159,11 @@ impl Log {
     /// Returns the admissions in the log.
     pub(crate) fn admissions(&self) -> &Admissions {
         &self.admissions
+    }
+
+    /// Returns the memberships in the log.
+    pub(crate) fn memberships(&self) -> &Memberships {
+        &self.memberships
     }
 
     /// Returns the standing of a member that presents this incarnation. A log that has entries and
@@ -206,9 +221,16 @@ impl Log {
     pub(crate) fn append(&mut self, entries: impl IntoIterator<Item = Entry>) {
         for entry in entries {
             self.push_position(entry.at);
-            if entry.kind == EntryKind::Admission {
-                let admission = decode_admission(&entry.payload).expect("it was checked");
-                self.admissions.append(entry.at.index, admission);
+            match entry.kind {
+                EntryKind::Noop | EntryKind::Command => {}
+                EntryKind::Admission => {
+                    let admission = decode_admission(&entry.payload).expect("it was checked");
+                    self.admissions.append(entry.at.index, admission);
+                }
+                EntryKind::Membership => {
+                    let membership = decode_membership(&entry.payload).expect("it was checked");
+                    self.memberships.append(entry.at, membership);
+                }
             }
             self.tail_bytes += entry.bytes();
             self.pinned_bytes += entry.bytes();
@@ -221,13 +243,13 @@ impl Log {
     /// an old message must not undo what followed it (section 5.3).
     ///
     /// Returns the new entries. Returns `None` and changes nothing if `entries` contradict
-    /// committed ones, which no correct leader sends.
+    /// committed ones, or change the members in a way that no correct leader does.
     pub(crate) fn splice(&mut self, entries: Vec<Entry>) -> Option<Vec<Entry>> {
         let Some(new) = entries.iter().position(|entry| !self.contains(entry.at)) else {
             return Some(Vec::new());
         };
         let from = entries[new].at.index;
-        if from <= self.committed {
+        if from <= self.committed || !self.memberships_follow(&entries[new..]) {
             return None;
         }
         if from <= self.last {
@@ -267,7 +289,9 @@ impl Log {
             self.tail.pop_front();
         }
         let (admitted, history) = (self.admissions.committed().clone(), self.admissions.history());
-        LogBase { position: base, admitted, history }
+        self.memberships.purge(index);
+        let membership = self.memberships.at(index).cloned();
+        LogBase { position: base, admitted, history, membership }
     }
 
     /// Returns whether the log can go on with the state after `at`: `at` does not contradict what is
@@ -287,7 +311,8 @@ impl Log {
         for write in &mut writes {
             write.last = base.position.index;
         }
-        *self = Log { writes, ..Log::new(base, self.tail_bytes_max) };
+        let first = self.memberships.first().clone();
+        *self = Log { writes, ..Log::new(base, first, self.tail_bytes_max) };
     }
 
     /// Records a write that is handed out now and holds all new entries.
@@ -354,6 +379,11 @@ impl Log {
         assert!(self.applied <= self.committed, "only committed entries are applied");
         assert!(self.committed <= self.last, "only entries that exist are committed");
         assert!(self.durable <= self.last, "only entries that exist are durable");
+        let named_at = self.memberships.latest_at();
+        assert!(
+            named_at == Position::ORIGIN || self.contains(named_at),
+            "an entry that exists names the members"
+        );
         assert!(self.tail.back().is_none_or(|e| e.at == self.last()), "the tail ends the log");
         assert!(self.tail_first() > self.base().index, "the tail is part of the log");
         assert!(self.base().index <= self.evictable(), "what is gone is durable and applied");
@@ -363,6 +393,20 @@ impl Log {
             !is_evictable || self.pinned_bytes == 0,
             "nothing is pinned when all is durable and applied"
         );
+    }
+
+    /// Returns whether each membership among `entries` shares voters with the one before. The cluster's
+    /// first members are left out: a member that joins may have been told others.
+    fn memberships_follow(&self, entries: &[Entry]) -> bool {
+        let mut before = None;
+        entries.iter().filter(|entry| entry.kind == EntryKind::Membership).all(|entry| {
+            let named = decode_membership(&entry.payload).expect("it was checked");
+            let known = self.memberships.at(entries[0].at.index.prev());
+            let follows =
+                before.as_ref().or(known).is_none_or(|before| named.shares_voters(before));
+            before = Some(named);
+            follows
+        })
     }
 
     fn last_run(&self) -> Position {
@@ -390,6 +434,7 @@ impl Log {
         }
         self.last = from.prev();
         self.admissions.truncate(from);
+        self.memberships.truncate(from);
         while self.runs.last().is_some_and(|run| run.index >= from) {
             self.runs.pop();
         }

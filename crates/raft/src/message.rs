@@ -2,7 +2,7 @@
 
 use crate::admissions::{Incarnation, decode_admission};
 use crate::entry::{Entry, EntryKind, Index, NUMBER_MAX, NodeId, Position, Term};
-use crate::membership::Membership;
+use crate::membership::decode_membership;
 use crate::reads::ReadId;
 use std::fmt;
 
@@ -113,11 +113,12 @@ pub enum Body {
 }
 
 impl Message {
-    /// Returns whether a correct peer could have sent this message to `id`.
-    pub(crate) fn is_valid(&self, id: NodeId, membership: &Membership) -> bool {
+    /// Returns whether a correct peer could have sent this message to `id`. The sender need not be a
+    /// member: the receiver may not know yet who joined (thesis, section 4.1). What a stranger says
+    /// counts towards no quorum.
+    pub(crate) fn is_valid(&self, id: NodeId) -> bool {
         self.to == id
             && self.from != id
-            && membership.contains(self.from)
             && self.term > Term(0)
             && self.term.0 < NUMBER_MAX
             && self.incarnation.is_valid()
@@ -150,7 +151,11 @@ impl Body {
 
 /// Returns whether the core can read the entry, as far as it must.
 fn is_readable(entry: &Entry) -> bool {
-    entry.kind != EntryKind::Admission || decode_admission(&entry.payload).is_some()
+    match entry.kind {
+        EntryKind::Noop | EntryKind::Command => true,
+        EntryKind::Admission => decode_admission(&entry.payload).is_some(),
+        EntryKind::Membership => decode_membership(&entry.payload).is_some(),
+    }
 }
 
 /// Returns whether `entries` can follow `prev` in the log of a leader of `term`.

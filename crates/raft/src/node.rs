@@ -4,7 +4,7 @@ use crate::admissions::{Admission, AdmissionStatus, Incarnation};
 use crate::config::{Config, LogBase, Restored};
 use crate::core_state::Core;
 use crate::entry::{Entry, Index, NodeId, Position};
-use crate::error::RequestError;
+use crate::error::{ChangeError, RequestError};
 use crate::follower::Follower;
 use crate::invariants::Invariants;
 use crate::membership::Membership;
@@ -26,17 +26,18 @@ pub struct Node {
     invariants: Invariants,
 }
 impl Node {
-    /// Creates a member that starts as a follower. `membership` is the cluster's at the end of the
-    /// restored log.
+    /// Creates a member that starts as a follower. `first` are the members with which the cluster began:
+    /// they count while no entry of the log has named others. A member that joins later may be given
+    /// any members, but not itself.
     ///
     /// # Panics
     /// If the configuration cannot work: no voters, or a heartbeat interval that is 0 or not below
     /// the election timeout. If the restored state contradicts itself; see [`Restored`].
-    pub fn new(config: Config, membership: Membership, restored: Restored) -> Node {
-        assert!(membership.voters().next().is_some(), "a cluster has voters");
+    pub fn new(config: Config, first: Membership, restored: Restored) -> Node {
+        assert!(first.voters().next().is_some(), "a cluster has voters");
         assert!(config.heartbeat_ticks >= 1, "a heartbeat takes a tick at least");
         assert!(config.heartbeat_ticks < config.election_ticks, "heartbeats prevent elections");
-        let mut core = Core::new(config, membership, restored);
+        let mut core = Core::new(config, first, restored);
         let role = Role::Follower(Follower::new(&mut core, None));
         let invariants = Invariants::new(&core, &role);
         Node { core, role, invariants }
@@ -55,7 +56,7 @@ impl Node {
 
     /// Handles a message from a peer. A message that no correct peer sends is dropped and counted.
     pub fn step(&mut self, message: Message) {
-        if message.is_valid(self.core.config.id, &self.core.membership) {
+        if message.is_valid(self.core.config.id) {
             self.role.step(&mut self.core, message);
         } else {
             self.core.drop_invalid();
@@ -139,6 +140,62 @@ impl Node {
         target
     }
 
+    /// Begins to replace all members by these voters and learners. Returns the position of the entry that
+    /// does. If other voters are wanted, the leader appends a second one when the first is committed.
+    /// The change is completed when the last entry that names members is committed.
+    ///
+    /// A new voter must have been a learner that keeps up. While a change is not committed, the members
+    /// before it may be asked for again: that gives the change up.
+    ///
+    /// # Errors
+    /// See [`ChangeError`].
+    pub fn change_members(
+        &mut self,
+        voters: impl IntoIterator<Item = NodeId>,
+        learners: impl IntoIterator<Item = NodeId>,
+    ) -> Result<Position, ChangeError> {
+        let next = Membership::joint(voters, [], learners);
+        let changed = match &mut self.role {
+            Role::Leader(leader) => leader.change_members(&mut self.core, next),
+            role => Err(ChangeError::NotLeader { leader: role.leader(&self.core) }),
+        };
+        self.check();
+        changed
+    }
+
+    /// Returns the members of the cluster, as the last entry that names them says, committed or not.
+    pub fn membership(&self) -> &Membership {
+        self.core.membership()
+    }
+
+    /// Returns the members of the cluster after the entry at `index`, which must not be before the base of the
+    /// log.
+    pub fn membership_at(&self, index: Index) -> &Membership {
+        self.core.log.memberships().before(index.next())
+    }
+
+    /// Returns whether the members change: an entry that names them is not known to be committed, or another
+    /// one must follow.
+    pub fn is_changing_members(&self) -> bool {
+        let memberships = self.core.log.memberships();
+        memberships.latest().is_joint() || memberships.latest_at().index > self.core.log.committed()
+    }
+
+    /// Returns whether this member leads, and knows that `id` is alive and lacks no more than the entries of an
+    /// election timeout: then it may become a voter.
+    pub fn keeps_up(&self, id: NodeId) -> bool {
+        match &self.role {
+            Role::Leader(leader) => leader.keeps_up(&self.core, id),
+            Role::Follower(_) | Role::Candidate(_) => false,
+        }
+    }
+
+    /// Returns whether a committed entry has removed this member. Its process may end then, and not
+    /// before: until it knows, others may need its vote.
+    pub fn is_removed(&self) -> bool {
+        self.core.log.memberships().has_removed(self.core.config.id, self.core.log.committed())
+    }
+
     /// Hints that the connection to a peer broke. A follower shortens its election timeout if that
     /// was the leader; pre-vote keeps a wrong hint harmless. A leader sends again what may be lost.
     pub fn disconnected(&mut self, peer: NodeId) {
@@ -198,8 +255,11 @@ impl Node {
         if term > self.core.hard_state.term {
             self.role.transition(&mut self.core, Transition::NewTerm { term });
         }
-        if self.core.install(base) && matches!(self.role, Role::Candidate(_)) {
-            // Votes were asked for, and given, for the log that is gone.
+        let begins_anew = self.core.install(base);
+        let may_win = !begins_anew && self.core.is_voter_still();
+        if !may_win && matches!(self.role, Role::Candidate(_)) {
+            // Votes were asked for, and given, for the log that is gone. Or the checkpoint tells this member
+            // that it was removed.
             let term = self.core.hard_state.term;
             self.role.transition(&mut self.core, Transition::Follow { term, leader: None });
         }
@@ -252,6 +312,10 @@ impl Node {
     pub fn ready(&mut self) -> Ready {
         if let Role::Leader(leader) = &mut self.role {
             leader.flush(&mut self.core);
+            if leader.is_removed(&self.core) {
+                let term = self.core.hard_state.term;
+                self.role.transition(&mut self.core, Transition::Follow { term, leader: None });
+            }
             self.check_own_admission();
         }
         let ready = self.core.take_ready();

@@ -10,6 +10,8 @@ use std::collections::VecDeque;
 /// - The peer's log equals the leader's up to `matched`, on the peer's disk.
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct Progress {
+    /// Whether the peer is a member. One that was removed gets committed entries, until it knows.
+    pub(crate) is_member: bool,
     matched: Index,
     /// The incarnation of the peer's log that acknowledged `matched`.
     matched_by: Incarnation,
@@ -54,6 +56,7 @@ impl Progress {
     /// own log, at `last`.
     pub(crate) fn new(last: Index) -> Progress {
         Progress {
+            is_member: true,
             matched: Index(0),
             matched_by: Incarnation::default(),
             lost: Index(0),
@@ -68,6 +71,11 @@ impl Progress {
         }
     }
 
+    /// Creates the progress of a peer that is no member any more, and may not know.
+    pub(crate) fn of_removed(last: Index) -> Progress {
+        Progress { is_member: false, ..Progress::new(last) }
+    }
+
     /// Returns the last index that is known to be equal, and on the peer's disk.
     pub(crate) fn matched(&self) -> Index {
         self.matched
@@ -76,6 +84,11 @@ impl Progress {
     /// Returns the last index that the peer ever acknowledged, though its disk may have lost it since.
     pub(crate) fn acknowledged(&self) -> Index {
         self.matched.max(self.lost)
+    }
+
+    /// Returns whether the peer was heard lately.
+    pub(crate) fn is_alive(&self) -> bool {
+        self.active || self.was_active
     }
 
     /// Returns the first index that has not been sent.
@@ -188,7 +201,7 @@ impl Progress {
 
     /// Returns whether the peer is alive and only a checkpoint can help it, as far as the leader knows.
     pub(crate) fn needs_checkpoint(&self) -> bool {
-        self.lacked_base.is_some() && (self.active || self.was_active)
+        self.lacked_base.is_some() && self.is_alive()
     }
 
     /// Returns whether the peer probably lacks the base of the leader's log, which was sent last: then it would

@@ -8,8 +8,12 @@ use crate::progress::Progress;
 use crate::ready::FetchFor;
 
 /// Sends a peer the entries that it lacks, as far as the limits allow.
+///
+/// One that was removed gets committed entries only. Its vote may still be needed by members that do not
+/// know of the removal yet: with a longer log than theirs it would refuse them all.
 pub(crate) fn replicate(core: &mut Core, progress: &mut Progress, peer: NodeId) {
-    let (base, last) = (core.log.base().index, core.log.last().index);
+    let base = core.log.base().index;
+    let last = if progress.is_member { core.log.last().index } else { core.log.committed() };
     if progress.next() <= base {
         progress.probe_base(base);
     }

@@ -48,6 +48,11 @@ impl Role {
 
     /// Handles a message that a correct peer may have sent, and changes the role if it must.
     pub(crate) fn step(&mut self, core: &mut Core, message: Message) {
+        if let (Role::Leader(leader), Body::PreVote { .. } | Body::Vote { .. }) =
+            (&mut *self, &message.body)
+        {
+            leader.on_campaign(core, message.from);
+        }
         if let Some(counts) = core.check_incarnation(&message)
             && self.check_term(core, &message)
             && (counts || !message.body.is_counted())

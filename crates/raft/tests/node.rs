@@ -230,3 +230,33 @@ fn a_checkpoint_takes_back_what_was_not_written_yet() {
     }
     assert_eq!(node.status().last, position(1, 3));
 }
+
+/// A peer may send anything. Members that could decide without those before them are refused, and so are
+/// bytes that name none.
+#[test]
+fn entries_that_name_impossible_members_are_dropped() {
+    let named = |voters: &[NodeId]| encode_membership(&Membership::new(voters.iter().copied()));
+    let entries = |payloads: Vec<Bytes>| {
+        let at = |n| Position::new(Term(2), Index(n as u64 + 1));
+        let kind = EntryKind::Membership;
+        let entry = |(n, payload)| Entry { at: at(n), kind, payload };
+        payloads.into_iter().enumerate().map(entry).collect::<Vec<_>>()
+    };
+    let (before, joint) = (Membership::new([OWN]), Membership::joint([OTHER], [OWN], []));
+    let (before, joint) = (encode_membership(&before), encode_membership(&joint));
+    for (payloads, is_valid) in [
+        (vec![named(&[OWN]), named(&[OWN])], true),
+        (vec![before.clone(), joint, named(&[OTHER])], true),
+        (vec![before, named(&[OTHER])], false),
+        (vec![Bytes::new()], false),
+        (vec![Bytes::from_static(b"OTHER")], false),
+    ] {
+        let mut node = candidate(Restored::default());
+        let (prev, entries) = (Position::ORIGIN, entries(payloads));
+        let last = entries.last().map(|entry| entry.at);
+        let body = Body::Append { prev, entries, commit: Index(0) };
+        node.step(message(PEER, Incarnation::default(), body));
+        assert_eq!(node.status().dropped, u64::from(!is_valid));
+        assert_eq!(Some(node.status().last), if is_valid { last } else { Some(prev) });
+    }
+}

@@ -1,5 +1,5 @@
 //! Random schedules: messages are lost, doubled and reordered, disks are slow, members are killed,
-//! leadership is transferred, with reads and writes all the while. The oracle of `cluster` checks
+//! leadership is transferred, members change, with reads and writes all the while. The oracle of `cluster` checks
 //! every step. Each run ends without faults, and must then make progress.
 //!
 //! `RAFT_SEED=n cargo test -p raft --test schedules` repeats one run.
@@ -17,6 +17,9 @@ struct Faults {
     loss: u64,
     copies: u64,
     crashes: u64,
+    /// Whether leaders are asked for other members. Then no disk is lost or damaged: who may forget its
+    /// promises would depend on who the members are.
+    changes: bool,
     /// How often a crash loses the disk, or puts an older copy in its place.
     losses: Option<u64>,
     /// How often a crash finds the log damaged.
@@ -33,15 +36,16 @@ fn every_schedule_is_safe_and_progress_resumes_without_faults() {
         Ok(seed) => vec![seed.parse().expect("RAFT_SEED is a number")],
         Err(_) => (0..count()).collect(),
     };
-    let mut total = [0; 3];
+    let mut total = [0; 4];
     for seed in seeds {
         let Ok(progress) = std::panic::catch_unwind(|| run(seed)) else {
             panic!("RAFT_SEED={seed} cargo test -p raft --test schedules");
         };
         total.iter_mut().zip(progress).for_each(|(total, progress)| *total += progress);
     }
-    let [applied, reads, checkpoints] = total;
-    eprintln!("{applied} entries applied, {reads} reads confirmed, {checkpoints} checkpoints");
+    let [applied, reads, checkpoints, changes] = total;
+    eprint!("{applied} entries applied, {reads} reads confirmed, {checkpoints} checkpoints, ");
+    eprintln!("{changes} memberships");
     assert!(applied > 0 && reads > 0, "the runs do something");
 }
 
@@ -49,12 +53,13 @@ fn count() -> u64 {
     std::env::var("RAFT_SEEDS").ok().and_then(|n| n.parse().ok()).unwrap_or(1000)
 }
 
-fn run(seed: u64) -> [u64; 3] {
+fn run(seed: u64) -> [u64; 4] {
     let mut rng = SplitMix64::new(seed);
     let size = *rng.pick(&[1, 2, 3, 3, 3, 5]);
     let small = rng.one_in(2);
     let (pre_vote, check_quorum) = (!rng.one_in(4), !rng.one_in(4));
     let named = !rng.one_in(4);
+    let changes = rng.one_in(3);
     let mut cluster = Cluster::with_names(size, named, |config| {
         config.seed = seed;
         config.pre_vote = pre_vote;
@@ -66,12 +71,16 @@ fn run(seed: u64) -> [u64; 3] {
             config.tail_bytes_max = 1;
         }
     });
+    if changes {
+        (size + 1..=size.max(2) + 2).for_each(|id| cluster.join(NodeId(id)));
+    }
     let mut faults = Faults {
         loss: *rng.pick(&[3, 10, 100, 1000]),
         copies: *rng.pick(&[5, 20, 100]),
         crashes: *rng.pick(&[50, 300, 2000]),
-        losses: (named && size > 2).then(|| *rng.pick(&[2, 10])),
-        damages: (named && size > 1 && rng.one_in(2)).then(|| *rng.pick(&[1, 2, 10])),
+        changes,
+        losses: (named && size > 2 && !changes).then(|| *rng.pick(&[2, 10])),
+        damages: (named && size > 1 && !changes && rng.one_in(2)).then(|| *rng.pick(&[1, 2, 10])),
         purges: rng.one_in(2),
         cut: Vec::new(),
     };
@@ -93,6 +102,7 @@ fn random_step(cluster: &mut Cluster, rng: &mut SplitMix64, faults: &mut Faults,
         13 | 14 => {
             cluster.sync(id);
         }
+        15 if faults.changes && rng.one_in(4) => change_members(cluster, rng),
         15 => propose(cluster, rng, step),
         16 if runs => {
             let _ = cluster.read(id, step);
@@ -167,13 +177,26 @@ fn damage_log(cluster: &mut Cluster, id: NodeId) {
 
 /// Proposes a command to one of the leaders, if there is any.
 fn propose(cluster: &mut Cluster, rng: &mut SplitMix64, step: u64) {
-    let ids = cluster.ids();
-    let leads = |id: &NodeId| cluster.status(*id).is_some_and(|s| s.role == RoleName::Leader);
-    let leaders: Vec<NodeId> = ids.iter().copied().filter(leads).collect();
-    if !leaders.is_empty() {
-        let id = *rng.pick(&leaders);
+    if let Some(id) = any_leader(cluster, rng) {
         let _ = cluster.propose(id, &format!("{step}"));
     }
+}
+
+fn any_leader(cluster: &Cluster, rng: &mut SplitMix64) -> Option<NodeId> {
+    let leads = |id: &NodeId| cluster.status(*id).is_some_and(|s| s.role == RoleName::Leader);
+    let leaders: Vec<NodeId> = cluster.ids().into_iter().filter(leads).collect();
+    (!leaders.is_empty()).then(|| *rng.pick(&leaders))
+}
+
+/// Asks a leader for random voters among its members. Most of the others are learners, so that they can
+/// become voters at the next change.
+fn change_members(cluster: &mut Cluster, rng: &mut SplitMix64) {
+    let Some(leader) = any_leader(cluster, rng) else { return };
+    let node = cluster.members[&leader].node.as_ref().expect("it leads");
+    let is_voter = |id: &NodeId| node.membership().contains(*id) && rng.one_in(2);
+    let (voters, others): (Vec<_>, Vec<_>) = cluster.ids().into_iter().partition(is_voter);
+    let learners: Vec<_> = others.into_iter().filter(|_| !rng.one_in(8)).collect();
+    cluster.with(leader, |node| node.change_members(voters, learners));
 }
 
 fn deliver(cluster: &mut Cluster, rng: &mut SplitMix64, faults: &Faults) {
@@ -187,7 +210,7 @@ fn deliver(cluster: &mut Cluster, rng: &mut SplitMix64, faults: &Faults) {
     }
     if rng.one_in(faults.copies) {
         let copy = message.clone();
-        cluster.network.push(copy);
+        cluster.network.push_back(copy);
     }
     cluster.deliver(n);
 }
@@ -256,13 +279,17 @@ fn heal_and_make_progress(cluster: &mut Cluster) {
         }
         let leads = |id: &NodeId| cluster.status(*id).unwrap().role == RoleName::Leader;
         let leader = cluster.ids().into_iter().find(leads);
+        let node = |id| cluster.members[&id].node.as_ref().expect("all run");
+        let members = leader.map(|leader| node(leader).membership().clone()).unwrap_or_default();
         if let (None, Some(leader), true) = (proposed, leader, round > 100) {
             proposed = cluster.propose(leader, "after all faults").ok();
             let _ = cluster.read(leader, u64::MAX);
         }
         let everywhere = |at: raft::Position| {
             let whole = cluster.members.iter().filter(|(id, _)| !cluster.lost.contains(id));
-            whole.into_iter().all(|(_, member)| member.applied.iter().any(|e| e.at == at))
+            let whole = whole.filter(|(id, _)| members.contains(**id));
+            !members.is_joint()
+                && whole.into_iter().all(|(_, member)| member.applied.iter().any(|e| e.at == at))
         };
         if proposed.is_some_and(everywhere) {
             return;
@@ -271,7 +298,8 @@ fn heal_and_make_progress(cluster: &mut Cluster) {
     for (id, member) in &cluster.members {
         let restored = member.disk.restored();
         eprintln!(
-            "n{id} {:?} {:?} {} {:?} commit {} lost {}",
+            "n{id} [{}] {:?} {:?} {} {:?} commit {} lost {}",
+            member.node.as_ref().expect("all run").membership(),
             member.disk.hard_state,
             cluster.status(*id),
             member.disk.incarnation,

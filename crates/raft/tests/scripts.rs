@@ -45,6 +45,8 @@ type Outcome = Result<(), Box<dyn Error>>;
 /// - `lead ID`: makes a member the leader, everything delivered.
 /// - `tick ID [N]`, `campaign ID` (ticks until it asks or campaigns), `propose ID WORD...`,
 ///   `read ID N`, `transfer ID [TO]`, `disconnect ID PEER`, `connect ID PEER`, `contact ID PEER`.
+/// - `join ID`: starts a new member; `change ID VOTER... [learners=ID,...]`: asks a leader for these
+///   members; `members [ID]`: who they are, as each log says.
 /// - `deliver [FILTER]`: what is on its way now; `stabilize`: until nothing is on its way.
 /// - `drop [FILTER]`, `copy [FILTER]`, `hold NAME [FILTER]`, `release NAME`, `flight`.
 ///   FILTER: `from=ID to=ID type=NAME n=COUNT`; `n` takes the first, `last=COUNT` the last ones.
@@ -140,6 +142,8 @@ impl Script {
                 let applied = self.cluster.members[&from].applied.len() as u64;
                 self.cluster.install(from, to, Index(act.number(2, applied)?));
             }
+            "join" => self.cluster.join(act.id(0)?),
+            "members" => self.members(act)?,
             "upgrade" => self.cluster.names_logs = true,
             "lead" => self.lead(act.id(0)?)?,
             "slow" => self.cluster.member(act.id(0)?).slow = true,
@@ -183,6 +187,19 @@ impl Script {
             "transfer" => {
                 let to = (act.words.len() > 1).then(|| act.id(1)).transpose()?;
                 self.cluster.with(id, |node| node.transfer(to)).and_then(Result::err)
+            }
+            "change" => {
+                let voters: Vec<_> =
+                    (1..act.words.len()).map(|n| act.id(n)).collect::<Result<_, _>>()?;
+                let learners = act.keys.get("learners").copied().unwrap_or_default().split(',');
+                let learners =
+                    learners.filter(|id| !id.is_empty()).map(|id| id.parse().map(NodeId));
+                let learners = learners.collect::<Result<Vec<_>, _>>()?;
+                let change = |node: &mut Node| node.change_members(voters, learners);
+                if let Some(Err(refusal)) = self.cluster.with(id, change) {
+                    writeln!(self.cluster.trace, "n{id} refuses: {refusal:?}")?;
+                }
+                None
             }
             "contact" => {
                 let peer = act.id(1)?;
@@ -293,7 +310,7 @@ impl Script {
         for (n, message) in network.into_iter().enumerate() {
             if chosen.contains(&n) { taken.push(message) } else { kept.push(message) }
         }
-        self.cluster.network = kept;
+        self.cluster.network = kept.into();
         Ok(taken)
     }
 
@@ -311,8 +328,7 @@ impl Script {
     }
 
     fn stabilize(&mut self) {
-        while !self.cluster.network.is_empty() {
-            let message = self.cluster.network.remove(0);
+        while let Some(message) = self.cluster.network.pop_front() {
             self.deliver_message(message);
         }
     }
@@ -372,6 +388,16 @@ impl Script {
                 "n{id}@{} {:?} leader={leader} last={} durable={} commit={} applied={} dropped={}",
                 s.term, s.role, s.last, s.durable, s.commit, s.applied, s.dropped
             )?;
+        }
+        Ok(())
+    }
+
+    fn members(&mut self, act: &Arguments<'_>) -> Outcome {
+        let ids = if act.words.is_empty() { self.cluster.ids() } else { vec![act.id(0)?] };
+        for id in ids {
+            let Some(node) = &self.cluster.members[&id].node else { continue };
+            let removed = if node.is_removed() { " (removed)" } else { "" };
+            writeln!(self.cluster.trace, "n{id}: {}{removed}", node.membership())?;
         }
         Ok(())
     }

@@ -29,12 +29,11 @@ pub use inspect::inspect_checkpoints;
 pub(crate) use schedule::Schedule;
 
 use crate::feature_level::FeatureLevel;
-use crate::members::Member;
+use crate::members::Members;
 use crate::peer_message::{Chunk, ChunkId};
 use crate::state_digests::{Divergence, StateDigest};
 use crate::state_machine::StateMachine;
 use raft::{Index, LogBase, Position};
-use std::sync::Arc;
 
 /// The replicated state after one entry, to be written to a checkpoint. It shares its memory with the
 /// member's.
@@ -43,7 +42,7 @@ pub struct FrozenState {
     /// The entry, and what consensus must know of those before it.
     pub(crate) base: LogBase,
     pub(crate) level: FeatureLevel,
-    pub(crate) members: Arc<[Member]>,
+    pub(crate) members: Members,
     pub(crate) store: store::Frozen,
     pub(crate) schedule: Schedule,
 }

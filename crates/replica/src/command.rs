@@ -29,6 +29,7 @@ pub fn decode(kind: RequestKind, body: Bytes) -> Result<Command, Malformed> {
         RequestKind::LeaseGrant => Command::LeaseGrant(lease_grant(&parse(body)?)),
         RequestKind::LeaseRevoke => Command::LeaseRevoke(lease_revoke(&parse(body)?)),
         RequestKind::MemberAttributes
+        | RequestKind::MemberChange
         | RequestKind::RaiseFeatureLevel
         | RequestKind::TakeCheckpoint => return Err(Malformed),
     })

@@ -36,6 +36,35 @@ pub struct Config {
     pub feature_level: FeatureLevel,
 }
 
+/// Limits of a member's times and work.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Limits {
+    pub(crate) request_ticks_max: u64,
+    /// An election takes longer only when it has failed.
+    pub(crate) election_ticks_max: u64,
+    /// Bytes of forwarded writes in one message.
+    pub(crate) forward_bytes_max: usize,
+    pub(crate) admitted_bytes_max: usize,
+    pub(crate) round: RoundBudget,
+    pub(crate) cost_limits: CostLimits,
+    pub(crate) checkpoint_bytes: usize,
+}
+
+impl Limits {
+    /// Returns the limits of a member with this configuration.
+    pub(crate) fn of(config: &Config) -> Limits {
+        Limits {
+            request_ticks_max: u64::from(config.request_ticks_max),
+            election_ticks_max: 2 * u64::from(config.raft.election_ticks),
+            forward_bytes_max: config.raft.append_bytes_max,
+            admitted_bytes_max: config.admitted_bytes_max,
+            round: config.budget,
+            cost_limits: config.cost_limits,
+            checkpoint_bytes: config.checkpoint_bytes,
+        }
+    }
+}
+
 /// Limits of the work of one round. After it the loop sees whether its turn has lasted long enough: they are
 /// small enough that it looks often, and large enough that busy turns are not cut.
 #[derive(Clone, Copy, Debug)]

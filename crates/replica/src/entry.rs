@@ -58,6 +58,8 @@ pub enum RequestKind {
     LeaseGrant = 8,
     /// `etcdserverpb.LeaseRevokeRequest`: of a client, or of a leader if the lease has expired.
     LeaseRevoke = 9,
+    /// `raftkv.log.v1.MemberChange`: there are to be other members.
+    MemberChange = 10,
 }
 
 impl RequestKind {
@@ -199,6 +201,7 @@ impl Header {
             7 => RequestKind::TakeCheckpoint,
             8 => RequestKind::LeaseGrant,
             9 => RequestKind::LeaseRevoke,
+            10 => RequestKind::MemberChange,
             _ => return Err(unknown),
         };
         let mut rest = &entry[8..HEADER_BYTES];
@@ -222,9 +225,23 @@ pub(crate) fn revoked_lease(entry: &Bytes) -> Option<LeaseId> {
 
 /// Returns whether an entry is of a layout and kind that the log may hold at this feature level.
 pub(crate) fn is_of_level(entry: &Bytes, level: FeatureLevel) -> bool {
-    let has_caller = entry.first() == Some(&LAYOUT_WITH_CALLER);
-    let is_of_lease = entry.get(1).is_some_and(|kind| LEASE_KINDS.contains(kind));
-    level >= FeatureLevel::LEASES || !is_of_lease && (level >= FeatureLevel::CALLERS || !has_caller)
+    let kind = entry.get(1).copied().unwrap_or_default();
+    let needed = if kind == RequestKind::MemberChange as u8 {
+        FeatureLevel::MEMBERS
+    } else if LEASE_KINDS.contains(&kind) {
+        FeatureLevel::LEASES
+    } else if entry.first() == Some(&LAYOUT_WITH_CALLER) {
+        FeatureLevel::CALLERS
+    } else {
+        FeatureLevel::FIRST
+    };
+    level >= needed
+}
+
+/// Returns an entry with the header of this one, whose request is `body`, and another request.
+pub(crate) fn with_request(entry: &Bytes, body: &Bytes, request: &impl prost::Message) -> Bytes {
+    let header = &entry[..entry.len() - body.len()];
+    [header, &request.encode_to_vec()].concat().into()
 }
 
 impl fmt::Display for UnknownEntry {

@@ -13,6 +13,7 @@
 //! | 3 | the same; since then its beginning may be gone, and a checkpoint stand for it |
 //! | 4 | requests of the leader for a checkpoint |
 //! | 5 | leases that are granted and revoked |
+//! | 6 | changes of members; no release supports them yet, for servers do not connect to new members |
 
 use crate::members::Member;
 use raft::{NodeId, Term};
@@ -33,6 +34,8 @@ impl FeatureLevel {
     pub(crate) const CHECKPOINTS: FeatureLevel = FeatureLevel(3);
     /// Since this level a leader may have all members take a checkpoint.
     pub(crate) const REQUESTED_CHECKPOINTS: FeatureLevel = FeatureLevel(4);
+    /// Since this level the members may change.
+    pub const MEMBERS: FeatureLevel = FeatureLevel(6);
     /// Since this level there may be leases.
     pub const LEASES: FeatureLevel = FeatureLevel(5);
 }

@@ -12,18 +12,18 @@ pub(crate) struct Facts {
     /// The last entry that was applied.
     pub(crate) applied: Index,
     pub(crate) revision: Revision,
-    /// Requests that came in since the start.
-    pub(crate) taken: u64,
-    /// Requests that were answered, or given up by the client.
-    pub(crate) answered: u64,
     /// Requests that wait for an answer.
     pub(crate) waiting: u64,
 }
 
-/// The facts after the round before: some rules are about the change.
+/// The facts after the round before, for some rules are about the change, and counts since the start.
 #[derive(Debug, Default)]
 pub(crate) struct Invariants {
     before: Facts,
+    /// Requests that came in.
+    pub(crate) taken: u64,
+    /// Requests that were answered, or given up by the client.
+    pub(crate) answered: u64,
 }
 
 impl Invariants {
@@ -40,8 +40,7 @@ impl Invariants {
         let risen = (now.revision.0 - before.revision.0) as u64;
         // An empty store is at revision 1.
         assert!(risen <= grown + 1, "an entry makes one revision at most");
-        assert!(before.taken <= now.taken, "requests are taken once");
-        assert!(now.taken - now.answered == now.waiting, "every request is answered once");
+        assert!(self.taken - self.answered == now.waiting, "every request is answered once");
         self.before = now;
     }
 }

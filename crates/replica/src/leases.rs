@@ -7,8 +7,8 @@
 //!   the leader and a majority have noted it in one term; then its client is answered. The same answers confirm that the
 //!   leader still leads, as those to a heartbeat do for a read ([`Renewals`]).
 //! - Only the leader has expired leases revoked, by entries of its own. From the proposal until the entry is applied it
-//!   renews no such lease: whoever asks is to ask again. So a leader that was deposed revokes nothing: its entries are never committed, or they are applied before
-//!   the next leader takes renewals.
+//!   renews no such lease: whoever asks is to ask again. So a leader that was deposed revokes nothing: its entries are
+//!   never committed, or they are applied before the next leader takes renewals.
 //! - A new leader first asks the others what they noted, until a majority has told it everything: one of these has noted each
 //!   renewal that ever counted ([`LeaseAges`]). Then the others ask it in turn, so that all know the same.
 //! - A member that starts has forgotten what it noted. It is no part of such a majority until a leader has told it all, and
@@ -52,8 +52,9 @@ pub(crate) struct Leases {
     pub(crate) revoking: BTreeSet<LeaseId>,
     /// The leases among them that have expired. While there are any, no others are revoked for that.
     pub(crate) expiring: BTreeSet<LeaseId>,
-    /// The tick until which no more leases are revoked because they have expired: others want to be served, too.
-    pub(crate) rest_until: u64,
+    /// The leases and keys that this leader had revoked because they had expired, less those that time allows: others
+    /// want to be served, too.
+    pub(crate) revoked: u64,
     /// The leader that this member last heard, and its term.
     pub(crate) heard: (Option<NodeId>, Term),
     /// The tick at which that was, or at which this member last took renewals as a leader.
@@ -78,7 +79,7 @@ impl Leases {
             asked_by: BTreeMap::new(),
             revoking: BTreeSet::new(),
             expiring: BTreeSet::new(),
-            rest_until: 0,
+            revoked: 0,
             heard: (None, Term(0)),
             led_at: None,
             leaderless: None,

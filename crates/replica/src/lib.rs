@@ -104,7 +104,7 @@ pub use input::{Input, LeaseQuery, RequestId};
 pub use kv_hash::KvHash;
 pub use leases::{LeaseAge, LeaseAges, LeaseAgesRequest, Renew, Renewed};
 pub use log_identities::{ForeignLog, LogIdentities};
-pub use members::Member;
+pub use members::{Member, MemberRefusal};
 pub use outbox::{Outbox, ReadState, Reply};
 pub use peer_message::{Chunk, ChunkId, PIECE_BYTES_MAX, PeerMessage, Unreadable};
 pub use peer_queue::{NextFrame, PeerQueue, QueueLimits};

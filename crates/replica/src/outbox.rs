@@ -5,7 +5,7 @@ use crate::disk_queue::Release;
 use crate::feature_level::FeatureLevel;
 use crate::input::RequestId;
 use crate::log_identities::LogIdentities;
-use crate::members::Member;
+use crate::members::{Member, MemberRefusal};
 use crate::peer_message::{ChunkId, PeerMessage};
 use raft::{Fetch, NodeId, Notice, Persist, Status};
 use std::sync::Arc;
@@ -71,6 +71,8 @@ pub enum Reply {
     },
     /// The member's own name and addresses are known to the cluster.
     AttributesSet,
+    /// The members changed, and consensus counts them. Or nothing changed, for this reason.
+    MembersChanged(Result<(), MemberRefusal>),
     /// The state that is published now may be read.
     Readable,
     /// The lease has its whole time-to-live from now on.

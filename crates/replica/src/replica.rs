@@ -2,9 +2,10 @@
 
 mod checkpoints;
 mod leases;
+mod member_changes;
 
 use crate::committed::Committed;
-use crate::config::{Config, RoundBudget};
+use crate::config::{Config, Limits, RoundBudget};
 use crate::entry::{Proposal, RequestKind, is_of_level};
 use crate::feature_level::{FeatureLevel, SupportedLevels};
 use crate::forwards::{Forwards, forward, refuse};
@@ -23,9 +24,10 @@ use bytes::Bytes;
 use raft::{Entry, FetchFor, Membership, Node, NodeId, Ready, RequestError, Status, Term};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use store::{CostLimits, Revision};
+use store::Revision;
 
 use checkpoints::Checkpoints;
+use member_changes::MemberRequest;
 
 /// One member. See the crate's documentation for what it promises.
 #[derive(Debug)]
@@ -33,22 +35,16 @@ pub struct Replica {
     id: NodeId,
     node: Node,
     state: StateMachine,
-    checkpoint_bytes: usize,
     checkpoints: Checkpoints,
-    cost_limits: CostLimits,
+    limits: Limits,
     now: u64,
-    request_ticks_max: u64,
-    /// An election takes longer only when it has failed.
-    election_ticks_max: u64,
-    forward_bytes_max: usize,
-    admitted_bytes_max: usize,
-    budget: RoundBudget,
     committed: Committed,
     proposals: Proposals,
     forwards: Forwards,
     reads: Reads,
     leases: Leases,
     transfer: Option<Transfer>,
+    member_requests: Vec<MemberRequest>,
     supported_levels: SupportedLevels,
     /// Requests of this round that nobody waits for any more.
     cancelled: BTreeSet<RequestId>,
@@ -56,8 +52,6 @@ pub struct Replica {
     is_sweep_paused: bool,
     /// Answers that wait until all compacted revisions have left memory.
     after_sweep: Vec<(RequestId, Reply)>,
-    taken: u64,
-    answered: u64,
     published: Option<(Status, Revision, bool)>,
     members_changed: bool,
     logs: Arc<LogIdentities>,
@@ -77,7 +71,7 @@ impl Replica {
     /// # Panics
     /// If the log is of a higher feature level than this release supports.
     pub fn new(config: Config, restored: Restored) -> Replica {
-        let (id, election_ticks) = (config.raft.id, config.raft.election_ticks);
+        let (id, limits) = (config.raft.id, Limits::of(&config));
         let Restored { log, state } = restored;
         let mut state = state.unwrap_or_else(|| StateMachine::new(config.members));
         assert!(state.applied().index == log.applied, "the log goes on where the state ends");
@@ -87,17 +81,11 @@ impl Replica {
         supported_levels.check(state.feature_level());
         let mut replica = Replica {
             id,
-            forward_bytes_max: config.raft.append_bytes_max,
             node: Node::new(config.raft, membership(&state.members()), log),
             state,
-            checkpoint_bytes: config.checkpoint_bytes,
             checkpoints,
-            cost_limits: config.cost_limits,
+            limits,
             now: 0,
-            request_ticks_max: u64::from(config.request_ticks_max),
-            election_ticks_max: 2 * u64::from(election_ticks),
-            admitted_bytes_max: config.admitted_bytes_max,
-            budget: config.budget,
             committed: Committed::default(),
             proposals: Proposals::new(id, config.boot_id),
             forwards: Forwards::default(),
@@ -105,11 +93,10 @@ impl Replica {
             reads: Reads::default(),
             leases: Leases::new(config.tick, config.boot_id),
             transfer: None,
+            member_requests: Vec::new(),
             supported_levels,
             is_sweep_paused: false,
             after_sweep: Vec::new(),
-            taken: 0,
-            answered: 0,
             published: None,
             logs: Arc::default(),
             members_changed: true,
@@ -174,7 +161,7 @@ impl Replica {
     /// Whether so many more bytes are more than may be admitted.
     fn is_full(&self, bytes: usize) -> bool {
         let admitted = self.admitted_bytes();
-        admitted > 0 && admitted + bytes > self.admitted_bytes_max
+        admitted > 0 && admitted + bytes > self.limits.admitted_bytes_max
     }
 
     /// Bytes of entries that the log holds in memory.
@@ -188,6 +175,7 @@ impl Replica {
             + self.reads.len()
             + self.leases.renewals.len()
             + self.after_sweep.len()
+            + self.member_requests.len()
             + usize::from(self.transfer.is_some())
     }
 
@@ -199,8 +187,6 @@ impl Replica {
             handed_out: self.node.status().applied,
             applied: self.state.applied().index,
             revision: self.state.revision(),
-            taken: self.taken,
-            answered: self.answered,
             waiting: self.waiting() as u64,
         };
         self.invariants.check(now);
@@ -222,10 +208,12 @@ impl Replica {
             Input::Supports(peer, level) => self.supported_levels.note(peer, level),
             Input::Contact(peer) => {
                 self.node.contact(peer);
-                self.checkpoints.catch_up.on_contact(peer, self.now + self.election_ticks_max);
+                self.checkpoints
+                    .catch_up
+                    .on_contact(peer, self.now + self.limits.election_ticks_max);
             }
             Input::Propose { request, proposal } => {
-                self.taken += 1;
+                self.invariants.taken += 1;
                 if self.is_full(proposal.bytes()) {
                     self.reply(outbox, request, Reply::Busy);
                 } else {
@@ -233,11 +221,11 @@ impl Replica {
                 }
             }
             Input::Read { request } => {
-                self.taken += 1;
+                self.invariants.taken += 1;
                 self.reads.push(request, self.deadline());
             }
             Input::Lease { request, lease, query } => {
-                self.taken += 1;
+                self.invariants.taken += 1;
                 self.leases.renewals.push(request, lease, query, self.deadline());
             }
             Input::Persisted(ticket) => self.node.persisted(ticket),
@@ -260,11 +248,11 @@ impl Replica {
     }
 
     fn deadline(&self) -> u64 {
-        self.now + self.request_ticks_max
+        self.now + self.limits.request_ticks_max
     }
 
     fn reply(&mut self, outbox: &mut Outbox, request: RequestId, reply: Reply) {
-        self.answered += 1;
+        self.invariants.answered += 1;
         outbox.replies.push((request, reply));
     }
 
@@ -281,6 +269,8 @@ impl Replica {
         if let Some(transfer) = self.transfer.take_if(|transfer| transfer.deadline <= self.now) {
             self.reply(outbox, transfer.request, Reply::TimedOut);
         }
+        self.follow_members();
+        self.answer_member_requests(outbox);
         self.tick_leases(outbox);
         self.tick_checkpoints(outbox);
     }
@@ -346,7 +336,7 @@ impl Replica {
         if leader == Some(peer) && peer != self.id {
             let pending = self.proposals.resend(peer, term);
             if !pending.is_empty() {
-                forward(peer, term, pending, self.forward_bytes_max, outbox);
+                forward(peer, term, pending, self.limits.forward_bytes_max, outbox);
             }
         }
     }
@@ -357,7 +347,7 @@ impl Replica {
     }
 
     fn on_transfer(&mut self, request: RequestId, to: Option<NodeId>, outbox: &mut Outbox) {
-        self.taken += 1;
+        self.invariants.taken += 1;
         match self.node.transfer(to) {
             Ok(to) => {
                 let deadline = self.deadline();
@@ -381,13 +371,14 @@ impl Replica {
         self.reads.cancel(&cancelled);
         self.leases.renewals.cancel(&cancelled);
         self.after_sweep.retain(|(waiter, _)| !cancelled.contains(waiter));
+        self.member_requests.retain(|waiter| !cancelled.contains(&waiter.request));
         self.transfer.take_if(|transfer| cancelled.contains(&transfer.request));
-        self.answered += (before - self.waiting()) as u64;
+        self.invariants.answered += (before - self.waiting()) as u64;
     }
 
     /// Lets consensus act until nothing is left to do.
     fn settle(&mut self, outbox: &mut Outbox) {
-        let mut room = self.budget;
+        let mut room = self.limits.round;
         self.apply_committed(&mut room, outbox);
         loop {
             self.on_leadership_change(outbox);
@@ -409,13 +400,14 @@ impl Replica {
     /// A change of leader decides what was given to the one before.
     fn on_leadership_change(&mut self, outbox: &mut Outbox) {
         let Status { leader, term, .. } = self.status();
-        let is_news = self.proposals.lead(leader, term, self.now + self.election_ticks_max);
+        let is_news = self.proposals.lead(leader, term, self.now + self.limits.election_ticks_max);
         if is_news && let Some(leader) = leader {
             // It may be the one of before, whom we gave up while we were not connected.
             self.resend(leader, outbox);
         }
         let leads = |of: Term| of == term && leader == Some(self.id);
         self.forwards.refuse_deposed(leads, outbox);
+        self.on_lease_leader(leader, term);
         if let Some(done) = self.transfer.take_if(|transfer| leader == Some(transfer.to)) {
             self.reply(outbox, done.request, Reply::Transferred(done.to));
         }
@@ -445,7 +437,7 @@ impl Replica {
         if leader != self.id {
             if waits {
                 let proposals = self.proposals.take_waiting(leader, term);
-                forward(leader, term, proposals, self.forward_bytes_max, outbox);
+                forward(leader, term, proposals, self.limits.forward_bytes_max, outbox);
             }
             return;
         }
@@ -460,8 +452,9 @@ impl Replica {
             return;
         }
         let own = self.proposals.take_waiting(leader, term);
-        let all: Vec<Bytes> = forwarded.into_iter().chain(own).collect();
+        let mut all: Vec<Bytes> = forwarded.into_iter().chain(own).collect();
         self.note_revocations(&all);
+        self.judge_member_changes(&mut all);
         self.node.propose(all).expect("it leads and hands nothing over");
     }
 
@@ -536,6 +529,9 @@ impl Replica {
         }
         self.freeze();
         let (Some((request, physical)), Some(reply)) = (waiter, reply) else { return };
+        if reply == Reply::MembersChanged(Ok(())) {
+            return self.wait_for_members(request, &entry);
+        }
         let is_compacted = matches!(reply, Reply::Applied { outcome: Ok(_), .. });
         if physical && is_compacted && self.state.is_sweeping() {
             self.after_sweep.push((request, reply));
@@ -547,7 +543,7 @@ impl Replica {
     /// Removes a little of what was compacted.
     fn sweep(&mut self, outbox: &mut Outbox) {
         if self.wants_to_sweep() {
-            self.state.sweep(self.budget.sweep_bytes);
+            self.state.sweep(self.limits.round.sweep_bytes);
         }
         if !self.state.is_sweeping() {
             for (request, reply) in std::mem::take(&mut self.after_sweep) {

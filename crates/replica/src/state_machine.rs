@@ -4,11 +4,11 @@ use crate::checkpoint::{FrozenState, Schedule};
 use crate::command;
 use crate::entry::{Header, Origin, RequestKind, is_of_level};
 use crate::feature_level::FeatureLevel;
-use crate::members::{Member, Members};
+use crate::members::{Member, MemberRefusal, Members};
 use crate::outbox::Reply;
 use bytes::Bytes;
-use proto::log::RaiseFeatureLevel;
-use raft::{Entry, EntryKind, LogBase, Node, Position};
+use proto::log::{MemberChange, RaiseFeatureLevel};
+use raft::{Entry, EntryKind, LogBase, Node, NodeId, Position};
 use std::sync::Arc;
 use store::{Command, CostLimits, Lease, LeaseId, Revision, Store, View};
 
@@ -40,6 +40,7 @@ pub(crate) struct Effect {
 impl StateMachine {
     /// An empty store and these members, with nothing applied.
     pub(crate) fn new(members: Vec<Member>) -> StateMachine {
+        let members = Members::new(members, []);
         StateMachine::restore(Position::ORIGIN, Store::new(), members, FeatureLevel::FIRST)
     }
 
@@ -47,10 +48,9 @@ impl StateMachine {
     pub(crate) fn restore(
         applied: Position,
         store: Store,
-        members: Vec<Member>,
+        members: Members,
         level: FeatureLevel,
     ) -> StateMachine {
-        let members = Members::new(members);
         let schedule = Schedule::default();
         StateMachine { applied, store, members, level, is_sweeping: false, schedule }
     }
@@ -86,6 +86,19 @@ impl StateMachine {
         self.members.all()
     }
 
+    /// Returns whether a member was removed.
+    pub(crate) fn has_removed(&self, id: NodeId) -> bool {
+        self.members.removed().contains(&id)
+    }
+
+    /// Returns the members as they would be after a change.
+    pub(crate) fn members_after(
+        &self,
+        change: &MemberChange,
+    ) -> Result<Vec<Member>, MemberRefusal> {
+        self.members.after(change)
+    }
+
     /// Returns a lease, if it exists.
     pub(crate) fn lease(&self, id: LeaseId) -> Option<Lease> {
         self.store.lease(id)
@@ -106,10 +119,11 @@ impl StateMachine {
     /// Freezes the state for a checkpoint that no other member writes.
     pub(crate) fn freeze_now(&mut self, node: &Node) -> FrozenState {
         let (admitted, history) = (node.admitted().clone(), node.history());
+        let membership = Some(node.membership_at(self.applied.index).clone());
         FrozenState {
-            base: LogBase { position: self.applied, admitted, history },
+            base: LogBase { position: self.applied, admitted, history, membership },
             level: self.level,
-            members: self.members(),
+            members: self.members.clone(),
             store: self.store.freeze(),
             schedule: self.schedule.clone(),
         }
@@ -159,6 +173,7 @@ impl StateMachine {
         let is_awaited = is_awaited(header.origin);
         match header.kind {
             RequestKind::MemberAttributes => self.set_attributes(body),
+            RequestKind::MemberChange => self.change_members(body),
             RequestKind::RaiseFeatureLevel => self.raise_feature_level(body),
             RequestKind::TakeCheckpoint => {
                 self.schedule.note_request();
@@ -180,6 +195,15 @@ impl StateMachine {
         };
         let members_changed = self.members.set_attributes(attributes);
         Effect { reply: Some(Reply::AttributesSet), members_changed, lease: None }
+    }
+
+    fn change_members(&mut self, body: Bytes) -> Effect {
+        let Ok(change) = command::parse(body) else {
+            return Effect { reply: Some(Reply::Malformed), ..Effect::default() };
+        };
+        let changed = self.members.change(&change);
+        let members_changed = changed.is_ok();
+        Effect { reply: Some(Reply::MembersChanged(changed)), members_changed, lease: None }
     }
 
     fn execute(&mut self, kind: RequestKind, body: Bytes, is_awaited: bool) -> Effect {

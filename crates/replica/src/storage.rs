@@ -5,13 +5,14 @@ use crate::disk_queue::Release;
 use crate::state_machine::StateMachine;
 use raft::{
     Entry, EntryKind, HardState, Incarnation, Index, LogBase, Message, NodeId, Persist, Position,
-    Term, Ticket, decode_admission,
+    Term, Ticket, decode_admission, decode_membership,
 };
 use std::fmt;
 use std::io;
 use wal::{Batch, Disk, EntryId, Identity, Options, Recovered, Wal, WalError};
 
-/// The kind of admissions on disk: [`EntryKind::number`].
+/// The kinds of entries on disk that consensus starts from: admissions and memberships ([`EntryKind::number`]).
+const KINDS_OF_CONSENSUS: &[u8] = &[ADMISSION, 3];
 const ADMISSION: u8 = 2;
 
 /// Number of data files of a checkpoint that are as long as a segment of the log.
@@ -86,8 +87,8 @@ pub enum StorageError {
         /// The one that is admitted.
         admitted: Incarnation,
     },
-    /// An entry that should be an admission is none that this release can read.
-    BadAdmission(Position),
+    /// An entry that should be an admission or a membership is none that this release can read.
+    Unreadable(Position),
     /// The log begins after this entry, and no checkpoint that can be read has the state up to there.
     NoCheckpoint {
         /// The entry.
@@ -190,7 +191,7 @@ impl<D: Disk> Storage<D> {
         draw: u64,
     ) -> Result<OpenedLog<D>, StorageError> {
         let kept_elsewhere = checkpoint.position.index.0;
-        let options = Options { recover_kinds: &[ADMISSION], kept_elsewhere, ..options };
+        let options = Options { recover_kinds: KINDS_OF_CONSENSUS, kept_elsewhere, ..options };
         let is_new = !Wal::exists(&disk)?;
         if is_new && checkpoint.position != Position::ORIGIN {
             return Err(StorageError::LogMissing(checkpoint.position));
@@ -420,19 +421,25 @@ fn restored_log(found: Recovered, checkpoint: LogBase) -> Result<raft::Restored,
         return Err(StorageError::NoCheckpoint { after: base, why: String::new() });
     }
     let wal::HardState { term, vote } = found.hard_state;
-    let admission = |entry: wal::Entry| {
-        let at = Index(entry.id.index);
-        let decoded = decode_admission(&entry.payload).map(|admission| (at, admission));
-        decoded.ok_or(StorageError::BadAdmission(position(entry.id)))
-    };
+    let (mut admissions, mut memberships) = (Vec::new(), Vec::new());
+    for entry in found.whole_entries {
+        let (at, payload) = (Index(entry.id.index), &entry.payload);
+        let is_read = if entry.kind == ADMISSION {
+            decode_admission(payload).map(|admission| admissions.push((at, admission)))
+        } else {
+            decode_membership(payload).map(|membership| memberships.push((at, membership)))
+        };
+        is_read.ok_or(StorageError::Unreadable(position(entry.id)))?;
+    }
     Ok(raft::Restored {
         incarnation: incarnation(found.incarnation),
         hard_state: HardState { term: Term(term), vote: (vote != 0).then_some(NodeId(vote)) },
-        // The checkpoint may be later than the base. Then the admissions between the two count twice,
-        // which changes nothing.
+        // The checkpoint may be later than the base. Then the admissions and memberships between the two count
+        // twice, which changes nothing: all are committed.
         base: LogBase { position: base, ..checkpoint },
         positions: found.entry_ids.into_iter().map(position).collect(),
-        admissions: found.whole_entries.into_iter().map(admission).collect::<Result<_, _>>()?,
+        admissions,
+        memberships,
         applied,
         commit: Index(found.commit).max(applied),
         lost: position(found.lost),
@@ -526,10 +533,10 @@ impl fmt::Display for StorageError {
                 "the newest checkpoint ends with entry {at}, and the log holds another one there: files of two \
                  members were mixed; put the right ones back"
             ),
-            StorageError::BadAdmission(at) => write!(
+            StorageError::Unreadable(at) => write!(
                 f,
-                "entry {at} should say whose log counts, and cannot be read: start the newer release \
-                 that wrote it"
+                "entry {at} should say who the members are, or whose log counts, and cannot be read: start the \
+                 newer release that wrote it"
             ),
         }
     }

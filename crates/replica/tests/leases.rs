@@ -7,8 +7,10 @@ mod cluster;
 use bytes::Bytes;
 use cluster::{Cluster, id};
 use proto::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest, PutRequest};
-use raft::NodeId;
-use replica::{FeatureLevel, Input, LeaseQuery, Proposal, Reply, RequestId, RequestKind};
+use raft::{Body, Index, Message, NodeId};
+use replica::{
+    FeatureLevel, Input, LeaseQuery, PeerMessage, Proposal, Reply, RequestId, RequestKind,
+};
 use store::LeaseId;
 
 const LEASE: LeaseId = LeaseId(7);
@@ -34,6 +36,29 @@ fn with_lease(size: u64, seed: u64) -> (Cluster, NodeId) {
 
 fn grant(lease: i64, ttl: i64) -> Proposal {
     Proposal::new(RequestKind::LeaseGrant, &LeaseGrantRequest { id: lease, ttl })
+}
+
+fn revoke(lease: i64) -> Proposal {
+    Proposal::new(RequestKind::LeaseRevoke, &LeaseRevokeRequest { id: lease })
+}
+
+/// Delivers everything but entries after this one.
+fn settle_up_to(cluster: &mut Cluster, last: Index) {
+    let is_later = |message: &PeerMessage| match message {
+        PeerMessage::Raft(Message { body: Body::Append { prev, entries, .. }, .. }) => {
+            prev.index >= last && !entries.is_empty()
+        }
+        _ => false,
+    };
+    loop {
+        cluster.alive().into_iter().for_each(|id| assert!(cluster.run_disk(id)));
+        cluster.take(|envelope| is_later(&envelope.message));
+        if cluster.network.is_empty() {
+            return;
+        }
+        let envelope = cluster.network.remove(0);
+        cluster.deliver(envelope);
+    }
 }
 
 fn connect_all(cluster: &mut Cluster) {
@@ -248,9 +273,8 @@ fn an_expiry_spares_a_lease_that_is_granted_anew() {
         let (mut cluster, leader) = with_lease(3, 1);
         cluster.tick(ticks);
         let (one, two) = (cluster.request(), cluster.request());
-        let revoke = Proposal::new(RequestKind::LeaseRevoke, &LeaseRevokeRequest { id: LEASE.0 });
         let inputs = vec![
-            Input::Propose { request: one, proposal: revoke },
+            Input::Propose { request: one, proposal: revoke(LEASE.0) },
             Input::Propose { request: two, proposal: grant(LEASE.0, TTL) },
             Input::Tick,
         ];
@@ -260,6 +284,44 @@ fn an_expiry_spares_a_lease_that_is_granted_anew() {
         let lease = cluster.life(leader).published.view.lease(LEASE);
         assert!(!is_granted || lease.is_some(), "granted just now, and gone: {ticks}");
     }
+}
+
+/// The same of a member that is elected while its client's requests wait for a leader.
+#[test]
+fn a_new_leaders_expiry_spares_a_lease_that_is_granted_anew() {
+    let (mut cluster, old) = with_lease(3, 1);
+    cluster.tick(TTL_TICKS - 2);
+    cluster.crash(old, || true);
+    let next = id(2);
+    while cluster.status(next).leader.is_some() {
+        cluster.round(next, vec![Input::Tick]);
+    }
+    // So long that what follows is sent after it.
+    cluster.put(next, "long", &"v".repeat(400));
+    cluster.propose(next, revoke(LEASE.0));
+    let granted = cluster.propose(next, grant(LEASE.0, TTL));
+    // Its own first entry and the long one arrive, the others not until the lease of before would expire.
+    let long = Index(cluster.status(cluster.follower()).last.index.0 + 2);
+    while cluster.leader().is_none_or(|leader| cluster.status(leader).applied < long) {
+        cluster.alive().into_iter().for_each(|id| cluster.round(id, vec![Input::Tick]));
+        settle_up_to(&mut cluster, long);
+    }
+    assert_eq!(
+        cluster.leader(),
+        Some(next),
+        "this seed elects another member now: take another one"
+    );
+    for _ in 0..8 {
+        cluster.round(next, vec![Input::Tick]);
+        settle_up_to(&mut cluster, long);
+    }
+    assert_eq!(cluster.status(next).applied, long);
+    let other = cluster.follower();
+    cluster.connect(next, other);
+    cluster.tick(4);
+    let reply = cluster.reply(granted);
+    assert!(matches!(reply, Some(Reply::Applied { outcome: Ok(_), .. })), "{reply:?}");
+    assert!(cluster.life(next).published.view.lease(LEASE).is_some(), "granted, and gone");
 }
 
 /// The client has given up; the member that it asked finds its leader again much later.

@@ -108,7 +108,8 @@ fn an_admission_that_cannot_be_read_is_named() {
 /// The place of a checkpoint, which knows an incarnation of a peer's log.
 fn checkpoint(term: u64, index: u64) -> LogBase {
     let position = Position::new(Term(term), Index(index));
-    LogBase { position, admitted: Admission::from([(NodeId(3), life(4, 7))]), history: 5 }
+    let admitted = Admission::from([(NodeId(3), life(4, 7))]);
+    LogBase { position, admitted, history: 5, membership: None }
 }
 
 /// Starts with a checkpoint. Returns base, last entry, applied index, term and vote, or why not.

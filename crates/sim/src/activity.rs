@@ -18,11 +18,26 @@ pub struct Activity {
     pub traffic: Option<Traffic>,
     /// Members that answered in this turn that their name is known.
     pub named: Vec<NodeId>,
+    /// The last entry after which a checkpoint was due, as far as any member wrote one.
+    pub checkpoint_due: Index,
+    /// The newest checkpoint that each member has had.
+    pub checkpoints: BTreeMap<NodeId, Index>,
+    /// The number of checkpoints that each member received whole.
+    pub received: BTreeMap<NodeId, u64>,
     /// Read states of members that answered in this turn that compacted versions are gone.
     pub swept: Vec<store::View>,
 }
 
 impl Activity {
+    /// Notes a checkpoint that a member has now. It was due for all after this entry, or is that member's alone.
+    pub fn note_checkpoint(&mut self, id: NodeId, at: Index, was_due: bool) {
+        let newest = self.checkpoints.entry(id).or_default();
+        *newest = at.max(*newest);
+        if was_due {
+            self.checkpoint_due = at.max(self.checkpoint_due);
+        }
+    }
+
     /// Notes that a process asks for entries of its log.
     ///
     /// # Panics

@@ -161,6 +161,8 @@ pub enum Mark {
     NeedsCheckpoint,
     /// A member goes on from a checkpoint of another one.
     CheckpointReceived,
+    /// Several checkpoints become due while one is on its way, and the log after that one is kept.
+    LogFollowsCheckpoint,
     /// A log that was damaged holds again all that it had acknowledged.
     LogComplete,
     /// A member starts again before its damaged log is complete.
@@ -171,6 +173,8 @@ pub enum Mark {
     DamageWrittenAnew,
     /// A member does so while nothing else is wrong, and the next start refuses nothing.
     RepairedWhileHealthy,
+    /// A leader is removed from the cluster.
+    LeaderRemoved,
     /// A member ends because the state of a majority is another one, and begins anew.
     Outvoted,
     /// A client watches on at another member after its stream ended.
@@ -183,6 +187,10 @@ pub enum Mark {
     WatchLagsBehindCompaction,
     /// A watcher is told of changes after its member went on from another one's checkpoint.
     WatchOverCheckpoint,
+    /// A watcher is refused: another one of its stream has the id that its client chose.
+    WatchIdTaken,
+    /// A watcher waits until another one has read a long revision.
+    WatchWaitsForMemory,
     /// A lease is renewed.
     LeaseRenewed,
     /// A lease expires that was renewed under an earlier leader.
@@ -191,7 +199,7 @@ pub enum Mark {
 
 impl Mark {
     /// All marks. Every one of them is required of a set of runs.
-    pub const ALL: [Mark; 92] = [
+    pub const ALL: [Mark; 96] = [
         Mark::OldTail,
         Mark::Conflict,
         Mark::LongConflict,
@@ -271,17 +279,21 @@ impl Mark {
         Mark::LogCut,
         Mark::NeedsCheckpoint,
         Mark::CheckpointReceived,
+        Mark::LogFollowsCheckpoint,
         Mark::LogComplete,
         Mark::StartsIncomplete,
         Mark::ScrubberFindsDamage,
         Mark::DamageWrittenAnew,
         Mark::RepairedWhileHealthy,
+        Mark::LeaderRemoved,
         Mark::Outvoted,
         Mark::WatchResumed,
         Mark::WatchFragment,
         Mark::WatchCompacted,
         Mark::WatchLagsBehindCompaction,
         Mark::WatchOverCheckpoint,
+        Mark::WatchIdTaken,
+        Mark::WatchWaitsForMemory,
         Mark::LeaseRenewed,
         Mark::LeaseOutlivesLeader,
     ];

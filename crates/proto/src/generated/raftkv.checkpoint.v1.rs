@@ -29,6 +29,13 @@ pub struct Manifest {
     pub is_received: bool,
     #[prost(message, optional, tag = "11")]
     pub schedule: ::core::option::Option<Schedule>,
+    /// Voters and learners as the last entry that changed them has them, in the
+    /// encoding of such entries; empty if none did.
+    #[prost(bytes = "bytes", tag = "12")]
+    pub membership: ::prost::bytes::Bytes,
+    /// Ids of members that were removed: they are never used again.
+    #[prost(uint64, repeated, tag = "13")]
+    pub removed_members: ::prost::alloc::vec::Vec<u64>,
 }
 /// When the next checkpoint is due: after the same entry at all members.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -16,3 +16,53 @@ pub struct RaiseFeatureLevel {
     #[prost(uint32, tag = "1")]
     pub level: u32,
 }
+/// Asks for other members. Consensus follows the list that results: the leader
+/// sees to that.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MemberChange {
+    #[prost(uint64, tag = "1")]
+    pub member_id: u64,
+    #[prost(oneof = "member_change::Change", tags = "2, 3, 4, 5, 6")]
+    pub change: ::core::option::Option<member_change::Change>,
+}
+/// Nested message and enum types in `MemberChange`.
+pub mod member_change {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Change {
+        #[prost(message, tag = "2")]
+        Add(super::AddMember),
+        #[prost(message, tag = "3")]
+        Remove(super::RemoveMember),
+        #[prost(message, tag = "4")]
+        Update(super::UpdateMember),
+        #[prost(message, tag = "5")]
+        Promote(super::PromoteMember),
+        /// The leader refuses the change, and proposes this in its place.
+        #[prost(message, tag = "6")]
+        Refuse(super::RefuseChange),
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AddMember {
+    #[prost(string, repeated, tag = "1")]
+    pub peer_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(bool, tag = "2")]
+    pub is_learner: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoveMember {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UpdateMember {
+    #[prost(string, repeated, tag = "1")]
+    pub peer_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// A learner is to vote.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PromoteMember {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RefuseChange {
+    /// The member lacks too much of the log to vote. Otherwise too few voters would
+    /// be alive.
+    #[prost(bool, tag = "1")]
+    pub is_behind: bool,
+}

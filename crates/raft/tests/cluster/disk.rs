@@ -47,12 +47,14 @@ impl DiskImage {
             let is_one = entry.kind == EntryKind::Admission;
             is_one.then(|| (entry.at.index, decode_admission(&entry.payload).expect("it is one")))
         };
+        let membership = |entry: &Entry| Some((entry.at.index, super::membership(entry)?));
         Restored {
             incarnation: self.incarnation,
             hard_state: self.hard_state,
             base: self.base.clone(),
             positions: self.entries.iter().map(|entry| entry.at).collect(),
             admissions: self.entries.iter().filter_map(admission).collect(),
+            memberships: self.entries.iter().filter_map(membership).collect(),
             applied: self.checkpoint.position.index,
             commit: self.commit,
             lost: self.lost,

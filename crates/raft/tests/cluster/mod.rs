@@ -16,10 +16,11 @@ use std::fmt::Write as _;
 /// A cluster. `trace` records everything that happens, in its true order.
 pub struct Cluster {
     pub template: Config,
-    membership: Membership,
+    /// The members with which the cluster began.
+    first: Membership,
     pub members: BTreeMap<NodeId, Member>,
     /// Messages that are not delivered yet, oldest first.
-    pub network: Vec<Message>,
+    pub network: VecDeque<Message>,
     pub trace: String,
     /// Members whose disks forgot promises.
     pub lost: BTreeSet<NodeId>,
@@ -83,20 +84,23 @@ impl Cluster {
         change(&mut template);
         let mut cluster = Cluster {
             template,
-            membership: Membership::new((1..=size).map(NodeId)),
+            first: Membership::new((1..=size).map(NodeId)),
             members: BTreeMap::new(),
-            network: Vec::new(),
+            network: VecDeque::new(),
             trace: String::new(),
             lost: BTreeSet::new(),
             needs_checkpoint: BTreeMap::new(),
             names_logs,
             oracle: Oracle::default(),
         };
-        for id in (1..=size).map(NodeId) {
-            cluster.members.insert(id, Member::new());
-            cluster.restart(id);
-        }
+        (1..=size).for_each(|id| cluster.join(NodeId(id)));
         cluster
+    }
+
+    /// Starts a new member with an empty disk. It knows the members with which the cluster began.
+    pub fn join(&mut self, id: NodeId) {
+        self.members.insert(id, Member::new());
+        self.restart(id);
     }
 
     /// Starts a member from its disk.
@@ -110,7 +114,7 @@ impl Cluster {
         member.disk.begin_incarnation(id, self.names_logs.then_some(seed));
         let config = Config { id, seed, ..template };
         let restored = member.disk.restored();
-        member.node = Some(Node::new(config, self.membership.clone(), restored));
+        member.node = Some(Node::new(config, self.first.clone(), restored));
         let checkpoint = member.disk.checkpoint.position.index.0 as usize;
         member.applied = self.oracle.applied[..checkpoint].to_vec();
         member.role = RoleName::Follower;
@@ -166,7 +170,8 @@ impl Cluster {
         let Member { node, disk, applied, .. } = self.member(id);
         let (Some(node), Some(last)) = (node, applied.last()) else { return };
         let (admitted, history) = (node.admitted().clone(), node.history());
-        disk.checkpoint = LogBase { position: last.at, admitted, history };
+        let membership = named_members(applied.iter());
+        disk.checkpoint = LogBase { position: last.at, admitted, history, membership };
     }
 
     /// Brings a running member the checkpoint of another, from which it restarts.
@@ -185,12 +190,16 @@ impl Cluster {
         let state = applied[..index.0 as usize].to_vec();
         let Some(last) = state.last() else { return };
         let (admitted, history) = (node.admitted().clone(), node.history());
-        let checkpoint = LogBase { position: last.at, admitted, history };
+        let membership = named_members(&state);
+        let checkpoint = LogBase { position: last.at, admitted, history, membership };
         let Member { node: Some(node), disk, applied, .. } = self.member(to) else { return };
         let is_installed = node.install(checkpoint.clone());
         if is_installed {
             (disk.checkpoint, *applied) = (checkpoint, state);
-            self.needs_checkpoint.remove(&to);
+            let base = |leader: &NodeId| self.members[leader].disk.base.position.index;
+            if self.needs_checkpoint.get(&to).is_some_and(|leader| base(leader) <= index) {
+                self.needs_checkpoint.remove(&to);
+            }
         }
         self.oracle.checkpoints += u64::from(is_installed);
         self.settle(to);
@@ -213,7 +222,7 @@ impl Cluster {
 
     /// Gives a running member an input, then carries out its effects.
     pub fn with<T>(&mut self, id: NodeId, input: impl FnOnce(&mut Node) -> T) -> Option<T> {
-        let result = input(self.member(id).node.as_mut()?);
+        let result = input(self.members.get_mut(&id)?.node.as_mut()?);
         self.settle(id);
         Some(result)
     }
@@ -231,7 +240,7 @@ impl Cluster {
 
     /// Delivers the n-th message.
     pub fn deliver(&mut self, n: usize) {
-        let message = self.network.remove(n);
+        let message = self.network.remove(n).expect("a message");
         self.with(message.to, |node| node.step(message));
     }
 
@@ -261,11 +270,12 @@ impl Cluster {
         self.members.keys().copied().collect()
     }
 
-    /// Returns the numbers of entries that were applied anywhere, of confirmed reads, and of
-    /// checkpoints that took the place of a log.
-    pub fn progress(&self) -> [u64; 3] {
+    /// Returns the numbers of entries that were applied anywhere, of confirmed reads, of checkpoints that
+    /// took the place of a log, and of entries that changed the members.
+    pub fn progress(&self) -> [u64; 4] {
         let Oracle { applied, confirmed, checkpoints, .. } = &self.oracle;
-        [applied.len() as u64, *confirmed, *checkpoints]
+        let changes = applied.iter().filter(|entry| entry.kind == EntryKind::Membership).count();
+        [applied.len() as u64, *confirmed, *checkpoints, changes as u64]
     }
 
     /// Carries out the effects of a member until there are none.
@@ -370,7 +380,7 @@ impl Cluster {
 
     fn send(&mut self, message: Message) {
         let _ = writeln!(self.trace, "{message}");
-        self.network.push(message);
+        self.network.push_back(message);
     }
 
     /// Checks state machine safety: all members apply the same entries in the same order, each
@@ -386,7 +396,7 @@ impl Cluster {
         match self.oracle.applied.get(n) {
             Some(known) => assert_eq!(known, &entry, "all apply the same"),
             None => {
-                self.assert_on_quorum(&entry);
+                self.assert_on_quorum(id, &entry);
                 let term = self.status(id).map_or(Term(0), |status| status.term);
                 self.oracle.applied.push(entry.clone());
                 self.oracle.applied_in.push(term);
@@ -395,13 +405,27 @@ impl Cluster {
         self.members.get_mut(&id).unwrap().applied.push(entry);
     }
 
-    /// Checks durability: an applied entry is on the disks of a quorum.
-    fn assert_on_quorum(&self, entry: &Entry) {
+    /// Checks durability: an applied entry is on the disks of a quorum, either of the members at that
+    /// place of the log, or of those that later entries of the leader name. The leader is the first to
+    /// apply an entry.
+    fn assert_on_quorum(&self, leader: NodeId, entry: &Entry) {
         let holds = |id| {
-            let disk = &self.members[&id].disk;
-            disk.holds(entry) || disk.may_lack(entry) || self.lost.contains(&id)
+            let disk = self.members.get(&id).map(|member| &member.disk);
+            let holds = disk.is_some_and(|disk| disk.holds(entry) || disk.may_lack(entry));
+            holds || self.lost.contains(&id)
         };
-        assert!(self.membership.is_quorum(holds), "{} is on a quorum", entry.at);
+        let member = &self.members[&leader];
+        let written = member.writing.iter().flat_map(|persist| &persist.entries);
+        let later = member.disk.entries.iter().chain(written);
+        let later = later.filter(|later| later.at.index > entry.at.index);
+        let members = named_members(self.oracle.applied.iter().chain([entry]));
+        let mut members = vec![members.unwrap_or_else(|| self.first.clone())];
+        members.extend(later.filter_map(membership));
+        assert!(
+            members.iter().any(|members| members.is_quorum(holds)),
+            "{} is on a quorum",
+            entry.at
+        );
     }
 
     /// Checks linearizability: a read sees all entries that were applied anywhere before it was
@@ -435,6 +459,17 @@ impl Cluster {
             assert!(log.holds(entry), "a leader holds all that is committed, so {}", entry.at);
         }
     }
+}
+
+/// Returns the members that an entry names.
+pub fn membership(entry: &Entry) -> Option<Membership> {
+    let is_one = entry.kind == EntryKind::Membership;
+    is_one.then(|| decode_membership(&entry.payload).expect("it is one"))
+}
+
+/// Returns the members after these entries, if one of them names any.
+pub fn named_members<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> Option<Membership> {
+    entries.into_iter().filter_map(membership).last()
 }
 
 impl Member {

@@ -2,11 +2,18 @@
 
 use raft::*;
 
+/// Voters and learners.
+pub type Members = (&'static [u64], &'static [u64]);
+
 /// The bounds of one search, with three members.
 #[derive(Clone, Copy, Debug)]
 pub struct Bounds {
-    /// The members that may campaign in each term. Nobody does after the last.
+    /// The members that may campaign in each term. Nobody does after the last, unless a leader asks
+    /// for it.
     pub candidates: &'static [&'static [u64]],
+    /// The members with which the cluster begins, and those for which leaders are asked in turn.
+    pub first: Members,
+    pub changes: &'static [Members],
     /// The number of commands that clients propose, in all.
     pub proposals: usize,
     /// The number of reads that clients ask a leader for, in all.
@@ -40,6 +47,8 @@ impl Bounds {
     pub fn elections(candidates: &'static [&'static [u64]]) -> Bounds {
         Bounds {
             candidates,
+            first: (&[1, 2, 3], &[]),
+            changes: &[],
             proposals: 0,
             reads: 0,
             crashes: 0,
@@ -58,6 +67,11 @@ impl Bounds {
         [1, 2, 3].map(NodeId)
     }
 
+    pub fn first(&self) -> Membership {
+        let (voters, learners) = self.first;
+        Membership::joint(ids(voters), [], ids(learners))
+    }
+
     pub fn last_term(&self) -> Term {
         Term(self.candidates.len() as u64)
     }
@@ -70,4 +84,8 @@ impl Bounds {
     pub fn prompt_disks(&self) -> bool {
         self.writes_max == 0
     }
+}
+
+pub fn ids(numbers: &[u64]) -> impl Iterator<Item = NodeId> {
+    numbers.iter().copied().map(NodeId)
 }

@@ -210,6 +210,7 @@ impl<'a> Catalogue<'a> {
             Input::Sync => Input::Sync,
             Input::Campaign => Input::Campaign,
             Input::Propose => Input::Propose,
+            Input::Change(n) => Input::Change(n),
             Input::Read(n) => Input::Read(n),
             Input::Heartbeat => Input::Heartbeat,
             Input::Disconnect(peer) => Input::Disconnect(peer),

@@ -2,7 +2,9 @@
 //! A state of the cluster includes it, and the rules that take more than one member to break are
 //! checked on it.
 
+use crate::bounds::Bounds;
 use crate::catalogue::{Known, Numbered};
+use crate::cluster::{membership, named_members};
 use crate::member::Input;
 use raft::*;
 use std::collections::BTreeMap;
@@ -16,6 +18,7 @@ pub struct History {
     /// The number of applied entries when each read was asked for.
     pub reads: Vec<Index>,
     pub proposals: usize,
+    pub changes: usize,
     pub crashes: usize,
     pub disconnects: usize,
 }
@@ -28,6 +31,7 @@ impl History {
     pub fn count(&mut self, input: Numbered) {
         match input {
             Input::Propose => self.proposals += 1,
+            Input::Change(_) => self.changes += 1,
             Input::Read(_) => self.reads.push(Index(self.committed.len() as u64)),
             Input::Disconnect(_) => self.disconnects += 1,
             Input::Crash { .. } => self.crashes += 1,
@@ -77,10 +81,11 @@ impl History {
     }
 
     /// Checks the rules for all members together.
-    pub fn check(&self, members: [&Known; 3]) -> Result<(), Broken> {
-        for (entry, _) in &self.committed {
-            let holders = members.iter().filter(|member| holds(&member.disk, entry)).count();
-            if holders < 2 {
+    pub fn check(&self, bounds: &Bounds, members: [&Known; 3]) -> Result<(), Broken> {
+        for (n, (entry, _)) in self.committed.iter().enumerate() {
+            let on_disk =
+                |id| members.iter().any(|member| member.id == id && holds(&member.disk, entry));
+            if !self.deciding(bounds, members, n).iter().any(|members| members.is_quorum(on_disk)) {
                 return Err(format!("a quorum has on disk what is committed: {}", entry.at));
             }
         }
@@ -93,6 +98,18 @@ impl History {
             }
         }
         Ok(())
+    }
+
+    /// Returns the members that may have committed the n-th entry: those that it found, and those that later
+    /// entries name.
+    fn deciding(&self, bounds: &Bounds, members: [&Known; 3], n: usize) -> Vec<Membership> {
+        if bounds.changes.is_empty() {
+            return vec![bounds.first()];
+        }
+        let found = named_members(self.committed[..=n].iter().map(|(entry, _)| entry));
+        let later = members.iter().flat_map(|member| member.log.iter().skip(n + 1));
+        let later = later.filter_map(membership);
+        [found.unwrap_or_else(|| bounds.first())].into_iter().chain(later).collect()
     }
 }
 

@@ -63,7 +63,7 @@ mod member;
 mod path;
 mod search;
 
-use bounds::Bounds;
+use bounds::{Bounds, Members};
 use search::{Order, Search};
 use std::time::Instant;
 
@@ -170,6 +170,54 @@ fn a_change_of_leaders_with_reads() {
 fn figure_8() {
     let terms: &[&[u64]] = &[&[1], &[3], &[1], &[3]];
     search(Bounds { single_entries: true, ..Bounds::elections(terms) });
+}
+
+/// The member that goes has votes to give while the change is not committed.
+#[test]
+fn members_removed_with_a_crash() {
+    let removal = Bounds { changes: &[(&[1, 2], &[])], ..Bounds::elections(&[&[1], &[3]]) };
+    search(Bounds { crashes: 1, ..removal });
+}
+
+#[test]
+fn members_removed_with_purges_and_checkpoints() {
+    let removal = Bounds { first: (&[1, 2], &[]), ..Bounds::elections(&[&[1], &[2]]) };
+    search(Bounds { changes: &[(&[2], &[])], purges: true, installs: true, ..removal });
+}
+
+/// The first leader is the one that goes.
+#[test]
+fn members_replaced_with_slow_disks() {
+    let replacement = Bounds { first: (&[1, 2], &[3]), ..Bounds::elections(&[&[1], &[1, 2, 3]]) };
+    search(Bounds { changes: &[(&[2, 3], &[])], writes_max: 1, ..replacement });
+}
+
+#[test]
+fn members_replaced_with_a_crash() {
+    let replacement = Bounds { first: (&[1, 2], &[3]), ..Bounds::elections(&[&[1], &[1, 2, 3]]) };
+    search(Bounds { changes: &[(&[2, 3], &[])], crashes: 1, ..replacement });
+}
+
+/// The change is given up when the new voters are not heard, or completed by the leader that goes.
+#[test]
+fn members_replaced_with_check_quorum() {
+    let replacement = Bounds { first: (&[1], &[2]), ..Bounds::elections(&[&[1]]) };
+    let heartbeats = Bounds { heartbeats: true, pre_vote: true, ..replacement };
+    search(Bounds { changes: &[(&[2], &[])], ..heartbeats });
+}
+
+/// One member becomes two, and then the other one alone.
+#[test]
+fn members_changed_twice_with_a_crash() {
+    let one = Bounds { first: (&[1], &[2]), ..Bounds::elections(&[&[1], &[1, 2]]) };
+    search(Bounds { changes: &[(&[1, 2], &[]), (&[2], &[])], crashes: 1, ..one });
+}
+
+/// Two leaders are asked for different members.
+#[test]
+fn members_changed_by_two_leaders() {
+    let changes: &[Members] = &[(&[1, 2], &[]), (&[2, 3], &[])];
+    search(Bounds { changes, ..Bounds::elections(&[&[1], &[2]]) });
 }
 
 fn search(bounds: Bounds) {

@@ -1,8 +1,8 @@
 //! A member as the search sees it: a node, its disk, and the writes between the two. Defines its
 //! inputs and their outcomes, and checks the rules that a member can break by itself.
 
-use crate::bounds::Bounds;
-use crate::cluster::DiskImage;
+use crate::bounds::{Bounds, ids};
+use crate::cluster::{DiskImage, named_members};
 use bytes::Bytes;
 use raft::*;
 use std::collections::VecDeque;
@@ -39,6 +39,8 @@ pub enum Input<M> {
     Campaign,
     /// A client proposes a command to a leader.
     Propose,
+    /// A client asks a leader for other members, the n-th time of all.
+    Change(usize),
     /// A client asks a leader for a read, the n-th of all.
     Read(usize),
     /// A leader sends heartbeats, and checks whether it hears a quorum.
@@ -88,7 +90,7 @@ impl Member {
             inflight_bytes_max: 1 << 20,
             tail_bytes_max: 1 << 20,
         };
-        let node = Node::new(config, Membership::new(bounds.ids()), disk.restored());
+        let node = Node::new(config, bounds.first(), disk.restored());
         let applied = disk.checkpoint.position.index;
         Member { id, node, disk, checkpoint, writing: VecDeque::new(), applied, inputs: 0 }
     }
@@ -149,6 +151,7 @@ impl Member {
         match role {
             RoleName::Leader => {
                 inputs.push(Input::Propose);
+                inputs.extend((0..bounds.changes.len()).map(Input::Change));
                 inputs.extend((0..bounds.reads).map(Input::Read));
                 inputs.extend(bounds.heartbeats.then_some(Input::Heartbeat));
                 let peers = bounds.ids().into_iter().filter(|peer| *peer != self.id);
@@ -188,7 +191,8 @@ impl Member {
     /// waits for its disk.
     fn campaign(&mut self) -> bool {
         let before = self.status();
-        (0..2 * ELECTION_TICKS).any(|_| {
+        // Voters that are being replaced wait two more.
+        (0..4 * ELECTION_TICKS).any(|_| {
             self.node.tick();
             let now = self.status();
             now.term > before.term || now.role != before.role
@@ -198,7 +202,8 @@ impl Member {
     /// Goes on from a checkpoint. Returns false if that leads no further.
     fn install(&mut self, checkpoint: &Message) -> bool {
         let Body::Append { entries, .. } = &checkpoint.body else { return false };
-        let base = LogBase { position: last(entries), ..LogBase::default() };
+        let membership = named_members(entries);
+        let base = LogBase { position: last(entries), membership, ..LogBase::default() };
         let is_installed = self.node.install(base.clone());
         if is_installed {
             self.applied = base.position.index;
@@ -251,6 +256,10 @@ impl Outcome {
             Input::Propose => {
                 let payload = Bytes::from(format!("n{id}"));
                 return node.propose(vec![payload]).is_ok();
+            }
+            Input::Change(n) => {
+                let (voters, learners) = bounds.changes[n];
+                return node.change_members(ids(voters), ids(learners)).is_ok();
             }
             Input::Read(n) => return node.read(ReadId(n as u64)).is_ok(),
             Input::Heartbeat => (0..ELECTION_TICKS).for_each(|_| node.tick()),
@@ -353,6 +362,7 @@ impl<M: fmt::Display> fmt::Display for Input<M> {
             Input::Sync => write!(f, "sync"),
             Input::Campaign => write!(f, "campaign"),
             Input::Propose => write!(f, "propose"),
+            Input::Change(n) => write!(f, "change {n}"),
             Input::Read(n) => write!(f, "read {n}"),
             Input::Heartbeat => write!(f, "heartbeat"),
             Input::Disconnect(peer) => write!(f, "disconnect {peer}"),

@@ -158,6 +158,7 @@ impl<'a> Search<'a> {
         let history = &self.histories[world.state.history as usize];
         match input {
             Input::Propose => history.proposals < self.bounds.proposals,
+            Input::Change(n) => history.changes == n,
             Input::Read(n) => history.reads.len() == n,
             Input::Disconnect(_) => history.disconnects < self.bounds.disconnects,
             Input::Crash { .. } => history.crashes < self.bounds.crashes,
@@ -174,7 +175,11 @@ impl<'a> Search<'a> {
         merge(&mut world.inboxes, &next.sent);
         let counted = matches!(
             step.input,
-            Input::Propose | Input::Read(_) | Input::Disconnect(_) | Input::Crash { .. }
+            Input::Propose
+                | Input::Change(_)
+                | Input::Read(_)
+                | Input::Disconnect(_)
+                | Input::Crash { .. }
         );
         if counted || elected || !next.is_silent() {
             let mut history = self.histories[world.state.history as usize].clone();
@@ -203,7 +208,7 @@ impl<'a> Search<'a> {
         let worlds = self.widest.entry(world.state).or_default();
         if worlds.is_empty() {
             let members = world.state.members.map(|state| self.catalogue.get(state));
-            let checked = self.histories[world.state.history as usize].check(members);
+            let checked = self.histories[world.state.history as usize].check(self.bounds, members);
             checked.map_err(|broken| Failure { step: by, broken })?;
         }
         if worlds.iter().any(|known| self.found[*known as usize].world.covers(&world)) {

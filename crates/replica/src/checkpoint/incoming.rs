@@ -32,6 +32,8 @@ pub(super) struct Incoming {
     file: Option<u64>,
     /// Bytes of the file that have arrived.
     arrived: u64,
+    /// Data files that are here and damaged. They stay until others take their places.
+    damaged: BTreeSet<u64>,
 }
 
 impl Incoming {
@@ -49,7 +51,8 @@ impl<D: Disk> CheckpointFiles<D> {
     /// Begins to receive the checkpoint after this entry. Of an earlier one that did not arrive whole only the
     /// whole files are of use.
     pub(super) fn receive(&mut self, checkpoint: Index) -> CheckpointEvent {
-        let incoming = Incoming { checkpoint, manifest: None, file: None, arrived: 0 };
+        let (manifest, file, damaged) = (None, None, BTreeSet::new());
+        let incoming = Incoming { checkpoint, manifest, file, arrived: 0, damaged };
         self.incoming.insert(incoming).wants(false)
     }
 
@@ -90,7 +93,8 @@ impl<D: Disk> CheckpointFiles<D> {
         let id = read_checked_file(file, &mut content)?;
         match incoming.file {
             Some(digest) if id.digest == digest => {
-                self.disk.rename(ARRIVING, &data_name(digest))?
+                self.disk.rename(ARRIVING, &data_name(digest))?;
+                incoming.damaged.remove(&digest);
             }
             Some(_) => return Err(damaged("it is another file")),
             None => {
@@ -109,7 +113,9 @@ impl<D: Disk> CheckpointFiles<D> {
         let names: BTreeSet<String> = self.disk.names()?.into_iter().collect();
         let Some(incoming) = &mut self.incoming else { return Ok(CheckpointEvent::GivenUp) };
         let files = incoming.manifest.iter().flat_map(|manifest| &manifest.files);
-        let mut missing = files.filter(|file| !names.contains(&data_name(file.digest)));
+        let is_here =
+            |digest| names.contains(&data_name(digest)) && !incoming.damaged.contains(&digest);
+        let mut missing = files.filter(|file| !is_here(file.digest));
         if let Some(file) = missing.next() {
             incoming.file = Some(file.digest);
             return Ok(incoming.wants(false));
@@ -128,7 +134,7 @@ impl<D: Disk> CheckpointFiles<D> {
             Err(error) => {
                 self.disk.remove(&manifest::name(manifest::position(&manifest).index))?;
                 self.disk.sync_directory()?;
-                if is_damage(&error) && self.remove_damaged(&manifest)? {
+                if is_damage(&error) && self.note_damaged(&manifest)? {
                     self.next_file()
                 } else {
                     Err(error)
@@ -137,20 +143,17 @@ impl<D: Disk> CheckpointFiles<D> {
         }
     }
 
-    /// Removes data files that were here and are damaged. Returns whether there were any.
-    fn remove_damaged(&mut self, manifest: &Manifest) -> io::Result<bool> {
+    /// Looks for data files that were here and are damaged. Returns whether there are any.
+    fn note_damaged(&mut self, manifest: &Manifest) -> io::Result<bool> {
+        let Some(incoming) = &mut self.incoming else { return Ok(false) };
         let mut buffer = Vec::new();
-        let mut is_removed = false;
         for file in &manifest.files {
-            let name = data_name(file.digest);
-            let content = read_checked_file(&self.disk.open(&name)?, &mut buffer);
-            if content.is_ok_and(|content| content.digest == file.digest) {
-                continue;
+            let content = read_checked_file(&self.disk.open(&data_name(file.digest))?, &mut buffer);
+            if !content.is_ok_and(|content| content.digest == file.digest) {
+                incoming.damaged.insert(file.digest);
             }
-            self.disk.remove(&name)?;
-            is_removed = true;
         }
-        Ok(is_removed)
+        Ok(!incoming.damaged.is_empty())
     }
 }
 

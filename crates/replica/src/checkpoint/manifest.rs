@@ -3,10 +3,14 @@
 use crate::checkpoint::files::damaged;
 use crate::checkpoint::schedule::Schedule;
 use crate::feature_level::FeatureLevel;
-use crate::members::Member;
+use crate::members::{Member, Members};
+use bytes::Bytes;
 use prost::Message as _;
 use proto::checkpoint as pb;
-use raft::{Admission, Incarnation, Index, LogBase, NodeId, Position, Term};
+use raft::{
+    Admission, Incarnation, Index, LogBase, NodeId, Position, Term, decode_membership,
+    encode_membership,
+};
 use std::io;
 use store::{Checkpoint, LeaseId, Remainder};
 
@@ -15,11 +19,11 @@ const SUFFIX: &str = ".checkpoint";
 /// Returns the manifest of this state, whose store is in these files.
 pub(super) fn encode(
     cluster_id: u64,
-    (base, level, members, schedule): (LogBase, FeatureLevel, &[Member], &Schedule),
+    (base, level, members, schedule): (LogBase, FeatureLevel, &Members, &Schedule),
     store: &Checkpoint,
     files: Vec<pb::DataFile>,
 ) -> pb::Manifest {
-    let LogBase { position, admitted, history } = base;
+    let LogBase { position, admitted, history, membership } = base;
     let admitted = admitted.into_iter().map(|(member, incarnation)| {
         let Incarnation { start, id } = incarnation;
         pb::AdmittedLog { member_id: member.0, start, id }
@@ -33,13 +37,15 @@ pub(super) fn encode(
         term: position.term.0,
         index: position.index.0,
         feature_level: level.0,
-        members: members.iter().map(member).collect(),
+        members: members.all().iter().map(member).collect(),
+        removed_members: members.removed().iter().map(|id| id.0).collect(),
         admitted: admitted.collect(),
         history,
         store: Some(encode_store(store)),
         files,
         is_received: false,
         schedule: Some(schedule.encode()),
+        membership: membership.as_ref().map_or_else(Bytes::new, encode_membership),
     }
 }
 
@@ -97,7 +103,8 @@ pub(super) fn base(manifest: &pb::Manifest) -> LogBase {
         (NodeId(log.member_id), incarnation)
     });
     let (admitted, history) = (admitted.collect::<Admission>(), manifest.history);
-    LogBase { position: position(manifest), admitted, history }
+    let membership = decode_membership(&manifest.membership);
+    LogBase { position: position(manifest), admitted, history, membership }
 }
 
 pub(super) fn schedule(manifest: &pb::Manifest) -> Schedule {
@@ -108,12 +115,13 @@ pub(super) fn level(manifest: &pb::Manifest) -> FeatureLevel {
     FeatureLevel(manifest.feature_level)
 }
 
-pub(super) fn members(manifest: &pb::Manifest) -> Vec<Member> {
+pub(super) fn members(manifest: &pb::Manifest) -> Members {
     let member = |member: &pb::Member| {
         let pb::Member { id, name, peer_urls, client_urls, is_learner } = member.clone();
         Member { id: NodeId(id), name, peer_urls, client_urls, is_learner }
     };
-    manifest.members.iter().map(member).collect()
+    let removed = manifest.removed_members.iter().map(|id| NodeId(*id));
+    Members::new(manifest.members.iter().map(member).collect(), removed)
 }
 
 pub(super) fn remainder(store: &pb::Store) -> Remainder {

@@ -72,9 +72,9 @@ fn stores() -> Vec<Store> {
 fn freeze(stores: &[Store], index: u64) -> CheckpointWork {
     let position = Position::new(Term(1), Index(index));
     CheckpointWork::Write(FrozenState {
-        base: LogBase { position, admitted: Admission::new(), history: 1 },
+        base: LogBase { position, admitted: Admission::new(), history: 1, membership: None },
         level: FeatureLevel::LATEST,
-        members: Arc::new([]),
+        members: Members::new(Vec::new(), []),
         store: stores[index as usize].freeze(),
         schedule: Schedule::default(),
     })

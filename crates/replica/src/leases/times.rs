@@ -11,9 +11,9 @@ const SLACK_TICKS: i64 = 2;
 const RETRY_TICKS: i64 = 2;
 /// Leases that are looked at in one round.
 const LOOKS_MAX: usize = 2000;
-/// Keys and leases of the revocations that are proposed together; the last one may have more. They take some
-/// milliseconds to apply.
-const COST_MAX: u64 = 2000;
+/// Keys and leases of the revocations that are proposed together; the last one may have more. They take a
+/// millisecond to apply.
+const COST_MAX: u64 = 500;
 
 /// The times of all leases.
 #[derive(Debug, Default)]
@@ -194,7 +194,7 @@ mod tests {
     #[test]
     fn very_many_expire_a_few_at_a_time() {
         let mut times = LeaseTimes::default();
-        (1..=5000).for_each(|id| times.add(LeaseId(id), 20, Some(0)));
+        (1..=1000).for_each(|id| times.add(LeaseId(id), 20, Some(0)));
         let mut rounds = Vec::new();
         loop {
             let expired = times.take_expired(22, |_| Some(1));
@@ -204,6 +204,6 @@ mod tests {
                 break;
             }
         }
-        assert_eq!(rounds, [1000, 1000, 1000, 1000, 1000, 0]);
+        assert_eq!(rounds, [250, 250, 250, 250, 0]);
     }
 }

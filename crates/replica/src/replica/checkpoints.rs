@@ -92,7 +92,7 @@ impl Checkpoints {
 impl Replica {
     /// Freezes the state for a checkpoint, if one is due after the entry that was just applied.
     pub(super) fn freeze(&mut self) {
-        if let Some(state) = self.state.freeze(self.checkpoint_bytes, &self.node) {
+        if let Some(state) = self.state.freeze(self.limits.checkpoint_bytes, &self.node) {
             self.checkpoints.frozen = Some(state);
             self.checkpoints.log_bytes = 0;
         }
@@ -103,7 +103,7 @@ impl Replica {
     /// somebody has to say it in the log.
     pub(super) fn ask_for_checkpoint(&mut self) {
         let applied = self.state.applied();
-        let log_bytes_max = self.checkpoint_bytes.saturating_mul(3) / 2;
+        let log_bytes_max = self.limits.checkpoint_bytes.saturating_mul(3) / 2;
         let is_due = self.checkpoints.log_bytes > log_bytes_max.max(LOG_BYTES_MIN);
         if is_due
             && self.state.feature_level() >= FeatureLevel::REQUESTED_CHECKPOINTS
@@ -136,7 +136,7 @@ impl Replica {
             && ((*last).min(end.index)..=durable).contains(&applied)
         {
             *is_writing = true;
-            *from = self.now + REPAIR_RETRY_ELECTIONS * self.election_ticks_max;
+            *from = self.now + REPAIR_RETRY_ELECTIONS * self.limits.election_ticks_max;
             let state = self.state.freeze_now(&self.node);
             outbox.checkpoints.push(CheckpointWork::Repair(state, damage.clone()));
             return;
@@ -178,7 +178,7 @@ impl Replica {
                 self.on_state_digest(self.id, digest, outbox);
             }
             CheckpointEvent::Wants { chunk, is_damaged } => {
-                let until = self.now + self.election_ticks_max;
+                let until = self.now + self.limits.election_ticks_max;
                 let source = self.checkpoints.catch_up.want(chunk, is_damaged, until);
                 let request = PeerMessage::ChunkRequest(chunk);
                 outbox.peers.extend(source.map(|source| (source, request)));
@@ -192,7 +192,7 @@ impl Replica {
                 self.checkpoints.is_writing = false;
                 if self.checkpoints.catch_up.is_receiving() {
                     self.checkpoints.catch_up.end();
-                    self.checkpoints.offers_from = self.now + self.election_ticks_max;
+                    self.checkpoints.offers_from = self.now + self.limits.election_ticks_max;
                 }
             }
         }
@@ -236,10 +236,10 @@ impl Replica {
         for fetch in std::mem::take(&mut self.checkpoints.fetched_nothing) {
             self.node.fetched(fetch, Vec::new());
         }
-        if self.now.is_multiple_of(self.election_ticks_max / 4 + 1)
+        if self.now.is_multiple_of(self.limits.election_ticks_max / 4 + 1)
             && let Some(&newest) = self.checkpoints.recent.back()
         {
-            let (now, until) = (self.now, self.now + 2 * self.election_ticks_max);
+            let (now, until) = (self.now, self.now + 2 * self.limits.election_ticks_max);
             for peer in self.node.peers_without_base() {
                 // Others may send it all of the checkpoint; what follows comes from here.
                 let receiver = self.checkpoints.receivers.entry(peer).or_default();
@@ -248,7 +248,7 @@ impl Replica {
                 outbox.peers.push((peer, PeerMessage::Offer(newest)));
             }
         }
-        let until = self.now + self.election_ticks_max;
+        let until = self.now + self.limits.election_ticks_max;
         if let Some((source, chunk)) = self.checkpoints.catch_up.retry(self.now, until) {
             outbox.peers.push((source, PeerMessage::ChunkRequest(chunk)));
         }
@@ -269,7 +269,7 @@ impl Replica {
     }
 
     pub(super) fn on_chunk_request(&mut self, from: NodeId, chunk: ChunkId, outbox: &mut Outbox) {
-        let until = self.now + 2 * self.election_ticks_max;
+        let until = self.now + 2 * self.limits.election_ticks_max;
         self.checkpoints.receivers.insert(from, (chunk.checkpoint, until));
         outbox.chunks.push((from, chunk));
     }
@@ -291,12 +291,12 @@ impl Replica {
         }
         let replaced = std::mem::replace(&mut self.state, state);
         outbox.checkpoints.push(CheckpointWork::Discard(Box::new(replaced)));
-        self.state.set_cost_limits(self.cost_limits);
+        self.state.set_cost_limits(self.limits.cost_limits);
         self.supported_levels.check(self.state.feature_level());
         self.committed.clear();
         self.checkpoints.frozen = None;
         self.checkpoints.note(index);
-        self.checkpoints.offers_from = self.now + self.election_ticks_max;
+        self.checkpoints.offers_from = self.now + self.limits.election_ticks_max;
         self.members_changed = true;
         self.take_leases();
         // What they were may be among the entries that this member will never see.

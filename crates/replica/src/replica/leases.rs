@@ -15,8 +15,9 @@ use proto::etcdserverpb::LeaseRevokeRequest;
 use raft::{NodeId, Status, Term};
 use store::LeaseId;
 
-/// Leases and keys that are revoked in a tick, for they have expired: some 20 ms of work, in 25 ms.
-const COST_PER_TICK: u64 = 10_000;
+/// Leases and keys that are revoked in a tick, for they have expired: some 4 ms of work, in 25 ms. Others want to be
+/// served meanwhile.
+const COST_PER_TICK: u64 = 2000;
 
 impl Replica {
     /// Takes the leases of a state that came from a disk. When they were renewed this member has forgotten.
@@ -55,6 +56,24 @@ impl Replica {
         self.leases.led_at = Some(self.now);
     }
 
+    /// Begins anew if another member leads, or in another term. A leader does so before it proposes anything, for it
+    /// notes the revocations among that.
+    pub(super) fn on_lease_leader(&mut self, leader: Option<NodeId>, term: Term) {
+        if self.leases.leadership == (leader, term) {
+            return;
+        }
+        self.leases.leadership = (leader, term);
+        self.leases.held.clear();
+        self.leases.revoking.clear();
+        self.leases.expiring.clear();
+        self.leases.led_since = self.now;
+        self.leases.more = false;
+        // All tell a new leader, then it tells all.
+        let leads = leader == Some(self.id);
+        let sources = if leads { self.peers() } else { leader.into_iter().collect() };
+        self.leases.knowledge.ask(sources);
+    }
+
     /// Notes the leases that entries revoke which this leader is about to propose.
     pub(super) fn note_revocations(&mut self, entries: &[Bytes]) {
         self.leases.revoking.extend(entries.iter().filter_map(revoked_lease));
@@ -62,6 +81,7 @@ impl Replica {
 
     /// Answers those who waited too long.
     pub(super) fn tick_leases(&mut self, outbox: &mut Outbox) {
+        self.leases.revoked = self.leases.revoked.saturating_sub(COST_PER_TICK);
         self.leases.renewals.tick();
         let has_leader = self.status().leader.is_some();
         for request in self.leases.renewals.take_expired(self.now) {
@@ -73,22 +93,7 @@ impl Replica {
     /// Does what is due: asks others what they know, renews leases of this member's clients, has expired ones revoked.
     pub(super) fn tend_leases(&mut self, outbox: &mut Outbox) {
         let Status { leader, term, .. } = self.status();
-        if self.state.feature_level() < FeatureLevel::LEASES {
-            return;
-        }
-        if self.leases.leadership != (leader, term) {
-            self.leases.leadership = (leader, term);
-            self.leases.held.clear();
-            self.leases.revoking.clear();
-            self.leases.expiring.clear();
-            self.leases.led_since = self.now;
-            self.leases.more = false;
-            // All tell a new leader, then it tells all.
-            let leads = leader == Some(self.id);
-            let sources = if leads { self.peers() } else { leader.into_iter().collect() };
-            self.leases.knowledge.ask(sources);
-        }
-        if leader.is_none() {
+        if leader.is_none() || self.state.feature_level() < FeatureLevel::LEASES {
             return;
         }
         self.ask_for_ages(term, outbox);
@@ -120,7 +125,7 @@ impl Replica {
                 outbox.peers.push((member, PeerMessage::Renewed(answer)));
             }
         }
-        if self.leases.expiring.is_empty() && self.now >= self.leases.rest_until {
+        if self.leases.expiring.is_empty() && self.leases.revoked < COST_PER_TICK {
             self.revoke_expired();
         }
         // The only member has answered itself, and asked for the next ones.
@@ -133,7 +138,7 @@ impl Replica {
         // Where there is no lease there is nothing to know.
         let knows_all = self.leases.times.is_empty()
             || knowledge.has_quorum(self.id, &membership(&self.state.members()));
-        if !knows_all && !knowledge.is_over(self.now, self.election_ticks_max) {
+        if !knows_all && !knowledge.is_over(self.now, self.limits.election_ticks_max) {
             return false;
         }
         (knowledge.is_ready, knowledge.knows_all) = (true, true);
@@ -160,7 +165,7 @@ impl Replica {
         };
         let entries = expired.leases.iter().map(revoke).collect();
         if self.node.propose(entries).is_ok() {
-            self.leases.rest_until = self.now + expired.cost / COST_PER_TICK;
+            self.leases.revoked += expired.cost;
             self.leases.revoking.extend(&expired.leases);
             self.leases.expiring.extend(expired.leases);
         }

@@ -30,6 +30,8 @@ pub struct Envelope {
 }
 
 pub struct Cluster {
+    /// The members with which the cluster began.
+    pub first: Vec<NodeId>,
     pub slots: BTreeMap<NodeId, Slot>,
     pub network: Vec<Envelope>,
     /// Messages of these pairs are lost.
@@ -90,6 +92,7 @@ pub fn id(number: u64) -> NodeId {
 impl Cluster {
     pub fn new(size: u64, seed: u64) -> Cluster {
         let mut cluster = Cluster {
+            first: (1..=size).map(id).collect(),
             slots: BTreeMap::new(),
             network: Vec::new(),
             cut: Vec::new(),
@@ -122,7 +125,6 @@ impl Cluster {
 
     pub fn config(&mut self, member: NodeId) -> Config {
         self.lives += 1;
-        let voters: Vec<NodeId> = self.slots.keys().copied().collect();
         let raft = raft::Config {
             id: member,
             election_ticks: 10,
@@ -134,7 +136,7 @@ impl Cluster {
             inflight_bytes_max: 1 << 20,
             tail_bytes_max: 600,
         };
-        let members = voters.iter().map(|id| Member {
+        let members = self.first.iter().map(|id| Member {
             id: *id,
             name: String::new(),
             peer_urls: vec![format!("http://peer-{id}")],
@@ -216,7 +218,9 @@ impl Cluster {
 
     /// One round at one member. ReadState first, then answers, as a driver must.
     pub fn round(&mut self, member: NodeId, inputs: Vec<Input>) {
-        let Some(life) = &mut self.slots.get_mut(&member).unwrap().life else { return };
+        // A member that was added need not be there yet.
+        let life = self.slots.get_mut(&member).and_then(|slot| slot.life.as_mut());
+        let Some(life) = life else { return };
         let mut outbox = Outbox::default();
         life.replica.handle(inputs, &mut outbox);
         outbox.persists.into_iter().for_each(|persist| life.writer.push(persist));

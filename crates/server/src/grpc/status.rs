@@ -56,6 +56,7 @@ pub fn failed(reply: &Reply, kind: Access) -> Status {
         }
         Reply::Applied { .. }
         | Reply::AttributesSet
+        | Reply::MembersChanged(_)
         | Reply::Readable
         | Reply::LeaseRenewed { .. }
         | Reply::LeaseTimeToLive { .. }

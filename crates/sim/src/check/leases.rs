@@ -16,6 +16,8 @@ pub struct LeaseRecords {
     pub operations: Vec<Operation>,
     /// Whether a lease expired that was last renewed under an earlier leader.
     pub outlived_leader: bool,
+    /// The latest term that was led, and since when.
+    led: (Term, Micros),
     shortest: u64,
 }
 
@@ -33,6 +35,10 @@ struct LeaseRecord {
     renewed_in: Term,
     /// When its expiry was proposed, once that is committed.
     expired: Option<Micros>,
+    /// The term in which that was proposed.
+    expired_in: Term,
+    /// The time until which it lives at least, as the leader of this term told somebody.
+    told: (Term, Micros),
     /// Whether its holder has asked for the revocation.
     is_given_up: bool,
 }
@@ -42,6 +48,13 @@ impl LeaseRecords {
     /// fast.
     pub fn new(shortest: u64) -> LeaseRecords {
         LeaseRecords { shortest, ..LeaseRecords::default() }
+    }
+
+    /// Notes that a member leads.
+    pub fn note_leader(&mut self, term: Term, now: Micros) {
+        if term > self.led.0 {
+            self.led = (term, now);
+        }
     }
 
     /// Notes that an entry which revokes a lease is in a log for the first time.
@@ -68,6 +81,7 @@ impl LeaseRecords {
                 let record = self.leases.entry(*id).or_default();
                 record.gone = Some(now);
                 record.expired = self.proposed.get(&at).copied().filter(|_| !record.is_given_up);
+                record.expired_in = at.term;
                 self.outlived_leader |= record.expired.is_some() && record.renewed_in < at.term;
                 self.check_age(*id);
             }
@@ -101,12 +115,28 @@ impl LeaseRecords {
         self.check_age(lease);
     }
 
-    /// Checks that a lease did not expire before its time since the last renewal was over.
+    /// Notes that somebody who asked at this time was told how many milliseconds a lease has left.
+    pub fn note_remaining(&mut self, lease: LeaseId, remaining: i64, asked: Micros) {
+        let (term, since) = self.led;
+        // A later leader may not know of a renewal that no quorum has noted. With no time left it may be revoked already.
+        if asked > since && remaining > 0 {
+            let until = asked + remaining.unsigned_abs() * self.shortest;
+            let record = self.leases.entry(lease).or_default();
+            record.told = record.told.max((term, until));
+            self.check_age(lease);
+        }
+    }
+
+    /// Checks that a lease did not expire before its time since the last renewal was over, nor earlier than was told.
     fn check_age(&self, lease: LeaseId) {
         let record = &self.leases[&lease];
         let lives = record.ttl as u64 * SECOND / 1000 * self.shortest;
         let is_early = record.expired.is_some_and(|expired| expired < record.renewed + lives);
         assert!(!is_early, "{lease:?} expires early: {record:?}");
+        let (term, until) = record.told;
+        let is_early =
+            record.expired.is_some_and(|expired| term == record.expired_in && expired < until);
+        assert!(!is_early, "{lease:?} expires earlier than was told: {record:?}");
     }
 
     /// Checks that a lease may have existed after this time.

@@ -40,10 +40,11 @@ use crate::node::expected_log::{LogState, Logged, Write};
 use crate::node::machine::Machine;
 use crate::scenario::{Micros, Scenario};
 use bytes::Bytes;
-use proto::log::MemberAttributes;
+use proto::log::member_change::Change;
+use proto::log::{MemberAttributes, MemberChange};
 use raft::{
-    Body, Entry, EntryKind, HardState, Index, Message, NodeId, Position, RoleName, Status, Term,
-    decode_admission,
+    Body, Entry, EntryKind, HardState, Index, Membership, Message, NodeId, Position, RoleName,
+    Status, Term, decode_admission, decode_membership,
 };
 use replica::{Header, Origin, RequestKind, StateDigest};
 use std::collections::{BTreeMap, BTreeSet};
@@ -60,6 +61,10 @@ pub struct Oracle {
     pub(crate) prefixes: BTreeMap<Position, Digest>,
     /// The committed entries.
     pub(crate) committed: Vec<Logged>,
+    /// The members of the cluster, as entries in any log name them. The origin stands for the first ones.
+    memberships: BTreeMap<Position, Membership>,
+    /// The ids of members that were removed.
+    removed: BTreeSet<u64>,
     /// The members that it admits.
     pub(crate) admitted: BTreeSet<NodeId>,
     /// The term of whoever first knew so: no earlier than that in which it was committed.
@@ -114,6 +119,11 @@ impl Oracle {
             campaigns: BTreeSet::from([Term(0)]),
             prefixes: BTreeMap::new(),
             committed: Vec::new(),
+            memberships: BTreeMap::from([(
+                Position::ORIGIN,
+                Membership::new((1..=scenario.size).map(NodeId)),
+            )]),
+            removed: BTreeSet::new(),
             admitted: BTreeSet::new(),
             committed_by: Vec::new(),
             states: Vec::new(),
@@ -162,6 +172,10 @@ impl Oracle {
             let known = *self.prefixes.entry(entry.at).or_insert_with(|| {
                 if is_revocation(entry) {
                     self.leases.note_proposed(entry.at, self.now);
+                }
+                if entry.kind == EntryKind::Membership {
+                    let membership = decode_membership(&entry.payload).expect("members write it");
+                    self.memberships.insert(entry.at, membership);
                 }
                 *prefix
             });
@@ -271,6 +285,7 @@ impl Oracle {
     fn note_leader(&mut self, machine: &Machine, status: Status, marks: &mut Marks) {
         let (id, term) = (status.id, status.term);
         let known = *self.leaders.entry(term).or_insert(id);
+        self.leases.note_leader(term, self.now);
         assert!(known == id, "n{known} and n{id} both lead term {term}");
         let log = &machine.expected_log.memory;
         // Somebody whose vote for itself reached its disk late may lead a term long after others
@@ -312,7 +327,7 @@ impl Oracle {
                     status.term
                 );
             }
-            self.commit(machines, status, logged.clone());
+            self.commit(machines, status, log, logged.clone());
         }
         assert!(
             log.prefix(commit) == self.prefix(commit),
@@ -322,17 +337,21 @@ impl Oracle {
     }
 
     /// Notes that an entry is committed, and checks that a quorum has it on disk.
-    fn commit(&mut self, machines: &[Machine], by: Status, logged: Logged) {
+    fn commit(&mut self, machines: &[Machine], by: Status, log: &LogState, logged: Logged) {
         let id = by.id;
         let at = logged.entry.at;
         // What is on a disk that was taken away is there when it is put back.
         let counts = |id| self.admitted.is_empty() || self.admitted.contains(&id);
         let has = |machine: &&Machine| counts(machine.id) && machine.keeps(&logged);
-        let holders = machines.iter().filter(has).count();
+        let holders: BTreeSet<NodeId> =
+            machines.iter().filter(has).map(|machine| machine.id).collect();
+        // It may have been committed before a later entry named others.
+        let named = self.memberships.iter().filter(|(named_at, _)| log.holds(**named_at));
+        let (before, later): (Vec<_>, Vec<_>) = named.partition(|(named_at, _)| **named_at <= at);
+        let mut counted = before.last().into_iter().chain(&later).map(|(_, members)| *members);
         assert!(
-            holders > machines.len() / 2,
-            "n{id} counts {at} as committed; of {} disks {holders} have it and count",
-            machines.len()
+            counted.any(|members| members.is_quorum(|id| holders.contains(&id))),
+            "n{id} counts {at} as committed; only {holders:?} have it on disk and count"
         );
         if logged.entry.kind == EntryKind::Admission {
             let admission = decode_admission(&logged.entry.payload);
@@ -356,8 +375,19 @@ impl Oracle {
             let publish: MemberAttributes =
                 prost::Message::decode(body).expect("members publish messages");
             let id = NodeId(publish.member_id);
-            self.names.insert(id, publish);
+            if !self.removed.contains(&id.0) {
+                self.names.insert(id, publish);
+            }
             *self.unanswered_names.entry(id).or_default() += 1;
+            return;
+        }
+        if kind == RequestKind::MemberChange {
+            let MemberChange { member_id, change } =
+                prost::Message::decode(body).expect("clients send messages");
+            if let Some(Change::Remove(_)) = change {
+                self.removed.insert(member_id);
+                self.names.remove(&NodeId(member_id));
+            }
             return;
         }
         // It says something about the log, and changes no key.
@@ -498,6 +528,11 @@ impl Oracle {
             }
         }
         makers
+    }
+
+    /// Returns whether a member was removed from the cluster.
+    pub fn has_removed(&self, id: NodeId) -> bool {
+        self.removed.contains(&id.0)
     }
 
     /// Returns a member's last status in this process.

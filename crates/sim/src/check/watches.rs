@@ -4,16 +4,21 @@
 //! |---|---|
 //! | a watcher gets the committed changes of its keys from its start on: all, once, in order, and no others | `take_events` |
 //! | all changes of one revision come together: in one message, or in marked fragments if the client wants these | `take`, `take_events` |
+//! | a message ends with the revision that makes it long enough | `take_events` |
+//! | long messages come in pieces, if the client wants that | `take` |
 //! | an event is the change, with the previous version if the client wants that and it was not compacted | `check_event` |
 //! | a progress response comes after everything up to its revision; no response names an earlier one than the last | `take_events`, `take_progress` |
 //! | a progress request is answered when all watchers have begun, and everything until then was sent | `note_rest` |
 //! | it has one answer, and nobody hears of all watchers unasked | `take` |
 //! | a watcher that wants that is told of its progress now and then, if it got nothing since the last time | `note_rest` |
+//! | nobody else is told of progress unasked | `take` |
+//! | a member gives no id to two watchers of a stream, one after the other | `add` |
 //! | a watcher is cancelled only if the member lacks a change that it may need, and hears the compacted revision | `check_cancelled` |
 //! | a member that has nothing more to say has said everything | `note_rest` |
 //! | a watcher goes on elsewhere from the revision after the last one that it heard of | `Watched::resume` |
 
 use crate::scenario::Micros;
+use prost::Message;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::watch_create_request::FilterType;
 use proto::mvccpb::{self, event::EventType};
@@ -29,6 +34,8 @@ pub const ALL_WATCHERS: i64 = -1;
 pub struct WatchedStream {
     /// Watchers by their ids.
     pub watchers: BTreeMap<i64, Watched>,
+    /// The last id that the member chose.
+    last_chosen: Option<i64>,
     /// The watcher whose next fragment must come before anything else.
     fragmented: Option<i64>,
     /// The revision at which the client asked for progress, if there may be an answer.
@@ -53,6 +60,8 @@ pub struct Watched {
     began_compacted: bool,
     /// Whether it got events since it was last its turn to be told of its progress.
     has_heard: bool,
+    /// Whether it may be told of its progress: its turn came, and it had got nothing since the last time.
+    may_be_notified: bool,
     /// The revision at which it must be told of its progress.
     notified_at: Option<i64>,
     /// Events of fragments whose last one is to come.
@@ -67,6 +76,10 @@ pub struct Source<'a> {
     pub model: &'a Model,
     /// Changes before this revision were removed before the member had looked for whom they are.
     pub overlooked: i64,
+    /// The length from which a message of several events is taken apart for who wants that.
+    pub fragment_bytes: usize,
+    /// Bytes of events after which a message is complete, at the end of a revision.
+    pub response_bytes: usize,
 }
 
 /// The news in a message for its client.
@@ -93,6 +106,8 @@ impl Watched {
             sent: received,
             began_compacted,
             has_heard: false,
+            // It may be created while the others of its stream are told.
+            may_be_notified: true,
             notified_at: None,
             fragments: Vec::new(),
         }
@@ -156,6 +171,11 @@ impl WatchedStream {
             let one = self.watchers.remove(&watch_id).expect("it was there just now");
             return News::Cancelled(Box::new(one));
         }
+        let is_long = message.events.len() > 1 && message.encoded_len() >= source.fragment_bytes;
+        assert!(
+            !one.request.fragment || !is_long,
+            "n{id} sends watcher {watch_id} a long message in one piece"
+        );
         if message.fragment {
             assert!(one.request.fragment, "n{id} splits a revision for watcher {watch_id}");
             one.fragments.extend(message.events);
@@ -165,6 +185,8 @@ impl WatchedStream {
         events.extend(message.events);
         if events.is_empty() {
             one.notified_at = None;
+            let is_wanted = one.request.progress_notify && std::mem::take(&mut one.may_be_notified);
+            assert!(is_wanted, "n{id} tells watcher {watch_id} of its progress, unasked");
             one.take_progress(revision, source);
         } else {
             one.take_events(&events, revision, source);
@@ -178,6 +200,11 @@ impl WatchedStream {
         // If it begins later there is no answer, nor if there was no watcher when it was the request's turn.
         let has_begun = one.request.start_revision <= view.revision().0;
         self.is_answer_due &= has_begun && !self.watchers.is_empty();
+        if one.request.watch_id == 0 {
+            // What was on its way for an earlier watcher would be taken for the new one's.
+            let before = self.last_chosen.replace(watch_id);
+            assert!(before < Some(watch_id), "the id {watch_id} is chosen after {before:?}");
+        }
         let before = self.watchers.insert(watch_id, one);
         assert!(before.is_none(), "two watchers of a stream have the id {watch_id}");
     }
@@ -197,7 +224,14 @@ impl WatchedStream {
             let was_quiet = !std::mem::take(&mut one.has_heard);
             let must_hear = is_at_rest && was_quiet && one.request.start_revision <= revision;
             one.notified_at = must_hear.then_some(revision);
+            one.may_be_notified |= was_quiet;
         }
+    }
+
+    /// Returns whether a watcher was not sent all changes in a member's state.
+    pub fn lacks_something(&self, source: &Source<'_>) -> bool {
+        let revision = source.view.revision().0;
+        self.watchers.values().any(|one| one.missing(source.model, revision).next().is_some())
     }
 
     /// Notes that a member has looked at all changes in its state, and has nothing to say on this stream.
@@ -231,6 +265,13 @@ impl Watched {
                 None => panic!("n{id} tells a watcher up to {revision} too much: {event:?}"),
             }
         }
+        let of = |event: &mvccpb::Event| event.kv.as_ref().map(|kv| kv.mod_revision);
+        let earlier = events.iter().filter(|event| of(event) < events.last().and_then(of));
+        let bytes: usize = earlier.map(Message::encoded_len).sum();
+        assert!(
+            bytes < source.response_bytes,
+            "n{id} has a message of {bytes} bytes, and goes on with another revision"
+        );
         let next = missing.next();
         assert!(next.is_none(), "n{id} tells a watcher all up to {revision}, but not {next:?}");
         drop(missing);
@@ -281,7 +322,7 @@ impl Watched {
 
     /// Checks that a watcher could not go on: the next change is not there any more, or it began too early.
     fn check_cancelled(&self, message: &pb::WatchResponse, source: &Source<'_>) {
-        let Source { member: id, model, view, overlooked } = *source;
+        let Source { member: id, model, view, overlooked, .. } = *source;
         let (next, compacted) = (Revision(self.sent + 1), view.compacted());
         assert!(
             message.compact_revision == compacted && next.0 < compacted,

@@ -98,14 +98,19 @@ impl Cluster {
     }
 
     /// Checks that a request that was sent at this time is not old without an excuse: a late disturbance,
-    /// a member that had to replay its log, or one that lost its disk and takes no part.
+    /// a member that had to replay its log, one that lost its disk or was removed and takes no part, or a write that was lost on its way.
     pub(crate) fn check_quiet(
         &self,
         member: Option<NodeId>,
         asked: Micros,
         what: impl Fn() -> String,
     ) {
-        if member.is_some_and(|id| self.nodes.machines[id.0 as usize - 1].is_forgetful()) {
+        let is_forgetful = |id: NodeId| self.nodes.machines[id.0 as usize - 1].is_forgetful();
+        if member.is_some_and(|id| is_forgetful(id) || self.oracle.has_removed(id)) {
+            return;
+        }
+        let mut lost = self.requests.lost_forwards.iter();
+        if lost.any(|((by, _), lost)| Some(*by) == member && *lost >= asked) {
             return;
         }
         let replayed = member.map_or(0, |id| self.replayed_at(id));

@@ -88,6 +88,9 @@ impl Cluster {
         }
         let later = 1 + self.leasing.rng.around(SECOND / 2);
         self.events.add(later, Event::Lease(client));
+        if self.leasing.rng.one_in(8) {
+            self.give_up_lease_request(client);
+        }
         let member = NodeId(1 + self.leasing.rng.below(self.scenario.size));
         // As the server does: it refuses what needs leases while a member knows none.
         let takes = |process: &Process| {
@@ -132,6 +135,19 @@ impl Cluster {
         self.push(member, Input::Propose { request, proposal });
     }
 
+    /// Has a client wait no longer for an answer about its lease, if it does.
+    fn give_up_lease_request(&mut self, client: usize) {
+        let Some(lease) = self.leasing.holders[client] else { return };
+        let waits =
+            |asked: &PendingRequest| matches!(asked.what, Purpose::Lease(of, _) if of == lease);
+        let found = self.requests.pending.iter_mut().find(|(_, asked)| waits(asked));
+        if let Some((&request, asked)) = found {
+            asked.what = Purpose::Cancelled;
+            let member = asked.member;
+            self.push(member, Input::Cancel(request));
+        }
+    }
+
     /// Checks the answers of a turn, when it is known what is committed.
     pub(crate) fn check_lease_answers(&mut self) {
         let term = self.oracle.leader().map_or(Term(0), |(term, _)| term);
@@ -155,6 +171,7 @@ impl Cluster {
                     leases.check_exists(lease, asked);
                     let max = TTL_MAX.cast_signed() * 1000;
                     assert!((0..=max).contains(&remaining), "{lease:?} lives for {remaining} ms");
+                    leases.note_remaining(lease, remaining, asked);
                 }
                 Reply::LeaseRenewed { .. }
                 | Reply::LeaseTimeToLive { remaining: None }

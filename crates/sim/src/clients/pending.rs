@@ -3,7 +3,7 @@
 use crate::clients::leasing::LeaseRequest;
 use crate::scenario::Micros;
 use raft::{Index, NodeId};
-use replica::RequestId;
+use replica::{Reply, RequestId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use store::LeaseId;
@@ -24,6 +24,11 @@ pub struct Requests {
     /// Members that are asked for a read while they receive a checkpoint. Nobody gives that up, so it must be served
     /// when the member has caught up.
     pub asked_if_they_lag: Vec<NodeId>,
+    /// When a write that a member forwarded to another one, or its refusal, was last lost, by these two, if they are
+    /// connected as before. Nobody sends it again: real connections lose nothing as long as they last.
+    pub lost_forwards: BTreeMap<(NodeId, NodeId), Micros>,
+    /// The answer to the last request for other members.
+    pub member_change: Option<Reply>,
 }
 
 /// A request without an answer, and who waits for it.
@@ -49,6 +54,8 @@ pub(crate) enum Purpose {
     Lease(LeaseId, LeaseRequest),
     /// The member's own name to be known.
     SetAttributes,
+    /// Other members.
+    MemberChange,
     /// Leadership to move.
     Transfer,
     /// Leadership to move before the member stops.

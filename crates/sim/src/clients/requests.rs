@@ -121,6 +121,10 @@ impl Cluster {
         if what == Purpose::HandOver {
             self.on_transferred(id, matches!(reply, Reply::Transferred(_)));
         }
+        if what == Purpose::MemberChange {
+            self.requests.member_change = Some(reply);
+            return;
+        }
         if let Purpose::Lease(lease, what) = what {
             return self.leasing.answers.push((lease, what, asked.at, reply));
         }

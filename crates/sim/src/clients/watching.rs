@@ -67,6 +67,13 @@ impl WatchingClients {
             stream.is_waiting = false;
         }
     }
+
+    /// Returns whether a member has something to do on the stream of any client but this one.
+    pub fn has_work_except(&self, member: NodeId, client: usize) -> bool {
+        let clients = self.clients.iter().enumerate().filter(|(number, _)| *number != client);
+        let mut streams = clients.filter_map(|(_, one)| one.stream);
+        streams.any(|stream| stream.member == member && !stream.is_waiting)
+    }
 }
 
 impl WatchingClient {
@@ -113,20 +120,41 @@ impl WatchingClient {
         hub.handle(stream.id, pb::WatchRequest { request_union: Some(request) }, now)
     }
 
-    /// Creates a watcher on the open stream.
+    /// Creates a watcher on the open stream. Returns whether the id that the client chose is taken: it tries again
+    /// without one.
     fn create(
         &mut self,
         request: pb::WatchCreateRequest,
         since: Micros,
         hub: &mut Hub,
         now: &Now<'_>,
-    ) {
+    ) -> bool {
         let answer = self.ask(RequestUnion::CreateRequest(request.clone()), hub, now);
         let Some(answer) = answer else { panic!("{request:?} has no answer") };
+        if request.watch_id != 0 && self.watched.watchers.contains_key(&request.watch_id) {
+            check_refused(&request, &answer);
+            self.wanted.push(pb::WatchCreateRequest { watch_id: 0, ..request });
+            return true;
+        }
         assert!(answer.created && !answer.canceled, "{request:?} is answered with {answer:?}");
         // Clients count from there if they ask for no revision.
         assert!(answer.header == Some(now.header), "{request:?} is answered with {answer:?}");
         self.watched.add(answer.watch_id, Watched::new(request, since, now.view), now.view);
+        false
+    }
+
+    /// Asks for what must be refused or left alone: to cancel a watcher that is not there, and for two that cannot be.
+    fn ask_in_vain(&mut self, request: pb::WatchCreateRequest, hub: &mut Hub, now: &Now<'_>) {
+        let cancel = pb::WatchCancelRequest { watch_id: i64::MAX };
+        let answer = self.ask(RequestUnion::CancelRequest(cancel), hub, now);
+        assert!(answer.is_none(), "nobody is cancelled, and the answer is {answer:?}");
+        let (key, range_end) = (Bytes::from_static(b"b"), Bytes::from_static(b"a"));
+        let negative = pb::WatchCreateRequest { start_revision: -1, ..request.clone() };
+        let empty = pb::WatchCreateRequest { key, range_end, ..request };
+        for request in [negative, empty] {
+            let answer = self.ask(RequestUnion::CreateRequest(request.clone()), hub, now);
+            check_refused(&request, &answer.unwrap_or_default());
+        }
     }
 
     /// Loses the stream, and all responses on their way but the first few.
@@ -140,8 +168,19 @@ impl WatchingClient {
     }
 }
 
+/// Checks that this answer creates no watcher, and says why.
+fn check_refused(request: &pb::WatchCreateRequest, answer: &pb::WatchResponse) {
+    let is_refused = answer.created && answer.canceled && answer.watch_id == ALL_WATCHERS;
+    assert!(
+        is_refused && !answer.cancel_reason.is_empty(),
+        "{request:?} cannot be served, and is answered with {answer:?}"
+    );
+}
+
 /// Draws a request for a watcher: of one key, some or all, from the past, from now on or from the future on.
 fn invent(rng: &mut Rng, keys: u64, view: &View) -> pb::WatchCreateRequest {
+    // Drawn apart, as it came later.
+    let mut id = rng.fork(1);
     let key = Bytes::from(format!("k{}", rng.below(keys)));
     let (key, range_end) = match rng.below(5) {
         0 => (Bytes::from_static(b"\0"), Bytes::from_static(b"\0")),
@@ -164,7 +203,7 @@ fn invent(rng: &mut Rng, keys: u64, view: &View) -> pb::WatchCreateRequest {
         filters: if rng.one_in(6) { vec![rng.below(2) as i32] } else { Vec::new() },
         prev_kv: rng.one_in(2),
         fragment: rng.one_in(2),
-        watch_id: 0,
+        watch_id: if id.one_in(3) { id.between(1, 3) as i64 } else { 0 },
     }
 }
 
@@ -232,7 +271,9 @@ impl Cluster {
                 let pb::WatchCreateRequest { key, range_end, start_revision, .. } = &request;
                 format!("w{client} -> n{member} watch {key:?}..{range_end:?} from {start_revision}")
             });
-            one.create(request, at, &mut process.watching.hub, &now(&process.published.view));
+            let now = now(&process.published.view);
+            let is_taken = one.create(request, at, &mut process.watching.hub, &now);
+            self.marks.sometimes(Mark::WatchIdTaken, is_taken);
         }
     }
 
@@ -278,6 +319,7 @@ impl Cluster {
                 }
                 one.lose_stream(rng);
             }
+            10 | 11 => one.ask_in_vain(invent(&mut rng.fork(2), *keys, now.view), hub, &now),
             _ => {}
         }
     }

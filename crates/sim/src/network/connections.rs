@@ -3,8 +3,9 @@
 use crate::cluster::{Cluster, Event, Sent};
 use crate::marks::Mark;
 use crate::network::links::Link;
+use crate::node::start::FEATURE_LEVEL;
 use raft::NodeId;
-use replica::{FeatureLevel, Input};
+use replica::Input;
 use std::sync::Arc;
 
 impl Cluster {
@@ -64,7 +65,7 @@ impl Cluster {
     pub(crate) fn tell_connected(&mut self, id: NodeId, peer: NodeId) {
         if self.machine(id).process.as_mut().is_some_and(|process| process.unheard.remove(&peer)) {
             self.push(id, Input::Connected(peer));
-            self.push(id, Input::Supports(peer, FeatureLevel::LATEST));
+            self.push(id, Input::Supports(peer, FEATURE_LEVEL));
         }
     }
 
@@ -83,6 +84,7 @@ impl Cluster {
     /// Opens a new stream to a peer.
     pub(crate) fn open_stream(&mut self, id: NodeId, peer: NodeId) {
         let (number, now) = (self.network.next_stream(), self.events.now());
+        self.requests.lost_forwards.remove(&(id, peer));
         if let Some(process) = &mut self.machine(id).process {
             process.streams.open(peer, number, now);
         }

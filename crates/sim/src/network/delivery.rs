@@ -99,9 +99,22 @@ impl Cluster {
         if in_time.is_none() {
             self.disturb_until(arrivals.first().copied().unwrap_or(now));
         }
+        if arrivals.is_empty() {
+            self.note_lost((from, to), &message);
+        }
         for at in arrivals {
             self.events.add_at(at, Event::Arrive((from, to), sent, Box::new(message.clone())));
         }
+    }
+
+    /// Notes a message that is lost, though its connection stays.
+    fn note_lost(&mut self, (from, to): Link, message: &PeerMessage) {
+        let by_and_to = match message {
+            PeerMessage::Forward { .. } => (from, to),
+            PeerMessage::Refused { .. } => (to, from),
+            _ => return,
+        };
+        self.requests.lost_forwards.insert(by_and_to, self.events.now());
     }
 
     fn sent_now(&self, from: NodeId, to: NodeId) -> Sent {
@@ -154,6 +167,8 @@ impl Cluster {
             }
             self.tell_connected(to, from);
             self.push(to, Input::Peer(from, message));
+        } else if self.network.is_cut(link) {
+            self.note_lost(link, &message);
         }
     }
 }

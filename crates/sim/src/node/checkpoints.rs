@@ -7,6 +7,10 @@ use crate::scenario::Micros;
 use raft::NodeId;
 use replica::{CheckpointEvent, CheckpointWork, ChunkId, Input, Storage, StorageError};
 use std::io;
+use wal::{Disk as _, read_checked_file};
+
+/// The end of the names of data files.
+pub(crate) const DATA_SUFFIX: &str = ".data";
 
 impl Cluster {
     /// Gives work to the thread that owns the checkpoints.
@@ -35,7 +39,11 @@ impl Cluster {
     pub(crate) fn on_checkpointed(&mut self, id: NodeId, boot: u64) {
         let (now, until) = (self.events.now(), self.disk_stands_until(id));
         let takes = self.checkpoint_time(id);
-        let Machine { process: Some(process), disk, faulty, .. } = self.machine(id) else { return };
+        let Machine { process: Some(process), disk, faulty, next_checkpoint_fails, .. } =
+            self.machine(id)
+        else {
+            return;
+        };
         if process.boot != boot {
             return;
         }
@@ -44,7 +52,8 @@ impl Cluster {
             return;
         }
         let may_fail = *faulty || disk.has_limited_capacity() || disk.is_damaged();
-        let done = process.work_at_checkpoints();
+        let may_fail = may_fail || *next_checkpoint_fails;
+        let done = process.work_at_checkpoints(next_checkpoint_fails);
         let failed = done.as_ref().err().map(ToString::to_string);
         assert!(
             failed.is_none() || may_fail,
@@ -72,22 +81,45 @@ impl Cluster {
             event => format!("n{id} checkpoint: {event:?} {failed:?}"),
         });
         if let Some(mut event) = event {
-            match &mut event {
-                CheckpointEvent::Diverged(divergence) => self.on_divergence(id, divergence),
-                CheckpointEvent::Received(state) => {
-                    if let Some(process) = &mut self.machine(id).process {
-                        process.installed = Some((state.at().index, now));
-                    }
-                }
-                CheckpointEvent::Wants { .. } => self.note_lag(id),
-                CheckpointEvent::Written(_, state) => {
-                    self.oracle.note_checkpoint(id, state);
-                    self.tell_digest(id, state);
-                }
-                CheckpointEvent::GivenUp => {}
-            }
+            self.note_checkpoint_event(id, &mut event);
             self.push(id, Input::Checkpoints(event));
         }
+    }
+
+    /// Notes what became of work at the checkpoints, before the member hears of it.
+    fn note_checkpoint_event(&mut self, id: NodeId, event: &mut CheckpointEvent) {
+        let now = self.events.now();
+        match event {
+            CheckpointEvent::Diverged(divergence) => self.on_divergence(id, divergence),
+            CheckpointEvent::Received(state) => {
+                *self.activity.received.entry(id).or_default() += 1;
+                self.activity.note_checkpoint(id, state.at().index, false);
+                if let Some(process) = &mut self.machine(id).process {
+                    process.installed = Some((state.at().index, now));
+                }
+            }
+            CheckpointEvent::Wants { chunk, .. } => {
+                self.check_wanted(id, *chunk);
+                self.note_lag(id);
+            }
+            CheckpointEvent::Written(written, state) => {
+                self.activity.note_checkpoint(id, written.at.index, !written.repairs);
+                self.oracle.note_checkpoint(id, state);
+                self.tell_digest(id, state);
+            }
+            CheckpointEvent::GivenUp => {}
+        }
+    }
+
+    /// Checks that a member asks for no file of another one's checkpoint that it has. All may have gigabytes in common.
+    fn check_wanted(&mut self, id: NodeId, chunk: ChunkId) {
+        let Some(file) = chunk.file else { return };
+        let held = self.machine(id).disk.open(&format!("{file:016x}{DATA_SUFFIX}"));
+        // One that is damaged stays until another one takes its place.
+        let is_there = held
+            .and_then(|held| read_checked_file(&held, &mut Vec::new()))
+            .is_ok_and(|content| content.digest == file);
+        assert!(!is_there, "n{id} has a file, and asks for it: {chunk:?}");
     }
 
     /// Has a member look for damage some time.

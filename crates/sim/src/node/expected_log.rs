@@ -117,7 +117,7 @@ impl LogState {
     }
 
     /// Returns whether the log has this entry, or begins after it.
-    fn holds(&self, at: Position) -> bool {
+    pub fn holds(&self, at: Position) -> bool {
         at == Position::ORIGIN || self.get(at.index).is_some_and(|logged| logged.entry.at == at)
     }
 }

@@ -38,6 +38,8 @@ pub struct Machine {
     pub hung_until: Micros,
     /// Whether the last process ended in good order.
     pub stopped: bool,
+    /// There is no room for the next checkpoint that its member writes.
+    pub next_checkpoint_fails: bool,
     /// Harmless damage stays on its disk.
     pub scarred: bool,
     /// Whether the member cannot start until its disk is repaired.
@@ -94,6 +96,7 @@ impl Machine {
             slow_until: 0,
             hung_until: 0,
             stopped: false,
+            next_checkpoint_fails: false,
             scarred: false,
             waits_for_repair: false,
             faulty: false,
@@ -217,7 +220,7 @@ impl Machine {
                 self.disk.schedule_fault(operations, wal::Fault::PowerLoss);
                 // Both threads are at it; one of them is further.
                 if rng.one_in(2) {
-                    let _ = process.work_at_checkpoints();
+                    let _ = process.work_at_checkpoints(&mut false);
                 }
                 if process.writer.is_busy() {
                     let _ = process.writer.finish();

@@ -91,6 +91,15 @@ impl Process {
         !self.queue.is_empty() || self.writer.is_busy()
     }
 
+    /// Returns whether the write under way has nothing but entries, and promises.
+    pub fn writes_only_entries(&self) -> bool {
+        self.current.iter().all(|Write { persist, .. }| {
+            persist.hard_state.is_none()
+                && persist.restart_after.is_none()
+                && !persist.completes_log
+        })
+    }
+
     /// Finishes the write under way.
     ///
     /// # Errors
@@ -130,12 +139,20 @@ impl Process {
 }
 
 impl Process {
-    /// Carries out the next work at the checkpoints, if there is any.
+    /// Carries out the next work at the checkpoints, if there is any. If `write_fails`, there is no room for the next one
+    /// that is written.
     ///
     /// # Errors
     /// The disk's. The member goes on.
-    pub fn work_at_checkpoints(&mut self) -> io::Result<Option<CheckpointEvent>> {
+    pub fn work_at_checkpoints(
+        &mut self,
+        write_fails: &mut bool,
+    ) -> io::Result<Option<CheckpointEvent>> {
         let Some(work) = self.checkpoint_work.pop_front() else { return Ok(None) };
+        let is_written = matches!(work, CheckpointWork::Write(_));
+        if is_written && std::mem::take(write_fails) {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
         self.checkpoints.carry_out(work, &mut |_| Ok(()))
     }
 }

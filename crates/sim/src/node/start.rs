@@ -27,6 +27,9 @@ use wal::MemoryDisk;
 /// what these clients fill.
 const SMALL_QUEUES: QueueLimits = QueueLimits { urgent_bytes_max: 2048, bulk_bytes_max: 8192 };
 
+/// The feature level that members support: one more than servers do, which cannot connect to new members yet.
+pub(crate) const FEATURE_LEVEL: FeatureLevel = FeatureLevel::MEMBERS;
+
 /// A member that looks at the clock after little work.
 const SMALL_BUDGET: RoundBudget =
     RoundBudget { entries: 4, bytes: 1000, keys: 50, sweep_bytes: 4096 };
@@ -326,7 +329,8 @@ impl Cluster {
             client_urls: Vec::new(),
             is_learner: false,
         };
-        let members = self.ids().into_iter().map(member).collect();
+        // Also for a member that has joined since.
+        let members = (1..=self.scenario.size).map(|id| member(NodeId(id))).collect();
         let (request_ticks_max, admitted_bytes_max) =
             (settings.request_ticks_max, settings.admitted_bytes_max);
         let (budget, cost_limits) = (RoundBudget::default(), settings.cost_limits);
@@ -340,7 +344,7 @@ impl Cluster {
             budget,
             cost_limits,
             checkpoint_bytes: self.scenario.members.checkpoint_bytes,
-            feature_level: FeatureLevel::LATEST,
+            feature_level: FEATURE_LEVEL,
         }
     }
 }

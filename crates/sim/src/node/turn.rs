@@ -166,6 +166,7 @@ impl Cluster {
     /// Checks that a member that accuses another's log is right: the log is not on the disk that
     /// its member had.
     fn on_notice(&mut self, id: NodeId, notice: Notice) {
+        let mut line = format!("{notice:?}");
         let is_true = match notice {
             // What a member said on another disk may be taken from an inbox when it has its own again.
             Notice::Replaced { peer, presented, .. } => {
@@ -179,18 +180,20 @@ impl Cluster {
             }
             Notice::NeedsCheckpoint { .. } => {
                 self.marks.sometimes(Mark::NeedsCheckpoint, true);
-                return;
+                // Each leadership begins without knowing of it.
+                let term = self.status(id).map(|status| status.term);
+                line += &format!(" in {term:?}");
+                true
             }
         };
         assert!(is_true, "n{id} accuses the disk of another: {notice:?}");
         // A late message of an earlier process may bring it up again.
-        let said = self
-            .activity
-            .notices
-            .entry((self.process(id).map(|process| process.boot), format!("{notice:?}")));
+        let said =
+            self.activity.notices.entry((self.process(id).map(|process| process.boot), line));
         let times = said.and_modify(|times| *times += 1).or_insert(1);
         assert!(*times < 4, "n{id} says again and again: {notice:?}");
-        self.marks.sometimes(Mark::LogAccused, true);
+        let accuses = !matches!(notice, Notice::NeedsCheckpoint { .. });
+        self.marks.sometimes(Mark::LogAccused, accuses);
     }
 }
 

@@ -21,8 +21,7 @@ const WATCHERS_BYTES_MAX: usize = 40 * 300;
 pub struct WatchingThread {
     /// The watchers.
     pub hub: Hub,
-    /// The work that it does for one stream at a time.
-    work_max: usize,
+    limits: Limits,
     /// Whether the next step is in the event queue.
     pub is_awake: bool,
     /// Whether it looks at new changes, and is not done with them.
@@ -36,18 +35,19 @@ pub struct WatchingThread {
 impl WatchingThread {
     /// Creates a thread without watchers. With small limits it does everything in many steps.
     pub fn new(rng: &mut Rng) -> WatchingThread {
-        let work_max = rng.pick(&[1, 5, 1000]);
+        // Drawn apart, as it came later.
+        let long_bytes = rng.fork(1).pick(&[1, 1, 1, usize::MAX]);
         let limits = Limits {
-            work_max,
+            work_max: rng.pick(&[1, 5, 1000]),
             response_bytes: rng.pick(&[1, 300, 1 << 20]),
             response_bytes_max: usize::MAX,
             fragment_bytes: rng.pick(&[60, 300, 1 << 20]),
-            long_bytes: usize::MAX,
+            long_bytes,
             watchers_bytes_max: WATCHERS_BYTES_MAX,
         };
         WatchingThread {
             hub: Hub::new(limits),
-            work_max,
+            limits,
             is_awake: false,
             has_news: false,
             looked_at: Revision(0),
@@ -123,15 +123,18 @@ impl Cluster {
         let Some(process) = &mut self.nodes.machines[id.0 as usize - 1].process else {
             return false;
         };
+        // Another stream may read a long revision, for which this one waits.
+        let may_wait = self.watching.has_work_except(id, client);
         let one = &mut self.watching.clients[client];
         let has_room = one.has_room(at);
         let Some(stream) = one.stream.as_mut().filter(|it| it.member == id) else { return false };
         let view = &process.published.view;
-        let WatchingThread { hub, work_max, has_news, overlooked, .. } = &mut process.watching;
+        let WatchingThread { hub, limits, has_news, overlooked, .. } = &mut process.watching;
+        let Limits { work_max, fragment_bytes, response_bytes, .. } = *limits;
         let (model, overlooked) = (self.oracle.model(), *overlooked);
-        let source = Source { member: id, view, model, overlooked };
+        let source = Source { member: id, view, model, overlooked, fragment_bytes, response_bytes };
         if !stream.is_waiting && has_room {
-            match hub.next(stream.id, &now(view), &mut { *work_max }) {
+            match hub.next(stream.id, &now(view), &mut { work_max }) {
                 Next::Working(_) => return true,
                 Next::Idle => stream.is_waiting = true,
                 Next::Response(response) => {
@@ -147,7 +150,11 @@ impl Cluster {
             }
         }
         if stream.is_waiting && !*has_news {
-            one.watched.note_rest(&source);
+            if may_wait && one.watched.lacks_something(&source) {
+                self.marks.sometimes(Mark::WatchWaitsForMemory, true);
+            } else {
+                one.watched.note_rest(&source);
+            }
         }
         false
     }

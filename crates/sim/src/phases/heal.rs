@@ -35,7 +35,7 @@ impl Cluster {
         self.gets_done(core, &Probe::ALL, "a connected quorum");
     }
 
-    /// Returns whether each of these members knows that all of them count, and lacks nothing that it had
+    /// Returns whether each of these members knows that all of them count, and has at its next start what it had
     /// acknowledged. One that does not know cannot be told from one that lost its disk, until the members that
     /// count are there to admit it.
     fn all_count(&self, members: &[NodeId]) -> bool {
@@ -44,9 +44,11 @@ impl Cluster {
             machine(id).own_log().admitted_incarnation(*other).is_some()
         };
         members.iter().all(|id| {
-            // What is damaged now begins anew at the next start.
-            let lacks_none = machine(*id).incomplete_since.is_none();
-            lacks_none && members.iter().all(|other| counts(*id, other))
+            let machine = machine(*id);
+            // One that a majority contradicts gives up its checkpoints, and its log begins anew.
+            let keeps_all =
+                machine.incomplete_since.is_none() && machine.wrong_digest == WrongDigest::None;
+            keeps_all && members.iter().all(|other| counts(*id, other))
         })
     }
 

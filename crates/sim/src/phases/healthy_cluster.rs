@@ -14,16 +14,19 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Duration of a message or a write.
-const FAST: Micros = 100;
+pub(crate) const FAST: Micros = 100;
 
 /// Requests of one kind, at different times between two ticks: one answer may take longer.
-const TRIES: u64 = 6;
+pub(crate) const TRIES: u64 = 6;
 
 impl Cluster {
     pub(crate) fn healthy_cluster(&mut self) {
         self.make_fast();
         self.stays_idle();
         self.answers_at_once();
+        self.renews_at_once();
+        self.keeps_lease_without_leader();
+        self.connects_all();
         self.keeps_leader_during_long_message();
         self.reads_overtake_long_messages();
         self.keeps_leader_when_reconnected();
@@ -37,6 +40,9 @@ impl Cluster {
         self.replaces_crashed_leader();
         self.connects_all();
         self.probes_forgetful_follower_slowly();
+        self.connects_all();
+        self.needs_one_checkpoint();
+        self.writes_checkpoints();
     }
 
     fn make_fast(&mut self) {
@@ -313,14 +319,14 @@ impl Cluster {
         self.converges(&self.ids(), "everybody, after a cut,");
     }
 
-    fn a_follower_of(&mut self, leader: NodeId) -> NodeId {
+    pub(crate) fn a_follower_of(&mut self, leader: NodeId) -> NodeId {
         let mut others = self.ids();
         others.retain(|id| *id != leader);
         self.faults.rng.pick(&others)
     }
 
     /// Cuts a member off from all others, until [`Event::HealCut`] with the returned number.
-    fn cut_off(&mut self, victim: NodeId) -> u64 {
+    pub(crate) fn cut_off(&mut self, victim: NodeId) -> u64 {
         let others = self.ids().into_iter().filter(|id| *id != victim);
         let links = others.flat_map(|other| [(victim, other), (other, victim)]).collect();
         let number = self.faults.next_cut();

@@ -1,8 +1,11 @@
 //! The phases of a run: faults, then a quorum that is healed, then a cluster in which nothing is wrong.
 
+pub(crate) mod catch_up;
 pub(crate) mod damaged_disk;
 pub(crate) mod heal;
 pub(crate) mod healthy_cluster;
+pub(crate) mod leases;
+pub(crate) mod members;
 pub(crate) mod quiesce;
 
 use crate::check::linearizability::Answer;
@@ -38,6 +41,7 @@ impl Cluster {
         self.healthy_cluster();
         self.writes_damage_anew();
         self.watchers_catch_up();
+        self.replaces_member();
         self.check_history();
         // Two runs of one seed are the same if these are, and all that was noted at each event.
         let Digest(log) = self.oracle.committed.last().map(|last| last.prefix).unwrap_or_default();
@@ -81,7 +85,7 @@ impl Cluster {
         }
     }
 
-    /// Purpose something of a member; whether that was done.
+    /// Asks something of a member. Returns whether that was done.
     pub(crate) fn probe_once(&mut self, member: NodeId, probe: Probe) -> bool {
         let asking = self.clients.probe(member, probe, self.events.now());
         let operation = asking.operation;

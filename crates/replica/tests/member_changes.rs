@@ -1,0 +1,223 @@
+//! Members come and go while clients write.
+
+// Tests may unwrap, and so may what only they use.
+#![allow(clippy::unwrap_used)]
+
+mod cluster;
+
+use cluster::{Cluster, Slot, id, put_at};
+use proto::log::member_change::Change;
+use proto::log::{AddMember, MemberChange, PromoteMember, RemoveMember, UpdateMember};
+use raft::NodeId;
+use replica::{FeatureLevel, MemberRefusal, Proposal, Reply, RequestId, RequestKind};
+use wal::MemoryDisk;
+
+/// Creates a cluster whose members may change.
+fn changeable(size: u64, seed: u64) -> Cluster {
+    let mut cluster = Cluster::new(size, seed);
+    for member in cluster.alive() {
+        cluster.supports.insert(member, FeatureLevel::MEMBERS);
+        cluster.crash(member, || true);
+    }
+    for member in cluster.first.clone() {
+        cluster.start(member);
+    }
+    let leader = cluster.elect();
+    for member in cluster.alive() {
+        if member != leader {
+            cluster.connect(leader, member);
+        }
+    }
+    cluster.tick(30);
+    let level = cluster.life(leader).published.feature_level;
+    assert_eq!(level, FeatureLevel::MEMBERS);
+    cluster
+}
+
+fn add(member: NodeId, is_learner: bool) -> MemberChange {
+    let peer_urls = vec![format!("http://peer-{member}")];
+    MemberChange {
+        member_id: member.0,
+        change: Some(Change::Add(AddMember { peer_urls, is_learner })),
+    }
+}
+
+fn remove(member: NodeId) -> MemberChange {
+    MemberChange { member_id: member.0, change: Some(Change::Remove(RemoveMember {})) }
+}
+
+fn promote(member: NodeId) -> MemberChange {
+    MemberChange { member_id: member.0, change: Some(Change::Promote(PromoteMember {})) }
+}
+
+impl Cluster {
+    fn change(&mut self, at: NodeId, change: &MemberChange) -> RequestId {
+        self.propose(at, Proposal::new(RequestKind::MemberChange, change))
+    }
+
+    /// Changes the members, and returns the answer.
+    fn changed(&mut self, change: &MemberChange) -> Result<(), MemberRefusal> {
+        let leader = self.elect();
+        let request = self.change(leader, change);
+        self.tick(30);
+        match self.reply(request) {
+            Some(Reply::MembersChanged(changed)) => *changed,
+            other => panic!("{change:?}: {other:?}"),
+        }
+    }
+
+    /// Starts a member that was not there at the beginning.
+    fn join(&mut self, member: NodeId) {
+        self.slots.insert(member, Slot { disk: MemoryDisk::new(member.0), life: None });
+        self.supports.insert(member, FeatureLevel::MEMBERS);
+        self.start(member);
+        self.tick(60);
+    }
+
+    fn is_voter(&self, member: NodeId) -> bool {
+        self.life(self.leader().unwrap()).replica.membership().is_voter(member)
+    }
+
+    fn writes(&mut self, key: &str) {
+        let leader = self.elect();
+        let request = self.put(leader, key, "value");
+        self.tick(3);
+        assert!(put_at(self.reply(request)).is_some(), "{key}: {:?}", self.reply(request));
+    }
+}
+
+#[test]
+fn a_new_member_votes_when_it_keeps_up() {
+    let mut cluster = changeable(3, 1);
+    let follower = cluster.follower();
+    let request = cluster.change(follower, &add(id(4), false));
+    cluster.tick(10);
+    assert_eq!(cluster.reply(request), Some(&Reply::MembersChanged(Ok(()))));
+    assert_eq!(cluster.life(follower).published.members.len(), 4);
+    assert!(!cluster.is_voter(id(4)), "nobody waits for a member that was never there");
+    cluster.crash(follower, || true);
+    cluster.writes("while one is away");
+    cluster.start(follower);
+    cluster.join(id(4));
+    assert!(cluster.is_voter(id(4)));
+    assert_eq!(cluster.contents(id(4)), cluster.contents(follower));
+    // Three of four are a quorum, and two are none.
+    cluster.crash(follower, || true);
+    cluster.elect();
+    cluster.writes("with the new one");
+}
+
+#[test]
+fn a_new_member_gets_a_checkpoint_where_the_log_was_cut() {
+    let mut cluster = changeable(3, 2);
+    for n in 0..200 {
+        cluster.writes(&format!("key{n}"));
+    }
+    assert_eq!(cluster.changed(&add(id(7), true)), Ok(()));
+    cluster.join(id(7));
+    let leader = cluster.leader().unwrap();
+    assert_eq!(cluster.contents(id(7)), cluster.contents(leader));
+    assert!(!cluster.is_voter(id(7)), "a learner stays one until it is promoted");
+    assert_eq!(cluster.changed(&promote(id(7))), Ok(()));
+    assert!(cluster.is_voter(id(7)));
+}
+
+#[test]
+fn a_removed_leader_hands_over_and_may_end() {
+    let mut cluster = changeable(3, 3);
+    let leader = cluster.leader().unwrap();
+    let request = cluster.change(leader, &remove(leader));
+    cluster.tick(60);
+    assert_eq!(cluster.reply(request), Some(&Reply::MembersChanged(Ok(()))));
+    assert!(cluster.life(leader).replica.is_removed());
+    let next = cluster.leader().unwrap();
+    assert_ne!(next, leader);
+    assert!(!cluster.life(next).replica.is_removed());
+    cluster.crash(leader, || true);
+    cluster.writes("by two");
+    assert_eq!(cluster.changed(&add(leader, false)), Err(MemberRefusal::IdInUse));
+    // It learns the same from its disk.
+    cluster.start(leader);
+    cluster.tick(60);
+    assert!(cluster.life(leader).replica.is_removed());
+    assert_eq!(cluster.leader(), Some(next), "and disturbs nobody");
+}
+
+#[test]
+fn a_member_may_be_switched_off_when_its_removal_is_answered() {
+    let mut cluster = changeable(2, 4);
+    let other = cluster.follower();
+    assert_eq!(cluster.changed(&remove(other)), Ok(()));
+    cluster.crash(other, || true);
+    cluster.writes("alone");
+    let last = cluster.leader().unwrap();
+    assert_eq!(cluster.changed(&remove(last)), Err(MemberRefusal::NoQuorum));
+}
+
+#[test]
+fn members_outlive_checkpoints_and_restarts() {
+    let mut cluster = changeable(3, 5);
+    let gone = cluster.follower();
+    assert_eq!(cluster.changed(&add(id(9), false)), Ok(()));
+    cluster.join(id(9));
+    assert_eq!(cluster.changed(&remove(gone)), Ok(()));
+    cluster.crash(gone, || true);
+    for n in 0..200 {
+        cluster.writes(&format!("key{n}"));
+    }
+    for _ in 0..2 {
+        for member in cluster.alive() {
+            cluster.crash(member, || true);
+        }
+        for member in [id(1), id(2), id(3), id(9)] {
+            if member != gone {
+                cluster.start(member);
+            }
+        }
+        cluster.elect();
+        assert!(cluster.is_voter(id(9)) && !cluster.is_voter(gone));
+        cluster.writes("after a restart");
+        assert_eq!(cluster.changed(&add(gone, true)), Err(MemberRefusal::IdInUse));
+    }
+}
+
+#[test]
+fn who_never_came_does_not_vote_after_a_restart_from_a_checkpoint() {
+    let mut cluster = changeable(3, 7);
+    assert_eq!(cluster.changed(&add(id(4), false)), Ok(()));
+    // Until the entry that made it a learner is gone from all logs.
+    for n in 0..400 {
+        cluster.writes(&format!("key{n}"));
+    }
+    for member in cluster.alive() {
+        cluster.crash(member, || true);
+    }
+    // Two of three voters are a quorum, two of four would be none.
+    cluster.start(id(1));
+    cluster.start(id(2));
+    cluster.writes("by two of three");
+}
+
+#[test]
+fn changes_that_could_not_be_completed_change_nothing() {
+    let mut cluster = changeable(3, 6);
+    let [one, dead] = [cluster.leader().unwrap(), cluster.follower()];
+    let urls = |of: NodeId| UpdateMember { peer_urls: vec![format!("http://peer-{of}")] };
+    let update =
+        |id: NodeId, of| MemberChange { member_id: id.0, change: Some(Change::Update(urls(of))) };
+    assert_eq!(cluster.changed(&add(one, false)), Err(MemberRefusal::IdInUse));
+    assert_eq!(cluster.changed(&remove(id(99))), Err(MemberRefusal::NotFound));
+    assert_eq!(cluster.changed(&promote(one)), Err(MemberRefusal::NotLearner));
+    assert_eq!(cluster.changed(&update(one, dead)), Err(MemberRefusal::UrlInUse));
+    assert_eq!(cluster.changed(&update(one, id(50))), Ok(()));
+    assert_eq!(cluster.changed(&add(id(4), true)), Ok(()));
+    assert_eq!(cluster.changed(&promote(id(4))), Err(MemberRefusal::Behind), "it never started");
+    cluster.crash(dead, || true);
+    cluster.tick(40);
+    let alive = cluster.alive();
+    let other = alive.into_iter().find(|id| *id != one && *id != dead).unwrap();
+    assert_eq!(cluster.changed(&remove(other)), Err(MemberRefusal::NoQuorum));
+    assert_eq!(cluster.life(one).published.members.len(), 4);
+    assert_eq!(cluster.changed(&remove(dead)), Ok(()));
+    cluster.writes("by two");
+}

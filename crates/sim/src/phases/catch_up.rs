@@ -1,0 +1,90 @@
+//! A rule for members that catch up by a checkpoint while clients write.
+
+use crate::cluster::{Cluster, Event};
+use crate::marks::Mark;
+use crate::node::checkpoints::DATA_SUFFIX;
+use raft::NodeId;
+use replica::inspect_checkpoints;
+use wal::Disk as _;
+
+/// Bytes between two checkpoints, at most, where the rule is checked: more would cost much time.
+const CHECKPOINT_BYTES_MAX: usize = 3000;
+/// Checkpoints after which a leader has given up the entries from before them, unless somebody needs them.
+const CHECKPOINTS: usize = 5;
+
+impl Cluster {
+    /// Checks that a follower that lacks entries which are gone needs one checkpoint only, though others become due
+    /// while it arrives: the leader keeps the log that follows the first.
+    pub(crate) fn needs_one_checkpoint(&mut self) {
+        let settings = self.scenario.members.clone();
+        let is_protected = settings.pre_vote && settings.check_quorum;
+        let are_short = settings.checkpoint_bytes <= CHECKPOINT_BYTES_MAX;
+        let may_tell = self.scenario.size > 2 && is_protected && are_short;
+        let Some(leader) = self.leader().filter(|_| may_tell) else { return };
+        let victim = self.a_follower_of(leader);
+        let number = self.cut_off(victim);
+        self.take_checkpoints(leader);
+        let begins = self.events.now();
+        let count = |cluster: &Cluster| cluster.activity.received.get(&victim).copied();
+        let before = count(self).unwrap_or_default();
+        self.events.add(0, Event::HealCut(number));
+        let receives = |cluster: &Cluster| {
+            let process = cluster.process(victim);
+            process.and_then(|process| process.receives_at).is_some_and(|at| at >= begins)
+        };
+        let end = begins + 4 * settings.election();
+        while !receives(self) && self.events.now() < end {
+            self.let_pass(64);
+        }
+        self.machine(victim).hung_until = self.events.now() + settings.election() / 2;
+        self.take_checkpoints(leader);
+        self.converges(&self.ids(), "everybody, after a checkpoint,");
+        let received = count(self).unwrap_or_default() - before;
+        self.marks.sometimes(Mark::LogFollowsCheckpoint, received == 1);
+        assert!(received <= 1, "n{victim} was away, and needs {received} checkpoints to catch up");
+    }
+
+    /// Checks that each member writes the checkpoints that are due, whatever became of earlier ones, and keeps no files
+    /// that none of them needs.
+    pub(crate) fn writes_checkpoints(&mut self) {
+        let are_short = self.scenario.members.checkpoint_bytes <= CHECKPOINT_BYTES_MAX;
+        let Some(leader) = self.leader().filter(|_| are_short) else { return };
+        self.machine(leader).next_checkpoint_fails = true;
+        self.take_checkpoints(leader);
+        let end = self.events.now() + self.good_time();
+        let lacks_newest = |cluster: &Cluster, id: &NodeId| {
+            cluster.activity.checkpoints.get(id) < Some(&cluster.activity.checkpoint_due)
+        };
+        while let Some(id) = self.ids().into_iter().find(|id| lacks_newest(self, id)) {
+            assert!(self.events.now() < end, "without faults n{id} does not write a checkpoint");
+            self.let_pass(16);
+        }
+        for id in self.ids() {
+            let disk = self.machine(id).disk.copy();
+            let mut needed = 0;
+            let inspected = inspect_checkpoints(&disk, |finding| {
+                needed += usize::from(finding.what == "data");
+                Ok(())
+            });
+            let names = disk.names().unwrap_or_default();
+            let files = names.iter().filter(|name| name.ends_with(DATA_SUFFIX)).count();
+            assert!(
+                inspected.is_ok() && files == needed,
+                "n{id} keeps {files} files of checkpoints, and needs {needed}"
+            );
+        }
+    }
+
+    /// Has a leader write so much that several checkpoints become due, one after the other.
+    fn take_checkpoints(&mut self, leader: NodeId) {
+        for _ in 0..CHECKPOINTS {
+            let bytes = self.scenario.members.checkpoint_bytes;
+            let asking = self.clients.put_long(leader, bytes, self.events.now());
+            let operation = asking.operation;
+            self.post(asking);
+            while self.clients.waits_for(operation) {
+                self.let_pass(64);
+            }
+        }
+    }
+}

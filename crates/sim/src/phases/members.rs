@@ -1,0 +1,149 @@
+//! A rule for members that come and go while nothing else is wrong.
+
+use crate::clients::pending::Purpose;
+use crate::clients::workload::Probe;
+use crate::cluster::{Cluster, Event};
+use crate::marks::Mark;
+use crate::node::machine::Machine;
+use crate::node::process::Death;
+use proto::log::member_change::Change;
+use proto::log::{AddMember, MemberChange, RemoveMember};
+use raft::NodeId;
+use replica::{Input, MemberRefusal, Proposal, Reply, RequestKind};
+use std::collections::BTreeSet;
+
+impl Cluster {
+    /// Checks that a member can be replaced by a new one, whoever leads: the new one gets all that there is and votes, and
+    /// who was removed may be switched off as soon as that is answered. In half of the runs members die meanwhile, and
+    /// connections break.
+    pub(crate) fn replaces_member(&mut self) {
+        if !self.faults.rng.one_in(4) {
+            return;
+        }
+        let mut faults = if self.faults.rng.one_in(2) { 0 } else { 1 + self.faults.rng.below(8) };
+        let old = self.ids();
+        let new = NodeId(old.len() as u64 + 1);
+        let disk_number = self.nodes.seed_rng.next();
+        self.nodes.machines.push(Machine::new(new, disk_number));
+        let peer_urls = vec![format!("http://n{new}")];
+        let add = Change::Add(AddMember { peer_urls, is_learner: false });
+        self.change_member(&old, new, add, &mut faults);
+        if self.faults.rng.one_in(2) {
+            // It does not vote before it is there, whatever the others remember.
+            let is_alive = |id: &&NodeId| self.is_alive(**id);
+            for id in old.iter().filter(is_alive).copied().collect::<Vec<_>>() {
+                self.restart(id, true);
+            }
+            self.gets_done(&old, &[Probe::Write], "everybody, while a new member is not there,");
+        }
+        self.start(new);
+        let end = self.events.now() + 4 * self.good_time();
+        while !self.is_voter(new) {
+            assert!(self.events.now() < end, "n{new} joins, and never votes");
+            self.disturb(&mut faults);
+        }
+        let gone = self.faults.rng.pick(&old);
+        self.marks.sometimes(Mark::LeaderRemoved, self.leader() == Some(gone));
+        self.change_member(&self.ids(), gone, Change::Remove(RemoveMember {}), &mut faults);
+        let end = self.events.now() + 4 * self.good_time();
+        let may_hear = self.faults.rng.one_in(2);
+        while may_hear && !self.knows_of_removal(gone) {
+            assert!(self.events.now() < end, "n{gone} never hears of its removal");
+            self.disturb(&mut faults);
+        }
+        self.faults.hold_down(BTreeSet::from([gone]));
+        if self.is_alive(gone) {
+            self.die(gone, Death { of_power: false, operations: None });
+        }
+        let left: Vec<NodeId> = self.ids().into_iter().filter(|id| *id != gone).collect();
+        self.gets_done(&left, &Probe::ALL, "everybody who is left");
+    }
+
+    /// Changes the members, and waits until one of those that are asked says so.
+    fn change_member(&mut self, asked: &[NodeId], id: NodeId, change: Change, faults: &mut u64) {
+        let change = MemberChange { member_id: id.0, change: Some(change) };
+        let end = self.events.now() + 4 * self.good_time();
+        let mut is_repeated = false;
+        loop {
+            // Who was removed has no leader any more, and cannot tell.
+            let may_tell = |other: &&NodeId| !is_repeated || **other != id;
+            let able: Vec<NodeId> = asked.iter().filter(may_tell).copied().collect();
+            let asked = self.faults.rng.pick(&able);
+            let request = self.request(asked, Purpose::MemberChange);
+            let proposal = Proposal::new(RequestKind::MemberChange, &change);
+            self.push(asked, Input::Propose { request, proposal });
+            while self.is_alive(asked) && self.requests.pending.contains_key(&request) {
+                self.disturb(faults);
+            }
+            self.requests.pending.remove(&request);
+            match self.requests.member_change.take() {
+                Some(Reply::MembersChanged(Ok(()))) => return,
+                // A request whose answer was lost has done it. It is answered when the change is complete.
+                Some(Reply::MembersChanged(Err(
+                    MemberRefusal::IdInUse | MemberRefusal::NotFound,
+                ))) if is_repeated => {
+                    if self.is_settled(&change) {
+                        return;
+                    }
+                }
+                // A leader that has just begun does not know yet who is alive.
+                Some(
+                    Reply::MembersChanged(Err(MemberRefusal::NoQuorum))
+                    | Reply::Busy
+                    | Reply::OutcomeUnknown
+                    | Reply::TimedOut
+                    | Reply::NoLeader,
+                )
+                | None => {}
+                other => panic!("n{asked} answers {other:?}: {change:?}"),
+            }
+            is_repeated = true;
+            assert!(self.events.now() < end, "the members do not change: {change:?}");
+            self.let_pass(2);
+        }
+    }
+
+    /// Lets some time pass, and something happen to a member if so many faults are left.
+    fn disturb(&mut self, faults: &mut u64) {
+        self.let_pass(16);
+        if *faults == 0 || !self.faults.rng.one_in(8) {
+            return;
+        }
+        *faults -= 1;
+        let ids = self.ids();
+        let victim = self.faults.rng.pick(&ids);
+        let of_power = self.faults.rng.one_in(2);
+        if self.faults.rng.one_in(3) {
+            self.break_connections();
+        } else if self.is_alive(victim) {
+            self.restart(victim, of_power);
+        }
+    }
+
+    /// Ends a member, and has it back before anybody can ask where it is.
+    fn restart(&mut self, id: NodeId, of_power: bool) {
+        self.die(id, Death { of_power, operations: None });
+        let soon = self.timing.around(self.scenario.members.election() / 2);
+        self.events.add(1 + soon.min(self.scenario.members.election()), Event::Start(id));
+    }
+
+    /// Returns whether the leader knows that a change is complete.
+    fn is_settled(&self, change: &MemberChange) -> bool {
+        let Some(leader) = self.leader().and_then(|leader| self.process(leader)) else {
+            return false;
+        };
+        let replica = leader.event_loop.replica();
+        let is_member = replica.membership().contains(NodeId(change.member_id));
+        let is_removal = matches!(change.change, Some(Change::Remove(_)));
+        !replica.is_changing_members() && is_member != is_removal
+    }
+
+    fn is_voter(&self, id: NodeId) -> bool {
+        let leader = self.leader().and_then(|leader| self.process(leader));
+        leader.is_some_and(|leader| leader.event_loop.replica().membership().is_voter(id))
+    }
+
+    fn knows_of_removal(&self, id: NodeId) -> bool {
+        self.process(id).is_some_and(|process| process.event_loop.replica().is_removed())
+    }
+}
