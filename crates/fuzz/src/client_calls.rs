@@ -11,7 +11,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 /// The methods that a client calls. The first five take most inputs.
-const PATHS: [&str; 10] = [
+const PATHS: [&str; 23] = [
     "/etcdserverpb.KV/Range",
     "/etcdserverpb.KV/Put",
     "/etcdserverpb.KV/DeleteRange",
@@ -22,7 +22,23 @@ const PATHS: [&str; 10] = [
     "/etcdserverpb.Maintenance/Status",
     "/grpc.health.v1.Health/Check",
     "/etcdserverpb.Watch/Watch",
+    "/etcdserverpb.Lease/LeaseGrant",
+    "/etcdserverpb.Lease/LeaseRevoke",
+    "/etcdserverpb.Lease/LeaseKeepAlive",
+    "/etcdserverpb.Lease/LeaseTimeToLive",
+    "/etcdserverpb.Lease/LeaseLeases",
+    "/v3lockpb.Lock/Lock",
+    "/v3lockpb.Lock/Unlock",
+    "/v3electionpb.Election/Campaign",
+    "/v3electionpb.Election/Proclaim",
+    "/v3electionpb.Election/Leader",
+    "/v3electionpb.Election/Observe",
+    "/v3electionpb.Election/Resign",
+    "/etcdserverpb.Maintenance/HashKV",
 ];
+
+/// The ends of the paths whose calls may wait for others, or last until their client ends them.
+const LASTING: [&str; 4] = ["/Watch", "/Lock", "/Campaign", "/Observe"];
 
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;
@@ -173,8 +189,8 @@ impl Request {
             ("te", "trailers"),
         ];
         let usual = usual.map(|(name, value)| (name.as_bytes(), value.as_bytes()));
-        // It would last until its client ends it.
-        let deadline = path.ends_with("/Watch").then_some((&b"grpc-timeout"[..], &b"50m"[..]));
+        let lasts = LASTING.iter().any(|end| path.ends_with(end));
+        let deadline = lasts.then_some((&b"grpc-timeout"[..], &b"50m"[..]));
         for (name, value) in usual.into_iter().chain(deadline).chain(field) {
             // A literal that enters no table.
             block.push(0);

@@ -254,6 +254,9 @@ pub const COSTLY_WRITE_KEYS_MAX: u32 = 25_000;
 /// Changes, watchers and KiB of events that a network thread looks at before it serves others: a tenth of a
 /// millisecond's work.
 pub const WATCH_WORK_MAX: usize = 1000;
+/// Time that a stream works before it rests for twice as long, if it still has changes to catch up with. Without rests
+/// it takes a processor for itself, and puts wait.
+pub const WATCH_BURST: Duration = Duration::from_millis(1);
 /// Bytes of events of several revisions after which a response is complete.
 pub const WATCH_RESPONSE_BYTES: usize = BATCH_BYTES;
 /// Bytes of one revision's events from which on a thread reads them for one stream at a time: all together might hold any

@@ -3,10 +3,12 @@
 //! They are ordinary keys with leases, just as the clients' own recipes write them (`clientv3/concurrency`), so that both
 //! kinds of clients queue together. The revision that created a key grows from owner to owner.
 
+use super::reads::{self, Read};
 use super::service::ApiService;
 use super::writes::unexpected;
 use crate::grpc::status;
 use crate::limits::WATCH_WORK_MAX;
+use crate::threads::readers::Busy;
 use crate::threads::watching::WatchStream;
 use bytes::Bytes;
 use prost::Message;
@@ -112,15 +114,43 @@ impl ApiService {
         }
     }
 
+    /// Finds the claim that owns a name.
+    pub(super) async fn owner(&self, view: &View, name: &[u8]) -> Result<Option<KeyValue>, Status> {
+        self.first(view, below(&prefix_of(name), SortOrder::Ascend, 0)).await
+    }
+
+    /// Finds the first key of a range.
+    async fn first(&self, view: &View, range: Range) -> Result<Option<KeyValue>, Status> {
+        let found = match reads::short_range(view, &range) {
+            Some(found) => found,
+            // Any keys may be below a name, a million too: other clients of this thread do not wait for them.
+            None => {
+                let (length, _) = reads::estimate(view, &Read::Range(range.clone()));
+                let view = view.clone();
+                let work = move |_: &dyn Fn() -> bool| view.range(&range);
+                let found = self.shared.readers.run(0, length, work);
+                found.map_err(|Busy| status::busy())?.await.map_err(|_| status::stopped())?
+            }
+        };
+        let found = found.map_err(|refusal| status::refused(&refusal))?;
+        Ok(found.kvs.into_iter().next())
+    }
+
     /// Watches a key, or the keys below a name, from a revision on.
-    pub(super) fn watch_claims(&self, create: pb::WatchCreateRequest) -> WatchStream {
+    ///
+    /// # Errors
+    /// When this thread has too many watchers.
+    pub(super) fn watch_claims(
+        &self,
+        create: pb::WatchCreateRequest,
+    ) -> Result<WatchStream, Status> {
         let stream = WatchStream::open();
         let published = self.published.load();
         let now = Now { view: &published.view, header: self.header_of(&published) };
         let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-        // A refusal would be the next response; it ends the wait, and the state is looked at again.
-        let _created = stream.handle(request, &now);
-        stream
+        // Nothing would ever come on a stream without a watcher.
+        let is_refused = stream.handle(request, &now).is_none_or(|answer| answer.canceled);
+        if is_refused { Err(status::busy()) } else { Ok(stream) }
     }
 
     async fn grant_lease(&self, ttl: i64) -> Result<i64, Status> {
@@ -135,14 +165,15 @@ impl Claim {
         loop {
             let published = self.service.published.load_full();
             let older = below(&self.prefix, SortOrder::Descend, self.created - 1);
-            let Some(older) = first(&published.view, &older)? else { return Ok(()) };
+            let older = self.service.first(&published.view, older).await?;
+            let Some(older) = older else { return Ok(()) };
             // Only the next one wakes this one.
             let stream = self.service.watch_claims(pb::WatchCreateRequest {
                 key: older.key,
                 start_revision: published.view.revision().0 + 1,
                 filters: vec![FilterType::Noput.into()],
                 ..Default::default()
-            });
+            })?;
             drop(published);
             self.service.next_changes(&stream).await?;
         }
@@ -176,11 +207,6 @@ pub(super) fn prefix_of(name: &[u8]) -> Bytes {
     [name, b"/"].concat().into()
 }
 
-/// Finds the claim that owns a name.
-pub(super) fn owner(view: &View, name: &[u8]) -> Result<Option<KeyValue>, Status> {
-    first(view, &below(&prefix_of(name), SortOrder::Ascend, 0))
-}
-
 /// Describes the claim that was created first or last, up to a revision if that is not 0.
 fn below(prefix: &Bytes, sort_order: SortOrder, max_create_revision: i64) -> Range {
     let (key, range_end) = (prefix.clone(), end_of(prefix));
@@ -200,11 +226,6 @@ fn below(prefix: &Bytes, sort_order: SortOrder, max_create_revision: i64) -> Ran
 pub(super) fn end_of(prefix: &[u8]) -> Bytes {
     let name = prefix.strip_suffix(b"/").unwrap_or(prefix);
     [name, &[b'/' + 1]].concat().into()
-}
-
-fn first(view: &View, range: &Range) -> Result<Option<KeyValue>, Status> {
-    let found = view.range(range).map_err(|refusal| status::refused(&refusal))?;
-    Ok(found.kvs.into_iter().next())
 }
 
 fn was_created(key: &Bytes, revision: i64) -> pb::Compare {

@@ -1,6 +1,6 @@
 //! The service `v3electionpb.Election`: elections that this member takes part in for its clients.
 
-use super::claims::{as_unknown, end_of, owner, prefix_of};
+use super::claims::{as_unknown, end_of, prefix_of};
 use super::service::ApiService;
 use crate::grpc::{self, Method, Requests, Responses};
 use bytes::Bytes;
@@ -111,7 +111,7 @@ impl ApiService {
     ) -> Result<(ResponseHeader, Option<KeyValue>), Status> {
         self.read_barrier().await?;
         let published = self.published.load_full();
-        let leader = owner(&published.view, name)?.map(watchers::key_value);
+        let leader = self.owner(&published.view, name).await?.map(watchers::key_value);
         Ok((self.header_of(&published), leader))
     }
 
@@ -132,7 +132,7 @@ impl ApiService {
             let response = pb::LeaderResponse { header: Some(header), kv: Some(leader) };
             responses.send(&response).await?;
             let watch = WatchCreateRequest { key, start_revision: from, ..Default::default() };
-            let stream = self.watch_claims(watch);
+            let stream = self.watch_claims(watch)?;
             let mut leads = true;
             while leads {
                 let changes = self.next_changes(&stream).await?;
@@ -159,7 +159,7 @@ impl ApiService {
             start_revision: revision + 1,
             filters: vec![FilterType::Nodelete.into()],
             ..Default::default()
-        });
+        })?;
         self.next_changes(&stream).await.map(drop)
     }
 }

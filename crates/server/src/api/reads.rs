@@ -112,7 +112,7 @@ fn ops(txn: &Txn) -> usize {
 }
 
 /// Reads a range, unless it is long.
-fn short_range(view: &View, range: &Range) -> Option<Result<RangeResult, Refusal>> {
+pub(super) fn short_range(view: &View, range: &Range) -> Option<Result<RangeResult, Refusal>> {
     if sorts_values(range) {
         return None;
     }

@@ -6,7 +6,7 @@
 use super::router::needs_leader;
 use super::service::ApiService;
 use crate::grpc::{self, MessageBatch, Method, Requests, Responses};
-use crate::limits::{LEADERLESS_ELECTIONS, WATCH_REQUESTS_MAX, WATCH_WORK_MAX};
+use crate::limits::{LEADERLESS_ELECTIONS, WATCH_BURST, WATCH_REQUESTS_MAX, WATCH_WORK_MAX};
 use crate::threads::watching::WatchStream;
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -15,7 +15,7 @@ use proto::etcdserverpb::watch_request::RequestUnion;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::time::Sleep;
 use tonic::Status;
 use watchers::{Next, Now};
@@ -42,6 +42,8 @@ struct WatchCall {
     responses: Responses,
     /// Bytes that were read of the next response.
     held: usize,
+    /// Time that the stream worked since it was idle or rested.
+    worked: Duration,
     /// The time at which quiet watchers are told how far they are; none while nobody wants that.
     notify_at: Option<Pin<Box<Sleep>>>,
 }
@@ -60,6 +62,7 @@ impl ApiService {
             has_requests: true,
             responses: responses.lasting(),
             held: 0,
+            worked: Duration::ZERO,
             notify_at: None,
         };
         call.serve().await
@@ -90,13 +93,26 @@ impl WatchCall {
             if let Some(request) = request {
                 self.take_requests(request, &mut batch)?;
             }
+            let begun = Instant::now();
             let is_idle = self.read(&mut batch);
+            self.worked = if is_idle { Duration::ZERO } else { self.worked + begun.elapsed() };
             if !batch.is_empty() {
                 self.responses.send_batch(batch).await?;
             }
             if !is_idle {
-                tokio::task::yield_now().await;
+                self.rest().await;
             }
+        }
+    }
+
+    /// Leaves the thread to others, and the processor too if this stream has much to catch up with.
+    async fn rest(&mut self) {
+        if self.worked < WATCH_BURST {
+            tokio::task::yield_now().await;
+        } else {
+            // Not for as long as the clock says that it worked: the process may have stood still.
+            self.worked = Duration::ZERO;
+            tokio::time::sleep(2 * WATCH_BURST).await;
         }
     }
 

@@ -73,6 +73,7 @@ pub fn start(config: Config, cancelled: impl Fn() -> bool) -> Result<Option<Runn
     let ports = NodePorts {
         published: Arc::clone(&service.published),
         watching: Arc::clone(&watching),
+        is_news: false,
         peers: Arc::clone(&outgoing),
         disk: disk_work.clone(),
         checkpoints: checkpoint_work,

@@ -5,6 +5,7 @@ use crate::limits::{
 };
 use crate::process::exit::start_again;
 use crate::threads::inbox::NodeInbox;
+use crate::threads::yield_to_others;
 use replica::{
     CheckpointEvent, CheckpointFiles, CheckpointWork, Divergence, Input, NodeEvent, Verdict,
     Written,
@@ -36,9 +37,11 @@ impl CheckpointThread {
         let (sender, work) = channel();
         let is_stopping = Arc::new(AtomicBool::new(false));
         let (stops, inbox) = (Arc::clone(&is_stopping), inbox.clone());
-        let thread = std::thread::Builder::new()
-            .name("checkpoint".to_owned())
-            .spawn(move || run(files, &work, &inbox, &stops))?;
+        let thread =
+            std::thread::Builder::new().name("checkpoint".to_owned()).spawn(move || {
+                yield_to_others();
+                run(files, &work, &inbox, &stops);
+            })?;
         Ok((sender, CheckpointThread { thread, is_stopping }))
     }
 

@@ -33,6 +33,8 @@ pub struct NodePorts {
     pub published: Arc<ArcSwap<ReadState>>,
     /// The threads that tell watchers of a new state.
     pub watching: Arc<WatchingThreads>,
+    /// Whether there is one that they have not heard of.
+    pub is_news: bool,
     /// The queues to the peers.
     pub peers: Arc<Outgoing>,
     /// The disk's threads.
@@ -95,6 +97,10 @@ pub async fn run(
             }
         }
         event_loop.turn(events.drain(..), &mut ports);
+        // Behind the replies: whoever wrote does not wait until all watchers are told.
+        if std::mem::take(&mut ports.is_news) {
+            ports.watching.wake();
+        }
         permits.clear();
         ports.watchdog.note_turn(started.elapsed());
         note_leader(event_loop.replica(), &ports.config, &mut leader);
@@ -147,7 +153,7 @@ impl Ports for NodePorts {
             info!(level = level.0, "the log may hold entries of a higher feature level");
         }
         self.published.store(Arc::new(published));
-        self.watching.wake();
+        self.is_news = true;
     }
 
     fn reply(&mut self, replies: &mut Replies) {

@@ -3,6 +3,7 @@
 
 use crate::limits::{SCRUB_REST_MAX, SCRUB_RETRY_INTERVAL};
 use crate::threads::inbox::NodeInbox;
+use crate::threads::yield_to_others;
 use replica::{Input, NodeEvent, Scrubber};
 use std::io;
 use std::time::{Duration, Instant};
@@ -19,7 +20,10 @@ pub fn start<D: Disk>(
     inbox: NodeInbox,
 ) -> io::Result<()> {
     let thread = std::thread::Builder::new().name("scrub".to_owned());
-    thread.spawn(move || run(scrubber, interval, &inbox))?;
+    thread.spawn(move || {
+        yield_to_others();
+        run(scrubber, interval, &inbox);
+    })?;
     Ok(())
 }
 

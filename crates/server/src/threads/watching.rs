@@ -179,6 +179,9 @@ impl Drop for WatchStream {
             if let Ok(mut watching) = watching.try_borrow_mut()
                 && let Some(watching) = watching.as_mut()
             {
+                // The memory of a task is kept for as long as it could be woken.
+                let StreamId(stream) = self.0;
+                watching.streams.get_mut(stream as usize).and_then(Option::take);
                 watching.hub.close(self.0);
                 watching.wake_ready();
                 watching.wake_task();
