@@ -59,7 +59,7 @@ fn walk(root: &Path, folder: &Path, ending: &str, found: &mut Vec<Source>) {
     for path in entries.map(|entry| entry.expect("an entry can be read").path()) {
         let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
         if path.is_dir() {
-            if name != "target" && name != "generated" {
+            if !["target", "generated", "node_modules"].contains(&name.as_str()) {
                 walk(root, &path, ending, found);
             }
         } else if name.ends_with(ending) {

@@ -35,7 +35,8 @@ pub enum Command {
   cargo run --release -p bench -- compare --full --write-docs
 
 Names for --only: put, get, sget, range, count, txn, mixed, each also with its clients (put-64),
-and limits, keys, values, failover, restart, overwrites.")]
+and limits, keys, values, failover, restart, overwrites; watch-one-key, watch-own-keys, watch-idle,
+watch-late, watch-stalled, control-plane, lease-renewals, lease-expiry, lease-revoke.")]
 pub struct Compare {
     /// A few minutes: fewer rows and short windows; this is the default
     #[arg(long, conflicts_with = "full")]
@@ -43,6 +44,9 @@ pub struct Compare {
     /// All measurements: about forty minutes
     #[arg(long)]
     pub full: bool,
+    /// The smallest sizes of watches and leases, and short windows: to see that it works
+    #[arg(long, conflicts_with_all = ["quick", "full"])]
+    pub smoke: bool,
     /// The etcd to compare with [default: built from tests/peer, which needs Go]
     #[arg(long, value_name = "PATH")]
     pub etcd: Option<PathBuf>,

@@ -19,7 +19,8 @@ use crate::load::{Load, LoadKind};
 use crate::programs::Programs;
 use crate::row::Row;
 use crate::sample::Sample;
-use crate::settings::{FULL, QUICK, Settings};
+use crate::scenario::{self, Scenario};
+use crate::settings::{FULL, QUICK, SMOKE, Settings};
 use crate::system::System;
 use crate::{failover, interrupt, machine, measure, overwrites, report, restart, scaling};
 
@@ -36,19 +37,22 @@ const PARTS: [&str; 6] = ["limits", "keys", "values", "failover", "restart", "ov
 struct Selection {
     rows: Vec<Row>,
     parts: Vec<&'static str>,
+    scenarios: Vec<Scenario>,
 }
 
 impl Selection {
     fn new(only: &[String], settings: &Settings) -> Result<Selection> {
         let usual = if settings.full { Row::all() } else { Row::few() };
         if only.is_empty() {
-            return Ok(Selection { rows: usual, parts: PARTS.to_vec() });
+            let (parts, scenarios) = (PARTS.to_vec(), Scenario::ALL.to_vec());
+            return Ok(Selection { rows: usual, parts, scenarios });
         }
         let all = Row::all();
         for name in only {
             let is_kind = LoadKind::ALL.iter().any(|kind| kind.name() == name);
             let is_row = all.iter().any(|row| row.name() == *name);
-            if !is_kind && !is_row && !PARTS.contains(&name.as_str()) {
+            let is_scenario = Scenario::ALL.iter().any(|scenario| scenario.name() == name);
+            if !is_kind && !is_row && !is_scenario && !PARTS.contains(&name.as_str()) {
                 return Err(Error(format!("there is no measurement called {name}: see --help")));
             }
         }
@@ -57,7 +61,12 @@ impl Selection {
             .into_iter()
             .filter(|row| named(&row.name()) || named(row.load.kind.name()) && usual.contains(row));
         let parts = PARTS.into_iter().filter(|part| named(part));
-        Ok(Selection { rows: rows.collect(), parts: parts.collect() })
+        let scenarios = Scenario::ALL.into_iter().filter(|scenario| named(scenario.name()));
+        Ok(Selection {
+            rows: rows.collect(),
+            parts: parts.collect(),
+            scenarios: scenarios.collect(),
+        })
     }
 
     fn has(&self, part: &str) -> bool {
@@ -68,7 +77,11 @@ impl Selection {
 /// Runs all measurements, prints and writes the results, and deletes the members' data.
 pub fn run(options: &Compare) -> Result {
     interrupt::listen()?;
-    let settings = if options.full { FULL } else { QUICK };
+    let settings = match options {
+        Compare { full: true, .. } => FULL,
+        Compare { smoke: true, .. } => SMOKE,
+        _ => QUICK,
+    };
     let selection = Selection::new(&options.only, &settings)?;
     let target = target()?;
     let programs = Programs::find(options, &target)?;
@@ -132,6 +145,7 @@ fn measure(
     if selection.has("overwrites") {
         then(overwrites::measure(testbed, settings, findings))?;
     }
+    then(scenario::measure(testbed, settings, &selection.scenarios, findings))?;
     if selection.has("keys") {
         then(scaling::keys(testbed, settings, findings))?;
     }

@@ -27,6 +27,7 @@ pub struct Findings {
     pub failover: Vec<(System, Vec<FailoverRound>)>,
     pub restarts: Vec<(System, Restarts)>,
     pub overwrites: PerSystem<Overwrites>,
+    pub scenarios: Vec<ScenarioFindings>,
     /// Why the comparison ended early, if it did.
     pub incomplete: Option<String>,
 }
@@ -99,6 +100,37 @@ pub struct Latencies {
     pub by_second: Vec<u64>,
 }
 
+/// The results of a scenario.
+pub struct ScenarioFindings {
+    pub name: &'static str,
+    /// A description with its sizes.
+    pub title: String,
+    pub found: PerSystem<ScenarioResult>,
+}
+
+/// The result of a scenario at one system.
+#[derive(Clone, Debug)]
+pub struct ScenarioResult {
+    pub figures: Vec<Figure>,
+    /// Resources that were used during all of it.
+    pub usage: ResourceUsage,
+}
+
+/// One number of a scenario.
+#[derive(Clone, Copy, Debug)]
+pub struct Figure {
+    pub name: &'static str,
+    /// Infinite if what was measured did not end in time.
+    pub value: f64,
+    pub show: fn(f64) -> String,
+}
+
+impl Figure {
+    pub fn new(name: &'static str, value: f64, show: fn(f64) -> String) -> Figure {
+        Figure { name, value, show }
+    }
+}
+
 /// The result of one load at one system.
 #[derive(Clone, Debug)]
 pub struct Measurement {
@@ -159,14 +191,21 @@ pub struct ResourceUsage {
     pub stolen_cores: f64,
     /// Cores used by other clusters, which were idle meanwhile.
     pub other_cluster_cores: f64,
+    /// Bytes that all servers had the kernel write to a disk.
+    pub written_bytes: f64,
     /// Activity of the disk, whoever caused it.
     pub device: Option<Device>,
 }
 
 impl ResourceUsage {
+    /// Returns the cores that others used of the machine.
+    pub fn noisy_cores(&self) -> f64 {
+        self.foreign_cores + self.stolen_cores
+    }
+
     /// Whether others used so much of the machine that the results are unreliable.
     pub fn is_noisy(&self) -> bool {
-        self.foreign_cores + self.stolen_cores > FOREIGN_CORES_MAX
+        self.noisy_cores() > FOREIGN_CORES_MAX
     }
 }
 
@@ -214,6 +253,7 @@ impl Findings {
             failover: Vec::new(),
             restarts: Vec::new(),
             overwrites: Vec::new(),
+            scenarios: Vec::new(),
             incomplete: None,
         }
     }
@@ -233,9 +273,7 @@ pub fn of<T>(found: &PerSystem<T>, system: System) -> Option<&T> {
 /// Cores that foreign processes used during the noisiest measurement, if any was noisy.
 pub fn noise(found: &PerSystem<Measurement>) -> Option<f64> {
     let measured = found.iter().filter_map(|(_, one)| one.as_ref().ok());
-    let noise = measured
-        .filter(|one| one.is_noisy())
-        .map(|one| one.usage.foreign_cores + one.usage.stolen_cores);
+    let noise = measured.filter(|one| one.is_noisy()).map(|one| one.usage.noisy_cores());
     noise.reduce(f64::max)
 }
 

@@ -9,7 +9,7 @@ use crate::findings::{Findings, Latencies, LoadReport, Overwrites};
 use crate::generator::{self, End};
 use crate::interrupt::{self, failure_as_text};
 use crate::load::{Load, LoadKind};
-use crate::prober::{Probe, Prober, writes_checkpoint};
+use crate::prober::{Probe, Prober, quantile, writes_checkpoint};
 use crate::report;
 use crate::sample::Sample;
 use crate::settings::{OverwriteSettings, Settings};
@@ -164,11 +164,9 @@ fn without_errors(ended: std::thread::Result<Result<LoadReport>>) -> Result<u64>
     }
 }
 
-/// Returns the 99th percentile of the latencies, in microseconds; 0 if there are none.
+/// Returns the 99th percentile of the latencies, in microseconds.
 fn p99<'a>(probes: impl Iterator<Item = &'a Probe>) -> u64 {
-    let mut micros: Vec<u64> = probes.map(|probe| probe.micros).collect();
-    micros.sort_unstable();
-    micros.get(micros.len() * 99 / 100).copied().unwrap_or_default()
+    quantile(probes, 0.99)
 }
 
 fn by_second(probes: &[Probe]) -> Vec<u64> {

@@ -98,6 +98,14 @@ async fn put_until(
     Ok(probes.take())
 }
 
+/// Returns a quantile of the latencies, in microseconds; 0 if there are none.
+pub fn quantile<'a>(probes: impl IntoIterator<Item = &'a Probe>, quantile: f64) -> u64 {
+    let mut micros: Vec<u64> = probes.into_iter().map(|probe| probe.micros).collect();
+    micros.sort_unstable();
+    let at = (micros.len() as f64 * quantile) as usize;
+    micros.get(at.min(micros.len().saturating_sub(1))).copied().unwrap_or_default()
+}
+
 /// Returns whether a member of ours is writing a checkpoint. etcd has none that could be seen.
 pub fn writes_checkpoint(folder: &Path) -> bool {
     ["data.tmp", "checkpoint.tmp"].iter().any(|name| folder.join(name).exists())

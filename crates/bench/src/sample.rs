@@ -33,6 +33,7 @@ struct Process {
     /// CPU time of all threads that ever ran, from the kernel's ticks.
     ticks_nanos: u64,
     resident_bytes: u64,
+    written_bytes: u64,
 }
 
 #[derive(Clone, Copy)]
@@ -80,6 +81,7 @@ impl Sample {
             cpu_micros: server_nanos as f64 / 1e3,
             switches: pairs().map(|(now, then)| now.switches_since(then)).sum::<u64>() as f64,
             resident_bytes: self.resident_bytes(),
+            written_bytes: pairs().map(|(now, then)| now.written_since(then)).sum::<u64>() as f64,
             foreign_cores: cores(busy.saturating_sub(ours)),
             stolen_cores: cores((self.processors.stolen - before.processors.stolen) * TICK_NANOS),
             other_cluster_cores: cores(self.beside_nanos.saturating_sub(before.beside_nanos)),
@@ -116,7 +118,10 @@ impl Process {
         let status = read(&format!("{folder}/status"))?;
         let resident_bytes = proc::resident_bytes(&status)
             .ok_or_else(|| Error(format!("process {pid} has ended")))?;
-        Ok(Process { tasks, ticks_nanos: ticks * TICK_NANOS, resident_bytes })
+        let io = format!("{folder}/io");
+        let written_bytes = proc::field(&read(&io)?, "write_bytes:");
+        let written_bytes = written_bytes.ok_or_else(|| unexpected_format(&io))?;
+        Ok(Process { tasks, ticks_nanos: ticks * TICK_NANOS, resident_bytes, written_bytes })
     }
 
     /// CPU time since an earlier sample. Running threads are counted in nanoseconds. A thread that
@@ -128,6 +133,10 @@ impl Process {
             self.tasks.iter().map(|(tid, now)| now.nanos.saturating_sub(then(tid))).sum();
         let ticks = self.ticks_nanos - before.map_or(0, |before| before.ticks_nanos);
         if ticks > exact + TICK_SLACK_NANOS { ticks } else { exact }
+    }
+
+    fn written_since(&self, before: Option<&Process>) -> u64 {
+        self.written_bytes - before.map_or(0, |before| before.written_bytes)
     }
 
     fn switches_since(&self, before: Option<&Process>) -> u64 {
@@ -180,7 +189,7 @@ mod tests {
         let tasks = tasks
             .iter()
             .map(|(tid, nanos, switches)| (*tid, Task { nanos: *nanos, switches: *switches }));
-        Process { tasks: tasks.collect(), ticks_nanos, resident_bytes: 0 }
+        Process { tasks: tasks.collect(), ticks_nanos, resident_bytes: 0, written_bytes: 0 }
     }
 
     #[test]

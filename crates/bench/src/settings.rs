@@ -18,6 +18,7 @@ pub struct Settings {
     pub restart_keys: u64,
     pub restart_rounds: usize,
     pub overwrites: OverwriteSettings,
+    pub scenarios: ScenarioSizes,
     /// Time for measuring noisy rows again; of several attempts, the quietest counts.
     pub retry_time: Duration,
 }
@@ -42,6 +43,18 @@ pub const QUICK: Settings = Settings {
         overwrites: 100_000,
         window: Duration::from_secs(5),
     },
+    scenarios: ScenarioSizes {
+        watchers: 10_000,
+        connections: 1_000,
+        idle_watchers: 100_000,
+        puts: 100,
+        large_values: 64,
+        revisions: 200_000,
+        leases: 10_000,
+        leases_ttl: Duration::from_secs(20),
+        lease_keys: 100_000,
+        window: Duration::from_secs(4),
+    },
     retry_time: Duration::ZERO,
 };
 
@@ -61,7 +74,32 @@ pub const FULL: Settings = Settings {
         overwrites: 1 << 18,
         window: Duration::from_secs(30),
     },
+    scenarios: ScenarioSizes {
+        idle_watchers: 1_000_000,
+        leases: 100_000,
+        leases_ttl: Duration::from_secs(40),
+        window: Duration::from_secs(10),
+        ..QUICK.scenarios
+    },
     retry_time: Duration::from_secs(240),
+};
+
+/// Just enough to see that everything works.
+pub const SMOKE: Settings = Settings {
+    windows: windows(100, 300),
+    scenarios: ScenarioSizes {
+        watchers: 200,
+        connections: 20,
+        idle_watchers: 1000,
+        puts: 5,
+        large_values: 4,
+        revisions: 2000,
+        leases: 200,
+        leases_ttl: Duration::from_secs(5),
+        lease_keys: 1000,
+        window: Duration::from_millis(500),
+    },
+    ..QUICK
 };
 
 /// A cluster whose keys are written again and again.
@@ -72,6 +110,30 @@ pub struct OverwriteSettings {
     /// Puts at full speed, after each key was written once.
     pub overwrites: u64,
     /// Time in which latency is measured beside a steady load, and for which a member is away.
+    pub window: Duration,
+}
+
+/// Sizes of the scenarios of watches and leases.
+#[derive(Clone, Copy, Debug)]
+pub struct ScenarioSizes {
+    /// Watchers that are told of changes.
+    pub watchers: u64,
+    /// Connections that have them, if each watches a key of its own.
+    pub connections: u64,
+    /// Watchers that are told of nothing.
+    pub idle_watchers: u64,
+    /// Puts at a steady pace, beside watchers and without them.
+    pub puts: u64,
+    /// Values of 1 MiB that a stream does not read.
+    pub large_values: u64,
+    /// Revisions that a watcher has missed.
+    pub revisions: u64,
+    /// Leases that expire together, and the time until then.
+    pub leases: u64,
+    pub leases_ttl: Duration,
+    /// Keys of the lease that is revoked.
+    pub lease_keys: u64,
+    /// Time for which a load is measured, and puts before something happens.
     pub window: Duration,
 }
 

@@ -57,25 +57,30 @@ fn an_error_is_one_line() {
     }
 }
 
-/// Builds raft-kv and etcd unless `RAFT_KV` and `ETCD` name programs, then measures for half a
-/// minute.
-#[test]
-#[ignore = "builds etcd with Go, and measures for half a minute"]
-fn a_comparison_finds_figures_and_leaves_nothing() {
-    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+/// Runs a comparison and returns its numbers. Builds raft-kv and etcd unless `RAFT_KV` and `ETCD` name programs.
+fn compare(arguments: &[&str]) -> serde_json::Value {
+    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");
     let (out, data) = (folder.path().join("out"), folder.path().join("data"));
     let mut command = bench();
-    command.args(["compare", "--only", "put-16", "get-16", "limits"]);
-    command.arg("--out").arg(&out).arg("--data").arg(&data);
+    command.arg("compare").args(arguments).arg("--out").arg(&out).arg("--data").arg(&data);
     for (variable, flag) in [("RAFT_KV", "--raft-kv"), ("ETCD", "--etcd")] {
         if let Some(program) = std::env::var_os(variable) {
             command.arg(flag).arg(program);
         }
     }
-    let output = command.stderr(Stdio::inherit()).output().unwrap();
+    let output = command.stderr(Stdio::inherit()).output().expect("it starts");
     assert!(output.status.success(), "{output:?}");
-    let text = std::fs::read_to_string(out.join("compare.json")).unwrap();
-    let found: serde_json::Value = serde_json::from_str(&text).unwrap();
+    assert!(out.join("compare.md").exists());
+    let left = std::fs::read_dir(&data).expect("the folder stays").count();
+    assert_eq!(left, 0, "data is left behind");
+    let text = std::fs::read_to_string(out.join("compare.json")).expect("numbers");
+    serde_json::from_str(&text).expect("JSON")
+}
+
+#[test]
+#[ignore = "builds etcd with Go, and measures for half a minute"]
+fn a_comparison_finds_figures_and_leaves_nothing() {
+    let found = compare(&["--only", "put-16", "get-16", "limits"]);
     for row in found["rows"].as_array().unwrap() {
         for system in ["raft-kv", "etcd", "empty"] {
             let one = &row["systems"][system];
@@ -85,6 +90,21 @@ fn a_comparison_finds_figures_and_leaves_nothing() {
         }
     }
     assert_eq!(found["bare_log"].as_array().unwrap().len(), 3);
-    assert!(out.join("compare.md").exists());
-    assert_eq!(std::fs::read_dir(&data).unwrap().count(), 0, "data is left behind");
+}
+
+#[test]
+#[ignore = "builds etcd with Go, and measures for two minutes"]
+fn every_scenario_has_figures_of_both_systems() {
+    let names = ["watch-one-key", "watch-own-keys", "watch-idle", "watch-late", "watch-stalled"];
+    let more = ["control-plane", "lease-renewals", "lease-expiry", "lease-revoke"];
+    let found = compare(&[&["--smoke", "--only"], &names[..], &more].concat());
+    let scenarios = found["scenarios"].as_array().unwrap();
+    assert_eq!(scenarios.len(), names.len() + more.len());
+    for scenario in scenarios {
+        for system in ["raft-kv", "etcd"] {
+            let one = &scenario["systems"][system];
+            let figures = one["figures"].as_object().unwrap_or_else(|| panic!("{scenario}"));
+            assert!(figures.values().all(|figure| figure["value"].is_number()), "{scenario}");
+        }
+    }
 }

@@ -1,6 +1,7 @@
 //! The commands lock and elect.
 
 use std::ffi::OsString;
+use std::future::Future;
 use std::os::unix::process::ExitStatusExt;
 
 use bytes::Bytes;
@@ -10,13 +11,18 @@ use proto::v3electionpb::{CampaignRequest, LeaderRequest};
 use proto::v3lockpb::lock_client::LockClient;
 use proto::v3lockpb::{LockRequest, LockResponse};
 use raft_kv_client::Get;
+use rustix::process::{Pid, Signal, kill_process};
+use tokio::signal::unix::SignalKind;
+use tonic::transport::Channel;
+use tonic::{Response, Status};
 
 use crate::answer::Answer;
 use crate::arguments::{Elect, Lock};
 use crate::failure::Failure;
 use crate::keys::bytes;
-use crate::lease_session::{LeaseSession, until_interrupted};
+use crate::lease_session::{LeaseSession, catch, until_interrupted};
 use crate::session::Session;
+use crate::stdio::print_error;
 
 /// The time-to-live of an election's lease, in seconds: etcdctl's.
 const ELECTION_TTL: i64 = 60;
@@ -28,38 +34,78 @@ pub(crate) async fn lock(session: &Session, lock: Lock) -> Result<(), Failure> {
         let usage = "lock takes a lock name argument and an optional command to execute";
         return Err(Failure::arguments(usage));
     };
-    let lease = LeaseSession::begin(session, lock.ttl).await?;
-    let acquire = lease.call(async |channel| {
-        let request = LockRequest { name: name.clone(), lease: lease.lease };
-        LockClient::new(channel).lock(request).await.map(tonic::Response::into_inner)
-    });
-    let locked = tokio::select! {
-        locked = acquire => locked?,
-        interrupted = until_interrupted() => {
-            interrupted?;
-            lease.end().await?;
-            return Err(Failure::error("context canceled"));
-        }
+    let method = async |channel, lease| {
+        LockClient::new(channel).lock(LockRequest { name: name.clone(), lease }).await
     };
+    let (lease, locked) = acquire(session, lock.ttl, method).await?;
     let command: Vec<OsString> = args.skip_while(|word| word == "--").collect();
-    if command.is_empty() {
-        hold(session, &lease, &locked.key).await?;
-        return lease.end().await;
-    }
-    let done = run(&command, &locked).await;
-    lease.end().await?;
-    done
+    let done = if command.is_empty() {
+        hold(session, &lease, &locked.key).await
+    } else {
+        run(&command, &lease, &locked).await
+    };
+    done.and(lease.end().await)
 }
 
-/// Runs the command that has the lock, with etcdctl's variables.
-async fn run(command: &[OsString], locked: &LockResponse) -> Result<(), Failure> {
+/// Calls a method that waits for its turn, with a lease. If somebody wants this program to end before, its place in the queue
+/// is given up.
+async fn acquire<T, F: Future<Output = Result<Response<T>, Status>>>(
+    session: &Session,
+    ttl: i64,
+    method: impl Fn(Channel, i64) -> F,
+) -> Result<(LeaseSession, T), Failure> {
+    for attempt in 0.. {
+        let lease = LeaseSession::begin(session, ttl).await?;
+        let id = lease.lease.id();
+        let answer = tokio::select! {
+            answer = lease.call(attempt, |channel| method(channel, id)) => answer?,
+            interrupted = until_interrupted() => {
+                interrupted?;
+                lease.end().await?;
+                return Err(Failure::error("context canceled"));
+            }
+        };
+        if let Some(answer) = answer {
+            return Ok((lease, answer.into_inner()));
+        }
+        // The member that was asked deletes the key of this lease as soon as it sees that nobody waits there any more. Another member
+        // may have confirmed it by then, so that one is asked with a lease of its own.
+        let _ = lease.end().await;
+    }
+    unreachable!("the attempts are not counted to an end")
+}
+
+/// Runs the command that has the lock, with etcdctl's variables. It also gets the SIGTERM that this program gets: whoever ends
+/// a service knows no other process. A terminal's ctrl-C goes to both.
+async fn run(
+    command: &[OsString],
+    lease: &LeaseSession,
+    locked: &LockResponse,
+) -> Result<(), Failure> {
     let revision = locked.header.map_or(0, |header| header.revision);
     let [program, arguments @ ..] = command else { return Ok(()) };
     let mut child = std::process::Command::new(program);
     child.args(arguments).env("ETCD_LOCK_REV", revision.to_string());
     child.env("ETCD_LOCK_KEY", String::from_utf8_lossy(&locked.key).into_owned());
+    let mut terminate = catch(SignalKind::terminate())?;
+    let mut child = match child.spawn() {
+        Ok(child) => child,
+        Err(error) => return Err(Failure::error(format!("command {command:?}: {error}"))),
+    };
+    let id = Pid::from_child(&child);
     // The lease is renewed meanwhile.
-    let status = tokio::task::spawn_blocking(move || child.status()).await;
+    let mut ended = tokio::task::spawn_blocking(move || child.wait());
+    let mut has_lock = true;
+    let status = loop {
+        tokio::select! {
+            status = &mut ended => break status,
+            _ = terminate.recv() => drop(kill_process(id, Signal::TERM)),
+            () = lease.lease.lost(), if has_lock => {
+                has_lock = false;
+                print_error("Warning: the lock is lost, and the command still runs");
+            }
+        }
+    };
     match status.map_err(std::io::Error::other).and_then(|status| status) {
         Ok(status) if status.success() => Ok(()),
         Ok(status) => {
@@ -80,7 +126,7 @@ async fn hold(session: &Session, lease: &LeaseSession, key: &Bytes) -> Result<()
     session.print(Answer::Get(&found).render(session.style())?)?;
     tokio::select! {
         interrupted = until_interrupted() => interrupted,
-        () = lease.until_over() => Err(Failure::error("session expired")),
+        () = lease.lease.lost() => Err(Failure::error("session expired")),
     }
 }
 
@@ -103,22 +149,13 @@ pub(crate) async fn elect(session: &Session, elect: Elect) -> Result<(), Failure
 }
 
 async fn campaign(session: &Session, name: Bytes, value: Bytes) -> Result<(), Failure> {
-    let lease = LeaseSession::begin(session, ELECTION_TTL).await?;
-    let campaign = lease.call(async |channel| {
-        let (name, value) = (name.clone(), value.clone());
-        let request = CampaignRequest { name, lease: lease.lease, value };
-        ElectionClient::new(channel).campaign(request).await.map(tonic::Response::into_inner)
-    });
-    let elected = tokio::select! {
-        elected = campaign => elected?,
-        interrupted = until_interrupted() => {
-            interrupted?;
-            lease.end().await?;
-            return Err(Failure::error("context canceled"));
-        }
+    let method = async |channel, lease| {
+        let request = CampaignRequest { name: name.clone(), lease, value: value.clone() };
+        ElectionClient::new(channel).campaign(request).await
     };
-    hold(session, &lease, &elected.leader.unwrap_or_default().key).await?;
-    lease.end().await
+    let (lease, elected) = acquire(session, ELECTION_TTL, method).await?;
+    let done = hold(session, &lease, &elected.leader.unwrap_or_default().key).await;
+    done.and(lease.end().await)
 }
 
 /// Prints who leads, whenever that changes.
@@ -126,17 +163,19 @@ async fn observe(session: &Session, name: Bytes) -> Result<(), Failure> {
     // It keeps no place in any queue, and only says when to give up.
     let lease = LeaseSession::begin(session, ELECTION_TTL).await?;
     let observe = async {
-        loop {
+        for attempt in 0.. {
             let request = LeaderRequest { name: name.clone() };
-            let observed = lease
-                .call(async |channel| ElectionClient::new(channel).observe(request.clone()).await);
-            let mut leaders = observed.await?.into_inner();
+            let method =
+                async |channel| ElectionClient::new(channel).observe(request.clone()).await;
+            let Some(leaders) = lease.call(attempt, method).await? else { continue };
+            let mut leaders = leaders.into_inner();
             while let Ok(Some(leader)) = leaders.message().await {
                 let kvs = leader.kv.into_iter().collect();
                 let found = RangeResponse { header: leader.header, kvs, ..Default::default() };
                 session.print(Answer::Get(&found).render(session.style())?)?;
             }
         }
+        unreachable!("the attempts are not counted to an end")
     };
     let done = tokio::select! {
         observed = observe => observed,

@@ -11,10 +11,6 @@ use crate::environment::{self, Environment};
 use crate::failure::Failure;
 use crate::stdio;
 
-/// Silence after which the connection of a lasting call is pinged, and time for the answer: etcdctl's.
-const PING_INTERVAL: Duration = Duration::from_secs(2);
-const PING_TIMEOUT: Duration = Duration::from_secs(6);
-
 /// The global flags, completed from the environment and by defaults.
 pub(crate) struct Session {
     pub(crate) endpoints: Vec<String>,
@@ -78,12 +74,13 @@ impl Session {
 
     /// Returns the endpoints for calls that last. Their connections are pinged, so that one that broke is noticed.
     pub(crate) fn lasting_endpoints(&self) -> Result<Vec<Endpoint>, Failure> {
+        let Options { connect_timeout, keep_alive_interval, .. } = self.options;
         let endpoint = |name: &String| {
             let address = name.split_once("://").map_or(&name[..], |(_, address)| address);
             Endpoint::from_shared(format!("http://{address}"))
-                .map(|endpoint| endpoint.tcp_nodelay(true).connect_timeout(PING_INTERVAL))
-                .map(|endpoint| endpoint.http2_keep_alive_interval(PING_INTERVAL))
-                .map(|endpoint| endpoint.keep_alive_timeout(PING_TIMEOUT))
+                .map(|endpoint| endpoint.tcp_nodelay(true).connect_timeout(connect_timeout))
+                .map(|endpoint| endpoint.http2_keep_alive_interval(keep_alive_interval))
+                .map(|endpoint| endpoint.keep_alive_timeout(keep_alive_interval))
                 .map_err(|_| Failure::arguments(format!("endpoint {name:?}: not a host and port")))
         };
         self.endpoints.iter().map(endpoint).collect()

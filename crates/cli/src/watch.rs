@@ -120,7 +120,7 @@ async fn follow(
         text.extend(Answer::Watch(&response).render(style)?);
         stdio::print(text).map_err(|error| Failure::error(format!("standard output: {error}")))?;
         for event in &response.events {
-            run(command, &response, event)?;
+            run(command, &response, event).await?;
         }
         if response.canceled {
             return Err(Failure::interrupted("watch is canceled by the server"));
@@ -137,18 +137,20 @@ fn reason(response: &WatchResponse) -> &str {
 }
 
 /// Runs the command for an event, with etcdctl's variables.
-fn run(command: &[OsString], response: &WatchResponse, event: &Event) -> Result<(), Failure> {
+async fn run(command: &[OsString], response: &WatchResponse, event: &Event) -> Result<(), Failure> {
     let [program, arguments @ ..] = command else { return Ok(()) };
     let kv = event.kv.clone().unwrap_or_default();
     let revision = response.header.map_or(0, |header| header.revision);
-    let status = std::process::Command::new(program)
+    let mut child = std::process::Command::new(program);
+    child
         .args(arguments)
         .env("ETCD_WATCH_REVISION", revision.to_string())
         .env("ETCD_WATCH_EVENT_TYPE", quote(event.r#type().as_str_name().as_bytes()))
         .env("ETCD_WATCH_KEY", quote(&kv.key))
-        .env("ETCD_WATCH_VALUE", quote(&kv.value))
-        .status();
-    let why = match status {
+        .env("ETCD_WATCH_VALUE", quote(&kv.value));
+    // Pings are answered meanwhile, and other watches go on.
+    let status = tokio::task::spawn_blocking(move || child.status()).await;
+    let why = match status.map_err(std::io::Error::other).and_then(|status| status) {
         Ok(status) if status.success() => return Ok(()),
         Ok(status) => status.to_string(),
         Err(error) => error.to_string(),

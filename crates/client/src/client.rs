@@ -1,5 +1,6 @@
 use std::sync::Arc;
 
+use bytes::Bytes;
 use proto::etcdserverpb::cluster_client::ClusterClient;
 use proto::etcdserverpb::kv_client::KvClient;
 use proto::etcdserverpb::lease_client::LeaseClient;
@@ -15,10 +16,16 @@ use proto::etcdserverpb::{
 use proto::health::HealthCheckRequest;
 use proto::health::health_check_response::ServingStatus;
 use proto::health::health_client::HealthClient;
-use tonic::{Request, Response, Status};
+use proto::mvccpb::KeyValue;
+use tonic::{Code, Request, Response, Status};
 
 use crate::endpoints::{Endpoints, Repeat};
-use crate::{Delete, Error, Get, Options, Put, ToBytes, ToEndpoints, Txn};
+use crate::lease::OnDrop;
+use crate::namespace::Namespace;
+use crate::{
+    Delete, Error, Get, Lease, Lock, LockGuard, Options, Put, ToBytes, ToEndpoints, Txn, Watch,
+    WatchStream, lock,
+};
 
 /// A client of one cluster. Clones share its connections.
 ///
@@ -27,7 +34,8 @@ use crate::{Delete, Error, Get, Options, Put, ToBytes, ToEndpoints, Txn};
 /// while they have certainly not happened, and are not sent to an endpoint that has been silent.
 #[derive(Clone)]
 pub struct Client {
-    endpoints: Arc<Endpoints>,
+    pub(crate) endpoints: Arc<Endpoints>,
+    pub(crate) namespace: Namespace,
 }
 
 impl Client {
@@ -40,7 +48,15 @@ impl Client {
 
     /// Creates a client like [`Client::new`], with other timeouts than the default ones.
     pub fn with_options(endpoints: impl ToEndpoints, options: Options) -> Result<Client, Error> {
-        Ok(Client { endpoints: Arc::new(Endpoints::new(endpoints.to_endpoints(), options)?) })
+        let endpoints = Endpoints::new(endpoints.to_endpoints(), options)?;
+        Ok(Client { endpoints: Arc::new(endpoints), namespace: Namespace::default() })
+    }
+
+    /// Returns a client for which only the keys that begin with `prefix` exist: it puts the prefix before every key that it is
+    /// given, in transactions, watches and locks, too, and takes it off those that it returns.
+    pub fn namespace(&self, prefix: impl ToBytes) -> Client {
+        let namespace = self.namespace.below(&prefix.into_bytes());
+        Client { endpoints: self.endpoints.clone(), namespace }
     }
 
     /// Lists the endpoints as they were given.
@@ -53,7 +69,11 @@ impl Client {
         let rpc = |channel, request| async move {
             KvClient::new(channel).max_decoding_message_size(usize::MAX).range(request).await
         };
-        self.endpoints.call(Repeat::Safe, get.into().request, rpc).await
+        let mut request = get.into().request;
+        self.namespace.enter(&mut request.key, &mut request.range_end);
+        let mut answer = self.endpoints.call(Repeat::Safe, request, rpc).await?;
+        self.namespace.leave(&mut answer.kvs);
+        Ok(answer)
     }
 
     /// Writes a key.
@@ -63,10 +83,14 @@ impl Client {
 
     /// Writes a key with the options of a [`Put`].
     pub async fn put_with(&self, put: Put) -> Result<PutResponse, Error> {
+        let mut request = put.request;
+        self.namespace.enter(&mut request.key, &mut Bytes::new());
         let rpc = |channel, request| async move {
             KvClient::new(channel).max_decoding_message_size(usize::MAX).put(request).await
         };
-        self.endpoints.call(Repeat::Unsafe, put.request, rpc).await
+        let mut answer = self.endpoints.call(Repeat::Unsafe, request, rpc).await?;
+        self.namespace.leave(&mut answer.prev_kv);
+        Ok(answer)
     }
 
     /// Deletes one key, or the range that a [`Delete`] describes.
@@ -74,7 +98,11 @@ impl Client {
         let rpc = |channel, request| async move {
             KvClient::new(channel).max_decoding_message_size(usize::MAX).delete_range(request).await
         };
-        self.endpoints.call(Repeat::Unsafe, delete.into().request, rpc).await
+        let mut request = delete.into().request;
+        self.namespace.enter(&mut request.key, &mut request.range_end);
+        let mut answer = self.endpoints.call(Repeat::Unsafe, request, rpc).await?;
+        self.namespace.leave(&mut answer.prev_kvs);
+        Ok(answer)
     }
 
     /// Runs a transaction.
@@ -83,7 +111,32 @@ impl Client {
         let rpc = |channel, request| async move {
             KvClient::new(channel).max_decoding_message_size(usize::MAX).txn(request).await
         };
-        self.endpoints.call(repeat, txn.request, rpc).await
+        let mut request = txn.request;
+        self.namespace.enter_txn(&mut request);
+        let mut answer = self.endpoints.call(repeat, request, rpc).await?;
+        self.namespace.leave_txn(&mut answer);
+        Ok(answer)
+    }
+
+    /// Watches one key, or what a [`Watch`] describes: all changes after this call returned, unless it names a revision.
+    ///
+    /// Each watch takes a stream of the connection, of which a member allows 8192 at once, other requests included: a
+    /// program that needs more watches makes more clients.
+    pub async fn watch(&self, watch: impl Into<Watch>) -> Result<WatchStream, Error> {
+        WatchStream::new(self.clone(), watch.into()).await
+    }
+
+    /// Takes a lock, or wins an election, and waits for as long as others have it: see [`Lock`].
+    ///
+    /// Fails with [`Error::LockLost`] if the lease expires before its turn comes. Dropping the future gives up its place in
+    /// the queue, in the background: if the program ends at once, the place goes when its time-to-live is up.
+    pub async fn lock(&self, lock: impl Into<Lock>) -> Result<LockGuard, Error> {
+        LockGuard::acquire(self, lock.into()).await
+    }
+
+    /// Reads who has a lock or has won an election: the key of its owner, and the value that the owner gave it.
+    pub async fn lock_owner(&self, name: impl ToBytes) -> Result<Option<KeyValue>, Error> {
+        lock::owner(self, &name.into_bytes()).await
     }
 
     /// Compacts the history before `revision`; if `physical`, answers once the space is free.
@@ -103,14 +156,32 @@ impl Client {
         let request = LeaseGrantRequest { ttl, id: 0 };
         let rpc =
             |channel, request| async move { LeaseClient::new(channel).lease_grant(request).await };
-        self.endpoints.call(Repeat::Unsafe, request, rpc).await
+        // If it is granted twice, the lease that nobody knows of expires.
+        self.endpoints.call(Repeat::Safe, request, rpc).await
+    }
+
+    /// Grants a lease like [`Client::grant_lease`], and renews it in the background until the [`Lease`] is dropped.
+    pub async fn keep_lease(&self, ttl: i64) -> Result<Lease, Error> {
+        Lease::grant(self, ttl, OnDrop::Expire).await
     }
 
     /// Revokes a lease: it is gone, and so are its keys.
     pub async fn revoke_lease(&self, id: i64) -> Result<LeaseRevokeResponse, Error> {
+        self.revoke(Repeat::Unsafe, id).await
+    }
+
+    /// Revokes a lease unless it is gone already.
+    pub(crate) async fn end_lease(&self, id: i64) -> Result<(), Error> {
+        match self.revoke(Repeat::Safe, id).await {
+            Ok(_) | Err(Error::Refused { code: Code::NotFound, .. }) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn revoke(&self, repeat: Repeat, id: i64) -> Result<LeaseRevokeResponse, Error> {
         let rpc =
             |channel, request| async move { LeaseClient::new(channel).lease_revoke(request).await };
-        self.endpoints.call(Repeat::Unsafe, LeaseRevokeRequest { id }, rpc).await
+        self.endpoints.call(repeat, LeaseRevokeRequest { id }, rpc).await
     }
 
     /// Renews a lease: it lives for its whole time again. That is 0 seconds if it does not exist any more.
@@ -136,7 +207,9 @@ impl Client {
             let client = LeaseClient::new(channel).max_decoding_message_size(usize::MAX);
             { client }.lease_time_to_live(request).await
         };
-        self.endpoints.call(Repeat::Safe, request, rpc).await
+        let mut answer = self.endpoints.call(Repeat::Safe, request, rpc).await?;
+        answer.keys = answer.keys.iter().filter_map(|key| self.namespace.relative(key)).collect();
+        Ok(answer)
     }
 
     /// Lists the leases that the member that answers knows.

@@ -20,6 +20,10 @@ use crate::error::{Error, had_no_effect, never_sent, root_cause};
 const ROUND_PAUSE: Duration = Duration::from_millis(25);
 /// An endpoint counts as silent after this fraction of the request timeout without an answer.
 const SILENCE_PART: u32 = 5;
+/// Bytes that a server may send before they are read, on all streams together: as many as HTTP/2 allows.
+const CONNECTION_WINDOW: u32 = (1 << 31) - 1;
+/// The longest time in which a connection must answer a ping. A lease of ten seconds outlives the silence before it, and this.
+const PING_TIMEOUT: Duration = Duration::from_secs(2);
 const NO_ANSWER: &str = "no answer";
 
 /// Whether a request may be sent twice without changing the outcome.
@@ -84,16 +88,33 @@ impl Endpoints {
         Q: Clone,
         F: Future<Output = Result<Response<A>, Status>>,
     {
+        match repeat {
+            Repeat::Safe => self.open(request, rpc).await.map(|(_, answer)| answer),
+            Repeat::Unsafe => self.write(self.deadlines(), &request, &rpc).await,
+        }
+    }
+
+    /// Makes a call that is safe to repeat, and returns the index of the endpoint that answered, too:
+    /// what an answer opened can fail later, and is then opened elsewhere.
+    pub(crate) async fn open<Q, A, F>(
+        &self,
+        request: Q,
+        rpc: impl Fn(Channel, Request<Q>) -> F,
+    ) -> Result<(usize, A), Error>
+    where
+        Q: Clone,
+        F: Future<Output = Result<Response<A>, Status>>,
+    {
+        self.read(self.deadlines(), &request, &rpc).await
+    }
+
+    fn deadlines(&self) -> Deadlines {
         let start = Instant::now();
         let deadline = start + self.options.request_timeout;
-        let deadlines = Deadlines {
+        Deadlines {
             deadline,
             connect_by: (start + self.options.connect_timeout).min(deadline),
             silence: self.options.request_timeout / SILENCE_PART,
-        };
-        match repeat {
-            Repeat::Safe => self.read(deadlines, &request, &rpc).await.map(|(_, answer)| answer),
-            Repeat::Unsafe => self.write(deadlines, &request, &rpc).await,
         }
     }
 
@@ -248,7 +269,8 @@ impl Endpoints {
         self.list[at].answered.store(micros.max(1), Ordering::Relaxed);
     }
 
-    fn move_on_from(&self, at: usize) {
+    /// Leaves an endpoint that failed: the next request goes to the one after it.
+    pub(crate) fn move_on_from(&self, at: usize) {
         let next = (at + 1) % self.list.len();
         // Lost to another request that left it first: it went to the same next one.
         let _ = self.current.compare_exchange(at, next, Ordering::Relaxed, Ordering::Relaxed);
@@ -345,6 +367,12 @@ fn channel(name: &str, options: &Options) -> Result<Channel, Error> {
     if endpoint.uri().port().is_none() {
         return Err(wrong("the port is missing".into()));
     }
-    let endpoint = endpoint.tcp_nodelay(true).connect_timeout(options.connect_timeout);
+    let endpoint = endpoint
+        .tcp_nodelay(true)
+        .connect_timeout(options.connect_timeout)
+        .http2_keep_alive_interval(options.keep_alive_interval)
+        .keep_alive_timeout(options.keep_alive_interval.min(PING_TIMEOUT))
+        // A watch that nobody reads takes its stream's window, and must not take that of all others.
+        .initial_connection_window_size(CONNECTION_WINDOW);
     Ok(endpoint.connect_lazy())
 }

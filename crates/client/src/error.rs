@@ -44,7 +44,18 @@ pub enum Error {
         /// The server's text, or the deadline.
         message: String,
     },
+    /// A watch needs changes that were compacted. Read the state anew, and watch from the revision after that read's.
+    Compacted {
+        /// The first revision whose changes can still be watched.
+        revision: i64,
+    },
+    /// A lock, or the place in its queue, is lost: the lease expired, or somebody deleted the key.
+    LockLost,
 }
+
+/// The text that an etcd has for a revision that was compacted.
+const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
+const LOCK_LOST: &str = "the lock is lost";
 
 impl Error {
     /// The gRPC code that comes closest.
@@ -55,6 +66,8 @@ impl Error {
             Error::Refused { code, .. }
             | Error::Unavailable { code, .. }
             | Error::OutcomeUnknown { code, .. } => *code,
+            Error::Compacted { .. } => Code::OutOfRange,
+            Error::LockLost => Code::Aborted,
         }
     }
 
@@ -66,7 +79,15 @@ impl Error {
             | Error::Refused { message, .. }
             | Error::Unavailable { message, .. }
             | Error::OutcomeUnknown { message, .. } => message,
+            Error::Compacted { .. } => COMPACTED,
+            Error::LockLost => LOCK_LOST,
         }
+    }
+
+    /// Whether the same request may succeed later.
+    pub(crate) fn is_transient(&self) -> bool {
+        use Error::{OutcomeUnknown, Unavailable, Unreachable};
+        matches!(self, Unreachable { .. } | Unavailable { .. } | OutcomeUnknown { .. })
     }
 
     /// Converts the status of a server, or of a connection that broke.
@@ -116,6 +137,10 @@ impl fmt::Display for Error {
             Error::OutcomeUnknown { message, .. } => {
                 write!(f, "{message} (the write may have happened)")
             }
+            Error::Compacted { revision } => {
+                write!(f, "{COMPACTED}; the first one left is {revision}")
+            }
+            Error::LockLost => f.write_str(LOCK_LOST),
         }
     }
 }

@@ -3,19 +3,28 @@
 mod client;
 mod endpoints;
 mod error;
+mod lease;
+mod lock;
+mod namespace;
 mod options;
 mod request;
 mod to_bytes;
 mod to_endpoints;
 mod txn;
+mod watch;
 
 pub use client::Client;
 pub use error::{Code, Error};
+pub use lease::Lease;
+pub use lock::{Lock, LockGuard};
 pub use options::Options;
 pub use request::{Delete, Get, Put, SortOrder, SortTarget, prefix_range};
 pub use to_bytes::ToBytes;
 pub use to_endpoints::ToEndpoints;
 pub use txn::{Compare, Comparison, Op, Txn};
+pub use watch::{Changes, Event, Watch, WatchStream};
 
+/// The type of keys and values in answers: bytes that are cheap to clone.
+pub use bytes::Bytes;
 /// Requests and answers as they are on the wire.
 pub use proto::{etcdserverpb as api, mvccpb::KeyValue};

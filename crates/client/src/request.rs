@@ -9,7 +9,7 @@ pub use proto::etcdserverpb::range_request::SortOrder;
 pub use proto::etcdserverpb::range_request::SortTarget;
 
 /// The end of a range without an end, as the API writes it.
-const NO_END: &[u8] = b"\0";
+pub(crate) const NO_END: &[u8] = b"\0";
 
 /// A read of one key or a range of keys.
 #[derive(Clone, Debug, Default, PartialEq)]

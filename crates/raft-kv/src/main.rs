@@ -54,9 +54,10 @@ fn main() -> ExitCode {
     let _ = rustix::thread::disable_transparent_huge_pages(true);
     // A member's flags are etcd's, read by its own rules: `-name`, environment and all.
     let mut words = std::env::args_os().skip(1);
-    if words.next().is_some_and(|first| first == "server") {
-        playground::end_with_playground();
-        return server::run(words);
+    let is_member = words.next().is_some_and(|first| first == "server");
+    let ends_with_playground = playground::end_with_playground();
+    if is_member {
+        return if ends_with_playground { server::run(words) } else { ExitCode::FAILURE };
     }
     let Program { global, command } =
         Program::try_parse().unwrap_or_else(|error| exit_with(&error));

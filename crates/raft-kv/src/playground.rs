@@ -3,6 +3,7 @@
 //! The playground uses only what users have: members are `raft-kv server` processes, and commands
 //! at the prompt that are not about members run as `raft-kv COMMAND`.
 
+mod background;
 mod client;
 mod cluster;
 mod commands;
@@ -18,12 +19,16 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, Sender};
 
+use background::Background;
 use cluster::Cluster;
 pub use cluster::end_with_playground;
 use commands::{Commands, Next};
 use display::print_line;
 use events::Event;
 use prompt::{LeaderWatch, Terminal};
+
+/// Lines that wait until the terminal takes them. Then whoever writes them waits: they may come much faster.
+const NEWS_MAX: usize = 16;
 
 /// The arguments of `raft-kv playground`.
 #[derive(Debug, Args)]
@@ -74,9 +79,13 @@ fn execute_lines(cluster: &mut Cluster, events: &Sender<Event>, incoming: &Recei
         names: names.collect(),
         is_open: Arc::downgrade(&open),
     };
+    let (news, told) = mpsc::sync_channel(NEWS_MAX);
+    if std::io::stdin().is_terminal() {
+        prompt::watch_leader(watch, news.clone());
+    }
     let (executed, may_go_on) = mpsc::channel();
-    prompt::watch_input(events.clone(), may_go_on, watch);
-    let mut commands = Commands { cluster, events, incoming };
+    prompt::watch_input(events.clone(), may_go_on, told);
+    let mut commands = Commands { cluster, background: Background::new(news), events, incoming };
     while let Ok(event) = incoming.recv() {
         match event {
             Event::Line(line) if commands.execute(&line) == Next::Read => {

@@ -6,10 +6,12 @@
 
 mod support;
 
+use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
+use std::time::Duration;
 
 use rustix::process::Signal;
 use support::cluster::{Cluster, Kind};
@@ -168,5 +170,31 @@ fn inspect_tells_a_wrong_directory_from_a_damaged_log() {
         }
         assert!(stdout(&json).contains(r#""kind":"command""#), "{json:?}");
         assert_eq!(inspect(&data_dir, "-w table").status.code(), Some(1));
+    });
+}
+
+#[test]
+fn a_watch_goes_on_while_another_ones_command_runs() {
+    run_alone(async {
+        let cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
+        let at = format!("--endpoints={}", cluster.members[0].endpoint());
+        for key in ["a", "b"] {
+            assert!(raft_kv(&format!("put {key} 1 {at}")).status().unwrap().success());
+        }
+        let mut watch = raft_kv(&format!("watch -i {at}"));
+        let mut watch = watch.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        let (mut input, output) = (watch.stdin.take().unwrap(), watch.stdout.take().unwrap());
+        let (sender, lines) = std::sync::mpsc::channel();
+        std::thread::spawn(move || {
+            BufReader::new(output).lines().try_for_each(|line| sender.send(line.unwrap()))
+        });
+        let mut said = Vec::new();
+        for line in ["watch a --rev 1 -- sleep 20", "watch b --rev 1"] {
+            writeln!(input, "{line}").unwrap();
+            said.extend((0..3).map_while(|_| lines.recv_timeout(Duration::from_secs(10)).ok()));
+        }
+        watch.kill().unwrap();
+        watch.wait().unwrap();
+        assert_eq!(said, ["PUT", "a", "1", "PUT", "b", "1"]);
     });
 }

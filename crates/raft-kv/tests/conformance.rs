@@ -1,5 +1,5 @@
 //! Runs the same random programs on three members of ours and on a real etcd 3.7: answers, error
-//! codes and error texts must be the same, field by field.
+//! codes, error texts and what watchers are told must be the same, field by field.
 //!
 //! | variable | what |
 //! |---|---|
@@ -13,101 +13,24 @@
 mod support;
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use prost::Message;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request as Op;
 use proto::mvccpb;
+use splitmix64::SplitMix64;
 use support::cluster::{Cluster, Kind};
 use support::comparison::{Answered, difference};
 use support::kv::Connection;
 use support::peer;
 use support::program::{Program, Step};
+use support::sides::Sides;
 use support::{count_from_env, print_note, repeat, run_alone, seed};
 
 /// Number of requests in one program. Each program continues with the data that the last one left.
 const PROGRAM_LEN: u64 = 500;
 const LIMIT: Duration = Duration::from_secs(20);
-
-struct Sides {
-    ours: Vec<Connection>,
-    theirs: Connection,
-    /// The member that has applied everything: it gave the last successful answer.
-    current: usize,
-}
-
-impl Sides {
-    fn new(ours: &Cluster, theirs: &Cluster) -> Sides {
-        let ours = ours.endpoints();
-        Sides {
-            ours: ours.iter().map(|endpoint| Connection::new(endpoint, LIMIT)).collect(),
-            theirs: Connection::new(&theirs.endpoints()[0], LIMIT),
-            current: 0,
-        }
-    }
-
-    /// Compares the hashes of all members at a revision with etcd's. Members may be behind, and etcd removes later
-    /// what was compacted: both must end soon. Returns whether the revision is refused, or describes the
-    /// difference.
-    async fn same_hash(&self, revision: i64) -> Result<bool, String> {
-        let start = Instant::now();
-        for ours in &self.ours {
-            loop {
-                let (ours, theirs) =
-                    (ours.hash_kv(revision).await, self.theirs.hash_kv(revision).await);
-                let (ours, theirs) = (seen(ours), seen(theirs));
-                if ours == theirs {
-                    break;
-                }
-                if start.elapsed() > LIMIT {
-                    return Err(format!("ours is {ours:?}, etcd's {theirs:?}"));
-                }
-                tokio::time::sleep(Duration::from_millis(2)).await;
-            }
-        }
-        Ok(self.theirs.hash_kv(revision).await.is_err())
-    }
-
-    /// Sends one request to both. Returns whether it was an error, or describes the difference.
-    async fn run(&mut self, program: &mut Program, step: &Step) -> Result<bool, String> {
-        let chosen = program.random().below(self.ours.len() as u64) as usize;
-        let member = if step.is_local() { self.current } else { chosen };
-        let ours = self.ours[member].call(step.path(), step.message()).await;
-        let theirs = self.theirs.call(step.path(), step.message()).await;
-        if ours.is_ok() {
-            self.current = member;
-        }
-        if let Some(difference) = difference(step, &ours, &theirs) {
-            return Err(format!("at member {}: {difference}", member + 1));
-        }
-        note(program, step, &theirs);
-        Ok(theirs.is_err())
-    }
-}
-
-/// Returns what must be the same in the answers of two clusters to HashKV.
-fn seen(
-    answer: Result<pb::HashKvResponse, tonic::Status>,
-) -> Result<pb::HashKvResponse, (tonic::Code, String)> {
-    let answer = answer.map_err(|status| (status.code(), status.message().to_owned()))?;
-    let revision = answer.header.as_ref().map_or(0, |header| header.revision);
-    let header = Some(pb::ResponseHeader { revision, ..Default::default() });
-    Ok(pb::HashKvResponse { header, ..answer })
-}
-
-/// Updates the revision that the program assumes: every answer starts with a header.
-fn note(program: &mut Program, step: &Step, answer: &Answered) {
-    let Ok(answer) = answer else { return };
-    if let Some(header) =
-        pb::CompactionResponse::decode(answer.clone()).ok().and_then(|answer| answer.header)
-    {
-        program.revision = program.revision.max(header.revision);
-    }
-    if let Step::Compact(compact) = step {
-        program.compacted = program.compacted.max(compact.revision);
-    }
-}
 
 #[test]
 fn answers_are_etcds() {
@@ -123,6 +46,10 @@ async fn conformance() {
     let ours = Cluster::start(Kind::under_test(), 3, &[]).await;
     let theirs = Cluster::start(Kind::Etcd, 1, &[]).await;
     let mut sides = Sides::new(&ours, &theirs);
+    let first = pb::WatchCreateRequest { key: "a".into(), ..Default::default() };
+    for _ in 0..2 {
+        sides.open_watching(&first).await;
+    }
     let mut program = Program::new(seed);
     // A program of errors alone would agree too: count them.
     let mut errors = 0;
@@ -133,7 +60,7 @@ async fn conformance() {
             (program.revision, program.compacted) = (revision, compacted);
         }
         let step = program.step();
-        match sides.run(&mut program, &step).await {
+        match sides.step(&mut program, &step).await {
             Ok(is_error) => errors += u64::from(is_error),
             Err(difference) => panic!(
                 "seed {seed}, step {at}: {}\n{difference}\nrepeat: {}",
@@ -142,11 +69,16 @@ async fn conformance() {
             ),
         }
     }
-    let revision = program.revision;
+    let last = sides.compare_watchers(&mut program).await;
+    assert_eq!(last, Ok(()), "seed {seed}, at the end");
+    let (revision, watchers, refused) = (program.revision, sides.watchers, sides.refused_watchers);
+    let events: usize = sides.watching.iter().map(|watching| watching.events).sum();
     print_note(format!(
-        "conformance: {requests} requests, {errors} of them errors, no difference; revision {revision}"
+        "conformance: {requests} requests, {errors} of them errors, {watchers} watchers, {refused} more \
+         refused, {events} events, no difference; revision {revision}"
     ));
     assert!((requests / 20..requests / 2).contains(&errors), "the programs are one-sided");
+    assert!((watchers / 20..watchers).contains(&refused), "the watchers are one-sided");
 }
 
 /// Equal histories have equal hashes at all members and at etcd, whatever was compacted and wherever it was
@@ -207,6 +139,184 @@ async fn hashes() {
          compacted {compacted}"
     ));
     assert!(refused > 0 && refused < compared / 2 && compacted > 0, "the program is one-sided");
+}
+
+/// Starts our members and etcd with these flags, and the same watcher at each of ours.
+async fn watched(flags: &[&str], first: &pb::WatchCreateRequest) -> ([Cluster; 2], Sides) {
+    let ours = Cluster::start(Kind::under_test(), 3, flags).await;
+    let theirs = Cluster::start(Kind::Etcd, 1, flags).await;
+    let mut sides = Sides::new(&ours, &theirs);
+    sides.open_watching(first).await;
+    ([ours, theirs], sides)
+}
+
+/// The moments differ, the deletions must not.
+#[test]
+fn expired_leases_are_watched_as_with_etcd() {
+    if peer::program().is_none() {
+        return peer::skip("expired leases", "no Go here to build a real etcd");
+    }
+    run_alone(async {
+        let (key, range_end) = ("\0".into(), "\0".into());
+        let all = pb::WatchCreateRequest { key, range_end, prev_kv: true, ..Default::default() };
+        let (_clusters, mut sides) = watched(&[], &all).await;
+        let program = &mut Program::new(0);
+        let put = |key: &'static str, lease| {
+            Step::Put(pb::PutRequest { key: key.into(), lease, ..Default::default() })
+        };
+        // The last put of b takes it from the lease.
+        let grant = Step::Grant(pb::LeaseGrantRequest { ttl: 5, id: 1000 });
+        let steps = [grant, put("c", 1000), put("b", 1000), put("a", 1000), put("b", 0)];
+        for step in &steps {
+            assert_eq!(sides.run(program, step).await, Ok(false));
+        }
+        sides.until_gone("a").await;
+        assert_eq!(sides.compare_watchers(program).await, Ok(()));
+        let events = sides.watching.iter().map(|watching| watching.events);
+        assert_eq!(
+            events.collect::<Vec<_>>(),
+            [7; 3],
+            "4 puts, 2 deletions, and that of the comparison"
+        );
+    });
+}
+
+/// Renews leases on one stream, and returns all answers.
+async fn renew_all(endpoint: &str, renewals: &[Step]) -> Vec<Answered> {
+    let (requests, messages) = tokio::sync::mpsc::unbounded_channel();
+    renewals.iter().for_each(|step| requests.send(step.message()).unwrap());
+    // The stream ends when all are answered.
+    drop(requests);
+    let server = Connection::new(endpoint, LIMIT);
+    let mut answers = server.stream(renewals[0].path(), messages).await.unwrap();
+    let mut all = Vec::new();
+    while let Some(answer) = answers.message().await.transpose() {
+        all.push(answer);
+    }
+    all
+}
+
+/// A lease that is not there does not end the stream.
+#[test]
+fn renewals_are_answered_in_order() {
+    if peer::program().is_none() {
+        return peer::skip("renewals", "no Go here to build a real etcd");
+    }
+    run_alone(async {
+        let ([ours, theirs], mut sides) = watched(&[], &pb::WatchCreateRequest::default()).await;
+        for (id, ttl) in [(7, 600), (8, 60_000)] {
+            let grant = Step::Grant(pb::LeaseGrantRequest { ttl, id });
+            assert_eq!(sides.run(&mut Program::new(0), &grant).await, Ok(false));
+        }
+        let renewals =
+            [8, 99, 7, 0, 7, -1, 8].map(|id| Step::KeepAlive(pb::LeaseKeepAliveRequest { id }));
+        let theirs = renew_all(&theirs.endpoints()[0], &renewals).await;
+        for endpoint in ours.endpoints() {
+            let ours = renew_all(&endpoint, &renewals).await;
+            assert_eq!((ours.len(), theirs.len()), (renewals.len(), renewals.len()));
+            for ((step, ours), theirs) in renewals.iter().zip(&ours).zip(&theirs) {
+                assert_eq!(difference(step, ours, theirs), None);
+            }
+        }
+    });
+}
+
+/// A key was put and deleted at the compacted revision. From there on etcd tells of the deletion, and of the put if it has not
+/// removed that yet.
+#[test]
+fn compacted_revision_is_watched_as_with_etcd() {
+    if peer::program().is_none() {
+        return peer::skip("compacted revision", "no Go here to build a real etcd");
+    }
+    run_alone(async {
+        let (_clusters, mut sides) = watched(&[], &pb::WatchCreateRequest::default()).await;
+        let program = &mut Program::new(0);
+        let nested = |op| {
+            let success = vec![pb::RequestOp { request: Some(op) }];
+            let txn = pb::TxnRequest { success, ..Default::default() };
+            pb::RequestOp { request: Some(Op::RequestTxn(txn)) }
+        };
+        let put = |key: &'static str| pb::PutRequest { key: key.into(), ..Default::default() };
+        let delete = pb::DeleteRangeRequest { key: "x".into(), ..Default::default() };
+        let both = vec![nested(Op::RequestPut(put("x"))), nested(Op::RequestDeleteRange(delete))];
+        let both = pb::TxnRequest { success: both, ..Default::default() };
+        let compact = pb::CompactionRequest { revision: 3, physical: true };
+        for step in
+            [Step::Put(put("x")), Step::Txn(both), Step::Put(put("y")), Step::Compact(compact)]
+        {
+            assert_eq!(sides.run(program, &step).await, Ok(false));
+        }
+        for watching in &mut sides.watching {
+            let watcher =
+                pb::WatchCreateRequest { key: "x".into(), start_revision: 3, ..Default::default() };
+            assert_eq!(watching.create(watcher, 3).await, Ok(true));
+        }
+        assert_eq!(sides.compare_watchers(program).await, Ok(()));
+    });
+}
+
+/// Five of these fit into a request. With the versions before they do not fit into a response.
+fn long_put(key: u64, random: &mut SplitMix64) -> Op {
+    let value = vec![b'v'; 200_000 + random.below(90_000) as usize].into();
+    Op::RequestPut(pb::PutRequest { key: format!("long{key}").into(), value, ..Default::default() })
+}
+
+/// A watcher that is not behind gets each revision by itself, so its fragments must be etcd's, too.
+#[test]
+fn fragments_are_etcds() {
+    if peer::program().is_none() {
+        return peer::skip("fragments", "no Go here to build a real etcd");
+    }
+    run_alone(async {
+        let (key, range_end) = ("long".into(), "lonh".into());
+        let all = pb::DeleteRangeRequest { key, range_end, prev_kv: false };
+        let create = pb::WatchCreateRequest {
+            key: all.key.clone(),
+            range_end: all.range_end.clone(),
+            prev_kv: true,
+            fragment: true,
+            ..Default::default()
+        };
+        let (_clusters, mut sides) = watched(&[], &create).await;
+        let program = &mut Program::new(seed("conformance"));
+        for round in 0..8 {
+            let ops = match round % 4 {
+                3 => vec![Op::RequestDeleteRange(all.clone())],
+                _ => (0..5).map(|key| long_put(round % 2 * 5 + key, program.random())).collect(),
+            };
+            let success = ops.into_iter().map(|op| pb::RequestOp { request: Some(op) }).collect();
+            let txn = Step::Txn(pb::TxnRequest { success, ..Default::default() });
+            assert_eq!(sides.run(program, &txn).await, Ok(false));
+            assert_eq!(sides.compare_watchers(program).await, Ok(()));
+        }
+        for watching in &sides.watching {
+            let [ours, theirs] = watching.fragments();
+            assert_eq!(ours, theirs);
+            assert!(!theirs.is_empty(), "the revisions are too short");
+        }
+    });
+}
+
+#[test]
+fn progress_is_told_to_whom_etcd_tells_it() {
+    if peer::program().is_none() {
+        return peer::skip("progress", "no Go here to build a real etcd");
+    }
+    run_alone(async {
+        let first = pb::WatchCreateRequest { key: "a".into(), ..Default::default() };
+        let flags = ["--watch-progress-notify-interval=100ms"];
+        let (_clusters, mut sides) = watched(&flags, &first).await;
+        for watching in &mut sides.watching {
+            let notified = pb::WatchCreateRequest { progress_notify: true, ..first.clone() };
+            let later = pb::WatchCreateRequest { start_revision: 1000, ..notified.clone() };
+            assert_eq!(watching.create(notified, 0).await, Ok(true));
+            assert_eq!(watching.create(later, 0).await, Ok(true));
+            // While a watcher begins later a request has no answer.
+            assert_eq!(watching.progress(1).await, Ok([1].into()));
+            watching.cancel(2).await.unwrap();
+            assert_eq!(watching.progress(1).await, Ok([-1, 1].into()));
+        }
+    });
 }
 
 fn delete_all() -> Step {

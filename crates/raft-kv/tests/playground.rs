@@ -153,6 +153,60 @@ fn ctrl_c_ends_a_command_or_a_line_and_at_last_the_playground() {
 }
 
 #[test]
+fn changes_are_seen_while_leaders_are_killed() {
+    let folder = data_dir(3);
+    let mut terminal = Terminal::run(&playground(folder.path()));
+    terminal.wait_for("raft-kv> ");
+    // From the past on: it may begin to watch after the first put.
+    terminal.type_keys("watch --prefix \"\" --rev 1 &\r");
+    terminal.wait_for("[1] runs in the background");
+    for (key, line) in [("before", "kill leader\r"), ("after", "kill %1\r")] {
+        terminal.type_keys(&format!("put {key} value\r"));
+        terminal.wait_for(&format!("[1] {key}"));
+        terminal.wait_for("[1] value");
+        terminal.type_keys(line);
+    }
+    terminal.wait_for("[1] has ended");
+    terminal.type_keys("kill %1\r");
+    terminal.wait_for("no command %1 runs in the background");
+    terminal.type_keys("quit\r");
+    assert!(terminal.wait().success());
+    no_member_is_left(folder.path());
+}
+
+/// A lock waits for the command that it was taken for.
+#[test]
+fn a_background_command_ends_with_all_that_it_runs() {
+    let folder = data_dir(1);
+    let mut terminal = Terminal::run(&playground(folder.path()));
+    terminal.wait_for("raft-kv> ");
+    for n in 1..=2 {
+        terminal.type_keys("lock a -- sh -c 'echo locked; sleep 1000' &\r");
+        terminal.wait_for(&format!("[{n}] locked"));
+        terminal.type_keys(if n == 1 { "kill %1\r" } else { "quit\r" });
+        terminal.wait_for(&format!("[{n}] has ended"));
+    }
+    assert!(terminal.wait().success());
+    no_member_is_left(folder.path());
+}
+
+/// That of an editor, say, where nothing can be written above the prompt.
+#[test]
+fn background_commands_are_heard_at_a_simple_terminal() {
+    let folder = data_dir(1);
+    let mut command = playground(folder.path());
+    command.env("TERM", "dumb");
+    let mut terminal = Terminal::run(&command);
+    terminal.wait_for("raft-kv> ");
+    terminal.type_keys("watch --prefix '' --rev 1 &\r");
+    terminal.wait_for("[1] runs in the background");
+    terminal.type_keys("put seen too\r");
+    terminal.wait_for("[1] seen");
+    terminal.type_keys("quit\r");
+    assert!(terminal.wait().success());
+}
+
+#[test]
 fn a_playground_that_is_told_to_end_leaves_the_terminal_as_it_was() {
     let folder = data_dir(1);
     let mut terminal = Terminal::run(&playground(folder.path()));

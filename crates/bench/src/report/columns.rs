@@ -1,7 +1,8 @@
 //! The columns that the tables of measurements share.
 
-use crate::findings::Measurement;
-use crate::number_format::{bytes, count, micros, short};
+use crate::findings::{Figure, Measurement, PerSystem, ScenarioResult, of};
+use crate::number_format::{bytes, count, micros, ratio, short};
+use crate::system::System;
 
 /// Heading, value and format of a column.
 pub type Column = (&'static str, fn(&Measurement) -> Option<f64>, fn(f64) -> String);
@@ -26,3 +27,22 @@ pub const RESOURCES: [Column; 6] = [
     ("memory of a member", |one| Some(one.usage.resident_bytes), bytes),
     ("load's CPU µs", |one| one.load_report.cpu_micros_per_request, short),
 ];
+
+/// Returns the figures of a scenario: their names, and ours, theirs, and the ratio.
+pub fn figures(found: &PerSystem<ScenarioResult>) -> Vec<(&'static str, [String; 3])> {
+    let figures = |system| of(found, system).map_or(&[][..], |one| &one.figures);
+    let (ours, theirs) = (figures(System::RaftKv), figures(System::Etcd));
+    let value = |figures: &[Figure], n: usize| figures.get(n).map_or(f64::NAN, |one| one.value);
+    let lines = (0..ours.len().max(theirs.len())).map(|n| {
+        let Figure { name, show, .. } = ours.get(n).unwrap_or_else(|| &theirs[n]);
+        let shown = |value: f64| match value {
+            _ if value.is_finite() => show(value),
+            _ if value.is_nan() => "–".to_owned(),
+            _ => "not in time".to_owned(),
+        };
+        let (ours, theirs) = (value(ours, n), value(theirs, n));
+        let ratio = if theirs.is_finite() { ratio(ours, theirs) } else { "–".to_owned() };
+        (*name, [shown(ours), shown(theirs), ratio])
+    });
+    lines.collect()
+}

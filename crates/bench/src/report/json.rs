@@ -3,7 +3,8 @@
 use serde_json::{Map, Value, json};
 
 use crate::findings::{
-    AtKeys, Commits, FailoverRound, Findings, Measurement, Overwrites, PerSystem, Syncs, of,
+    AtKeys, Commits, FailoverRound, Findings, Measurement, Overwrites, PerSystem, ScenarioResult,
+    Syncs, of,
 };
 use crate::row::Row;
 use crate::system::System;
@@ -32,6 +33,10 @@ pub fn findings(findings: &Findings) -> Value {
             (system.name(), json!({ "keys": found.keys, "seconds": found.seconds }))
         }).collect::<Object<_>>().0,
         "overwrites": systems(&findings.overwrites, overwrites),
+        "scenarios": findings.scenarios.iter().map(|one| {
+            let systems = systems(&one.found, scenario);
+            json!({ "name": one.name, "title": one.title, "systems": systems })
+        }).collect::<Vec<_>>(),
     })
 }
 
@@ -88,6 +93,14 @@ fn overwrites(found: &Overwrites) -> Value {
         "catch_up_seconds": latencies.catch_up_seconds,
         "p99_us_by_second": latencies.by_second,
     })
+}
+
+/// Shows each figure as a number, and as text with its unit.
+fn scenario(found: &ScenarioResult) -> Value {
+    let figures = found.figures.iter().map(|figure| {
+        (figure.name, json!({ "value": figure.value, "text": (figure.show)(figure.value) }))
+    });
+    json!({ "figures": figures.collect::<Object<_>>().0, "noisy": found.usage.is_noisy() })
 }
 
 fn measured(one: &Measurement) -> Value {

@@ -1,9 +1,10 @@
 //! Writes the results as Markdown tables.
 
-use super::columns::{BYTES_WRITTEN, CPU, Column, P99, RESOURCES, SPEED};
+use super::columns::{BYTES_WRITTEN, CPU, Column, P99, RESOURCES, SPEED, figures};
 use super::plots;
 use crate::findings::{
-    AtKeys, FailoverRound, Findings, Measurement, Overwrites, PerSystem, noise, of, quantile_of,
+    AtKeys, FailoverRound, Findings, Measurement, Overwrites, PerSystem, ScenarioResult, noise, of,
+    quantile_of,
 };
 use crate::load::LoadKind;
 use crate::number_format::{bytes, count, micros, ratio, round as rounded, short};
@@ -36,7 +37,10 @@ pub fn findings(findings: &Findings, folder: &str) -> String {
     text += &against_limits(findings);
     text += &values(findings, folder);
     text += &keys(findings, folder);
-    text + &failover(findings, folder) + &restarts(findings) + &overwrites(findings, folder)
+    text + &failover(findings, folder)
+        + &restarts(findings)
+        + &overwrites(findings, folder)
+        + &scenarios(findings, folder)
 }
 
 fn table(heading: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
@@ -154,7 +158,7 @@ fn own_syncs(found: &PerSystem<Measurement>) -> String {
 
 fn foreign_cores(found: &PerSystem<Measurement>) -> String {
     let cores = found.iter().map(|(_, one)| match one {
-        Ok(one) => short(one.usage.foreign_cores + one.usage.stolen_cores),
+        Ok(one) => short(one.usage.noisy_cores()),
         Err(_) => "–".to_owned(),
     });
     cores.collect::<Vec<_>>().join(" · ")
@@ -381,6 +385,35 @@ fn overwrites(findings: &Findings, folder: &str) -> String {
         table(&heading, rows)
     );
     text + &charts(findings, folder, &["overwrites.svg"])
+}
+
+fn scenarios(findings: &Findings, folder: &str) -> String {
+    if findings.scenarios.is_empty() {
+        return String::new();
+    }
+    let rows = findings.scenarios.iter().flat_map(|one| {
+        let remarks = scenario_remarks(&one.found);
+        let lines = figures(&one.found).into_iter().enumerate();
+        lines.map(move |(n, (name, [ours, theirs, ratio]))| {
+            let first = |text: &str| if n == 0 { text.to_owned() } else { String::new() };
+            let figure = format!("{ours} · {theirs} · **{ratio}**");
+            vec![first(&one.title), name.to_owned(), figure, first(&remarks)]
+        })
+    });
+    let text = format!("\n### Watches and leases\n\n{}", table(&["", "", "", "remarks"], rows));
+    text + &charts(findings, folder, &["watches.svg"])
+}
+
+fn scenario_remarks(found: &PerSystem<ScenarioResult>) -> String {
+    let remarks = found.iter().filter_map(|(system, one)| match one {
+        Err(why) => Some(format!("{}: {}", system.name(), why.replace('|', "\\|"))),
+        Ok(one) if one.usage.is_noisy() => {
+            let cores = one.usage.noisy_cores();
+            Some(format!("{}: **noisy** ({} cores)", system.name(), short(cores)))
+        }
+        Ok(_) => None,
+    });
+    remarks.collect::<Vec<_>>().join("; ")
 }
 
 #[cfg(test)]

@@ -1,7 +1,9 @@
 //! Defines the charts of a comparison.
 
 use super::plot::{Dots, Panel, Point, Scale, Series, Style, dots, panels};
-use crate::findings::{FailoverRound, Findings, Measurement, Overwrites, of, quantile_of};
+use crate::findings::{
+    FailoverRound, Findings, Measurement, Overwrites, ScenarioFindings, of, quantile_of,
+};
 use crate::load::LoadKind;
 use crate::number_format::{brief, bytes, count, micros, short};
 use crate::row::Target;
@@ -50,7 +52,27 @@ pub fn all(findings: &Findings) -> Vec<(String, String)> {
         let title = "A cluster whose keys are written again and again";
         files.push(("overwrites.svg".to_owned(), panels(title, &overwrites(findings))));
     }
+    let costs = scenario_costs(findings);
+    if !costs.is_empty() {
+        let title = "Watches and leases: CPU of Raft-KV for each event, by that of etcd";
+        files.push(("watches.svg".to_owned(), dots(title, "parts of etcd's CPU", &costs)));
+    }
     files
+}
+
+/// Compares what an event, a put or a renewal costs both systems, where a scenario measured that.
+fn scenario_costs(findings: &Findings) -> Vec<Dots> {
+    let row = |one: &ScenarioFindings| {
+        let cost = |system| {
+            let figures = &of(&one.found, system)?.figures;
+            figures.iter().find(|figure| figure.name.starts_with("CPU µs"))
+        };
+        let (ours, theirs) = (cost(System::RaftKv)?, cost(System::Etcd)?);
+        let style = Style { name: one.name, ..style(System::RaftKv) };
+        let note = format!("{} and {}", micros(ours.value), micros(theirs.value));
+        Some(Dots { style, places: vec![ours.value / theirs.value], note })
+    };
+    findings.scenarios.iter().filter_map(row).collect()
 }
 
 fn by_clients(findings: &Findings, kind: LoadKind) -> Vec<Panel> {

@@ -1,9 +1,9 @@
 //! Prints the results on the terminal, line by line as they come.
 
-use super::columns::{CPU, Column, P50, P99, REQUESTS};
+use super::columns::{CPU, Column, P50, P99, REQUESTS, figures};
 use crate::findings::{
-    AtKeys, FailoverRound, Findings, Machine, Measurement, Overwrites, PerSystem, Restarts, noise,
-    of, quantile_of,
+    AtKeys, FailoverRound, Findings, Machine, Measurement, Overwrites, PerSystem, Restarts,
+    ScenarioFindings, noise, of, quantile_of,
 };
 use crate::number_format::{bytes, count, micros, ratio, round as rounded, short};
 use crate::row::Row;
@@ -164,6 +164,24 @@ pub fn overwrites(system: System, found: &Result<Overwrites, String>) {
         time(latencies.beside_catch_up),
         micros(latencies.catch_up_seconds * 1e6),
     );
+}
+
+/// Prints each figure of a scenario: ours, theirs, and their ratio.
+pub fn scenario(findings: &ScenarioFindings) {
+    let ScenarioFindings { name, title, found } = findings;
+    println!("\n{name}: {title}");
+    for (name, [ours, theirs, ratio]) in figures(found) {
+        println!("  {name:<38}{ours:>12}{theirs:>12}{ratio:>RATIO_WIDTH$}");
+    }
+    for (system, one) in found {
+        match one {
+            Err(why) => println!("  {}: {why}", system.name()),
+            Ok(one) if one.usage.is_noisy() => {
+                println!("  {}: noisy ({} cores)", system.name(), short(one.usage.noisy_cores()))
+            }
+            Ok(_) => {}
+        }
+    }
 }
 
 pub fn failover(found: &[(System, Vec<FailoverRound>)]) {

@@ -1,7 +1,7 @@
 //! The members of the playground: processes on this machine, with their ports, data and logs.
 
 use rustix::process::{
-    Pid, Signal, getpid, getppid, kill_process, set_parent_process_death_signal,
+    Pid, Signal, getpid, getppid, kill_process, kill_process_group, set_parent_process_death_signal,
 };
 use server::config::LocalMember;
 use std::fs::File;
@@ -16,8 +16,8 @@ use super::client::{Client, without_variables};
 use super::error::{Context, Error, Result};
 use super::events::Event;
 
-/// Names the environment variable that tells a member the process of its playground, with which it ends.
-const PARENT: &str = "RAFT_KV_PLAYGROUND";
+/// Names the environment variable that tells a process which playground started it, by the number of that process.
+pub const PARENT: &str = "RAFT_KV_PLAYGROUND";
 
 const START_SECONDS_MAX: u64 = 30;
 const STOP_SECONDS_MAX: u64 = 10;
@@ -39,14 +39,19 @@ pub struct Cluster {
     pub members: Vec<Member>,
 }
 
-/// Ends this process, a member, together with the playground that started it, even if that is killed. Its ports would
-/// be taken when the playground starts again.
-pub fn end_with_playground() {
-    let Some(parent) = std::env::var(PARENT).ok().and_then(|id| id.parse().ok()) else { return };
-    let _ = set_parent_process_death_signal(Some(Signal::KILL));
-    if getppid().map(Pid::as_raw_nonzero) != Some(parent) {
-        std::process::exit(1);
+/// Ends this process together with the playground that started it, if one did, even if that is killed: a member would
+/// still have its ports when the playground starts again. Returns false if the playground has ended already, or
+/// started only the process that started this one.
+pub fn end_with_playground() -> bool {
+    let playground = std::env::var(PARENT).ok().and_then(|id| id.parse().ok());
+    let Some(playground) = playground else { return true };
+    let is_parent = || getppid().map(Pid::as_raw_nonzero) == Some(playground);
+    if !is_parent() {
+        return false;
     }
+    let _ = set_parent_process_death_signal(Some(Signal::KILL));
+    // It may have ended in between.
+    is_parent()
 }
 
 impl Cluster {
@@ -273,15 +278,15 @@ fn send_signal(child: &Child, signal: Signal) {
     let _ = kill_process(Pid::from_child(child), signal);
 }
 
-/// Waits for a process that was told to end, and kills it when that takes too long.
-fn wait(child: &mut Child) -> Result<ExitStatus> {
+/// Waits for a process that was told to end, and kills it, with all of its group, when that takes too long.
+pub fn wait(child: &mut Child) -> Result<ExitStatus> {
     let deadline = Instant::now() + Duration::from_secs(STOP_SECONDS_MAX);
     loop {
         if let Some(status) = child.try_wait().context("cannot wait for a member")? {
             return Ok(status);
         }
         if Instant::now() > deadline {
-            send_signal(child, Signal::KILL);
+            let _ = kill_process_group(Pid::from_child(child), Signal::KILL);
         }
         std::thread::sleep(Duration::from_millis(20));
     }

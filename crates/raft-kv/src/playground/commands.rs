@@ -8,6 +8,7 @@ use std::os::unix::ffi::OsStringExt;
 use std::os::unix::process::ExitStatusExt;
 use std::sync::mpsc::{Receiver, Sender};
 
+use super::background::Background;
 use super::cluster::Cluster;
 use super::display::{HELP, member_table, print_line};
 use super::error::{Error, Result};
@@ -26,6 +27,7 @@ pub enum Next {
 /// Executes the commands that are typed at the prompt.
 pub struct Commands<'a> {
     pub cluster: &'a mut Cluster,
+    pub background: Background,
     /// Where the end of a client command is reported.
     pub events: &'a Sender<Event>,
     pub incoming: &'a Receiver<Event>,
@@ -34,6 +36,10 @@ pub struct Commands<'a> {
 impl Commands<'_> {
     /// Executes one line.
     pub fn execute(&mut self, line: &[u8]) -> Next {
+        let (line, is_background) = match line.trim_ascii_end().strip_suffix(b" &") {
+            Some(line) => (line, true),
+            None => (line, false),
+        };
         let Some(given) = shlex::bytes::split(line) else {
             print_line("a closing quotation mark is missing");
             return Next::Read;
@@ -61,6 +67,7 @@ impl Commands<'_> {
             },
             _ => match self.execute_about_members(&words) {
                 Some(done) => done,
+                None if is_background => self.start_client(line, &given),
                 None => return self.run_client(&given),
             },
         };
@@ -82,6 +89,7 @@ impl Commands<'_> {
                 Ok(())
             }
             ["start", name] => self.find(name).and_then(|n| self.start(n)),
+            ["kill", name] if name.starts_with('%') => self.background.end(name),
             ["kill", name] => self.find(name).and_then(|n| self.end(n, Signal::KILL)),
             ["stop", name] => self.find(name).and_then(|n| self.end(n, Signal::TERM)),
             ["pause", name] => self.find(name).and_then(|n| self.set_paused(n, true)),
@@ -160,6 +168,13 @@ impl Commands<'_> {
 
     fn print_log(&self, n: usize, lines: usize) {
         print_line(self.cluster.log_tail(&self.cluster.members[n].name, lines).trim_end());
+    }
+
+    /// Starts a command of this program as a client of the playground's members, and lets it go on.
+    fn start_client(&mut self, line: &[u8], words: &[OsString]) -> Result {
+        let mut command = self.cluster.client().command();
+        command.args(words);
+        self.background.start(&String::from_utf8_lossy(line), command)
     }
 
     /// Runs a command of this program as a client of the playground's members, until it ends.

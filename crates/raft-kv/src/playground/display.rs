@@ -19,7 +19,9 @@ about the members
 about the data, as `raft-kv COMMAND` does outside (try `get --help`)
   put KEY VALUE, get KEY, get --prefix KEY, del KEY, txn, compaction REVISION,
   endpoint status, endpoint health, member list, bench put, ...
-  ctrl-C ends a running command";
+  ctrl-C ends a running command
+  with ` &` at its end a command goes on in the background: `watch --prefix \"\" &` shows all changes
+  while you go on; `kill %1` ends the first such command";
 
 /// Writes a line, if anybody still reads: members must be stopped when the terminal is gone, too.
 pub fn print_line(line: impl Display) {
@@ -35,7 +37,7 @@ pub fn welcome(cluster: &Cluster) -> String {
          from another terminal:\n  \
          {binary} --endpoints={endpoints} put greeting hello\n  \
          etcdctl --endpoints={endpoints} get greeting\n\n\
-         `help` lists the commands; try `put greeting hello`, then `kill leader`.\n",
+         `help` lists the commands; try `watch --prefix \"\" &`, `put greeting hello`, then `kill leader`.\n",
         cluster.members.len(),
         cluster.data_dir.display(),
         member_table(cluster),

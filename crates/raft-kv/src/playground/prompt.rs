@@ -14,14 +14,14 @@ use std::fs::File;
 use std::io::{IsTerminal, Read};
 use std::os::fd::AsFd;
 use std::sync::Weak;
-use std::sync::mpsc::{Receiver, Sender};
+use std::sync::mpsc::{Receiver, Sender, SyncSender};
 use std::time::Duration;
 
 use super::client::{Client, Status};
 use super::display::print_line;
 use super::events::Event;
 
-/// The members whose leader is shown above the prompt.
+/// The members whose leader is announced.
 pub struct LeaderWatch {
     pub client: Client,
     /// Names by client port.
@@ -47,29 +47,34 @@ impl Terminal {
     }
 }
 
-/// Turns lines of standard input into events from now on.
-pub fn watch_input(events: Sender<Event>, may_go_on: Receiver<()>, watch: LeaderWatch) {
+/// Turns lines of standard input into events from now on, and prints the news that come meanwhile.
+pub fn watch_input(events: Sender<Event>, may_go_on: Receiver<()>, news: Receiver<String>) {
     std::thread::spawn(move || {
         if std::io::stdin().is_terminal() {
-            read_terminal(&events, &may_go_on, watch);
+            read_terminal(&events, &may_go_on, news);
         } else {
+            print_news(news);
             read_input(&events, &may_go_on);
         }
         let _ = events.send(Event::End);
     });
 }
 
-/// Reads lines at a terminal, with history and announcements above the prompt. Returns at ctrl-D,
-/// or ctrl-C on an empty line.
-fn read_terminal(events: &Sender<Event>, may_go_on: &Receiver<()>, watch: LeaderWatch) {
+/// Reads lines at a terminal, with history and the news above the prompt. Returns at ctrl-D, or ctrl-C on an empty line.
+fn read_terminal(events: &Sender<Event>, may_go_on: &Receiver<()>, news: Receiver<String>) {
     // Several lines that are pasted are several commands.
     let config = Config::builder().bracketed_paste(false).build();
     let Ok(mut editor) = Editor::<Typed, DefaultHistory>::with_config(config) else {
+        print_news(news);
         return read_input(events, may_go_on);
     };
     editor.set_helper(Some(Typed::default()));
-    if let Ok(printer) = editor.create_external_printer() {
-        watch_leader(watch, printer);
+    match editor.create_external_printer() {
+        Ok(mut printer) => drop(std::thread::spawn(move || {
+            news.iter().try_for_each(|line| printer.print(line + "\n"))
+        })),
+        // There is no way to write above the prompt if the output is no terminal, or a simple one.
+        Err(_) => print_news(news),
     }
     loop {
         match editor.readline("raft-kv> ") {
@@ -86,6 +91,11 @@ fn read_terminal(events: &Sender<Event>, may_go_on: &Receiver<()>, watch: Leader
             Err(_) => return,
         }
     }
+}
+
+/// Prints the news as they come.
+fn print_news(news: Receiver<String>) {
+    std::thread::spawn(move || news.iter().for_each(print_line));
 }
 
 /// Reads lines from anything but a terminal, and prints each, so that the output can be followed.
@@ -134,8 +144,8 @@ impl Highlighter for Typed {}
 impl Validator for Typed {}
 impl Helper for Typed {}
 
-/// Announces each new leader above the prompt.
-fn watch_leader(watch: LeaderWatch, mut printer: impl ExternalPrinter + Send + 'static) {
+/// Tells of each new leader.
+pub fn watch_leader(watch: LeaderWatch, news: SyncSender<String>) {
     std::thread::spawn(move || {
         let mut known = None;
         loop {
@@ -146,13 +156,13 @@ fn watch_leader(watch: LeaderWatch, mut printer: impl ExternalPrinter + Send + '
                 return;
             }
             if leader != known {
-                let news = match leader {
+                let text = match leader {
                     Some((term, port)) => {
-                        format!("* {} is the leader of term {term}\n", watch.names[&port])
+                        format!("* {} is the leader of term {term}", watch.names[&port])
                     }
-                    None => "* there is no leader\n".to_string(),
+                    None => "* there is no leader".to_owned(),
                 };
-                if known.is_some() && printer.print(news).is_err() {
+                if known.is_some() && news.send(text).is_err() {
                     return;
                 }
                 known = leader;

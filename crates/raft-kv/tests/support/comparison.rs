@@ -8,7 +8,7 @@ use proto::etcdserverpb::response_op::Response as Answer;
 use proto::mvccpb::KeyValue;
 use tonic::{Code, Status};
 
-use super::program::Step;
+use super::program::{LEASES, Step};
 
 /// The answer of a member: the bytes of a message, or an error.
 pub type Answered = Result<Bytes, Status>;
@@ -26,7 +26,9 @@ pub type Answered = Result<Bytes, Status>;
 ///   undecodable to us: programs leave them out.
 /// * Keys that a sort finds equal have no order where there are many, neither by the API nor in etcd,
 ///   whose sort is stable for a dozen; a limit may cut among them anywhere.
-/// * Leases, and the keys of one, come in any order; how long a lease lives depends on the moment.
+/// * Leases, and the keys of one, come in any order. How long a lease still lives depends on the moment, and so does
+///   whether those are listed that live shortly.
+/// * Ids of leases that the servers chose.
 pub fn difference(step: &Step, ours: &Answered, theirs: &Answered) -> Option<String> {
     match (ours, theirs) {
         (Ok(ours), Ok(theirs)) => messages(step, ours, theirs),
@@ -51,45 +53,48 @@ fn errors(ours: &Status, theirs: &Status) -> Option<String> {
 fn messages(step: &Step, ours: &Bytes, theirs: &Bytes) -> Option<String> {
     match step {
         Step::Range(range) => both::<pb::RangeResponse>(ours, theirs, |a, b| {
-            masked(&mut a.header);
-            masked(&mut b.header);
+            mask_both(&mut a.header, &mut b.header);
             forgive_ties(range, a, b);
         }),
         Step::Txn(txn) => both::<pb::TxnResponse>(ours, theirs, |a, b| {
-            masked(&mut a.header);
-            masked(&mut b.header);
+            mask_both(&mut a.header, &mut b.header);
             forgive_ties_within(txn, a, b);
         }),
         Step::Put(_) => both::<pb::PutResponse>(ours, theirs, |a, b| {
-            masked(&mut a.header);
-            masked(&mut b.header);
+            mask_both(&mut a.header, &mut b.header);
         }),
         Step::Delete(_) => both::<pb::DeleteRangeResponse>(ours, theirs, |a, b| {
-            masked(&mut a.header);
-            masked(&mut b.header);
+            mask_both(&mut a.header, &mut b.header);
         }),
         Step::Compact(_) => both::<pb::CompactionResponse>(ours, theirs, |a, b| {
-            masked(&mut a.header);
-            masked(&mut b.header);
+            mask_both(&mut a.header, &mut b.header);
         }),
-        Step::Grant(_) => both::<pb::LeaseGrantResponse>(ours, theirs, |a, b| {
-            masked(&mut a.header);
-            masked(&mut b.header);
-        }),
-        Step::Revoke(_) => both::<pb::LeaseRevokeResponse>(ours, theirs, |a, b| {
-            masked(&mut a.header);
-            masked(&mut b.header);
-        }),
-        Step::TimeToLive(_) => both::<pb::LeaseTimeToLiveResponse>(ours, theirs, |a, b| {
+        Step::Grant(grant) => both::<pb::LeaseGrantResponse>(ours, theirs, |a, b| {
             for answer in [a, b] {
                 masked(&mut answer.header);
-                answer.ttl = answer.ttl.min(1);
+                if grant.id == 0 {
+                    answer.id = answer.id.signum();
+                }
+            }
+        }),
+        Step::Revoke(_) => both::<pb::LeaseRevokeResponse>(ours, theirs, |a, b| {
+            mask_both(&mut a.header, &mut b.header);
+        }),
+        Step::KeepAlive(_) => both::<pb::LeaseKeepAliveResponse>(ours, theirs, |a, b| {
+            mask_both(&mut a.header, &mut b.header);
+            forgive_moments(&mut a.ttl, b.ttl);
+        }),
+        Step::TimeToLive(_) => both::<pb::LeaseTimeToLiveResponse>(ours, theirs, |a, b| {
+            forgive_moments(&mut a.ttl, b.ttl);
+            for answer in [a, b] {
+                masked(&mut answer.header);
                 answer.keys.sort();
             }
         }),
         Step::Leases(_) => both::<pb::LeaseLeasesResponse>(ours, theirs, |a, b| {
             for answer in [a, b] {
                 masked(&mut answer.header);
+                answer.leases.retain(|lease| LEASES.contains(&lease.id));
                 answer.leases.sort_by_key(|lease| lease.id);
             }
         }),
@@ -118,25 +123,38 @@ fn both<M: Message + Default + PartialEq + std::fmt::Debug>(
     theirs: &Bytes,
     forgive: impl FnOnce(&mut M, &mut M),
 ) -> Option<String> {
-    let (mut a, mut b) = match (M::decode(ours.clone()), M::decode(theirs.clone())) {
+    let (mut a, mut b) = match (decode::<M>(ours), decode::<M>(theirs)) {
         (Ok(a), Ok(b)) => (a, b),
         (a, b) => {
-            return Some(format!(
-                "undecodable answer\n  ours: {:?}\n  etcd: {:?}",
-                a.err(),
-                b.err()
-            ));
+            return Some(format!("answers\n  ours: {:?}\n  etcd: {:?}", a.err(), b.err()));
         }
     };
-    // A field that we do not know of, or a default written out, shows here.
-    if b.encode_to_vec() != theirs.as_ref() {
-        return Some(format!("etcd's answer holds fields that our schema lacks: {theirs:?}"));
-    }
-    if a.encode_to_vec() != ours.as_ref() {
-        return Some(format!("our answer's encoding is not canonical: {ours:?}"));
-    }
     forgive(&mut a, &mut b);
-    (a != b).then(|| first_field(&format!("{a:#?}"), &format!("{b:#?}")))
+    unequal(&a, &b)
+}
+
+/// Decodes a message, all of whose fields must be in our schema.
+pub fn decode<M: Message + Default>(bytes: &Bytes) -> Result<M, String> {
+    let message = M::decode(bytes.clone()).map_err(|error| error.to_string())?;
+    // A field that we do not know of, or a default written out, shows here.
+    if message.encode_to_vec() != bytes.as_ref() {
+        return Err(format!("unknown fields, or an encoding that is not canonical: {bytes:?}"));
+    }
+    Ok(message)
+}
+
+/// Describes the first difference between two messages.
+pub fn unequal<M: PartialEq + std::fmt::Debug>(ours: &M, theirs: &M) -> Option<String> {
+    (ours != theirs).then(|| first_field(&format!("{ours:#?}"), &format!("{theirs:#?}")))
+}
+
+/// Seconds by which the ages of two leases may differ that were granted by the same step.
+const MOMENTS: u64 = 60;
+
+fn forgive_moments(ours: &mut i64, theirs: i64) {
+    if *ours > 0 && theirs > 0 && ours.abs_diff(theirs) <= MOMENTS {
+        *ours = theirs;
+    }
 }
 
 /// Finds the first line in which two printed messages differ, with its path.
@@ -161,7 +179,13 @@ fn first_field(ours: &str, theirs: &str) -> String {
     format!("etcd's answer is longer: {}", theirs.next().unwrap_or_default())
 }
 
-fn masked(header: &mut Option<pb::ResponseHeader>) {
+fn mask_both(ours: &mut Option<pb::ResponseHeader>, theirs: &mut Option<pb::ResponseHeader>) {
+    masked(ours);
+    masked(theirs);
+}
+
+/// Removes from a header what each cluster has for itself.
+pub fn masked(header: &mut Option<pb::ResponseHeader>) {
     if let Some(header) = header {
         header.cluster_id = header.cluster_id.min(1);
         header.member_id = header.member_id.min(1);

@@ -6,10 +6,12 @@ use bytes::{Buf, BufMut, Bytes};
 use http::uri::PathAndQuery;
 use prost::Message;
 use proto::etcdserverpb as pb;
+use tokio::sync::mpsc::UnboundedReceiver;
+use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::client::Grpc;
 use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::transport::{Channel, Endpoint};
-use tonic::{Code, Request, Status};
+use tonic::{Code, Request, Status, Streaming};
 
 /// A codec that passes the bytes of messages through.
 struct Raw;
@@ -67,6 +69,19 @@ impl Connection {
         grpc.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
         let path = PathAndQuery::try_from(path).unwrap();
         grpc.unary(Request::new(message), path, Raw).await.map(tonic::Response::into_inner)
+    }
+
+    /// Opens a stream to `path`. It has no answer before there is one to its first message.
+    pub async fn stream(
+        &self,
+        path: &str,
+        messages: UnboundedReceiver<Bytes>,
+    ) -> Result<Streaming<Bytes>, Status> {
+        let mut grpc = Grpc::new(self.0.clone()).max_decoding_message_size(usize::MAX);
+        grpc.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
+        let path = PathAndQuery::try_from(path).unwrap();
+        let messages = Request::new(UnboundedReceiverStream::new(messages));
+        grpc.streaming(messages, path, Raw).await.map(tonic::Response::into_inner)
     }
 
     async fn typed<A: Message + Default>(

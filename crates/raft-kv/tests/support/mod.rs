@@ -10,7 +10,9 @@ pub mod kv;
 pub mod network;
 pub mod peer;
 pub mod program;
+pub mod sides;
 pub mod terminal;
+pub mod watches;
 
 use std::io::Write;
 use std::sync::{Mutex, PoisonError};

@@ -11,14 +11,14 @@ use super::print_note;
 /// is no Go to build it: the caller skips the test, and says so. In CI that is a failure.
 pub fn program() -> Option<&'static Path> {
     static BUILT: OnceLock<Option<PathBuf>> = OnceLock::new();
-    BUILT.get_or_init(|| build("peer", "peer", "go.mod")).as_deref()
+    BUILT.get_or_init(|| build("peer", ".", "peer", "go.mod")).as_deref()
 }
 
-/// A program that uses etcd's client library of this release, one of those that `tests/client` has
-/// modules for. `None` where there is no Go to build it.
+/// The program `tests/clients/go/calls` with etcd's client library of this release, one of those that
+/// there are modules for. `None` where there is no Go to build it.
 pub fn client(release: &str) -> Option<PathBuf> {
     let module = if release == "3.5.0" { "old.mod" } else { "go.mod" };
-    build("client", &format!("client-{release}"), module)
+    build("clients/go", "./calls", &format!("client-{release}"), module)
 }
 
 /// Reports that `test` is skipped, and why; fails instead in CI.
@@ -27,7 +27,7 @@ pub fn skip(test: &str, why: &str) {
     print_note(format!("SKIP {test}: {why}"));
 }
 
-fn build(source: &str, name: &str, module: &str) -> Option<PathBuf> {
+fn build(source: &str, package: &str, name: &str, module: &str) -> Option<PathBuf> {
     Command::new("go").arg("version").output().ok().filter(|go| go.status.success())?;
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests").join(source);
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("peer");
@@ -46,7 +46,7 @@ fn build(source: &str, name: &str, module: &str) -> Option<PathBuf> {
     let go = Command::new("go")
         .args(["build", "-buildvcs=false", "-modfile", module, "-o"])
         .arg(&program)
-        .arg(".")
+        .arg(package)
         .current_dir(source)
         .output()
         .unwrap();

@@ -1,4 +1,4 @@
-//! Generates random programs of requests about keys and leases, invalid ones among them.
+//! Generates random programs of requests about keys, leases and watchers, invalid ones among them.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
@@ -17,6 +17,8 @@ pub enum Step {
     Compact(pb::CompactionRequest),
     Grant(pb::LeaseGrantRequest),
     Revoke(pb::LeaseRevokeRequest),
+    /// A stream with one renewal.
+    KeepAlive(pb::LeaseKeepAliveRequest),
     TimeToLive(pb::LeaseTimeToLiveRequest),
     Leases(pb::LeaseLeasesRequest),
     /// Raw bytes for any path.
@@ -36,6 +38,7 @@ impl Step {
             Step::Compact(_) => "/etcdserverpb.KV/Compact",
             Step::Grant(_) => "/etcdserverpb.Lease/LeaseGrant",
             Step::Revoke(_) => "/etcdserverpb.Lease/LeaseRevoke",
+            Step::KeepAlive(_) => "/etcdserverpb.Lease/LeaseKeepAlive",
             Step::TimeToLive(_) => "/etcdserverpb.Lease/LeaseTimeToLive",
             Step::Leases(_) => "/etcdserverpb.Lease/LeaseLeases",
             Step::Raw { path, .. } => path,
@@ -51,6 +54,7 @@ impl Step {
             Step::Compact(request) => request.encode_to_vec().into(),
             Step::Grant(request) => request.encode_to_vec().into(),
             Step::Revoke(request) => request.encode_to_vec().into(),
+            Step::KeepAlive(request) => request.encode_to_vec().into(),
             Step::TimeToLive(request) => request.encode_to_vec().into(),
             Step::Leases(request) => request.encode_to_vec().into(),
             Step::Raw { message, .. } => message.clone(),
@@ -58,11 +62,11 @@ impl Step {
     }
 
     /// Whether a member may answer from its own, possibly older state. That includes a transaction
-    /// without operations.
+    /// without operations, and the revision in the answer to a renewal.
     pub fn is_local(&self) -> bool {
         match self {
             Step::Range(range) => range.serializable,
-            Step::Leases(_) => true,
+            Step::Leases(_) | Step::KeepAlive(_) => true,
             Step::Raw { path: "/etcdserverpb.KV/Range", message } => {
                 pb::RangeRequest::decode(message.clone()).is_ok_and(|range| range.serializable)
             }
@@ -73,6 +77,9 @@ impl Step {
         }
     }
 }
+
+/// The leases that programs use. They live longer than any program: when one expires depends on the moment.
+pub const LEASES: [i64; 5] = [7, 8, -7, i64::MAX, i64::MIN];
 
 /// Generates the steps of one program from its seed.
 pub struct Program {
@@ -112,24 +119,33 @@ impl Program {
 
     /// Chooses one of few leases, so that many exist.
     fn lease(&mut self) -> i64 {
-        *self.random.pick(&[7, 7, 8, 8, -7, i64::MAX, i64::MIN])
+        let [often, others @ ..] = LEASES;
+        if self.random.one_in(3) { often } else { *self.random.pick(&others) }
     }
 
-    /// Leases that live longer than any program: when one expires depends on the moment.
     fn lease_step(&mut self) -> Step {
         let id = self.lease();
-        match self.random.below(8) {
+        match self.random.below(12) {
             0..4 => {
                 let ttl = *self.random.pick(&[10_000, 1_000_000, 9_000_000_000, 9_000_000_001]);
                 Step::Grant(pb::LeaseGrantRequest { ttl, id })
             }
-            4 | 5 => Step::Revoke(pb::LeaseRevokeRequest { id }),
-            6 => {
+            4 => Step::Grant(self.forgotten_grant()),
+            5 | 6 => Step::Revoke(pb::LeaseRevokeRequest { id }),
+            7 | 8 => Step::KeepAlive(pb::LeaseKeepAliveRequest { id }),
+            9 | 10 => {
                 let keys = self.random.one_in(2);
                 Step::TimeToLive(pb::LeaseTimeToLiveRequest { id, keys })
             }
             _ => Step::Leases(pb::LeaseLeasesRequest {}),
         }
+    }
+
+    /// A lease that no other request names: the server chooses its id, or it expires soon.
+    fn forgotten_grant(&mut self) -> pb::LeaseGrantRequest {
+        let ttl = *self.random.pick(&[i64::MIN, -1, 0, 1, 2, 3, 10_000, i64::MAX]);
+        let id = if self.random.one_in(2) { 0 } else { 1000 + (self.random.next() >> 2) as i64 };
+        pb::LeaseGrantRequest { ttl, id }
     }
 
     /// Chooses one of few keys, so that requests meet; some have odd bytes, some are empty.
@@ -246,6 +262,32 @@ impl Program {
         pb::CompactionRequest { revision, physical: self.random.one_in(4) }
     }
 
+    /// A watcher of the past, of now or of revisions to come.
+    pub fn watcher(&mut self) -> pb::WatchCreateRequest {
+        let start_revision = match self.random.below(8) {
+            0..3 => 0,
+            3 | 4 => self.at_revision(),
+            5 => self.revision + self.random.below(12) as i64,
+            _ => self.revision + 100 - self.random.below(201) as i64,
+        };
+        let filters = (0..self.random.below(8).saturating_sub(4)).map(|_| self.number(2)).collect();
+        pb::WatchCreateRequest {
+            key: self.key(),
+            range_end: self.range_end(),
+            start_revision,
+            progress_notify: self.random.one_in(3),
+            filters,
+            prev_kv: self.random.one_in(2),
+            watch_id: if self.random.one_in(3) { self.watch_id() } else { 0 },
+            fragment: self.random.one_in(3),
+        }
+    }
+
+    /// Chooses one of few ids of watchers, so that some are there twice.
+    pub fn watch_id(&mut self) -> i64 {
+        *self.random.pick(&[1, 2, 3, 9, -1, -2, i64::MAX, i64::MIN])
+    }
+
     fn txn(&mut self) -> pb::TxnRequest {
         let mut txn = self.txn_of(0);
         // Such deletes beside puts kill etcd up to 3.7.3 (a range that ends in
@@ -295,7 +337,7 @@ impl Program {
             1 => Some(TargetUnion::CreateRevision(number)),
             2 => Some(TargetUnion::ModRevision(number)),
             3 => Some(TargetUnion::Value(self.value())),
-            4 => Some(TargetUnion::Lease(number.min(1))),
+            4 => Some(TargetUnion::Lease(if number > 0 { self.lease() } else { 0 })),
             _ => None,
         };
         pb::Compare {

@@ -34,10 +34,11 @@ impl Terminal {
         let slave = OpenOptions::new().read(true).write(true).open(path).unwrap();
         let mut session = Command::new("setsid");
         session.arg("--ctty").arg(command.get_program()).args(command.get_args());
+        session.env("TERM", "xterm");
         for (name, value) in command.get_envs() {
             session.env(name, value.unwrap_or_default());
         }
-        session.env("TERM", "xterm").stdin(slave.try_clone().unwrap());
+        session.stdin(slave.try_clone().unwrap());
         let child = session.stdout(slave.try_clone().unwrap()).stderr(slave).spawn().unwrap();
         Terminal { master: File::from(master), unread: String::new(), child }
     }

@@ -1,4 +1,4 @@
-module raft-kv/tests/client
+module raft-kv/tests/clients/go
 
 go 1.26.0
 

@@ -1,4 +1,4 @@
-// Command client does with etcd's own client library what programs do with it. The tests build it with
+// Command calls makes many calls with etcd's own client library, in the ways in which programs do. The tests build it with
 // the library of today (go.mod) and with an old one that is still in use (old.mod), and run it against
 // Raft-KV. It ends with the first thing that is not as it should be.
 package main
@@ -21,7 +21,7 @@ const limit = 20 * time.Second
 
 func main() {
 	if len(os.Args) != 2 {
-		fmt.Fprintln(os.Stderr, "usage: client host:port,host:port")
+		fmt.Fprintln(os.Stderr, "usage: calls host:port,host:port")
 		os.Exit(2)
 	}
 	endpoints := strings.Split(os.Args[1], ",")

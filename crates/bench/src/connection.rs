@@ -1,0 +1,261 @@
+//! A connection whose gRPC calls are frames of HTTP/2, written and read by hand.
+//!
+//! Whoever receives hundreds of thousands of events a second on the machine that also runs the servers must spend far
+//! less on each than they do.
+
+use std::collections::HashMap;
+
+use bytes::{Buf, BytesMut};
+use prost::Message;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+
+use crate::error::{Context, Error, Result};
+
+const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+/// Bytes before the payload of a frame: length, kind, flags, call.
+const HEAD_BYTES: usize = 9;
+/// Bytes before a message: whether it is compressed, and its length.
+const PREFIX_BYTES: usize = 5;
+/// The largest flow-control window of HTTP/2, and the one that a connection begins with.
+const WINDOW_BYTES_MAX: u32 = (1 << 31) - 1;
+const WINDOW_BYTES_INITIAL: u32 = (1 << 16) - 1;
+/// Bytes after which the server is told that there is room for as many again.
+const WINDOW_UPDATE_BYTES: u32 = 1 << 24;
+/// Room for the bytes of one read.
+const READ_BYTES: usize = 256 << 10;
+/// Setting of HTTP/2: the window that each call begins with.
+const INITIAL_WINDOW_SIZE: u16 = 4;
+
+const DATA: u8 = 0;
+const HEADERS: u8 = 1;
+const RST_STREAM: u8 = 3;
+const SETTINGS: u8 = 4;
+const PING: u8 = 6;
+const GOAWAY: u8 = 7;
+const WINDOW_UPDATE: u8 = 8;
+
+const ACK: u8 = 1;
+const END_STREAM: u8 = 1;
+const END_HEADERS: u8 = 4;
+
+/// Names a call on its connection.
+pub type CallId = u32;
+
+/// A connection with any number of calls.
+///
+/// It keeps to the server's flow control only if its user does: no more than some 10 KiB of requests wait for their answers.
+/// A call can receive 2 GiB.
+pub struct Connection {
+    socket: TcpStream,
+    authority: String,
+    next_call: CallId,
+    /// Frames that wait for the next exchange.
+    outgoing: BytesMut,
+    incoming: BytesMut,
+    calls: HashMap<CallId, Call>,
+    /// Bytes that were received since the last update of the window.
+    received: u32,
+}
+
+#[derive(Default)]
+struct Call {
+    /// Whether the server may end it only after a message.
+    is_unary: bool,
+    was_answered: bool,
+    /// The beginning of a message.
+    partial: Vec<u8>,
+}
+
+impl Connection {
+    pub async fn open(endpoint: &str) -> Result<Connection> {
+        let socket = TcpStream::connect(endpoint).await.context(endpoint)?;
+        socket.set_nodelay(true).context(endpoint)?;
+        let mut connection = Connection {
+            socket,
+            authority: endpoint.to_owned(),
+            next_call: 1,
+            outgoing: BytesMut::from(PREFACE),
+            incoming: BytesMut::new(),
+            calls: HashMap::new(),
+            received: 0,
+        };
+        let mut settings = INITIAL_WINDOW_SIZE.to_be_bytes().to_vec();
+        settings.extend(WINDOW_BYTES_MAX.to_be_bytes());
+        connection.frame(SETTINGS, 0, 0, &settings);
+        let more = WINDOW_BYTES_MAX - WINDOW_BYTES_INITIAL;
+        connection.frame(WINDOW_UPDATE, 0, 0, &more.to_be_bytes());
+        Ok(connection)
+    }
+
+    /// Begins a call with any number of messages each way. The next exchange sends it.
+    pub fn stream(&mut self, method: &str) -> CallId {
+        self.begin(method, false)
+    }
+
+    /// Adds a message to a call. The next exchange sends it.
+    pub fn send(&mut self, call: CallId, message: &impl Message) {
+        self.message(call, 0, message);
+    }
+
+    /// Makes a call with one message each way for each request, up to `at_once` at a time, and waits until all are answered.
+    pub async fn ask<M: Message>(
+        &mut self,
+        method: &str,
+        requests: impl IntoIterator<Item = M>,
+        at_once: usize,
+    ) -> Result {
+        let mut requests = requests.into_iter();
+        loop {
+            while self.calls.len() < at_once
+                && let Some(request) = requests.next()
+            {
+                let call = self.begin(method, true);
+                self.message(call, END_STREAM, &request);
+            }
+            if self.calls.is_empty() {
+                return Ok(());
+            }
+            self.exchange(|_, _| {}).await?;
+        }
+    }
+
+    fn begin(&mut self, method: &str, is_unary: bool) -> CallId {
+        let call = self.next_call;
+        self.next_call += 2;
+        self.calls.insert(call, Call { is_unary, ..Call::default() });
+        let headers = headers(&self.authority, method);
+        self.frame(HEADERS, END_HEADERS, call, &headers);
+        call
+    }
+
+    fn message(&mut self, call: CallId, flags: u8, message: &impl Message) {
+        let mut framed = vec![0];
+        framed.extend((message.encoded_len() as u32).to_be_bytes());
+        message.encode(&mut framed).expect("a vector grows");
+        self.frame(DATA, flags, call, &framed);
+    }
+
+    fn frame(&mut self, kind: u8, flags: u8, call: CallId, payload: &[u8]) {
+        self.outgoing.extend_from_slice(&(payload.len() as u32).to_be_bytes()[1..]);
+        self.outgoing.extend_from_slice(&[kind, flags]);
+        self.outgoing.extend_from_slice(&call.to_be_bytes());
+        self.outgoing.extend_from_slice(payload);
+    }
+
+    /// Sends what there is to send, waits for bytes of the server, and gives the messages among them to `take`.
+    pub async fn exchange(&mut self, mut take: impl FnMut(CallId, &[u8])) -> Result {
+        self.socket.write_all_buf(&mut self.outgoing).await.context(&self.authority)?;
+        self.incoming.reserve(READ_BYTES);
+        let bytes = self.socket.read_buf(&mut self.incoming).await.context(&self.authority)?;
+        if bytes == 0 {
+            return Err(Error(format!("{} closed a connection", self.authority)));
+        }
+        while let Some((head, rest)) = self.incoming.split_at_checked(HEAD_BYTES) {
+            let len = u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize;
+            let (kind, flags) = (head[3], head[4]);
+            let call = u32::from_be_bytes([head[5], head[6], head[7], head[8]]);
+            if rest.len() < len {
+                break;
+            }
+            self.incoming.advance(HEAD_BYTES);
+            let payload = self.incoming.split_to(len);
+            self.take_frame(kind, flags, call, &payload, &mut take)?;
+        }
+        if self.received >= WINDOW_UPDATE_BYTES {
+            let received = std::mem::take(&mut self.received);
+            self.frame(WINDOW_UPDATE, 0, 0, &received.to_be_bytes());
+        }
+        if self.outgoing.is_empty() {
+            return Ok(());
+        }
+        // Answers to pings must not wait for the next exchange, which waits for the server.
+        self.socket.write_all_buf(&mut self.outgoing).await.context(&self.authority)
+    }
+
+    fn take_frame(
+        &mut self,
+        kind: u8,
+        flags: u8,
+        call: CallId,
+        payload: &[u8],
+        take: &mut impl FnMut(CallId, &[u8]),
+    ) -> Result {
+        match kind {
+            DATA => {
+                self.received += payload.len() as u32;
+                if let Some(found) = self.calls.get_mut(&call) {
+                    found.take_data(payload, |message| take(call, message));
+                }
+            }
+            SETTINGS | PING if flags & ACK == 0 => {
+                let answer = if kind == PING { payload } else { &[] };
+                self.frame(kind, ACK, 0, answer);
+            }
+            GOAWAY => return Err(Error(format!("{} ends a connection", self.authority))),
+            _ => {}
+        }
+        let is_end = matches!(kind, DATA | HEADERS) && flags & END_STREAM != 0;
+        if (is_end || kind == RST_STREAM)
+            && let Some(ended) = self.calls.remove(&call)
+            && !(ended.is_unary && ended.was_answered)
+        {
+            return Err(Error(format!("{} refused a call or ended it", self.authority)));
+        }
+        Ok(())
+    }
+}
+
+impl Call {
+    /// Gives every message to `take` that is complete with these bytes.
+    fn take_data(&mut self, payload: &[u8], mut take: impl FnMut(&[u8])) {
+        self.partial.extend_from_slice(payload);
+        let mut rest = &self.partial[..];
+        while let Some((prefix, behind)) = rest.split_at_checked(PREFIX_BYTES) {
+            let len = u32::from_be_bytes([prefix[1], prefix[2], prefix[3], prefix[4]]) as usize;
+            let Some((message, behind)) = behind.split_at_checked(len) else { break };
+            take(message);
+            self.was_answered = true;
+            rest = behind;
+        }
+        let taken = self.partial.len() - rest.len();
+        self.partial.drain(..taken);
+    }
+}
+
+/// Encodes the headers of a call, without compression and without entries in the server's table.
+fn headers(authority: &str, method: &str) -> Vec<u8> {
+    // POST and http, whole fields of the static table; then the names of :path, :authority and content-type from there.
+    let mut block = vec![0x83, 0x86];
+    let path = format!("/etcdserverpb.{method}");
+    let names: [(&[u8], &str); 4] = [
+        (&[0x04], &path),
+        (&[0x01], authority),
+        (&[0x0f, 0x10], "application/grpc"),
+        (&[0x00, 2, b't', b'e'], "trailers"),
+    ];
+    for (name, value) in names {
+        block.extend_from_slice(name);
+        block.push(u8::try_from(value.len()).expect("names and addresses are short"));
+        block.extend_from_slice(value.as_bytes());
+    }
+    block
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn messages_are_found_wherever_frames_end() {
+        let stream = b"\0\0\0\0\x03one\0\0\0\0\0\0\0\0\0\x05three";
+        for at in 0..=stream.len() {
+            let (mut call, mut found) = (Call::default(), Vec::new());
+            for part in [&stream[..at], &stream[at..]] {
+                call.take_data(part, |message| found.push(message.to_vec()));
+            }
+            assert_eq!(found, [&b"one"[..], b"", b"three"], "cut at {at}");
+            assert!(call.partial.is_empty());
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! Measures watches and leases: each scenario at fresh members of one system after the other.
+
+use crate::cluster::Testbed;
+use crate::error::Result;
+use crate::findings::{Figure, Findings, ScenarioFindings, ScenarioResult};
+use crate::interrupt::failure_as_text;
+use crate::number_format::count;
+use crate::settings::{ScenarioSizes, Settings};
+use crate::site::{Site, block_on};
+use crate::system::{BOTH, System};
+use crate::{leases, report, watches};
+
+/// A load of watches or leases, with figures of its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scenario {
+    OneKey,
+    OwnKeys,
+    IdleWatchers,
+    LateWatcher,
+    StalledStream,
+    ControlPlane,
+    Renewals,
+    Expiry,
+    LargeLease,
+}
+
+impl Scenario {
+    pub const ALL: [Scenario; 9] = [
+        Scenario::OneKey,
+        Scenario::OwnKeys,
+        Scenario::IdleWatchers,
+        Scenario::LateWatcher,
+        Scenario::StalledStream,
+        Scenario::ControlPlane,
+        Scenario::Renewals,
+        Scenario::Expiry,
+        Scenario::LargeLease,
+    ];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Scenario::OneKey => "watch-one-key",
+            Scenario::OwnKeys => "watch-own-keys",
+            Scenario::IdleWatchers => "watch-idle",
+            Scenario::LateWatcher => "watch-late",
+            Scenario::StalledStream => "watch-stalled",
+            Scenario::ControlPlane => "control-plane",
+            Scenario::Renewals => "lease-renewals",
+            Scenario::Expiry => "lease-expiry",
+            Scenario::LargeLease => "lease-revoke",
+        }
+    }
+
+    /// Describes the scenario with its sizes.
+    fn title(self, sizes: &ScenarioSizes) -> String {
+        let number = |number: u64| count(number as f64);
+        let watchers = number(sizes.watchers);
+        match self {
+            Scenario::OneKey => format!("{watchers} watchers of one key"),
+            Scenario::OwnKeys => {
+                format!(
+                    "{watchers} watchers of a key each, {} connections",
+                    number(sizes.connections)
+                )
+            }
+            Scenario::IdleWatchers => format!("{} idle watchers", number(sizes.idle_watchers)),
+            Scenario::LateWatcher => {
+                format!("a watcher {} revisions behind", number(sizes.revisions))
+            }
+            Scenario::StalledStream => {
+                format!("a stream that never reads {} changes of 1 MiB", sizes.large_values)
+            }
+            Scenario::ControlPlane => "updates beside five watchers of everything".to_owned(),
+            Scenario::Renewals => "renewals of 1,024 leases on 64 streams".to_owned(),
+            Scenario::Expiry => format!("{} leases expire together", number(sizes.leases)),
+            Scenario::LargeLease => {
+                format!("a lease with {} keys is revoked", number(sizes.lease_keys))
+            }
+        }
+    }
+
+    fn run(self, site: &Site<'_>) -> Result<Vec<Figure>> {
+        match self {
+            Scenario::OneKey => block_on(watches::one_key(site)),
+            Scenario::OwnKeys => block_on(watches::own_keys(site)),
+            Scenario::IdleWatchers => block_on(watches::idle(site)),
+            Scenario::LateWatcher => block_on(watches::late(site)),
+            Scenario::StalledStream => block_on(watches::stalled(site)),
+            Scenario::ControlPlane => block_on(watches::control_plane(site)),
+            Scenario::Renewals => block_on(leases::renewals(site)),
+            Scenario::Expiry => block_on(leases::expiry(site)),
+            Scenario::LargeLease => block_on(leases::revoke(site)),
+        }
+    }
+}
+
+/// Measures scenarios, one after the other.
+pub fn measure(
+    testbed: &Testbed,
+    settings: &Settings,
+    scenarios: &[Scenario],
+    findings: &mut Findings,
+) -> Result {
+    for scenario in scenarios {
+        let mut found = Vec::new();
+        for system in BOTH {
+            let measured = at_system(testbed, &settings.scenarios, *scenario, system);
+            found.push((system, failure_as_text(measured)?));
+        }
+        let title = scenario.title(&settings.scenarios);
+        let found = ScenarioFindings { name: scenario.name(), title, found };
+        report::text::scenario(&found);
+        findings.scenarios.push(found);
+    }
+    Ok(())
+}
+
+fn at_system(
+    testbed: &Testbed,
+    sizes: &ScenarioSizes,
+    scenario: Scenario,
+    system: System,
+) -> Result<ScenarioResult> {
+    let site = Site::start(testbed, sizes, system)?;
+    let before = site.sample()?;
+    let figures = scenario.run(&site)?;
+    Ok(ScenarioResult { figures, usage: site.sample()?.since(&before) })
+}

@@ -1,0 +1,75 @@
+//! The members at which a scenario of watches or leases happens, and how its figures are made.
+
+use tokio::task::LocalSet;
+
+use crate::cluster::{Cluster, Testbed};
+use crate::error::{Context, Result};
+use crate::findings::{Figure, LoadReport};
+use crate::generator::{self, End};
+use crate::load::Load;
+use crate::number_format::{micros, short};
+use crate::prober::{Probe, quantile};
+use crate::sample::Sample;
+use crate::settings::ScenarioSizes;
+use crate::system::System;
+
+/// A fresh cluster, and what a scenario needs to know.
+pub struct Site<'a> {
+    testbed: &'a Testbed,
+    pub sizes: &'a ScenarioSizes,
+    cluster: Cluster,
+    /// Client addresses of all members, the leader's first.
+    pub endpoints: Vec<String>,
+    /// Process id of the leader.
+    leader: u32,
+}
+
+impl Site<'_> {
+    pub fn start<'a>(
+        testbed: &'a Testbed,
+        sizes: &'a ScenarioSizes,
+        system: System,
+    ) -> Result<Site<'a>> {
+        let mut cluster = testbed.start(system)?;
+        let endpoints = cluster.endpoints()?;
+        let leader = cluster.pids()[cluster.leader()?];
+        Ok(Site { testbed, sizes, cluster, endpoints, leader })
+    }
+
+    pub fn sample(&self) -> Result<Sample> {
+        Sample::take(&self.cluster.pids(), &[], self.testbed.device.as_deref())
+    }
+
+    /// Returns the leader's resident memory.
+    pub fn leader_bytes(&self) -> Result<f64> {
+        Ok(Sample::take(&[self.leader], &[], None)?.resident_bytes())
+    }
+
+    /// Runs the load generator, while the tasks of this thread go on.
+    pub async fn drive(&self, load: Load, end: End) -> Result<LoadReport> {
+        let (raft_kv, endpoints) = (self.testbed.programs.raft_kv.clone(), self.endpoints.clone());
+        let run = move || generator::run(&load, &raft_kv, &endpoints, end);
+        tokio::task::spawn_blocking(run).await.context("the load generator's thread")?
+    }
+}
+
+/// Runs work and its tasks on this thread.
+pub fn block_on<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    LocalSet::new().block_on(&runtime.context("no runtime")?, work)
+}
+
+/// Returns a quantile of the latencies, in microseconds: infinite if no put was answered.
+pub fn latency(puts: Vec<&Probe>, at: f64) -> f64 {
+    if puts.is_empty() { f64::INFINITY } else { quantile(puts, at) as f64 }
+}
+
+/// Returns the p99 of the puts that began at `start` or later, and its ratio to that of the others.
+pub fn latency_beside(puts: &[Probe], start: f64) -> [Figure; 2] {
+    let (before, beside): (Vec<_>, Vec<_>) = puts.iter().partition(|put| put.second < start);
+    let (before, beside) = (latency(before, 0.99), latency(beside, 0.99));
+    [
+        Figure::new("puts' p99", beside, micros),
+        Figure::new("puts' p99, by that before", beside / before, short),
+    ]
+}

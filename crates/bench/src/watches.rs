@@ -1,0 +1,210 @@
+//! Scenarios of watches.
+
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use proto::etcdserverpb::{CompactionRequest, WatchCreateRequest};
+use raft_kv_client::Client;
+
+use crate::connection::Connection;
+use crate::error::{Context, Result};
+use crate::findings::Figure;
+use crate::generator::End;
+use crate::interrupt;
+use crate::load::{Load, LoadKind};
+use crate::number_format::{bytes, count, micros, short};
+use crate::prober::Prober;
+use crate::putter::{self, PUT_INTERVAL, Putter};
+use crate::site::{Site, latency_beside};
+use crate::watch_load::{Layout, WatchLoad, create_request};
+
+/// Watchers of that key on one stream.
+const WATCHERS_EACH: u64 = 100;
+/// Connections of idle watchers.
+const IDLE_CONNECTIONS: u64 = 100;
+/// Time before memory is read, in which what was done last is cleaned up.
+const SETTLE_TIME: Duration = Duration::from_secs(2);
+/// Timeout for the events of puts.
+const EVENTS_LIMIT: Duration = Duration::from_secs(30);
+/// Timeout for a watcher to catch up.
+const CATCH_UP_LIMIT: Duration = Duration::from_secs(45);
+/// Clients that put as fast as they can, and the least rate that is expected of them.
+const CLIENTS: u32 = 256;
+const PER_SECOND_MIN: u64 = 1000;
+/// Bytes of the values that a stream does not read.
+const LARGE_BYTES: usize = 1 << 20;
+/// Watchers of everything, and the time between two requests for their progress: as Kubernetes' API servers do.
+const CACHES: u64 = 5;
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Puts one key that many watch, at a steady pace.
+pub async fn one_key(site: &Site<'_>) -> Result<Vec<Figure>> {
+    let watchers = site.sizes.watchers;
+    let mut putter = Putter::start(&site.endpoints[0])?;
+    let idle = median(putter.put_steadily(site.sizes.puts).await?);
+    let create =
+        |_| WatchCreateRequest { key: putter::KEY.into(), ..WatchCreateRequest::default() };
+    let layout = Layout::new(watchers, watchers / WATCHERS_EACH);
+    let mut watching = WatchLoad::open(&site.endpoints, layout, create).await?;
+    let (mut answers, mut last) = (Vec::new(), Vec::new());
+    let before = site.sample()?;
+    for n in 1..=site.sizes.puts {
+        let start = Instant::now();
+        answers.push(putter.put().await?);
+        last.push(micros_of(watching.wait_for(n * watchers, EVENTS_LIMIT).await? - start));
+        tokio::time::sleep_until((start + PUT_INTERVAL).into()).await;
+    }
+    let usage = site.sample()?.since(&before);
+    let meanwhile = median(answers);
+    Ok(vec![
+        Figure::new("last watcher told, p50", median(last), micros),
+        Figure::new("CPU µs for each event", usage.cpu_micros / watching.events() as f64, short),
+        Figure::new("puts' p50", meanwhile, micros),
+        Figure::new("puts' p50, by that without watchers", meanwhile / idle, short),
+    ])
+}
+
+/// Puts keys at full speed, each of which has a watcher. There are many connections.
+pub async fn own_keys(site: &Site<'_>) -> Result<Vec<Figure>> {
+    let (watchers, window) = (site.sizes.watchers, site.sizes.window);
+    let create =
+        |n| WatchCreateRequest { key: format!("{n:08}").into(), ..WatchCreateRequest::default() };
+    let layout = Layout::new(watchers, site.sizes.connections);
+    let mut watching = WatchLoad::open(&site.endpoints, layout, create).await?;
+    let load = Load { keys: watchers, ..Load::new(LoadKind::Put, CLIENTS) };
+    let warm_up = site.drive(load, End::After(window / 4)).await?.requests;
+    watching.wait_for(warm_up, EVENTS_LIMIT).await?;
+    let before = site.sample()?;
+    let report = site.drive(load, End::After(window)).await?;
+    watching.wait_for(warm_up + report.requests, EVENTS_LIMIT).await?;
+    let cpu_micros = site.sample()?.since(&before).cpu_micros;
+    Ok(vec![
+        Figure::new("puts a second", report.per_second, count),
+        Figure::new("CPU µs for a put and its event", cpu_micros / report.requests as f64, short),
+    ])
+}
+
+/// Opens many watchers at one member, and leaves them alone.
+pub async fn idle(site: &Site<'_>) -> Result<Vec<Figure>> {
+    let (watchers, leader) = (site.sizes.idle_watchers, &site.endpoints[..1]);
+    let mut putter = Putter::start(&leader[0])?;
+    let alone = median(putter.put_steadily(site.sizes.puts).await?);
+    let empty = site.leader_bytes()?;
+    let create = |n| WatchCreateRequest {
+        key: format!("idle{n:08}").into(),
+        ..WatchCreateRequest::default()
+    };
+    let _watching =
+        WatchLoad::open(leader, Layout::new(watchers, IDLE_CONNECTIONS), create).await?;
+    tokio::time::sleep(SETTLE_TIME).await;
+    let full = site.leader_bytes()?;
+    let beside = median(putter.put_steadily(site.sizes.puts).await?);
+    Ok(vec![
+        Figure::new("memory for each", (full - empty) / watchers as f64, bytes),
+        Figure::new("puts' p50", beside, micros),
+        Figure::new("puts' p50, by that without watchers", beside / alone, short),
+    ])
+}
+
+/// Starts a watcher of everything that has missed many revisions, again and again, while puts go on.
+pub async fn late(site: &Site<'_>) -> Result<Vec<Figure>> {
+    let total = site.sizes.revisions;
+    let limit = Duration::from_secs(30 + total / PER_SECOND_MIN);
+    site.drive(Load::new(LoadKind::Put, CLIENTS), End::Requests { total, limit }).await?;
+    let prober = Prober::start(site.endpoints.clone(), Vec::new())?;
+    interrupt::sleep(site.sizes.window)?;
+    let (start, before) = (prober.seconds(), site.sample()?);
+    let (mut times, mut events) = (Vec::new(), 0);
+    while times.is_empty() || prober.seconds() < start + site.sizes.window.as_secs_f64() {
+        let begun = Instant::now();
+        let create = |_| WatchCreateRequest { start_revision: 1, ..everything() };
+        let mut watching = WatchLoad::open(&site.endpoints, Layout::new(1, 1), create).await?;
+        let caught_up = watching.wait_for(total, CATCH_UP_LIMIT).await;
+        interrupt::check()?;
+        events += watching.events();
+        times.push(caught_up.map_or(f64::INFINITY, |last| micros_of(last - begun)));
+    }
+    let usage = site.sample()?.since(&before);
+    let [p99, by_before] = latency_beside(&prober.stop()?, start);
+    Ok(vec![
+        Figure::new("time to catch up", median(times), micros),
+        Figure::new("events a second", events as f64 / usage.seconds, count),
+        Figure::new("CPU µs for each event", usage.cpu_micros / events as f64, short),
+        p99,
+        by_before,
+    ])
+}
+
+/// Tells a stream of large values that it never reads.
+pub async fn stalled(site: &Site<'_>) -> Result<Vec<Figure>> {
+    let client = Client::new([&site.endpoints[0]]).context("a client")?;
+    let put = async |key: &str| {
+        let empty = site.leader_bytes()?;
+        for _ in 0..site.sizes.large_values {
+            client.put(key, vec![b'v'; LARGE_BYTES]).await.context("a put of 1 MiB")?;
+        }
+        tokio::time::sleep(SETTLE_TIME).await;
+        Ok(site.leader_bytes()? - empty)
+    };
+    put("first").await?;
+    let prober = Prober::start(site.endpoints.clone(), Vec::new())?;
+    let alone = put("unwatched").await?;
+    let watched = WatchCreateRequest { key: "watched".into(), ..WatchCreateRequest::default() };
+    let (mut stalled, mut is_created) = (Connection::open(&site.endpoints[0]).await?, false);
+    let stream = stalled.stream("Watch/Watch");
+    let create = WatchCreateRequest { prev_kv: true, ..watched.clone() };
+    stalled.send(stream, &create_request(create));
+    while !is_created {
+        stalled.exchange(|_, _| is_created = true).await?;
+    }
+    let other = move |_| watched.clone();
+    let mut watching = WatchLoad::open(&site.endpoints, Layout::new(1, 1), other).await?;
+    let start = prober.seconds();
+    let beside = put("watched").await?;
+    watching.wait_for(site.sizes.large_values, EVENTS_LIMIT).await?;
+    let [p99, by_before] = latency_beside(&prober.stop()?, start);
+    let memory = Figure::new("memory for the stream", (beside - alone).max(0.0), bytes);
+    Ok(vec![memory, p99, by_before])
+}
+
+/// Updates objects as Kubernetes does, beside watchers of everything that want previous values.
+pub async fn control_plane(site: &Site<'_>) -> Result<Vec<Figure>> {
+    let window = site.sizes.window;
+    let layout = Layout { progress_interval: PROGRESS_INTERVAL, ..Layout::new(CACHES, CACHES) };
+    let create = |_| WatchCreateRequest { prev_kv: true, ..everything() };
+    let mut watching = WatchLoad::open(&site.endpoints, layout, create).await?;
+    let load = Load::new(LoadKind::Txn, CLIENTS);
+    let warm_up = site.drive(load, End::After(window / 4)).await?.requests;
+    watching.wait_for(CACHES * warm_up, EVENTS_LIMIT).await?;
+    let before = site.sample()?;
+    let compact = async {
+        tokio::time::sleep(window / 2).await;
+        let compaction = CompactionRequest { revision: warm_up as i64, physical: false };
+        Connection::open(&site.endpoints[0]).await?.ask("KV/Compact", [compaction], 1).await
+    };
+    let (report, compacted) = tokio::join!(site.drive(load, End::After(window)), compact);
+    compacted?;
+    let (report, ended) = (report?, Instant::now());
+    let last = watching.wait_for(CACHES * (warm_up + report.requests), EVENTS_LIMIT).await?;
+    let cpu_micros = site.sample()?.since(&before).cpu_micros;
+    let late = micros_of(last.saturating_duration_since(ended));
+    Ok(vec![
+        Figure::new("updates a second", report.per_second, count),
+        Figure::new("updates a second of CPU", report.requests as f64 / cpu_micros * 1e6, count),
+        Figure::new("last event after the last update", late, micros),
+    ])
+}
+
+fn median(mut micros: Vec<f64>) -> f64 {
+    micros.sort_by(f64::total_cmp);
+    micros.get(micros.len() / 2).copied().unwrap_or_default()
+}
+
+fn micros_of(time: Duration) -> f64 {
+    time.as_secs_f64() * 1e6
+}
+
+fn everything() -> WatchCreateRequest {
+    let all = Bytes::from_static(b"\0");
+    WatchCreateRequest { key: all.clone(), range_end: all, ..WatchCreateRequest::default() }
+}

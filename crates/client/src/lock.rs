@@ -1,0 +1,215 @@
+use std::future::Future;
+use std::time::Duration;
+
+use bytes::Bytes;
+use proto::etcdserverpb::response_op::Response;
+use proto::etcdserverpb::{ResponseHeader, TxnResponse};
+use proto::mvccpb::KeyValue;
+use tokio::time::sleep;
+
+use crate::lease::OnDrop;
+use crate::{
+    Client, Compare, Comparison, Error, Get, Lease, Put, SortOrder, SortTarget, ToBytes, Txn, Watch,
+};
+
+/// The time-to-live of a lock's lease if none is given, in seconds.
+const TTL: i64 = 10;
+/// Pause before a request is sent again.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// A lock to take: its name, and what others can read of its owner. An election is the same: its winner has the lock.
+///
+/// Its queue is that of etcd's own locks and elections: `etcdctl lock` and `elect`, the `concurrency` package of etcd's client for
+/// Go, and the Lock and Election services of members exclude each other and this one.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Lock {
+    name: Bytes,
+    value: Bytes,
+    ttl: i64,
+}
+
+impl Lock {
+    /// Describes the lock of this name. Its keys begin with the name and a slash, so the lock `a` also waits for
+    /// the owner of `a/b`.
+    pub fn new(name: impl ToBytes) -> Lock {
+        Lock { name: name.into_bytes(), value: Bytes::new(), ttl: TTL }
+    }
+
+    /// Gives the lock's key a value, for others to read with [`Client::lock_owner`]: who leads, say.
+    pub fn value(mut self, value: impl ToBytes) -> Lock {
+        self.value = value.into_bytes();
+        self
+    }
+
+    /// Sets how many seconds others wait for an owner that is not heard any more; 10 if this is not called.
+    pub fn ttl(mut self, seconds: i64) -> Lock {
+        self.ttl = seconds;
+        self
+    }
+}
+
+impl<K: ToBytes> From<K> for Lock {
+    fn from(name: K) -> Lock {
+        Lock::new(name)
+    }
+}
+
+/// A lock that is held. Dropping it gives it up in the background, [`LockGuard::unlock`] says whether that worked.
+///
+/// **A lock alone does not protect what it is for**: its owner may stand still, lose the lock, and go on without knowing. In the store,
+/// put [`LockGuard::held`] into the transactions that it protects; elsewhere, send [`LockGuard::revision`] along, and
+/// have the other side refuse an older one than it has seen.
+pub struct LockGuard {
+    client: Client,
+    lease: Lease,
+    key: Bytes,
+    revision: i64,
+}
+
+impl LockGuard {
+    pub(crate) async fn acquire(client: &Client, lock: Lock) -> Result<LockGuard, Error> {
+        // A lease of its own: it is what tells this owner from any other task of this program. If this future is dropped, the
+        // place in the queue goes with it.
+        let lease = Lease::grant(client, lock.ttl, OnDrop::Revoke).await?;
+        let queue = queue(&lock.name);
+        let key = Bytes::from([&queue[..], format!("{:x}", lease.id()).as_bytes()].concat());
+        let place = async {
+            let put = Put::new(&key, lock.value).lease(lease.id());
+            let revision = enqueue(client, &key, put).await?;
+            wait_for_turn(client, queue, &key, revision).await?;
+            Ok(revision)
+        };
+        let revision = tokio::select! {
+            revision = place => revision?,
+            () = lease.lost() => return Err(Error::LockLost),
+        };
+        Ok(LockGuard { client: client.clone(), lease, key, revision })
+    }
+
+    /// Returns the key that stands for this owner.
+    pub fn key(&self) -> &Bytes {
+        &self.key
+    }
+
+    /// Returns the revision at which the key was created. It grows from owner to owner: a fencing token.
+    pub fn revision(&self) -> i64 {
+        self.revision
+    }
+
+    /// Returns the condition that the lock is still held, for transactions that must not happen otherwise.
+    pub fn held(&self) -> Compare {
+        created_at(&self.key, self.revision)
+    }
+
+    /// Waits until the lock is lost, or may be: its lease as in [`Lease::lost`], or its key because somebody deleted it.
+    pub async fn lost(&self) {
+        let deleted = async {
+            if until_deleted(&self.client, &self.key, self.revision).await.is_err() {
+                // Who may not watch the key still knows about the lease.
+                std::future::pending().await
+            }
+        };
+        tokio::select! {
+            () = self.lease.lost() => {}
+            () = deleted => {}
+        }
+    }
+
+    /// Replaces the value that others read with [`Client::lock_owner`].
+    pub async fn set_value(&self, value: impl ToBytes) -> Result<(), Error> {
+        let put = Put::new(&self.key, value).lease(self.lease.id());
+        let answer = self.client.txn(Txn::new().when(self.held()).then(put)).await?;
+        if answer.succeeded { Ok(()) } else { Err(Error::LockLost) }
+    }
+
+    /// Gives up the lock. If this fails others get it when the time-to-live is up.
+    pub async fn unlock(self) -> Result<(), Error> {
+        self.lease.revoke().await
+    }
+}
+
+/// Reads the key of the owner of a lock.
+pub(crate) async fn owner(client: &Client, name: &Bytes) -> Result<Option<KeyValue>, Error> {
+    let oldest = Get::prefix(queue(name)).limit(1).sort(SortTarget::Create, SortOrder::Ascend);
+    Ok(client.get(oldest).await?.kvs.into_iter().next())
+}
+
+/// Returns the prefix of the keys of all who want a lock. The oldest one has it.
+fn queue(name: &Bytes) -> Bytes {
+    [name, &b"/"[..]].concat().into()
+}
+
+fn created_at(key: &Bytes, revision: i64) -> Compare {
+    Compare::create_revision(key, Comparison::Equal, revision)
+}
+
+/// Puts a key that no other client has, and returns the revision at which it was created.
+async fn enqueue(client: &Client, key: &Bytes, put: Put) -> Result<i64, Error> {
+    // The condition makes it safe to repeat.
+    let txn = Txn::new().when(created_at(key, 0)).then(put).or_else(Get::key(key));
+    let answer = until_answered(|| client.txn(txn.clone())).await?;
+    let existing = first_kv(&answer).map(|kv| kv.create_revision);
+    Ok(existing.unwrap_or(revision(&answer.header)))
+}
+
+/// Waits until no older key is left in the queue.
+async fn wait_for_turn(
+    client: &Client,
+    queue: Bytes,
+    key: &Bytes,
+    created: i64,
+) -> Result<(), Error> {
+    // Each waits for the one before it: a lock that is given up wakes one.
+    let older = Get::prefix(queue).created_between(0, created - 1).limit(1).keys_only();
+    let previous = older.sort(SortTarget::Create, SortOrder::Descend);
+    let txn = Txn::new().when(created_at(key, created)).then(previous);
+    loop {
+        let answer = until_answered(|| client.txn(txn.clone())).await?;
+        if !answer.succeeded {
+            return Err(Error::LockLost);
+        }
+        let Some(previous) = first_kv(&answer) else { return Ok(()) };
+        until_deleted(client, &previous.key, previous.create_revision).await?;
+    }
+}
+
+/// Waits until the key that was created at a revision is gone.
+async fn until_deleted(client: &Client, key: &Bytes, created: i64) -> Result<(), Error> {
+    loop {
+        let found = until_answered(|| client.get(Get::key(key).keys_only())).await?;
+        if found.kvs.first().is_none_or(|kv| kv.create_revision != created) {
+            return Ok(());
+        }
+        let next = revision(&found.header) + 1;
+        let deletions = Watch::key(key).start_revision(next).only_deletes();
+        let mut watch = until_answered(|| client.watch(deletions.clone())).await?;
+        match watch.changes().await {
+            // Looks again: the watch may have missed it.
+            Ok(_) | Err(Error::Compacted { .. }) => {}
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+/// Repeats a request, which must be safe, until the cluster answers it.
+async fn until_answered<T, F: Future<Output = Result<T, Error>>>(
+    request: impl Fn() -> F,
+) -> Result<T, Error> {
+    loop {
+        match request().await {
+            Err(error) if error.is_transient() => sleep(RETRY_PAUSE).await,
+            answer => return answer,
+        }
+    }
+}
+
+fn first_kv(answer: &TxnResponse) -> Option<&KeyValue> {
+    match answer.responses.first()?.response.as_ref()? {
+        Response::ResponseRange(range) => range.kvs.first(),
+        _ => None,
+    }
+}
+
+fn revision(header: &Option<ResponseHeader>) -> i64 {
+    header.as_ref().map_or(0, |header| header.revision)
+}
