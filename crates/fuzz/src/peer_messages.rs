@@ -104,9 +104,13 @@ fn message(input: &mut Input<'_>) -> Message {
     let from = peer(input);
     let term = Term(number(input));
     let body = match input.byte() % 13 {
-        0 => Body::PreVote { last: position(input) },
+        0 => Body::PreVote { last: position(input), is_in_every_quorum: input.byte() > 127 },
         1 => Body::PreVoteReply { granted: input.byte() > 63 },
-        2 => Body::Vote { last: position(input), transfer: input.byte() > 127 },
+        2 => Body::Vote {
+            last: position(input),
+            transfer: input.byte() > 127,
+            is_in_every_quorum: input.byte() > 127,
+        },
         3 => Body::VoteReply {
             granted: input.byte() > 63,
             last: position(input),

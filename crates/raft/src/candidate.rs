@@ -39,10 +39,10 @@ impl Candidate {
     /// Asks all peers for pre-votes.
     pub(crate) fn pre_campaign(core: &mut Core) -> (Candidate, Transition) {
         let mut candidate = Candidate::new(core, Phase::PreVote);
-        let last = core.log.last();
+        let (last, is_in_every_quorum) = (core.log.last(), core.is_in_every_quorum());
         let term = core.hard_state.term.next();
         for peer in core.peers() {
-            core.send_in(term, peer, Body::PreVote { last });
+            core.send_in(term, peer, Body::PreVote { last, is_in_every_quorum });
         }
         // The own pre-vote needs no disk: it binds nobody.
         let next = if core.is_admitted() {
@@ -57,12 +57,12 @@ impl Candidate {
     pub(crate) fn campaign(core: &mut Core, transfer: bool) -> Candidate {
         assert!(core.hard_state.vote.is_none(), "one vote a term");
         core.hard_state.vote = Some(core.config.id);
-        let last = core.log.last();
+        let (last, is_in_every_quorum) = (core.log.last(), core.is_in_every_quorum());
         // The request is a promise, too. A candidate that forgot it could ask again in the same
         // term with another log, and votes for the one would count for the other (see
         // scripts/vote_request_waits_for_disk).
         for peer in core.peers() {
-            core.promise(peer, Body::Vote { last, transfer });
+            core.promise(peer, Body::Vote { last, transfer, is_in_every_quorum });
         }
         Candidate::new(core, Phase::Vote)
     }

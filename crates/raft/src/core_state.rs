@@ -226,12 +226,18 @@ impl Core {
         self.lost != Position::ORIGIN
     }
 
-    /// Returns the last entry that this member may have acknowledged, without the candidate having it: it does not
-    /// vote for a log that ends before that (section 5.4.1). A candidate without whom there is no quorum has all
-    /// that was ever committed.
-    pub(crate) fn last_acknowledged(&self, candidate: NodeId) -> Position {
-        let is_needed = !self.membership().is_quorum(|id| id != candidate);
-        if is_needed { self.log.last() } else { self.log.last().max(self.lost) }
+    /// Returns whether a candidate's log has all that this member may have helped to commit (section 5.4.1). One
+    /// that is in every quorum has all that was ever committed. Only the candidate can tell that: what a damaged log
+    /// has lost may have changed the members (see scripts/damage_vote_after_members_changed).
+    pub(crate) fn is_up_to_date(&self, last: Position, is_in_every_quorum: bool) -> bool {
+        last >= self.log.last() && (is_in_every_quorum || last >= self.lost)
+    }
+
+    /// Returns whether nothing can have been committed without this member, also by the voters that are left
+    /// when a change is completed.
+    pub(crate) fn is_in_every_quorum(&self) -> bool {
+        let mut memberships = self.log.memberships().since(self.log.committed());
+        memberships.all(|members| !members.without_outgoing().is_quorum(|id| id != self.config.id))
     }
 
     /// Returns whether this member's own vote and disk count.

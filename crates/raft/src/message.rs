@@ -30,6 +30,8 @@ pub enum Body {
     PreVote {
         /// The last entry of the sender's log.
         last: Position,
+        /// Whether nothing can have been committed without the sender, as in a cluster of two.
+        is_in_every_quorum: bool,
     },
     /// Answers a [`Body::PreVote`].
     PreVoteReply {
@@ -42,6 +44,8 @@ pub enum Body {
         last: Position,
         /// Whether the leader asked for this election: then nobody protects it.
         transfer: bool,
+        /// Whether nothing can have been committed without the sender, as in a cluster of two.
+        is_in_every_quorum: bool,
     },
     /// Answers a [`Body::Vote`]. A granted vote is a promise: it leaves after it is on disk.
     /// Meanwhile a later incarnation of the candidate's log may have begun, with fewer entries, so
@@ -181,10 +185,10 @@ impl fmt::Display for Message {
 impl fmt::Display for Body {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Body::PreVote { last } => write!(f, "PreVote last={last}"),
+            Body::PreVote { last, .. } => write!(f, "PreVote last={last}"),
             Body::PreVoteReply { granted } => write!(f, "PreVoteReply granted={granted}"),
-            Body::Vote { last, transfer: false } => write!(f, "Vote last={last}"),
-            Body::Vote { last, transfer: true } => write!(f, "Vote last={last} transfer"),
+            Body::Vote { last, transfer: false, .. } => write!(f, "Vote last={last}"),
+            Body::Vote { last, transfer: true, .. } => write!(f, "Vote last={last} transfer"),
             Body::VoteReply { granted, .. } => write!(f, "VoteReply granted={granted}"),
             Body::Append { prev, entries, commit } => {
                 write!(f, "Append prev={prev} {} commit={commit}", Entries(entries))

@@ -113,8 +113,12 @@ impl Role {
             self.transition(core, Transition::Follow { term, leader: Some(from) });
         }
         match (body, &mut *self) {
-            (Body::PreVote { last }, _) => self.on_pre_vote(core, from, term, last),
-            (Body::Vote { last, .. }, _) => self.on_vote(core, from, incarnation, last),
+            (Body::PreVote { last, is_in_every_quorum }, _) => {
+                self.on_pre_vote(core, from, term, core.is_up_to_date(last, is_in_every_quorum))
+            }
+            (Body::Vote { last, is_in_every_quorum, .. }, _) => {
+                self.on_vote(core, from, incarnation, last, is_in_every_quorum)
+            }
 
             (Body::PreVoteReply { granted }, Role::Candidate(candidate)) => {
                 candidate.on_pre_vote_reply(core, from, granted)
@@ -159,12 +163,10 @@ impl Role {
         core: &mut Core,
         from: NodeId,
         term: Term,
-        last: Position,
+        is_up_to_date: bool,
     ) -> Transition {
         let ours = core.hard_state.term;
-        let granted = term > ours
-            && last >= core.last_acknowledged(from)
-            && !self.protects_leader(core, from);
+        let granted = term > ours && is_up_to_date && !self.protects_leader(core, from);
         let term = if granted { term } else { ours };
         core.send_in(term, from, Body::PreVoteReply { granted });
         Transition::Stay
@@ -178,11 +180,12 @@ impl Role {
         from: NodeId,
         candidate: Incarnation,
         last: Position,
+        is_in_every_quorum: bool,
     ) -> Transition {
         let leader = self.leader(core);
         let again = core.hard_state.vote == Some(from);
         let free = core.hard_state.vote.is_none() && leader.is_none();
-        if !(again || free) || last < core.last_acknowledged(from) {
+        if !(again || free) || !core.is_up_to_date(last, is_in_every_quorum) {
             core.send(from, Body::VoteReply { granted: false, last, candidate });
             return Transition::Stay;
         }

@@ -431,9 +431,13 @@ impl Script {
         let position = |key: &str| position(act.keys.get(key).copied().unwrap_or("0@0"));
         let granted = act.key("granted", true)?;
         let body = match *act.words.get(3).ok_or("which type?")? {
-            "PreVote" => Body::PreVote { last: position("last")? },
+            "PreVote" => Body::PreVote { last: position("last")?, is_in_every_quorum: false },
             "PreVoteReply" => Body::PreVoteReply { granted },
-            "Vote" => Body::Vote { last: position("last")?, transfer: act.key("transfer", false)? },
+            "Vote" => Body::Vote {
+                last: position("last")?,
+                transfer: act.key("transfer", false)?,
+                is_in_every_quorum: false,
+            },
             "VoteReply" => Body::VoteReply {
                 granted,
                 last: position("last")?,

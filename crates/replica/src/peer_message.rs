@@ -292,9 +292,13 @@ fn encode_raft(message: Message) -> pb::Raft {
     use pb::raft::Body as Wire;
     let position = |at: Position| Some(pb::Position { term: at.term.0, index: at.index.0 });
     let body = match message.body {
-        Body::PreVote { last } => Wire::PreVote(pb::PreVote { last: position(last) }),
+        Body::PreVote { last, is_in_every_quorum } => {
+            Wire::PreVote(pb::PreVote { last: position(last), is_in_every_quorum })
+        }
         Body::PreVoteReply { granted } => Wire::PreVoteReply(pb::PreVoteReply { granted }),
-        Body::Vote { last, transfer } => Wire::Vote(pb::Vote { last: position(last), transfer }),
+        Body::Vote { last, transfer, is_in_every_quorum } => {
+            Wire::Vote(pb::Vote { last: position(last), transfer, is_in_every_quorum })
+        }
         Body::VoteReply { granted, last, candidate } => Wire::VoteReply(pb::VoteReply {
             granted,
             last: position(last),
@@ -376,9 +380,15 @@ fn decode_raft(message: pb::Raft, incarnation: Incarnation) -> Result<Message, U
         at.map_or(Position::default(), |at| Position::new(Term(at.term), Index(at.index)))
     };
     let body = match message.body.ok_or_else(nothing)? {
-        Wire::PreVote(body) => Body::PreVote { last: position(body.last) },
+        Wire::PreVote(body) => {
+            Body::PreVote { last: position(body.last), is_in_every_quorum: body.is_in_every_quorum }
+        }
         Wire::PreVoteReply(body) => Body::PreVoteReply { granted: body.granted },
-        Wire::Vote(body) => Body::Vote { last: position(body.last), transfer: body.transfer },
+        Wire::Vote(body) => Body::Vote {
+            last: position(body.last),
+            transfer: body.transfer,
+            is_in_every_quorum: body.is_in_every_quorum,
+        },
         Wire::VoteReply(body) => {
             let (start, id) = (body.incarnation_start, body.incarnation_id);
             let candidate = Incarnation { start, id };
@@ -423,9 +433,9 @@ mod tests {
         let at = Position::new(Term(3), Index(7));
         let entry = |kind| Entry { at, kind, payload: Bytes::from_static(b"x") };
         vec![
-            Body::PreVote { last: at },
+            Body::PreVote { last: at, is_in_every_quorum: true },
             Body::PreVoteReply { granted: true },
-            Body::Vote { last: at, transfer: true },
+            Body::Vote { last: at, transfer: true, is_in_every_quorum: true },
             Body::VoteReply { granted: true, last: at, candidate: LIFE },
             Body::Append {
                 prev: Position::default(),

@@ -276,6 +276,9 @@ pub struct PreVote {
     /// The last entry of the sender's log.
     #[prost(message, optional, tag = "1")]
     pub last: ::core::option::Option<Position>,
+    /// Nothing can have been committed without the sender.
+    #[prost(bool, tag = "2")]
+    pub is_in_every_quorum: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PreVoteReply {
@@ -291,6 +294,9 @@ pub struct Vote {
     /// The leader asked the sender to take over: no leader is waited for.
     #[prost(bool, tag = "2")]
     pub transfer: bool,
+    /// Nothing can have been committed without the sender.
+    #[prost(bool, tag = "3")]
+    pub is_in_every_quorum: bool,
 }
 /// The vote is for a candidate's log as it was when it asked.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -235,10 +235,10 @@ fn appends_of_an_earlier_term_are_dropped() {
     queue.push(forward(1, 10));
     queue.push(append(3, 1, 1, 10, 0));
     let last = Position::new(Term(3), Index(2));
-    queue.push(raft(4, Body::PreVote { last }));
+    queue.push(raft(4, Body::PreVote { last, is_in_every_quorum: false }));
     queue.push(raft(3, Body::Commit { commit: Index(1) }));
     assert_eq!(queue.bulk.messages.len(), 3, "nobody is in term 4");
-    queue.push(raft(4, Body::Vote { last, transfer: false }));
+    queue.push(raft(4, Body::Vote { last, transfer: false, is_in_every_quorum: false }));
     assert_eq!(queue.bulk.messages, [forward(1, 10)]);
     assert_eq!(queue.bulk.bytes, forward(1, 10).bytes());
     queue.push(append(5, 0, 1, 10, 0));
