@@ -14,6 +14,7 @@
 //! - A member that starts has forgotten what it noted. It is no part of such a majority until a leader has told it all, and
 //!   the leader knows what this member had noted: it noted that first. If a majority has forgotten, every lease gets its
 //!   whole time-to-live again.
+//! - When the voters change, nobody is part of such a majority until the leader has told it all again.
 //! - While there is no leader nobody can renew a lease, so that time does not count.
 //!
 //! Time is counted in ticks of each member ([`LeaseTimes`]), and told to others as an age: no clocks are compared.

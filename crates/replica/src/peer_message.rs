@@ -7,7 +7,10 @@ use crate::state_digests::StateDigest;
 use bytes::Bytes;
 use proto::fields;
 use proto::peer as pb;
-use raft::{Body, Entry, EntryKind, Incarnation, Index, Message, NodeId, Position, ReadId, Term};
+use raft::{
+    Body, Entry, EntryKind, Incarnation, Index, Message, NodeId, Position, ReadId, Term,
+    decode_membership, encode_membership,
+};
 use std::fmt;
 use store::LeaseId;
 
@@ -93,7 +96,8 @@ impl PeerMessage {
             PeerMessage::Chunk(chunk) => chunk.bytes.len() + 96,
             PeerMessage::Renew(renew) => 8 * (renew.leases.len() + renew.asked.len()) + 64,
             PeerMessage::Renewed(renewed) => {
-                10 * renewed.statuses.as_ref().map_or(0, Vec::len) + 64
+                let members = renewed.membership.as_ref().map_or(0, |all| all.members().count());
+                10 * (renewed.statuses.as_ref().map_or(0, Vec::len) + members) + 64
             }
             PeerMessage::LeaseAgesRequest(_) => 64,
             PeerMessage::LeaseAges(ages) => 18 * ages.ages.len() + 64,
@@ -147,9 +151,10 @@ impl PeerMessage {
                 Kind::StateDigest(pb::StateDigest { checkpoint: checkpoint.0, digest, files })
             }
             PeerMessage::Renew(renew) => Kind::Renew(encode_renew(&renew)),
-            PeerMessage::Renewed(Renewed { term, round, statuses }) => {
+            PeerMessage::Renewed(Renewed { term, round, statuses, membership }) => {
+                let membership = membership.as_ref().map_or_else(Bytes::new, encode_membership);
                 let (leads, statuses) = (statuses.is_some(), statuses.unwrap_or_default());
-                Kind::Renewed(pb::Renewed { term: term.0, round, leads, statuses })
+                Kind::Renewed(pb::Renewed { term: term.0, round, leads, statuses, membership })
             }
             PeerMessage::LeaseAgesRequest(LeaseAgesRequest { term, applied, after }) => {
                 let after = after.map(|lease| lease.0);
@@ -195,9 +200,10 @@ impl PeerMessage {
                 Ok(PeerMessage::StateDigest(StateDigest { checkpoint, digest, files }))
             }
             Kind::Renew(renew) => Ok(PeerMessage::Renew(decode_renew(renew))),
-            Kind::Renewed(pb::Renewed { term, round, leads, statuses }) => {
+            Kind::Renewed(pb::Renewed { term, round, leads, statuses, membership }) => {
+                let membership = decode_membership(&membership);
                 let statuses = leads.then_some(statuses);
-                Ok(PeerMessage::Renewed(Renewed { term: Term(term), round, statuses }))
+                Ok(PeerMessage::Renewed(Renewed { term: Term(term), round, statuses, membership }))
             }
             Kind::LeaseAgesRequest(pb::LeaseAgesRequest { term, applied, after }) => {
                 let (term, applied, after) = (Term(term), Index(applied), after.map(LeaseId));
@@ -459,7 +465,12 @@ mod tests {
         let ages = vec![LeaseAge { lease, age: u64::MAX }; len];
         [
             PeerMessage::Renew(Renew { term, round, leases: leases.clone(), asked: leases }),
-            PeerMessage::Renewed(Renewed { term, round, statuses: Some(vec![i64::MIN; len]) }),
+            PeerMessage::Renewed(Renewed {
+                term,
+                round,
+                statuses: Some(vec![i64::MIN; len]),
+                membership: Some(raft::Membership::new([NodeId(1)])),
+            }),
             PeerMessage::LeaseAgesRequest(LeaseAgesRequest { term, applied, after }),
             PeerMessage::LeaseAges(LeaseAges {
                 term,

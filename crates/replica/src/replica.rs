@@ -21,7 +21,9 @@ use crate::reads::Reads;
 use crate::state_machine::{Effect, StateMachine};
 use crate::storage::Restored;
 use bytes::Bytes;
-use raft::{Entry, FetchFor, Membership, Node, NodeId, Ready, RequestError, Status, Term};
+use raft::{
+    Entry, EntryKind, FetchFor, Membership, Node, NodeId, Ready, RequestError, Status, Term,
+};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use store::Revision;
@@ -526,6 +528,10 @@ impl Replica {
         self.members_changed |= members_changed;
         if let Some(lease) = lease {
             self.on_lease_change(lease);
+        }
+        if entry.kind == EntryKind::Membership && self.node.membership_at(entry.at.index).is_joint()
+        {
+            self.on_other_voters();
         }
         self.freeze();
         let (Some((request, physical)), Some(reply)) = (waiter, reply) else { return };

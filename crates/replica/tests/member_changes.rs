@@ -6,11 +6,19 @@
 mod cluster;
 
 use cluster::{Cluster, Slot, id, put_at};
+use proto::etcdserverpb::LeaseGrantRequest;
 use proto::log::member_change::Change;
 use proto::log::{AddMember, MemberChange, PromoteMember, RemoveMember, UpdateMember};
 use raft::NodeId;
-use replica::{FeatureLevel, MemberRefusal, Proposal, Reply, RequestId, RequestKind};
+use replica::{
+    FeatureLevel, Input, LeaseQuery, MemberRefusal, Proposal, Reply, RequestId, RequestKind,
+};
+use store::LeaseId;
 use wal::MemoryDisk;
+
+const LEASE: LeaseId = LeaseId(7);
+/// The time-to-live of the lease in seconds, of ten ticks each.
+const TTL: i64 = 40;
 
 /// Creates a cluster whose members may change.
 fn changeable(size: u64, seed: u64) -> Cluster {
@@ -72,6 +80,23 @@ impl Cluster {
         self.supports.insert(member, FeatureLevel::MEMBERS);
         self.start(member);
         self.tick(60);
+    }
+
+    fn grant(&mut self) {
+        let grant = LeaseGrantRequest { id: LEASE.0, ttl: TTL };
+        self.propose(self.leader().unwrap(), Proposal::new(RequestKind::LeaseGrant, &grant));
+        self.settle();
+    }
+
+    fn renews(&mut self) {
+        let (request, query) = (self.request(), LeaseQuery::Renew);
+        self.round(self.leader().unwrap(), vec![Input::Lease { request, lease: LEASE, query }]);
+        self.settle();
+        assert_eq!(self.reply(request), Some(&Reply::LeaseRenewed { ttl: TTL }));
+    }
+
+    fn has_lease(&self) -> bool {
+        self.life(self.leader().unwrap()).published.view.lease(LEASE).is_some()
     }
 
     fn is_voter(&self, member: NodeId) -> bool {
@@ -220,4 +245,34 @@ fn changes_that_could_not_be_completed_change_nothing() {
     assert_eq!(cluster.life(one).published.members.len(), 4);
     assert_eq!(cluster.changed(&remove(dead)), Ok(()));
     cluster.writes("by two");
+}
+
+#[test]
+fn renewals_do_not_wait_for_a_member_that_never_came() {
+    let mut cluster = changeable(1, 8);
+    cluster.grant();
+    assert_eq!(cluster.changed(&add(id(2), false)), Ok(()));
+    cluster.renews();
+}
+
+#[test]
+fn a_renewal_outlives_all_members_that_noted_it() {
+    let mut cluster = changeable(3, 9);
+    let [leader, witness] = [cluster.leader().unwrap(), cluster.follower()];
+    cluster.grant();
+    assert_eq!(cluster.changed(&add(id(4), true)), Ok(()));
+    cluster.join(id(4));
+    cluster.tick(100);
+    let others = cluster.alive().into_iter().filter(|member| *member != witness);
+    cluster.cut = others.map(|member| (leader, member)).collect();
+    cluster.renews();
+    cluster.cut.clear();
+    assert_eq!(cluster.changed(&promote(id(4))), Ok(()));
+    assert_eq!(cluster.changed(&remove(witness)), Ok(()));
+    cluster.crash(witness, || true);
+    cluster.crash(leader, || true);
+    cluster.tick(335);
+    assert!(cluster.has_lease(), "never early");
+    cluster.tick(50);
+    assert!(!cluster.has_lease(), "it does not begin anew");
 }

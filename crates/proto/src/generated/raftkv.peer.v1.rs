@@ -143,6 +143,10 @@ pub struct Renewed {
     /// not exist.
     #[prost(sint64, repeated, tag = "4")]
     pub statuses: ::prost::alloc::vec::Vec<i64>,
+    /// Of the leader alone: the members of whom a quorum must note the renewals, in
+    /// the encoding of entries. Releases before feature level 6 send none.
+    #[prost(bytes = "bytes", tag = "5")]
+    pub membership: ::prost::bytes::Bytes,
 }
 /// When were the leases after this one renewed? It is answered by who has
 /// applied as much as the sender.

@@ -1,7 +1,7 @@
 //! Requests of this member's clients about leases. All that wait share one round of messages, as reads do.
 
 use crate::input::{LeaseQuery, RequestId};
-use raft::{NodeId, Term};
+use raft::{Membership, NodeId, Term};
 use std::collections::BTreeSet;
 use store::LeaseId;
 
@@ -37,6 +37,8 @@ pub struct Renewed {
     pub round: u64,
     /// The leader's answer; the others only note what they are told.
     pub statuses: Option<Vec<i64>>,
+    /// The members as the leader counts them: whoever asked may not know of a change yet.
+    pub membership: Option<Membership>,
 }
 
 /// A request that is answered, with the status of its lease: its time-to-live in seconds if it was renewed, or the
@@ -76,6 +78,8 @@ struct Round {
     waiters: Vec<Waiter>,
     /// The leader's answer: a status for each waiter.
     statuses: Option<Vec<i64>>,
+    /// The members of whom a quorum must note it, if the leader has named them.
+    membership: Option<Membership>,
     noted_by: BTreeSet<NodeId>,
     sent_at: Option<u64>,
 }
@@ -142,7 +146,15 @@ impl Renewals {
         waiters.sort_by_key(|waiter| !waiter.renews());
         self.last_round = self.last_round.wrapping_add(1);
         let (number, noted_by) = (self.last_round, BTreeSet::new());
-        self.round = Some(Round { term, number, waiters, statuses: None, noted_by, sent_at: None });
+        self.round = Some(Round {
+            term,
+            number,
+            waiters,
+            statuses: None,
+            membership: None,
+            noted_by,
+            sent_at: None,
+        });
     }
 
     /// Lets those ask again whose lease was being revoked.
@@ -168,6 +180,7 @@ impl Renewals {
             match answer.statuses.filter(is_answer) {
                 Some(statuses) if round.statuses.is_none() => {
                     round.statuses = Some(statuses);
+                    round.membership = answer.membership;
                     round.noted_by.extend([from, own]);
                     round.sent_at = None;
                     is_news = true;
@@ -182,12 +195,13 @@ impl Renewals {
         round.filter(|_| is_news).into_iter().flat_map(Round::renewed)
     }
 
-    /// Ends the round, and returns its requests, if the leader and a quorum have noted it.
-    pub(crate) fn take_answered(
-        &mut self,
-        is_quorum: impl FnOnce(&BTreeSet<NodeId>) -> bool,
-    ) -> Vec<Answered> {
-        let is_over = |round: &mut Round| round.statuses.is_some() && is_quorum(&round.noted_by);
+    /// Ends the round, and returns its requests, if the leader and a quorum have noted it. `membership` counts if the
+    /// leader has named none.
+    pub(crate) fn take_answered(&mut self, membership: &Membership) -> Vec<Answered> {
+        let is_over = |round: &mut Round| {
+            let membership = round.membership.as_ref().unwrap_or(membership);
+            round.statuses.is_some() && membership.is_quorum(|id| round.noted_by.contains(&id))
+        };
         let Some(round) = self.round.take_if(is_over) else { return Vec::new() };
         let mut answered = Vec::new();
         for (waiter, status) in round.waiters.into_iter().zip(round.statuses.into_iter().flatten())

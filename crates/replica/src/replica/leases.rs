@@ -1,6 +1,6 @@
 //! Leases of a member: who renews them, and when they are revoked.
 
-use super::{Replica, membership};
+use super::Replica;
 use crate::entry::{Proposal, RequestKind, revoked_lease};
 use crate::feature_level::FeatureLevel;
 use crate::input::LeaseQuery;
@@ -74,6 +74,18 @@ impl Replica {
         self.leases.knowledge.ask(sources);
     }
 
+    /// Asks the leader again for all renewals, when a change of voters begins: those who noted one may be no majority
+    /// afterwards.
+    pub(super) fn on_other_voters(&mut self) {
+        let (leader, term) = self.leases.leadership;
+        let leads = self.leads(term);
+        let knowledge = &mut self.leases.knowledge;
+        knowledge.knows_all = leads && knowledge.is_ready;
+        if leader != Some(self.id) {
+            knowledge.ask(leader);
+        }
+    }
+
     /// Notes the leases that entries revoke which this leader is about to propose.
     pub(super) fn note_revocations(&mut self, entries: &[Bytes]) {
         self.leases.revoking.extend(entries.iter().filter_map(revoked_lease));
@@ -105,8 +117,7 @@ impl Replica {
     }
 
     fn peers(&self) -> Vec<NodeId> {
-        let members = self.state.members();
-        members.iter().map(|member| member.id).filter(|id| *id != self.id).collect()
+        self.node.membership().members().filter(|id| *id != self.id).collect()
     }
 
     /// Does what only a leader does, which has applied an entry of its term.
@@ -136,8 +147,8 @@ impl Replica {
     fn become_ready(&mut self) -> bool {
         let knowledge = &mut self.leases.knowledge;
         // Where there is no lease there is nothing to know.
-        let knows_all = self.leases.times.is_empty()
-            || knowledge.has_quorum(self.id, &membership(&self.state.members()));
+        let knows_all =
+            self.leases.times.is_empty() || knowledge.has_quorum(self.id, self.node.membership());
         if !knows_all && !knowledge.is_over(self.now, self.limits.election_ticks_max) {
             return false;
         }
@@ -203,7 +214,7 @@ impl Replica {
             }
             return;
         }
-        let answer = Renewed { term, round: renew.round, statuses: None };
+        let answer = Renewed { term, round: renew.round, statuses: None, membership: None };
         outbox.peers.push((from, PeerMessage::Renewed(answer)));
     }
 
@@ -229,7 +240,12 @@ impl Replica {
             });
             statuses.push(remaining.unwrap_or(NONE));
         }
-        Renewed { term, round, statuses: Some(statuses) }
+        Renewed {
+            term,
+            round,
+            statuses: Some(statuses),
+            membership: Some(self.node.membership().clone()),
+        }
     }
 
     /// Takes an answer to renewals of this member's clients, and answers these when enough members have noted them.
@@ -241,10 +257,7 @@ impl Replica {
         for lease in leases.renewals.answered(from, self.id, answer) {
             leases.times.renew(lease, self.now.cast_signed());
         }
-        let membership = membership(&self.state.members());
-        let answered = leases
-            .renewals
-            .take_answered(|noted_by| membership.is_quorum(|id| noted_by.contains(&id)));
+        let answered = leases.renewals.take_answered(self.node.membership());
         for Answered { request, query, status } in answered {
             let reply = match query {
                 LeaseQuery::Renew => Reply::LeaseRenewed { ttl: status.max(0) },

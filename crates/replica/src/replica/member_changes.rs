@@ -88,6 +88,7 @@ impl Replica {
     pub(super) fn follow_members(&mut self) {
         let is_due = self.state.feature_level() >= FeatureLevel::MEMBERS
             && self.leads(self.state.applied().term)
+            && self.leases.knowledge.is_ready
             && !self.node.is_changing_members();
         if !is_due {
             return;
