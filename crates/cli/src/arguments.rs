@@ -1,5 +1,9 @@
 //! Defines the arguments of all commands.
 
+mod member;
+
+pub use member::Member;
+
 use std::ffi::OsString;
 use std::time::Duration;
 
@@ -95,9 +99,14 @@ pub enum Command {
     Endpoint(Endpoint),
     /// Have each endpoint give back the space that compactions freed; only etcd has anything to do
     Defrag(Endpoints),
-    /// Show the members of the cluster
+    /// List, add and remove members, and see how far they are behind
     #[command(subcommand)]
     Member(Member),
+    /// Transfer leadership to another voter
+    MoveLeader {
+        /// Id in hexadecimal, or name
+        member: String,
+    },
     /// Measure throughput and latency
     Bench(Bench),
     /// Print the version of this program and of the API
@@ -429,16 +438,6 @@ pub struct HashKv {
     /// The last revision to hash; 0 for the current one
     #[arg(long, default_value_t = 0)]
     pub(crate) rev: i64,
-}
-
-#[derive(Clone, Debug, Subcommand)]
-pub enum Member {
-    /// Show id, status, name and addresses of each member
-    List {
-        /// Linearizable (l), or serializable (s): what the asked member has
-        #[arg(long, default_value = "l")]
-        consistency: String,
-    },
 }
 
 /// The kind of requests in a load.

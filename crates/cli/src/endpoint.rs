@@ -1,4 +1,4 @@
-//! The commands endpoint, defrag and member list.
+//! The commands endpoint and defrag.
 
 use std::time::Instant;
 
@@ -6,9 +6,8 @@ use proto::etcdserverpb::AlarmType;
 use raft_kv_client::{Client, Code, Error};
 
 use crate::answer::{Answer, Format, Health};
-use crate::arguments::{Endpoint, Endpoints, HashKv, Member};
+use crate::arguments::{Endpoint, Endpoints, HashKv};
 use crate::failure::Failure;
-use crate::keys;
 use crate::session::Session;
 use crate::stdio::print_error;
 
@@ -28,13 +27,6 @@ pub(crate) async fn run(session: &Session, command: Endpoint) -> Result<(), Fail
             error.map_or(Ok(()), |error| Err(Failure::from(error)))
         }
     }
-}
-
-pub(crate) async fn member(session: &Session, command: Member) -> Result<(), Failure> {
-    let Member::List { consistency } = command;
-    let linearizable = !keys::is_serializable(&consistency)?;
-    let list = session.client()?.member_list(linearizable).await?;
-    session.print(Answer::Members(&list).render(session.style())?)
 }
 
 async fn endpoints(session: &Session, which: &Endpoints) -> Result<Vec<String>, Failure> {

@@ -3,8 +3,8 @@
 
 use proto::etcdserverpb::response_op::Response;
 use proto::etcdserverpb::{
-    DeleteRangeResponse, HashKvResponse, LeaseTimeToLiveResponse, MemberListResponse, PutResponse,
-    RangeResponse, ResponseHeader, StatusResponse, TxnResponse, WatchResponse,
+    DeleteRangeResponse, HashKvResponse, LeaseTimeToLiveResponse, Member, MemberListResponse,
+    PutResponse, RangeResponse, ResponseHeader, StatusResponse, TxnResponse, WatchResponse,
 };
 use proto::mvccpb::KeyValue;
 
@@ -39,7 +39,7 @@ impl Object {
         if value.is_empty() { self } else { self.raw(name, format_args!("\"{}\"", base64(value))) }
     }
 
-    fn some(self, name: &str, value: Option<String>) -> Object {
+    pub(crate) fn some(self, name: &str, value: Option<String>) -> Object {
         match value {
             Some(value) => self.raw(name, value),
             None => self,
@@ -79,7 +79,7 @@ pub(crate) fn render(answer: &Answer<'_>, hex: bool) -> String {
             let leases = array(list.leases.iter().map(|one| lease(one.id)));
             flat_header(list.header.as_ref()).raw("leases", leases).end()
         }
-        Answer::Members(response) => members(response, hex),
+        Answer::Members(response) => members(response, None, hex),
         // Go writes an empty list of structs that were never appended to as null.
         Answer::Status([]) | Answer::Hashes([]) | Answer::Health([]) => "null".into(),
         Answer::Status(statuses) => array(statuses.iter().map(|(endpoint, response)| {
@@ -96,7 +96,7 @@ pub(crate) fn render(answer: &Answer<'_>, hex: bool) -> String {
     text
 }
 
-fn array(values: impl Iterator<Item = String>) -> String {
+pub(crate) fn array(values: impl Iterator<Item = String>) -> String {
     format!("[{}]", values.collect::<Vec<_>>().join(","))
 }
 
@@ -239,8 +239,9 @@ fn watch(response: &WatchResponse) -> String {
         .end()
 }
 
-fn members(response: &MemberListResponse, hex: bool) -> String {
-    let list = response.members.iter().map(|member| {
+/// Writes a list of members, behind the one that was just added, if one was.
+pub(crate) fn members(response: &MemberListResponse, added: Option<&Member>, hex: bool) -> String {
+    let member = |member: &Member| {
         let object = Object::default();
         let object = match hex {
             true => object.raw("ID", format_args!("\"{:x}\"", member.id)),
@@ -252,9 +253,14 @@ fn members(response: &MemberListResponse, hex: bool) -> String {
             .list("clientURLs", member.client_urls.iter().map(|url| string(url)))
             .flag("isLearner", member.is_learner)
             .end()
-    });
+    };
     let header = response.header.as_ref().map(if hex { hex_header } else { header });
-    Object::default().some("header", header).list("members", list).end()
+    let list = response.members.iter().map(member);
+    Object::default()
+        .some("header", header)
+        .some("member", added.map(member))
+        .list("members", list)
+        .end()
 }
 
 fn status(response: &StatusResponse) -> String {

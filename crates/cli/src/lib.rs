@@ -36,6 +36,8 @@ mod keys;
 mod lease;
 mod lease_session;
 mod lock;
+mod member;
+mod member_status;
 mod output;
 mod session;
 mod simple;
@@ -91,7 +93,8 @@ fn dispatch(command: Command, global: &Global, mut program: clap::Command) -> Re
             Command::Elect(command) => lock::elect(&session, command).await,
             Command::Endpoint(command) => endpoint::run(&session, command).await,
             Command::Defrag(endpoints) => endpoint::defrag(&session, &endpoints).await,
-            Command::Member(command) => endpoint::member(&session, command).await,
+            Command::Member(command) => member::run(&session, command).await,
+            Command::MoveLeader { member } => member::move_leader(&session, &member).await,
             Command::Bench(bench) => bench::run(&session, bench).await,
             Command::Completion { .. } | Command::Version => unreachable!("answered above"),
         }

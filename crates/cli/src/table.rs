@@ -31,7 +31,7 @@ pub(crate) fn render(answer: &Answer<'_>) -> Result<String, Failure> {
 }
 
 impl Table {
-    fn draw(&self) -> String {
+    pub(crate) fn draw(&self) -> String {
         let widths: Vec<usize> = (0..self.heading.len())
             .map(|column| {
                 let cells = self.rows.iter().map(|row| row[column].chars().count());
@@ -132,7 +132,7 @@ pub(crate) fn statuses(list: &[(String, StatusResponse)]) -> Table {
 }
 
 /// Formats bytes in decimal units, with one decimal place below ten.
-fn size(bytes: i64) -> String {
+pub(crate) fn size(bytes: i64) -> String {
     let bytes = bytes.max(0) as f64;
     let units = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];
     if bytes < 10.0 {

@@ -1,7 +1,6 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use proto::etcdserverpb::cluster_client::ClusterClient;
 use proto::etcdserverpb::kv_client::KvClient;
 use proto::etcdserverpb::lease_client::LeaseClient;
 use proto::etcdserverpb::maintenance_client::MaintenanceClient;
@@ -10,8 +9,7 @@ use proto::etcdserverpb::{
     DeleteRangeResponse, HashKvRequest, HashKvResponse, LeaseGrantRequest, LeaseGrantResponse,
     LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesRequest, LeaseLeasesResponse,
     LeaseRevokeRequest, LeaseRevokeResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
-    MemberListRequest, MemberListResponse, PutResponse, RangeResponse, StatusRequest,
-    StatusResponse, TxnResponse,
+    PutResponse, RangeResponse, StatusRequest, StatusResponse, TxnResponse,
 };
 use proto::health::HealthCheckRequest;
 use proto::health::health_check_response::ServingStatus;
@@ -219,15 +217,6 @@ impl Client {
             { client }.lease_leases(request).await
         };
         self.endpoints.call(Repeat::Safe, LeaseLeasesRequest {}, rpc).await
-    }
-
-    /// Lists the members of the cluster; unless `linearizable`, as the asked member knows them.
-    pub async fn member_list(&self, linearizable: bool) -> Result<MemberListResponse, Error> {
-        let request = MemberListRequest { linearizable };
-        let rpc = |channel, request| async move {
-            ClusterClient::new(channel).member_list(request).await
-        };
-        self.endpoints.call(Repeat::Safe, request, rpc).await
     }
 
     /// Reads the status of the member that answers. To ask a certain member, make a client with its

@@ -5,6 +5,7 @@ mod endpoints;
 mod error;
 mod lease;
 mod lock;
+mod members;
 mod namespace;
 mod options;
 mod request;
@@ -27,4 +28,4 @@ pub use watch::{Changes, Event, Watch, WatchStream};
 /// The type of keys and values in answers: bytes that are cheap to clone.
 pub use bytes::Bytes;
 /// Requests and answers as they are on the wire.
-pub use proto::{etcdserverpb as api, mvccpb::KeyValue};
+pub use proto::{etcdserverpb as api, members as members_api, mvccpb::KeyValue};

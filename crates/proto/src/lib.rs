@@ -12,6 +12,7 @@
 //! | [`peer`] | `raftkv.peer.v1` | what members say to each other |
 //! | [`log`] | `raftkv.log.v1` | what entries of the log carry besides requests |
 //! | [`checkpoint`] | `raftkv.checkpoint.v1` | the manifest of a checkpoint |
+//! | [`members`] | `raftkv.members.v1` | joining a cluster, and how far members are behind |
 //!
 //! The messages are plain structs that any protobuf runtime of the same schema
 //! can read; `bytes` fields are [`bytes::Bytes`], so a decoded value shares the
@@ -86,4 +87,9 @@ package!(
     /// The manifest of a checkpoint (package `raftkv.checkpoint.v1`).
     checkpoint,
     "raftkv.checkpoint.v1"
+);
+package!(
+    /// Joining a cluster, and how far members are behind (package `raftkv.members.v1`).
+    members,
+    "raftkv.members.v1"
 );

@@ -34,7 +34,7 @@ pub fn run(options: &Options) -> ExitCode {
     }
 }
 
-fn text(Diagnosis { damages, starts_after, held, needs_others }: &Diagnosis) -> String {
+fn text(Diagnosis { damages, starts_after, held, needs_others, .. }: &Diagnosis) -> String {
     let mut text = String::new();
     for damage in damages {
         let _ = writeln!(text, "DAMAGED {damage}");

@@ -3,6 +3,7 @@
 mod doctor;
 mod inspect;
 mod playground;
+mod recover;
 
 use clap::error::{ContextKind, ContextValue};
 use clap::{CommandFactory, Parser, Subcommand};
@@ -37,6 +38,8 @@ enum Command {
     Inspect(inspect::Options),
     /// Say what a start would repair in a member's data directory, and what it would lack
     Doctor(doctor::Options),
+    /// Make a new cluster of what is left when a majority of the members is lost for good
+    Recover(recover::Options),
     #[command(flatten)]
     Client(cli::Command),
 }
@@ -66,6 +69,7 @@ fn main() -> ExitCode {
         Command::Playground(options) => playground::run(&options),
         Command::Inspect(options) => inspect::run(&options, global.write_out()),
         Command::Doctor(options) => doctor::run(&options),
+        Command::Recover(options) => recover::run(&options),
         Command::Client(command) => cli::run(command, &global, Program::command()),
     }
 }
@@ -76,18 +80,8 @@ fn is_command(name: &str) -> bool {
 }
 
 /// The commands of etcdctl that are not supported yet, so that the error can say so.
-const UNSUPPORTED_COMMANDS: [&str; 10] = [
-    "alarm",
-    "auth",
-    "check",
-    "downgrade",
-    "hashkv",
-    "make-mirror",
-    "move-leader",
-    "role",
-    "snapshot",
-    "user",
-];
+const UNSUPPORTED_COMMANDS: [&str; 9] =
+    ["alarm", "auth", "check", "downgrade", "hashkv", "make-mirror", "role", "snapshot", "user"];
 
 /// The error text for an unknown command.
 fn unknown_command(name: &str) -> String {

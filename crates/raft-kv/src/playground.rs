@@ -72,11 +72,10 @@ fn play(options: &Options) -> error::Result {
 
 /// Executes lines until one of them, their end or a signal says to stop.
 fn execute_lines(cluster: &mut Cluster, events: &Sender<Event>, incoming: &Receiver<Event>) {
-    let names = cluster.members.iter().map(|member| (member.client_port, member.name.clone()));
     let open = Arc::new(());
     let watch = LeaderWatch {
         client: cluster.client(),
-        names: names.collect(),
+        names: Arc::clone(&cluster.names),
         is_open: Arc::downgrade(&open),
     };
     let (news, told) = mpsc::sync_channel(NEWS_MAX);

@@ -127,6 +127,25 @@ const SCRIPT: &[Line] = &[
     ("put last 1", ""),
 ];
 
+/// Commands for a cluster of one, which etcd lets change at once. `MEMBER` is the member that was added last.
+const MEMBER_SCRIPT: &[Line] = &[
+    ("member add m2 --learner --peer-urls=http://127.0.0.1:1", ""),
+    ("member add m3 --learner --peer-urls=http://127.0.0.1:2", ""),
+    ("member list", ""),
+    ("member update MEMBER --peer-urls=http://127.0.0.1:3,http://127.0.0.1:4", ""),
+    ("member update MEMBER --peer-urls=http://127.0.0.1:5 -w json", ""),
+    ("member promote MEMBER", ""),
+    ("move-leader MEMBER", ""),
+    ("member remove MEMBER", ""),
+    ("member remove MEMBER", ""),
+    ("member remove nonsense", ""),
+    ("member add m2", ""),
+    ("member add m2 --learner --peer-urls=http://127.0.0.1:6", ""),
+    ("member remove MEMBER -w json", ""),
+    ("member add m2 --learner --peer-urls=http://127.0.0.1:7 -w json", ""),
+    ("member add m3 --peer-urls=http://127.0.0.1:8", ""),
+];
+
 /// Watches of what the script did, up to the last put, and what stands in the line of that one.
 const WATCHES: &[(&str, &str)] = &[
     ("watch a --from-key --rev=8", "last"),
@@ -155,11 +174,13 @@ struct Seen {
 }
 
 impl Program {
-    fn run(&self, line: &Line, cluster: &Cluster, lease: &mut String) -> Seen {
+    fn run(&self, line: &Line, cluster: &Cluster, id: &mut String) -> Seen {
         let (words, input) = line;
         let mut command = Command::new(&self.path);
         let words_given = words.split(' ').map(|word| word.replace('_', " "));
-        command.args(self.first).args(words_given.map(|word| word.replace("LEASE", lease)));
+        command
+            .args(self.first)
+            .args(words_given.map(|word| word.replace("LEASE", id).replace("MEMBER", id)));
         command.arg(format!("--endpoints={}", cluster.endpoints().join(",")));
         command.env("ETCDCTL_API", "3");
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -171,14 +192,17 @@ impl Program {
         let stdout = String::from_utf8_lossy(&done.stdout);
         if let Some(granted) = stdout.strip_prefix("lease ").filter(|text| text.contains("granted"))
         {
-            granted[..16].clone_into(lease);
+            granted[..16].clone_into(id);
+        }
+        if let Some(added) = stdout.strip_prefix("Member ").filter(|text| text.contains("added")) {
+            added[..16].trim().clone_into(id);
         }
         let stdout = masked(&stdout, words, cluster);
         let mut output: Vec<String> = stdout.lines().map(str::to_owned).collect();
         if words.starts_with("endpoint") || words.starts_with("member") {
             // The order is that of ids, or of who answered first.
             let apart = stdout.replace("[{", "[\n{").replace("},{", "}\n{").replace("}]", "}\n]");
-            output = apart.lines().map(str::to_owned).collect();
+            output = apart.lines().map(whatever_the_ids).collect();
             output.sort();
         }
         // Logs of etcdctl's own stand before it; what is no error of the store's is
@@ -213,6 +237,19 @@ impl Program {
         child.wait().unwrap();
         seen
     }
+}
+
+/// Removes from a line what follows from the ids of members: padding, and their order.
+fn whatever_the_ids(line: &str) -> String {
+    if line.starts_with("Member ") {
+        return line.split_whitespace().collect::<Vec<_>>().join(" ");
+    }
+    if !line.starts_with("ETCD_INITIAL_CLUSTER=") {
+        return line.to_owned();
+    }
+    let mut parts: Vec<&str> = line.split([',', '"']).collect();
+    parts.sort_unstable();
+    parts.join(",")
 }
 
 /// Masks what belongs to one cluster: identities, sizes, versions and times.
@@ -276,23 +313,31 @@ fn etcdctl_of_debian() -> Option<Program> {
     is_old.then(|| Program { path: "etcdctl".into(), first: &[] })
 }
 
+/// Returns the id of a member that does not lead.
+async fn a_follower(cluster: &Cluster) -> String {
+    let follower = &cluster.members[(cluster.leader().await + 1) % cluster.members.len()];
+    let status = raft_kv_client::Client::new(follower.endpoint()).unwrap().status().await.unwrap();
+    format!("{:x}", status.header.unwrap().member_id)
+}
+
 /// Runs the script with two programs, each at a fresh cluster of its own.
 async fn compare(ours: (&Program, Kind), theirs: (&Program, Kind), is_own_cli: bool) {
     let our_cluster = Cluster::start(ours.1, 3, &[]).await;
     let their_cluster = Cluster::start(theirs.1, 3, &[]).await;
-    let mut differences = Vec::new();
-    let (mut our_lease, mut their_lease) = (String::new(), String::new());
-    for line in SCRIPT {
-        let mut ours = ours.0.run(line, &our_cluster, &mut our_lease);
-        let mut theirs = theirs.0.run(line, &their_cluster, &mut their_lease);
-        if is_own_cli && ours.failed && theirs.failed {
-            // Of a refused command line the words are our own; etcdctl prints its help.
-            (ours.output, theirs.output) = Default::default();
-        }
-        if ours != theirs {
-            differences.push(format!("{line:?}\n  ours:  {ours:?}\n  etcd:  {theirs:?}"));
-        }
-    }
+    let differences_in = |script: &[Line], clusters: [&Cluster; 2], mut ids: [String; 2]| {
+        let difference = |line: &Line| {
+            let mut ours = ours.0.run(line, clusters[0], &mut ids[0]);
+            let mut theirs = theirs.0.run(line, clusters[1], &mut ids[1]);
+            if is_own_cli && ours.failed && theirs.failed {
+                // Of a refused command line the words are our own; etcdctl prints its help.
+                (ours.output, theirs.output) = Default::default();
+            }
+            (ours != theirs).then(|| format!("{line:?}\n  ours:  {ours:?}\n  etcd:  {theirs:?}"))
+        };
+        script.iter().filter_map(difference).collect::<Vec<_>>()
+    };
+    let both = [&our_cluster, &their_cluster];
+    let mut differences = differences_in(SCRIPT, both, Default::default());
     for (words, last) in WATCHES {
         let ours = ours.0.watch(words, last, &our_cluster);
         let theirs = theirs.0.watch(words, last, &their_cluster);
@@ -300,6 +345,10 @@ async fn compare(ours: (&Program, Kind), theirs: (&Program, Kind), is_own_cli: b
             differences.push(format!("{words}\n  ours:  {ours:?}\n  etcd:  {theirs:?}"));
         }
     }
+    let followers = [a_follower(&our_cluster).await, a_follower(&their_cluster).await];
+    differences.extend(differences_in(&[("move-leader MEMBER", "")], both, followers));
+    let alone = [Cluster::start(ours.1, 1, &[]).await, Cluster::start(theirs.1, 1, &[]).await];
+    differences.extend(differences_in(MEMBER_SCRIPT, alone.each_ref(), Default::default()));
     assert!(differences.is_empty(), "{} differ:\n{}", differences.len(), differences.join("\n"));
 }
 

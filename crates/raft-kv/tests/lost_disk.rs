@@ -8,10 +8,10 @@
 mod support;
 
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use proto::etcdserverpb as pb;
-use support::cluster::{Cluster, Kind, Member, START_LIMIT, wait_until_member_serves};
+use support::cluster::{Cluster, Kind, wait_until_member_serves};
 use support::kv::Connection;
 use support::run_alone;
 
@@ -34,15 +34,6 @@ async fn get(cluster: &Cluster, at: usize) -> String {
     String::from_utf8(answer.kvs[0].value.to_vec()).unwrap()
 }
 
-/// Waits until a member logs a text that was not in its log before.
-async fn says(member: &Member, what: &str, after: usize) {
-    let start = Instant::now();
-    while !member.log()[after..].contains(what) {
-        assert!(start.elapsed() < START_LIMIT, "{} never says {what:?}", member.name);
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-}
-
 /// Creates three members of which one lags behind an acknowledged write; `lose` changes the disk of
 /// another one when all have stopped. The two that then start together may not elect a leader; the
 /// third has the write.
@@ -58,8 +49,8 @@ async fn outlives(cluster: &mut Cluster, lose: impl FnOnce(&Path)) {
     cluster.members[LAGGING].start();
     cluster.members[LOST].start();
     // The whole one says who is kept out and why, the other that it is; both wait.
-    says(&cluster.members[LAGGING], "already been bootstrapped with another log", before[1]).await;
-    says(&cluster.members[LAGGING], "waits for a leader", before[1]).await;
+    cluster.members[LAGGING].says("already been bootstrapped with another log", before[1]).await;
+    cluster.members[LAGGING].says("waits for a leader", before[1]).await;
     for (at, before) in [LOST, LAGGING].into_iter().zip(before) {
         assert!(cluster.members[at].is_running());
         assert!(!cluster.members[at].log()[before..].contains("this member leads"));

@@ -249,3 +249,15 @@ fn ctrl_c_while_members_start_leaves_none() {
     assert!(terminal.wait().success());
     no_member_is_left(folder.path());
 }
+
+#[test]
+fn members_are_added_replaced_and_removed_at_the_prompt() {
+    let folder = data_dir(1);
+    let lines = "put a kept\nremove m1\nadd\nreplace m1\nremove m2\n";
+    let output = run(playground(folder.path()), lines);
+    assert!(text(&output.stderr).contains("not enough started members"), "{output:?}");
+    assert!(text(&output.stdout).contains("m3 (voter): up to date"), "{output:?}");
+    let stdout = text(&run(playground(folder.path()), "get a\nmember status\n").stdout);
+    assert!(stdout.contains("\nkept\n") && stdout.contains("m3, voter (leader)"), "{stdout}");
+    assert_eq!(stdout.matches("gone, safe to stop").count(), 2, "{stdout}");
+}

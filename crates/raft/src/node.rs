@@ -190,6 +190,12 @@ impl Node {
         }
     }
 
+    /// Returns whether this member leads, and is `id` or has heard of it within an election timeout or two.
+    pub fn hears(&self, id: NodeId) -> bool {
+        let Role::Leader(leader) = &self.role else { return false };
+        id == self.core.config.id || leader.progress().any(|(peer, of)| peer == id && of.is_alive())
+    }
+
     /// Returns whether a committed entry has removed this member. Its process may end then, and not
     /// before: until it knows, others may need its vote.
     pub fn is_removed(&self) -> bool {

@@ -41,6 +41,8 @@ use raft::{Index, LogBase, Position};
 pub struct FrozenState {
     /// The entry, and what consensus must know of those before it.
     pub(crate) base: LogBase,
+    /// Whether the log lacks that entry, and is to begin anew after it.
+    pub(crate) is_beyond_log: bool,
     pub(crate) level: FeatureLevel,
     pub(crate) members: Members,
     pub(crate) store: store::Frozen,

@@ -1,7 +1,7 @@
 //! Configuration of a member.
 
 use crate::feature_level::FeatureLevel;
-use crate::members::Member;
+use crate::members::{Member, Members};
 use std::time::Duration;
 use store::CostLimits;
 
@@ -14,6 +14,9 @@ pub struct Config {
     pub boot_id: u64,
     /// The members with which the log begins.
     pub members: Vec<Member>,
+    /// The list that this member was told when it joined, or has known before. While its own log has not come as far,
+    /// that says who its peers are.
+    pub known_members: Members,
     /// The length of a tick, by which leases are measured.
     pub tick: Duration,
     /// Timeout of requests, in ticks.

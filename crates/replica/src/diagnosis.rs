@@ -12,6 +12,8 @@ pub struct Diagnosis {
     pub damages: Vec<String>,
     /// The last entry that the state has from which the member would start.
     pub starts_after: Position,
+    /// The last entry that the member has without the help of others.
+    pub has: Position,
     /// The last entry that the log may have held.
     pub held: Position,
     /// Whether other members have to supply the entries between the two.
@@ -41,5 +43,6 @@ pub fn diagnose<D: Disk>(disk: &D) -> Result<Diagnosis, StorageError> {
         damages.push(StorageError::EntriesLost { last, checkpoint: starts_after }.to_string());
     }
     let needs_others = base.index > starts_after.index || is_cut_short || held > last;
-    Ok(Diagnosis { damages, starts_after, held, needs_others })
+    let has = if base.index > starts_after.index { starts_after } else { last.max(starts_after) };
+    Ok(Diagnosis { damages, starts_after, has, held, needs_others })
 }

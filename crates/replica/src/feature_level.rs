@@ -13,7 +13,7 @@
 //! | 3 | the same; since then its beginning may be gone, and a checkpoint stand for it |
 //! | 4 | requests of the leader for a checkpoint |
 //! | 5 | leases that are granted and revoked |
-//! | 6 | changes of members; no release supports them yet, for servers do not connect to new members |
+//! | 6 | changes of members |
 
 use crate::members::Member;
 use raft::{NodeId, Term};
@@ -27,7 +27,7 @@ impl FeatureLevel {
     /// The level at which every log starts.
     pub const FIRST: FeatureLevel = FeatureLevel(1);
     /// The highest level that this release supports.
-    pub const LATEST: FeatureLevel = FeatureLevel(5);
+    pub const LATEST: FeatureLevel = FeatureLevel(6);
     /// Since this level entries may have layout 2.
     pub(crate) const CALLERS: FeatureLevel = FeatureLevel(2);
     /// Since this level all members can take a checkpoint of another one, so logs may be cut.

@@ -61,14 +61,14 @@ impl fmt::Display for ForeignLog {
                 f,
                 "member {peer} has already been bootstrapped with another log (incarnation {admitted}, and \
                  now {presented}): its data directory was lost, or is an older copy or the wrong \
-                 one. It takes no part; put its directory back, or leave it stopped until it can \
-                 be replaced"
+                 one. It takes no part; put its directory back, or start it with an empty one \
+                 and --join"
             ),
             ForeignLog::OtherHistory(peer) => write!(
                 f,
-                "member {peer} has the log of another history of this cluster: a majority lost \
-                 their data directories and began anew. Put those back, or set up the cluster anew \
-                 from the members that have what you want to keep"
+                "member {peer} has the log of another history of this cluster: a new cluster was forced, or \
+                 a majority lost their data directories and began anew. Start the members whose history you \
+                 do not want with an empty directory and --join"
             ),
         }
     }

@@ -5,9 +5,9 @@ use crate::disk_queue::Release;
 use crate::feature_level::FeatureLevel;
 use crate::input::RequestId;
 use crate::log_identities::LogIdentities;
-use crate::members::{Member, MemberRefusal};
+use crate::members::{Member, MemberRefusal, Members};
 use crate::peer_message::{ChunkId, PeerMessage};
-use raft::{Fetch, NodeId, Notice, Persist, Status};
+use raft::{Fetch, Membership, NodeId, Notice, Persist, Status};
 use std::sync::Arc;
 use store::{Outcome, Revision, View};
 
@@ -53,6 +53,10 @@ pub struct ReadState {
     pub status: Status,
     /// All members, ascending by id.
     pub members: Arc<[Member]>,
+    /// The newest list that this member knows. Its driver connects it to those, and ends it when it is gone.
+    pub known_members: Members,
+    /// The members that consensus counts, after the last entry that is applied.
+    pub membership: Arc<Membership>,
     /// The identities of the members' logs.
     pub logs: Arc<LogIdentities>,
     /// The feature level of the log.

@@ -21,15 +21,13 @@ use crate::reads::Reads;
 use crate::state_machine::{Effect, StateMachine};
 use crate::storage::Restored;
 use bytes::Bytes;
-use raft::{
-    Entry, EntryKind, FetchFor, Membership, Node, NodeId, Ready, RequestError, Status, Term,
-};
+use raft::{Entry, FetchFor, Membership, Node, NodeId, Ready, RequestError, Status, Term};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use store::Revision;
 
 use checkpoints::Checkpoints;
-use member_changes::MemberRequest;
+use member_changes::MemberChanges;
 
 /// One member. See the crate's documentation for what it promises.
 #[derive(Debug)]
@@ -46,7 +44,7 @@ pub struct Replica {
     reads: Reads,
     leases: Leases,
     transfer: Option<Transfer>,
-    member_requests: Vec<MemberRequest>,
+    member_changes: MemberChanges,
     supported_levels: SupportedLevels,
     /// Requests of this round that nobody waits for any more.
     cancelled: BTreeSet<RequestId>,
@@ -95,7 +93,7 @@ impl Replica {
             reads: Reads::default(),
             leases: Leases::new(config.tick, config.boot_id),
             transfer: None,
-            member_requests: Vec::new(),
+            member_changes: MemberChanges::new(config.known_members),
             supported_levels,
             is_sweep_paused: false,
             after_sweep: Vec::new(),
@@ -105,6 +103,7 @@ impl Replica {
             invariants: Invariants::default(),
         };
         replica.note_logs();
+        replica.note_members();
         replica.take_leases();
         replica
     }
@@ -177,7 +176,7 @@ impl Replica {
             + self.reads.len()
             + self.leases.renewals.len()
             + self.after_sweep.len()
-            + self.member_requests.len()
+            + self.member_changes.requests.len()
             + usize::from(self.transfer.is_some())
     }
 
@@ -373,7 +372,7 @@ impl Replica {
         self.reads.cancel(&cancelled);
         self.leases.renewals.cancel(&cancelled);
         self.after_sweep.retain(|(waiter, _)| !cancelled.contains(waiter));
-        self.member_requests.retain(|waiter| !cancelled.contains(&waiter.request));
+        self.member_changes.requests.retain(|waiter| !cancelled.contains(&waiter.request));
         self.transfer.take_if(|transfer| cancelled.contains(&transfer.request));
         self.invariants.answered += (before - self.waiting()) as u64;
     }
@@ -525,13 +524,11 @@ impl Replica {
             waiter.is_some()
         });
         self.supported_levels.check(self.state.feature_level());
-        self.members_changed |= members_changed;
+        if members_changed {
+            self.on_members_changed(&entry);
+        }
         if let Some(lease) = lease {
             self.on_lease_change(lease);
-        }
-        if entry.kind == EntryKind::Membership && self.node.membership_at(entry.at.index).is_joint()
-        {
-            self.on_other_voters();
         }
         self.freeze();
         let (Some((request, physical)), Some(reply)) = (waiter, reply) else { return };
@@ -575,6 +572,8 @@ impl Replica {
             view: self.state.view(),
             status: self.status(),
             members: self.state.members(),
+            known_members: self.known_members().clone(),
+            membership: Arc::clone(&self.member_changes.counted),
             logs: Arc::clone(&self.logs),
             feature_level: self.state.feature_level(),
         }

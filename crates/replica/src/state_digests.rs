@@ -85,9 +85,9 @@ impl StateDigests {
         (self.reported < found).then(|| self.reported = found).map(|()| divergence)
     }
 
-    /// Forgets what this member told of itself.
-    pub(crate) fn forget(&mut self, own: NodeId) {
-        self.of.remove(&own);
+    /// Forgets what members told that do not count.
+    pub(crate) fn retain(&mut self, counts: impl Fn(NodeId) -> bool) {
+        self.of.retain(|member, _| counts(*member));
     }
 
     /// Returns what a member told of its state after this entry.

@@ -4,11 +4,11 @@ use crate::checkpoint::{FrozenState, Schedule};
 use crate::command;
 use crate::entry::{Header, Origin, RequestKind, is_of_level};
 use crate::feature_level::FeatureLevel;
-use crate::members::{Member, MemberRefusal, Members};
+use crate::members::{Member, Members};
 use crate::outbox::Reply;
 use bytes::Bytes;
-use proto::log::{MemberChange, RaiseFeatureLevel};
-use raft::{Entry, EntryKind, LogBase, Node, NodeId, Position};
+use proto::log::RaiseFeatureLevel;
+use raft::{Entry, EntryKind, LogBase, Membership, Node, Position};
 use std::sync::Arc;
 use store::{Command, CostLimits, Lease, LeaseId, Revision, Store, View};
 
@@ -31,7 +31,7 @@ pub struct StateMachine {
 pub(crate) struct Effect {
     /// The answer to the request that the entry holds, if somebody waits for one.
     pub(crate) reply: Option<Reply>,
-    /// The list of members changed.
+    /// The list of members changed, or whom consensus counts.
     pub(crate) members_changed: bool,
     /// The lease that the entry has granted, or was to revoke.
     pub(crate) lease: Option<LeaseId>,
@@ -40,7 +40,7 @@ pub(crate) struct Effect {
 impl StateMachine {
     /// An empty store and these members, with nothing applied.
     pub(crate) fn new(members: Vec<Member>) -> StateMachine {
-        let members = Members::new(members, []);
+        let members = Members::first(members);
         StateMachine::restore(Position::ORIGIN, Store::new(), members, FeatureLevel::FIRST)
     }
 
@@ -83,20 +83,17 @@ impl StateMachine {
     }
 
     pub(crate) fn members(&self) -> Arc<[Member]> {
-        self.members.all()
+        Arc::clone(&self.members.all)
     }
 
-    /// Returns whether a member was removed.
-    pub(crate) fn has_removed(&self, id: NodeId) -> bool {
-        self.members.removed().contains(&id)
+    /// Returns the members with those that were removed.
+    pub(crate) fn member_list(&self) -> &Members {
+        &self.members
     }
 
-    /// Returns the members as they would be after a change.
-    pub(crate) fn members_after(
-        &self,
-        change: &MemberChange,
-    ) -> Result<Vec<Member>, MemberRefusal> {
-        self.members.after(change)
+    /// Notes whom consensus counts after the entry that was just applied.
+    pub(crate) fn note_counted(&mut self, counted: &Membership) {
+        self.members.note_counted(counted);
     }
 
     /// Returns a lease, if it exists.
@@ -120,8 +117,14 @@ impl StateMachine {
     pub(crate) fn freeze_now(&mut self, node: &Node) -> FrozenState {
         let (admitted, history) = (node.admitted().clone(), node.history());
         let membership = Some(node.membership_at(self.applied.index).clone());
+        self.freeze_at(LogBase { position: self.applied, admitted, history, membership })
+    }
+
+    /// Freezes the state for a checkpoint that stands for the log up to `base`.
+    pub(crate) fn freeze_at(&mut self, base: LogBase) -> FrozenState {
         FrozenState {
-            base: LogBase { position: self.applied, admitted, history, membership },
+            is_beyond_log: base.position > self.applied,
+            base,
             level: self.level,
             members: self.members.clone(),
             store: self.store.freeze(),
@@ -158,7 +161,8 @@ impl StateMachine {
         self.applied = entry.at;
         self.schedule.note(entry.bytes());
         if entry.kind != EntryKind::Command {
-            return Effect::default();
+            let members_changed = entry.kind == EntryKind::Membership;
+            return Effect { members_changed, ..Effect::default() };
         }
         let (header, body) = match Header::decode(&entry.payload) {
             Ok(decoded) => decoded,
@@ -201,7 +205,7 @@ impl StateMachine {
         let Ok(change) = command::parse(body) else {
             return Effect { reply: Some(Reply::Malformed), ..Effect::default() };
         };
-        let changed = self.members.change(&change);
+        let changed = self.members.after(&change).map(|members| self.members = members);
         let members_changed = changed.is_ok();
         Effect { reply: Some(Reply::MembersChanged(changed)), members_changed, lease: None }
     }

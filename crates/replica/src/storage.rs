@@ -509,8 +509,8 @@ impl fmt::Display for StorageError {
                 f,
                 "this is an older copy of the member's log: it ends in its incarnation {}, and the log \
                  itself says that incarnation {} had begun. It has forgotten votes and writes that it had \
-                 promised to keep; put the newer directory back, or leave this member stopped until \
-                 it can be replaced",
+                 promised to keep; put the newer directory back, or start with an empty one and \
+                 --join",
                 found.start, admitted.start
             ),
             StorageError::NoCheckpoint { after, why } => write!(
@@ -520,8 +520,8 @@ impl fmt::Display for StorageError {
             ),
             StorageError::LogMissing(at) => write!(
                 f,
-                "there is a checkpoint of entry {at}, and no log: put its files back (META.*, *.wal), or leave \
-                 this member stopped until it can be replaced"
+                "there is a checkpoint of entry {at}, and no log: put its files back (META.*, *.wal), or start \
+                 with an empty directory and --join"
             ),
             StorageError::EntriesLost { last, checkpoint } => write!(
                 f,

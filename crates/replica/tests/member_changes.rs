@@ -5,13 +5,14 @@
 
 mod cluster;
 
-use cluster::{Cluster, Slot, id, put_at};
+use cluster::{CLUSTER, Cluster, Slot, id, put_at};
 use proto::etcdserverpb::LeaseGrantRequest;
 use proto::log::member_change::Change;
 use proto::log::{AddMember, MemberChange, PromoteMember, RemoveMember, UpdateMember};
 use raft::NodeId;
 use replica::{
-    FeatureLevel, Input, LeaseQuery, MemberRefusal, Proposal, Reply, RequestId, RequestKind,
+    FeatureLevel, Input, LeaseQuery, MEMBERS_MAX, MemberRefusal, NoPeer, Proposal, Reply,
+    RequestId, RequestKind, Storage, force_new_cluster,
 };
 use store::LeaseId;
 use wal::MemoryDisk;
@@ -23,13 +24,6 @@ const TTL: i64 = 40;
 /// Creates a cluster whose members may change.
 fn changeable(size: u64, seed: u64) -> Cluster {
     let mut cluster = Cluster::new(size, seed);
-    for member in cluster.alive() {
-        cluster.supports.insert(member, FeatureLevel::MEMBERS);
-        cluster.crash(member, || true);
-    }
-    for member in cluster.first.clone() {
-        cluster.start(member);
-    }
     let leader = cluster.elect();
     for member in cluster.alive() {
         if member != leader {
@@ -38,24 +32,33 @@ fn changeable(size: u64, seed: u64) -> Cluster {
     }
     cluster.tick(30);
     let level = cluster.life(leader).published.feature_level;
-    assert_eq!(level, FeatureLevel::MEMBERS);
+    assert!(level >= FeatureLevel::MEMBERS);
     cluster
 }
 
 fn add(member: NodeId, is_learner: bool) -> MemberChange {
     let peer_urls = vec![format!("http://peer-{member}")];
     MemberChange {
+        is_strict: false,
         member_id: member.0,
-        change: Some(Change::Add(AddMember { peer_urls, is_learner })),
+        change: Some(Change::Add(AddMember { peer_urls, is_learner, ..AddMember::default() })),
     }
 }
 
 fn remove(member: NodeId) -> MemberChange {
-    MemberChange { member_id: member.0, change: Some(Change::Remove(RemoveMember {})) }
+    MemberChange {
+        is_strict: false,
+        member_id: member.0,
+        change: Some(Change::Remove(RemoveMember {})),
+    }
 }
 
 fn promote(member: NodeId) -> MemberChange {
-    MemberChange { member_id: member.0, change: Some(Change::Promote(PromoteMember {})) }
+    MemberChange {
+        is_strict: false,
+        member_id: member.0,
+        change: Some(Change::Promote(PromoteMember {})),
+    }
 }
 
 impl Cluster {
@@ -77,7 +80,6 @@ impl Cluster {
     /// Starts a member that was not there at the beginning.
     fn join(&mut self, member: NodeId) {
         self.slots.insert(member, Slot { disk: MemoryDisk::new(member.0), life: None });
-        self.supports.insert(member, FeatureLevel::MEMBERS);
         self.start(member);
         self.tick(60);
     }
@@ -176,7 +178,9 @@ fn a_member_may_be_switched_off_when_its_removal_is_answered() {
     cluster.crash(other, || true);
     cluster.writes("alone");
     let last = cluster.leader().unwrap();
-    assert_eq!(cluster.changed(&remove(last)), Err(MemberRefusal::NoQuorum));
+    assert_eq!(cluster.changed(&remove(last)), Err(MemberRefusal::NotEnoughStarted));
+    assert_eq!(cluster.changed(&add(id(3), false)), Ok(()));
+    assert_eq!(cluster.changed(&remove(last)), Err(MemberRefusal::NoQuorum), "n3 never came");
 }
 
 #[test]
@@ -228,8 +232,11 @@ fn changes_that_could_not_be_completed_change_nothing() {
     let mut cluster = changeable(3, 6);
     let [one, dead] = [cluster.leader().unwrap(), cluster.follower()];
     let urls = |of: NodeId| UpdateMember { peer_urls: vec![format!("http://peer-{of}")] };
-    let update =
-        |id: NodeId, of| MemberChange { member_id: id.0, change: Some(Change::Update(urls(of))) };
+    let update = |id: NodeId, of| MemberChange {
+        is_strict: false,
+        member_id: id.0,
+        change: Some(Change::Update(urls(of))),
+    };
     assert_eq!(cluster.changed(&add(one, false)), Err(MemberRefusal::IdInUse));
     assert_eq!(cluster.changed(&remove(id(99))), Err(MemberRefusal::NotFound));
     assert_eq!(cluster.changed(&promote(one)), Err(MemberRefusal::NotLearner));
@@ -275,4 +282,92 @@ fn a_renewal_outlives_all_members_that_noted_it() {
     assert!(cluster.has_lease(), "never early");
     cluster.tick(50);
     assert!(!cluster.has_lease(), "it does not begin anew");
+}
+
+#[test]
+fn leases_do_not_begin_anew_when_the_leader_is_removed() {
+    let mut cluster = changeable(3, 10);
+    cluster.grant();
+    cluster.tick(200);
+    assert_eq!(cluster.changed(&remove(cluster.leader().unwrap())), Ok(()));
+    cluster.tick(165);
+    assert!(cluster.has_lease());
+    cluster.tick(15);
+    assert!(!cluster.has_lease());
+}
+
+#[test]
+fn of_two_removals_at_once_the_second_is_judged_after_the_first() {
+    let mut cluster = changeable(4, 11);
+    let leader = cluster.leader().unwrap();
+    cluster.crash(cluster.follower(), || true);
+    cluster.tick(40);
+    let others: Vec<NodeId> = cluster.alive().into_iter().filter(|id| *id != leader).collect();
+    let [first, second] = [0, 1].map(|n| cluster.change(leader, &remove(others[n])));
+    cluster.tick(30);
+    assert_eq!(cluster.reply(first), Some(&Reply::MembersChanged(Ok(()))));
+    assert_eq!(cluster.reply(second), Some(&Reply::MembersChanged(Err(MemberRefusal::InProgress))));
+    assert_eq!(cluster.changed(&remove(others[1])), Err(MemberRefusal::NoQuorum));
+}
+
+#[test]
+fn only_a_member_that_is_not_heard_is_replaced() {
+    let mut cluster = changeable(3, 12);
+    let old = cluster.follower();
+    let peer_urls = vec![format!("http://peer-{old}")];
+    let change =
+        Some(Change::Add(AddMember { peer_urls, replaces: old.0, ..AddMember::default() }));
+    let replace = MemberChange { member_id: 4, is_strict: false, change };
+    assert_eq!(cluster.changed(&replace), Err(MemberRefusal::Alive));
+    cluster.crash(old, || true);
+    cluster.tick(40);
+    assert_eq!(cluster.changed(&replace), Ok(()));
+    cluster.join(id(4));
+    assert!(cluster.is_voter(id(4)));
+    let known = &cluster.life(id(4)).published.known_members;
+    assert_eq!(known.check_peer(old, u64::MAX), Err(NoPeer::Gone));
+    assert_eq!(known.check_peer(id(5), known.version), Err(NoPeer::Unknown));
+    assert_eq!(known.check_peer(id(5), known.version + 1), Ok(()));
+}
+
+#[test]
+fn the_list_of_members_has_an_end() {
+    let mut cluster = changeable(1, 13);
+    for n in 2..=MEMBERS_MAX as u64 {
+        assert_eq!(cluster.changed(&add(id(n), true)), Ok(()));
+    }
+    assert_eq!(cluster.changed(&add(id(99), true)), Err(MemberRefusal::TooManyMembers));
+}
+
+#[test]
+fn a_crash_while_a_new_cluster_is_forced_leaves_the_old_or_the_new_one() {
+    for operations in 0.. {
+        let mut cluster = changeable(3, 14);
+        (0..100).for_each(|n| cluster.writes(&format!("key{n}")));
+        // Its disk does not say yet that the last write is committed.
+        let left = cluster.follower();
+        let (contents, first) = (cluster.contents(left), cluster.config(left).members);
+        let own = first.iter().find(|member| member.id == left).unwrap().clone();
+        cluster.alive().into_iter().for_each(|member| cluster.crash(member, || true));
+        let (disk, identity) =
+            (cluster.slots[&left].disk.clone(), wal::Identity { cluster: CLUSTER, member: left.0 });
+        let options = wal::Options { segment_bytes: 16 << 10, ..wal::Options::default() };
+        let started = Storage::start(disk.clone(), identity, options, 1).unwrap();
+        disk.schedule_fault(operations, wal::Fault::PowerLoss);
+        let is_done = force_new_cluster(started, first, &own, 2).is_ok();
+        disk.cancel_fault();
+        cluster.crash(left, || operations % 2 == 0);
+        cluster.start(left);
+        if cluster.life(left).published.members.len() > 1 {
+            assert!(!is_done);
+            cluster.start(id(left.0 % 3 + 1));
+        }
+        cluster.elect();
+        cluster.tick(3);
+        assert_eq!(cluster.contents(left), contents, "after {operations} operations");
+        cluster.writes("afterwards");
+        if is_done {
+            return;
+        }
+    }
 }

@@ -28,8 +28,8 @@
 //! # Identity
 //!
 //! Ids of members and of the cluster are derived from `--initial-cluster` and `--initial-cluster-token` at
-//! the first start ([`config::identity`]). From then on the data directory says which member this is, and
-//! which others there are.
+//! the first start ([`config::identity`]); a member that joins later is told by the others. From then on the data
+//! directory says which member this is, and the log which others there are.
 //!
 //! **Never**: decides anything that consensus or the store should.
 
@@ -43,9 +43,12 @@ mod limits;
 pub mod null_server;
 mod peers;
 mod process;
+mod random;
 mod threads;
 
 pub use api::API_VERSION;
+pub use process::data_dir::read_members;
+pub use process::new_cluster::force_new_cluster;
 pub use process::run::run;
 pub use process::running::Running;
 pub use process::start_error::StartError;

@@ -275,6 +275,16 @@ pub const LEASE_REQUESTS_MAX: usize = 256;
 
 // Between members.
 
+/// Time in which a member without data must have been told who it is. Enough for the others to elect a leader.
+pub const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
+/// Pause before a change of members that had to wait is proposed again.
+pub const MEMBER_CHANGE_PAUSE: Duration = Duration::from_millis(50);
+/// Bytes of all peer URLs of one member. They stand in every manifest.
+pub const PEER_URLS_BYTES_MAX: usize = 4096;
+/// Time between the two looks at all members that tell how fast they catch up.
+pub const LAG_SAMPLE_TIME: Duration = Duration::from_millis(250);
+/// Peers that get a queue because they say that they have joined, members included.
+pub const PEERS_MAX: usize = 4 * replica::MEMBERS_MAX;
 /// Time to connect to one address of a peer.
 pub const PEER_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time for each step of the handshake with a peer.
@@ -288,6 +298,9 @@ pub const SECOND_DIALLER_DELAY: Duration = Duration::from_millis(200);
 pub const DIAL_BACKOFF_MIN: Duration = Duration::from_millis(20);
 /// The longest pause before a peer is dialled again.
 pub const DIAL_BACKOFF_MAX: Duration = Duration::from_millis(500);
+/// Time for which a member listens for peers before it founds a cluster alone: longer than their pause between two
+/// attempts to dial it.
+pub const FOUNDING_DELAY: Duration = DIAL_BACKOFF_MAX.saturating_mul(2);
 /// Interval between pings to a peer.
 pub const PEER_PING_INTERVAL: Duration = Duration::from_secs(1);
 /// Time in which a peer must answer a ping.

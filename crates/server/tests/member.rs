@@ -49,7 +49,7 @@ fn what_was_written_is_there_after_a_restart() {
         assert_eq!(header.revision, 11);
         assert_eq!(
             (header.cluster_id, header.member_id),
-            (config.cluster_id.0, config.member_id.0)
+            (config.cluster.id.0, config.cluster.own.0)
         );
     });
     member.stop();
@@ -129,7 +129,7 @@ fn health_and_version_are_pages() {
     assert_eq!(get("/health"), ok(r#"{"health":"true","reason":""}"#));
     let api = r#"{"etcdserver":"3.7.0","etcdcluster":"3.7.0","storage":"3.7.0","raft-kv":""#;
     assert_eq!(get("/version"), ok(&format!("{api}{}\"}}", env!("CARGO_PKG_VERSION"))));
-    let id = places.config(0, &[]).member_id;
+    let id = places.config(0, &[]).cluster.own;
     assert!(get("/status").1.starts_with(&format!(r#"{{"member":"{id}","role":"Leader","#)));
     assert_eq!(get("/livez"), ok("ok\n"));
     assert_eq!(get("/livez?verbose"), ok("[+]serializable_read ok\nok\n"));
@@ -158,7 +158,7 @@ fn three_members_take_writes_anywhere_and_transfer_leadership() {
         }
         let mut status = MaintenanceClient::new(places.channel(0).await);
         let before = status.status(pb::StatusRequest {}).await.unwrap().into_inner().leader;
-        let leader = (0..3).find(|n| places.config(*n, &[]).member_id.0 == before).unwrap();
+        let leader = (0..3).find(|n| places.config(*n, &[]).cluster.own.0 == before).unwrap();
         members[leader].take().unwrap().stop();
         let other = (leader + 1) % 3;
         let stopped = Instant::now();
@@ -214,7 +214,7 @@ fn a_member_hashes_its_keys_and_has_nothing_to_defragment() {
 fn members_connect_when_only_one_of_them_can_be_reached() {
     for is_larger in [false, true] {
         let places = Places::new(2);
-        let id = |member| places.config(member, &[]).member_id;
+        let id = |member| places.config(member, &[]).cluster.own;
         let unreachable = usize::from((id(1) > id(0)) == is_larger);
         let elsewhere = format!("--listen-peer-urls=http://127.0.0.1:{}", free_port());
         let members: Vec<Started> = (0..2)
@@ -297,10 +297,10 @@ fn a_member_that_lost_its_data_takes_no_part() {
         for n in 0..2 {
             places.kv(n).await.put(put("k", "v")).await.unwrap();
         }
-        let id = |n: usize| places.config(n, &[]).member_id.0;
+        let id = |n: usize| places.config(n, &[]).cluster.own.0;
         let (smaller, larger) = if id(0) < id(1) { (0, 1) } else { (1, 0) };
         let hello = proto::peer::Hello {
-            cluster_id: places.config(0, &[]).cluster_id.0,
+            cluster_id: places.config(0, &[]).cluster.id.0,
             from: id(larger),
             to: id(smaller),
             protocol_version: replica::PROTOCOL_VERSION,
@@ -363,9 +363,9 @@ async fn shake_hands(port: u16, frame: bytes::Bytes) -> tonic::Status {
 fn strangers(places: &Places) -> Vec<(proto::peer::Hello, &'static str)> {
     let config = places.config(0, &[]);
     let own = proto::peer::Hello {
-        cluster_id: config.cluster_id.0,
+        cluster_id: config.cluster.id.0,
         from: 77,
-        to: config.member_id.0,
+        to: config.cluster.own.0,
         protocol_version: replica::PROTOCOL_VERSION,
         incarnation_start: 1,
         incarnation_id: 7,
@@ -402,7 +402,7 @@ fn a_start_that_is_refused_changes_nothing() {
         "--initial-cluster-state=existing",
         &format!("--data-dir={}", nowhere.display()),
     ]);
-    assert!(line.contains("joining a running cluster is not served yet"), "{line}");
+    assert!(line.contains("has no other member to ask"), "{line}");
     assert!(!nowhere.exists());
     assert!(contents(&places.data_dir(0)) == before);
     // With data, `existing` is an ordinary start.
@@ -424,13 +424,13 @@ fn who_a_member_is_stays_what_its_directory_says() {
     ];
     let moved: Vec<&str> = moved.iter().map(String::as_str).collect();
     let (before, after) = (places.config(0, &[]), places.config(0, &moved));
-    assert_eq!((before.cluster_id, before.member_id), (after.cluster_id, after.member_id));
+    assert_eq!((before.cluster.id, before.cluster.own), (after.cluster.id, after.cluster.own));
     assert!(before.warnings.is_empty(), "{:?}", before.warnings);
     assert!(after.warnings[0].contains("count at the first start only"), "{:?}", after.warnings);
     let member = places.start_with(0, &moved);
     run(async {
         let answer = places.kv(0).await.put(put("k", "v")).await.unwrap().into_inner();
-        assert_eq!(answer.header.unwrap().member_id, before.member_id.0);
+        assert_eq!(answer.header.unwrap().member_id, before.cluster.own.0);
     });
     member.stop();
     // A directory that was made before there was such a file is asked whether the flags are right.

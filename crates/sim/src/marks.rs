@@ -175,6 +175,14 @@ pub enum Mark {
     RepairedWhileHealthy,
     /// A leader is removed from the cluster.
     LeaderRemoved,
+    /// A member accepts a peer that has joined while it was away.
+    UnknownPeerAccepted,
+    /// A member hears in a handshake that it was removed.
+    ToldOfRemoval,
+    /// Members whose logs name different voters could both be elected.
+    TwoMembershipsMayDecide,
+    /// None of the first members is left.
+    AllMembersReplaced,
     /// A member ends because the state of a majority is another one, and begins anew.
     Outvoted,
     /// A client watches on at another member after its stream ended.
@@ -199,7 +207,7 @@ pub enum Mark {
 
 impl Mark {
     /// All marks. Every one of them is required of a set of runs.
-    pub const ALL: [Mark; 96] = [
+    pub const ALL: [Mark; 100] = [
         Mark::OldTail,
         Mark::Conflict,
         Mark::LongConflict,
@@ -286,6 +294,10 @@ impl Mark {
         Mark::DamageWrittenAnew,
         Mark::RepairedWhileHealthy,
         Mark::LeaderRemoved,
+        Mark::UnknownPeerAccepted,
+        Mark::ToldOfRemoval,
+        Mark::TwoMembershipsMayDecide,
+        Mark::AllMembersReplaced,
         Mark::Outvoted,
         Mark::WatchResumed,
         Mark::WatchFragment,

@@ -18,6 +18,8 @@ pub const SECOND: Micros = 1_000_000;
 pub struct Scenario {
     /// Members: 1, 3 or 5.
     pub size: u64,
+    /// The fewest voters that removals leave, if members come and go while faults happen.
+    pub churn: Option<usize>,
     /// The time during which faults happen.
     pub fault_time: Micros,
     /// Members' clocks, limits and timeouts.
@@ -134,7 +136,8 @@ impl Scenario {
         }
         let checkpoint_bytes = rng.pick(&[300, 3000, 20_000, usize::MAX]);
         let members = MemberSettings { checkpoint_bytes, ..members };
-        let mut scenario = Scenario { size, fault_time, members, load, delay, write, rates };
+        let churn = rng.one_in(6).then(|| rng.pick(&[1, 3, 3]));
+        let mut scenario = Scenario { size, churn, fault_time, members, load, delay, write, rates };
         // Drawn apart: the members do the same whether somebody watches or not.
         let watching = Rng::new(seed, RngStream::Watching).fork(0).pick(&[0, 0, 1, 3]);
         scenario.load.watching = overrides.clients.unwrap_or(u32::MAX).min(watching);
@@ -236,7 +239,8 @@ impl fmt::Display for Scenario {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let seconds = self.fault_time as f64 / SECOND as f64;
         let (size, Load { clients, watching, leasing, .. }) = (self.size, &self.load);
-        write!(f, "{size} members, {clients} clients, {watching} that watch, ")?;
+        let churn = if self.churn.is_some() { " that come and go" } else { "" };
+        write!(f, "{size} members{churn}, {clients} clients, {watching} that watch, ")?;
         write!(f, "{leasing} with leases, {seconds:.1} s of ")?;
         let faults: Vec<String> = self.faults().map(|fault| fault.to_string()).collect();
         let faults = if faults.is_empty() { "no faults".to_owned() } else { faults.join(", ") };

@@ -80,10 +80,9 @@ pub enum WalError {
     },
 }
 
-/// Advice about a log that nobody can repair yet.
-const REPLACE: &str = "nothing was changed; keep this directory, and leave the member stopped until \
-                       it can be replaced: with an empty directory or an older copy its peers keep \
-                       it out";
+/// Advice about a log that nobody can repair.
+const REPLACE: &str =
+    "nothing was changed; keep this directory, and start the member with an empty one and --join";
 
 impl WalError {
     /// Returns whether entries of the log cannot be read any more, while its META can: who gets the entries

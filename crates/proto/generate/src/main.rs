@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::{env, fs};
 
-const FILES: [&str; 9] = [
+const FILES: [&str; 10] = [
     "kv.proto",
     "auth.proto",
     "rpc.proto",
@@ -24,10 +24,16 @@ const FILES: [&str; 9] = [
     "log.proto",
     "checkpoint.proto",
     "peer.proto",
+    "members.proto",
 ];
 
-/// Names that the conversion of etcd's field names to Rust's makes unreadable.
-const RENAMED: [(&str, &str); 2] = [("peer_ur_ls", "peer_urls"), ("client_ur_ls", "client_urls")];
+/// Names that the conversion of etcd's field names to Rust's makes unreadable, and paths of packages whose modules
+/// have no version.
+const RENAMED: [(&str, &str); 3] = [
+    ("peer_ur_ls", "peer_urls"),
+    ("client_ur_ls", "client_urls"),
+    ("super::super::checkpoint::v1", "crate::checkpoint"),
+];
 
 fn main() -> Result<ExitCode, Box<dyn Error>> {
     let check = match env::args().skip(1).collect::<Vec<_>>().as_slice() {

@@ -29,13 +29,19 @@ pub struct Manifest {
     pub is_received: bool,
     #[prost(message, optional, tag = "11")]
     pub schedule: ::core::option::Option<Schedule>,
-    /// Voters and learners as the last entry that changed them has them, in the
-    /// encoding of such entries; empty if none did.
+    /// Voters and learners, in the encoding of the entries that change them.
+    /// Releases before feature level 6 write none: then they are the first members.
     #[prost(bytes = "bytes", tag = "12")]
     pub membership: ::prost::bytes::Bytes,
     /// Ids of members that were removed: they are never used again.
     #[prost(uint64, repeated, tag = "13")]
     pub removed_members: ::prost::alloc::vec::Vec<u64>,
+    /// Those of them that consensus still counts, ascending by id.
+    #[prost(message, repeated, tag = "14")]
+    pub leaving_members: ::prost::alloc::vec::Vec<Member>,
+    /// The number of changes of the three lists of members.
+    #[prost(uint64, tag = "15")]
+    pub members_version: u64,
 }
 /// When the next checkpoint is due: after the same entry at all members.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

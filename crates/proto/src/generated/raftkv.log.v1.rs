@@ -22,6 +22,10 @@ pub struct RaiseFeatureLevel {
 pub struct MemberChange {
     #[prost(uint64, tag = "1")]
     pub member_id: u64,
+    /// The change is refused unless it passes etcd's strict check: enough voters
+    /// have started, and are alive.
+    #[prost(bool, tag = "7")]
+    pub is_strict: bool,
     #[prost(oneof = "member_change::Change", tags = "2, 3, 4, 5, 6")]
     pub change: ::core::option::Option<member_change::Change>,
 }
@@ -48,6 +52,15 @@ pub struct AddMember {
     pub peer_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(bool, tag = "2")]
     pub is_learner: bool,
+    /// The member that is removed in the same step, or 0.
+    #[prost(uint64, tag = "3")]
+    pub replaces: u64,
+    /// The change is refused if there would be more learners.
+    #[prost(uint32, optional, tag = "4")]
+    pub learners_max: ::core::option::Option<u32>,
+    /// The name of a member that asks itself. Others tell theirs when they start.
+    #[prost(string, tag = "5")]
+    pub name: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveMember {}
@@ -61,8 +74,7 @@ pub struct UpdateMember {
 pub struct PromoteMember {}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RefuseChange {
-    /// The member lacks too much of the log to vote. Otherwise too few voters would
-    /// be alive.
-    #[prost(bool, tag = "1")]
-    pub is_behind: bool,
+    /// The number of a `replica::MemberRefusal`.
+    #[prost(uint32, tag = "1")]
+    pub reason: u32,
 }

@@ -49,6 +49,9 @@ pub struct Hello {
     /// The highest feature level that the sender supports; 0 stands for 1.
     #[prost(uint32, tag = "10")]
     pub feature_level: u32,
+    /// The version of the newest list of members that the sender knows.
+    #[prost(uint64, tag = "11")]
+    pub members_version: u64,
 }
 /// Whole messages. They are short, and may overtake the message whose parts are
 /// being sent. What is lost is lost from the end of the stream on.

@@ -4,12 +4,14 @@ use rustix::process::{
     Pid, Signal, getpid, getppid, kill_process, kill_process_group, set_parent_process_death_signal,
 };
 use server::config::LocalMember;
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::net::TcpListener;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ExitStatus, Stdio};
 use std::sync::mpsc::Receiver;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::client::{Client, without_variables};
@@ -28,6 +30,8 @@ pub struct Member {
     /// The ports are part of a member's identity, so they are chosen once and kept.
     pub client_port: u16,
     peer_port: u16,
+    /// Whether it is none of the first members.
+    has_joined: bool,
     process: Option<Child>,
     is_paused: bool,
 }
@@ -37,6 +41,8 @@ pub struct Cluster {
     pub data_dir: PathBuf,
     binary: PathBuf,
     pub members: Vec<Member>,
+    /// Names by client port, for the thread that announces leaders. Taken to copy or replace them.
+    pub names: Arc<Mutex<BTreeMap<u16, String>>>,
 }
 
 /// Ends this process together with the playground that started it, if one did, even if that is killed: a member would
@@ -72,7 +78,40 @@ impl Cluster {
                 ))?;
             }
         }
-        Ok(Cluster { data_dir: data_dir.to_owned(), binary, members })
+        let cluster =
+            Cluster { data_dir: data_dir.to_owned(), binary, members, names: Arc::default() };
+        cluster.note_members()?;
+        Ok(cluster)
+    }
+
+    /// Starts a new member that joins the others. Returns its name.
+    pub fn add(&mut self) -> Result<String> {
+        // Logs stay, so a name is not given twice.
+        let is_new = |n: &u16| !log_path(&self.data_dir, &format!("m{n}")).exists();
+        let n = (1..u16::MAX).find(is_new).ok_or_else(|| Error("no name is left".to_owned()))?;
+        self.members.push(Member { has_joined: true, ..Member::with_free_ports(n)? });
+        self.note_members()?;
+        self.start(self.members.len() - 1)?;
+        Ok(format!("m{n}"))
+    }
+
+    /// Ends member `n`, which is none of the cluster, and deletes its data.
+    pub fn discard(&mut self, n: usize) -> Result {
+        let mut member = self.members.remove(n);
+        // It may have ended by itself.
+        let _ = member.end(Signal::TERM);
+        self.note_members()?;
+        let _ = std::fs::remove_dir_all(self.data_dir.join(&member.name));
+        Ok(())
+    }
+
+    /// Keeps the list of members for the next start, and for the thread that announces leaders.
+    fn note_members(&self) -> Result {
+        let names = self.members.iter().map(|member| (member.client_port, member.name.clone()));
+        *self.names.lock().unwrap_or_else(PoisonError::into_inner) = names.collect();
+        let text: String = self.members.iter().map(Member::line).collect();
+        let path = self.data_dir.join("members");
+        std::fs::write(&path, text).context(&format!("cannot write {}", path.display()))
     }
 
     /// Starts all members and waits until they serve. Returns early, with false, when a signal says to stop.
@@ -82,8 +121,15 @@ impl Cluster {
         }
         let deadline = Instant::now() + Duration::from_secs(START_SECONDS_MAX);
         while self.client().statuses().len() < self.members.len() {
-            if let Some((name, status)) = self.take_ended().first() {
+            for (name, status) in &self.take_ended() {
                 let last = self.log_tail(name, 1);
+                // It was removed by another client than the prompt.
+                if let Some(n) = self.members.iter().position(|member| member.name == *name)
+                    && last.contains("was removed from its cluster")
+                {
+                    self.discard(n)?;
+                    continue;
+                }
                 return Err(Error(format!("{name} ended ({status}): {}", last.trim())));
             }
             if Instant::now() > deadline {
@@ -100,7 +146,7 @@ impl Cluster {
 
     /// Starts the process of member `n`.
     pub fn start(&mut self, n: usize) -> Result {
-        let all: Vec<LocalMember> = self.members.iter().map(Member::local).collect();
+        let flags = self.flags(&self.members[n]);
         let member = &mut self.members[n];
         let log = File::options()
             .create(true)
@@ -109,7 +155,7 @@ impl Cluster {
             .context("cannot write a member's log")?;
         let child = without_variables(&self.binary, &["ETCD_"])
             .arg("server")
-            .args(all[n].flags(&self.data_dir.join(&member.name), &all))
+            .args(flags)
             .args(["--initial-cluster-token", "raft-kv-playground"])
             .env(PARENT, getpid().to_string())
             // A group of its own: a ctrl-C at the terminal is ours, not the members'.
@@ -122,6 +168,18 @@ impl Cluster {
         member.process = Some(child);
         member.is_paused = false;
         Ok(())
+    }
+
+    fn flags(&self, member: &Member) -> Vec<String> {
+        let data_dir = self.data_dir.join(&member.name);
+        if member.has_joined {
+            let others = self.members.iter().filter(|other| other.name != member.name);
+            return member
+                .local()
+                .join_flags(&data_dir, &others.map(Member::endpoint).collect::<Vec<_>>());
+        }
+        let first = self.members.iter().filter(|other| !other.has_joined);
+        member.local().flags(&data_dir, &first.map(Member::local).collect::<Vec<_>>())
     }
 
     /// A client of all members.
@@ -172,7 +230,7 @@ impl Cluster {
 
 impl Member {
     fn new(name: String, client_port: u16, peer_port: u16) -> Member {
-        Member { name, client_port, peer_port, process: None, is_paused: false }
+        Member { name, client_port, peer_port, has_joined: false, process: None, is_paused: false }
     }
 
     fn local(&self) -> LocalMember {
@@ -186,7 +244,13 @@ impl Member {
     fn parse(line: &str) -> Option<Member> {
         let mut words = line.split_whitespace();
         let name = words.next()?.to_owned();
-        Some(Member::new(name, words.next()?.parse().ok()?, words.next()?.parse().ok()?))
+        let member = Member::new(name, words.next()?.parse().ok()?, words.next()?.parse().ok()?);
+        Some(Member { has_joined: words.next() == Some("joined"), ..member })
+    }
+
+    fn line(&self) -> String {
+        let joined = if self.has_joined { " joined" } else { "" };
+        format!("{} {} {}{joined}\n", self.name, self.client_port, self.peer_port)
     }
 
     /// Chooses the customary ports (2379, 22379, 32379, ... and 2380, ...) where they are free.
@@ -257,12 +321,7 @@ fn members(data_dir: &Path, wanted: Option<u16>) -> Result<Vec<Member>> {
         }
         return Ok(members);
     }
-    let numbers = 1..=wanted.unwrap_or(3);
-    let members: Vec<Member> = numbers.map(Member::with_free_ports).collect::<Result<_>>()?;
-    let line = |m: &Member| format!("{} {} {}\n", m.name, m.client_port, m.peer_port);
-    let text: String = members.iter().map(line).collect();
-    std::fs::write(&path, text).context(&format!("cannot write {}", path.display()))?;
-    Ok(members)
+    (1..=wanted.unwrap_or(3)).map(Member::with_free_ports).collect()
 }
 
 /// Checks that a port is free; for port 0, chooses a free one.

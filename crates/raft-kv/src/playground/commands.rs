@@ -58,6 +58,9 @@ impl Commands<'_> {
         let done = match words[..] {
             [] => Ok(()),
             ["quit" | "exit"] => return Next::Stop,
+            ["add"] => return self.change_members(true, None),
+            ["remove", name] => return self.change_members(false, Some(name)),
+            ["replace", name] => return self.change_members(true, Some(name)),
             ["inspect", name] => match self.find(name) {
                 Ok(n) => {
                     let data_dir = self.cluster.data_dir.join(&self.cluster.members[n].name);
@@ -99,12 +102,17 @@ impl Commands<'_> {
                 Ok(lines) => self.find(name).map(|n| self.print_log(n, lines)),
                 Err(_) => Err(Error(format!("{lines} is not a number of lines"))),
             },
-            ["start" | "kill" | "stop" | "pause" | "resume" | "log" | "inspect", ..] => {
+            [
+                "start" | "kill" | "stop" | "pause" | "resume" | "log" | "inspect" | "remove"
+                | "replace",
+                ..,
+            ] => {
                 let names: Vec<&str> =
                     self.cluster.members.iter().map(|m| m.name.as_str()).collect();
                 let names = names.join(", ");
                 Err(Error(format!("{} takes a member: {names}, or leader", words[0])))
             }
+            ["add", ..] => Err(Error("add takes nothing: names and ports are chosen".to_owned())),
             ["server" | "playground", ..] => {
                 let text = "members are started with `start NAME` here; use another terminal for other clusters";
                 Err(Error(text.to_owned()))
@@ -133,6 +141,33 @@ impl Commands<'_> {
             }
         };
         found.ok_or_else(|| Error(missing.to_owned()))
+    }
+
+    /// Adds a member if `adds`, and removes one when that has worked.
+    fn change_members(&mut self, adds: bool, removed: Option<&str>) -> Next {
+        let mut change = || {
+            let removed = removed.map(|name| self.find(name)).transpose()?;
+            if adds {
+                let name = self.cluster.add()?;
+                print_line(format_args!("{name} started"));
+                if let Err(next) = self.try_client(&["member", "wait", &name]) {
+                    return Ok(next);
+                }
+            }
+            if let Some(n) = removed {
+                if let Err(next) =
+                    self.try_client(&["member", "remove", &self.cluster.members[n].name])
+                {
+                    return Ok(next);
+                }
+                self.cluster.discard(n)?;
+            }
+            Ok(Next::Read)
+        };
+        change().unwrap_or_else(|error: Error| {
+            print_line(error);
+            Next::Read
+        })
     }
 
     fn start(&mut self, n: usize) -> Result {
@@ -179,11 +214,16 @@ impl Commands<'_> {
 
     /// Runs a command of this program as a client of the playground's members, until it ends.
     fn run_client(&self, words: &[impl AsRef<OsStr>]) -> Next {
+        self.try_client(words).err().unwrap_or(Next::Read)
+    }
+
+    /// Does the same, and returns an error unless the command has succeeded and the playground goes on.
+    fn try_client(&self, words: &[impl AsRef<OsStr>]) -> std::result::Result<(), Next> {
         let mut child = match self.cluster.client().command().args(words).spawn() {
             Ok(child) => child,
             Err(error) => {
                 print_line(format_args!("cannot run the command: {error}"));
-                return Next::Read;
+                return Err(Next::Read);
             }
         };
         let id = Pid::from_child(&child);
@@ -193,11 +233,15 @@ impl Commands<'_> {
         loop {
             match self.incoming.recv() {
                 Ok(Event::Done(status)) => {
-                    if status.is_ok_and(|status| status.signal() == Some(Signal::INT.as_raw())) {
+                    if status
+                        .as_ref()
+                        .is_ok_and(|status| status.signal() == Some(Signal::INT.as_raw()))
+                    {
                         // The terminal has written ^C.
                         print_line("");
                     }
-                    return next;
+                    let is_done = next == Next::Read && status.is_ok_and(|status| status.success());
+                    return if is_done { Ok(()) } else { Err(next) };
                 }
                 // The terminal gave it to the command, too, and it is meant for that alone.
                 Ok(Event::Interrupt) if std::io::stdin().is_terminal() => {}
@@ -205,7 +249,7 @@ impl Commands<'_> {
                     let _ = kill_process(id, Signal::TERM);
                     next = Next::Stop;
                 }
-                Err(_) => return Next::Stop,
+                Err(_) => return Err(Next::Stop),
             }
         }
     }

@@ -13,12 +13,15 @@ about the members
   stop NAME|leader     shut a member down (SIGTERM); a leader transfers leadership first
   start NAME           start a member that was killed or stopped
   pause NAME|leader    suspend a member (SIGSTOP) until `resume NAME`
+  add                  start a new member, and watch it catch up until it votes
+  remove NAME|leader   take a member out of the cluster, and delete its data
+  replace NAME|leader  add, then remove
   log NAME [LINES]     last lines of a member's log
   inspect NAME         contents of a member's data directory
   quit                 stop all members and keep their data (also ctrl-D, or ctrl-C on an empty line)
 about the data, as `raft-kv COMMAND` does outside (try `get --help`)
   put KEY VALUE, get KEY, get --prefix KEY, del KEY, txn, compaction REVISION,
-  endpoint status, endpoint health, member list, bench put, ...
+  endpoint status, endpoint health, member status, bench put, ...
   ctrl-C ends a running command
   with ` &` at its end a command goes on in the background: `watch --prefix \"\" &` shows all changes
   while you go on; `kill %1` ends the first such command";

@@ -13,8 +13,8 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{IsTerminal, Read};
 use std::os::fd::AsFd;
-use std::sync::Weak;
 use std::sync::mpsc::{Receiver, Sender, SyncSender};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use super::client::{Client, Status};
@@ -25,7 +25,7 @@ use super::events::Event;
 pub struct LeaderWatch {
     pub client: Client,
     /// Names by client port.
-    pub names: BTreeMap<u16, String>,
+    pub names: Arc<Mutex<BTreeMap<u16, String>>>,
     /// Leaders are no longer announced once the other end is dropped.
     pub is_open: Weak<()>,
 }
@@ -145,10 +145,14 @@ impl Validator for Typed {}
 impl Helper for Typed {}
 
 /// Tells of each new leader.
-pub fn watch_leader(watch: LeaderWatch, news: SyncSender<String>) {
+pub fn watch_leader(mut watch: LeaderWatch, news: SyncSender<String>) {
     std::thread::spawn(move || {
         let mut known = None;
         loop {
+            let names = watch.names.lock().unwrap_or_else(PoisonError::into_inner).clone();
+            let endpoints: Vec<String> =
+                names.keys().map(|port| format!("127.0.0.1:{port}")).collect();
+            watch.client.endpoints = endpoints.join(",");
             let statuses = watch.client.statuses();
             let leads = |(port, s): (&u16, &Status)| s.is_leader().then_some((s.term, *port));
             let leader = statuses.iter().filter_map(leads).max();
@@ -158,7 +162,7 @@ pub fn watch_leader(watch: LeaderWatch, news: SyncSender<String>) {
             if leader != known {
                 let text = match leader {
                     Some((term, port)) => {
-                        format!("* {} is the leader of term {term}", watch.names[&port])
+                        format!("* {} is the leader of term {term}", names[&port])
                     }
                     None => "* there is no leader".to_owned(),
                 };

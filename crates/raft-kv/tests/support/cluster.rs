@@ -72,6 +72,11 @@ pub fn free_port() -> u16 {
     panic!("no free port on loopback");
 }
 
+fn local(n: usize, host: &str) -> LocalMember {
+    let (client_port, peer_port) = (free_port(), free_port());
+    LocalMember { name: format!("m{n}"), host: host.to_owned(), client_port, peer_port }
+}
+
 /// One member: its flags, its folder, and its process while it runs.
 pub struct Member {
     pub kind: Kind,
@@ -89,6 +94,50 @@ pub struct Member {
 }
 
 impl Member {
+    /// Creates a member without flags, with a folder in this one.
+    fn new(kind: Kind, local: &LocalMember, parent: &Path) -> Member {
+        let LocalMember { name, host, client_port, peer_port } = local.clone();
+        let folder = parent.join(&name);
+        std::fs::create_dir(&folder).unwrap();
+        File::create(folder.join("log")).unwrap();
+        let (flags, program, wrapper, process) = Default::default();
+        Member {
+            kind,
+            name,
+            host,
+            client_port,
+            peer_port,
+            folder,
+            flags,
+            program,
+            wrapper,
+            process,
+        }
+    }
+
+    pub fn peer_url(&self) -> String {
+        format!("http://{}:{}", self.host, self.peer_port)
+    }
+
+    /// Waits until the log has a text behind its first `after` bytes.
+    pub async fn says(&self, what: &str, after: usize) {
+        let start = Instant::now();
+        while !self.log()[after..].contains(what) {
+            assert!(start.elapsed() < START_LIMIT, "{} never says {what:?}", self.name);
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    }
+
+    /// Waits until the process has ended by itself.
+    pub async fn ends(&mut self) -> ExitStatus {
+        let start = Instant::now();
+        while self.is_running() {
+            assert!(start.elapsed() < START_LIMIT, "{} does not end", self.name);
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        self.process.take().expect("the member ran").wait().unwrap()
+    }
+
     /// `host:port` for clients.
     pub fn endpoint(&self) -> String {
         format!("{}:{}", self.host, self.client_port)
@@ -210,37 +259,25 @@ impl Cluster {
     /// The same, one member at each of these addresses.
     pub fn at(kind: Kind, hosts: &[String], more_flags: &[&str]) -> Cluster {
         let folder = tempfile::Builder::new().prefix("raft-kv-test-").tempdir().unwrap();
-        let local = |(n, host): (u32, &String)| LocalMember {
-            name: format!("m{n}"),
-            host: host.clone(),
-            client_port: free_port(),
-            peer_port: free_port(),
+        let locals: Vec<LocalMember> = (1..).zip(hosts).map(|(n, host)| local(n, host)).collect();
+        let member = |local| {
+            let mut member = Member::new(kind, local, folder.path());
+            member.flags = local.flags(&member.data_dir(), &locals);
+            member.flags.push("--initial-cluster-state=new".to_owned());
+            member.flags.extend(more_flags.iter().map(|flag| (*flag).to_owned()));
+            member
         };
-        let locals: Vec<LocalMember> = (1..).zip(hosts).map(local).collect();
-        let members = locals
-            .iter()
-            .map(|local| {
-                let folder = folder.path().join(&local.name);
-                std::fs::create_dir(&folder).unwrap();
-                File::create(folder.join("log")).unwrap();
-                let mut flags = local.flags(&folder.join("data"), &locals);
-                flags.push("--initial-cluster-state=new".to_owned());
-                flags.extend(more_flags.iter().map(|flag| (*flag).to_owned()));
-                Member {
-                    kind,
-                    name: local.name.clone(),
-                    host: local.host.clone(),
-                    client_port: local.client_port,
-                    peer_port: local.peer_port,
-                    folder,
-                    flags,
-                    program: None,
-                    wrapper: Vec::new(),
-                    process: None,
-                }
-            })
-            .collect();
-        Cluster { members, folder: Some(folder) }
+        Cluster { members: locals.iter().map(member).collect(), folder: Some(folder) }
+    }
+
+    /// Lays out one more member, which will join the others; does not start it.
+    pub fn add(&mut self) -> &mut Member {
+        let local = local(self.members.len() + 1, "127.0.0.1");
+        let mut member =
+            Member::new(self.members[0].kind, &local, self.folder.as_ref().unwrap().path());
+        member.flags = local.join_flags(&member.data_dir(), &self.endpoints());
+        self.members.push(member);
+        self.members.last_mut().unwrap()
     }
 
     /// A running cluster that serves at every member.

@@ -152,7 +152,7 @@ impl<D: Disk> CheckpointFiles<D> {
         repairs: bool,
         pace: &mut dyn FnMut(usize) -> io::Result<()>,
     ) -> io::Result<CheckpointEvent> {
-        let FrozenState { base, level, members, store, schedule } = state;
+        let FrozenState { base, is_beyond_log, level, members, store, schedule } = state;
         let (at, store) = (base.position, store.checkpoint());
         let blocks: Vec<CheckpointBlock<'_>> = store.blocks().collect();
         let mut is_kept = vec![false; blocks.len()];
@@ -177,7 +177,7 @@ impl<D: Disk> CheckpointFiles<D> {
         let manifest =
             manifest::encode(self.cluster, (base, level, &members, &schedule), &store, files);
         let before = self.kept.iter().find(|kept| manifest::position(kept) == at);
-        let is_received = before.is_some_and(|before| before.is_received);
+        let is_received = is_beyond_log || before.is_some_and(|before| before.is_received);
         let manifest = Manifest { is_received, ..manifest };
         self.write_manifest(&manifest)?;
         self.incoming.take_if(|incoming| incoming.checkpoint <= at.index);

@@ -32,6 +32,8 @@ pub(super) struct Incoming {
     file: Option<u64>,
     /// Bytes of the file that have arrived.
     arrived: u64,
+    /// Bytes of the data files that are not here yet.
+    missing: u64,
     /// Data files that are here and damaged. They stay until others take their places.
     damaged: BTreeSet<u64>,
 }
@@ -52,8 +54,13 @@ impl<D: Disk> CheckpointFiles<D> {
     /// whole files are of use.
     pub(super) fn receive(&mut self, checkpoint: Index) -> CheckpointEvent {
         let (manifest, file, damaged) = (None, None, BTreeSet::new());
-        let incoming = Incoming { checkpoint, manifest, file, arrived: 0, damaged };
+        let incoming = Incoming { checkpoint, manifest, file, arrived: 0, missing: 0, damaged };
         self.incoming.insert(incoming).wants(false)
+    }
+
+    /// Returns the bytes that are still to come of the checkpoint that is being received; 0 if none is.
+    pub fn missing_bytes(&self) -> u64 {
+        self.incoming.as_ref().map_or(0, |it| it.missing.saturating_sub(it.arrived))
     }
 
     /// Takes a chunk.
@@ -116,6 +123,7 @@ impl<D: Disk> CheckpointFiles<D> {
         let is_here =
             |digest| names.contains(&data_name(digest)) && !incoming.damaged.contains(&digest);
         let mut missing = files.filter(|file| !is_here(file.digest));
+        incoming.missing = missing.clone().fold(0, |sum, file| file.len.saturating_add(sum));
         if let Some(file) = missing.next() {
             incoming.file = Some(file.digest);
             return Ok(incoming.wants(false));

@@ -12,6 +12,7 @@ use raft::{
     encode_membership,
 };
 use std::io;
+use std::sync::Arc;
 use store::{Checkpoint, LeaseId, Remainder};
 
 const SUFFIX: &str = ".checkpoint";
@@ -28,17 +29,15 @@ pub(super) fn encode(
         let Incarnation { start, id } = incarnation;
         pb::AdmittedLog { member_id: member.0, start, id }
     });
-    let member = |member: &Member| {
-        let Member { id, name, peer_urls, client_urls, is_learner } = member.clone();
-        pb::Member { id: id.0, name, peer_urls, client_urls, is_learner }
-    };
     pb::Manifest {
         cluster_id,
         term: position.term.0,
         index: position.index.0,
         feature_level: level.0,
-        members: members.all().iter().map(member).collect(),
-        removed_members: members.removed().iter().map(|id| id.0).collect(),
+        members: members.all.iter().map(Into::into).collect(),
+        leaving_members: members.leaving.iter().map(Into::into).collect(),
+        members_version: members.version,
+        removed_members: members.removed.iter().map(|id| id.0).collect(),
         admitted: admitted.collect(),
         history,
         store: Some(encode_store(store)),
@@ -116,12 +115,12 @@ pub(super) fn level(manifest: &pb::Manifest) -> FeatureLevel {
 }
 
 pub(super) fn members(manifest: &pb::Manifest) -> Members {
-    let member = |member: &pb::Member| {
-        let pb::Member { id, name, peer_urls, client_urls, is_learner } = member.clone();
-        Member { id: NodeId(id), name, peer_urls, client_urls, is_learner }
-    };
-    let removed = manifest.removed_members.iter().map(|id| NodeId(*id));
-    Members::new(manifest.members.iter().map(member).collect(), removed)
+    Members {
+        version: manifest.members_version,
+        all: manifest.members.iter().map(Member::from).collect(),
+        leaving: manifest.leaving_members.iter().map(Member::from).collect(),
+        removed: Arc::new(manifest.removed_members.iter().map(|id| NodeId(*id)).collect()),
+    }
 }
 
 pub(super) fn remainder(store: &pb::Store) -> Remainder {

@@ -74,7 +74,8 @@ fn freeze(stores: &[Store], index: u64) -> CheckpointWork {
     CheckpointWork::Write(FrozenState {
         base: LogBase { position, admitted: Admission::new(), history: 1, membership: None },
         level: FeatureLevel::LATEST,
-        members: Members::new(Vec::new(), []),
+        members: Members::default(),
+        is_beyond_log: false,
         store: stores[index as usize].freeze(),
         schedule: Schedule::default(),
     })

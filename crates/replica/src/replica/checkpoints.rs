@@ -205,7 +205,13 @@ impl Replica {
         digest: StateDigest,
         outbox: &mut Outbox,
     ) {
-        let members = self.state.members().len();
+        // A learner has its state from one of the others, who would count twice.
+        let counts = |id| id == self.id || self.node.membership().is_voter(id);
+        if !counts(from) {
+            return;
+        }
+        let members = self.node.membership().voters().count();
+        self.checkpoints.digests.retain(counts);
         let found = self.checkpoints.digests.note(self.id, members, from, digest);
         outbox.checkpoints.extend(found.map(CheckpointWork::Judge));
     }
@@ -261,8 +267,7 @@ impl Replica {
         if !is_useful || self.checkpoints.catch_up.is_receiving() {
             return;
         }
-        let members = self.state.members();
-        let others = members.iter().map(|member| member.id);
+        let others = self.known_members().all.iter().map(|member| member.id);
         let others = others.filter(|id| *id != self.id && *id != from).chain([from]);
         self.checkpoints.catch_up.begin(others.collect());
         outbox.checkpoints.push(CheckpointWork::Receive(index));
@@ -283,7 +288,7 @@ impl Replica {
     /// Puts the state of another member's checkpoint in the place of this member's own.
     fn install(&mut self, restored: RestoredState, outbox: &mut Outbox) {
         self.checkpoints.catch_up.end();
-        self.checkpoints.digests.forget(self.id);
+        self.checkpoints.digests.retain(|id| id != self.id);
         let RestoredState { base, state, .. } = restored;
         let index = base.position.index;
         if !self.node.install(base) {
@@ -297,7 +302,7 @@ impl Replica {
         self.checkpoints.frozen = None;
         self.checkpoints.note(index);
         self.checkpoints.offers_from = self.now + self.limits.election_ticks_max;
-        self.members_changed = true;
+        self.note_members();
         self.take_leases();
         // What they were may be among the entries that this member will never see.
         for request in self.proposals.take_pending() {

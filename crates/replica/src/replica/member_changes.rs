@@ -13,13 +13,28 @@ use crate::command::parse;
 use crate::entry::{Header, RequestKind, with_request};
 use crate::feature_level::FeatureLevel;
 use crate::input::RequestId;
-use crate::members::Member;
+use crate::members::{Member, MemberRefusal, Members};
 use crate::outbox::{Outbox, Reply};
 use bytes::Bytes;
 use proto::log::member_change::Change;
 use proto::log::{MemberChange, RefuseChange};
-use raft::{ChangeError, Entry, Membership, NodeId};
+use raft::{ChangeError, Entry, EntryKind, Index, Membership, NodeId, Position, Term};
 use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// Everything about changes of members that is not replicated.
+#[derive(Debug, Default)]
+pub(super) struct MemberChanges {
+    pub(super) requests: Vec<MemberRequest>,
+    /// The members that consensus counts, after the last entry that is applied.
+    pub(super) counted: Arc<Membership>,
+    /// The list that was known at the start.
+    known: Members,
+    /// The last change of the list that this member proposed.
+    proposed: Position,
+    /// The last term in which this member tried to transfer leadership because it is leaving.
+    transferred_in: Term,
+}
 
 /// A request whose change is in the list of members, and not complete.
 #[derive(Debug)]
@@ -27,6 +42,12 @@ pub(super) struct MemberRequest {
     pub(super) request: RequestId,
     deadline: u64,
     change: MemberChange,
+}
+
+impl MemberChanges {
+    pub(super) fn new(known: Members) -> MemberChanges {
+        MemberChanges { known, ..MemberChanges::default() }
+    }
 }
 
 impl Replica {
@@ -42,9 +63,29 @@ impl Replica {
 
     /// Returns whether this member was removed and nobody needs it any more: its process may end.
     pub fn is_removed(&self) -> bool {
-        self.state.has_removed(self.id)
-            && !self.node.is_changing_members()
-            && !self.node.membership().contains(self.id)
+        self.known_members().is_gone(self.id)
+    }
+
+    /// Returns the newest list that this member knows.
+    pub(super) fn known_members(&self) -> &Members {
+        let (applied, known) = (self.state.member_list(), &self.member_changes.known);
+        if known.version > applied.version { known } else { applied }
+    }
+
+    /// Follows an entry that has changed the list, or whom consensus counts.
+    pub(super) fn on_members_changed(&mut self, entry: &Entry) {
+        self.note_members();
+        if entry.kind == EntryKind::Membership && self.member_changes.counted.is_joint() {
+            self.on_other_voters();
+        }
+    }
+
+    /// Notes whom consensus counts after the last entry that is applied.
+    pub(super) fn note_members(&mut self) {
+        let counted = self.node.membership_at(self.state.applied().index);
+        self.state.note_counted(counted);
+        self.member_changes.counted = Arc::new(counted.clone());
+        self.members_changed = true;
     }
 
     /// Answers a request when the change of members that it asked for, in this entry, is complete.
@@ -52,48 +93,53 @@ impl Replica {
         let change = Header::decode(&entry.payload).map(|(_, body)| parse(body));
         let Ok(Ok(change)) = change else { return };
         let deadline = self.deadline();
-        self.member_requests.push(MemberRequest { request, deadline, change });
+        self.member_changes.requests.push(MemberRequest { request, deadline, change });
     }
 
     /// Answers requests whose changes are complete, and those that have waited for long.
     pub(super) fn answer_member_requests(&mut self, outbox: &mut Outbox) {
-        if self.member_requests.is_empty() {
-            return;
-        }
-        let is_changing = self.node.is_changing_members();
-        let membership = self.node.membership().clone();
-        let is_complete = |MemberChange { member_id, change }: &MemberChange| {
-            let id = NodeId(*member_id);
-            !is_changing
-                && match change {
-                    Some(Change::Add(_)) => membership.contains(id),
-                    Some(Change::Remove(_)) => !membership.contains(id),
-                    Some(Change::Promote(_)) => membership.is_voter(id),
-                    Some(Change::Update(_) | Change::Refuse(_)) | None => true,
-                }
-        };
-        for MemberRequest { request, deadline, change } in std::mem::take(&mut self.member_requests)
-        {
-            if is_complete(&change) {
-                self.reply(outbox, request, Reply::MembersChanged(Ok(())));
-            } else if deadline <= self.now {
-                self.reply(outbox, request, Reply::TimedOut);
+        for waiting in std::mem::take(&mut self.member_changes.requests) {
+            if self.is_complete(&waiting.change) {
+                self.reply(outbox, waiting.request, Reply::MembersChanged(Ok(())));
+            } else if waiting.deadline <= self.now {
+                self.reply(outbox, waiting.request, Reply::TimedOut);
             } else {
-                self.member_requests.push(MemberRequest { request, deadline, change });
+                self.member_changes.requests.push(waiting);
             }
         }
+    }
+
+    fn is_complete(&self, change: &MemberChange) -> bool {
+        let (id, counted) = (NodeId(change.member_id), &self.member_changes.counted);
+        let is_counted = match change.change {
+            Some(Change::Add(_)) => counted.contains(id),
+            Some(Change::Promote(_)) => counted.is_voter(id),
+            Some(Change::Remove(_)) => false,
+            Some(Change::Update(_) | Change::Refuse(_)) | None => return true,
+        };
+        is_counted && !counted.is_joint() || self.state.member_list().is_gone(id)
+    }
+
+    /// Returns whether this member leads, and has applied all changes of the list that its log has.
+    fn has_latest_list(&self) -> bool {
+        let applied = self.state.applied();
+        self.leads(applied.term) && applied >= self.member_changes.proposed
     }
 
     /// Has consensus count the members that the list has, if this member leads and that is not so.
     pub(super) fn follow_members(&mut self) {
         let is_due = self.state.feature_level() >= FeatureLevel::MEMBERS
-            && self.leads(self.state.applied().term)
+            && self.has_latest_list()
+            // Only the voters of before can tell when leases were renewed.
             && self.leases.knowledge.is_ready
             && !self.node.is_changing_members();
         if !is_due {
             return;
         }
         let (mut voters, mut learners) = roles(&self.state.members());
+        if !voters.contains(&self.id) {
+            self.transfer_before_leaving(&voters);
+        }
         while let Err(ChangeError::Behind(id)) =
             self.node.change_members(voters.iter().copied(), learners.iter().copied())
         {
@@ -102,36 +148,69 @@ impl Replica {
         }
     }
 
+    /// Transfers leadership to one who stays, once in a term. Consensus would do that in the middle of the change,
+    /// when no majority knows how old leases are, and all would begin anew.
+    fn transfer_before_leaving(&mut self, staying: &BTreeSet<NodeId>) {
+        let term = self.state.applied().term;
+        let is_able = |id: &NodeId| self.membership().is_voter(*id) && self.node.keeps_up(*id);
+        if let Some(to) = staying.iter().copied().find(is_able)
+            && self.member_changes.transferred_in < term
+            && self.node.transfer(Some(to)).is_ok()
+        {
+            self.member_changes.transferred_in = term;
+        }
+    }
+
     /// Puts refusals in the place of those changes of members that this leader must not propose.
-    pub(super) fn judge_member_changes(&self, entries: &mut [Bytes]) {
-        let is_change =
-            |entry: &&mut Bytes| entry.get(1) == Some(&(RequestKind::MemberChange as u8));
-        for entry in entries.iter_mut().filter(is_change) {
-            if let Some(refusal) = self.refuse_member_change(entry) {
-                *entry = refusal;
+    pub(super) fn judge_member_changes(&mut self, entries: &mut [Bytes]) {
+        for (entry, number) in entries.iter_mut().zip(1..) {
+            if entry.get(1) == Some(&(RequestKind::MemberChange as u8))
+                && let Ok((_, body)) = Header::decode(entry)
+                && let Ok(change) = parse(body.clone())
+            {
+                if let Err(refusal) = self.check_member_change(&change) {
+                    let refuse = Some(Change::Refuse(RefuseChange { reason: refusal as u32 }));
+                    *entry = with_request(entry, &body, &MemberChange { change: refuse, ..change });
+                } else {
+                    let Position { term, index } = self.node.status().last;
+                    self.member_changes.proposed = Position::new(term, Index(index.0 + number));
+                }
             }
         }
     }
 
-    fn refuse_member_change(&self, entry: &Bytes) -> Option<Bytes> {
-        let (_, body) = Header::decode(entry).ok()?;
-        let change: MemberChange = parse(body.clone()).ok()?;
-        // What the list itself refuses, it will refuse again.
-        let members = self.state.members_after(&change).ok()?;
-        let (mut voters, _) = roles(&members);
-        let id = NodeId(change.member_id);
-        let is_behind =
-            matches!(change.change, Some(Change::Promote(_))) && !self.node.keeps_up(id);
-        // Who has never kept up is no voter yet.
-        voters.retain(|id| self.node.membership().is_voter(*id) || self.node.keeps_up(*id));
-        let is_removal = matches!(change.change, Some(Change::Remove(_)));
-        let has_quorum = || Membership::new(voters).is_quorum(|id| self.node.keeps_up(id));
-        if !is_behind && (!is_removal || has_quorum()) {
-            return None;
+    fn check_member_change(&self, change: &MemberChange) -> Result<(), MemberRefusal> {
+        let require = |holds: bool, refusal| if holds { Ok(()) } else { Err(refusal) };
+        // Two removals may be harmless each, and too many together.
+        require(self.has_latest_list(), MemberRefusal::InProgress)?;
+        let before = self.state.member_list();
+        let after = before.after(change)?;
+        let ((voters_before, _), (mut voters, _)) = (roles(&before.all), roles(&after.all));
+        let keeps_up = |id| self.node.keeps_up(id);
+        // One member could never become two otherwise.
+        let is_second = voters_before.len() == 1 && voters.len() == 2;
+        let is_strict = change.is_strict && voters != voters_before && !is_second;
+        let has_started = |id| after.get(id).is_some_and(|member| !member.name.is_empty());
+        require(!is_strict || is_majority(&voters, has_started), MemberRefusal::NotEnoughStarted)?;
+        match &change.change {
+            Some(Change::Promote(_)) => {
+                require(keeps_up(NodeId(change.member_id)), MemberRefusal::Behind)?;
+            }
+            Some(Change::Add(add)) => {
+                require(!self.node.hears(NodeId(add.replaces)), MemberRefusal::Alive)?;
+                require(!is_strict || is_majority(&voters, keeps_up), MemberRefusal::NoQuorum)?;
+            }
+            _ => {}
         }
-        let change = Some(Change::Refuse(RefuseChange { is_behind }));
-        Some(with_request(entry, &body, &MemberChange { member_id: id.0, change }))
+        let loses_voter = !voters.is_superset(&voters_before);
+        // Who has never kept up is no voter yet.
+        voters.retain(|id| self.membership().is_voter(*id) || keeps_up(*id));
+        require(!loses_voter || is_majority(&voters, keeps_up), MemberRefusal::NoQuorum)
     }
+}
+
+fn is_majority(voters: &BTreeSet<NodeId>, holds: impl Fn(NodeId) -> bool) -> bool {
+    voters.iter().filter(|id| holds(**id)).count() > voters.len() / 2
 }
 
 /// Returns the members that are to vote, and the others.

@@ -157,6 +157,7 @@ impl Cluster {
             admitted_bytes_max,
             budget,
             cost_limits,
+            known_members: replica::Members::default(),
             checkpoint_bytes: 2000,
             feature_level,
         }

@@ -1,9 +1,18 @@
 //! The service `etcdserverpb.Cluster`: the members of the cluster.
 
 use super::service::ApiService;
-use crate::grpc::Method;
+use crate::config::urls::Url;
+use crate::grpc::{Method, status};
+use crate::limits::{MEMBER_CHANGE_PAUSE, PEER_URLS_BYTES_MAX};
+use crate::random::random_u64;
+use crate::threads::pending_requests;
 use proto::etcdserverpb as pb;
+use proto::log::member_change::Change;
+use proto::log::{AddMember, MemberChange, PromoteMember, RemoveMember, UpdateMember};
+use replica::{FeatureLevel, Input, Member, MemberRefusal, Proposal, Reply, RequestKind};
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 use tonic::Status;
 
 /// Finds a method of `etcdserverpb.Cluster`.
@@ -11,6 +20,18 @@ pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
     Some(match name {
         "MemberList" => Method::Unary(|service, message, call| {
             call.answer_in_task(message, |request| Arc::clone(service).member_list(request));
+        }),
+        "MemberAdd" => Method::Unary(|service, message, call| {
+            call.answer_in_task(message, |request| Arc::clone(service).member_add(request));
+        }),
+        "MemberRemove" => Method::Unary(|service, message, call| {
+            call.answer_in_task(message, |request| Arc::clone(service).member_remove(request));
+        }),
+        "MemberUpdate" => Method::Unary(|service, message, call| {
+            call.answer_in_task(message, |request| Arc::clone(service).member_update(request));
+        }),
+        "MemberPromote" => Method::Unary(|service, message, call| {
+            call.answer_in_task(message, |request| Arc::clone(service).member_promote(request));
         }),
         _ => return None,
     })
@@ -24,19 +45,126 @@ impl ApiService {
         if request.linearizable {
             self.read_barrier().await?;
         }
-        let members = self
-            .published
-            .load()
-            .members
-            .iter()
-            .map(|member| pb::Member {
-                id: member.id.0,
-                name: member.name.clone(),
-                peer_urls: member.peer_urls.clone(),
-                client_urls: member.client_urls.clone(),
-                is_learner: member.is_learner,
-            })
-            .collect();
-        Ok(pb::MemberListResponse { header: Some(self.header_without_revision()), members })
+        let (header, members) = self.header_and_members();
+        Ok(pb::MemberListResponse { header, members })
     }
+
+    async fn member_add(
+        self: Arc<Self>,
+        request: pb::MemberAddRequest,
+    ) -> Result<pb::MemberAddResponse, Status> {
+        let (id, is_learner) = (new_id()?, request.is_learner);
+        let (peer_urls, learners_max) =
+            (checked_urls(&request.peer_urls)?, Some(self.config.learners_max));
+        let member =
+            pb::Member { id, peer_urls: peer_urls.clone(), is_learner, ..pb::Member::default() };
+        let add = AddMember { peer_urls, is_learner, learners_max, ..AddMember::default() };
+        self.change_member(id, Change::Add(add)).await?;
+        let (header, members) = self.header_and_members();
+        Ok(pb::MemberAddResponse { header, member: Some(member), members })
+    }
+
+    async fn member_remove(
+        self: Arc<Self>,
+        request: pb::MemberRemoveRequest,
+    ) -> Result<pb::MemberRemoveResponse, Status> {
+        self.change_member(request.id, Change::Remove(RemoveMember {})).await?;
+        let (header, members) = self.header_and_members();
+        Ok(pb::MemberRemoveResponse { header, members })
+    }
+
+    async fn member_update(
+        self: Arc<Self>,
+        request: pb::MemberUpdateRequest,
+    ) -> Result<pb::MemberUpdateResponse, Status> {
+        let peer_urls = checked_urls(&request.peer_urls)?;
+        self.change_member(request.id, Change::Update(UpdateMember { peer_urls })).await?;
+        let (header, members) = self.header_and_members();
+        Ok(pb::MemberUpdateResponse { header, members })
+    }
+
+    async fn member_promote(
+        self: Arc<Self>,
+        request: pb::MemberPromoteRequest,
+    ) -> Result<pb::MemberPromoteResponse, Status> {
+        self.change_member(request.id, Change::Promote(PromoteMember {})).await?;
+        let (header, members) = self.header_and_members();
+        Ok(pb::MemberPromoteResponse { header, members })
+    }
+
+    fn header_and_members(&self) -> (Option<pb::ResponseHeader>, Vec<pb::Member>) {
+        let member = |member: &Member| {
+            let Member { id, name, peer_urls, client_urls, is_learner } = member.clone();
+            pb::Member { id: id.0, name, peer_urls, client_urls, is_learner }
+        };
+        (
+            Some(self.header_without_revision()),
+            self.published.load().members.iter().map(member).collect(),
+        )
+    }
+
+    async fn change_member(&self, member_id: u64, change: Change) -> Result<(), Status> {
+        let is_strict = self.config.is_reconfig_strict;
+        self.change_members(MemberChange { member_id, is_strict, change: Some(change) }).await
+    }
+
+    /// Has the list of members changed when it is this change's turn, and waits until consensus has followed.
+    pub(super) async fn change_members(&self, change: MemberChange) -> Result<(), Status> {
+        let (began, timeout) = (Instant::now(), self.config.request_timeout());
+        // A new cluster needs a moment to find out what all of its members support.
+        while self.published.load().feature_level < FeatureLevel::MEMBERS {
+            if began.elapsed() >= self.config.election {
+                return Err(Status::failed_precondition(
+                    "etcdserver: not capable: members can change once all of them have run this release at the same time",
+                ));
+            }
+            tokio::time::sleep(MEMBER_CHANGE_PAUSE).await;
+        }
+        let _turn = tokio::time::timeout(timeout, self.member_change.lock())
+            .await
+            .map_err(|_| status::busy())?;
+        loop {
+            let proposal = Proposal::new(RequestKind::MemberChange, &change);
+            let reply = pending_requests::submit_and_wait(0, |request| Input::Propose {
+                request,
+                proposal,
+            })
+            .await;
+            let retried_for = match reply {
+                Reply::MembersChanged(Ok(())) => return Ok(()),
+                Reply::MembersChanged(Err(MemberRefusal::InProgress | MemberRefusal::Alive)) => {
+                    timeout
+                }
+                // A leader that has just begun does not know yet who keeps up.
+                Reply::MembersChanged(Err(MemberRefusal::NoQuorum | MemberRefusal::Behind)) => {
+                    2 * self.config.heartbeat
+                }
+                _ => Duration::ZERO,
+            };
+            if began.elapsed() >= retried_for {
+                return Err(status::failed(&reply, status::Access::Write));
+            }
+            tokio::time::sleep(MEMBER_CHANGE_PAUSE).await;
+        }
+    }
+}
+
+/// Draws the id of a new member.
+pub(super) fn new_id() -> Result<u64, Status> {
+    random_u64().map_err(|error| Status::internal(format!("no random number: {error}")))
+}
+
+/// Checks that members can reach each other at these URLs, and returns them sorted.
+pub(super) fn checked_urls(given: &[String]) -> Result<Vec<String>, Status> {
+    let invalid = || Status::invalid_argument("etcdserver: given member URLs are invalid");
+    if given.is_empty() || given.iter().map(String::len).sum::<usize>() > PEER_URLS_BYTES_MAX {
+        return Err(invalid());
+    }
+    let check = |text: &String| {
+        let url = Url::parse(text).map_err(|_| invalid())?;
+        url.check_for_peers().map_err(|error| Status::invalid_argument(error.to_string()))?;
+        Ok(url.to_string())
+    };
+    let urls: Result<BTreeSet<String>, Status> = given.iter().map(check).collect();
+    Ok(urls?.into_iter().collect())
 }

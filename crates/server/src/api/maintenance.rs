@@ -57,7 +57,7 @@ impl ApiService {
             raft_applied_index: status.applied.0,
             errors,
             db_size_in_use: bytes,
-            is_learner: false,
+            is_learner: !published.membership.is_voter(status.id),
             storage_version: API_VERSION.to_owned(),
             db_size_quota: self.config.quota_bytes,
             downgrade_info: Some(pb::DowngradeInfo::default()),
@@ -84,7 +84,7 @@ impl ApiService {
         let to = Some(NodeId(request.target_id));
         let status = self.published.load().status;
         if status.leader == Some(status.id) && to == status.leader {
-            return Err(Status::failed_precondition("etcdserver: bad leader transferee"));
+            return Ok(pb::MoveLeaderResponse { header: None });
         }
         match pending_requests::submit_and_wait(0, |request| Input::Transfer { request, to }).await
         {

@@ -9,6 +9,8 @@ mod lease;
 mod lease_ids;
 mod lock;
 mod maintenance;
+mod member_status;
+mod members;
 mod outcome;
 mod range_pages;
 mod reads;
@@ -18,5 +20,5 @@ mod watch;
 mod writes;
 
 pub use lease_ids::LeaseIds;
-pub use router::serve;
+pub use router::{for_peers, serve};
 pub use service::{API_VERSION, ApiService};

@@ -1,10 +1,11 @@
 //! Brings each call to the method that answers it.
 
 use super::service::ApiService;
-use super::{cluster, election, health, kv, lease, lock, maintenance, watch};
+use super::{cluster, election, health, kv, lease, lock, maintenance, members, watch};
 use crate::connections::budget::ConnectionBudget;
 use crate::grpc::{self, Method, status};
-use crate::limits::REQUEST_SLACK_BYTES;
+use crate::limits::{PEER_URLS_BYTES_MAX, REQUEST_SLACK_BYTES};
+use crate::peers::OtherCalls;
 use bytes::Bytes;
 use h2::RecvStream;
 use h2::server::SendResponse;
@@ -27,6 +28,19 @@ pub fn serve(
     });
 }
 
+/// Returns what serves the few methods that the peer port has, too.
+pub fn for_peers(service: &Arc<ApiService>) -> OtherCalls {
+    let (service, budget) =
+        (Arc::clone(service), ConnectionBudget::new(Arc::clone(&service.shared)));
+    Box::new(move |request, respond| {
+        grpc::serve(&service, &budget, (request, respond), 2 * PEER_URLS_BYTES_MAX, |head| {
+            let name = head.uri.path().strip_prefix("/raftkv.members.v1.Members/");
+            name.and_then(members::method)
+                .ok_or_else(|| Status::unimplemented("members make no such call"))
+        });
+    })
+}
+
 /// Finds a method by its path, `/package.Service/Method`. Each service knows its own.
 fn method(path: &str) -> Option<Method<ApiService>> {
     let (service, name) = path.strip_prefix('/')?.split_once('/')?;
@@ -38,6 +52,7 @@ fn method(path: &str) -> Option<Method<ApiService>> {
         "etcdserverpb.Maintenance" => maintenance::method(name),
         "v3lockpb.Lock" => lock::method(name),
         "v3electionpb.Election" => election::method(name),
+        "raftkv.members.v1.Members" => members::method(name),
         "grpc.health.v1.Health" => health::method(name),
         _ => None,
     }

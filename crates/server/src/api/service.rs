@@ -9,11 +9,13 @@ use crate::limits::WAITING_READ_BYTES;
 use crate::threads::pending_requests;
 use arc_swap::ArcSwap;
 use proto::etcdserverpb::ResponseHeader;
-use replica::{Input, ReadState, Reply};
+use proto::members::StatusResponse;
+use replica::{Input, Members, ReadState, Reply};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::time::Instant;
 use store::Revision;
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 use tonic::Status;
 
 /// The version of etcd whose API this is. Clients parse it, and decide by it which methods they use.
@@ -25,6 +27,16 @@ pub struct ApiService {
     pub config: Arc<Config>,
     /// The replica's state as of its last round.
     pub published: Arc<ArcSwap<ReadState>>,
+    /// The newest list of members that this one knows.
+    pub members: watch::Sender<Members>,
+    /// Turns true when this member was removed, and is needed no more.
+    pub is_removed: watch::Sender<bool>,
+    /// Held by the call whose change of members is under way; the others wait in line.
+    pub member_change: Mutex<()>,
+    /// The last status of all members, and when they were asked. Held while they are asked.
+    pub member_status: Mutex<Option<(Instant, StatusResponse)>>,
+    /// Bytes that are still to come of the checkpoint that this member receives.
+    pub missing_bytes: Arc<AtomicU64>,
     /// The longest turn of the node's loop in the last minute or two, in microseconds.
     pub longest_turn: Arc<AtomicU64>,
     /// Threads and budgets that the connections of all clients share.
@@ -53,8 +65,8 @@ impl ApiService {
     }
 
     fn ids(&self) -> ResponseHeader {
-        let Id(cluster_id) = self.config.cluster_id;
-        let Id(member_id) = self.config.member_id;
+        let Id(cluster_id) = self.config.cluster.id;
+        let Id(member_id) = self.config.cluster.own;
         ResponseHeader { cluster_id, member_id, ..ResponseHeader::default() }
     }
 

@@ -2,29 +2,72 @@
 
 use crate::config::identity::Id;
 use crate::config::urls::Url;
-use std::collections::BTreeMap;
+use raft::NodeId;
+use replica::{Member, Members};
 
 /// A cluster, as one of its members knows it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cluster {
     /// The cluster's id.
     pub id: Id,
     /// This member's id.
     pub own: Id,
-    /// All members, this one included.
-    pub members: BTreeMap<Id, InitialMember>,
+    /// The members with which the cluster began.
+    pub first: Vec<Member>,
+    /// The newest list of members that this one knows.
+    pub known: Members,
 }
 
-/// A member as `--initial-cluster` describes it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct InitialMember {
-    /// The member's name.
-    pub name: String,
-    /// URLs at which other members reach it.
-    pub peer_urls: Vec<Url>,
+/// The request of a member that does not know its cluster yet to those that do.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Join {
+    /// Members that are asked.
+    pub urls: Vec<Url>,
+    /// The request.
+    pub request: proto::members::JoinRequest,
+}
+
+impl Cluster {
+    /// Creates a cluster whose members have not changed.
+    pub fn new(id: Id, own: Id, first: Vec<Member>) -> Cluster {
+        let known = Members::first(first);
+        Cluster { id, own, first: known.all.to_vec(), known }
+    }
+
+    /// Returns whether a member can start with this: the cluster began with voters, and knows the member.
+    pub fn is_valid(&self) -> bool {
+        let own = self.own.into();
+        self.first.iter().any(|member| !member.is_learner)
+            && (self.known.get(own).is_some() || self.known.is_gone(own))
+    }
+
+    /// Returns the owner of this member's log.
+    pub fn identity(&self) -> wal::Identity {
+        wal::Identity { cluster: self.id.0, member: self.own.0 }
+    }
+}
+
+/// Creates a voter that has not published its client URLs.
+pub fn voter(id: Id, name: &str, peer_urls: &[Url]) -> Member {
+    let peer_urls = peer_urls.iter().map(Url::to_string).collect();
+    Member {
+        id: id.into(),
+        name: name.to_owned(),
+        peer_urls,
+        client_urls: Vec::new(),
+        is_learner: false,
+    }
+}
+
+/// Returns the URLs at which a member is dialled.
+pub fn peer_urls(member: &Member) -> Vec<Url> {
+    member.peer_urls.iter().filter_map(|url| Url::parse(url).ok()).collect()
 }
 
 /// Names a member as log lines do: by its name and its id.
-pub fn label(members: &BTreeMap<Id, InitialMember>, id: Id) -> String {
-    members.get(&id).map_or_else(|| id.to_string(), |member| format!("{} ({id})", member.name))
+pub fn label(members: &Members, id: NodeId) -> String {
+    match members.get(id).filter(|member| !member.name.is_empty()) {
+        Some(member) => format!("{} ({})", member.name, Id::from(id)),
+        None => Id::from(id).to_string(),
+    }
 }

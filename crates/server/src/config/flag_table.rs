@@ -108,11 +108,31 @@ pub static FLAGS: &[Flag] = &[
     served(
         "initial-cluster",
         "",
-        "all members, `name=url,name=url,...` [this one alone]; give the same at every start",
+        "all members, `name=url,name=url,...` [this one alone]; counts at the first start",
     ),
-    served("initial-cluster-state", "new", "new; `existing` only to start from existing data")
+    served("initial-cluster-state", "new", "new, or `existing` after `member add`")
         .of(ValueType::OneOf(&["new", "existing"])),
     served("initial-cluster-token", "etcd-cluster", "keeps clusters with equal URLs apart"),
+    served(
+        "join",
+        "",
+        "members of a running cluster, `host:port,...`: join it, if there is no data yet",
+    ),
+    served("replace", "", "with --join: name or id of a broken member, whose place this one takes"),
+    served(
+        "force-new-cluster",
+        "false",
+        "keep the data, drop all other members; see `raft-kv recover`",
+    )
+    .of(ValueType::Switch),
+    served(
+        "strict-reconfig-check",
+        "true",
+        "refuse to add a voter unless a majority would be running without it",
+    )
+    .of(ValueType::Switch),
+    served("max-learners", "1", "learners that `member add` allows; those of --join do not count")
+        .of(ValueType::Integer),
     served("heartbeat-interval", "100", "milliseconds between a leader's heartbeats")
         .of(ValueType::Unsigned),
     served("election-timeout", "1000", "milliseconds without a leader before an election")
@@ -152,7 +172,6 @@ pub static FLAGS: &[Flag] = &[
     served("network-threads", "0", "threads that serve clients [0: half the cores, at most 8]")
         .of(ValueType::Unsigned),
     refused("config-file", "a configuration file is not read yet: use flags or ETCD_* variables"),
-    refused("force-new-cluster", "recovery into a new cluster is not served yet").off(),
     refused("cert-file", NO_TLS),
     refused("key-file", NO_TLS),
     refused("trusted-ca-file", NO_TLS),
@@ -194,8 +213,6 @@ pub static FLAGS: &[Flag] = &[
     ignored("snapshot-count", "10000").of(ValueType::Unsigned),
     ignored("snapshot-catchup-entries", "5000").of(ValueType::Unsigned),
     ignored("initial-election-tick-advance", "true").of(ValueType::Switch),
-    ignored("strict-reconfig-check", "true").of(ValueType::Switch),
-    ignored("max-learners", "1").of(ValueType::Integer),
     ignored("max-snapshots", "5").of(ValueType::Unsigned),
     ignored("max-wals", "5").of(ValueType::Unsigned),
     ignored("grpc-keepalive-min-time", "5s").of(ValueType::Duration),

@@ -7,7 +7,7 @@ use sha1::{Digest, Sha1};
 use std::fmt;
 
 /// The id of a member or a cluster; displayed in hexadecimal without leading zeros.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Id(pub u64);
 
 impl fmt::Display for Id {

@@ -19,9 +19,18 @@ impl LocalMember {
     /// Returns the flags that start this member with data in this directory, in a new cluster of `all`. etcd takes
     /// the same.
     pub fn flags(&self, data_dir: &Path, all: &[LocalMember]) -> Vec<String> {
-        let client = format!("http://{}:{}", self.host, self.client_port);
         let cluster: Vec<String> =
             all.iter().map(|member| format!("{}={}", member.name, member.peer_url())).collect();
+        self.flags_with(data_dir, format!("--initial-cluster={}", cluster.join(",")))
+    }
+
+    /// Returns the flags with which this member joins the cluster at these endpoints.
+    pub fn join_flags(&self, data_dir: &Path, endpoints: &[String]) -> Vec<String> {
+        self.flags_with(data_dir, format!("--join={}", endpoints.join(",")))
+    }
+
+    fn flags_with(&self, data_dir: &Path, cluster: String) -> Vec<String> {
+        let client = format!("http://{}:{}", self.host, self.client_port);
         vec![
             format!("--name={}", self.name),
             format!("--data-dir={}", data_dir.display()),
@@ -29,11 +38,12 @@ impl LocalMember {
             format!("--advertise-client-urls={client}"),
             format!("--listen-peer-urls={}", self.peer_url()),
             format!("--initial-advertise-peer-urls={}", self.peer_url()),
-            format!("--initial-cluster={}", cluster.join(",")),
+            cluster,
         ]
     }
 
-    fn peer_url(&self) -> String {
+    /// Returns the URL at which other members reach it.
+    pub fn peer_url(&self) -> String {
         format!("http://{}:{}", self.host, self.peer_port)
     }
 }

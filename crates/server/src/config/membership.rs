@@ -1,12 +1,14 @@
 //! The identity of this member: from its data directory or, at the first start, from the flags.
 
-use crate::config::cluster::{Cluster, InitialMember, label};
+use crate::config::cluster::{Cluster, Join, label, peer_urls, voter};
 use crate::config::error::ConfigError;
 use crate::config::flags::Flags;
 use crate::config::identity::{self, Id};
 use crate::config::typed_values::{invalid, urls};
 use crate::config::urls::Url;
 use crate::process::data_dir::{self, Contents};
+use proto::members::JoinRequest;
+use replica::{FeatureLevel, Member};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::Path;
@@ -14,12 +16,17 @@ use std::path::Path;
 /// The cluster that the flags describe, and this member's URLs if they are still to be compared.
 type Initial = (Cluster, Option<(Vec<Url>, Vec<Url>)>);
 
-fn initial(given: &Flags, name: &str) -> Result<Initial, ConfigError> {
+fn advertised(given: &Flags) -> Result<Vec<Url>, ConfigError> {
     let advertised = urls(given, "initial-advertise-peer-urls")?;
     for url in &advertised {
         let flag = "initial-advertise-peer-urls";
         url.check_for_peers().map_err(|error| ConfigError::Url { flag, error })?;
     }
+    Ok(advertised)
+}
+
+fn initial(given: &Flags, name: &str) -> Result<Initial, ConfigError> {
+    let advertised = advertised(given)?;
     let token = given.value("initial-cluster-token");
     let initial = initial_cluster(given, name, &advertised)?;
     let own = own_entry(&initial, name)?;
@@ -33,18 +40,54 @@ fn initial(given: &Flags, name: &str) -> Result<Initial, ConfigError> {
         }
     };
     let own = identity::member_id(own, token);
-    let members: BTreeMap<Id, InitialMember> = initial
-        .into_iter()
-        .map(|(name, peer_urls)| {
-            (identity::member_id(&peer_urls, token), InitialMember { name, peer_urls })
-        })
-        .collect();
-    let id = identity::cluster_id(members.keys().copied());
-    Ok((Cluster { id, own, members }, to_compare))
+    let member =
+        |(name, urls): (&String, &Vec<Url>)| voter(identity::member_id(urls, token), name, urls);
+    let members: Vec<Member> = initial.iter().map(member).collect();
+    let id = identity::cluster_id(members.iter().map(|member| member.id.into()));
+    Ok((Cluster::new(id, own, members), to_compare))
+}
+
+/// Reads whom a member asks that is new in a running cluster; `None` if it is one of the first.
+fn join(given: &Flags, name: &str) -> Result<Option<Join>, ConfigError> {
+    let adds = !given.value("join").is_empty();
+    let replaces = given.value("replace").to_owned();
+    if !adds && !replaces.is_empty() {
+        return Err(ConfigError::Conflict(
+            "--replace needs --join, with a member to ask".to_owned(),
+        ));
+    }
+    let mut own = advertised(given)?;
+    let urls = if adds {
+        let url = |text: &str| {
+            let scheme = if text.contains("://") { "" } else { "http://" };
+            let url = Url::parse(&format!("{scheme}{}", text.trim()))?;
+            url.check_for_peers().map(|()| url)
+        };
+        let urls: Result<_, _> = given.value("join").split_terminator(',').map(url).collect();
+        urls.map_err(|error| ConfigError::Url { flag: "join", error })?
+    } else if given.value("initial-cluster-state") == "existing" {
+        let mut members = initial_cluster(given, name, &own)?;
+        own = own_entry(&members, name)?.to_vec();
+        members.remove(name);
+        members.into_values().flatten().collect()
+    } else {
+        return Ok(None);
+    };
+    let request = JoinRequest {
+        name: name.to_owned(),
+        peer_urls: own.iter().map(Url::to_string).collect(),
+        adds,
+        replaces,
+        member_id: 0,
+        feature_level: FeatureLevel::LATEST.0,
+    };
+    Ok(Some(Join { urls, request }))
 }
 
 /// The cluster and this member in it, and where else the others may be.
+#[derive(Default)]
 pub struct Membership {
+    pub join: Option<Join>,
     pub cluster: Cluster,
     pub moved: BTreeMap<Id, Vec<Url>>,
     pub urls_to_compare: Option<(Vec<Url>, Vec<Url>)>,
@@ -57,16 +100,23 @@ pub fn read_membership(
     warnings: &mut Vec<String>,
 ) -> Result<Membership, ConfigError> {
     let Some(stored) = stored_cluster(data_dir, warnings) else {
-        let (cluster, urls_to_compare) = initial(given, name)?;
-        return Ok(Membership { cluster, moved: BTreeMap::new(), urls_to_compare });
+        let join = join(given, name)?;
+        let is_added = join.as_ref().is_some_and(|join| join.request.adds);
+        let (cluster, urls_to_compare) =
+            if is_added { Initial::default() } else { initial(given, name)? };
+        return Ok(Membership { join, cluster, moved: BTreeMap::new(), urls_to_compare });
     };
     let flags = initial(given, name).ok().map(|(flags, _)| flags);
     let moved = flags.as_ref().map_or_else(BTreeMap::new, |flags| moved_members(&stored, flags));
-    warnings.extend(difference(&stored, flags)?);
+    check_name(&stored, name)?;
+    let is_first = stored.first.iter().any(|member| member.id == stored.own.into());
+    if is_first && given.value("join").is_empty() {
+        warnings.extend(difference(&stored, flags)?);
+    }
     if !moved.is_empty() {
         warnings.push("looks for members where --initial-cluster has them, too".to_owned());
     }
-    Ok(Membership { cluster: stored, moved, urls_to_compare: None })
+    Ok(Membership { cluster: stored, moved, ..Membership::default() })
 }
 
 /// Reads the cluster from the data directory. If that has none, the flags count, and whether they are right
@@ -77,7 +127,7 @@ fn stored_cluster(data_dir: &Path, warnings: &mut Vec<String>) -> Option<Cluster
     }
     data_dir::read_members(data_dir).unwrap_or_else(|error| {
         warnings.push(format!(
-            "data directory {}: {error}; goes by --initial-cluster instead",
+            "data directory {}: {error}; goes by --initial-cluster instead, or asks those of --join",
             data_dir.display()
         ));
         None
@@ -92,12 +142,7 @@ fn stored_cluster(data_dir: &Path, warnings: &mut Vec<String>) -> Option<Cluster
 fn difference(stored: &Cluster, flags: Option<Cluster>) -> Result<Option<String>, ConfigError> {
     match flags {
         Some(flags) if (flags.id, flags.own) == (stored.id, stored.own) => Ok(None),
-        Some(flags) if flags.id == stored.id => Err(ConfigError::Conflict(format!(
-            "the data directory is that of member {}, and the flags are those of member {}: check \
-                 --data-dir and --name",
-            label(&stored.members, stored.own),
-            label(&stored.members, flags.own)
-        ))),
+        Some(flags) if flags.id == stored.id => Err(mixed_up(stored, flags.own)),
         _ => Ok(Some(format!(
             "--initial-cluster, --initial-cluster-token and --initial-advertise-peer-urls count at the \
              first start only: this is member {} of cluster {}, as its data directory says",
@@ -106,14 +151,35 @@ fn difference(stored: &Cluster, flags: Option<Cluster>) -> Result<Option<String>
     }
 }
 
+/// Checks that a member whose id no flags can tell does not start under the name of another one.
+fn check_name(stored: &Cluster, name: &str) -> Result<(), ConfigError> {
+    let own = stored.known.get(stored.own.into());
+    let is_renamed = own.is_some_and(|own| !own.name.is_empty() && own.name != name);
+    match stored.known.all.iter().find(|member| member.name == name) {
+        Some(other) if is_renamed && stored.known.version > 0 => {
+            Err(mixed_up(stored, other.id.into()))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn mixed_up(stored: &Cluster, other: Id) -> ConfigError {
+    ConfigError::Conflict(format!(
+        "the data directory is that of member {}, and the flags are those of member {}: check \
+         --data-dir and --name",
+        label(&stored.known, stored.own.into()),
+        label(&stored.known, other.into())
+    ))
+}
+
 /// Returns the URLs that the flags have for members whose URLs in the data directory differ.
 fn moved_members(stored: &Cluster, flags: &Cluster) -> BTreeMap<Id, Vec<Url>> {
-    let urls = |member: &InitialMember| {
-        let same = flags.members.values().find(|flags| flags.name == member.name)?;
-        (sorted(&same.peer_urls) != sorted(&member.peer_urls)).then(|| same.peer_urls.clone())
+    let urls = |member: &Member| {
+        let given = peer_urls(flags.first.iter().find(|flags| flags.name == member.name)?);
+        (sorted(&given) != sorted(&peer_urls(member))).then_some(given)
     };
-    let others = stored.members.iter().filter(|(id, _)| **id != stored.own);
-    others.filter_map(|(id, member)| Some((*id, urls(member)?))).collect()
+    let others = stored.known.all.iter().filter(|member| member.id != stored.own.into());
+    others.filter_map(|member| Some((member.id.into(), urls(member)?))).collect()
 }
 
 /// Reads `--initial-cluster`: URLs by the names of members. A name may have several URLs; no URL may occur
@@ -128,9 +194,13 @@ fn initial_cluster(
         return Ok(BTreeMap::from([(name.to_owned(), advertise_peer_urls.to_vec())]));
     };
     let mut members: BTreeMap<String, Vec<Url>> = BTreeMap::new();
+    // `member add` prints no name for others that have not started yet.
+    let is_existing = given.value("initial-cluster-state") == "existing";
     for part in text.split(',').filter(|part| !part.trim().is_empty()) {
-        let (name, url) =
-            part.split_once('=').filter(|(name, _)| !name.trim().is_empty()).ok_or_else(|| {
+        let (name, url) = part
+            .split_once('=')
+            .filter(|(name, _)| is_existing || !name.trim().is_empty())
+            .ok_or_else(|| {
                 invalid(given, FLAG, format!("{part:?} is not name=http://host:port"))
             })?;
         let url = Url::parse(url).and_then(|url| url.check_for_peers().map(|()| url));

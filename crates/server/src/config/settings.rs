@@ -1,6 +1,6 @@
 //! The settings of a member: flags with their meaning, units and bounds.
 
-use crate::config::cluster::{InitialMember, label};
+use crate::config::cluster::{Cluster, Join};
 use crate::config::error::ConfigError;
 use crate::config::flags::Flags;
 use crate::config::identity::Id;
@@ -12,7 +12,6 @@ use crate::limits::{
     NETWORK_THREADS_MAX, PROGRESS_INTERVAL_MIN, QUOTA_BYTES_DEFAULT, REQUEST_BYTES_MAX,
     SCRUB_INTERVAL,
 };
-use raft::NodeId;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -34,8 +33,10 @@ pub struct Config {
     pub listen_metrics_urls: Vec<Url>,
     /// URLs at which clients reach it, as they are told.
     pub advertise_client_urls: Vec<Url>,
-    /// All members of the cluster, by id.
-    pub members: BTreeMap<Id, InitialMember>,
+    /// The cluster, as it was known at the start.
+    pub cluster: Cluster,
+    /// The request by which the start finds out the cluster, if neither the flags nor the data directory tell it.
+    pub join: Option<Join>,
     /// URLs that `--initial-cluster` has for other members, where the data directory has different ones:
     /// these members have moved since the first start, or will. They are dialled there as well.
     pub moved: BTreeMap<Id, Vec<Url>>,
@@ -44,12 +45,14 @@ pub struct Config {
     pub urls_to_compare: Option<(Vec<Url>, Vec<Url>)>,
     /// Warnings, one line each, to be logged once logging has started.
     pub warnings: Vec<String>,
-    /// This member's id.
-    pub member_id: Id,
-    /// The cluster's id.
-    pub cluster_id: Id,
-    /// Whether there must be data of an earlier start.
-    pub existing: bool,
+    /// Whether flags say where other members reach this one. Without that it is meant to stay alone.
+    pub expects_peers: bool,
+    /// Whether the start makes this member the only one of a new cluster.
+    pub forces_new_cluster: bool,
+    /// Whether changes of members must pass etcd's strict check.
+    pub is_reconfig_strict: bool,
+    /// The most learners that clients may add.
+    pub learners_max: u32,
     /// The interval between a leader's heartbeats.
     pub heartbeat: Duration,
     /// The election timeout: a follower waits so long for its leader, and less than twice as long.
@@ -114,15 +117,9 @@ impl Config {
             path => PathBuf::from(path),
         };
         let mut warnings = Vec::new();
-        let Membership { cluster, moved, urls_to_compare } =
+        let Membership { join, cluster, moved, urls_to_compare } =
             read_membership(given, &name, &data_dir, &mut warnings)?;
-        let mut request_bytes_max = number(given, "max-request-bytes", 0, u64::MAX)?;
-        if request_bytes_max > REQUEST_BYTES_MAX {
-            warnings.push(format!(
-                "--max-request-bytes counts as {REQUEST_BYTES_MAX}: members take no larger requests"
-            ));
-            request_bytes_max = REQUEST_BYTES_MAX;
-        }
+        let request_bytes_max = request_bytes_max(given, &mut warnings)?;
         if given.given("quota-backend-bytes").is_some() {
             warnings.push(
                 "--quota-backend-bytes is not enforced yet: clients are told of it, and may store more"
@@ -136,17 +133,19 @@ impl Config {
             listen_http_urls: listen_urls(given, "listen-client-http-urls")?,
             listen_metrics_urls: listen_urls(given, "listen-metrics-urls")?,
             advertise_client_urls: advertise_client_urls(given)?,
-            members: cluster.members,
+            cluster,
+            join,
             moved,
-            member_id: cluster.own,
-            cluster_id: cluster.id,
             urls_to_compare,
             warnings,
-            existing: cluster_state(given)?,
+            expects_peers: given.given("initial-advertise-peer-urls").is_some(),
+            forces_new_cluster: given.value("force-new-cluster") == "true",
+            is_reconfig_strict: given.value("strict-reconfig-check") == "true",
+            learners_max: learners_max(given),
             heartbeat,
             election,
             pre_vote: given.value("pre-vote") == "true",
-            request_bytes_max: request_bytes_max as usize,
+            request_bytes_max,
             txn_ops_max: number(given, "max-txn-ops", 0, u64::MAX)? as usize,
             // 0 is no limit, as with etcd.
             streams_max: match number(given, "max-concurrent-streams", 0, u64::from(u32::MAX))? {
@@ -164,11 +163,6 @@ impl Config {
             log: log_config(given)?,
             name,
         })
-    }
-
-    /// Names a member as log lines do: by its name and its id.
-    pub fn label(&self, member: NodeId) -> String {
-        label(&self.members, member.into())
     }
 
     /// Returns the time in which a request is answered at the latest: as long as in etcd.
@@ -190,6 +184,16 @@ fn member_name(given: &Flags) -> Result<String, ConfigError> {
         return Err(invalid(given, "name", "a name is not empty and has no control characters"));
     }
     Ok(name.to_owned())
+}
+
+fn request_bytes_max(given: &Flags, warnings: &mut Vec<String>) -> Result<usize, ConfigError> {
+    let bytes = number(given, "max-request-bytes", 0, u64::MAX)?;
+    if bytes > REQUEST_BYTES_MAX {
+        warnings.push(format!(
+            "--max-request-bytes counts as {REQUEST_BYTES_MAX}: members take no larger requests"
+        ));
+    }
+    Ok(bytes.min(REQUEST_BYTES_MAX) as usize)
 }
 
 fn quota(given: &Flags) -> Result<i64, ConfigError> {
@@ -253,12 +257,9 @@ fn advertise_client_urls(given: &Flags) -> Result<Vec<Url>, ConfigError> {
     urls(given, "advertise-client-urls")
 }
 
-fn cluster_state(given: &Flags) -> Result<bool, ConfigError> {
-    match given.value("initial-cluster-state") {
-        "new" => Ok(false),
-        "existing" => Ok(true),
-        _ => Err(invalid(given, "initial-cluster-state", "expected new or existing")),
-    }
+fn learners_max(given: &Flags) -> u32 {
+    let max = go_values::parse_integer(given.value("max-learners")).unwrap_or_default();
+    max.clamp(0, i64::from(u32::MAX)) as u32
 }
 
 fn log_config(given: &Flags) -> Result<LogConfig, ConfigError> {
@@ -318,9 +319,9 @@ mod tests {
     fn defaults_are_a_cluster_of_one() {
         let config = config(&[]).unwrap();
         assert_eq!(config.data_dir, PathBuf::from("default.raft-kv"));
-        assert_eq!(config.members.len(), 1);
-        assert_eq!(config.member_id.to_string(), "8e9e05c52164694d", "what etcd has by default");
-        assert_eq!(config.cluster_id.to_string(), "cdf818194e3a8c32", "what etcd has by default");
+        assert_eq!(config.cluster.first.len(), 1);
+        assert_eq!(config.cluster.own.to_string(), "8e9e05c52164694d", "what etcd has by default");
+        assert_eq!(config.cluster.id.to_string(), "cdf818194e3a8c32", "what etcd has by default");
         assert_eq!(config.request_timeout(), Duration::from_secs(7));
         assert_eq!(config.keepalive_interval, Duration::from_secs(7200));
         assert_eq!(config.quota_bytes, 2 << 30);
@@ -345,8 +346,8 @@ mod tests {
             "--initial-advertise-peer-urls=http://127.0.0.1:2",
         ])
         .unwrap();
-        assert_eq!(config.members.len(), 3);
-        assert_eq!(config.members[&config.member_id].name, "b");
+        assert_eq!(config.cluster.first.len(), 3);
+        assert_eq!(config.cluster.known.get(config.cluster.own.into()).unwrap().name, "b");
     }
 
     #[test]
@@ -357,7 +358,7 @@ mod tests {
             "--initial-advertise-peer-urls=http://127.0.0.1:3,http://127.0.0.1:1",
         ])
         .unwrap();
-        assert_eq!(config.members.len(), 2);
+        assert_eq!(config.cluster.first.len(), 2);
     }
 
     #[test]

@@ -193,7 +193,7 @@ fn host_and_port(text: &str) -> Option<(String, u16)> {
         return address.parse::<Ipv6Addr>().is_ok().then_some((inner, port));
     }
     let is_name = !host.is_empty()
-        && !host.contains(|c: char| c == ':' || c.is_whitespace() || c.is_control());
+        && !host.contains(|c: char| c == ':' || c == ',' || c.is_whitespace() || c.is_control());
     is_name.then(|| (host.to_owned(), port))
 }
 

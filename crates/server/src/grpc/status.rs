@@ -1,6 +1,6 @@
 //! Errors of calls: the codes and texts that etcd's clients compare.
 
-use replica::Reply;
+use replica::{MEMBERS_MAX, MemberRefusal, Reply};
 use store::Refusal;
 use tonic::{Code, Status};
 
@@ -54,15 +54,42 @@ pub fn failed(reply: &Reply, kind: Access) -> Status {
         Reply::TransferRefused(_) => {
             Status::failed_precondition("etcdserver: bad leader transferee")
         }
+        Reply::MembersChanged(Err(refusal)) => members_refused(*refusal),
         Reply::Applied { .. }
         | Reply::AttributesSet
-        | Reply::MembersChanged(_)
+        | Reply::MembersChanged(Ok(()))
         | Reply::Readable
         | Reply::LeaseRenewed { .. }
         | Reply::LeaseTimeToLive { .. }
         | Reply::Transferred(_) => {
             Status::internal("an answer of another kind than what was asked")
         }
+    }
+}
+
+fn members_refused(refusal: MemberRefusal) -> Status {
+    let precondition = |text| Status::failed_precondition(format!("etcdserver: {text}"));
+    match refusal {
+        MemberRefusal::IdInUse => precondition("member ID already exist"),
+        MemberRefusal::UrlInUse => precondition("Peer URLs already exists"),
+        MemberRefusal::NotLearner => precondition("can only promote a learner member"),
+        MemberRefusal::Behind => {
+            precondition("can only promote a learner member which is in sync with leader")
+        }
+        MemberRefusal::TooManyLearners => precondition("too many learner members in cluster"),
+        MemberRefusal::NotFound => Status::not_found("etcdserver: member not found"),
+        MemberRefusal::NoQuorum => Status::unavailable("etcdserver: unhealthy cluster"),
+        MemberRefusal::NotEnoughStarted => {
+            Status::unknown("etcdserver: re-configuration failed due to not enough started members")
+        }
+        MemberRefusal::InProgress => busy(),
+        MemberRefusal::TooManyMembers => {
+            Status::failed_precondition(format!("a cluster has at most {MEMBERS_MAX} members"))
+        }
+        MemberRefusal::Alive => Status::failed_precondition(
+            "the member whose place this one would take is running: stop it, or join beside it, with \
+             --initial-advertise-peer-urls of its own and without --replace",
+        ),
     }
 }
 

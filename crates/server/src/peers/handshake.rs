@@ -1,6 +1,7 @@
 //! The handshake on a stream between members: who they are, and whether their logs belong together.
 
 use crate::config::Config;
+use crate::config::cluster::label;
 use crate::config::urls::Url;
 use crate::http2;
 use crate::limits::PEER_HANDSHAKE_TIMEOUT;
@@ -14,10 +15,11 @@ use http::Request;
 use proto::peer::Hello;
 use raft::{Incarnation, NodeId};
 use replica::{
-    FeatureLevel, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, ReadState, Received, encode_hello,
-    negotiate,
+    FeatureLevel, ForeignLog, NoPeer, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, ReadState, Received,
+    encode_hello, negotiate,
 };
 use std::sync::Arc;
+use tokio::sync::watch;
 use tonic::{Code, Status};
 
 /// The one call that members make.
@@ -49,15 +51,23 @@ impl PeerIdentity {
 pub struct Handshake {
     pub config: Arc<Config>,
     pub published: Arc<ArcSwap<ReadState>>,
+    /// Set when a peer says that this member was removed.
+    pub is_removed: watch::Sender<bool>,
 }
 
 impl Handshake {
+    /// Names a member as log lines do.
+    pub fn label(&self, member: NodeId) -> String {
+        label(&self.published.load().known_members, member)
+    }
+
     /// Encodes the handshake of this member to a peer.
     pub fn hello(&self, to: NodeId) -> Bytes {
-        let logs = Arc::clone(&self.published.load().logs);
+        let published = self.published.load();
+        let logs = &published.logs;
         encode_hello(Hello {
-            cluster_id: self.config.cluster_id.0,
-            from: self.config.member_id.0,
+            cluster_id: self.config.cluster.id.0,
+            from: self.config.cluster.own.0,
             to: to.0,
             protocol_version: PROTOCOL_VERSION,
             incarnation_start: logs.own.start,
@@ -65,11 +75,12 @@ impl Handshake {
             history: logs.history,
             protocol_version_min: PROTOCOL_VERSION_MIN,
             feature_level: FeatureLevel::LATEST.0,
+            members_version: published.known_members.version,
         })
     }
 
     /// Reads the handshake of a peer that dialled.
-    pub async fn receive(&self, frames: &mut Frames) -> Result<PeerIdentity, Status> {
+    pub(super) async fn receive(&self, frames: &mut Frames) -> Result<PeerIdentity, Status> {
         let first = within(PEER_HANDSHAKE_TIMEOUT, frames.next_complete()).await;
         let Ok(Some(Received::Hello(hello))) = first else {
             return Err(Status::invalid_argument(
@@ -79,7 +90,7 @@ impl Handshake {
         if let Err(why) = self.validate(&hello) {
             warn_rate_limited(format!(
                 "refused a stream from {}: {why}",
-                self.config.label(NodeId(hello.from))
+                self.label(NodeId(hello.from))
             ));
             return Err(Status::failed_precondition(why));
         }
@@ -87,7 +98,7 @@ impl Handshake {
     }
 
     /// Opens a stream to a peer that was dialled, and exchanges handshakes.
-    pub async fn exchange(
+    pub(super) async fn exchange(
         &self,
         peer: NodeId,
         url: &Url,
@@ -104,6 +115,9 @@ impl Handshake {
         let response = response.await.map_err(root_cause)?;
         match Status::from_header_map(response.headers()) {
             Some(status) if status.code() != Code::Ok => {
+                if status.message() == was_removed(self.config.cluster.own.0) {
+                    self.is_removed.send_replace(true);
+                }
                 return Err(format!("refused: {}", status.message()));
             }
             _ => {}
@@ -115,7 +129,7 @@ impl Handshake {
         if hello.from != peer.0 {
             return Err(format!(
                 "another member answers there: {}",
-                self.config.label(NodeId(hello.from))
+                self.label(NodeId(hello.from))
             ));
         }
         self.validate(&hello)?;
@@ -125,27 +139,38 @@ impl Handshake {
     /// Checks that a handshake comes from a peer, and is meant for this member.
     fn validate(&self, hello: &Hello) -> Result<(), String> {
         let Hello { cluster_id, from, to, history, .. } = *hello;
-        let cluster = self.config.cluster_id;
+        let cluster = self.config.cluster.id;
         if cluster_id != cluster.0 {
             return Err(format!(
                 "the stream is for cluster {cluster_id:x}, and member {:x} is of cluster {}; \
                  compare --initial-cluster and --initial-cluster-token",
-                self.config.member_id.0, cluster
+                self.config.cluster.own.0, cluster
             ));
         }
-        if to != self.config.member_id.0 {
+        let published = self.published.load();
+        let PeerIdentity { id, incarnation, .. } = PeerIdentity::of(hello);
+        let is_member = published.known_members.check_peer(id, hello.members_version);
+        let has_log = published.logs.check(id, incarnation, history);
+        // Whomever it has meant: another member may have taken that place since. But it must not end by the word of a
+        // member of another history.
+        if is_member == Err(NoPeer::Gone) && has_log != Err(ForeignLog::OtherHistory(id)) {
+            return Err(was_removed(from));
+        }
+        if to != self.config.cluster.own.0 {
             return Err(format!(
                 "the stream is for member {to:x}, and this is {:x}",
-                self.config.member_id.0
+                self.config.cluster.own.0
             ));
         }
-        let members = Arc::clone(&self.published.load().members);
-        if from == to || !members.iter().any(|member| member.id.0 == from) {
+        if from == to || is_member == Err(NoPeer::Unknown) {
             return Err(format!("{from:x} is no member of cluster {cluster}"));
         }
         negotiate(hello)?;
-        let PeerIdentity { id, incarnation, .. } = PeerIdentity::of(hello);
-        let logs = Arc::clone(&self.published.load().logs);
-        logs.check(id, incarnation, history).map_err(|foreign| foreign.to_string())
+        has_log.map_err(|foreign| foreign.to_string())
     }
+}
+
+/// Returns the refusal of a member that is gone. The text is part of the protocol: that member ends when it reads it.
+fn was_removed(member: u64) -> String {
+    format!("member {member:x} was removed from the cluster")
 }

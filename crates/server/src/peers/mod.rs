@@ -8,12 +8,15 @@
 //! it: a stream takes its next frame only when the one before has left for the socket, and the kernel keeps
 //! little that it has not sent.
 
+pub mod calls;
 mod connection;
+pub mod founding;
 mod frames;
 mod handshake;
 mod incoming;
 mod outgoing;
 mod transport;
 
+pub use handshake::Handshake;
 pub use outgoing::Outgoing;
-pub use transport::Transport;
+pub use transport::{OtherCalls, Transport};

@@ -2,6 +2,7 @@
 //! [`PeerQueue`] decides what leaves when, and what is dropped.
 
 use crate::limits::STREAM_SETTLING_TIME;
+use arc_swap::ArcSwap;
 use bytes::Bytes;
 use prost::Message;
 use raft::NodeId;
@@ -15,7 +16,8 @@ use tokio::sync::Notify;
 /// The queues to all peers.
 pub struct Outgoing {
     own: NodeId,
-    peers: BTreeMap<NodeId, Peer>,
+    /// Changed by the node's thread alone.
+    peers: ArcSwap<BTreeMap<NodeId, Arc<Peer>>>,
 }
 
 /// The end that opened a stream.
@@ -27,6 +29,7 @@ pub(super) enum Origin {
     Accepted,
 }
 
+#[derive(Default)]
 struct Peer {
     /// Taken for a few moves of memory, by the node's thread, and by the main thread when it counts;
     /// nobody waits while holding it.
@@ -48,11 +51,36 @@ struct State {
 }
 
 impl Outgoing {
-    /// Creates the queues from `own` to the other members.
-    pub fn new(own: NodeId, members: impl IntoIterator<Item = NodeId>) -> Outgoing {
-        let peers = members.into_iter().filter(|id| *id != own);
-        let peer = || Peer { state: Mutex::default(), closed: Notify::new() };
-        Outgoing { own, peers: peers.map(|id| (id, peer())).collect() }
+    /// Creates the queues of `own`, to nobody yet.
+    pub fn new(own: NodeId) -> Outgoing {
+        Outgoing { own, peers: ArcSwap::default() }
+    }
+
+    /// Makes a queue to a peer, unless there is one.
+    pub(super) fn add(&self, peer: NodeId) {
+        let mut peers = BTreeMap::clone(&self.peers.load());
+        peers.entry(peer).or_default();
+        self.peers.store(Arc::new(peers));
+    }
+
+    /// Ends the stream to a peer that will never be connected again, and drops its queue.
+    pub(super) fn remove(&self, peer: NodeId) {
+        if let Some(number) = self.stream_of(peer) {
+            self.close(peer, number);
+        }
+        let mut peers = BTreeMap::clone(&self.peers.load());
+        peers.remove(&peer);
+        self.peers.store(Arc::new(peers));
+    }
+
+    /// Returns the peers that have a queue.
+    pub(super) fn peers(&self) -> Vec<NodeId> {
+        self.peers.load().keys().copied().collect()
+    }
+
+    /// Returns the queue to a peer; one without a stream if there is none.
+    fn peer(&self, id: NodeId) -> Arc<Peer> {
+        self.peers.load().get(&id).cloned().unwrap_or_default()
     }
 
     /// Queues a message for a peer. It leaves after the next [`Outgoing::flush`] at the latest.
@@ -60,20 +88,19 @@ impl Outgoing {
     /// Without a stream, or with a full queue, the message is dropped. If it asked the peer to
     /// propose something, the peer's refusal is returned in its place: it was not proposed.
     pub fn queue(&self, to: NodeId, message: PeerMessage) -> Option<PeerMessage> {
-        let Some(peer) = self.peers.get(&to) else { return message.refusal() };
+        let peers = self.peers.load();
+        let Some(peer) = peers.get(&to) else { return message.refusal() };
         peer.lock().queue.push(message)
     }
 
     /// Notes that the node has heard of one more stream to a peer.
     pub fn note_connected(&self, peer: NodeId) {
-        if let Some(peer) = self.peers.get(&peer) {
-            peer.lock().queue.heard();
-        }
+        self.peer(peer).lock().queue.heard();
     }
 
     /// Wakes the streams that have something to send.
     pub fn flush(&self) {
-        for peer in self.peers.values() {
+        for peer in self.peers.load().values() {
             let waker = {
                 let State { queue, wakers, .. } = &mut *peer.lock();
                 let number = queue.stream().filter(|number| queue.is_ready(*number));
@@ -87,23 +114,22 @@ impl Outgoing {
 
     /// Returns the peers without a stream.
     pub fn unconnected(&self) -> Vec<NodeId> {
-        let peers = self.peers.iter().filter(|(_, peer)| peer.lock().queue.stream().is_none());
-        peers.map(|(id, _)| *id).collect()
+        self.peers().into_iter().filter(|peer| self.stream_of(*peer).is_none()).collect()
     }
 
     /// Counts the peers with a stream.
     pub fn connected(&self) -> usize {
-        self.peers.values().filter(|peer| peer.lock().queue.stream().is_some()).count()
+        self.peers.load().values().filter(|peer| peer.lock().queue.stream().is_some()).count()
     }
 
     /// Returns the number of the stream in use to a peer.
     pub(super) fn stream_of(&self, peer: NodeId) -> Option<u64> {
-        self.peers[&peer].lock().queue.stream()
+        self.peer(peer).lock().queue.stream()
     }
 
     /// Waits until the peer has no stream. Only one task may wait for each peer.
     pub(super) async fn disconnected(&self, peer: NodeId) {
-        let peer = &self.peers[&peer];
+        let peer = self.peer(peer);
         while peer.lock().queue.stream().is_some() {
             peer.closed.notified().await;
         }
@@ -115,8 +141,9 @@ impl Outgoing {
     /// stream that came meanwhile. Only when both took their own stream into use before they saw the other
     /// must one give way. Both know which: that of the member with the smaller id.
     pub(super) fn open(&self, peer: NodeId, origin: Origin, now: Instant) -> Option<u64> {
+        let queue = self.peers.load().get(&peer).cloned()?;
         let (number, wakers) = {
-            let state = &mut *self.peers[&peer].lock();
+            let state = &mut *queue.lock();
             if state.queue.stream().is_some() {
                 let is_new = |since| now.duration_since(since) < STREAM_SETTLING_TIME;
                 let keeps_own = matches!(state.opened, Some((Origin::Dialled, since))
@@ -137,7 +164,7 @@ impl Outgoing {
 
     /// Closes a stream. Returns false if it is not the one in use.
     pub(super) fn close(&self, peer: NodeId, number: u64) -> bool {
-        let peer = &self.peers[&peer];
+        let peer = self.peer(peer);
         let (is_closed, wakers) = {
             let State { queue, wakers, .. } = &mut *peer.lock();
             (queue.close(number), std::mem::take(wakers))
@@ -158,20 +185,19 @@ impl Peer {
 
 /// Takes the messages that one stream sends after its handshake.
 pub(super) struct StreamSender {
-    outgoing: Arc<Outgoing>,
-    to: NodeId,
+    to: Arc<Peer>,
     number: u64,
 }
 
 impl StreamSender {
     /// Creates the sender for stream `number` to a peer.
-    pub(super) fn new(outgoing: Arc<Outgoing>, to: NodeId, number: u64) -> StreamSender {
-        StreamSender { outgoing, to, number }
+    pub(super) fn new(outgoing: &Outgoing, to: NodeId, number: u64) -> StreamSender {
+        StreamSender { to: outgoing.peer(to), number }
     }
 
     /// Ready when there is something to send, or never will be.
     pub(super) fn poll_ready(&self, context: &mut Context<'_>) -> Poll<()> {
-        let State { queue, wakers, .. } = &mut *self.outgoing.peers[&self.to].lock();
+        let State { queue, wakers, .. } = &mut *self.to.lock();
         if queue.is_ready(self.number) {
             return Poll::Ready(());
         }
@@ -182,13 +208,13 @@ impl StreamSender {
     /// Takes the next frame.
     pub(super) fn next_frame(&self) -> NextFrame {
         let encode = |message: PeerMessage| Bytes::from(message.encode().encode_to_vec());
-        self.outgoing.peers[&self.to].lock().queue.next_frame(self.number, encode)
+        self.to.lock().queue.next_frame(self.number, encode)
     }
 }
 
 impl Drop for StreamSender {
     fn drop(&mut self) {
-        self.outgoing.peers[&self.to].lock().wakers.remove(&self.number);
+        self.to.lock().wakers.remove(&self.number);
     }
 }
 
@@ -200,8 +226,10 @@ mod tests {
     const LARGER: NodeId = NodeId(2);
 
     fn both() -> (Outgoing, Outgoing, Instant) {
-        let of = |own| Outgoing::new(own, [SMALLER, LARGER]);
-        (of(SMALLER), of(LARGER), Instant::now())
+        let (smaller, larger) = (Outgoing::new(SMALLER), Outgoing::new(LARGER));
+        smaller.add(LARGER);
+        larger.add(SMALLER);
+        (smaller, larger, Instant::now())
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Streams to the peers: dials and accepts them, and moves messages between them and the node.
 
 use crate::config::Config;
+use crate::config::cluster::peer_urls;
 use crate::config::urls::Url;
 use crate::connections::accept::{self, LimitedListener};
 use crate::connections::resolver;
@@ -8,8 +9,8 @@ use crate::connections::socket::Socket;
 use crate::grpc;
 use crate::http2::{self};
 use crate::limits::{
-    DIAL_BACKOFF_MAX, DIAL_BACKOFF_MIN, PEER_CONNECT_TIMEOUT, PEER_HANDSHAKE_TIMEOUT,
-    SECOND_DIALLER_DELAY,
+    DIAL_BACKOFF_MAX, DIAL_BACKOFF_MIN, DRAIN_TIMEOUT, JOIN_TIMEOUT, PEER_CONNECT_TIMEOUT,
+    PEER_HANDSHAKE_TIMEOUT, PEERS_MAX, SECOND_DIALLER_DELAY,
 };
 use crate::peers::connection::{self, CLOSED, SILENT, keep_alive, root_cause, within};
 use crate::peers::frames::Frames;
@@ -18,7 +19,6 @@ use crate::peers::incoming::{InboundMessages, NodeGone};
 use crate::peers::outgoing::{Origin, Outgoing, StreamSender};
 use crate::process::warnings::warn_rate_limited;
 use crate::threads::inbox::NodeInbox;
-use arc_swap::ArcSwap;
 use bytes::Bytes;
 use futures_util::TryFutureExt;
 use h2::server::SendResponse;
@@ -26,9 +26,10 @@ use h2::{RecvStream, SendStream};
 use http::Request;
 use raft::NodeId;
 use replica::{
-    Input, NextFrame, NodeEvent, PeerMessage, ReadState, Received, Unreadable, WRITE_BYTES_MAX,
+    Input, Members, NextFrame, NodeEvent, PeerMessage, Received, Unreadable, WRITE_BYTES_MAX,
     encode_batch, encode_part_head,
 };
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::net::SocketAddr;
@@ -38,8 +39,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 use std::time::Instant;
 use tokio::net::TcpStream;
-use tonic::Status;
+use tokio::sync::watch;
 use tracing::{debug, info, warn};
+
+/// The call by which a member joins. It may take as long as an election and a change of members.
+const JOIN: &str = "/raftkv.members.v1.Members/Join";
+
+/// Serves the calls on the peer port that open no stream between members.
+pub type OtherCalls = Box<dyn Fn(Request<RecvStream>, SendResponse<Bytes>) + Send + Sync>;
 
 /// The transport of one member. It lives on the node's thread.
 #[derive(Clone)]
@@ -53,34 +60,44 @@ struct Inner {
     outgoing: Arc<Outgoing>,
     inbox: NodeInbox,
     handshake: Handshake,
+    other_calls: OtherCalls,
 }
 
 impl Transport {
     /// Creates the transport of a member. Nothing is connected yet.
     pub fn new(
-        config: &Arc<Config>,
+        handshake: Handshake,
         outgoing: Arc<Outgoing>,
         inbox: NodeInbox,
-        published: Arc<ArcSwap<ReadState>>,
+        other_calls: OtherCalls,
     ) -> Transport {
-        let inner = Inner {
-            config: Arc::clone(config),
-            own: config.member_id.into(),
-            outgoing,
-            inbox,
-            handshake: Handshake { config: Arc::clone(config), published },
-        };
-        Transport { inner: Arc::new(inner) }
+        let config = Arc::clone(&handshake.config);
+        let own = config.cluster.own.into();
+        Transport {
+            inner: Arc::new(Inner { config, own, outgoing, inbox, handshake, other_calls }),
+        }
     }
 
-    /// Starts to dial each peer whenever there is no stream to it.
-    pub fn dial(&self) {
-        let members = Arc::clone(&self.inner.handshake.published.load().members);
-        for member in members.iter().filter(|member| member.id != self.inner.own) {
-            let known = member.peer_urls.iter().filter_map(|url| Url::parse(url).ok());
-            let moved = self.inner.config.moved.get(&member.id.into()).into_iter().flatten();
-            let urls = known.chain(moved.cloned()).collect();
-            tokio::spawn(Arc::clone(&self.inner).keep_dialling(member.id, urls));
+    /// Follows the list of members: dials each whenever there is no stream to it, until it is gone.
+    pub async fn follow(self, mut list: watch::Receiver<Members>) {
+        let mut dialled = BTreeSet::from([self.inner.own]);
+        loop {
+            let members = list.borrow_and_update().clone();
+            for member in members.present().filter(|member| dialled.insert(member.id)) {
+                self.inner.outgoing.add(member.id);
+                tokio::spawn(Arc::clone(&self.inner).keep_dialling(member.id));
+            }
+            for peer in self.inner.outgoing.peers().into_iter().filter(|id| members.is_gone(*id)) {
+                let outgoing = Arc::clone(&self.inner.outgoing);
+                tokio::spawn(async move {
+                    // It has yet to hear that it is gone, and what became of its clients' last writes.
+                    tokio::time::sleep(DRAIN_TIMEOUT).await;
+                    outgoing.remove(peer);
+                });
+            }
+            if list.changed().await.is_err() {
+                return;
+            }
         }
     }
 
@@ -104,6 +121,7 @@ impl Inner {
         let mut connection = connection::accept(socket).await?;
         let mut keep_alive = keep_alive(connection.ping_pong());
         let is_peer = Arc::new(AtomicBool::new(false));
+        let began = tokio::time::Instant::now();
         // Time for the connection's handshake, then for that of its stream: a stranger holds it no longer.
         let mut handshake_deadline = pin!(tokio::time::sleep(2 * PEER_HANDSHAKE_TIMEOUT));
         loop {
@@ -122,25 +140,26 @@ impl Inner {
                 Some(call) => call.map_err(root_cause)?,
                 None => return Err(CLOSED.to_owned()),
             };
-            tokio::spawn(Arc::clone(&self).answer(request, respond, Arc::clone(&is_peer)));
+            if request.uri().path() == CONNECT {
+                tokio::spawn(Arc::clone(&self).answer(request, respond, Arc::clone(&is_peer)));
+            } else {
+                if request.uri().path() == JOIN {
+                    handshake_deadline.as_mut().reset(began + JOIN_TIMEOUT);
+                }
+                (self.other_calls)(request, respond);
+            }
         }
     }
 
-    /// Serves one call on the peer port: refuses it, or uses it as a stream until it ends.
+    /// Serves a stream that a peer opens: refuses it, or uses it until it ends.
     async fn answer(
         self: Arc<Self>,
         request: Request<RecvStream>,
         mut respond: SendResponse<Bytes>,
         is_peer: Arc<AtomicBool>,
     ) {
-        let is_ours = request.uri().path() == CONNECT;
         let mut frames = Frames::new(request.into_body());
-        let peer = if is_ours {
-            self.handshake.receive(&mut frames).await
-        } else {
-            Err(Status::unimplemented("members make no such call"))
-        };
-        let peer = match peer {
+        let peer = match self.handshake.receive(&mut frames).await {
             Ok(peer) => peer,
             Err(status) => return grpc::refuse(&mut respond, &status),
         };
@@ -161,7 +180,7 @@ impl Inner {
     /// Sends queued messages until another stream is used instead. If this one breaks, the reading side
     /// notices and ends both.
     async fn send(&self, to: NodeId, number: u64, out: &mut SendStream<Bytes>) {
-        let sending = StreamSender::new(Arc::clone(&self.outgoing), to, number);
+        let sending = StreamSender::new(&self.outgoing, to, number);
         loop {
             poll_fn(|context| sending.poll_ready(context)).await;
             // The next frame is chosen when it can leave, not before: until then something more urgent may
@@ -189,9 +208,13 @@ impl Inner {
     /// Takes a stream into use and returns its number; `None` if another one is preferred.
     fn established(&self, peer: PeerIdentity, origin: Origin) -> Option<u64> {
         let PeerIdentity { id: peer, feature_level, .. } = peer;
+        // It may have joined while this member was away.
+        if self.outgoing.peers().len() < PEERS_MAX && !self.is_gone(peer) {
+            self.outgoing.add(peer);
+        }
         let number = self.outgoing.open(peer, origin, Instant::now())?;
         info!(
-            peer = self.config.label(peer),
+            peer = self.handshake.label(peer),
             dialled = origin == Origin::Dialled,
             "connected to a peer"
         );
@@ -211,7 +234,7 @@ impl Inner {
         if !is_confirmed && self.outgoing.stream_of(from).is_none() {
             warn_rate_limited(format!(
                 "peer {} opened a stream and closed it during the handshake; its log says why",
-                self.config.label(from)
+                self.handshake.label(from)
             ));
         }
         is_confirmed
@@ -241,7 +264,7 @@ impl Inner {
                     let unreadable = Unreadable::Message { kind };
                     warn_rate_limited(format!(
                         "peer {} sent {unreadable}",
-                        self.config.label(from)
+                        self.handshake.label(from)
                     ));
                     Ok(())
                 }
@@ -261,14 +284,27 @@ impl Inner {
         if !self.outgoing.close(peer, number) {
             return;
         }
-        warn!(peer = self.config.label(peer), why, "lost the connection to a peer");
+        if !self.is_gone(peer) {
+            warn!(peer = self.handshake.label(peer), why, "lost the connection to a peer");
+        }
         let _ = self.inbox.send(NodeEvent::Inputs(vec![Input::Disconnected(peer)]).into());
     }
 
-    async fn keep_dialling(self: Arc<Self>, peer: NodeId, urls: Vec<Url>) {
+    fn is_gone(&self, peer: NodeId) -> bool {
+        self.handshake.published.load().known_members.is_gone(peer)
+    }
+
+    /// Returns the URLs that a peer has now; `None` if it is no member any more.
+    fn urls_of(&self, peer: NodeId) -> Option<Vec<Url>> {
+        let mut urls = peer_urls(self.handshake.published.load().known_members.get(peer)?);
+        urls.extend(self.config.moved.get(&peer.into()).into_iter().flatten().cloned());
+        Some(urls)
+    }
+
+    async fn keep_dialling(self: Arc<Self>, peer: NodeId) {
         let mut backoff = DIAL_BACKOFF_MIN;
-        let mut routes: Vec<Route> = urls.into_iter().map(Route::new).collect();
-        for at in (0..routes.len()).cycle() {
+        let mut routes: BTreeMap<Url, Route> = BTreeMap::new();
+        for attempt in 0.. {
             self.outgoing.disconnected(peer).await;
             if self.own < peer {
                 tokio::time::sleep(SECOND_DIALLER_DELAY).await;
@@ -276,7 +312,10 @@ impl Inner {
                     continue;
                 }
             }
-            let route = &mut routes[at];
+            let Some(urls) = self.urls_of(peer).filter(|urls| !urls.is_empty()) else { return };
+            routes.retain(|url, _| urls.contains(url));
+            let url = urls[attempt % urls.len()].clone();
+            let route = routes.entry(url.clone()).or_insert_with(|| Route::new(url));
             let began = Instant::now();
             match self.try_route(peer, route).await {
                 Ok(()) => {
@@ -288,7 +327,7 @@ impl Inner {
                     }
                 }
                 Err(why) => {
-                    let (peer, url) = (self.config.label(peer), &route.url);
+                    let (peer, url) = (self.handshake.label(peer), &route.url);
                     warn_rate_limited(format!("cannot reach peer {peer} at {url}: {why}"));
                     backoff = (backoff * 2).min(DIAL_BACKOFF_MAX);
                 }
@@ -355,7 +394,7 @@ impl Inner {
             Err(unreadable) => Some(unreadable.clone()),
         };
         if let Some(unreadable) = unreadable {
-            warn_rate_limited(format!("peer {} sent {unreadable}", self.config.label(from)));
+            warn_rate_limited(format!("peer {} sent {unreadable}", self.handshake.label(from)));
         }
         read.ok()
     }

@@ -1,18 +1,19 @@
 //! A member's data directory, apart from its log: what it holds, and the members of the cluster.
 //!
 //! Flags name the members of the cluster at the first start, and the file `MEMBERS` at each later one: flags
-//! may change, but not the members to whom this one has made promises.
+//! may change, but not the members to whom this one has made promises. It has the first members and, once they have
+//! changed, the newest list that is known: a member whose log is empty or damaged finds its peers by that.
 
-use crate::config::cluster::{Cluster, InitialMember};
+use crate::config::cluster::{Cluster, peer_urls, voter};
 use crate::config::identity::{Id, hex_digest};
 use crate::config::urls::Url;
-use std::collections::BTreeMap;
-use std::fmt::Write as _;
+use replica::{Member, Members};
+use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
-use wal::{FileDisk, Wal};
+use wal::{FileDisk, Identity, Wal};
 
 /// The file that lists the members.
 const MEMBERS: &str = "MEMBERS";
@@ -63,6 +64,15 @@ pub fn inspect(path: &Path) -> io::Result<Contents> {
     Ok(Contents::Nothing)
 }
 
+/// Reads whose log the directory has.
+///
+/// # Errors
+/// When that cannot be read.
+pub fn owner(path: &Path) -> io::Result<Identity> {
+    let log = wal::examine(&FileDisk::open_read_only(path)?).map_err(io::Error::other)?;
+    Ok(log.identity)
+}
+
 /// Reads the members of the cluster; `None` if the directory has no list.
 ///
 /// # Errors
@@ -77,15 +87,19 @@ pub fn read_members(path: &Path) -> io::Result<Option<Cluster>> {
     }
 }
 
-/// Writes the members of the cluster, durably: a crash leaves the whole new file or the old one.
+/// Writes the members of the cluster, durably, unless they are there: a crash leaves the whole new file or the old one.
 ///
 /// # Errors
 /// The system's error.
 pub fn write_members(path: &Path, cluster: &Cluster) -> io::Result<()> {
+    let text = encode(cluster);
+    if fs::read_to_string(path.join(MEMBERS)).is_ok_and(|kept| kept == text) {
+        return Ok(());
+    }
     let unfinished = path.join(UNFINISHED);
     let mut options = OpenOptions::new();
     let mut file = options.create(true).write(true).truncate(true).mode(0o600).open(&unfinished)?;
-    file.write_all(encode(cluster).as_bytes())?;
+    file.write_all(text.as_bytes())?;
     file.sync_all()?;
     fs::rename(&unfinished, path.join(MEMBERS))?;
     File::open(path)?.sync_all()
@@ -93,10 +107,19 @@ pub fn write_members(path: &Path, cluster: &Cluster) -> io::Result<()> {
 
 fn encode(cluster: &Cluster) -> String {
     let mut text = format!("{TITLE}\ncluster {}\nmember {}\n", cluster.id, cluster.own);
-    for (id, member) in &cluster.members {
-        let urls: Vec<String> = member.peer_urls.iter().map(Url::to_string).collect();
-        // Writing to a String does not fail.
-        let _ = writeln!(text, "{id} {} {}", urls.join(","), member.name);
+    let line = |role: &str, member: &Member| {
+        let urls: Vec<String> = peer_urls(member).iter().map(Url::to_string).collect();
+        let name = member.name.replace(char::is_control, " ");
+        format!("{role}{} {} {name}\n", Id::from(member.id), urls.join(","))
+    };
+    text.extend(cluster.first.iter().map(|member| line("", member)));
+    let Members { version, all, leaving, removed } = &cluster.known;
+    if *version > 0 {
+        text += &format!("version {version}\n");
+        let role = |member: &Member| if member.is_learner { "learner " } else { "voter " };
+        text.extend(all.iter().map(|member| line(role(member), member)));
+        text.extend(leaving.iter().map(|member| line("leaving ", member)));
+        text.extend(removed.iter().map(|id| format!("removed {}\n", Id::from(*id))));
     }
     let digest = hex_digest(text.as_bytes());
     text + &format!("sha1 {digest}\n")
@@ -115,11 +138,26 @@ fn decode(text: &str) -> Option<Cluster> {
     let member = |line: &str| {
         let mut words = line.splitn(3, ' ');
         let (member, urls, name) = (id(words.next()?)?, words.next()?, words.next()?);
-        let peer_urls = Url::parse_list(urls).ok()?;
-        Some((member, InitialMember { name: name.to_owned(), peer_urls }))
+        Some(voter(member, name, &Url::parse_list(urls).ok()?))
     };
-    let members = lines.map(member).collect::<Option<BTreeMap<_, _>>>()?;
-    members.contains_key(&own).then_some(Cluster { id: cluster, own, members })
+    let (mut first, mut all, mut leaving) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut version, mut removed) = (0, BTreeSet::new());
+    for line in lines {
+        match line.split_once(' ')? {
+            ("version", number) => version = number.parse().ok()?,
+            ("voter", rest) => all.push(member(rest)?),
+            ("learner", rest) => all.push(Member { is_learner: true, ..member(rest)? }),
+            ("leaving", rest) => leaving.push(member(rest)?),
+            ("removed", rest) => _ = removed.insert(id(rest)?.into()),
+            _ => first.push(member(line)?),
+        }
+    }
+    let mut cluster = Cluster::new(cluster, own, first);
+    if version > 0 {
+        cluster.known =
+            Members { version, all: all.into(), leaving: leaving.into(), removed: removed.into() };
+    }
+    cluster.is_valid().then_some(cluster)
 }
 
 #[cfg(test)]
@@ -127,15 +165,16 @@ mod tests {
     use super::*;
 
     fn cluster() -> Cluster {
-        let member = |name: &str, urls| InitialMember {
-            name: name.to_owned(),
-            peer_urls: Url::parse_list(urls).unwrap(),
+        let member = |id, name, urls| voter(Id(id), name, &Url::parse_list(urls).unwrap());
+        let own = member(0xa, "a b/c", "http://a:1,http://[::1]:2");
+        let other = member(u64::MAX, "sha1 ", "http://b:1");
+        let known = Members {
+            version: 2,
+            all: [own.clone(), Member { is_learner: true, ..member(0xb, "", "http://c:1") }].into(),
+            leaving: [other.clone()].into(),
+            removed: BTreeSet::from([other.id]).into(),
         };
-        let members = BTreeMap::from([
-            (Id(0xa), member("a b/c", "http://a:1,http://[::1]:2")),
-            (Id(u64::MAX), member("sha1 ", "http://b:1")),
-        ]);
-        Cluster { id: Id(7), own: Id(0xa), members }
+        Cluster { id: Id(7), own: Id(0xa), first: vec![own, other], known }
     }
 
     #[test]

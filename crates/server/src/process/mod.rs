@@ -2,8 +2,11 @@
 
 pub mod data_dir;
 pub mod exit;
+mod join;
 mod log_queue;
 pub mod logging;
+mod members;
+pub mod new_cluster;
 pub mod open_files;
 pub mod run;
 pub mod running;

@@ -2,6 +2,7 @@
 
 use crate::API_VERSION;
 use crate::api::ApiService;
+use crate::config::cluster::label;
 use crate::config::identity::Id;
 use crate::config::urls::Url;
 use crate::connections::accept::LimitedListener;
@@ -16,7 +17,6 @@ use crate::threads::disk::{DiskHandle, Work};
 use crate::threads::inbox::{NodeInbox, NodeMessage};
 use crate::threads::pending_requests::{self, PendingHandle};
 use crate::threads::watching::{self, WatchingThreads};
-use raft::NodeId;
 use replica::{Input, Proposal, Reply};
 use std::io;
 use std::net::TcpListener;
@@ -47,11 +47,11 @@ pub struct Running {
 
 /// Returns the names of members that have never joined: their logs do not count yet.
 fn never_joined(member: &ApiService) -> Vec<String> {
-    let logs = Arc::clone(&member.published.load().logs);
-    let is_new =
-        |id: &Id| !logs.admitted.is_empty() && !logs.admitted.contains_key(&NodeId::from(*id));
-    let members = member.config.members.iter().filter(|(id, _)| is_new(id));
-    members.map(|(_, member)| member.name.clone()).collect()
+    let published = member.published.load();
+    let admitted = &published.logs.admitted;
+    let is_new = |id: &_| !admitted.is_empty() && !admitted.contains_key(id);
+    let voters = published.membership.voters().filter(is_new);
+    voters.filter_map(|id| Some(published.known_members.get(id)?.name.clone())).collect()
 }
 
 /// Logs which members have never joined, and when all have. A member that comes for the first time cannot
@@ -83,7 +83,7 @@ impl Running {
     pub(super) async fn join(&self, cancelled: impl Fn() -> bool) -> bool {
         let config = &self.service.config;
         let publish = proto::log::MemberAttributes {
-            member_id: config.member_id.0,
+            member_id: config.cluster.own.0,
             name: config.name.clone(),
             client_urls: config.advertise_client_urls.iter().map(Url::to_string).collect(),
         };
@@ -134,10 +134,11 @@ impl Running {
             info!(applied, last, "catches up with the log; clients are not served yet");
             return;
         }
-        let config = &self.service.config;
+        let members = &self.service.published.load().known_members;
         let missing: Vec<String> =
-            self.outgoing.unconnected().iter().map(|id| config.label(*id)).collect();
-        let (connected, peers) = (self.outgoing.connected(), config.members.len() - 1);
+            self.outgoing.unconnected().iter().map(|id| label(members, *id)).collect();
+        let connected = self.outgoing.connected();
+        let peers = connected + missing.len();
         warn!(
             connected,
             peers,
@@ -208,13 +209,21 @@ impl Running {
     }
 
     /// Returns this member's id.
-    pub fn id(&self) -> Id {
-        self.service.config.member_id
+    pub fn member_id(&self) -> Id {
+        self.service.config.cluster.own
     }
 
-    /// Serves until `end` is ready, then stops.
+    /// Serves until `end` is ready or this member was removed from its cluster, then stops.
     pub fn run_until(self, end: impl Future<Output = ()>) {
-        self.control.block_on(end);
+        let mut is_removed = self.service.is_removed.subscribe();
+        self.control.block_on(async {
+            tokio::select! {
+                () = end => {}
+                _ = is_removed.wait_for(|is_removed| *is_removed) => {
+                    info!("this member was removed from its cluster, and stops. Its data directory may be deleted");
+                }
+            }
+        });
         self.stop();
     }
 
@@ -246,6 +255,7 @@ impl Running {
             }
         };
         wait_for(&|| self.checkpoints.is_finished());
+        self.control.shutdown_timeout(deadline.saturating_duration_since(Instant::now()));
         // This one gives the directory free for another process.
         self.disk_work.send(Work::Stop);
         wait_for(&|| self.disk.is_finished());
@@ -257,7 +267,9 @@ impl Running {
     /// Hands leadership over, if this member leads and another can take it.
     async fn transfer_leadership(&self) {
         let status = self.service.published.load().status;
-        if status.leader != Some(status.id) || self.service.config.members.len() == 1 {
+        if status.leader != Some(status.id)
+            || self.service.published.load().membership.voters().eq([status.id])
+        {
             return;
         }
         let deadline = Instant::now() + 2 * self.service.config.election;

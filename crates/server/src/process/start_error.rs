@@ -1,6 +1,7 @@
 //! Reasons why a member does not start.
 
 use crate::config::ConfigError;
+use crate::config::identity::Id;
 use crate::process::data_dir::Contents;
 use crate::process::open_files::TooFewFiles;
 use replica::StorageError;
@@ -43,8 +44,16 @@ pub enum StartError {
         /// The damage.
         error: StorageError,
     },
-    /// `--initial-cluster-state existing` without data: joining is not served yet.
+    /// `--initial-cluster-state existing` without data, and without other members to ask.
     NothingThere(PathBuf),
+    /// The cluster does not take this member, or does not answer. The text says why.
+    Join(String),
+    /// There is no data, and the cluster that would be founded is there: this member of it has dialled.
+    Founded(Id),
+    /// The member of this data directory was removed from its cluster.
+    Removed(PathBuf),
+    /// A new cluster is to be made of one that works: this member of it has a leader.
+    HasQuorum(String),
     /// The data directory holds something else than a member's data.
     NotOurs {
         /// The directory's path.
@@ -79,9 +88,25 @@ impl fmt::Display for StartError {
             ),
             StartError::NothingThere(path) => write!(
                 f,
-                "--initial-cluster-state is existing, but there is no data in {}, and joining a \
-                 running cluster is not served yet: check --data-dir",
+                "--initial-cluster-state is existing, but there is no data in {}, and --initial-cluster has no \
+                 other member to ask: check these and --data-dir",
                 path.display()
+            ),
+            StartError::Join(why) => write!(f, "cannot join the cluster: {why}"),
+            StartError::Founded(peer) => write!(
+                f,
+                "this member has already been bootstrapped: member {peer} of its cluster runs, and its own data is not \
+                 here. Check --data-dir; if it is lost, start with --join"
+            ),
+            StartError::Removed(path) => write!(
+                f,
+                "this member was removed from its cluster. To come back as a new one, delete {} and start with --join",
+                path.display()
+            ),
+            StartError::HasQuorum(member) => write!(
+                f,
+                "the cluster has not lost its quorum: member {member} has a leader. Nothing was changed; start \
+                 without --force-new-cluster, or stop all other members first"
             ),
             StartError::NotOurs { path, found: Contents::Foreign(name) } => write!(
                 f,

@@ -1,9 +1,7 @@
 //! The start of a member: it binds its ports, opens its data, and starts its threads.
 
-use crate::api::{ApiService, LeaseIds};
-use crate::config::cluster::Cluster;
+use crate::api::{self, ApiService, LeaseIds};
 use crate::config::identity::Id;
-use crate::config::urls::Url;
 use crate::config::{Config, ConfigError};
 use crate::connections::accept::LimitedListener;
 use crate::connections::budget::SharedResources;
@@ -14,62 +12,67 @@ use crate::limits::{
     ADMITTED_BYTES_MAX, APPEND_BYTES_MAX, CHECKPOINT_BYTES, INFLIGHT_BYTES_MAX, OWN_NAMES_TIMEOUT,
     TAIL_BYTES_MAX, TICKS_PER_HEARTBEAT,
 };
-use crate::peers::{Outgoing, Transport};
+use crate::peers::{Handshake, Outgoing, Transport, founding};
 use crate::process::data_dir::{self, Contents};
 use crate::process::exit::{fatal, start_again};
+use crate::process::new_cluster::force_new_cluster;
 use crate::process::open_files::{ConnectionKind, FileBudget};
 use crate::process::running::Running;
 use crate::process::service_manager::Watchdog;
 use crate::process::start_error::StartError;
+use crate::process::{join, members};
+use crate::random::random_u64;
 use crate::threads::checkpoints::CheckpointThread;
 use crate::threads::disk;
-use crate::threads::inbox::NodeMessage;
+use crate::threads::inbox::{NodeInbox, NodeMessage};
 use crate::threads::node::{self, NodePorts};
 use crate::threads::pending_requests::{self, PendingHandle, ReplyRouter};
 use crate::threads::readers::Readers;
 use crate::threads::scrubbing;
 use crate::threads::watching::WatchingThreads;
 use arc_swap::ArcSwap;
-use raft::NodeId;
 use replica::{FeatureLevel, Replica, Scrubber, Started, Storage, StorageError};
 use std::io;
 use std::net::TcpListener;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::thread::JoinHandle;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::sync::watch;
 use tracing::{info, warn};
-use wal::{FileDisk, Identity};
+use wal::FileDisk;
 
 /// Starts a member. Returns once it serves clients; returns nothing if `cancelled` turns true before.
 ///
 /// # Errors
 /// The reason why it cannot start. Unless the data directory itself is at fault, nothing was changed.
-pub fn start(config: Config, cancelled: impl Fn() -> bool) -> Result<Option<Running>, StartError> {
-    let config = Arc::new(config);
+pub fn start(
+    mut config: Config,
+    cancelled: impl Fn() -> bool,
+) -> Result<Option<Running>, StartError> {
     let listeners = Listeners::bind(&config)?;
-    let files = FileBudget::new(config.network_threads, config.members.len())
+    let files = FileBudget::new(config.network_threads, config.cluster.known.all.len())
         .map_err(StartError::OpenFiles)?;
-    if !compare_urls(&config, &cancelled)? {
+    if !compare_urls(&config, &cancelled)?
+        || !find_cluster(&mut config, (&listeners.peers, &files), &cancelled)?
+    {
         return Ok(None);
     }
     let Started { storage, checkpoints, restored, .. } = open_data(&config)?;
     let control = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (stop, stopped) = watch::channel(false);
     let (inbox, messages) = unbounded_channel();
-    let (replies, mut handles) = ReplyRouter::new(config.network_threads + 1, &inbox);
+    let (replies, mut handles) = ReplyRouter::new(config.network_threads + 2, &inbox);
     let replica = Replica::new(replica_config(&config)?, restored);
-    let service = new_service(config, &replica, stopped.clone())?;
+    let service = new_service(Arc::new(config), &replica, stopped.clone())?;
     let watching = WatchingThreads::new(service.config.network_threads);
-    let members = Arc::clone(&service.published.load().members);
-    let ids = members.iter().map(|member| member.id);
-    let outgoing = Arc::new(Outgoing::new(service.config.member_id.into(), ids));
+    let outgoing = Arc::new(Outgoing::new(service.config.cluster.own.into()));
     let scrubber = Scrubber::new(&storage);
     let (disk_work, disk) = disk::start(storage, &inbox, disk_failed)?;
-    let (checkpoint_work, checkpoints) = CheckpointThread::start(checkpoints, &inbox)?;
+    let (checkpoint_work, checkpoints) =
+        CheckpointThread::start(checkpoints, &inbox, Arc::clone(&service.missing_bytes))?;
     let ports = NodePorts {
         published: Arc::clone(&service.published),
         watching: Arc::clone(&watching),
@@ -81,25 +84,41 @@ pub fn start(config: Config, cancelled: impl Fn() -> bool) -> Result<Option<Runn
         started: tokio::time::Instant::now(),
         longest_turn: Arc::clone(&service.longest_turn),
         watchdog: Watchdog::from_environment(),
-        config: Arc::clone(&service.config),
+        members: service.members.clone(),
     };
     scrubbing::start(scrubber, service.config.scrub_interval, inbox.clone())?;
-    let (peers, published) = (Arc::clone(&outgoing), Arc::clone(&service.published));
-    let transport = Transport::new(&service.config, peers, inbox.clone(), published);
-    let node = start_node(replica, messages, ports, transport, (listeners.peers, &files))?;
-    let control_handle = handles.pop().expect("one handle more than network threads");
+    let transport = new_transport(&service, &outgoing, &inbox);
+    let [node_handle, control_handle] =
+        [(); 2].map(|()| handles.pop().expect("there are two more"));
+    let peers = (transport, listeners.peers, &files);
+    let node = start_node((replica, tick(&service.config)), (messages, node_handle), ports, peers)?;
     let early = (listeners.early_pages, &files);
     let accept_tasks = serve_early(&control, control_handle, early, &service, &stopped)?;
     #[rustfmt::skip]
     let running =
         Running { service, outgoing, inbox, stop, control, node, disk, disk_work, checkpoints, networks: Vec::new(), accept_tasks };
     let clients = (listeners.clients, listeners.sockets);
-    if !running.control.block_on(running.join(cancelled)) {
+    let is_removed = running.service.is_removed.subscribe();
+    if !running.control.block_on(running.join(|| cancelled() || *is_removed.borrow())) {
         drop((clients, listeners.pages));
+        let removed = StartError::Removed(running.service.config.data_dir.clone());
         running.stop();
-        return Ok(None);
+        return if *is_removed.borrow() { Err(removed) } else { Ok(None) };
     }
     running.serve(clients, listeners.pages, &files, (handles, &watching), &stopped).map(Some)
+}
+
+fn new_transport(
+    service: &Arc<ApiService>,
+    outgoing: &Arc<Outgoing>,
+    inbox: &NodeInbox,
+) -> Transport {
+    let handshake = Handshake {
+        config: Arc::clone(&service.config),
+        published: Arc::clone(&service.published),
+        is_removed: service.is_removed.clone(),
+    };
+    Transport::new(handshake, Arc::clone(outgoing), inbox.clone(), api::for_peers(service))
 }
 
 /// Creates the state that the API's methods share.
@@ -108,11 +127,16 @@ fn new_service(
     replica: &Replica,
     stopped: watch::Receiver<bool>,
 ) -> io::Result<Arc<ApiService>> {
-    let Id(member) = config.member_id;
+    let Id(member) = config.cluster.own;
     Ok(Arc::new(ApiService {
         config,
         published: Arc::new(ArcSwap::from_pointee(replica.read_state())),
         longest_turn: Arc::default(),
+        members: watch::Sender::new(replica.read_state().known_members),
+        is_removed: watch::Sender::new(replica.is_removed()),
+        missing_bytes: Arc::default(),
+        member_change: tokio::sync::Mutex::default(),
+        member_status: tokio::sync::Mutex::default(),
         shared: SharedResources::new(Readers::start()?),
         stopping: AtomicBool::new(false),
         stopped,
@@ -125,22 +149,9 @@ fn new_service(
 /// waits for these. Returns false if it was cancelled meanwhile.
 fn compare_urls(config: &Config, cancelled: &impl Fn() -> bool) -> Result<bool, StartError> {
     let Some((initial, advertised)) = &config.urls_to_compare else { return Ok(true) };
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let deadline = tokio::time::Instant::now() + OWN_NAMES_TIMEOUT;
-    let is_same = runtime.block_on(async {
-        let stopped = async {
-            while !cancelled() {
-                tokio::time::sleep(Duration::from_millis(20)).await;
-            }
-        };
-        tokio::select! {
-            is_same = resolver::have_common_addresses(initial, advertised, deadline) => Some(is_same),
-            () = stopped => None,
-        }
-    });
-    // A look-up may still be under way, and cannot be cancelled.
-    runtime.shutdown_background();
-    match is_same {
+    let is_same = resolver::have_common_addresses(initial, advertised, deadline);
+    match unless_cancelled(is_same, cancelled)? {
         None => Ok(false),
         Some(Ok(true)) => Ok(true),
         Some(Ok(false)) => {
@@ -153,13 +164,97 @@ fn compare_urls(config: &Config, cancelled: &impl Fn() -> bool) -> Result<bool, 
     }
 }
 
+/// Waits for something before the member's threads run; `None` if `cancelled` turns true before.
+fn unless_cancelled<T>(
+    work: impl Future<Output = T>,
+    cancelled: &impl Fn() -> bool,
+) -> io::Result<Option<T>> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let done = runtime.block_on(async {
+        let stopped = async {
+            while !cancelled() {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        };
+        tokio::select! {
+            done = work => Some(done),
+            () = stopped => None,
+        }
+    });
+    // A look-up may still be under way, and cannot be cancelled.
+    runtime.shutdown_background();
+    Ok(done)
+}
+
+/// Settles in which cluster this member starts, and as which member. Returns false if it was cancelled meanwhile.
+fn find_cluster(
+    config: &mut Config,
+    (listeners, files): (&[TcpListener], &FileBudget),
+    cancelled: &impl Fn() -> bool,
+) -> Result<bool, StartError> {
+    let path = config.data_dir.clone();
+    let at = |error| StartError::DataDir { path: path.clone(), error };
+    let has_log = match data_dir::inspect(&path).map_err(at)? {
+        Contents::Log => true,
+        Contents::Nothing => false,
+        found => return Err(StartError::NotOurs { path, found }),
+    };
+    if let Some(mut join) = config.join.take() {
+        let owner = has_log.then(|| data_dir::owner(&path)).transpose().map_err(at)?;
+        // The flags tell all that one of the first members has lost.
+        if owner != Some(config.cluster.identity()) {
+            if join.urls.is_empty() {
+                return Err(StartError::NothingThere(path));
+            }
+            // Nobody is added who has no place for its data.
+            FileDisk::create(&path).map_err(at)?;
+            join.request.member_id = owner.map_or(0, |owner| owner.member);
+            let Some(told) = unless_cancelled(join::ask_members(&join), cancelled)? else {
+                return Ok(false);
+            };
+            config.cluster = told.map_err(StartError::Join)?;
+        }
+    } else if !has_log && config.expects_peers && config.cluster.first.len() == 1 {
+        let Some(checked) =
+            unless_cancelled(check_not_founded(config, listeners, files), cancelled)?
+        else {
+            return Ok(false);
+        };
+        checked?;
+    }
+    if config.cluster.known.is_gone(config.cluster.own.into()) {
+        return Err(StartError::Removed(path));
+    }
+    if config.forces_new_cluster && has_log {
+        let revision = force_new_cluster(&path, &config.cluster, false)?.0;
+        warn!(
+            revision,
+            "this is the only member of a new cluster now; leave --force-new-cluster away from the next start on"
+        );
+    }
+    Ok(true)
+}
+
+async fn check_not_founded(
+    config: &Config,
+    listeners: &[TcpListener],
+    files: &FileBudget,
+) -> Result<(), StartError> {
+    let limited = |listener: &TcpListener| {
+        LimitedListener::new(listener.try_clone()?, ConnectionKind::Peers, files)
+    };
+    let listeners: Vec<_> = listeners.iter().map(limited).collect::<io::Result<_>>()?;
+    let peer = founding::dialling_member(&listeners, &config.cluster).await;
+    peer.map_or(Ok(()), |peer| Err(StartError::Founded(peer)))
+}
+
 /// Logs the identity of the member, and the log that it starts with.
 fn note_start(config: &Config, restored: &raft::Restored, is_new: bool) {
     info!(
         name = config.name,
-        member = %config.member_id,
-        cluster = %config.cluster_id,
-        members = config.members.len(),
+        member = %config.cluster.own,
+        cluster = %config.cluster.id,
+        members = config.cluster.known.all.len(),
         data = %config.data_dir.display(),
         entries = restored.positions.len(),
         applied = restored.applied.0,
@@ -181,6 +276,7 @@ fn serve_early(
 ) -> io::Result<Vec<tokio::task::JoinHandle<()>>> {
     control.block_on(async {
         pending_requests::install(handle);
+        tokio::spawn(members::follow(Arc::clone(member)));
         let serve = |listener| {
             let listener = LimitedListener::new(listener, ConnectionKind::Pages, files)?;
             Ok(tokio::spawn(clients::serve_pages(listener, Arc::clone(member), stopped.clone())))
@@ -193,15 +289,8 @@ fn open_data(config: &Config) -> Result<Started<FileDisk>, StartError> {
     let path = || config.data_dir.clone();
     let at = |error| StartError::DataDir { path: path(), error };
     let storage_error = |error| StartError::Storage { path: path(), error };
-    let contents = data_dir::inspect(&config.data_dir).map_err(at)?;
-    match contents {
-        Contents::Log => {}
-        Contents::Nothing if config.existing => return Err(StartError::NothingThere(path())),
-        Contents::Nothing => {}
-        found => return Err(StartError::NotOurs { path: path(), found }),
-    }
     let disk = FileDisk::create(path()).map_err(at)?;
-    let identity = Identity { cluster: config.cluster_id.0, member: config.member_id.0 };
+    let identity = config.cluster.identity();
     let draw = random_u64()?;
     let options = wal::Options::default();
     let start = || Storage::start(disk.clone(), identity, options.clone(), draw);
@@ -213,7 +302,8 @@ fn open_data(config: &Config) -> Result<Started<FileDisk>, StartError> {
     if let Err(error) = &started
         && error.can_be_repaired()
     {
-        if config.members.len() == 1 {
+        let mut voters = config.cluster.known.present().filter(|member| !member.is_learner);
+        if voters.all(|voter| voter.id.0 == identity.member) {
             return started.map_err(|error| StartError::DamagedAlone { path: path(), error });
         }
         warn!(
@@ -225,11 +315,7 @@ fn open_data(config: &Config) -> Result<Started<FileDisk>, StartError> {
     }
     let started = started.map_err(storage_error)?;
     // Now the directory is locked, and known to be this member's.
-    let cluster =
-        Cluster { id: config.cluster_id, own: config.member_id, members: config.members.clone() };
-    if !matches!(data_dir::read_members(&config.data_dir), Ok(Some(kept)) if kept == cluster) {
-        data_dir::write_members(&config.data_dir, &cluster).map_err(at)?;
-    }
+    data_dir::write_members(&config.data_dir, &config.cluster).map_err(at)?;
     for warning in &started.warnings {
         warn!("{warning}");
     }
@@ -248,7 +334,7 @@ fn replica_config(config: &Config) -> Result<replica::Config, StartError> {
     info!(seed, "rng seed");
     Ok(replica::Config {
         raft: raft::Config {
-            id: config.member_id.into(),
+            id: config.cluster.own.into(),
             election_ticks: ticks(config.election),
             heartbeat_ticks: TICKS_PER_HEARTBEAT,
             seed,
@@ -259,7 +345,8 @@ fn replica_config(config: &Config) -> Result<replica::Config, StartError> {
             tail_bytes_max: TAIL_BYTES_MAX,
         },
         boot_id: random_u64()?,
-        members: replica_members(config),
+        members: config.cluster.first.clone(),
+        known_members: config.cluster.known.clone(),
         tick,
         request_ticks_max: ticks(config.request_timeout()),
         admitted_bytes_max: ADMITTED_BYTES_MAX,
@@ -268,30 +355,6 @@ fn replica_config(config: &Config) -> Result<replica::Config, StartError> {
         checkpoint_bytes: CHECKPOINT_BYTES,
         feature_level: FeatureLevel::LATEST,
     })
-}
-
-/// Returns 64 random bits from the system.
-fn random_u64() -> io::Result<u64> {
-    use std::io::Read as _;
-    let mut bytes = [0; 8];
-    std::fs::File::open("/dev/urandom")?.read_exact(&mut bytes)?;
-    // Mixed with the time, so that a machine without entropy yet does not repeat itself.
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_nanos());
-    Ok(u64::from_le_bytes(bytes) ^ (now as u64).rotate_left(32))
-}
-
-fn replica_members(config: &Config) -> Vec<replica::Member> {
-    config
-        .members
-        .iter()
-        .map(|(id, member)| replica::Member {
-            id: NodeId::from(*id),
-            name: member.name.clone(),
-            peer_urls: member.peer_urls.iter().map(Url::to_string).collect(),
-            client_urls: Vec::new(),
-            is_learner: false,
-        })
-        .collect()
 }
 
 fn disk_failed(error: io::Error) {
@@ -304,17 +367,18 @@ fn disk_failed(error: io::Error) {
 /// Starts the node's thread, with the replica and the streams to its peers. Clients' calls run on others,
 /// and cannot delay heartbeats.
 fn start_node(
-    replica: Replica,
-    messages: UnboundedReceiver<NodeMessage>,
+    (replica, tick): (Replica, Duration),
+    (messages, handle): (UnboundedReceiver<NodeMessage>, PendingHandle),
     ports: NodePorts,
-    transport: Transport,
-    (listeners, files): (Vec<TcpListener>, &FileBudget),
+    (transport, listeners, files): (Transport, Vec<TcpListener>, &FileBudget),
 ) -> io::Result<JoinHandle<()>> {
-    let (files, tick) = (files.clone(), tick(&ports.config));
+    let files = files.clone();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     std::thread::Builder::new().name("node".to_owned()).spawn(move || {
         runtime.block_on(async move {
-            transport.dial();
+            // For members that ask on the peer port to join.
+            pending_requests::install(handle);
+            tokio::spawn(transport.clone().follow(ports.members.subscribe()));
             for listener in listeners {
                 match LimitedListener::new(listener, ConnectionKind::Peers, &files) {
                     Ok(listener) => drop(tokio::spawn(transport.clone().accept(listener))),

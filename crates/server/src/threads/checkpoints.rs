@@ -12,7 +12,7 @@ use replica::{
 };
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -26,13 +26,15 @@ pub struct CheckpointThread {
 }
 
 impl CheckpointThread {
-    /// Starts the thread. It ends when the sender is dropped.
+    /// Starts the thread. It ends when the sender is dropped, and keeps in `missing_bytes` what is still to come of
+    /// a checkpoint that it receives.
     ///
     /// # Errors
     /// When the system gives no thread.
     pub fn start<D: Disk>(
         files: CheckpointFiles<D>,
         inbox: &NodeInbox,
+        missing_bytes: Arc<AtomicU64>,
     ) -> io::Result<(Sender<CheckpointWork>, CheckpointThread)> {
         let (sender, work) = channel();
         let is_stopping = Arc::new(AtomicBool::new(false));
@@ -40,7 +42,7 @@ impl CheckpointThread {
         let thread =
             std::thread::Builder::new().name("checkpoint".to_owned()).spawn(move || {
                 yield_to_others();
-                run(files, &work, &inbox, &stops);
+                run(files, &work, &inbox, &stops, &missing_bytes);
             })?;
         Ok((sender, CheckpointThread { thread, is_stopping }))
     }
@@ -61,6 +63,7 @@ fn run<D: Disk>(
     queue: &Receiver<CheckpointWork>,
     inbox: &NodeInbox,
     is_stopping: &AtomicBool,
+    missing_bytes: &AtomicU64,
 ) {
     let mut received = Pace::of(RECEIVED_BYTES_PER_SECOND);
     while let Ok(work) = queue.recv() {
@@ -88,6 +91,7 @@ fn run<D: Disk>(
             );
             Some(CheckpointEvent::GivenUp)
         });
+        missing_bytes.store(files.missing_bytes(), Ordering::Relaxed);
         let Some(event) = event else { continue };
         note(&event, pace.began);
         if let CheckpointEvent::Diverged(divergence) = &event {

@@ -6,7 +6,7 @@
 //! of a message's way: a peer's message is handled, and the replica's answer is written to the socket, in
 //! the same turn.
 
-use crate::config::Config;
+use crate::config::cluster::label;
 use crate::peers::Outgoing;
 use crate::process::service_manager::Watchdog;
 use crate::threads::disk::{DiskHandle, Work};
@@ -16,7 +16,7 @@ use crate::threads::watching::WatchingThreads;
 use arc_swap::ArcSwap;
 use raft::{Fetch, NodeId, Notice, Persist, RoleName};
 use replica::{
-    CheckpointWork, ChunkId, EventLoop, PeerMessage, Ports, ReadState, Release, Replica,
+    CheckpointWork, ChunkId, EventLoop, Members, PeerMessage, Ports, ReadState, Release, Replica,
     TURN_EVENTS_MAX,
 };
 use std::sync::Arc;
@@ -24,6 +24,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::Sender;
 use std::time::Duration;
 use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::{error, info};
 
@@ -49,8 +50,8 @@ pub struct NodePorts {
     pub longest_turn: Arc<AtomicU64>,
     /// The watchdog that hears of each turn.
     pub watchdog: Watchdog,
-    /// The settings, for the names of members.
-    pub config: Arc<Config>,
+    /// The newest list of members, for those who follow it.
+    pub members: watch::Sender<Members>,
 }
 
 /// Runs the loop until it is told to stop.
@@ -103,9 +104,32 @@ pub async fn run(
         }
         permits.clear();
         ports.watchdog.note_turn(started.elapsed());
-        note_leader(event_loop.replica(), &ports.config, &mut leader);
+        note_leader(event_loop.replica(), &ports, &mut leader);
         let longest = event_loop.longest_turn().as_micros() as u64;
         ports.longest_turn.store(longest, Ordering::Relaxed);
+    }
+}
+
+impl NodePorts {
+    fn label(&self, member: NodeId) -> String {
+        label(&self.published.load().known_members, member)
+    }
+
+    /// Tells of what is new about the cluster in a state that was just published.
+    fn note_cluster(&self, before: &ReadState, now: &ReadState) {
+        if now.feature_level > before.feature_level {
+            info!(
+                level = now.feature_level.0,
+                "the log may hold entries of a higher feature level"
+            );
+        }
+        let (known, was_known) = (&now.known_members, &before.known_members);
+        if known.version != was_known.version || !Arc::ptr_eq(&known.all, &was_known.all) {
+            self.members.send_replace(known.clone());
+        }
+        if now.membership.is_voter(now.status.id) && !before.membership.is_voter(now.status.id) {
+            info!("this member is a voter");
+        }
     }
 }
 
@@ -148,11 +172,9 @@ impl Ports for NodePorts {
     }
 
     fn publish(&mut self, published: ReadState) {
-        let level = published.feature_level;
-        if level > self.published.load().feature_level {
-            info!(level = level.0, "the log may hold entries of a higher feature level");
-        }
-        self.published.store(Arc::new(published));
+        let published = Arc::new(published);
+        let before = self.published.swap(Arc::clone(&published));
+        self.note_cluster(&before, &published);
         self.is_news = true;
     }
 
@@ -163,20 +185,20 @@ impl Ports for NodePorts {
     fn notice(&mut self, notice: Notice) {
         match notice {
             Notice::Replaced { peer, admitted, presented } => error!(
-                peer = self.config.label(peer),
+                peer = self.label(peer),
                 %admitted,
                 %presented,
                 "this peer's log is not the one that the cluster admitted: its disk was lost or is \
-                 an older copy. Its messages are ignored; leave it stopped until it can be replaced"
+                 an older copy. Its messages are ignored; start it with an empty directory and --join"
             ),
             Notice::LostEntries { peer, acknowledged, lacks } => error!(
-                peer = self.config.label(peer),
+                peer = self.label(peer),
                 acknowledged = acknowledged.0,
                 lacks = lacks.0,
                 "this peer's disk lost entries that it had acknowledged. They are sent again: check that disk"
             ),
             Notice::NeedsCheckpoint { peer, base } => info!(
-                peer = self.config.label(peer),
+                peer = self.label(peer),
                 %base,
                 "this peer needs entries that are gone from the log: it is offered a checkpoint"
             ),
@@ -187,7 +209,7 @@ impl Ports for NodePorts {
 /// Logs a change of leader.
 fn note_leader(
     replica: &Replica,
-    config: &Config,
+    ports: &NodePorts,
     known: &mut Option<(Option<NodeId>, raft::Term)>,
 ) {
     let status = replica.status();
@@ -200,7 +222,7 @@ fn note_leader(
     let term = status.term.0;
     match status.leader {
         Some(leader) if leader == status.id => info!(term, "this member leads"),
-        Some(leader) => info!(term, leader = config.label(leader), "follows a leader"),
+        Some(leader) => info!(term, leader = ports.label(leader), "follows a leader"),
         None if before.is_some() => info!(term, "lost its leader"),
         None if status.role == RoleName::Follower => info!(term, "waits for a leader"),
         None => info!(term, "campaigns"),

@@ -2,6 +2,7 @@
 
 pub(crate) mod leases;
 pub mod linearizability;
+mod memberships;
 pub mod oracle;
 mod read_states;
 pub(crate) mod watches;

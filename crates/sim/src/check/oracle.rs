@@ -3,6 +3,8 @@
 //! | rule | where |
 //! |---|---|
 //! | at most one leader in a term, over all time | `note_leader` |
+//! | any two sets of members that can decide at the same time share a member | `check_quorums_overlap` |
+//! | nobody is switched off whom consensus still counts | `Cluster::retire` |
 //! | a leader holds everything that is committed | `note_leader` |
 //! | term and vote never go back, one vote a term, across restarts | `ExpectedLog::ask`, `ExpectedLog::found` |
 //! | two entries with one name are the same, and so is everything before them | `note_write` |
@@ -62,7 +64,7 @@ pub struct Oracle {
     /// The committed entries.
     pub(crate) committed: Vec<Logged>,
     /// The members of the cluster, as entries in any log name them. The origin stands for the first ones.
-    memberships: BTreeMap<Position, Membership>,
+    pub(crate) memberships: BTreeMap<Position, Membership>,
     /// The ids of members that were removed.
     removed: BTreeSet<u64>,
     /// The members that it admits.
@@ -382,12 +384,15 @@ impl Oracle {
             return;
         }
         if kind == RequestKind::MemberChange {
-            let MemberChange { member_id, change } =
+            let MemberChange { member_id, change, .. } =
                 prost::Message::decode(body).expect("clients send messages");
-            if let Some(Change::Remove(_)) = change {
-                self.removed.insert(member_id);
-                self.names.remove(&NodeId(member_id));
-            }
+            let removed = match change {
+                Some(Change::Remove(_)) => member_id,
+                Some(Change::Add(add)) if add.replaces != 0 => add.replaces,
+                _ => return,
+            };
+            self.removed.insert(removed);
+            self.names.remove(&NodeId(removed));
             return;
         }
         // It says something about the log, and changes no key.

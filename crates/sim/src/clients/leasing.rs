@@ -91,7 +91,7 @@ impl Cluster {
         if self.leasing.rng.one_in(8) {
             self.give_up_lease_request(client);
         }
-        let member = NodeId(1 + self.leasing.rng.below(self.scenario.size));
+        let member = NodeId(1 + self.leasing.rng.below(self.nodes.count()));
         // As the server does: it refuses what needs leases while a member knows none.
         let takes = |process: &Process| {
             process.takes_requests() && process.published.feature_level >= FeatureLevel::LEASES

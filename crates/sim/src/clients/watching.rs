@@ -249,7 +249,7 @@ impl Cluster {
 
     /// Opens a stream at any member that takes requests.
     fn open_watch_stream(&mut self, client: usize) {
-        let member = NodeId(1 + self.watching.rng.below(self.scenario.size));
+        let member = NodeId(1 + self.watching.rng.below(self.nodes.count()));
         let machine = &mut self.nodes.machines[member.0 as usize - 1];
         let process = machine.process.as_mut().filter(|process| process.takes_requests());
         let Some(process) = process else { return };

@@ -17,7 +17,7 @@ use store::{Command, Limits, Outcome, Revision};
 pub struct Clients {
     rng: Rng,
     load: Load,
-    members: u64,
+    pub(crate) members: u64,
     clients: Vec<Client>,
     history: Vec<Record>,
     probe_timeout: Micros,

@@ -32,6 +32,10 @@ impl Cluster {
         if !matches!(fault, Fault::LostDisk | Fault::OldCopy) || !self.may_lack_promises(victim) {
             return false;
         }
+        // Who began alone begins alone again, and asks nobody. Servers listen for their peers before they do.
+        if self.scenario.size == 1 && victim == NodeId(1) {
+            return false;
+        }
         let number = self.nodes.seed_rng.next();
         let (disk, expected_log) = if fault == Fault::LostDisk {
             (MemoryDisk::new(number), ExpectedLog::default())
@@ -58,6 +62,9 @@ impl Cluster {
     /// Returns whether one more member may lack what it had promised: a quorum of the others lacks nothing, and
     /// knows that all of them count.
     pub(crate) fn may_lack_promises(&self, victim: NodeId) -> bool {
+        if let Some(voters_min) = self.scenario.churn {
+            return voters_min > 2 && self.may_be_first_to_lack_promises(victim);
+        }
         let others = self.nodes.machines.iter().filter(|machine| machine.id != victim);
         let whole: Vec<&Machine> = others.filter(|machine| machine.is_whole()).collect();
         let knows_all = |machine: &&&Machine| {
@@ -66,6 +73,21 @@ impl Cluster {
         };
         let is_own_whole = self.nodes.machines[victim.0 as usize - 1].is_whole();
         is_own_whole && whole.iter().filter(knows_all).count() > self.nodes.machines.len() / 2
+    }
+
+    /// Returns the same where members come and go: nobody lacks anything, and three voters or more know that all of them
+    /// count.
+    fn may_be_first_to_lack_promises(&self, victim: NodeId) -> bool {
+        let voters = self.oracle.settled_voters();
+        let knows_all = |id: &NodeId| {
+            let log = self.nodes.machines[id.0 as usize - 1].own_log();
+            voters.iter().chain([&victim]).all(|id| log.admitted_incarnation(*id).is_some())
+        };
+        let is_harmless = |machine: &Machine| machine.is_whole() || machine.is_retired;
+        voters.len() > 2
+            && !self.faults.is_held_down(victim)
+            && voters.iter().all(knows_all)
+            && self.nodes.machines.iter().all(is_harmless)
     }
 
     /// Gives a machine its own disk back, if it has another one.

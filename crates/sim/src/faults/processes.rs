@@ -50,7 +50,7 @@ impl Cluster {
             Fault::LongPause => self.machine(victim).paused_until = now + election + window,
             Fault::Starvation => self.machine(victim).starved_until = now + window,
             Fault::Transfer => {
-                let to = NodeId(1 + self.faults.rng.below(self.scenario.size));
+                let to = NodeId(1 + self.faults.rng.below(self.nodes.count()));
                 let to = (!self.faults.rng.one_in(3)).then_some(to);
                 if self.is_alive(victim) {
                     let request = self.request(victim, Purpose::Transfer);

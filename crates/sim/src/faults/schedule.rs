@@ -52,7 +52,7 @@ impl Cluster {
 
     /// Draws the member that a fault hits: any, but the leader more often.
     fn victim(&mut self, fault: Fault) -> NodeId {
-        let anybody = NodeId(1 + self.faults.rng.below(self.scenario.size));
+        let anybody = NodeId(1 + self.faults.rng.below(self.nodes.count()));
         let of_leader = matches!(fault, Fault::IsolatedLeader | Fault::HalfDeafLeader);
         match self.leader() {
             Some(leader) if of_leader || self.faults.rng.one_in(3) => leader,

@@ -38,7 +38,8 @@ impl Cluster {
             return;
         }
         let told = self.faults.wrong_digests.entry(state.checkpoint).or_default();
-        if 2 * (*told + 1) < self.scenario.size {
+        if 2 * (*told + 1) < self.scenario.churn.map_or(self.scenario.size, |voters| voters as u64)
+        {
             *told += 1;
             state.digest ^= 1;
             self.machine(id).wrong_digest = WrongDigest::Told(state.checkpoint);

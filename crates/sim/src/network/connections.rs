@@ -3,9 +3,8 @@
 use crate::cluster::{Cluster, Event, Sent};
 use crate::marks::Mark;
 use crate::network::links::Link;
-use crate::node::start::FEATURE_LEVEL;
 use raft::NodeId;
-use replica::Input;
+use replica::{FeatureLevel, Input, NoPeer};
 use std::sync::Arc;
 
 impl Cluster {
@@ -27,14 +26,16 @@ impl Cluster {
 
     /// Connects two members again; messages on the old connection may be lost.
     pub(crate) fn on_connect(&mut self, id: NodeId, peer: NodeId) {
-        if !self.has_node(id) {
+        if !self.has_node(id) || self.machine(peer).is_retired {
             return;
         }
         let is_cut = self.network.is_cut((id, peer)) || self.network.is_cut((peer, id));
-        if is_cut
-            || !self.has_node(peer)
-            || !(self.accepts_log_of(id, peer) && self.accepts_log_of(peer, id))
-        {
+        let mut accepts = |one, other| {
+            self.has_node(other)
+                && self.accepts_member(one, other)
+                && self.accepts_log_of(one, other)
+        };
+        if is_cut || !accepts(id, peer) || !accepts(peer, id) {
             let again = self.scenario.members.election() / 4;
             self.events.add(1 + self.timing.around(again), Event::Connect(id, peer));
         } else {
@@ -65,8 +66,22 @@ impl Cluster {
     pub(crate) fn tell_connected(&mut self, id: NodeId, peer: NodeId) {
         if self.machine(id).process.as_mut().is_some_and(|process| process.unheard.remove(&peer)) {
             self.push(id, Input::Connected(peer));
-            self.push(id, Input::Supports(peer, FEATURE_LEVEL));
+            self.push(id, Input::Supports(peer, FeatureLevel::LATEST));
         }
+    }
+
+    /// Returns whether a member takes another one for a member when they connect. One that is told that it is gone ends.
+    fn accepts_member(&mut self, id: NodeId, peer: NodeId) -> bool {
+        let known = |id| self.process(id).map(|process| &process.published.known_members);
+        let (Some(own), Some(presented)) = (known(id), known(peer)) else { return false };
+        let (verdict, is_known) =
+            (own.check_peer(peer, presented.version), own.get(peer).is_some());
+        self.marks.sometimes(Mark::UnknownPeerAccepted, verdict.is_ok() && !is_known);
+        if verdict == Err(NoPeer::Gone) {
+            self.marks.sometimes(Mark::ToldOfRemoval, true);
+            self.retire(peer);
+        }
+        verdict.is_ok()
     }
 
     /// Returns whether a member accepts the log that another one presents when they connect.

@@ -11,6 +11,7 @@ use crate::node::process::{Death, Process};
 use crate::rng::Rng;
 use crate::scenario::Micros;
 use raft::{Incarnation, NodeId, Position, Restored};
+use replica::Members;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use wal::{Loss, MemoryDisk};
@@ -23,6 +24,10 @@ pub struct Machine {
     pub disk: MemoryDisk,
     /// The log that must be on the disk.
     pub expected_log: ExpectedLog,
+    /// The list of members that is kept beside the log.
+    pub known_members: Members,
+    /// Whether its member was removed, and has been switched off for good.
+    pub is_retired: bool,
     /// The process, while it runs.
     pub process: Option<Process>,
     /// The batch that was being written when the process died.
@@ -88,6 +93,8 @@ impl Machine {
             id,
             disk: MemoryDisk::new(disk_number),
             expected_log: ExpectedLog::default(),
+            known_members: Members::default(),
+            is_retired: false,
             process: None,
             interrupted: Vec::new(),
             clock: Clock { rate: 1000, since: 0, then: 0 },

@@ -24,4 +24,16 @@ impl Nodes {
         let machines = (1..=size).map(|id| Machine::new(NodeId(id), seed_rng.next())).collect();
         Nodes { machines, seed_rng, disk_rng, starts: 0, deaths: 0 }
     }
+
+    /// Counts the machines, also those whose members have not joined yet, or are gone.
+    pub fn count(&self) -> u64 {
+        self.machines.len() as u64
+    }
+
+    /// Adds a machine with an empty disk, and returns its id.
+    pub fn add(&mut self) -> NodeId {
+        let id = NodeId(self.count() + 1);
+        self.machines.push(Machine::new(id, self.seed_rng.next()));
+        id
+    }
 }

@@ -27,9 +27,6 @@ use wal::MemoryDisk;
 /// what these clients fill.
 const SMALL_QUEUES: QueueLimits = QueueLimits { urgent_bytes_max: 2048, bulk_bytes_max: 8192 };
 
-/// The feature level that members support: one more than servers do, which cannot connect to new members yet.
-pub(crate) const FEATURE_LEVEL: FeatureLevel = FeatureLevel::MEMBERS;
-
 /// A member that looks at the clock after little work.
 const SMALL_BUDGET: RoundBudget =
     RoundBudget { entries: 4, bytes: 1000, keys: 50, sweep_bytes: 4096 };
@@ -338,13 +335,14 @@ impl Cluster {
             raft,
             boot_id: boot,
             members,
+            known_members: self.nodes.machines[id.0 as usize - 1].known_members.clone(),
             tick: Duration::from_micros(self.scenario.members.tick),
             request_ticks_max,
             admitted_bytes_max,
             budget,
             cost_limits,
             checkpoint_bytes: self.scenario.members.checkpoint_bytes,
-            feature_level: FEATURE_LEVEL,
+            feature_level: FeatureLevel::LATEST,
         }
     }
 }

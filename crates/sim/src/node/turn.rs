@@ -117,6 +117,10 @@ impl Cluster {
                     }
                 }
                 Effect::Publish(published) => {
+                    let kept = &mut self.machine(id).known_members;
+                    if kept.version < published.known_members.version {
+                        kept.clone_from(&published.known_members);
+                    }
                     if let Some(process) = &mut self.machine(id).process {
                         process.check_slice(published.status.applied);
                         process.published = *published;

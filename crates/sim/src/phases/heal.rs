@@ -85,7 +85,7 @@ impl Cluster {
     }
 
     /// Ends all faults of a machine.
-    fn make_well(&mut self, id: NodeId) {
+    pub(super) fn make_well(&mut self, id: NodeId) {
         let now = self.events.now();
         let machine = self.machine(id);
         machine.disk.cancel_fault();

@@ -4,13 +4,11 @@ use crate::clients::pending::Purpose;
 use crate::clients::workload::Probe;
 use crate::cluster::{Cluster, Event};
 use crate::marks::Mark;
-use crate::node::machine::Machine;
 use crate::node::process::Death;
 use proto::log::member_change::Change;
 use proto::log::{AddMember, MemberChange, RemoveMember};
 use raft::NodeId;
 use replica::{Input, MemberRefusal, Proposal, Reply, RequestKind};
-use std::collections::BTreeSet;
 
 impl Cluster {
     /// Checks that a member can be replaced by a new one, whoever leads: the new one gets all that there is and votes, and
@@ -22,12 +20,11 @@ impl Cluster {
         }
         let mut faults = if self.faults.rng.one_in(2) { 0 } else { 1 + self.faults.rng.below(8) };
         let old = self.ids();
-        let new = NodeId(old.len() as u64 + 1);
-        let disk_number = self.nodes.seed_rng.next();
-        self.nodes.machines.push(Machine::new(new, disk_number));
+        let new = self.nodes.add();
         let peer_urls = vec![format!("http://n{new}")];
-        let add = Change::Add(AddMember { peer_urls, is_learner: false });
+        let add = Change::Add(AddMember { peer_urls, ..AddMember::default() });
         self.change_member(&old, new, add, &mut faults);
+        self.machine(new).known_members = self.newest_members();
         if self.faults.rng.one_in(2) {
             // It does not vote before it is there, whatever the others remember.
             let is_alive = |id: &&NodeId| self.is_alive(**id);
@@ -51,17 +48,14 @@ impl Cluster {
             assert!(self.events.now() < end, "n{gone} never hears of its removal");
             self.disturb(&mut faults);
         }
-        self.faults.hold_down(BTreeSet::from([gone]));
-        if self.is_alive(gone) {
-            self.die(gone, Death { of_power: false, operations: None });
-        }
+        self.retire(gone);
         let left: Vec<NodeId> = self.ids().into_iter().filter(|id| *id != gone).collect();
         self.gets_done(&left, &Probe::ALL, "everybody who is left");
     }
 
     /// Changes the members, and waits until one of those that are asked says so.
     fn change_member(&mut self, asked: &[NodeId], id: NodeId, change: Change, faults: &mut u64) {
-        let change = MemberChange { member_id: id.0, change: Some(change) };
+        let change = MemberChange { member_id: id.0, is_strict: false, change: Some(change) };
         let end = self.events.now() + 4 * self.good_time();
         let mut is_repeated = false;
         loop {
@@ -88,7 +82,7 @@ impl Cluster {
                 }
                 // A leader that has just begun does not know yet who is alive.
                 Some(
-                    Reply::MembersChanged(Err(MemberRefusal::NoQuorum))
+                    Reply::MembersChanged(Err(MemberRefusal::NoQuorum | MemberRefusal::InProgress))
                     | Reply::Busy
                     | Reply::OutcomeUnknown
                     | Reply::TimedOut
@@ -143,7 +137,8 @@ impl Cluster {
         leader.is_some_and(|leader| leader.event_loop.replica().membership().is_voter(id))
     }
 
-    fn knows_of_removal(&self, id: NodeId) -> bool {
-        self.process(id).is_some_and(|process| process.event_loop.replica().is_removed())
+    pub(super) fn knows_of_removal(&self, id: NodeId) -> bool {
+        self.nodes.machines[id.0 as usize - 1].is_retired
+            || self.process(id).is_some_and(|process| process.event_loop.replica().is_removed())
     }
 }

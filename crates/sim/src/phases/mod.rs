@@ -1,6 +1,7 @@
 //! The phases of a run: faults, then a quorum that is healed, then a cluster in which nothing is wrong.
 
 pub(crate) mod catch_up;
+pub(crate) mod churn;
 pub(crate) mod damaged_disk;
 pub(crate) mod heal;
 pub(crate) mod healthy_cluster;
@@ -28,6 +29,17 @@ impl Cluster {
         self.start_watching();
         self.start_leasing();
         self.start_faults();
+        match self.scenario.churn {
+            Some(voters_min) => self.churn(voters_min),
+            None => self.run_with_first_members(),
+        }
+        self.check_history();
+        // Two runs of one seed are the same if these are, and all that was noted at each event.
+        let Digest(log) = self.oracle.committed.last().map(|last| last.prefix).unwrap_or_default();
+        self.trace.note(&[log, self.oracle.model().revision().0 as u64]);
+    }
+
+    fn run_with_first_members(&mut self) {
         self.run_until(self.scenario.fault_time);
         // Some have removed more of what was compacted than others.
         self.check_hashes();
@@ -42,10 +54,6 @@ impl Cluster {
         self.writes_damage_anew();
         self.watchers_catch_up();
         self.replaces_member();
-        self.check_history();
-        // Two runs of one seed are the same if these are, and all that was noted at each event.
-        let Digest(log) = self.oracle.committed.last().map(|last| last.prefix).unwrap_or_default();
-        self.trace.note(&[log, self.oracle.model().revision().0 as u64]);
     }
 
     /// Returns the time in which a healthy quorum must get anything done: elections at the pace of

@@ -7,9 +7,8 @@ use crate::clients::pending::Purpose;
 use crate::clients::workload::Probe;
 use crate::cluster::{Cluster, Event};
 use crate::marks::Mark;
-use crate::node::start::FEATURE_LEVEL;
 use raft::{NodeId, Status};
-use replica::Input;
+use replica::{FeatureLevel, Input};
 
 impl Cluster {
     /// Checks that a leader stays while clients ask as much as ever and no fault is active: neither
@@ -147,7 +146,7 @@ impl Cluster {
             (process.is_writing(), "it writes"),
             (process.reading.is_some(), "it reads its log"),
             (!process.checkpoint_work.is_empty(), "it works at checkpoints"),
-            (process.published.feature_level < FEATURE_LEVEL, "its feature level is old"),
+            (process.published.feature_level < FeatureLevel::LATEST, "its feature level is old"),
         ];
         busy.into_iter().find_map(|(is_so, why)| is_so.then_some((id, why)))
     }

@@ -1,0 +1,151 @@
+//! The commands member and move-leader.
+
+use proto::etcdserverpb::{self as pb, MemberListResponse};
+use raft_kv_client::{Client, Error};
+
+use crate::answer::{Answer, Format};
+use crate::arguments::Member;
+use crate::failure::Failure;
+use crate::session::Session;
+use crate::{json, keys, member_status};
+
+pub(crate) async fn run(session: &Session, command: Member) -> Result<(), Failure> {
+    let client = session.client()?;
+    let find = async |member: &str| {
+        check_format(session)?;
+        id_of(&client, member).await
+    };
+    let (id, done, answer) = match command {
+        Member::List { consistency } => {
+            let list = client.member_list(!keys::is_serializable(&consistency)?).await?;
+            return session.print(Answer::Members(&list).render(session.style())?);
+        }
+        Member::Status => return member_status::show(session).await,
+        Member::Wait { member } => return member_status::wait(session, &member).await,
+        Member::Add { name, peer_urls, learner } => {
+            return add(session, &name, peer_urls, learner).await;
+        }
+        Member::Remove { member } => {
+            let id = find(&member).await?;
+            (id, "removed from", client.member_remove(id).await.map(|it| (it.header, it.members)))
+        }
+        Member::Update { member, peer_urls } => {
+            let id = find(&member).await?;
+            (
+                id,
+                "updated in",
+                client.member_update(id, peer_urls).await.map(|it| (it.header, it.members)),
+            )
+        }
+        Member::Promote { member } => {
+            let id = find(&member).await?;
+            (id, "promoted in", client.member_promote(id).await.map(|it| (it.header, it.members)))
+        }
+    };
+    let (header, members) = explained(&client, answer).await?;
+    print_change(session, (id, done), &MemberListResponse { header, members }, None)
+}
+
+/// Transfers leadership. The leader need not be among the endpoints.
+pub(crate) async fn move_leader(session: &Session, member: &str) -> Result<(), Failure> {
+    check_format(session)?;
+    let client = session.client()?;
+    let target = id_of(&client, member).await?;
+    let members = client.member_list(true).await?.members;
+    let others = members.iter().flat_map(|member| &member.client_urls);
+    for endpoint in session.endpoints.iter().chain(others) {
+        let Ok(asked) = session.client_of(endpoint) else { continue };
+        let Ok(pb::StatusResponse { header, leader, .. }) = asked.status().await else { continue };
+        if header.is_some_and(|header| header.member_id == leader) {
+            asked.move_leader(target).await?;
+            return session.print(match session.format {
+                Format::Json => "{}\n".to_owned(),
+                _ => format!("Leadership transferred from {leader:x} to {target:x}\n"),
+            });
+        }
+    }
+    Err(Failure::arguments(format!("no leader endpoint given at {:?}", session.endpoints)))
+}
+
+async fn add(
+    session: &Session,
+    name: &str,
+    peer_urls: Vec<String>,
+    is_learner: bool,
+) -> Result<(), Failure> {
+    check_format(session)?;
+    let (client, advertised) = (session.client()?, peer_urls.join(","));
+    let answer = client.member_add(peer_urls, is_learner).await;
+    let pb::MemberAddResponse { header, member, members } = explained(&client, answer).await?;
+    let (added, list) = (member.unwrap_or_default(), MemberListResponse { header, members });
+    let done = if is_learner { "added as learner to" } else { "added to" };
+    print_change(session, (added.id, done), &list, Some(&added))?;
+    if session.format == Format::Json {
+        return Ok(());
+    }
+    let cluster = list.members.iter().flat_map(|member| {
+        let name = if member.id == added.id { name } else { &member.name };
+        member.peer_urls.iter().map(move |url| format!("{name}={url}"))
+    });
+    let cluster = cluster.collect::<Vec<_>>().join(",");
+    session.print(format!(
+        "\nETCD_NAME={name:?}\nETCD_INITIAL_CLUSTER={cluster:?}\n\
+         ETCD_INITIAL_ADVERTISE_PEER_URLS={advertised:?}\nETCD_INITIAL_CLUSTER_STATE=\"existing\"\n"
+    ))
+}
+
+fn print_change(
+    session: &Session,
+    (id, done): (u64, &str),
+    list: &MemberListResponse,
+    added: Option<&pb::Member>,
+) -> Result<(), Failure> {
+    let cluster = list.header.unwrap_or_default().cluster_id;
+    session.print(match session.format {
+        Format::Json => json::members(list, added, session.hex) + "\n",
+        _ => format!("Member {id:16x} {done} cluster {cluster:16x}\n"),
+    })
+}
+
+/// Refuses a format in which a change cannot be printed, before anything is changed.
+fn check_format(session: &Session) -> Result<(), Failure> {
+    match session.format {
+        Format::Simple | Format::Json => Ok(()),
+        Format::Fields => Err(Failure::feature("fields not supported as output format")),
+        Format::Table => Err(Failure::feature("table not supported as output format")),
+    }
+}
+
+/// Finds the id of a member. An id comes before a name that looks like it.
+async fn id_of(client: &Client, given: &str) -> Result<u64, Failure> {
+    let id = u64::from_str_radix(given, 16).ok();
+    let members = client.member_list(true).await?.members;
+    let named = members.iter().filter(|member| member.name == given && !given.is_empty());
+    match (id, &named.collect::<Vec<_>>()[..]) {
+        (Some(id), named) if named.is_empty() || members.iter().any(|member| member.id == id) => {
+            Ok(id)
+        }
+        (_, [member]) => Ok(member.id),
+        (_, []) => Err(Failure::arguments(format!(
+            "no member has the id or name {given:?}; see `member list`"
+        ))),
+        _ => Err(Failure::arguments(format!("several members are called {given:?}: give the id"))),
+    }
+}
+
+/// Adds to a refusal which members were never seen, do not answer or are behind. The server must say no more than etcd
+/// does: clients compare these texts.
+async fn explained<T>(client: &Client, answer: Result<T, Error>) -> Result<T, Failure> {
+    const ABOUT_HEALTH: [&str; 3] =
+        ["in sync with leader", "unhealthy cluster", "not enough started members"];
+    let failure = match answer {
+        Ok(answer) => return Ok(answer),
+        Err(error) => Failure::from(error),
+    };
+    if !ABOUT_HEALTH.iter().any(|text| failure.message().ends_with(text)) {
+        return Err(failure);
+    }
+    let mut lines = vec![failure.message().to_owned()];
+    lines.extend(member_status::lagging(client).await);
+    Err(Failure::error(lines.join("\n")))
+}

@@ -1,0 +1,145 @@
+//! The commands member status and member wait: the state of members, and how far they are behind.
+
+use std::time::{Duration, Instant};
+
+use proto::members::{Lag, MemberState, MemberStatus};
+use raft_kv_client::Client;
+
+use crate::answer::Format;
+use crate::failure::Failure;
+use crate::json::{self, Object};
+use crate::session::Session;
+use crate::table::{Table, size};
+
+/// Time for which a member is waited for that is not listed, or does not answer.
+const ABSENCE_TIMEOUT: Duration = Duration::from_secs(30);
+
+pub(crate) async fn show(session: &Session) -> Result<(), Failure> {
+    let status = session.client()?.member_status().await?;
+    let row = |member: &MemberStatus| {
+        let leads = if member.id == status.leader { " (leader)" } else { "" };
+        vec![
+            format!("{:x}", member.id),
+            member.name.clone(),
+            state(member) + leads,
+            progress(member),
+        ]
+    };
+    let table = Table {
+        heading: &["ID", "Name", "State", "Progress"],
+        rows: status.members.iter().map(row).collect(),
+    };
+    session.print(match session.format {
+        Format::Simple => table.rows.iter().map(|row| row.join(", ") + "\n").collect(),
+        Format::Table => table.draw(),
+        Format::Json => {
+            json::array(status.members.iter().map(|member| as_json(member, status.leader))) + "\n"
+        }
+        Format::Fields => return Err(Failure::feature("fields not supported as output format")),
+    })
+}
+
+/// Prints the progress of a member whenever it changes, until the member has caught up.
+pub(crate) async fn wait(session: &Session, name: &str) -> Result<(), Failure> {
+    let client = session.client()?;
+    let (mut printed, mut heard) = (String::new(), Instant::now());
+    while heard.elapsed() < ABSENCE_TIMEOUT {
+        // Each answer takes a quarter of a second.
+        let members = client.member_status().await?.members;
+        let is_meant =
+            |member: &&MemberStatus| member.name == name || format!("{:x}", member.id) == name;
+        let Some(member) = members.iter().find(is_meant) else { continue };
+        if printed != line(member) {
+            printed = line(member);
+            session.print(format!("{printed}\n"))?;
+        }
+        match member.state() {
+            MemberState::Voter | MemberState::Learner if has_caught_up(member) => return Ok(()),
+            MemberState::Gone => return Err(Failure::error(format!("{name} was removed"))),
+            _ if member.lag.is_some() => heard = Instant::now(),
+            _ => {}
+        }
+    }
+    Err(Failure::error(format!("no member {name} has answered for {ABSENCE_TIMEOUT:?}")))
+}
+
+/// Returns a line for each member that has not caught up; none if the cluster does not tell.
+pub(crate) async fn lagging(client: &Client) -> Vec<String> {
+    let members = client.member_status().await.unwrap_or_default().members;
+    let lags =
+        |member: &&MemberStatus| member.state() != MemberState::Gone && !has_caught_up(member);
+    members.iter().filter(lags).map(line).collect()
+}
+
+fn has_caught_up(member: &MemberStatus) -> bool {
+    member.lag.is_some_and(|lag| lag.milliseconds == Some(0))
+}
+
+fn line(member: &MemberStatus) -> String {
+    let name =
+        if member.name.is_empty() { format!("{:x}", member.id) } else { member.name.clone() };
+    format!("{name} ({}): {}", state(member), progress(member))
+}
+
+fn state(member: &MemberStatus) -> String {
+    member.state().as_str_name().to_lowercase()
+}
+
+fn progress(member: &MemberStatus) -> String {
+    let Lag { entries, entries_per_second, bytes, bytes_per_second, milliseconds } =
+        match member.lag {
+            _ if member.state() == MemberState::Gone => return "safe to stop".to_owned(),
+            _ if has_caught_up(member) => return "up to date".to_owned(),
+            None if member.is_unseen => return "never seen".to_owned(),
+            None => return "does not answer".to_owned(),
+            Some(lag) => lag,
+        };
+    let size = |bytes| size(i64::try_from(bytes).unwrap_or(i64::MAX));
+    let pace = match bytes {
+        0 => format!("applies {entries_per_second}/s"),
+        _ => format!("{} to receive at {}/s", size(bytes), size(bytes_per_second)),
+    };
+    let end = milliseconds.map(|time| format!("; done in {} s", time.div_ceil(1000)));
+    format!("behind by {entries} entries; {pace}{}", end.unwrap_or_default())
+}
+
+fn as_json(member: &MemberStatus, leader: u64) -> String {
+    let lag = |lag: Lag| {
+        Object::default()
+            .raw("entries", lag.entries)
+            .raw("entriesPerSecond", lag.entries_per_second)
+            .raw("bytes", lag.bytes)
+            .raw("bytesPerSecond", lag.bytes_per_second)
+            .some("milliseconds", lag.milliseconds.map(|time| time.to_string()))
+            .end()
+    };
+    Object::default()
+        .raw("ID", format_args!("\"{:x}\"", member.id))
+        .raw("name", json::string(&member.name))
+        .raw("state", json::string(&state(member)))
+        .raw("isLeader", member.id == leader)
+        .raw("neverSeen", member.is_unseen)
+        .some("lag", member.lag.map(lag))
+        .end()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_line_says_how_far_how_fast_and_how_long() {
+        let lag = Lag {
+            entries: 70,
+            entries_per_second: 0,
+            bytes: 500_000_000,
+            bytes_per_second: 200_000_000,
+            milliseconds: Some(2500),
+        };
+        let member = MemberStatus { id: 0xab, lag: Some(lag), ..MemberStatus::default() };
+        assert_eq!(
+            line(&member),
+            "ab (joining): behind by 70 entries; 500 MB to receive at 200 MB/s; done in 3 s"
+        );
+    }
+}

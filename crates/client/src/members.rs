@@ -1,0 +1,76 @@
+//! Calls that list and change the members of a cluster.
+
+use proto::etcdserverpb as pb;
+use proto::etcdserverpb::cluster_client::ClusterClient;
+use proto::etcdserverpb::maintenance_client::MaintenanceClient;
+use proto::members::members_client::MembersClient;
+use proto::members::{StatusRequest, StatusResponse};
+
+use crate::endpoints::Repeat;
+use crate::{Client, Error};
+
+impl Client {
+    /// Lists the members of the cluster; unless `linearizable`, as the asked member knows them.
+    pub async fn member_list(&self, linearizable: bool) -> Result<pb::MemberListResponse, Error> {
+        let rpc = |channel, request| async move {
+            ClusterClient::new(channel).member_list(request).await
+        };
+        self.endpoints.call(Repeat::Safe, pb::MemberListRequest { linearizable }, rpc).await
+    }
+
+    /// Adds a member that is yet to be started. A learner gets all data, and does not vote.
+    pub async fn member_add(
+        &self,
+        peer_urls: Vec<String>,
+        is_learner: bool,
+    ) -> Result<pb::MemberAddResponse, Error> {
+        let rpc =
+            |channel, request| async move { ClusterClient::new(channel).member_add(request).await };
+        self.endpoints
+            .call(Repeat::Unsafe, pb::MemberAddRequest { peer_urls, is_learner }, rpc)
+            .await
+    }
+
+    /// Removes a member. It may be switched off when this returns.
+    pub async fn member_remove(&self, id: u64) -> Result<pb::MemberRemoveResponse, Error> {
+        let rpc = |channel, request| async move {
+            ClusterClient::new(channel).member_remove(request).await
+        };
+        self.endpoints.call(Repeat::Unsafe, pb::MemberRemoveRequest { id }, rpc).await
+    }
+
+    /// Sets the URLs at which the other members reach one.
+    pub async fn member_update(
+        &self,
+        id: u64,
+        peer_urls: Vec<String>,
+    ) -> Result<pb::MemberUpdateResponse, Error> {
+        let rpc = |channel, request| async move {
+            ClusterClient::new(channel).member_update(request).await
+        };
+        self.endpoints.call(Repeat::Unsafe, pb::MemberUpdateRequest { id, peer_urls }, rpc).await
+    }
+
+    /// Makes a voter of a learner that has caught up.
+    pub async fn member_promote(&self, id: u64) -> Result<pb::MemberPromoteResponse, Error> {
+        let rpc = |channel, request| async move {
+            ClusterClient::new(channel).member_promote(request).await
+        };
+        self.endpoints.call(Repeat::Unsafe, pb::MemberPromoteRequest { id }, rpc).await
+    }
+
+    /// Reads the state of each member, and how far it is behind. Only Raft-KV serves that.
+    pub async fn member_status(&self) -> Result<StatusResponse, Error> {
+        let rpc =
+            |channel, request| async move { MembersClient::new(channel).status(request).await };
+        self.endpoints.call(Repeat::Safe, StatusRequest {}, rpc).await
+    }
+
+    /// Transfers leadership to a voter. The member that answers must be the leader.
+    pub async fn move_leader(&self, target_id: u64) -> Result<pb::MoveLeaderResponse, Error> {
+        let rpc = |channel, request| async move {
+            MaintenanceClient::new(channel).move_leader(request).await
+        };
+        self.endpoints.call(Repeat::Unsafe, pb::MoveLeaderRequest { target_id }, rpc).await
+    }
+}

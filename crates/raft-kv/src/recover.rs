@@ -1,0 +1,117 @@
+//! Compares the data directories that are left of a cluster, and makes a new cluster of the one that has most.
+
+use replica::{Diagnosis, diagnose};
+use server::config::cluster::{Cluster, label};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use wal::FileDisk;
+
+/// The arguments of `raft-kv recover`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  raft-kv recover /var/lib/raft-kv /mnt/copy-of-m2     says which has most, and changes nothing
+  raft-kv recover /var/lib/raft-kv --new-cluster
+
+Stop all members first. Of directories on different machines, that with the highest term has most, and of
+those, that with the highest index.")]
+pub struct Options {
+    /// The data directories of the members that are left, or copies of them
+    #[arg(required = true)]
+    data_dirs: Vec<PathBuf>,
+    /// Make the member that has most the only one of a new cluster; this cannot be undone
+    #[arg(long)]
+    new_cluster: bool,
+}
+
+/// A member that is left.
+struct Survivor<'a> {
+    path: &'a Path,
+    cluster: Cluster,
+    diagnosis: Diagnosis,
+}
+
+/// Prints what each directory has and what may be lost; makes the new cluster if it is told to.
+pub fn run(options: &Options) -> ExitCode {
+    match recover(options) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(why) => {
+            cli::print_error(format_args!("raft-kv recover: {why}"));
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn recover(options: &Options) -> Result<(), String> {
+    let print = |line: String| _ = cli::print(line + "\n");
+    let mut survivors = Vec::new();
+    for path in &options.data_dirs {
+        survivors.push(Survivor::read(path).map_err(|why| format!("{}: {why}", path.display()))?);
+    }
+    // The order of positions is Raft's: the log that is most up to date has all that the others have committed.
+    let best = survivors
+        .iter()
+        .rev()
+        .max_by_key(|survivor| survivor.diagnosis.has)
+        .expect("one is required");
+    let path = best.path.display();
+    if let Some(other) = survivors.iter().find(|other| other.cluster.id != best.cluster.id) {
+        return Err(format!("{path} and {} are of different clusters", other.path.display()));
+    }
+    survivors.iter().map(Survivor::line).for_each(print);
+    print(format!("{path} has most. {}", what_may_be_lost(best, &survivors)));
+    if !options.new_cluster {
+        print(
+            "Nothing was changed. With --new-cluster it becomes the only member of a new cluster."
+                .to_owned(),
+        );
+        return Ok(());
+    }
+    let revision = server::force_new_cluster(best.path, &best.cluster, true)
+        .map_err(|error| error.to_string())?;
+    print(format!(
+        "{path} is the only member of a new cluster now, at revision {revision}. Start it as before, and others with an \
+         empty directory and --join. Restart clients that watch: revisions that were lost will be used again."
+    ));
+    Ok(())
+}
+
+impl Survivor<'_> {
+    fn read(path: &Path) -> Result<Survivor<'_>, Box<dyn std::error::Error>> {
+        let disk = FileDisk::open_read_only(path)?;
+        let cluster = server::read_members(path)?.ok_or("it is no data directory of a member")?;
+        Ok(Survivor { path, cluster, diagnosis: diagnose(&disk)? })
+    }
+
+    fn line(&self) -> String {
+        let Diagnosis { has, needs_others, .. } = self.diagnosis;
+        let member = label(&self.cluster.known, self.cluster.own.into());
+        let damage =
+            if needs_others { "; what followed is damaged (see `raft-kv doctor`)" } else { "" };
+        format!(
+            "{}: member {member} has the log up to term {}, index {}{damage}",
+            self.path.display(),
+            has.term,
+            has.index
+        )
+    }
+}
+
+/// Says whether the members that are not there could have committed anything by themselves.
+fn what_may_be_lost(best: &Survivor<'_>, survivors: &[Survivor<'_>]) -> String {
+    let members = &best.cluster.known;
+    let is_whole = |id| {
+        let mut whole = survivors.iter().filter(|survivor| !survivor.diagnosis.needs_others);
+        whole.any(|survivor| id == raft::NodeId::from(survivor.cluster.own))
+    };
+    let voters = members.present().filter(|member| !member.is_learner).map(|member| member.id);
+    let missing: Vec<String> =
+        voters.filter(|id| !is_whole(*id)).map(|id| label(members, id)).collect();
+    if missing.is_empty() {
+        return "All voters are here: nothing is lost, and they need no new cluster to start again.".to_owned();
+    }
+    format!(
+        "Writes after index {} are lost, if a majority without these directories acknowledged any. Missing or damaged: {}.",
+        best.diagnosis.has.index,
+        missing.join(", ")
+    )
+}

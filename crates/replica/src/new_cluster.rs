@@ -1,0 +1,70 @@
+//! A new cluster of one member, made of what that has on its disk: the last resort when a quorum is lost for good.
+//!
+//! The member's whole log is applied, also what it does not know to be committed: that may have been acknowledged. The
+//! result is written as a checkpoint of the next term in which nobody else is a member, and the log has another name.
+//! The member starts from it as from a checkpoint of a peer. So a crash leaves the old cluster or the new one, and the
+//! members of the old one are refused ([`ForeignLog::OtherHistory`](crate::ForeignLog::OtherHistory)).
+
+use crate::checkpoint::{CheckpointEvent, CheckpointWork, FrozenState, Schedule};
+use crate::feature_level::FeatureLevel;
+use crate::members::{Member, Members};
+use crate::state_machine::StateMachine;
+use crate::storage::{Restored, Started, from_wal};
+use raft::{LogBase, Membership, Position};
+use std::io;
+use std::sync::Arc;
+use store::Revision;
+use wal::Disk;
+
+/// Bytes of the log that are read at once.
+const READ_BYTES: usize = 4 << 20;
+/// More changes of members than the old cluster can have had that this member does not know.
+const VERSIONS_SKIPPED: u64 = 1 << 32;
+
+/// Makes `own` the only member of a new cluster, durably, and returns the revision of its store. `first` are the
+/// members with which its log begins, and `draw` is a number that nobody has drawn before.
+///
+/// # Errors
+/// The disk's.
+pub fn force_new_cluster<D: Disk>(
+    started: Started<D>,
+    first: Vec<Member>,
+    own: &Member,
+    draw: u64,
+) -> io::Result<Revision> {
+    let Started { storage, mut checkpoints, restored: Restored { log, state }, .. } = started;
+    let mut state = state.unwrap_or_else(|| StateMachine::new(first));
+    let (reader, last) =
+        (storage.log_reader(), *log.positions.last().unwrap_or(&log.base.position));
+    while state.applied().index < last.index {
+        for entry in reader.read(state.applied().index.next().0, last.index.0, READ_BYTES)? {
+            state.apply(&from_wal(entry)?, |_| false);
+        }
+    }
+    let base = LogBase {
+        position: Position::new(log.hard_state.term.next(), last.index.next()),
+        admitted: [(own.id, log.incarnation)].into(),
+        history: draw.max(1),
+        membership: Some(Membership::new([own.id])),
+    };
+    let members = alone(state.member_list(), own);
+    let level = state.feature_level().max(FeatureLevel::MEMBERS);
+    let frozen =
+        FrozenState { members, level, schedule: Schedule::default(), ..state.freeze_at(base) };
+    // As a repair, which leaves no earlier checkpoint.
+    match checkpoints.carry_out(CheckpointWork::Repair(frozen, String::new()), &mut |_| Ok(()))? {
+        Some(CheckpointEvent::Written(..)) => Ok(state.revision()),
+        _ => Err(io::Error::other("the state has changed in memory")),
+    }
+}
+
+/// Returns the list in which all members but this one are gone.
+fn alone(members: &Members, own: &Member) -> Members {
+    let ids = members.all.iter().map(|member| member.id).chain(members.removed.iter().copied());
+    Members {
+        version: members.version + VERSIONS_SKIPPED,
+        all: [Member { is_learner: false, ..own.clone() }].into(),
+        leaving: Arc::default(),
+        removed: Arc::new(ids.filter(|id| *id != own.id).collect()),
+    }
+}

@@ -1,0 +1,139 @@
+//! The state of each member, and how far it is behind. Each is asked itself, twice: so no leader is needed, and a cluster
+//! that nobody looks at spends nothing on it.
+
+use super::service::ApiService;
+use crate::limits::LAG_SAMPLE_TIME;
+use crate::peers::calls::progress_of;
+use futures_util::future::join_all;
+use proto::members::{
+    Lag, MemberState, MemberStatus, ProgressRequest, ProgressResponse, StatusRequest,
+    StatusResponse,
+};
+use raft::NodeId;
+use replica::{Member, ReadState};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+use tonic::Status;
+
+/// One look at a member.
+#[derive(Clone, Copy)]
+struct Sample {
+    /// The highest commit index that it, or the member that asks, knew.
+    commit: u64,
+    applied: u64,
+    missing_bytes: u64,
+}
+
+impl ApiService {
+    pub(super) async fn progress(
+        self: Arc<Self>,
+        _: ProgressRequest,
+    ) -> Result<ProgressResponse, Status> {
+        Ok(self.own_progress())
+    }
+
+    pub(super) async fn member_status(
+        self: Arc<Self>,
+        _: StatusRequest,
+    ) -> Result<StatusResponse, Status> {
+        let called = Instant::now();
+        let mut last = self.member_status.lock().await;
+        // All calls that have waited share one answer.
+        if let Some((_, status)) = last.as_ref().filter(|(asked, _)| *asked >= called) {
+            return Ok(status.clone());
+        }
+        let (asked, known) = (Instant::now(), self.published.load().known_members.clone());
+        let lags = join_all(known.present().map(|member| self.lag_of(member))).await;
+        let state = self.published.load();
+        let status = |id: NodeId, lag| MemberStatus {
+            id: id.0,
+            name: known.get(id).map(|member| member.name.clone()).unwrap_or_default(),
+            state: state_of(&state, id).into(),
+            is_unseen: !state.logs.admitted.contains_key(&id),
+            lag,
+        };
+        let present = known.present().zip(lags).map(|(member, lag)| status(member.id, lag));
+        let gone =
+            known.removed.iter().filter(|id| known.is_gone(**id)).map(|id| status(*id, None));
+        let leader = state.status.leader.map_or(0, |leader| leader.0);
+        let response = StatusResponse { members: present.chain(gone).collect(), leader };
+        *last = Some((asked, response.clone()));
+        Ok(response)
+    }
+
+    fn own_progress(&self) -> ProgressResponse {
+        let status = self.published.load().status;
+        ProgressResponse {
+            member_id: status.id.0,
+            leader: status.leader.map_or(0, |leader| leader.0),
+            commit: status.commit.0,
+            applied: status.applied.0,
+            missing_bytes: self.missing_bytes.load(Ordering::Relaxed),
+        }
+    }
+
+    async fn lag_of(&self, member: &Member) -> Option<Lag> {
+        let (before, since) = (self.sample(member).await?, Instant::now());
+        tokio::time::sleep(LAG_SAMPLE_TIME).await;
+        Some(lag(before, self.sample(member).await?, since.elapsed()))
+    }
+
+    async fn sample(&self, member: &Member) -> Option<Sample> {
+        let own = self.own_progress();
+        let ProgressResponse { commit, applied, missing_bytes, .. } =
+            if own.member_id == member.id.0 { own } else { progress_of(member).await? };
+        Some(Sample { commit: commit.max(own.commit), applied, missing_bytes })
+    }
+}
+
+fn state_of(state: &ReadState, id: NodeId) -> MemberState {
+    match state.known_members.get(id) {
+        None => MemberState::Gone,
+        Some(_) if state.known_members.removed.contains(&id) => MemberState::Leaving,
+        Some(member) if member.is_learner => MemberState::Learner,
+        Some(_) if state.membership.is_voter(id) => MemberState::Voter,
+        Some(_) => MemberState::Joining,
+    }
+}
+
+/// Tells from two looks how far a member is behind, and when it will have caught up.
+fn lag(before: Sample, now: Sample, between: Duration) -> Lag {
+    let millis = (between.as_millis() as u64).max(1);
+    let per_second = |done: u64| done.saturating_mul(1000) / millis;
+    let time_for = |left: u64, gained: u64| left.saturating_mul(millis).checked_div(gained);
+    let behind = |sample: Sample| sample.commit.saturating_sub(sample.applied);
+    let received = before.missing_bytes.saturating_sub(now.missing_bytes);
+    let milliseconds = if now.applied >= before.commit {
+        // Under load everybody lacks the last few.
+        Some(0)
+    } else if now.missing_bytes > 0 {
+        time_for(now.missing_bytes, received).map(|time| time.max(1))
+    } else {
+        time_for(behind(now), behind(before).saturating_sub(behind(now))).map(|time| time.max(1))
+    };
+    Lag {
+        entries: behind(now),
+        entries_per_second: per_second(now.applied.saturating_sub(before.applied)),
+        bytes: now.missing_bytes,
+        bytes_per_second: per_second(received),
+        milliseconds,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_time_to_catch_up_follows_from_how_fast_the_gap_closes() {
+        let sample = |(commit, applied, missing_bytes)| Sample { commit, applied, missing_bytes };
+        let time =
+            |before, now| lag(sample(before), sample(now), Duration::from_secs(1)).milliseconds;
+        assert_eq!(time((100, 98, 0), (200, 195, 0)), Some(0));
+        assert_eq!(time((1000, 0, 0), (1100, 300, 0)), Some(4000));
+        assert_eq!(time((1000, 0, 0), (1400, 300, 0)), None);
+        assert_eq!(time((1000, 0, 900), (1400, 0, 600)), Some(2000));
+        assert_eq!(time((1000, 0, 900), (1000, 0, 900)), None);
+    }
+}

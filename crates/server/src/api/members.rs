@@ -1,0 +1,122 @@
+//! The service `raftkv.members.v1.Members`: what Raft-KV adds to etcd's service `Cluster`.
+
+use super::cluster::{checked_urls, new_id};
+use super::service::ApiService;
+use crate::config::cluster::label;
+use crate::config::identity::Id;
+use crate::grpc::Method;
+use proto::log::member_change::Change;
+use proto::log::{AddMember, MemberChange};
+use proto::members::{JoinRequest, JoinResponse};
+use raft::NodeId;
+use replica::{Member, Members, ReadState};
+use std::sync::Arc;
+use tonic::Status;
+
+/// Finds a method of `raftkv.members.v1.Members`.
+pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
+    Some(match name {
+        "Join" => Method::Unary(|service, message, call| {
+            call.answer_in_task(message, |request| Arc::clone(service).join(request));
+        }),
+        "Status" => Method::Unary(|service, message, call| {
+            call.answer_in_task(message, |request| Arc::clone(service).member_status(request));
+        }),
+        "Progress" => Method::Unary(|service, message, call| {
+            call.answer_in_task(message, |request| Arc::clone(service).progress(request));
+        }),
+        _ => return None,
+    })
+}
+
+/// The place in the cluster of a member that asks to join.
+enum Place {
+    /// The list has it, under this id.
+    Listed(NodeId),
+    /// The member is to be added like this.
+    New(AddMember),
+}
+
+impl ApiService {
+    async fn join(self: Arc<Self>, mut request: JoinRequest) -> Result<JoinResponse, Status> {
+        request.peer_urls = checked_urls(&request.peer_urls)?;
+        // Who has a log may be needed to elect a leader.
+        if request.member_id == 0 {
+            self.read_barrier().await?;
+        }
+        let place = place(&self.published.load(), request).map_err(Status::failed_precondition)?;
+        let member_id = match place {
+            Place::Listed(id) => id.0,
+            Place::New(add) => {
+                let (member_id, change) = (new_id()?, Some(Change::Add(add)));
+                // It counts for nothing until it keeps up, so nobody needs to be alive in its place.
+                self.change_members(MemberChange { member_id, is_strict: false, change }).await?;
+                member_id
+            }
+        };
+        let Members { version, all, leaving, removed } = &self.published.load().known_members;
+        Ok(JoinResponse {
+            cluster_id: self.config.cluster.id.0,
+            member_id,
+            first: self.config.cluster.first.iter().map(Into::into).collect(),
+            version: *version,
+            members: all.iter().map(Into::into).collect(),
+            leaving: leaving.iter().map(Into::into).collect(),
+            removed: removed.iter().map(|id| id.0).collect(),
+        })
+    }
+}
+
+/// Finds the place of a member that asks to join, or says why there is none.
+fn place(state: &ReadState, request: JoinRequest) -> Result<Place, String> {
+    let JoinRequest { name, peer_urls, adds, replaces, member_id, feature_level } = request;
+    if feature_level < state.feature_level.0 {
+        return Err("its log needs a newer release than this one: start that".to_owned());
+    }
+    if member_id != 0 {
+        return Ok(Place::Listed(NodeId(member_id)));
+    }
+    let members = &state.known_members;
+    let has_urls = |member: &&Member| member.peer_urls.iter().any(|url| peer_urls.contains(url));
+    let replaced = match members.all.iter().find(has_urls) {
+        // It has never promised anything: it was added, or has asked before.
+        Some(same) if !state.logs.admitted.contains_key(&same.id) => {
+            return Ok(Place::Listed(same.id));
+        }
+        Some(same) if adds => Some(same),
+        Some(same) => {
+            return Err(format!(
+                "member {} has already been bootstrapped, and its data is not here: check --data-dir. If it is lost, \
+                 start with --join, as a new member in the same place",
+                label(members, same.id)
+            ));
+        }
+        None if !adds => {
+            let urls = peer_urls.join(",");
+            return Err(format!(
+                "no member has the peer URLs {urls}: run `member add` first, or start with --join"
+            ));
+        }
+        None if replaces.is_empty() => None,
+        None => Some(named(members, &replaces)?),
+    };
+    if members.all.iter().any(|member| member.name == name && Some(member) != replaced) {
+        return Err(format!(
+            "there is a member {name} already: give another --name, or take its place with --replace {name}"
+        ));
+    }
+    let (replaces, is_learner) =
+        replaced.map_or((0, false), |member| (member.id.0, member.is_learner));
+    Ok(Place::New(AddMember { peer_urls, is_learner, replaces, learners_max: None, name }))
+}
+
+/// Finds the one member with this name or id.
+fn named<'a>(members: &'a Members, name: &str) -> Result<&'a Member, String> {
+    let is_meant =
+        |member: &&Member| member.name == name || Id::from(member.id).to_string() == name;
+    match members.all.iter().filter(is_meant).collect::<Vec<_>>()[..] {
+        [member] => Ok(member),
+        [] => Err(format!("--replace {name}: there is no such member; see `raft-kv member list`")),
+        _ => Err(format!("--replace {name}: several members have that name; give the id")),
+    }
+}

@@ -1,0 +1,63 @@
+//! The first start of a member that is new in a running cluster: it asks another one who it is.
+
+use crate::config::cluster::{Cluster, Join};
+use crate::config::identity::Id;
+use crate::config::urls::Url;
+use crate::limits::{DIAL_BACKOFF_MAX, JOIN_TIMEOUT, PEER_HANDSHAKE_TIMEOUT};
+use crate::peers::calls;
+use crate::process::warnings::warn_rate_limited;
+use proto::members::{JoinRequest, JoinResponse};
+use raft::NodeId;
+use replica::{Member, Members};
+use std::sync::Arc;
+use std::time::Instant;
+use tonic::{Code, Status};
+
+/// Asks members in turn, until one tells the cluster.
+///
+/// # Errors
+/// Why one refuses, or why none has answered within [`JOIN_TIMEOUT`].
+pub async fn ask_members(Join { urls, request }: &Join) -> Result<Cluster, String> {
+    let began = Instant::now();
+    loop {
+        let mut failures = Vec::new();
+        for url in urls {
+            match ask(url, request).await {
+                Ok(cluster) => return Ok(cluster),
+                Err(status)
+                    if matches!(
+                        status.code(),
+                        Code::FailedPrecondition | Code::InvalidArgument
+                    ) =>
+                {
+                    return Err(status.message().to_owned());
+                }
+                Err(status) => failures.push(format!("{url}: {}", status.message())),
+            }
+        }
+        let why = failures.join("; ");
+        if began.elapsed() >= JOIN_TIMEOUT {
+            return Err(format!("{why}. Name a member that runs; a majority of them is needed"));
+        }
+        warn_rate_limited(format!("cannot join the cluster yet: {why}"));
+        tokio::time::sleep(DIAL_BACKOFF_MAX).await;
+    }
+}
+
+async fn ask(url: &Url, request: &JoinRequest) -> Result<Cluster, Status> {
+    let (mut client, _) =
+        calls::connect(url, 2 * PEER_HANDSHAKE_TIMEOUT).await.map_err(Status::unavailable)?;
+    let answer = tokio::time::timeout(JOIN_TIMEOUT, client.join(request.clone())).await;
+    let answer = answer.map_err(|_| Status::unavailable("it does not answer"))??;
+    let JoinResponse { cluster_id, member_id, first, version, members, leaving, removed } =
+        answer.into_inner();
+    let known = Members {
+        version,
+        all: members.iter().map(Member::from).collect(),
+        leaving: leaving.iter().map(Member::from).collect(),
+        removed: Arc::new(removed.into_iter().map(NodeId).collect()),
+    };
+    let first = first.iter().map(Member::from).collect();
+    let cluster = Cluster { id: Id(cluster_id), own: Id(member_id), first, known };
+    cluster.is_valid().then_some(cluster).ok_or_else(|| Status::unknown("it names no such member"))
+}
