@@ -1,6 +1,8 @@
 //! Clusters of three processes on this machine: starts them, finds the leader, kills them, and
 //! leaves none behind.
 
+mod changes;
+
 use std::fs::File;
 use std::net::TcpListener;
 use std::os::unix::fs::MetadataExt;

@@ -19,6 +19,7 @@ mod limits;
 mod load;
 mod machine;
 mod measure;
+mod members;
 mod number_format;
 mod overwrites;
 mod prober;

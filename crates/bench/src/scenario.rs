@@ -1,16 +1,16 @@
-//! Measures watches and leases: each scenario at fresh members of one system after the other.
+//! Measures watches, leases and changes of members: each scenario at fresh members of one system after the other.
 
 use crate::cluster::Testbed;
 use crate::error::Result;
 use crate::findings::{Figure, Findings, ScenarioFindings, ScenarioResult};
 use crate::interrupt::failure_as_text;
-use crate::number_format::count;
+use crate::number_format::{bytes, count};
 use crate::settings::{ScenarioSizes, Settings};
 use crate::site::{Site, block_on};
 use crate::system::{BOTH, System};
-use crate::{leases, report, watches};
+use crate::{leases, members, report, watches};
 
-/// A load of watches or leases, with figures of its own.
+/// A load of watches or leases, or a change of members, with figures of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scenario {
     OneKey,
@@ -22,10 +22,13 @@ pub enum Scenario {
     Renewals,
     Expiry,
     LargeLease,
+    Join,
+    Replace,
+    RollingRestart,
 }
 
 impl Scenario {
-    pub const ALL: [Scenario; 9] = [
+    pub const ALL: [Scenario; 12] = [
         Scenario::OneKey,
         Scenario::OwnKeys,
         Scenario::IdleWatchers,
@@ -35,6 +38,9 @@ impl Scenario {
         Scenario::Renewals,
         Scenario::Expiry,
         Scenario::LargeLease,
+        Scenario::Join,
+        Scenario::Replace,
+        Scenario::RollingRestart,
     ];
 
     pub fn name(self) -> &'static str {
@@ -48,6 +54,9 @@ impl Scenario {
             Scenario::Renewals => "lease-renewals",
             Scenario::Expiry => "lease-expiry",
             Scenario::LargeLease => "lease-revoke",
+            Scenario::Join => "member-join",
+            Scenario::Replace => "member-replace",
+            Scenario::RollingRestart => "member-restart",
         }
     }
 
@@ -76,10 +85,16 @@ impl Scenario {
             Scenario::LargeLease => {
                 format!("a lease with {} keys is revoked", number(sizes.lease_keys))
             }
+            Scenario::Join => format!(
+                "a member joins {}",
+                bytes(sizes.join_keys as f64 * f64::from(members::VALUE_BYTES))
+            ),
+            Scenario::Replace => "all members are replaced, one by one".to_owned(),
+            Scenario::RollingRestart => "all members are restarted, one by one".to_owned(),
         }
     }
 
-    fn run(self, site: &Site<'_>) -> Result<Vec<Figure>> {
+    fn run(self, site: &mut Site<'_>) -> Result<Vec<Figure>> {
         match self {
             Scenario::OneKey => block_on(watches::one_key(site)),
             Scenario::OwnKeys => block_on(watches::own_keys(site)),
@@ -90,6 +105,9 @@ impl Scenario {
             Scenario::Renewals => block_on(leases::renewals(site)),
             Scenario::Expiry => block_on(leases::expiry(site)),
             Scenario::LargeLease => block_on(leases::revoke(site)),
+            Scenario::Join => members::join(site),
+            Scenario::Replace => members::replace(site),
+            Scenario::RollingRestart => members::restart(site),
         }
     }
 }
@@ -121,8 +139,8 @@ fn at_system(
     scenario: Scenario,
     system: System,
 ) -> Result<ScenarioResult> {
-    let site = Site::start(testbed, sizes, system)?;
+    let mut site = Site::start(testbed, sizes, system)?;
     let before = site.sample()?;
-    let figures = scenario.run(&site)?;
+    let figures = scenario.run(&mut site)?;
     Ok(ScenarioResult { figures, usage: site.sample()?.since(&before) })
 }

@@ -53,6 +53,7 @@ pub const QUICK: Settings = Settings {
         leases: 10_000,
         leases_ttl: Duration::from_secs(20),
         lease_keys: 100_000,
+        join_keys: 1 << 16,
         window: Duration::from_secs(4),
     },
     retry_time: Duration::ZERO,
@@ -97,6 +98,7 @@ pub const SMOKE: Settings = Settings {
         leases: 200,
         leases_ttl: Duration::from_secs(5),
         lease_keys: 1000,
+        join_keys: 100,
         window: Duration::from_millis(500),
     },
     ..QUICK
@@ -133,6 +135,8 @@ pub struct ScenarioSizes {
     pub leases_ttl: Duration,
     /// Keys of the lease that is revoked.
     pub lease_keys: u64,
+    /// Keys that a new member gets.
+    pub join_keys: u64,
     /// Time for which a load is measured, and puts before something happens.
     pub window: Duration,
 }

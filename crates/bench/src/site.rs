@@ -1,4 +1,4 @@
-//! The members at which a scenario of watches or leases happens, and how its figures are made.
+//! The members at which a scenario happens, and how its figures are made.
 
 use tokio::task::LocalSet;
 
@@ -15,9 +15,9 @@ use crate::system::System;
 
 /// A fresh cluster, and what a scenario needs to know.
 pub struct Site<'a> {
-    testbed: &'a Testbed,
+    pub testbed: &'a Testbed,
     pub sizes: &'a ScenarioSizes,
-    cluster: Cluster,
+    pub cluster: Cluster,
     /// Client addresses of all members, the leader's first.
     pub endpoints: Vec<String>,
     /// Process id of the leader.

@@ -96,7 +96,15 @@ fn a_comparison_finds_figures_and_leaves_nothing() {
 #[ignore = "builds etcd with Go, and measures for two minutes"]
 fn every_scenario_has_figures_of_both_systems() {
     let names = ["watch-one-key", "watch-own-keys", "watch-idle", "watch-late", "watch-stalled"];
-    let more = ["control-plane", "lease-renewals", "lease-expiry", "lease-revoke"];
+    let more = [
+        "control-plane",
+        "lease-renewals",
+        "lease-expiry",
+        "lease-revoke",
+        "member-join",
+        "member-replace",
+        "member-restart",
+    ];
     let found = compare(&[&["--smoke", "--only"], &names[..], &more].concat());
     let scenarios = found["scenarios"].as_array().unwrap();
     assert_eq!(scenarios.len(), names.len() + more.len());

@@ -400,7 +400,8 @@ fn scenarios(findings: &Findings, folder: &str) -> String {
             vec![first(&one.title), name.to_owned(), figure, first(&remarks)]
         })
     });
-    let text = format!("\n### Watches and leases\n\n{}", table(&["", "", "", "remarks"], rows));
+    let text =
+        format!("\n### Watches, leases and members\n\n{}", table(&["", "", "", "remarks"], rows));
     text + &charts(findings, folder, &["watches.svg"])
 }
 
