@@ -58,6 +58,16 @@ fn recover(options: &Options) -> Result<(), String> {
         return Err(format!("{path} and {} are of different clusters", other.path.display()));
     }
     survivors.iter().map(Survivor::line).for_each(print);
+    for one in &survivors {
+        let is_gone = |other: &&Survivor<'_>| one.cluster.known.is_gone(other.cluster.own.into());
+        if let Some(other) = survivors.iter().find(is_gone) {
+            let (one, other) = (one.path.display(), other.path.display());
+            return Err(format!(
+                "{other} is no member for {one}: it was removed, or a new cluster was made without it. Each may have \
+                 writes that the other lacks; leave one of them out"
+            ));
+        }
+    }
     print(format!("{path} has most. {}", what_may_be_lost(best, &survivors)));
     if !options.new_cluster {
         print(
@@ -66,7 +76,7 @@ fn recover(options: &Options) -> Result<(), String> {
         );
         return Ok(());
     }
-    let revision = server::force_new_cluster(best.path, &best.cluster, true)
+    let revision = server::force_new_cluster(best.path, &mut best.cluster.clone())
         .map_err(|error| error.to_string())?;
     print(format!(
         "{path} is the only member of a new cluster now, at revision {revision}. Start it as before, and others with an \
@@ -78,7 +88,7 @@ fn recover(options: &Options) -> Result<(), String> {
 impl Survivor<'_> {
     fn read(path: &Path) -> Result<Survivor<'_>, Box<dyn std::error::Error>> {
         let disk = FileDisk::open_read_only(path)?;
-        let cluster = server::read_members(path)?.ok_or("it is no data directory of a member")?;
+        let cluster = server::read_members(path)?.ok_or("it has no file MEMBERS. If it is a member's, a start with its first flags writes that again")?;
         Ok(Survivor { path, cluster, diagnosis: diagnose(&disk)? })
     }
 
@@ -105,9 +115,9 @@ fn what_may_be_lost(best: &Survivor<'_>, survivors: &[Survivor<'_>]) -> String {
     };
     let voters = members.present().filter(|member| !member.is_learner).map(|member| member.id);
     let missing: Vec<String> =
-        voters.filter(|id| !is_whole(*id)).map(|id| label(members, id)).collect();
-    if missing.is_empty() {
-        return "All voters are here: nothing is lost, and they need no new cluster to start again.".to_owned();
+        voters.clone().filter(|id| !is_whole(*id)).map(|id| label(members, id)).collect();
+    if 2 * missing.len() < voters.count() {
+        return "These are a majority of the voters that it knows: start them. They need no new cluster, and lose nothing.".to_owned();
     }
     format!(
         "Writes after index {} are lost, if a majority without these directories acknowledged any. Missing or damaged: {}.",

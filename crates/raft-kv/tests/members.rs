@@ -198,6 +198,11 @@ fn a_wiped_member_replaces_itself_and_a_new_machine_a_broken_one() {
         wiped.flags.push("--initial-cluster-state=existing".to_owned());
         is_refused(wiped, "If it is lost, start with --join").await;
         wiped.flags.push(join);
+        for flag in ["--replace=m3", "--name=other"] {
+            wiped.flags.push(flag.to_owned());
+            is_refused(wiped, "has these peer URLs").await;
+            wiped.flags.pop();
+        }
         wiped.start();
         votes(&mut cluster, 0).await;
         cluster.members[1].kill();
@@ -244,11 +249,17 @@ fn the_survivor_that_has_most_becomes_a_cluster_that_old_members_cannot_join() {
         let before = run(&cluster, &format!("inspect {ahead}"));
         let told = run(&cluster, &format!("recover {behind} {ahead}")).unwrap();
         assert!(
-            told.contains(&format!("{ahead} has most")) && told.contains("Missing or damaged: m3"),
+            told.contains(&format!("{ahead} has most")) && told.contains("start them"),
             "{told}"
         );
+        assert!(run(&cluster, &format!("recover {ahead}")).unwrap().contains("are lost, if"));
         assert_eq!(run(&cluster, &format!("inspect {ahead}")), before);
         run(&cluster, &format!("recover {behind} {ahead} --new-cluster")).unwrap();
+        assert!(
+            run(&cluster, &format!("recover {behind} {ahead}"))
+                .unwrap_err()
+                .contains("leave one of them out")
+        );
         cluster.members[1].start();
         has_key(&mut cluster.members[1]).await;
         cluster.members[2].start();
@@ -262,20 +273,58 @@ fn the_survivor_that_has_most_becomes_a_cluster_that_old_members_cannot_join() {
 }
 
 #[test]
-fn a_new_cluster_is_forced_only_when_the_others_have_no_leader() {
+fn a_new_cluster_is_forced_once_and_only_when_no_member_runs() {
     run_alone(async {
         let mut cluster = with_key(3).await;
         succeeds(&cluster, "member add m4 --learner --peer-urls=http://127.0.0.1:1");
         cluster.wait_until_serving().await;
         cluster.members[0].terminate();
-        cluster.leader().await;
         cluster.members[0].flags.push("--force-new-cluster".to_owned());
-        is_refused(&mut cluster.members[0], "has not lost its quorum").await;
-        for _ in 0..2 {
+        is_refused(&mut cluster.members[0], "runs, and nothing was changed").await;
+        for members in 1..=2 {
             cluster.members.iter_mut().for_each(Member::kill);
             cluster.members[0].start();
             has_key(&mut cluster.members[0]).await;
-            assert_eq!(succeeds(&cluster, "member list").lines().count(), 1);
+            assert_eq!(succeeds(&cluster, "member list").lines().count(), members);
+            if members == 1 {
+                succeeds(&cluster, "member add m5 --learner --peer-urls=http://127.0.0.1:1");
+            }
         }
+    });
+}
+
+#[test]
+fn a_copy_of_a_member_does_not_join_as_another_one() {
+    run_alone(async {
+        let mut cluster = with_key(1).await;
+        cluster.members[0].kill();
+        let (original, new) = (cluster.members[0].data_dir(), cluster.add());
+        std::fs::rename(original, new.data_dir()).unwrap();
+        new.start();
+        assert!(!new.ends().await.success());
+        assert!(new.log().contains("a new member joins with an empty one"));
+    });
+}
+
+#[test]
+fn a_new_cluster_has_all_that_stands_before_the_damage() {
+    run_alone(async {
+        let mut cluster = with_key(1).await;
+        for key in ["rotten", "later", "last"] {
+            succeeds(&cluster, &format!("put {key} value"));
+        }
+        cluster.members[0].kill();
+        let data_dir = cluster.members[0].data_dir();
+        let segment = data_dir.join("0000000000000001.wal");
+        let mut bytes = std::fs::read(&segment).unwrap();
+        let at = bytes.windows(6).position(|found| found == b"rotten").unwrap();
+        bytes[at] ^= 1;
+        std::fs::write(segment, &bytes).unwrap();
+        run(&cluster, &format!("recover {} --new-cluster", data_dir.display())).unwrap();
+        cluster.members[0].start();
+        has_key(&mut cluster.members[0]).await;
+        let mut paths = std::fs::read_dir(data_dir).unwrap().map(|entry| entry.unwrap().path());
+        let kept = paths.find(|path| path.is_dir()).unwrap().join("0000000000000001.wal");
+        assert!(std::fs::read(kept).unwrap() == bytes);
     });
 }

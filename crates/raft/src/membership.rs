@@ -91,6 +91,11 @@ impl Membership {
         !self.outgoing.is_empty()
     }
 
+    /// Returns the voter, if there is only one.
+    pub fn only_voter(&self) -> Option<NodeId> {
+        if let ([only], []) = (&self.voters[..], &self.outgoing[..]) { Some(*only) } else { None }
+    }
+
     /// Returns whether `id` is a member.
     pub fn contains(&self, id: NodeId) -> bool {
         self.is_voter(id) || self.learners.contains(&id)

@@ -190,6 +190,11 @@ impl Node {
         }
     }
 
+    /// Returns whether this member elects itself and commits without anybody else.
+    pub fn is_alone(&self) -> bool {
+        self.membership().only_voter() == Some(self.core.config.id) && !self.core.lacks_entries()
+    }
+
     /// Returns whether this member leads, and is `id` or has heard of it within an election timeout or two.
     pub fn hears(&self, id: NodeId) -> bool {
         let Role::Leader(leader) = &self.role else { return false };

@@ -1,9 +1,9 @@
 //! The diagnosis of a member's disk: what a start would find there, told beforehand.
 
 use crate::checkpoint::CheckpointFiles;
-use crate::storage::StorageError;
+use crate::storage::{StorageError, entry_id};
 use raft::{Index, Position, Term};
-use wal::{Disk, EntryId, Outlook, WalError, examine};
+use wal::{Disk, EntryId, Outlook, Wal, WalError, examine};
 
 /// The state of a member's files, and what the next start makes of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -12,7 +12,7 @@ pub struct Diagnosis {
     pub damages: Vec<String>,
     /// The last entry that the state has from which the member would start.
     pub starts_after: Position,
-    /// The last entry that the member has without the help of others.
+    /// The last entry that can be read, with all that the state needs before it.
     pub has: Position,
     /// The last entry that the log may have held.
     pub held: Position,
@@ -43,6 +43,6 @@ pub fn diagnose<D: Disk>(disk: &D) -> Result<Diagnosis, StorageError> {
         damages.push(StorageError::EntriesLost { last, checkpoint: starts_after }.to_string());
     }
     let needs_others = base.index > starts_after.index || is_cut_short || held > last;
-    let has = if base.index > starts_after.index { starts_after } else { last.max(starts_after) };
+    let has = position(Wal::intact_after(entry_id(starts_after), disk)?.0);
     Ok(Diagnosis { damages, starts_after, has, held, needs_others })
 }

@@ -5,6 +5,7 @@
 //! member supports. The level itself is replicated: it starts at 1 and rises by an entry that the leader
 //! proposes when all members are connected to it and have said in the handshake that they support
 //! more. It never falls: a release that does not support it cannot read the log, and says so.
+//! A member that has never joined holds the level for a few seconds only.
 //!
 //! | level | since then the log may hold |
 //! |--:|---|
@@ -83,19 +84,21 @@ impl SupportedLevels {
     }
 
     /// Returns the level that the leader of `term` should propose, if all `members` support more than
-    /// `current`.
+    /// `current` that are connected, or waited for.
     pub(crate) fn next(
         &self,
         current: FeatureLevel,
         term: Term,
         own: NodeId,
         members: &[Member],
+        is_waited_for: impl Fn(NodeId) -> bool,
     ) -> Option<FeatureLevel> {
         let supported = |id: NodeId| {
             let of_peer = self.peers.get(&id).copied().unwrap_or(FeatureLevel::FIRST);
             if id == own { self.own } else { of_peer }
         };
-        let all = members.iter().map(|member| supported(member.id)).min()?;
+        let counts = |id: &NodeId| *id == own || self.peers.contains_key(id) || is_waited_for(*id);
+        let all = members.iter().map(|member| member.id).filter(counts).map(supported).min()?;
         (all > current && self.proposed != Some((term, all))).then_some(all)
     }
 

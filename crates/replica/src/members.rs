@@ -93,7 +93,7 @@ impl Members {
     }
 
     /// Iterates over all that must be connected: members, and those that are leaving.
-    pub fn present(&self) -> impl Iterator<Item = &Member> {
+    pub fn present(&self) -> impl Iterator<Item = &Member> + Clone {
         self.all.iter().chain(self.leaving.iter())
     }
 

@@ -6,56 +6,76 @@
 //! members of the old one are refused ([`ForeignLog::OtherHistory`](crate::ForeignLog::OtherHistory)).
 
 use crate::checkpoint::{CheckpointEvent, CheckpointWork, FrozenState, Schedule};
+use crate::diagnosis::diagnose;
 use crate::feature_level::FeatureLevel;
 use crate::members::{Member, Members};
 use crate::state_machine::StateMachine;
-use crate::storage::{Restored, Started, from_wal};
+use crate::storage::{Restored, Started, Storage, entry_id, from_wal};
 use raft::{LogBase, Membership, Position};
 use std::io;
 use std::sync::Arc;
 use store::Revision;
-use wal::Disk;
+use wal::{Disk, Identity, Options, Wal};
 
 /// Bytes of the log that are read at once.
 const READ_BYTES: usize = 4 << 20;
 /// More changes of members than the old cluster can have had that this member does not know.
 const VERSIONS_SKIPPED: u64 = 1 << 32;
 
-/// Makes `own` the only member of a new cluster, durably, and returns the revision of its store. `first` are the
-/// members with which its log begins, and `draw` is a number that nobody has drawn before.
+/// Makes `own` the only member of a new cluster, durably, and returns the new list and the revision of its store. `first`
+/// are the members with which its log begins, and `draw` is a number that nobody has drawn before. Of a damaged log all
+/// is given up that follows the first damage.
 ///
 /// # Errors
-/// The disk's.
+/// The disk's, and those of [`Storage::start`].
 pub fn force_new_cluster<D: Disk>(
-    started: Started<D>,
-    first: Vec<Member>,
-    own: &Member,
+    disk: &D,
+    (identity, options): (Identity, Options),
+    (first, own): (Vec<Member>, &Member),
     draw: u64,
-) -> io::Result<Revision> {
-    let Started { storage, mut checkpoints, restored: Restored { log, state }, .. } = started;
+) -> io::Result<(Members, Revision)> {
+    let start = || Storage::start(disk.clone(), identity, options.clone(), draw);
+    let checkpoint = diagnose(disk).map_err(io::Error::other)?.starts_after;
+    let (last, reader) = Wal::intact_after(entry_id(checkpoint), disk).map_err(io::Error::other)?;
+    let started = match start() {
+        Err(error) if error.can_be_repaired() => {
+            Storage::start_over(disk.clone(), identity, options.clone(), draw)
+        }
+        started => started,
+    };
+    let Started { storage, mut checkpoints, restored: Restored { log, state }, .. } =
+        started.map_err(io::Error::other)?;
     let mut state = state.unwrap_or_else(|| StateMachine::new(first));
-    let (reader, last) =
-        (storage.log_reader(), *log.positions.last().unwrap_or(&log.base.position));
-    while state.applied().index < last.index {
-        for entry in reader.read(state.applied().index.next().0, last.index.0, READ_BYTES)? {
+    while state.applied().index.0 < last.index {
+        for entry in reader.read(state.applied().index.next().0, last.index, READ_BYTES)? {
             state.apply(&from_wal(entry)?, |_| false);
         }
     }
     let base = LogBase {
-        position: Position::new(log.hard_state.term.next(), last.index.next()),
+        position: Position::new(log.hard_state.term.next(), state.applied().index.next()),
         admitted: [(own.id, log.incarnation)].into(),
         history: draw.max(1),
         membership: Some(Membership::new([own.id])),
     };
     let members = alone(state.member_list(), own);
     let level = state.feature_level().max(FeatureLevel::MEMBERS);
-    let frozen =
-        FrozenState { members, level, schedule: Schedule::default(), ..state.freeze_at(base) };
+    let frozen = FrozenState {
+        members: members.clone(),
+        level,
+        schedule: Schedule::default(),
+        ..state.freeze_at(base)
+    };
     // As a repair, which leaves no earlier checkpoint.
-    match checkpoints.carry_out(CheckpointWork::Repair(frozen, String::new()), &mut |_| Ok(()))? {
-        Some(CheckpointEvent::Written(..)) => Ok(state.revision()),
-        _ => Err(io::Error::other("the state has changed in memory")),
+    let written =
+        checkpoints.carry_out(CheckpointWork::Repair(frozen, String::new()), &mut |_| Ok(()))?;
+    if !matches!(written, Some(CheckpointEvent::Written(..))) {
+        return Err(io::Error::other("the state has changed in memory"));
     }
+    let revision = state.revision();
+    drop((storage, state));
+    // The log begins anew after it.
+    start().map_err(io::Error::other)?;
+    Ok((members, revision))
 }
 
 /// Returns the list in which all members but this one are gone.

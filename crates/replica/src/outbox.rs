@@ -53,14 +53,28 @@ pub struct ReadState {
     pub status: Status,
     /// All members, ascending by id.
     pub members: Arc<[Member]>,
+    /// The version of that list.
+    pub members_version: u64,
     /// The newest list that this member knows. Its driver connects it to those, and ends it when it is gone.
     pub known_members: Members,
     /// The members that consensus counts, after the last entry that is applied.
     pub membership: Arc<Membership>,
+    /// Whether this member elects itself and commits without anybody else.
+    pub is_alone: bool,
     /// The identities of the members' logs.
     pub logs: Arc<LogIdentities>,
     /// The feature level of the log.
     pub feature_level: FeatureLevel,
+}
+
+impl ReadState {
+    /// Returns whether a peer that knows this version of the list of members runs on a copy of the time when it was the
+    /// only voter. No incarnation tells that: who is alone admits its own.
+    pub fn is_older_copy(&self, members_version: u64, is_alone: bool) -> bool {
+        // A joint membership may have been given up.
+        let has_grown = !self.membership.is_joint() && self.membership.only_voter().is_none();
+        is_alone && has_grown && members_version <= self.members_version
+    }
 }
 
 /// The answer to a request.

@@ -422,7 +422,11 @@ impl Replica {
             return;
         }
         let members = self.state.members();
-        let next = self.supported_levels.next(current, applied.term, self.id, &members);
+        // One that never comes could not even be removed otherwise.
+        let is_early = self.now < self.limits.request_ticks_max;
+        let is_waited_for = |id| is_early || self.node.admitted().contains_key(&id);
+        let next =
+            self.supported_levels.next(current, applied.term, self.id, &members, is_waited_for);
         let Some(FeatureLevel(level)) = next else { return };
         let request = proto::log::RaiseFeatureLevel { level };
         let entry = Proposal::new(RequestKind::RaiseFeatureLevel, &request);
@@ -574,6 +578,8 @@ impl Replica {
             members: self.state.members(),
             known_members: self.known_members().clone(),
             membership: Arc::clone(&self.member_changes.counted),
+            members_version: self.state.member_list().version,
+            is_alone: self.node.is_alone(),
             logs: Arc::clone(&self.logs),
             feature_level: self.state.feature_level(),
         }

@@ -454,7 +454,7 @@ fn position(id: EntryId) -> Position {
     Position::new(Term(id.term), Index(id.index))
 }
 
-fn entry_id(at: Position) -> EntryId {
+pub(crate) fn entry_id(at: Position) -> EntryId {
     EntryId { term: at.term.0, index: at.index.0 }
 }
 

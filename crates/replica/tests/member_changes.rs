@@ -12,7 +12,7 @@ use proto::log::{AddMember, MemberChange, PromoteMember, RemoveMember, UpdateMem
 use raft::NodeId;
 use replica::{
     FeatureLevel, Input, LeaseQuery, MEMBERS_MAX, MemberRefusal, NoPeer, Proposal, Reply,
-    RequestId, RequestKind, Storage, force_new_cluster,
+    RequestId, RequestKind, force_new_cluster,
 };
 use store::LeaseId;
 use wal::MemoryDisk;
@@ -352,9 +352,8 @@ fn a_crash_while_a_new_cluster_is_forced_leaves_the_old_or_the_new_one() {
         let (disk, identity) =
             (cluster.slots[&left].disk.clone(), wal::Identity { cluster: CLUSTER, member: left.0 });
         let options = wal::Options { segment_bytes: 16 << 10, ..wal::Options::default() };
-        let started = Storage::start(disk.clone(), identity, options, 1).unwrap();
         disk.schedule_fault(operations, wal::Fault::PowerLoss);
-        let is_done = force_new_cluster(started, first, &own, 2).is_ok();
+        let is_done = force_new_cluster(&disk, (identity, options), (first, &own), 2).is_ok();
         disk.cancel_fault();
         cluster.crash(left, || operations % 2 == 0);
         cluster.start(left);
@@ -370,4 +369,39 @@ fn a_crash_while_a_new_cluster_is_forced_leaves_the_old_or_the_new_one() {
             return;
         }
     }
+}
+
+#[test]
+fn a_member_whose_connection_has_closed_is_not_counted_on() {
+    let mut cluster = changeable(3, 15);
+    let [leader, dead] = [cluster.leader().unwrap(), cluster.follower()];
+    cluster.crash(dead, || true);
+    cluster.round(leader, vec![Input::Disconnected(dead)]);
+    assert_eq!(cluster.changed(&remove(cluster.follower())), Err(MemberRefusal::NoQuorum));
+}
+
+#[test]
+fn one_of_the_first_members_that_never_came_can_be_removed() {
+    let mut cluster = Cluster::new(3, 16);
+    cluster.crash(id(3), || true);
+    cluster.connect(id(1), id(2));
+    cluster.tick(200);
+    assert_eq!(cluster.life(id(1)).published.feature_level, FeatureLevel::LATEST);
+    assert_eq!(cluster.changed(&remove(id(3))), Ok(()));
+}
+
+#[test]
+fn a_copy_of_the_time_when_the_founder_was_alone_is_kept_out() {
+    let mut cluster = changeable(1, 17);
+    let copy = cluster.slots[&id(1)].disk.copy();
+    let is_refused = |cluster: &Cluster| {
+        let founder = &cluster.life(id(1)).published;
+        cluster.life(id(2)).published.is_older_copy(founder.known_members.version, founder.is_alone)
+    };
+    assert_eq!(cluster.changed(&add(id(2), false)), Ok(()));
+    cluster.join(id(2));
+    assert!(!is_refused(&cluster));
+    cluster.slots.insert(id(1), Slot { disk: copy, life: None });
+    cluster.start(id(1));
+    assert!(is_refused(&cluster));
 }

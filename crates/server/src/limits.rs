@@ -279,7 +279,7 @@ pub const LEASE_REQUESTS_MAX: usize = 256;
 pub const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// Pause before a change of members that had to wait is proposed again.
 pub const MEMBER_CHANGE_PAUSE: Duration = Duration::from_millis(50);
-/// Bytes of all peer URLs of one member. They stand in every manifest.
+/// Bytes of all peer URLs of one member, and of the name of one that joins. They stand in every manifest.
 pub const PEER_URLS_BYTES_MAX: usize = 4096;
 /// Time between the two looks at all members that tell how fast they catch up.
 pub const LAG_SAMPLE_TIME: Duration = Duration::from_millis(250);

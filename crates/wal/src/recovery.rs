@@ -126,7 +126,26 @@ impl<'a, D: Disk> Recovery<'a, D> {
         names: &[String],
         kinds: &'static [u8],
     ) -> Result<Self, WalError> {
-        let mut recovery = Recovery {
+        let mut recovery = Recovery::new(disk, meta, kinds);
+        recovery.scan_all(names)?;
+        Ok(recovery)
+    }
+
+    /// Reads the segments up to the first damage.
+    pub(crate) fn until_damage(
+        disk: &'a D,
+        meta: Meta,
+        names: &[String],
+    ) -> Result<Self, WalError> {
+        let mut recovery = Recovery::new(disk, meta, &[]);
+        match recovery.scan_all(names) {
+            Err(error) if !error.is_damage() => Err(error),
+            _ => Ok(recovery),
+        }
+    }
+
+    fn new(disk: &'a D, meta: Meta, kinds: &'static [u8]) -> Self {
+        Recovery {
             disk,
             meta,
             chain: meta.base,
@@ -140,24 +159,28 @@ impl<'a, D: Disk> Recovery<'a, D> {
             clear: Vec::new(),
             newest: 0..0,
             warnings: Vec::new(),
-        };
+        }
+    }
+
+    fn scan_all(&mut self, names: &[String]) -> Result<(), WalError> {
+        let meta = self.meta;
         let mut numbers: Vec<u64> = names.iter().filter_map(|name| segment::number(name)).collect();
         numbers.retain(|number| *number >= meta.first_segment);
         numbers.sort_unstable();
         for number in &numbers {
-            recovery.check_header(*number)?;
+            self.check_header(*number)?;
         }
         let newest = numbers.last().copied().unwrap_or(0).max(meta.newest_segment);
         for number in meta.first_segment..=newest {
             let Ok(at) = numbers.binary_search(&number) else {
-                let after = recovery.chain.last.index;
+                let after = self.chain.last.index;
                 return Err(WalError::SegmentMissing { file: segment::name(number), after });
             };
-            recovery.scan(number, &numbers[at + 1..])?;
+            self.scan(number, &numbers[at + 1..])?;
         }
-        recovery.check_synced()?;
-        recovery.commit = recovery.commit.min(recovery.chain.last.index);
-        Ok(recovery)
+        self.check_synced()?;
+        self.commit = self.commit.min(self.chain.last.index);
+        Ok(())
     }
 
     fn check_synced(&self) -> Result<(), WalError> {

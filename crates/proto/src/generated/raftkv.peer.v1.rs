@@ -52,6 +52,9 @@ pub struct Hello {
     /// The version of the newest list of members that the sender knows.
     #[prost(uint64, tag = "11")]
     pub members_version: u64,
+    /// The log of the sender says that it is the only voter.
+    #[prost(bool, tag = "12")]
+    pub is_alone: bool,
 }
 /// Whole messages. They are short, and may overtake the message whose parts are
 /// being sent. What is lost is lost from the end of the stream on.

@@ -114,10 +114,14 @@ impl Leader {
         core.log.committed() >= core.log.memberships().latest_at().index.max(self.term_start)
     }
 
-    /// Returns whether a member is alive, and lacks no more than the entries of an election timeout.
+    /// Returns whether a member is alive, and lacks no more than the entries of an election timeout. One whose
+    /// connection broke is probed until it answers again.
     pub(crate) fn keeps_up(&self, core: &Core, id: NodeId) -> bool {
-        let holds =
-            |progress: &Progress| progress.is_alive() && progress.matched() >= self.checked_commit;
+        let holds = |progress: &Progress| {
+            progress.is_alive()
+                && !progress.is_probing()
+                && progress.matched() >= self.checked_commit
+        };
         match self.progress.get(&id) {
             Some(progress) => holds(progress),
             None => id == core.config.id && core.is_admitted(),

@@ -5,6 +5,7 @@ use super::service::ApiService;
 use crate::config::cluster::label;
 use crate::config::identity::Id;
 use crate::grpc::Method;
+use crate::limits::PEER_URLS_BYTES_MAX;
 use proto::log::member_change::Change;
 use proto::log::{AddMember, MemberChange};
 use proto::members::{JoinRequest, JoinResponse};
@@ -40,6 +41,9 @@ enum Place {
 impl ApiService {
     async fn join(self: Arc<Self>, mut request: JoinRequest) -> Result<JoinResponse, Status> {
         request.peer_urls = checked_urls(&request.peer_urls)?;
+        if request.name.len() > PEER_URLS_BYTES_MAX {
+            return Err(Status::invalid_argument("the name is too long"));
+        }
         // Who has a log may be needed to elect a leader.
         if request.member_id == 0 {
             self.read_barrier().await?;
@@ -78,7 +82,23 @@ fn place(state: &ReadState, request: JoinRequest) -> Result<Place, String> {
     }
     let members = &state.known_members;
     let has_urls = |member: &&Member| member.peer_urls.iter().any(|url| peer_urls.contains(url));
-    let replaced = match members.all.iter().find(has_urls) {
+    let same = members.all.iter().find(has_urls);
+    let meant = (!replaces.is_empty()).then(|| named(members, &replaces));
+    if let Some(same) = same.filter(|_| adds) {
+        // A flag that names nobody has had its effect.
+        let is_meant = match &meant {
+            Some(Ok(meant)) => meant.id == same.id,
+            _ => same.name == name || same.name.is_empty(),
+        };
+        if !is_meant {
+            return Err(format!(
+                "member {} has these peer URLs: give others, or take its place with --replace {}",
+                label(members, same.id),
+                Id::from(same.id)
+            ));
+        }
+    }
+    let replaced = match same {
         // It has never promised anything: it was added, or has asked before.
         Some(same) if !state.logs.admitted.contains_key(&same.id) => {
             return Ok(Place::Listed(same.id));
@@ -97,8 +117,7 @@ fn place(state: &ReadState, request: JoinRequest) -> Result<Place, String> {
                 "no member has the peer URLs {urls}: run `member add` first, or start with --join"
             ));
         }
-        None if replaces.is_empty() => None,
-        None => Some(named(members, &replaces)?),
+        None => meant.transpose()?,
     };
     if members.all.iter().any(|member| member.name == name && Some(member) != replaced) {
         return Err(format!(

@@ -112,6 +112,8 @@ pub fn read_membership(
     let is_first = stored.first.iter().any(|member| member.id == stored.own.into());
     if is_first && given.value("join").is_empty() {
         warnings.extend(difference(&stored, flags)?);
+    } else if given.given("initial-advertise-peer-urls").is_some() {
+        warnings.extend(other_urls(&stored, name, &advertised(given)?)?);
     }
     if !moved.is_empty() {
         warnings.push("looks for members where --initial-cluster has them, too".to_owned());
@@ -161,6 +163,30 @@ fn check_name(stored: &Cluster, name: &str) -> Result<(), ConfigError> {
         }
         _ => Ok(()),
     }
+}
+
+/// Returns a warning if a member that has joined advertises other URLs than the cluster has for it.
+///
+/// # Errors
+/// When its name is another one, too: the directory was copied to a machine that is to be a new member.
+fn other_urls(
+    stored: &Cluster,
+    name: &str,
+    advertised: &[Url],
+) -> Result<Option<String>, ConfigError> {
+    let has_moved = |own: &&Member| sorted(&peer_urls(own)) != sorted(advertised);
+    let Some(own) = stored.known.get(stored.own.into()).filter(has_moved) else { return Ok(None) };
+    if !own.name.is_empty() && own.name != name {
+        return Err(ConfigError::Conflict(format!(
+            "the data directory is that of member {}, whose name and peer URLs are others: a new member joins with \
+             an empty one",
+            label(&stored.known, own.id)
+        )));
+    }
+    let urls = own.peer_urls.join(",");
+    Ok(Some(format!(
+        "the others look for this member at {urls}; `raft-kv member update` changes that"
+    )))
 }
 
 fn mixed_up(stored: &Cluster, other: Id) -> ConfigError {

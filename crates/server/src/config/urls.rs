@@ -186,20 +186,30 @@ impl Url {
 fn host_and_port(text: &str) -> Option<(String, u16)> {
     let (host, port) = text.rsplit_once(':')?;
     let port = port.parse().ok()?;
+    // Lists of URLs are separated by these.
+    if host.contains(|c: char| c == ',' || c.is_whitespace() || c.is_control()) {
+        return None;
+    }
     if let Some(inner) = host.strip_prefix('[') {
         // What a URL separates the interface with is a percent sign, encoded.
         let inner = inner.strip_suffix(']')?.replace("%25", "%");
         let address = inner.split('%').next().unwrap_or_default();
         return address.parse::<Ipv6Addr>().is_ok().then_some((inner, port));
     }
-    let is_name = !host.is_empty()
-        && !host.contains(|c: char| c == ':' || c == ',' || c.is_whitespace() || c.is_control());
+    let is_name = !host.is_empty() && !host.contains(':');
     is_name.then(|| (host.to_owned(), port))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_host_has_what_separates_urls() {
+        for host in ["[::1%a b]", "[::1%a,b]", "[::1%a\nb]", "a,b"] {
+            assert!(Url::parse(&format!("http://{host}:1")).is_err(), "{host}");
+        }
+    }
 
     #[test]
     fn good_ones() {

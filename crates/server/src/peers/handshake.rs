@@ -15,7 +15,7 @@ use http::Request;
 use proto::peer::Hello;
 use raft::{Incarnation, NodeId};
 use replica::{
-    FeatureLevel, ForeignLog, NoPeer, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, ReadState, Received,
+    FeatureLevel, NoPeer, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, ReadState, Received,
     encode_hello, negotiate,
 };
 use std::sync::Arc;
@@ -76,6 +76,7 @@ impl Handshake {
             protocol_version_min: PROTOCOL_VERSION_MIN,
             feature_level: FeatureLevel::LATEST.0,
             members_version: published.known_members.version,
+            is_alone: published.is_alone,
         })
     }
 
@@ -150,10 +151,9 @@ impl Handshake {
         let published = self.published.load();
         let PeerIdentity { id, incarnation, .. } = PeerIdentity::of(hello);
         let is_member = published.known_members.check_peer(id, hello.members_version);
-        let has_log = published.logs.check(id, incarnation, history);
         // Whomever it has meant: another member may have taken that place since. But it must not end by the word of a
         // member of another history.
-        if is_member == Err(NoPeer::Gone) && has_log != Err(ForeignLog::OtherHistory(id)) {
+        if is_member == Err(NoPeer::Gone) && [0, published.logs.history].contains(&history) {
             return Err(was_removed(from));
         }
         if to != self.config.cluster.own.0 {
@@ -166,7 +166,14 @@ impl Handshake {
             return Err(format!("{from:x} is no member of cluster {cluster}"));
         }
         negotiate(hello)?;
-        has_log.map_err(|foreign| foreign.to_string())
+        published.logs.check(id, incarnation, history).map_err(|foreign| foreign.to_string())?;
+        if published.is_older_copy(hello.members_version, hello.is_alone) {
+            return Err(format!(
+                "member {from:x} runs on a copy of the time when it was alone, as a cluster of its own: stop it, and \
+                 start it with an empty directory and --join"
+            ));
+        }
+        is_member.map_err(|_| format!("{from:x} is no member of cluster {cluster} any more"))
     }
 }
 

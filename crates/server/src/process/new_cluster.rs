@@ -2,55 +2,101 @@
 
 use crate::config::cluster::{Cluster, label};
 use crate::peers::calls::progress_of;
+use crate::process::data_dir;
 use crate::process::start_error::StartError;
 use crate::random::random_u64;
 use futures_util::future::join_all;
-use replica::Storage;
+use replica::diagnose;
 use std::path::Path;
+use std::{fs, io};
 use store::Revision;
+use tracing::warn;
 use wal::FileDisk;
 
-/// Makes the member of this directory the only one of a new cluster, and returns the revision of its store. If its
-/// log is damaged and `accepts_damage`, all that follows its newest intact checkpoint is given up.
+/// The file that says that `--force-new-cluster` has had its effect, and was given at each start since.
+const FORCED: &str = "FORCED";
+
+/// Makes the member of this directory the only one of a new cluster, and returns the revision of its store. If
+/// something is damaged, its files are kept as they were in a directory `damaged-...` beside the new ones.
 ///
 /// # Errors
-/// When another member still has a leader, or the directory cannot be used.
-pub fn force_new_cluster(
-    data_dir: &Path,
-    cluster: &Cluster,
-    accepts_damage: bool,
-) -> Result<Revision, StartError> {
-    let path = || data_dir.to_owned();
-    let at = |error| StartError::DataDir { path: path(), error };
-    let own = cluster.known.get(cluster.own.into()).ok_or_else(|| StartError::Removed(path()))?;
-    check_quorum_is_lost(cluster)?;
-    let disk = FileDisk::open(data_dir).map_err(at)?;
-    let (identity, options, draw) = (cluster.identity(), wal::Options::default(), random_u64()?);
-    let started = match Storage::start(disk.clone(), identity, options.clone(), draw) {
-        Err(error) if error.can_be_repaired() && accepts_damage => {
-            Storage::start_over(disk, identity, options, draw)
-        }
-        started => started,
-    };
-    let started = started.map_err(|error| StartError::Storage { path: path(), error })?;
-    if started.restored.log.lost != raft::Position::ORIGIN && !accepts_damage {
-        return Err(at(std::io::Error::other(
-            "its log was damaged; `raft-kv recover` says what is left",
-        )));
+/// When a member of the cluster runs, or the directory cannot be used.
+pub fn force_new_cluster(data_dir: &Path, cluster: &mut Cluster) -> Result<Revision, StartError> {
+    let at = |error| StartError::DataDir { path: data_dir.to_owned(), error };
+    let was_removed =
+        || at(io::Error::other("its member was removed; take that of one that was not"));
+    let own = cluster.known.get(cluster.own.into()).ok_or_else(was_removed)?;
+    check_nobody_runs(cluster)?;
+    let (disk, draw) = (FileDisk::open(data_dir).map_err(at)?, random_u64()?);
+    if is_damaged(data_dir).map_err(at)? {
+        copy_files(data_dir, &data_dir.join(format!("damaged-{draw:x}"))).map_err(at)?;
     }
-    replica::force_new_cluster(started, cluster.first.clone(), own, random_u64()?).map_err(at)
+    let log = (cluster.identity(), wal::Options::default());
+    let (members, revision) =
+        replica::force_new_cluster(&disk, log, (cluster.first.clone(), own), draw).map_err(at)?;
+    cluster.known = members;
+    data_dir::write_members(data_dir, cluster).map_err(at)?;
+    Ok(revision)
 }
 
-/// Checks that no other member has a leader. A flag that was forgotten in a service's file would otherwise part a
-/// healthy cluster in two, at the next start.
-fn check_quorum_is_lost(cluster: &Cluster) -> Result<(), StartError> {
+/// Does what `--force-new-cluster` asks for, if it `is_given`: once. A flag that was forgotten in a service's file
+/// would otherwise part the cluster in two when that has grown again.
+///
+/// # Errors
+/// Those of [`force_new_cluster`], and when anything would be given up for damage.
+pub fn follow_flag(
+    is_given: bool,
+    data_dir: &Path,
+    cluster: &mut Cluster,
+) -> Result<(), StartError> {
+    let at = |error| StartError::DataDir { path: data_dir.to_owned(), error };
+    let mark = data_dir.join(FORCED);
+    if !is_given {
+        let _ = fs::remove_file(mark);
+    } else if mark.exists() {
+        warn!(
+            "--force-new-cluster had its effect at an earlier start: leave it away. `raft-kv recover` does it again"
+        );
+    } else if is_damaged(data_dir).map_err(at)? {
+        return Err(at(io::Error::other(
+            "its log is damaged; `raft-kv recover` says what is left",
+        )));
+    } else {
+        let revision = force_new_cluster(data_dir, cluster)?.0;
+        fs::write(mark, "").and_then(|()| fs::File::open(data_dir)?.sync_all()).map_err(at)?;
+        warn!(revision, "this is the only member of a new cluster now");
+    }
+    Ok(())
+}
+
+/// Checks that no member answers, this one included: the directory may be a copy. That one has no leader says
+/// nothing, for it may have one in a moment.
+fn check_nobody_runs(cluster: &Cluster) -> Result<(), StartError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let others = cluster.known.present().filter(|member| member.id != cluster.own.into());
-    let answers = runtime.block_on(join_all(others.map(progress_of)));
+    let answers = runtime.block_on(join_all(cluster.known.present().map(progress_of)));
     runtime.shutdown_background();
-    let mut answers = answers.into_iter().flatten();
-    match answers.find(|progress| ![0, cluster.own.0].contains(&progress.leader)) {
-        Some(led) => Err(StartError::HasQuorum(label(&cluster.known, raft::NodeId(led.member_id)))),
+    match answers.into_iter().flatten().next() {
+        Some(runs) => {
+            Err(StartError::StillRuns(label(&cluster.known, raft::NodeId(runs.member_id))))
+        }
         None => Ok(()),
     }
+}
+
+fn is_damaged(data_dir: &Path) -> io::Result<bool> {
+    Ok(diagnose(&FileDisk::open_read_only(data_dir)?).map_err(io::Error::other)?.needs_others)
+}
+
+/// Copies the files of a directory into a new one, durably.
+fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
+    fs::create_dir(to)?;
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        if entry.file_type()?.is_file() {
+            let copy = to.join(entry.file_name());
+            fs::copy(entry.path(), &copy)?;
+            fs::File::open(copy)?.sync_all()?;
+        }
+    }
+    fs::File::open(to)?.sync_all()
 }

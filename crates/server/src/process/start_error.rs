@@ -52,8 +52,8 @@ pub enum StartError {
     Founded(Id),
     /// The member of this data directory was removed from its cluster.
     Removed(PathBuf),
-    /// A new cluster is to be made of one that works: this member of it has a leader.
-    HasQuorum(String),
+    /// A new cluster is to be made of one that may work: this member of it runs.
+    StillRuns(String),
     /// The data directory holds something else than a member's data.
     NotOurs {
         /// The directory's path.
@@ -103,10 +103,10 @@ impl fmt::Display for StartError {
                 "this member was removed from its cluster. To come back as a new one, delete {} and start with --join",
                 path.display()
             ),
-            StartError::HasQuorum(member) => write!(
+            StartError::StillRuns(member) => write!(
                 f,
-                "the cluster has not lost its quorum: member {member} has a leader. Nothing was changed; start \
-                 without --force-new-cluster, or stop all other members first"
+                "member {member} runs, and nothing was changed. If a majority is lost for good, stop all members \
+                 first; if not, no new cluster is needed"
             ),
             StartError::NotOurs { path, found: Contents::Foreign(name) } => write!(
                 f,

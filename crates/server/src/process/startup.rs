@@ -15,12 +15,11 @@ use crate::limits::{
 use crate::peers::{Handshake, Outgoing, Transport, founding};
 use crate::process::data_dir::{self, Contents};
 use crate::process::exit::{fatal, start_again};
-use crate::process::new_cluster::force_new_cluster;
 use crate::process::open_files::{ConnectionKind, FileBudget};
 use crate::process::running::Running;
 use crate::process::service_manager::Watchdog;
 use crate::process::start_error::StartError;
-use crate::process::{join, members};
+use crate::process::{join, members, new_cluster};
 use crate::random::random_u64;
 use crate::threads::checkpoints::CheckpointThread;
 use crate::threads::disk;
@@ -225,12 +224,12 @@ fn find_cluster(
     if config.cluster.known.is_gone(config.cluster.own.into()) {
         return Err(StartError::Removed(path));
     }
-    if config.forces_new_cluster && has_log {
-        let revision = force_new_cluster(&path, &config.cluster, false)?.0;
-        warn!(
-            revision,
-            "this is the only member of a new cluster now; leave --force-new-cluster away from the next start on"
-        );
+    if has_log {
+        new_cluster::follow_flag(config.forces_new_cluster, &path, &mut config.cluster)?;
+    } else if config.forces_new_cluster {
+        let error =
+            io::Error::other("--force-new-cluster needs a member's data, and there is none");
+        return Err(at(error));
     }
     Ok(true)
 }

@@ -72,16 +72,17 @@ impl Cluster {
 
     /// Returns whether a member takes another one for a member when they connect. One that is told that it is gone ends.
     fn accepts_member(&mut self, id: NodeId, peer: NodeId) -> bool {
-        let known = |id| self.process(id).map(|process| &process.published.known_members);
-        let (Some(own), Some(presented)) = (known(id), known(peer)) else { return false };
-        let (verdict, is_known) =
-            (own.check_peer(peer, presented.version), own.get(peer).is_some());
+        let state = |id| self.process(id).map(|process| &process.published);
+        let (Some(own), Some(presented)) = (state(id), state(peer)) else { return false };
+        let (known, version) = (&own.known_members, presented.known_members.version);
+        let (verdict, is_known) = (known.check_peer(peer, version), known.get(peer).is_some());
+        let is_older_copy = own.is_older_copy(version, presented.is_alone);
         self.marks.sometimes(Mark::UnknownPeerAccepted, verdict.is_ok() && !is_known);
         if verdict == Err(NoPeer::Gone) {
             self.marks.sometimes(Mark::ToldOfRemoval, true);
             self.retire(peer);
         }
-        verdict.is_ok()
+        verdict.is_ok() && !is_older_copy
     }
 
     /// Returns whether a member accepts the log that another one presents when they connect.

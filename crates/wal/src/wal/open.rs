@@ -127,6 +127,24 @@ impl<D: Disk> Wal<D> {
         Ok((wal, recovered))
     }
 
+    /// Finds what follows the entry `after` in a log that may be damaged, up to the first damage, and changes nothing.
+    /// Returns the last of these entries, which is `after` if there are none, and a reader of them.
+    pub fn intact_after(after: EntryId, disk: &D) -> Result<(EntryId, Reader<D>), WalError> {
+        let (found, names) = (meta::newest(&meta::read_copies(disk)?)?, list(disk)?);
+        let options = Options { kept_elsewhere: after.index, ..Options::default() };
+        let (meta, recovery) = match recover(disk, found, &names, &options) {
+            Err(error) if error.is_damage() => {
+                (found, Recovery::until_damage(disk, found, &names)?)
+            }
+            whole => whole?,
+        };
+        let follows = meta.base.last == after || recovery.entry_ids.contains(&after);
+        Ok((
+            if follows { recovery.chain.last } else { after },
+            Reader::new(meta.wal_id, recovery.index),
+        ))
+    }
+
     /// Begins a log anew that [`open`](Wal::open) refuses because of damage, or that is of no use because what was
     /// before it is lost: all entries go, and the next one will follow `base`, up to which everything is kept
     /// elsewhere, and committed. Identity and hard state stay, and the next incarnation begins, named `id`.
