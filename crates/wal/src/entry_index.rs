@@ -11,9 +11,18 @@ use crate::Entry;
 use crate::batch::{HEAD, Head, ROW, Row};
 use crate::batch_decoder::{self, DecodedBatch};
 use crate::disk::{Disk, DiskFile};
-use crate::scan::{Scan, SegmentBatches};
 use crate::sector::{BLOCK, CONTENT, SECTOR, Salt, Sector};
 use crate::segment;
+
+/// A segment and the batches in it.
+pub(crate) struct SegmentBatches<F> {
+    pub(crate) number: u64,
+    pub(crate) file: Arc<F>,
+    /// The last batch before it.
+    pub(crate) previous: u64,
+    /// The last batch in it.
+    pub(crate) last: u64,
+}
 
 /// The place of a batch with entries, and which of them are still part of the log.
 #[derive(Clone, Copy, Debug)]
@@ -216,11 +225,6 @@ impl<D: Disk> Reader<D> {
             }
         }
         Ok(entries)
-    }
-
-    /// Begins to read the whole log, to find damage.
-    pub fn scan(&self) -> Scan<D> {
-        Scan::new(self.clone())
     }
 
     pub(crate) fn wal_id(&self) -> u64 {

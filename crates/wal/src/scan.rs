@@ -1,7 +1,6 @@
 //! Reading a log that is in use from its beginning to its end, to find damage.
 
 use std::io;
-use std::sync::Arc;
 
 use crate::batch::Head;
 use crate::batch_decoder;
@@ -21,22 +20,15 @@ pub struct Scan<D: Disk> {
     last: u64,
 }
 
-/// A segment and the batches in it.
-pub(crate) struct SegmentBatches<F> {
-    pub(crate) number: u64,
-    pub(crate) file: Arc<F>,
-    /// The last batch before it.
-    pub(crate) previous: u64,
-    /// The last batch in it.
-    pub(crate) last: u64,
+impl<D: Disk> Reader<D> {
+    /// Begins to read the whole log, to find damage.
+    pub fn scan(&self) -> Scan<D> {
+        let last = self.with(|index| index.newest_batch());
+        Scan { log: self.clone(), segment: 0, offset: 0, batch: 0, last }
+    }
 }
 
 impl<D: Disk> Scan<D> {
-    pub(crate) fn new(log: Reader<D>) -> Scan<D> {
-        let last = log.with(|index| index.newest_batch());
-        Scan { log, segment: 0, offset: 0, batch: 0, last }
-    }
-
     /// Reads the next batch, and checks all of it. Returns its bytes, or nothing at the end.
     ///
     /// # Errors

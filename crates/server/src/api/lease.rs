@@ -1,8 +1,7 @@
 //! The service `etcdserverpb.Lease`: keys that are deleted when nobody renews their lease any more.
 
 use super::reads::{self, Read};
-use super::router::needs_leader;
-use super::service::ApiService;
+use super::service::{ApiService, needs_leader};
 use super::writes::unexpected;
 use crate::grpc::{self, Call, LongFrame, Method, Requests, Responses, status};
 use crate::limits::{LEASE_REQUESTS_MAX, WAITING_READ_BYTES};

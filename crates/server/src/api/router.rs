@@ -1,6 +1,6 @@
 //! Brings each call to the method that answers it.
 
-use super::service::ApiService;
+use super::service::{ApiService, needs_leader};
 use super::{cluster, election, health, kv, lease, lock, maintenance, members, watch};
 use crate::connections::budget::ConnectionBudget;
 use crate::grpc::{self, Method, status};
@@ -56,11 +56,6 @@ fn method(path: &str) -> Option<Method<ApiService>> {
         "grpc.health.v1.Health" => health::method(name),
         _ => None,
     }
-}
-
-/// Returns whether a call with this metadata is refused when no leader is known.
-pub(super) fn needs_leader(metadata: &HeaderMap) -> bool {
-    metadata.get("hasleader").is_some_and(|value| value == "true")
 }
 
 /// Refuses calls that etcd refuses whatever their method is.

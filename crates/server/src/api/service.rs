@@ -8,6 +8,7 @@ use crate::grpc::status;
 use crate::limits::WAITING_READ_BYTES;
 use crate::threads::pending_requests;
 use arc_swap::ArcSwap;
+use http::HeaderMap;
 use proto::etcdserverpb::ResponseHeader;
 use proto::members::StatusResponse;
 use replica::{Input, Members, ReadState, Reply};
@@ -105,4 +106,9 @@ impl ApiService {
             reply => Err(status::failed(&reply, status::Access::Read)),
         }
     }
+}
+
+/// Returns whether a call with this metadata is refused when no leader is known.
+pub(super) fn needs_leader(metadata: &HeaderMap) -> bool {
+    metadata.get("hasleader").is_some_and(|value| value == "true")
 }

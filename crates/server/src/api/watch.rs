@@ -3,8 +3,7 @@
 //! What a stream is told, and when, the crate [`watchers`] decides; here it gets its requests, its clock and its
 //! connection.
 
-use super::router::needs_leader;
-use super::service::ApiService;
+use super::service::{ApiService, needs_leader};
 use crate::grpc::{self, MessageBatch, Method, Requests, Responses};
 use crate::limits::{LEADERLESS_ELECTIONS, WATCH_BURST, WATCH_REQUESTS_MAX, WATCH_WORK_MAX};
 use crate::threads::watching::WatchStream;
