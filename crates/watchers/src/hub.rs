@@ -1,5 +1,6 @@
 //! All watchers of one thread.
 
+mod long_reads;
 mod progress;
 
 use crate::encoded_events::EncodedEvents;
@@ -416,32 +417,6 @@ impl Hub {
                 return Next::Working(unsent.map_or(0, |unsent| unsent.bytes));
             }
             *work -= 1;
-        }
-    }
-
-    /// Returns whether a stream must wait until another one has read a long revision to its end. Only one does so at a
-    /// time: all together might hold any amount of memory.
-    fn waits_for_memory(&mut self, id: u32) -> bool {
-        let Some(stream) = self.streams.get_mut(id) else { return false };
-        if stream.unsent.as_ref().is_none_or(|unsent| unsent.bytes < self.limits.long_bytes) {
-            return false;
-        }
-        let reader = *self.long_reader.get_or_insert(id);
-        if reader != id {
-            stream.is_waiting = true;
-            self.long_waiting.push(id);
-        }
-        reader != id
-    }
-
-    /// Lets others read long revisions, if this stream did and has nothing left of it.
-    fn end_long_read(&mut self, id: u32) {
-        let has_unsent = self.streams.get(id).is_some_and(|stream| stream.unsent.is_some());
-        if self.long_reader == Some(id) && !has_unsent {
-            self.long_reader = None;
-            for waiting in std::mem::take(&mut self.long_waiting) {
-                self.wake(waiting);
-            }
         }
     }
 
