@@ -262,6 +262,8 @@ pub const WATCH_RESPONSE_BYTES: usize = BATCH_BYTES;
 /// Bytes of one revision's events from which on a thread reads them for one stream at a time: all together might hold any
 /// amount of memory.
 pub const WATCH_LONG_BYTES: usize = 1 << 20;
+/// Time for which that one stream may wait for its client, before it lets the others read and begins anew later.
+pub const WATCH_STALL_TIMEOUT: Duration = Duration::from_millis(20);
 /// Bytes of all watchers: some three million of them.
 pub const ALL_WATCHERS_BYTES_MAX: usize = 1 << 30;
 /// Requests of a stream that are taken together, if they came together.

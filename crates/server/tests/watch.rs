@@ -342,6 +342,38 @@ fn streams_that_are_not_read_keep_no_other_one_waiting() {
     member.stop();
 }
 
+/// A thread reads one long revision at a time. In the middle of one, answers to requests use up the room of its stream.
+#[test]
+fn a_client_that_stalls_within_a_long_revision_keeps_nobody_from_reading_it() {
+    const KEYS: usize = 24;
+    let places = Places::new(1);
+    let member = places.start(0);
+    run(async {
+        let (mut kv, channel) = (places.kv(0).await, places.channel(0).await);
+        for key in 0..KEYS {
+            kv.put(put(&format!("k{key}"), vec![b'v'; 1 << 20])).await.unwrap();
+        }
+        let all = pb::DeleteRangeRequest { key: "k".into(), range_end: "l".into(), prev_kv: false };
+        let revision = kv.delete_range(all).await.unwrap().into_inner().header.unwrap().revision;
+        let long =
+            create_with(pb::WatchCreateRequest { prev_kv: true, ..range("k", "l", revision) });
+        let mut stalled = Watching::on(channel.clone(), false).await.unwrap();
+        stalled.send(long.clone());
+        (0..3000).for_each(|_| stalled.send(create("k", "", -1)));
+        assert!(stalled.next().await.created);
+        let other = Watching::on(channel, false).await.unwrap();
+        other.send(long);
+        for mut watching in [other, stalled] {
+            let mut events = Vec::new();
+            while events.is_empty() {
+                events = watching.next().await.events;
+            }
+            assert_eq!(events.len(), KEYS);
+        }
+    });
+    member.stop();
+}
+
 #[test]
 fn compressed_fragments_arrive_one_by_one() {
     let places = Places::new(1);

@@ -46,6 +46,8 @@ pub(crate) struct Options {
 pub(crate) struct Unsent {
     pub(crate) events: Vec<Bytes>,
     pub(crate) bytes: usize,
+    /// The change of the first event.
+    pub(crate) from: Address,
     /// The revision of the last event.
     last_event: i64,
     /// The last revision that was read to its end, once they can be sent.
@@ -111,7 +113,7 @@ impl Watcher {
                 let with_prev = prev_kv && !(starts_compacted && revision == self.start);
                 let event = encoded.get(at, &change, with_prev);
                 *work = work.saturating_sub(event.len() >> 10);
-                unsent.push(event, revision);
+                unsent.push(at, event, revision);
                 others = 0;
                 continue;
             }
@@ -128,7 +130,10 @@ impl Watcher {
 }
 
 impl Unsent {
-    fn push(&mut self, event: Bytes, revision: i64) {
+    fn push(&mut self, at: Address, event: Bytes, revision: i64) {
+        if self.events.is_empty() {
+            self.from = at;
+        }
         self.bytes += event.len();
         self.events.push(event);
         self.last_event = revision;

@@ -267,6 +267,7 @@ impl World {
                     let request = RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
                     assert_eq!(self.request(client, request), None);
                 }
+                19 if self.random.one_in(3) => self.hub.rewind(self.clients[client].id),
                 19 => self.hub.notify_progress(self.clients[client].id),
                 20 if self.random.one_in(3) => self.compact(),
                 21 => {

@@ -12,7 +12,7 @@ use futures_util::FutureExt;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use std::future::poll_fn;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::time::Sleep;
@@ -87,7 +87,7 @@ impl WatchCall {
         loop {
             let request = self.wait().await?;
             // What is due stays where it is until there is room.
-            self.responses.room_for(self.held).await?;
+            self.stream.wait_for_client(pin!(self.responses.room_for(self.held))).await?;
             let mut batch = self.responses.batch();
             if let Some(request) = request {
                 self.take_requests(request, &mut batch)?;
@@ -96,7 +96,7 @@ impl WatchCall {
             let is_idle = self.read(&mut batch);
             self.worked = if is_idle { Duration::ZERO } else { self.worked + begun.elapsed() };
             if !batch.is_empty() {
-                self.responses.send_batch(batch).await?;
+                self.stream.wait_for_client(pin!(self.responses.send_batch(batch))).await?;
             }
             if !is_idle {
                 self.rest().await;

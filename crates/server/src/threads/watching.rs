@@ -5,7 +5,7 @@
 
 use crate::limits::{
     ALL_WATCHERS_BYTES_MAX, ANSWER_BYTES_MAX, REQUEST_SLACK_BYTES, WATCH_LONG_BYTES,
-    WATCH_RESPONSE_BYTES, WATCH_WORK_MAX,
+    WATCH_RESPONSE_BYTES, WATCH_STALL_TIMEOUT, WATCH_WORK_MAX,
 };
 use arc_swap::ArcSwap;
 use futures_util::task::AtomicWaker;
@@ -13,6 +13,7 @@ use proto::etcdserverpb::{WatchRequest, WatchResponse};
 use replica::ReadState;
 use std::cell::RefCell;
 use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use watchers::{Hub, Limits, Next, Now, StreamId};
@@ -148,6 +149,21 @@ impl WatchStream {
             watching.wake_ready();
             next
         })
+    }
+
+    /// Waits for something that depends on the stream's client. If that takes long, others wait no longer for a long revision
+    /// that this stream has begun to read.
+    pub async fn wait_for_client<T>(&self, mut client: Pin<&mut impl Future<Output = T>>) -> T {
+        if with(|watching| watching.hub.is_reading_long(self.0)) {
+            if let Ok(done) = tokio::time::timeout(WATCH_STALL_TIMEOUT, &mut client).await {
+                return done;
+            }
+            with(|watching| {
+                watching.hub.rewind(self.0);
+                watching.wake_ready();
+            });
+        }
+        client.await
     }
 
     /// Tells quiet watchers of their progress, as [`Hub::notify_progress`].

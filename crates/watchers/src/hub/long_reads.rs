@@ -1,8 +1,23 @@
 //! Long revisions, which one stream at a time reads.
 
-use super::Hub;
+use super::{Hub, StreamId};
 
 impl Hub {
+    /// Returns whether a stream is in the middle of a long revision. Others may wait for it, so it must not wait for its client.
+    pub fn is_reading_long(&self, StreamId(id): StreamId) -> bool {
+        self.long_reader == Some(id)
+    }
+
+    /// Forgets what a stream has read of an unfinished response, and lets others read. It will read that again.
+    pub fn rewind(&mut self, StreamId(id): StreamId) {
+        let stream = self.streams.get_mut(id).expect("the stream is open");
+        let Some(unsent) = stream.unsent.take() else { return };
+        let watcher = stream.due.front().and_then(|number| self.watchers.get_mut(*number));
+        watcher.expect("unsent events are those of the first watcher that is due").next =
+            unsent.from;
+        self.end_long_read(id);
+    }
+
     /// Returns whether a stream must wait until another one has read a long revision to its end. Only one does so at a
     /// time: all together might hold any amount of memory.
     pub(super) fn waits_for_memory(&mut self, id: u32) -> bool {
