@@ -4,7 +4,6 @@ use std::future::Future;
 use std::time::Duration;
 
 use raft_kv_client::Lease;
-use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::sleep;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
@@ -66,8 +65,12 @@ impl LeaseSession {
 
 /// Returns whether another endpoint would answer the same. All errors of these methods have one code.
 fn is_final(status: &Status) -> bool {
-    let of_members =
-        ["etcdserver: no leader", "etcdserver: server stopped", "etcdserver: request timed out"];
+    let of_members = [
+        "etcdserver: no leader",
+        "etcdserver: leader changed",
+        "etcdserver: server stopped",
+        "etcdserver: request timed out",
+    ];
     let is_unserved = matches!(status.code(), Code::Unimplemented | Code::InvalidArgument);
     let is_answer = status.code() == Code::Unknown
         && std::error::Error::source(status).is_none()
@@ -75,18 +78,13 @@ fn is_final(status: &Status) -> bool {
     is_unserved || is_answer
 }
 
-/// Catches a signal from now on.
-pub(crate) fn catch(kind: SignalKind) -> Result<Signal, Failure> {
-    signal(kind).map_err(|error| Failure::error(format!("signals: {error}")))
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-/// Waits until somebody wants this program to end, by a signal that it can catch.
-pub(crate) async fn until_interrupted() -> Result<(), Failure> {
-    let (mut interrupt, mut terminate) =
-        (catch(SignalKind::interrupt())?, catch(SignalKind::terminate())?);
-    tokio::select! {
-        _ = interrupt.recv() => {}
-        _ = terminate.recv() => {}
+    #[test]
+    fn a_change_of_leader_is_no_answer() {
+        assert!(!is_final(&Status::unknown("etcdserver: leader changed")));
+        assert!(is_final(&Status::unknown("mutex: session is expired")));
     }
-    Ok(())
 }

@@ -40,6 +40,7 @@ mod member;
 mod member_status;
 mod output;
 mod session;
+mod signals;
 mod simple;
 mod stdio;
 mod table;

@@ -12,7 +12,6 @@ use proto::v3lockpb::lock_client::LockClient;
 use proto::v3lockpb::{LockRequest, LockResponse};
 use raft_kv_client::Get;
 use rustix::process::{Pid, Signal, kill_process};
-use tokio::signal::unix::SignalKind;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
@@ -20,8 +19,9 @@ use crate::answer::Answer;
 use crate::arguments::{Elect, Lock};
 use crate::failure::Failure;
 use crate::keys::bytes;
-use crate::lease_session::{LeaseSession, catch, until_interrupted};
+use crate::lease_session::LeaseSession;
 use crate::session::Session;
+use crate::signals::Signals;
 use crate::stdio::print_error;
 
 /// The time-to-live of an election's lease, in seconds: etcdctl's.
@@ -37,12 +37,13 @@ pub(crate) async fn lock(session: &Session, lock: Lock) -> Result<(), Failure> {
     let method = async |channel, lease| {
         LockClient::new(channel).lock(LockRequest { name: name.clone(), lease }).await
     };
-    let (lease, locked) = acquire(session, lock.ttl, method).await?;
+    let signals = &mut Signals::catch()?;
+    let (lease, locked) = acquire(session, signals, lock.ttl, method).await?;
     let command: Vec<OsString> = args.skip_while(|word| word == "--").collect();
     let done = if command.is_empty() {
-        hold(session, &lease, &locked.key).await
+        hold(session, signals, &lease, &locked.key).await
     } else {
-        run(&command, &lease, &locked).await
+        run(&command, signals, &lease, &locked).await
     };
     done.and(lease.end().await)
 }
@@ -51,16 +52,19 @@ pub(crate) async fn lock(session: &Session, lock: Lock) -> Result<(), Failure> {
 /// is given up.
 async fn acquire<T, F: Future<Output = Result<Response<T>, Status>>>(
     session: &Session,
+    signals: &mut Signals,
     ttl: i64,
     method: impl Fn(Channel, i64) -> F,
 ) -> Result<(LeaseSession, T), Failure> {
     for attempt in 0.. {
-        let lease = LeaseSession::begin(session, ttl).await?;
+        let lease = tokio::select! {
+            lease = LeaseSession::begin(session, ttl) => lease?,
+            _ = signals.next() => return Err(Failure::error("context canceled")),
+        };
         let id = lease.lease.id();
         let answer = tokio::select! {
             answer = lease.call(attempt, |channel| method(channel, id)) => answer?,
-            interrupted = until_interrupted() => {
-                interrupted?;
+            _ = signals.next() => {
                 lease.end().await?;
                 return Err(Failure::error("context canceled"));
             }
@@ -75,10 +79,11 @@ async fn acquire<T, F: Future<Output = Result<Response<T>, Status>>>(
     unreachable!("the attempts are not counted to an end")
 }
 
-/// Runs the command that has the lock, with etcdctl's variables. It also gets the SIGTERM that this program gets: whoever ends
+/// Runs the command that has the lock, with etcdctl's variables. It also gets the SIGTERM or SIGHUP that this program gets: whoever ends
 /// a service knows no other process. A terminal's ctrl-C goes to both.
 async fn run(
     command: &[OsString],
+    signals: &mut Signals,
     lease: &LeaseSession,
     locked: &LockResponse,
 ) -> Result<(), Failure> {
@@ -87,7 +92,6 @@ async fn run(
     let mut child = std::process::Command::new(program);
     child.args(arguments).env("ETCD_LOCK_REV", revision.to_string());
     child.env("ETCD_LOCK_KEY", String::from_utf8_lossy(&locked.key).into_owned());
-    let mut terminate = catch(SignalKind::terminate())?;
     let mut child = match child.spawn() {
         Ok(child) => child,
         Err(error) => return Err(Failure::error(format!("command {command:?}: {error}"))),
@@ -99,7 +103,9 @@ async fn run(
     let status = loop {
         tokio::select! {
             status = &mut ended => break status,
-            _ = terminate.recv() => drop(kill_process(id, Signal::TERM)),
+            signal = signals.next() => if signal != Signal::INT {
+                let _ = kill_process(id, signal);
+            },
             () = lease.lease.lost(), if has_lock => {
                 has_lock = false;
                 print_error("Warning: the lock is lost, and the command still runs");
@@ -118,14 +124,19 @@ async fn run(
 }
 
 /// Shows a key, and waits for a signal while it is this program's.
-async fn hold(session: &Session, lease: &LeaseSession, key: &Bytes) -> Result<(), Failure> {
+async fn hold(
+    session: &Session,
+    signals: &mut Signals,
+    lease: &LeaseSession,
+    key: &Bytes,
+) -> Result<(), Failure> {
     let found = session.client()?.get(Get::key(key.clone())).await?;
     if found.kvs.is_empty() {
         return Err(Failure::error("lock lost on init"));
     }
     session.print(Answer::Get(&found).render(session.style())?)?;
     tokio::select! {
-        interrupted = until_interrupted() => interrupted,
+        _ = signals.next() => Ok(()),
         () = lease.lease.lost() => Err(Failure::error("session expired")),
     }
 }
@@ -153,8 +164,9 @@ async fn campaign(session: &Session, name: Bytes, value: Bytes) -> Result<(), Fa
         let request = CampaignRequest { name: name.clone(), lease, value: value.clone() };
         ElectionClient::new(channel).campaign(request).await
     };
-    let (lease, elected) = acquire(session, ELECTION_TTL, method).await?;
-    let done = hold(session, &lease, &elected.leader.unwrap_or_default().key).await;
+    let signals = &mut Signals::catch()?;
+    let (lease, elected) = acquire(session, signals, ELECTION_TTL, method).await?;
+    let done = hold(session, signals, &lease, &elected.leader.unwrap_or_default().key).await;
     done.and(lease.end().await)
 }
 
@@ -162,6 +174,7 @@ async fn campaign(session: &Session, name: Bytes, value: Bytes) -> Result<(), Fa
 async fn observe(session: &Session, name: Bytes) -> Result<(), Failure> {
     // It keeps no place in any queue, and only says when to give up.
     let lease = LeaseSession::begin(session, ELECTION_TTL).await?;
+    let signals = &mut Signals::catch()?;
     let observe = async {
         for attempt in 0.. {
             let request = LeaderRequest { name: name.clone() };
@@ -179,7 +192,7 @@ async fn observe(session: &Session, name: Bytes) -> Result<(), Failure> {
     };
     let done = tokio::select! {
         observed = observe => observed,
-        interrupted = until_interrupted() => interrupted,
+        _ = signals.next() => Ok(()),
     };
     lease.end().await?;
     done
