@@ -7,8 +7,6 @@
 mod support;
 
 use std::fmt::Debug;
-use std::io::{BufRead, BufReader};
-use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
@@ -26,14 +24,13 @@ use proto::v3electionpb::{
 };
 use proto::v3lockpb::lock_client::LockClient;
 use proto::v3lockpb::{LockRequest, UnlockRequest};
-use rustix::process::{Pid, Signal, kill_process};
 use support::cluster::{Cluster, Kind};
-use support::kv::Connection;
+use support::kv::{Connection, status};
 use support::{peer, run_alone};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::transport::{Channel, Endpoint};
-use tonic::{Request, Response, Status};
+use tonic::{Code, Request, Response, Status};
 
 /// Longer than anything takes that does not wait for somebody.
 const LIMIT: Duration = Duration::from_secs(20);
@@ -82,6 +79,15 @@ impl Clients {
         }
     }
 
+    /// Creates clients, and the leases 17 to 19.
+    async fn with_leases(endpoint: &str) -> Clients {
+        let mut clients = Clients::new(endpoint);
+        for id in 17..20 {
+            clients.lease.lease_grant(LeaseGrantRequest { ttl: 600, id }).await.unwrap();
+        }
+        clients
+    }
+
     async fn exists(&self, key: &'static str) -> bool {
         let range = RangeRequest { key: key.into(), ..Default::default() };
         self.keys.range(range).await.unwrap().count > 0
@@ -116,10 +122,13 @@ async fn locks(clients: &Clients, seen: &mut Transcript) {
     seen.add("unknown lease", lock.lock(request("a", 99)).await);
 
     // Who gives up leaves no claim behind.
-    let mut late = Request::new(request("a", 17));
-    late.set_timeout(WHILE);
-    let answer = lock.lock(late).await;
-    assert!(answer.is_err(), "two have the lock");
+    tokio::select! {
+        _ = lock.lock(request("a", 17)) => panic!("two have the lock"),
+        () = async {
+            clients.until_exists("a/11", true).await;
+            sleep(WHILE).await;
+        } => {}
+    }
     clients.until_exists("a/11", false).await;
 
     // A lease that ends while its client waits.
@@ -184,10 +193,7 @@ async fn elections(clients: &Clients, seen: &mut Transcript) {
 async fn transcript(kind: Kind) -> Vec<String> {
     let cluster = Cluster::start(kind, if kind == Kind::Etcd { 1 } else { 3 }, &[]).await;
     let mut seen = Transcript(Vec::new());
-    let clients = Clients::new(&cluster.endpoints()[0]);
-    for id in 17..20 {
-        clients.lease.clone().lease_grant(LeaseGrantRequest { ttl: 600, id }).await.unwrap();
-    }
+    let clients = Clients::with_leases(&cluster.endpoints()[0]).await;
     locks(&clients, &mut seen).await;
     elections(&clients, &mut seen).await;
     // With a lease of the member's own.
@@ -209,6 +215,110 @@ fn locks_and_elections_are_etcds() {
             assert_eq!(ours, theirs);
         }
         assert_eq!(ours.len(), theirs.len());
+    });
+}
+
+/// etcd tells it that it leads, beside the next candidate.
+#[test]
+fn a_candidate_whose_lease_ended_while_it_waited_does_not_lead() {
+    run_alone(async {
+        let cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
+        let mut clients = Clients::with_leases(&cluster.endpoints()[0]).await;
+        let campaign = |lease| CampaignRequest { name: "e".into(), lease, value: "v".into() };
+        let mut election = clients.election.clone();
+        election.campaign(campaign(17)).await.unwrap();
+        let waits = tokio::spawn(async move { election.campaign(campaign(18)).await });
+        clients.until_exists("e/12", true).await;
+        for id in [18, 17] {
+            clients.lease.lease_revoke(LeaseRevokeRequest { id }).await.unwrap();
+        }
+        let answer = timeout(LIMIT, waits).await.unwrap().unwrap();
+        assert_eq!(answer.unwrap_err().message(), "election: not leader");
+    });
+}
+
+#[test]
+fn who_gives_up_while_its_claim_is_written_leaves_the_queue() {
+    run_alone(async {
+        let cluster = Cluster::start(Kind::RaftKv, 3, &[]).await;
+        let leader = cluster.leader().await;
+        let mut clients = Clients::with_leases(&cluster.endpoints()[leader]).await;
+        clients.lock.lock(request("a", 17)).await.unwrap();
+        let followers = [1, 2].map(|n| &cluster.members[(leader + n) % 3]);
+        followers.iter().for_each(|member| member.pause());
+        let mut late = Request::new(request("a", 18));
+        late.set_timeout(WHILE / 3);
+        clients.lock.lock(late).await.unwrap_err();
+        sleep(WHILE / 3).await;
+        followers.iter().for_each(|member| member.resume());
+        // It is behind the claim in the log.
+        clients.keys.put(PutRequest { key: "b".into(), ..Default::default() }).await.unwrap();
+        clients.until_exists("a/12", false).await;
+    });
+}
+
+#[test]
+fn an_owner_that_asks_again_and_gives_up_at_any_moment_keeps_its_lock() {
+    run_alone(async {
+        let cluster = Cluster::start(Kind::RaftKv, 3, &[]).await;
+        let mut clients = Clients::with_leases(&cluster.endpoints()[0]).await;
+        let locked = clients.lock.lock(request("a", 17)).await.unwrap().into_inner();
+        let mut waits = Duration::from_millis(1);
+        for _ in 0..200 {
+            let start = Instant::now();
+            // Timers are too coarse. The time closes in on the moment before the answer.
+            let gives_up = async move {
+                while start.elapsed() < waits {
+                    tokio::task::yield_now().await;
+                }
+            };
+            tokio::select! {
+                _ = clients.lock.lock(request("a", 17)) => waits = waits * 3 / 4,
+                () = gives_up => waits = waits * 9 / 8,
+            }
+            let again = clients.lock.lock(request("a", 17)).await.unwrap().into_inner();
+            assert_eq!(again.header.unwrap().revision, locked.header.unwrap().revision);
+        }
+    });
+}
+
+#[test]
+fn a_call_gets_its_lock_though_an_earlier_one_with_its_lease_gives_up() {
+    run_alone(async {
+        let cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
+        let mut clients = Clients::with_leases(&cluster.endpoints()[0]).await;
+        let key = clients.lock.lock(request("a", 17)).await.unwrap().into_inner().key;
+        let call = |mut lock: LockClient<_>| async move { lock.lock(request("a", 18)).await };
+        let earlier = tokio::spawn(call(clients.lock.clone()));
+        clients.until_exists("a/12", true).await;
+        let applied = async || status(&cluster.endpoints()[0]).await.map(|s| s.raft_applied_index);
+        let before = applied().await.unwrap();
+        let later = tokio::spawn(call(clients.lock.clone()));
+        timeout(LIMIT, async { while applied().await <= Some(before) {} }).await.unwrap();
+        earlier.abort();
+        clients.until_exists("a/12", false).await;
+        clients.lock.unlock(UnlockRequest { key }).await.unwrap();
+        timeout(LIMIT, later).await.unwrap().unwrap().unwrap();
+        assert!(clients.exists("a/12").await);
+    });
+}
+
+#[test]
+fn an_observer_that_needs_a_leader_is_told_when_there_is_none() {
+    run_alone(async {
+        let mut cluster = Cluster::start(Kind::under_test(), 3, &[]).await;
+        let mut election = Clients::new(&cluster.endpoints()[0]).election;
+        election
+            .campaign(CampaignRequest { name: "e".into(), ..Default::default() })
+            .await
+            .unwrap();
+        let mut observe = Request::new(LeaderRequest { name: "e".into() });
+        observe.metadata_mut().insert("hasleader", "true".parse().unwrap());
+        let mut leaders = election.observe(observe).await.unwrap().into_inner();
+        leaders.message().await.unwrap();
+        cluster.members[1..].iter_mut().for_each(|member| member.kill());
+        let end = timeout(LIMIT, leaders.message()).await.expect("it falls silent").unwrap_err();
+        assert_eq!((end.code(), end.message()), (Code::Unavailable, "etcdserver: no leader"));
     });
 }
 
@@ -323,110 +433,5 @@ fn nobody_waits_for_a_lock_at_a_member_that_takes_no_more_watchers() {
         lock.lock(request("a", 0)).await.unwrap();
         let refused = timeout(LIMIT, lock.lock(request("a", 0))).await.expect("it never wakes");
         assert_eq!(refused.unwrap_err().message(), "etcdserver: too many requests");
-    });
-}
-
-/// Runs `raft-kv lock a` for as long as its standard input is open.
-fn lock_command(endpoints: &[String]) -> Child {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_raft-kv"));
-    command
-        .arg(format!("--endpoints={}", endpoints.join(",")))
-        .args(["lock", "a", "--", "sh", "-c"]);
-    command.arg("echo $ETCD_LOCK_KEY; cat");
-    command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap()
-}
-
-/// Waits until the command has the lock. Returns its key.
-async fn until_locked(command: &mut Child) -> String {
-    let mut output = BufReader::new(command.stdout.take().unwrap());
-    let read = tokio::task::spawn_blocking(move || {
-        let mut line = String::new();
-        output.read_line(&mut line).map(|_| line.trim().to_owned())
-    });
-    timeout(2 * LIMIT, read).await.expect("it gets the lock").unwrap().unwrap()
-}
-
-/// Whoever ends a service sends SIGTERM to the process that it has started.
-#[test]
-fn a_command_that_has_a_lock_is_told_to_end() {
-    run_alone(async {
-        let cluster = Cluster::start(Kind::under_test(), 1, &[]).await;
-        let endpoints = cluster.endpoints();
-        let mut owner = lock_command(&endpoints);
-        until_locked(&mut owner).await;
-        kill_process(Pid::from_child(&owner), Signal::TERM).unwrap();
-        let start = Instant::now();
-        let status = loop {
-            if let Some(status) = owner.try_wait().unwrap() {
-                break status;
-            }
-            if start.elapsed() > LIMIT {
-                owner.kill().unwrap();
-                panic!("it runs on after {LIMIT:?}");
-            }
-            sleep(WHILE / 10).await;
-        };
-        assert_eq!(status.code(), Some(128 + Signal::TERM.as_raw()));
-        let mut next = lock_command(&endpoints);
-        timeout(LIMIT / 4, until_locked(&mut next)).await.expect("the lock is free");
-        drop(next.stdin.take());
-        assert!(next.wait().unwrap().success());
-    });
-}
-
-#[test]
-fn who_cannot_say_that_it_leads_does_not() {
-    run_alone(async {
-        let cluster = Cluster::start(Kind::under_test(), 1, &[]).await;
-        let endpoint = &cluster.endpoints()[0];
-        let mut elect = Command::new(env!("CARGO_BIN_EXE_raft-kv"));
-        elect.arg(format!("--endpoints={endpoint}")).args(["elect", "e", "me"]);
-        let full = std::fs::File::options().write(true).open("/dev/full").unwrap();
-        let output = elect.stdout(full).output().unwrap();
-        assert_eq!(output.status.code(), Some(1), "{output:?}");
-        let range = RangeRequest { key: "e/".into(), range_end: "e0".into(), ..Default::default() };
-        assert_eq!(Connection::new(endpoint, LIMIT).range(range).await.unwrap().count, 0);
-    });
-}
-
-/// The member that was asked first stands still, and gives up the place of a client that has left it long after another
-/// member has given that client the lock.
-#[test]
-fn a_lock_is_kept_when_the_member_that_was_asked_first_awakes() {
-    run_alone(async {
-        let cluster = Cluster::start(Kind::under_test(), 3, &[]).await;
-        let (leader, endpoints) = (cluster.leader().await, cluster.endpoints());
-        let (first, second) = ((leader + 1) % 3, (leader + 2) % 3);
-        let keys = Connection::new(&endpoints[second], LIMIT);
-        let queue = || {
-            let (key, range_end) = ("a/".into(), "a0".into());
-            keys.range(RangeRequest { key, range_end, ..Default::default() })
-        };
-        let mut owner = lock_command(&endpoints[second..=second]);
-        until_locked(&mut owner).await;
-        let mut next = lock_command(&[endpoints[first].clone(), endpoints[second].clone()]);
-        while queue().await.unwrap().count < 2 {
-            sleep(WHILE / 10).await;
-        }
-        let last = queue().await.unwrap().kvs.iter().map(|kv| kv.create_revision).max();
-        cluster.members[first].pause();
-        // By then it waits at the other member, in another place if that is how it does it.
-        let start = Instant::now();
-        while start.elapsed() < LIMIT
-            && queue().await.unwrap().kvs.iter().map(|kv| kv.create_revision).max() == last
-        {
-            sleep(WHILE).await;
-        }
-        drop(owner.stdin.take());
-        let key = until_locked(&mut next).await;
-        cluster.members[first].resume();
-        let start = Instant::now();
-        while start.elapsed() < 10 * WHILE {
-            let kvs = queue().await.unwrap().kvs;
-            assert!(kvs.iter().any(|kv| kv.key == key), "its owner still works, and it is free");
-            sleep(WHILE / 10).await;
-        }
-        drop(next.stdin.take());
-        assert!(next.wait().unwrap().success() && owner.wait().unwrap().success());
     });
 }

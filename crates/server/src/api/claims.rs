@@ -20,14 +20,14 @@ use proto::etcdserverpb::watch_request::RequestUnion;
 use replica::RequestKind;
 use std::future::poll_fn;
 use std::sync::Arc;
-use store::{KeyValue, OpOutcome, Outcome, Range, Revision, SortOrder, SortTarget, View};
+use store::{KeyValue, LeaseId, OpOutcome, Outcome, Range, Revision, SortOrder, SortTarget, View};
 use tonic::Status;
 use watchers::{Next, Now};
 
 /// Time-to-live in seconds of the leases of clients that bring none.
 const LEASE_TTL: i64 = 60;
 
-/// A claim. Dropped, it is given up, unless its client has got it.
+/// A claim. Dropped, it is given up, unless its client may have got it.
 pub(super) struct Claim {
     service: Arc<ApiService>,
     /// The beginning of all claims to the name.
@@ -40,7 +40,16 @@ pub(super) struct Claim {
     pub(super) revision: Revision,
     /// The value that the claim had before, if it was there.
     pub(super) value_before: Option<Bytes>,
-    is_kept: bool,
+    on_drop: OnDrop,
+}
+
+/// The fate of the key of a claim that is dropped.
+#[derive(Clone, Copy)]
+enum OnDrop {
+    Keep,
+    Delete,
+    /// Another call with the same lease may have made the key, and may have told its client that it owns the name.
+    DeleteIfWaiting,
 }
 
 impl ApiService {
@@ -57,22 +66,59 @@ impl ApiService {
         let key = [&prefix, format!("{sign}{:x}", lease.unsigned_abs()).as_bytes()].concat();
         let key = Bytes::from(key);
         let put = pb::PutRequest { key: key.clone(), value, lease, ..Default::default() };
+        // Before the write, which goes on if the client gives up.
+        let mut claim = Claim {
+            service: Arc::clone(self),
+            prefix,
+            key,
+            lease,
+            created: 0,
+            revision: Revision(0),
+            value_before: None,
+            on_drop: OnDrop::DeleteIfWaiting,
+        };
+        let found = self.find_claim(&claim.key, Some(put)).await;
+        let (before, revision) = found.inspect_err(|_| claim.on_drop = OnDrop::Keep)?;
+        claim.revision = revision;
+        match before {
+            Some(kv) => {
+                (claim.created, claim.value_before) = (kv.create_revision.0, Some(kv.value))
+            }
+            None => (claim.created, claim.on_drop) = (revision.0, OnDrop::Delete),
+        }
+        Ok(claim)
+    }
+
+    /// Reads a key in the order of the log, behind the writes that are under way; `put` is done if it is not there.
+    async fn find_claim(
+        &self,
+        key: &Bytes,
+        put: Option<pb::PutRequest>,
+    ) -> Result<(Option<KeyValue>, Revision), Status> {
         let get = pb::RangeRequest { key: key.clone(), ..Default::default() };
         let txn = pb::TxnRequest {
-            compare: vec![was_created(&key, 0)],
-            success: vec![op(Request::RequestPut(put))],
+            compare: vec![was_created(key, 0)],
+            success: put.into_iter().map(|put| op(Request::RequestPut(put))).collect(),
             failure: vec![op(Request::RequestRange(get))],
         };
         let (outcome, revision) = self.write(RequestKind::Txn, &txn).await?;
         let Outcome::Txn(done) = outcome else { return Err(unexpected(&outcome)) };
-        let before = match done.responses.into_iter().next() {
+        let found = match done.responses.into_iter().next() {
             Some(OpOutcome::Range { mut result, .. }) => result.kvs.pop(),
             _ => None,
         };
-        let created = before.as_ref().map_or(revision.0, |kv| kv.create_revision.0);
-        let value_before = before.map(|kv| kv.value);
-        let service = Arc::clone(self);
-        Ok(Claim { service, prefix, key, lease, created, revision, value_before, is_kept: false })
+        Ok((found, revision))
+    }
+
+    /// Deletes a claim for as long as it stands behind another one, so that nobody can rely on it.
+    async fn delete_if_waiting(&self, prefix: &Bytes, key: &Bytes) -> Result<(), Status> {
+        let (Some(claim), _) = self.find_claim(key, None).await? else { return Ok(()) };
+        let view = self.published.load().view.clone();
+        let older = below(prefix, SortOrder::Descend, claim.create_revision.0 - 1);
+        let Some(older) = self.first(&view, older).await? else { return Ok(()) };
+        let compare = [older, claim].map(|kv| was_created(&kv.key, kv.create_revision.0)).into();
+        let txn = pb::TxnRequest { compare, success: vec![op(delete(key))], failure: Vec::new() };
+        self.write(RequestKind::Txn, &txn).await.map(drop)
     }
 
     /// Changes a key if it is still the one that this revision created. Returns the revision after that; none if it is not.
@@ -160,8 +206,31 @@ impl ApiService {
 }
 
 impl Claim {
+    /// Waits for the claim's turn. Returns the header of a state in which it owns the name; none if it is gone by then: its
+    /// lease may have expired while others owned the name.
+    pub(super) async fn wait(&mut self) -> Result<Option<pb::ResponseHeader>, Status> {
+        self.until_oldest().await?;
+        self.service.read_barrier().await?;
+        let published = self.service.published.load();
+        let range = Range { key: self.key.clone(), ..Range::default() };
+        let found = published.view.range(&range).unwrap_or_default().kvs.pop();
+        let exists = found.is_some_and(|kv| kv.create_revision.0 == self.created);
+        if !exists {
+            // The key may be that of another call by now.
+            self.on_drop = OnDrop::Keep;
+        }
+        Ok(exists.then(|| self.service.header_of(&published)))
+    }
+
+    /// Returns whether a claim that is gone is to be made again: it was that of an earlier call, which took it along when its
+    /// client gave up.
+    pub(super) fn went_with_earlier_call(&self) -> bool {
+        let has_lease = self.service.published.load().view.lease(LeaseId(self.lease)).is_some();
+        self.value_before.is_some() && has_lease
+    }
+
     /// Waits until no older claim is left.
-    pub(super) async fn wait(&self) -> Result<(), Status> {
+    async fn until_oldest(&self) -> Result<(), Status> {
         loop {
             let published = self.service.published.load_full();
             let older = below(&self.prefix, SortOrder::Descend, self.created - 1);
@@ -181,7 +250,7 @@ impl Claim {
 
     /// Returns the claim's key, which lasts from now on as long as its lease.
     pub(super) fn keep(mut self) -> Bytes {
-        self.is_kept = true;
+        self.on_drop = OnDrop::Keep;
         self.key.clone()
     }
 }
@@ -190,16 +259,23 @@ impl Drop for Claim {
     fn drop(&mut self) {
         // While this thread ends, nobody can be asked any more; then the lease ends the claim.
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
-        if self.is_kept {
-            return;
-        }
-        let (service, key, created) = (Arc::clone(&self.service), self.key.clone(), self.created);
+        let (service, prefix, key) =
+            (Arc::clone(&self.service), self.prefix.clone(), self.key.clone());
+        let (created, on_drop) = (self.created, self.on_drop);
+        // If this fails the lease ends the claim, too.
         runtime.spawn(async move {
-            let delete = pb::DeleteRangeRequest { key: key.clone(), ..Default::default() };
-            let change = Request::RequestDeleteRange(delete);
-            let _best_effort = service.change_claim(&key, created, change).await;
+            match on_drop {
+                OnDrop::Keep => Ok(()),
+                OnDrop::Delete => service.change_claim(&key, created, delete(&key)).await.map(drop),
+                OnDrop::DeleteIfWaiting => service.delete_if_waiting(&prefix, &key).await,
+            }
         });
     }
+}
+
+/// Describes the deletion of a key.
+pub(super) fn delete(key: &Bytes) -> Request {
+    Request::RequestDeleteRange(pb::DeleteRangeRequest { key: key.clone(), ..Default::default() })
 }
 
 /// Returns the beginning of all claims to a name.

@@ -1,12 +1,13 @@
 //! The service `v3electionpb.Election`: elections that this member takes part in for its clients.
 
-use super::claims::{as_unknown, end_of, prefix_of};
-use super::service::ApiService;
+use super::claims::{as_unknown, delete, end_of, prefix_of};
+use super::service::{ApiService, needs_leader};
 use crate::grpc::{self, Method, Requests, Responses};
 use bytes::Bytes;
+use futures_util::TryFutureExt;
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::watch_create_request::FilterType;
-use proto::etcdserverpb::{DeleteRangeRequest, PutRequest, ResponseHeader, WatchCreateRequest};
+use proto::etcdserverpb::{PutRequest, ResponseHeader, WatchCreateRequest};
 use proto::mvccpb::KeyValue;
 use proto::mvccpb::event::EventType;
 use proto::v3electionpb as pb;
@@ -41,11 +42,9 @@ pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
                 service.leader(request).await.map_err(as_unknown)
             });
         }),
-        "Observe" => Method::Streaming(|service, _, requests, responses| {
-            Box::pin(async {
-                let observe = Arc::clone(&service).observe(requests, responses.lasting());
-                service.serve_lasting(false, observe).await.map_err(as_unknown)
-            })
+        "Observe" => Method::Streaming(|service, metadata, requests, responses| {
+            let observe = Arc::clone(&service).observe(requests, responses.lasting());
+            Box::pin(service.serve_lasting(needs_leader(metadata), observe.map_err(as_unknown)))
         }),
         _ => return None,
     })
@@ -59,15 +58,21 @@ impl ApiService {
     ) -> Result<pb::CampaignResponse, Status> {
         self.check_leases()?;
         let pb::CampaignRequest { name, lease, value } = request;
-        let claim = self.claim(&name, lease, value.clone()).await?;
-        if claim.value_before.as_ref().is_some_and(|before| *before != value) {
-            let put = put(&claim.key, value, claim.lease);
-            let is_changed = self.change_claim(&claim.key, claim.created, put).await?.is_some();
-            if !is_changed {
-                return Err(not_leader());
+        let claim = loop {
+            let mut claim = self.claim(&name, lease, value.clone()).await?;
+            if claim.value_before.as_ref().is_some_and(|before| *before != value) {
+                let put = put(&claim.key, value.clone(), claim.lease);
+                let is_changed = self.change_claim(&claim.key, claim.created, put).await?.is_some();
+                if !is_changed {
+                    return Err(not_leader());
+                }
             }
-        }
-        claim.wait().await?;
+            match claim.wait().await? {
+                Some(_) => break claim,
+                None if claim.went_with_earlier_call() => {}
+                None => return Err(not_leader()),
+            }
+        };
         let header = Some(self.header(claim.revision));
         let (rev, lease) = (claim.created, claim.lease);
         let leader = pb::LeaderKey { name, key: claim.keep(), rev, lease };
@@ -90,8 +95,7 @@ impl ApiService {
         request: pb::ResignRequest,
     ) -> Result<pb::ResignResponse, Status> {
         let pb::LeaderKey { key, rev, .. } = request.leader.ok_or_else(missing_leader)?;
-        let delete = DeleteRangeRequest { key: key.clone(), ..Default::default() };
-        let changed = self.change_claim(&key, rev, Request::RequestDeleteRange(delete)).await?;
+        let changed = self.change_claim(&key, rev, delete(&key)).await?;
         let revision = changed.unwrap_or_else(|| self.published.load().view.revision());
         Ok(pb::ResignResponse { header: Some(self.header(revision)) })
     }

@@ -9,7 +9,7 @@ use proto::etcdserverpb::DeleteRangeRequest;
 use proto::v3lockpb as pb;
 use replica::RequestKind;
 use std::sync::Arc;
-use store::{Outcome, Range};
+use store::Outcome;
 use tonic::Status;
 
 /// Finds a method of `v3lockpb.Lock`.
@@ -36,17 +36,14 @@ impl ApiService {
     /// Waits until the client has the lock. If it gives up before, its claim goes.
     async fn lock(self: Arc<Self>, request: pb::LockRequest) -> Result<pb::LockResponse, Status> {
         self.check_leases()?;
-        let claim = self.claim(&request.name, request.lease, Bytes::new()).await?;
-        claim.wait().await?;
-        // The lease may have expired while others had the lock.
-        self.read_barrier().await?;
-        let published = self.published.load_full();
-        let range = Range { key: claim.key.clone(), ..Range::default() };
-        let found = published.view.range(&range).unwrap_or_default().kvs.pop();
-        if found.is_none_or(|kv| kv.create_revision.0 != claim.created) {
-            return Err(Status::unknown("mutex: session is expired"));
+        loop {
+            let mut claim = self.claim(&request.name, request.lease, Bytes::new()).await?;
+            match claim.wait().await? {
+                None if claim.went_with_earlier_call() => {}
+                None => return Err(Status::unknown("mutex: session is expired")),
+                header => return Ok(pb::LockResponse { header, key: claim.keep() }),
+            }
         }
-        Ok(pb::LockResponse { header: Some(self.header_of(&published)), key: claim.keep() })
     }
 
     async fn unlock(
