@@ -38,7 +38,7 @@ impl Lease {
         let task_client = client.clone();
         let task = tokio::spawn(async move {
             tokio::select! {
-                () = renew(&task_client, id, ttl, &lives_until) => {}
+                () = renew(&task_client, id, &lives_until) => {}
                 () = lives_until.closed() => if on_drop == OnDrop::Revoke {
                     // If this fails the lease expires.
                     let _ = task_client.end_lease(id).await;
@@ -74,16 +74,17 @@ impl Lease {
 }
 
 /// Renews a lease until it is lost, or may be.
-async fn renew(client: &Client, id: i64, mut ttl: Duration, lives_until: &watch::Sender<Instant>) {
+async fn renew(client: &Client, id: i64, lives_until: &watch::Sender<Instant>) {
     loop {
+        let expires = *lives_until.borrow();
         let renewal = async {
-            sleep(ttl / RENEWALS).await;
+            // By the time that is left: the last answer may have taken most of the time-to-live.
+            sleep(expires.saturating_duration_since(Instant::now()) / RENEWALS).await;
             renew_once(client, id).await
         };
-        let expires = *lives_until.borrow();
-        let Ok(Some((sent, renewed))) = timeout_at(expires, renewal).await else { return };
-        ttl = renewed;
-        lives_until.send_replace(sent + ttl);
+        let Ok(Some((sent, ttl))) = timeout_at(expires, renewal).await else { return };
+        // A late answer names less time, and takes none away.
+        lives_until.send_replace(expires.max(sent + ttl));
     }
 }
 
