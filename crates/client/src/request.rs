@@ -187,7 +187,7 @@ impl<K: ToBytes> From<K> for Delete {
 }
 
 /// Replaces the empty key, which cannot exist, by the first possible one: a zero byte.
-fn start_or_first(start: Bytes) -> Bytes {
+pub(crate) fn start_or_first(start: Bytes) -> Bytes {
     if start.is_empty() { Bytes::from_static(b"\0") } else { start }
 }
 

@@ -17,6 +17,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use crate::namespace::Namespace;
+use crate::request::start_or_first;
 use crate::{Client, Error, Get, ToBytes};
 
 /// Pause before a watch that broke is opened again.
@@ -85,7 +86,8 @@ impl Watch {
     }
 
     fn of(get: Get) -> Watch {
-        let (key, range_end) = (get.request.key, get.request.range_end);
+        // A server reads the empty key as the first one of all, which lies outside of any namespace.
+        let (key, range_end) = (start_or_first(get.request.key), get.request.range_end);
         // Progress keeps the revision from which a watch of quiet keys resumes ahead of compactions.
         let request =
             WatchCreateRequest { key, range_end, progress_notify: true, ..Default::default() };

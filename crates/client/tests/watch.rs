@@ -209,6 +209,15 @@ async fn a_watch_that_the_server_refuses_is_not_tried_again() {
     assert_eq!(error.message(), "mvcc: watcher range is empty");
 }
 
+/// Servers refuse the empty key everywhere but in a watch.
+#[tokio::test]
+async fn a_watch_from_the_empty_key_on_stays_in_its_namespace() {
+    let (address, mut watchers) = server().await;
+    let client = Client::new(address).unwrap().namespace("app/");
+    let (_stream, watcher) = open(&client, &mut watchers, Watch::range("", "z"), 7).await;
+    assert_eq!([watcher.request.key, watcher.request.range_end], ["app/\0", "app/z"]);
+}
+
 #[tokio::test]
 async fn a_dropped_stream_ends_its_watch_on_the_server() {
     let (address, mut watchers) = server().await;
