@@ -312,9 +312,9 @@ fn progress_is_told_to_whom_etcd_tells_it() {
             assert_eq!(watching.create(notified, 0).await, Ok(true));
             assert_eq!(watching.create(later, 0).await, Ok(true));
             // While a watcher begins later a request has no answer.
-            assert_eq!(watching.progress(1).await, Ok([1].into()));
+            assert_eq!(watching.progress(1, false).await, Ok([1].into()));
             watching.cancel(2).await.unwrap();
-            assert_eq!(watching.progress(1).await, Ok([-1, 1].into()));
+            assert_eq!(watching.progress(1, true).await, Ok([-1, 1].into()));
         }
     });
 }

@@ -14,7 +14,7 @@ use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::mvccpb::Event;
 use proto::mvccpb::event::EventType;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
-use tokio::time::timeout;
+use tokio::time::{timeout, timeout_at};
 use tonic::Streaming;
 
 use super::cluster::Kind;
@@ -236,16 +236,18 @@ impl Pair {
         [&self.ours.fragments, &self.theirs.fragments]
     }
 
-    /// Asks for progress. Returns the ids that both name until this watcher was told of its own progress three times.
-    pub async fn progress(&mut self, id: i64) -> Result<BTreeSet<i64>, String> {
+    /// Asks for progress. Returns the ids that both name until this watcher was told of its own progress three times. If the
+    /// request `is_answered` they count from the answer on: any number may wait in front of it.
+    pub async fn progress(&mut self, id: i64, is_answered: bool) -> Result<BTreeSet<i64>, String> {
         self.send(&progress());
         let mut told = [BTreeSet::new(), BTreeSet::new()];
         for (stream, ids) in [&mut self.ours, &mut self.theirs].into_iter().zip(&mut told) {
-            let mut times = 0;
+            let (mut times, deadline) = (0, Instant::now() + LIMIT);
             while times < 3 {
-                let next = timeout(LIMIT, stream.next()).await;
+                let next = timeout_at(deadline.into(), stream.next()).await;
                 let response = next.map_err(|_| format!("{id} is not told"))??;
-                times += u32::from(response.watch_id == id);
+                let counts = !is_answered || ids.contains(&NO_WATCHER);
+                times += u32::from(counts && response.watch_id == id);
                 ids.insert(response.watch_id);
             }
         }
