@@ -146,7 +146,8 @@ const MEMBER_SCRIPT: &[Line] = &[
     ("member add m3 --peer-urls=http://127.0.0.1:8", ""),
 ];
 
-/// Watches of what the script did, up to the last put, and what stands in the line of that one.
+/// Commands that go on, with their input behind ` < `, and what stands in the last line that is compared. Watches tell what the
+/// script did, up to the last put.
 const WATCHES: &[(&str, &str)] = &[
     ("watch a --from-key --rev=8", "last"),
     ("watch a zz --rev=8", "last"),
@@ -156,6 +157,11 @@ const WATCHES: &[(&str, &str)] = &[
     ("watch a zz --rev=8 --prev-kv -w fields", "\"Key\" : \"last\""),
     ("watch a zz --rev=8 --hex", "\\x6c\\x61\\x73\\x74"),
     ("watch last --rev=8 -- echo it happened", "it happened"),
+    ("watch -i < watch a zz --rev=8 --prev-kv", "last"),
+    ("lock held", "held/"),
+    ("lock run echo it ran", "it ran"),
+    ("elect chair proposal", "proposal"),
+    ("elect chair --listen", "proposal"),
 ];
 
 /// A program that accepts etcdctl's arguments.
@@ -218,8 +224,11 @@ impl Program {
     fn watch(&self, words: &str, last: &str, cluster: &Cluster) -> Vec<String> {
         let mut command = Command::new(&self.path);
         command.args(self.first).arg(format!("--endpoints={}", cluster.endpoints().join(",")));
+        let (words, input) = words.split_once(" < ").unwrap_or((words, ""));
         command.args(words.split(' ')).env("ETCDCTL_API", "3").stdout(Stdio::piped());
-        let mut child = command.spawn().unwrap();
+        let mut child = command.stdin(Stdio::piped()).spawn().unwrap();
+        // A command that reads no input may be gone already.
+        let _ = writeln!(child.stdin.as_mut().unwrap(), "{input}");
         let output = BufReader::new(child.stdout.take().unwrap());
         let (sender, lines) = channel();
         std::thread::spawn(move || output.lines().try_for_each(|line| sender.send(line.unwrap())));
