@@ -7,13 +7,15 @@
 
 mod support;
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use prost::Message as _;
 use proto::etcdserverpb as pb;
+use raft_kv_client::{Client, Error, Event, Options, Watch};
 use support::cluster::{Cluster, Kind, Member, START_LIMIT, wait_until_member_serves};
 use support::kv::Connection;
 use support::run_alone;
+use tokio::time::{sleep, timeout};
 
 /// Length of the values, in bytes: few and long, so that entries take much space and little time.
 const VALUE_BYTES: usize = 1 << 20;
@@ -22,8 +24,8 @@ const KEYS: u8 = 16;
 
 const RECEIVED: &str = "goes on from a checkpoint of another member";
 
-/// Overwrites a few keys with long values, and compacts, until the first segment of the member's log is gone.
-async fn overwrite_until_log_is_cut(member: &Member) {
+/// Overwrites a few keys with long values, and compacts if it is to, until the first segment of the member's log is gone.
+async fn overwrite_until_log_is_cut(member: &Member, compacts: bool) {
     let connection = Connection::new(&member.endpoint(), START_LIMIT);
     let (start, first_segment) = (Instant::now(), member.data_dir().join("0000000000000001.wal"));
     while first_segment.exists() {
@@ -33,6 +35,9 @@ async fn overwrite_until_log_is_cut(member: &Member) {
             let (key, value) = (format!("key/{key}").into(), vec![key; VALUE_BYTES].into());
             let put = pb::PutRequest { key, value, ..Default::default() };
             revision = connection.put(put).await.unwrap().header.unwrap().revision;
+        }
+        if !compacts {
+            continue;
         }
         let request = pb::CompactionRequest { revision, physical: false };
         connection.call("/etcdserverpb.KV/Compact", request.encode_to_vec().into()).await.unwrap();
@@ -76,7 +81,7 @@ fn members_go_on_from_checkpoints() {
         let leader = cluster.leader().await;
         let away = (leader + 1) % 3;
         cluster.members[away].kill();
-        overwrite_until_log_is_cut(&cluster.members[leader]).await;
+        overwrite_until_log_is_cut(&cluster.members[leader], true).await;
 
         cluster.members[away].start();
         wait_until_member_serves(&mut cluster.members[away]).await;
@@ -91,5 +96,45 @@ fn members_go_on_from_checkpoints() {
             assert!(started_at(member) > 0, "{} applied its whole log again", member.name);
         }
         assert_equal_hashes(&cluster).await;
+    });
+}
+
+/// etcd #15271. A watcher gets each change once, with the version before, or is told that it was compacted.
+#[test]
+fn watchers_stay_when_their_member_goes_on_from_a_checkpoint() {
+    run_alone(async {
+        for compacts in [false, true] {
+            let cluster = Cluster::start(Kind::RaftKv, 3, &[]).await;
+            let leader = cluster.leader().await;
+            let (leader, away) = (&cluster.members[leader], &cluster.members[(leader + 1) % 3]);
+            // The client does not notice that its member stands still.
+            let options = Options::default().keep_alive_interval(10 * START_LIMIT);
+            let client = Client::with_options(away.endpoint(), options).unwrap();
+            let mut watch = client.watch(Watch::key("key/0").prev_kv()).await.unwrap();
+            away.pause();
+            overwrite_until_log_is_cut(leader, compacts).await;
+            let writer = Client::new(leader.endpoint()).unwrap();
+            let last = writer.get("key/0").await.unwrap().kvs.pop();
+            away.resume();
+
+            let mut told = None;
+            while told != last {
+                let changes = timeout(START_LIMIT, watch.changes()).await.unwrap();
+                if matches!(changes, Err(Error::Compacted { .. })) {
+                    break;
+                }
+                for event in changes.unwrap().events {
+                    let Event::Put { kv, prev_kv } = event else { panic!("nothing is deleted") };
+                    assert!(prev_kv == told, "version {} is out of order", kv.version);
+                    told = Some(kv);
+                }
+            }
+            assert_eq!(told != last, compacts);
+            let start = Instant::now();
+            while !away.log().contains(RECEIVED) {
+                assert!(start.elapsed() < START_LIMIT, "the log cannot have helped");
+                sleep(Duration::from_millis(10)).await;
+            }
+        }
     });
 }
