@@ -1,5 +1,7 @@
 //! Random numbers: one stream for each use, all from the seed of the run.
 
+use splitmix64::SplitMix64;
+
 /// A sequence of numbers that a seed and a stream fix (splitmix64).
 ///
 /// Each part of the simulator has a stream of its own, so that one draw more in one of them does
@@ -47,11 +49,10 @@ impl Rng {
     /// Draws the next number.
     #[allow(clippy::should_implement_trait, reason = "it never ends")]
     pub fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ z >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ z >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ z >> 31
+        let mut sequence = SplitMix64::new(self.0);
+        let number = sequence.next();
+        self.0 = sequence.seed();
+        number
     }
 
     /// Draws a number below `bound`; 0 if that is 0.

@@ -13,6 +13,11 @@ impl SplitMix64 {
         SplitMix64(seed)
     }
 
+    /// Returns the seed of the rest of the sequence.
+    pub fn seed(&self) -> u64 {
+        self.0
+    }
+
     /// Returns the next number.
     #[allow(clippy::should_implement_trait, reason = "the sequence never ends")]
     pub fn next(&mut self) -> u64 {
