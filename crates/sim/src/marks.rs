@@ -199,6 +199,8 @@ pub enum Mark {
     WatchIdTaken,
     /// A watcher waits until another one has read a long revision.
     WatchWaitsForMemory,
+    /// A write is refused to a client that has lost its lock.
+    LockOwnerFenced,
     /// A lease is renewed.
     LeaseRenewed,
     /// A lease expires that was renewed under an earlier leader.
@@ -207,7 +209,7 @@ pub enum Mark {
 
 impl Mark {
     /// All marks. Every one of them is required of a set of runs.
-    pub const ALL: [Mark; 100] = [
+    pub const ALL: [Mark; 101] = [
         Mark::OldTail,
         Mark::Conflict,
         Mark::LongConflict,
@@ -306,6 +308,7 @@ impl Mark {
         Mark::WatchOverCheckpoint,
         Mark::WatchIdTaken,
         Mark::WatchWaitsForMemory,
+        Mark::LockOwnerFenced,
         Mark::LeaseRenewed,
         Mark::LeaseOutlivesLeader,
     ];

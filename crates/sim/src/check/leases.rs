@@ -1,6 +1,7 @@
 //! Leases as their holders see them: none goes early, and what is answered about one is true.
 
 use crate::check::linearizability::{Answer, Operation, Request};
+use crate::clients::locking::QUEUE;
 use crate::scenario::{Micros, SECOND};
 use raft::{Position, Term};
 use std::collections::BTreeMap;
@@ -86,6 +87,8 @@ impl LeaseRecords {
                 self.check_age(*id);
             }
             Command::Put(Put { lease: LeaseId(1..), .. }) => {}
+            Command::Txn(txn)
+                if txn.compare.iter().any(|of| of.key.starts_with(QUEUE.as_bytes())) => {}
             _ => return,
         }
         if let Some(revision) = made {

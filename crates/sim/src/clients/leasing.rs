@@ -1,6 +1,7 @@
 //! Clients that hold leases: they grant and renew them, give them keys, and at times are not heard any more.
 
 use crate::clients::deadlines::LONG;
+use crate::clients::locking::{LockHolders, LockStep, claim};
 use crate::clients::pending::{PendingRequest, Purpose};
 use crate::cluster::{Cluster, Event};
 use crate::marks::Mark;
@@ -22,6 +23,7 @@ pub struct LeasingClients {
     rng: Rng,
     /// The lease of each, if it has one.
     holders: Vec<Option<LeaseId>>,
+    lock: LockHolders,
     /// The leases so far.
     count: i64,
     /// The number of keys that other clients write.
@@ -41,6 +43,7 @@ pub(crate) enum LeaseRequest {
     TimeToLive,
     /// A put of a key that goes with the lease.
     Put,
+    Lock(LockStep),
 }
 
 impl LeasingClients {
@@ -48,7 +51,15 @@ impl LeasingClients {
     pub fn new(load: &Load, rng: Rng) -> LeasingClients {
         let holders = vec![None; load.leasing as usize];
         let (answers, keys) = (Vec::new(), load.keys);
-        LeasingClients { rng, holders, count: 0, keys, has_ended: false, answers }
+        LeasingClients {
+            rng,
+            holders,
+            lock: LockHolders::default(),
+            count: 0,
+            keys,
+            has_ended: false,
+            answers,
+        }
     }
 
     /// Draws what a client does next, and with which lease.
@@ -59,10 +70,11 @@ impl LeasingClients {
             self.holders[client] = Some(lease);
             return (lease, LeaseRequest::Grant);
         };
-        let request = match self.rng.below(15) {
+        let request = match self.rng.below(19) {
             0..9 => LeaseRequest::Renew,
             9..12 => LeaseRequest::Put,
             12..14 => LeaseRequest::TimeToLive,
+            14..18 => LeaseRequest::Lock(self.lock.next(lease)),
             _ => LeaseRequest::Revoke,
         };
         // Who is not heard any more lets its lease expire.
@@ -114,13 +126,14 @@ impl Cluster {
             LeaseRequest::Put => {
                 let key = match rng.below(2) {
                     0 => format!("k{}", rng.below(self.leasing.keys)),
-                    _ => format!("held by {client}"),
+                    _ => claim(lease),
                 };
                 let value = format!("of lease {id}").into();
                 let put =
                     pb::PutRequest { key: key.into(), value, lease: id, ..Default::default() };
                 Proposal::new(RequestKind::Put, &put)
             }
+            LeaseRequest::Lock(step) => step.proposal(lease),
             LeaseRequest::Renew | LeaseRequest::TimeToLive => {
                 let query = match what {
                     LeaseRequest::Renew => LeaseQuery::Renew,
@@ -178,6 +191,17 @@ impl Cluster {
                 | Reply::Applied { outcome: Err(Refusal::LeaseNotFound), .. } => {
                     leases.check_missing(lease, asked);
                 }
+                Reply::Applied { outcome: Ok(Outcome::Txn(done)), revision } => {
+                    let LeaseRequest::Lock(step) = what else {
+                        panic!("{what:?} is no transaction")
+                    };
+                    self.leasing.lock.on_answer(lease, step, &done, revision);
+                    self.marks.sometimes(Mark::LockOwnerFenced, !done.succeeded);
+                }
+                Reply::Applied {
+                    outcome: Err(Refusal::TooManyKeys { .. } | Refusal::TooManyBytes { .. }),
+                    ..
+                } if matches!(what, LeaseRequest::Lock(_)) => {}
                 Reply::Applied { outcome: Err(Refusal::TooManyLeases { .. }), .. } => {}
                 Reply::Applied { outcome: Err(refusal), .. } => {
                     panic!("{what:?} of {lease:?} is refused: {refusal}")

@@ -2,6 +2,7 @@
 
 pub(crate) mod deadlines;
 pub(crate) mod leasing;
+pub(crate) mod locking;
 pub(crate) mod pending;
 pub(crate) mod requests;
 pub(crate) mod watching;
