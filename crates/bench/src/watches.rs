@@ -138,30 +138,32 @@ pub async fn late(site: &Site<'_>) -> Result<Vec<Figure>> {
 /// Tells a stream of large values that it never reads.
 pub async fn stalled(site: &Site<'_>) -> Result<Vec<Figure>> {
     let client = Client::new([&site.endpoints[0]]).context("a client")?;
-    let put = async |key: &str| {
+    let put = async || {
         let empty = site.leader_bytes()?;
         for _ in 0..site.sizes.large_values {
-            client.put(key, vec![b'v'; LARGE_BYTES]).await.context("a put of 1 MiB")?;
+            client.put("watched", vec![b'v'; LARGE_BYTES]).await.context("a put of 1 MiB")?;
         }
         tokio::time::sleep(SETTLE_TIME).await;
         Ok(site.leader_bytes()? - empty)
     };
-    put("first").await?;
-    let prober = Prober::start(site.endpoints.clone(), Vec::new())?;
-    let alone = put("unwatched").await?;
+    // Another one reads all the while, so that the two phases differ by the stalled stream alone.
     let watched = WatchCreateRequest { key: "watched".into(), ..WatchCreateRequest::default() };
+    let other = watched.clone();
+    let mut watching =
+        WatchLoad::open(&site.endpoints, Layout::new(1, 1), move |_| other.clone()).await?;
+    put().await?;
+    let prober = Prober::start(site.endpoints.clone(), Vec::new())?;
+    let alone = put().await?;
     let (mut stalled, mut is_created) = (Connection::open(&site.endpoints[0]).await?, false);
     let stream = stalled.stream("Watch/Watch");
-    let create = WatchCreateRequest { prev_kv: true, ..watched.clone() };
+    let create = WatchCreateRequest { prev_kv: true, ..watched };
     stalled.send(stream, &create_request(create));
     while !is_created {
         stalled.exchange(|_, _| is_created = true).await?;
     }
-    let other = move |_| watched.clone();
-    let mut watching = WatchLoad::open(&site.endpoints, Layout::new(1, 1), other).await?;
     let start = prober.seconds();
-    let beside = put("watched").await?;
-    watching.wait_for(site.sizes.large_values, EVENTS_LIMIT).await?;
+    let beside = put().await?;
+    watching.wait_for(3 * site.sizes.large_values, EVENTS_LIMIT).await?;
     let [p99, by_before] = latency_beside(&prober.stop()?, start);
     let memory = Figure::new("memory for the stream", (beside - alone).max(0.0), bytes);
     Ok(vec![memory, p99, by_before])
