@@ -100,7 +100,7 @@ impl PeerMessage {
                 10 * (renewed.statuses.as_ref().map_or(0, Vec::len) + members) + 64
             }
             PeerMessage::LeaseAgesRequest(_) => 64,
-            PeerMessage::LeaseAges(ages) => 18 * ages.ages.len() + 64,
+            PeerMessage::LeaseAges(ages) => 19 * ages.ages.len() + 64,
         }
     }
 
@@ -281,6 +281,7 @@ fn encode_ages(ages: &LeaseAges) -> pb::LeaseAges {
         after: ages.after.map(|lease| lease.0),
         leases: ages.ages.iter().map(|one| one.lease.0).collect(),
         ages: ages.ages.iter().map(|one| one.age).collect(),
+        are_of_grants: ages.ages.iter().map(|one| one.is_of_grant).collect(),
         is_last: ages.is_last,
         knows_all: ages.knows_all,
         leaderless: ages.leaderless,
@@ -288,9 +289,13 @@ fn encode_ages(ages: &LeaseAges) -> pb::LeaseAges {
 }
 
 fn decode_ages(message: pb::LeaseAges) -> LeaseAges {
-    let pb::LeaseAges { term, after, leases, ages, is_last, knows_all, leaderless } = message;
-    let ages = leases.into_iter().zip(ages);
-    let ages = ages.map(|(lease, age)| LeaseAge { lease: LeaseId(lease), age }).collect();
+    let pb::LeaseAges { term, after, leases, ages, is_last, knows_all, leaderless, are_of_grants } =
+        message;
+    let ages =
+        leases.into_iter().zip(ages).zip(are_of_grants.into_iter().chain(std::iter::repeat(false)));
+    let ages = ages
+        .map(|((lease, age), is_of_grant)| LeaseAge { lease: LeaseId(lease), age, is_of_grant })
+        .collect();
     LeaseAges { term: Term(term), after: after.map(LeaseId), ages, is_last, knows_all, leaderless }
 }
 
@@ -462,7 +467,7 @@ mod tests {
     fn of_leases(len: usize) -> [PeerMessage; 4] {
         let (term, round, lease) = (Term(u64::MAX), u64::MAX, LeaseId(-7));
         let (leases, after, applied) = (vec![lease; len], Some(lease), Index(u64::MAX));
-        let ages = vec![LeaseAge { lease, age: u64::MAX }; len];
+        let ages = vec![LeaseAge { lease, age: u64::MAX, is_of_grant: true }; len];
         [
             PeerMessage::Renew(Renew { term, round, leases: leases.clone(), asked: leases }),
             PeerMessage::Renewed(Renewed {

@@ -424,3 +424,37 @@ fn only_time_without_any_leader_does_not_count() {
     }
     assert!(led_by_it > 0);
 }
+
+/// A cluster whose follower has applied the grant 30 ticks late, and whose leader is dead. If `is_renewed`, only these two
+/// have noted a renewal just before. Returns the ticks that the lease lives on under the next leader.
+fn ticks_after_a_late_grant(seed: u64, is_renewed: bool) -> u32 {
+    let (mut cluster, leader) = Cluster::led(3, seed);
+    connect_all(&mut cluster);
+    let (late, before) = (cluster.follower(), cluster.status(leader).last.index);
+    cluster.isolate(late);
+    cluster.propose(leader, grant(LEASE.0, TTL));
+    cluster.tick(30);
+    if is_renewed {
+        cluster.cut =
+            cluster.alive().into_iter().filter(|id| *id != late).map(|id| (leader, id)).collect();
+        let request = cluster.request();
+        cluster
+            .round(leader, vec![Input::Lease { request, lease: LEASE, query: LeaseQuery::Renew }]);
+        settle_up_to(&mut cluster, before);
+        assert_eq!(cluster.reply(request), Some(&Reply::LeaseRenewed { ttl: TTL }));
+    }
+    cluster.cut.clear();
+    cluster.tick(4);
+    cluster.crash(leader, || true);
+    let next = cluster.elect();
+    cluster.tick(1);
+    remaining(&mut cluster, next).unwrap() as u32 / 100
+}
+
+#[test]
+fn a_grant_that_a_member_applies_late_makes_no_lease_longer_and_hides_no_renewal() {
+    for seed in 0..8 {
+        let left = [false, true].map(|is_renewed| ticks_after_a_late_grant(seed, is_renewed));
+        assert!((12..=22).contains(&left[0]) && left[1] >= 42, "seed {seed}: {left:?}");
+    }
+}

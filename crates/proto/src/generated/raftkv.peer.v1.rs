@@ -186,6 +186,10 @@ pub struct LeaseAges {
     /// heard the one of this term.
     #[prost(uint64, optional, tag = "7")]
     pub leaderless: ::core::option::Option<u64>,
+    /// Whether each age is that of the grant, as the sender applied it: it knows of
+    /// no renewal. Releases before feature level 6 do not say so.
+    #[prost(bool, repeated, tag = "8")]
+    pub are_of_grants: ::prost::alloc::vec::Vec<bool>,
 }
 /// There is a checkpoint after the entry of this index, for a peer that needs
 /// entries which are gone from the leader's log.

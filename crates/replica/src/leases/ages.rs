@@ -16,6 +16,8 @@ pub struct LeaseAge {
     pub lease: LeaseId,
     /// The time: in milliseconds on the wire, in ticks within a member.
     pub age: u64,
+    /// Whether the time is that since the sender applied the grant: it knows of no renewal.
+    pub is_of_grant: bool,
 }
 
 /// A request for the ages of leases. It is answered by who has applied as much as the sender: so both mean the same
@@ -54,6 +56,8 @@ pub(crate) struct Knowledge {
     pub(crate) knows_all: bool,
     /// Whether this member leads, and knows of each renewal that ever counted.
     pub(crate) is_ready: bool,
+    /// The last entry that was applied when they were first asked. They may not know of later grants.
+    pub(crate) asked_after: Option<Index>,
     /// The members that are asked, and how far.
     sources: BTreeMap<NodeId, Source>,
     /// The tick at which they were first asked, or at which one last told something.
@@ -73,7 +77,7 @@ impl Knowledge {
     pub(crate) fn ask(&mut self, sources: impl IntoIterator<Item = NodeId>) {
         let asked = Source::Asked { after: None, sent_at: None };
         self.is_ready = false;
-        self.since = None;
+        (self.since, self.asked_after) = (None, None);
         self.sources = sources.into_iter().map(|id| (id, asked)).collect();
     }
 

@@ -1,6 +1,7 @@
 //! When each lease was last renewed, in ticks of this member, and which ones have expired.
 
 use super::ages::LeaseAge;
+use raft::Index;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 use store::LeaseId;
@@ -14,6 +15,8 @@ const LOOKS_MAX: usize = 2000;
 /// Keys and leases of the revocations that are proposed together; the last one may have more. They take a
 /// millisecond to apply.
 const COST_MAX: u64 = 500;
+/// Leases of which a member remembers that they were renewed before it had them. Beyond, any may have been.
+const RENEWED_AHEAD_MAX: usize = 100_000;
 
 /// The times of all leases.
 #[derive(Debug, Default)]
@@ -21,12 +24,16 @@ pub(crate) struct LeaseTimes {
     leases: BTreeMap<LeaseId, Times>,
     /// The leases by the tick at which they are looked at next. A renewal leaves it as it is.
     due: BTreeSet<(i64, LeaseId)>,
+    /// Leases that were renewed before this member had applied their grants.
+    renewed_ahead: BTreeSet<LeaseId>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Times {
     /// When the lease was renewed or granted, or later. `None` if this member has forgotten; then the lease is not due.
     renewed: Option<i64>,
+    /// The entry of the grant, as long as `renewed` says no more than when somebody applied that.
+    grant: Option<Index>,
     /// The time-to-live.
     ttl: i64,
     /// When it is looked at next.
@@ -46,15 +53,20 @@ pub(crate) struct Expired {
 impl LeaseTimes {
     /// Creates the times of leases, ascending by id, of which this member knows only how many ticks each lives.
     pub(crate) fn forgotten(leases: impl Iterator<Item = (LeaseId, i64)>) -> LeaseTimes {
-        let times = |(lease, ttl)| (lease, Times { renewed: None, ttl, due: 0 });
-        LeaseTimes { leases: leases.map(times).collect(), due: BTreeSet::new() }
+        let times = |(lease, ttl)| (lease, Times { renewed: None, grant: None, ttl, due: 0 });
+        LeaseTimes { leases: leases.map(times).collect(), ..LeaseTimes::default() }
     }
 
-    /// Adds a lease that lives for so many ticks, unless it is there.
-    pub(crate) fn add(&mut self, lease: LeaseId, ttl: i64, renewed: Option<i64>) {
-        self.leases.entry(lease).or_insert(Times { renewed: None, ttl, due: 0 });
-        if let Some(at) = renewed {
-            self.renew(lease, at);
+    /// Adds a lease that lives for so many ticks, unless it is there. The entry at `grant` was applied at this tick.
+    pub(crate) fn add(&mut self, lease: LeaseId, ttl: i64, grant: Index, applied: Option<i64>) {
+        let is_renewed =
+            self.renewed_ahead.len() >= RENEWED_AHEAD_MAX || self.renewed_ahead.remove(&lease);
+        let times =
+            self.leases.entry(lease).or_insert(Times { renewed: None, grant: None, ttl, due: 0 });
+        match applied {
+            Some(at) if is_renewed || times.renewed.is_some() => self.renew(lease, at),
+            Some(at) => self.set(lease, at, Some(grant)),
+            None => {}
         }
     }
 
@@ -71,12 +83,42 @@ impl LeaseTimes {
     /// Notes that a lease was renewed at this tick. One that this member does not have yet counts from its grant here,
     /// which is later.
     pub(crate) fn renew(&mut self, lease: LeaseId, at: i64) {
-        let Some(times) = self.leases.get_mut(&lease) else { return };
-        if times.renewed.is_none() {
-            times.due = at + times.ttl + SLACK_TICKS;
-            self.due.insert((times.due, lease));
+        match self.leases.get_mut(&lease) {
+            Some(Times { renewed: Some(renewed), grant, .. }) => {
+                (*renewed, *grant) = (at.max(*renewed), None)
+            }
+            Some(_) => self.set(lease, at, None),
+            None if self.renewed_ahead.len() < RENEWED_AHEAD_MAX => {
+                _ = self.renewed_ahead.insert(lease)
+            }
+            None => {}
         }
-        times.renewed = times.renewed.max(Some(at));
+    }
+
+    /// Notes the tick that a member tells of a lease, which had applied the log up to `applied` at least. Of renewals the
+    /// last one counts. Of a grant the first tick at which anybody applied it does: one who was cut off is late.
+    pub(crate) fn merge(&mut self, lease: LeaseId, at: i64, is_of_grant: bool, applied: Index) {
+        match self.leases.get(&lease).map(|times| (times.renewed, times.grant)) {
+            // Of a later grant the other may not know, and may mean an earlier lease by that id.
+            Some((Some(own), Some(grant))) if grant <= applied && is_of_grant => {
+                self.set(lease, at.min(own), Some(grant))
+            }
+            Some((Some(_), Some(grant))) if grant <= applied => self.set(lease, at, None),
+            Some((Some(_), _)) | None if is_of_grant => {}
+            _ => self.renew(lease, at),
+        }
+    }
+
+    fn set(&mut self, lease: LeaseId, renewed: i64, grant: Option<Index>) {
+        let Some(times) = self.leases.get_mut(&lease) else { return };
+        self.due.remove(&(times.due, lease));
+        *times = Times {
+            renewed: Some(renewed),
+            grant,
+            due: renewed + times.ttl + SLACK_TICKS,
+            ..*times
+        };
+        self.due.insert((times.due, lease));
     }
 
     /// Renews all leases that this member has forgotten, and adds so many ticks, which do not count, to the others.
@@ -86,6 +128,7 @@ impl LeaseTimes {
         for (lease, times) in &mut self.leases {
             if let Some(at) = &mut times.renewed {
                 *at = at.saturating_add(uncounted).min(now);
+                times.grant.take_if(|_| uncounted > 0);
             } else {
                 (times.renewed, times.due) = (Some(now), now + times.ttl + SLACK_TICKS);
                 due.push((times.due, *lease));
@@ -105,7 +148,7 @@ impl LeaseTimes {
         let age = |(lease, times): (&LeaseId, &Times)| {
             // Members do not tick at the same moments: what is told is rather too young.
             let age = u64::try_from(now - times.renewed? - 1).unwrap_or(0);
-            Some(LeaseAge { lease: *lease, age })
+            Some(LeaseAge { lease: *lease, age, is_of_grant: times.grant.is_some() })
         };
         self.leases.range((from, Unbounded)).filter_map(age).take(max).collect()
     }
@@ -154,7 +197,7 @@ mod tests {
     #[test]
     fn a_lease_expires_after_its_time_since_the_last_renewal() {
         let mut times = LeaseTimes::default();
-        times.add(LEASE, 20, Some(0));
+        times.add(LEASE, 20, Index(1), Some(0));
         times.renew(LEASE, 15);
         assert_eq!(expired(&mut times, 34), []);
         assert_eq!(expired(&mut times, 36), []);
@@ -169,8 +212,8 @@ mod tests {
     #[test]
     fn time_without_a_leader_does_not_count() {
         let mut times = LeaseTimes::default();
-        times.add(LEASE, 20, Some(0));
-        times.add(LeaseId(8), 20, None);
+        times.add(LEASE, 20, Index(1), Some(0));
+        times.add(LeaseId(8), 20, Index(1), None);
         times.settle(50, 45);
         assert_eq!((times.renewed(LEASE), times.renewed(LeaseId(8))), (Some(45), Some(50)));
         assert_eq!(expired(&mut times, 66), []);
@@ -182,19 +225,22 @@ mod tests {
     #[test]
     fn what_was_forgotten_expires_by_what_others_tell() {
         let mut times = LeaseTimes::default();
-        times.add(LEASE, 20, None);
+        times.add(LEASE, 20, Index(1), None);
         assert_eq!(expired(&mut times, 1000), []);
         assert_eq!(times.ages(None, 1000, 9), []);
         times.renew(LEASE, 970);
         times.renew(LEASE, 960);
-        assert_eq!(times.ages(None, 1000, 9), [LeaseAge { lease: LEASE, age: 29 }]);
+        assert_eq!(
+            times.ages(None, 1000, 9),
+            [LeaseAge { lease: LEASE, age: 29, is_of_grant: false }]
+        );
         assert_eq!(expired(&mut times, 1000), [LEASE]);
     }
 
     #[test]
     fn very_many_expire_a_few_at_a_time() {
         let mut times = LeaseTimes::default();
-        (1..=1000).for_each(|id| times.add(LeaseId(id), 20, Some(0)));
+        (1..=1000).for_each(|id| times.add(LeaseId(id), 20, Index(1), Some(0)));
         let mut rounds = Vec::new();
         loop {
             let expired = times.take_expired(22, |_| Some(1));

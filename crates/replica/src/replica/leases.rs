@@ -35,7 +35,7 @@ impl Replica {
         if let Some(granted) = self.state.lease(lease) {
             let ttl = self.leases.ticks(granted.ttl);
             let renewed = self.leases.knowledge.knows_all.then(|| self.now.cast_signed());
-            self.leases.times.add(lease, ttl, renewed);
+            self.leases.times.add(lease, ttl, self.state.applied().index, renewed);
         } else {
             self.leases.times.remove(lease);
             self.leases.revoking.remove(&lease);
@@ -205,7 +205,10 @@ impl Replica {
         }
         // Noted at once, so that nobody's lease expires while its renewal waits.
         for lease in renew.leases.iter().filter(|lease| !self.leases.revoking.contains(lease)) {
-            self.leases.times.renew(*lease, self.now.cast_signed());
+            // A leader is asked for any id, the others only for those of leases.
+            if leader != Some(self.id) || self.state.lease(*lease).is_some() {
+                self.leases.times.renew(*lease, self.now.cast_signed());
+            }
         }
         if leader == Some(self.id) {
             let is_again = |(_, held): &(_, Renew)| held.round == renew.round;
@@ -278,6 +281,7 @@ impl Replica {
             return;
         }
         for (member, after) in self.leases.knowledge.take_asked(self.now) {
+            self.leases.knowledge.asked_after.get_or_insert(applied.index);
             let request = LeaseAgesRequest { term, applied: applied.index, after };
             outbox.peers.push((member, PeerMessage::LeaseAgesRequest(request)));
         }
@@ -304,9 +308,9 @@ impl Replica {
             let max = if knows_all { AGES_MAX } else { 0 };
             let ages = self.leases.times.ages(after, self.now.cast_signed(), max);
             let is_last = ages.len() < AGES_MAX;
-            let in_millis = |LeaseAge { lease, age }| {
+            let in_millis = |LeaseAge { lease, age, is_of_grant }| {
                 let age = self.leases.millis(age.cast_signed()).unsigned_abs();
-                LeaseAge { lease, age }
+                LeaseAge { lease, age, is_of_grant }
             };
             let ages = ages.into_iter().map(in_millis).collect();
             let leaderless = self
@@ -325,8 +329,14 @@ impl Replica {
             return;
         }
         let now = self.now.cast_signed();
-        for LeaseAge { lease, age } in &ages.ages {
-            self.leases.times.renew(*lease, now - self.leases.ticks_in(*age));
+        let applied = self.leases.knowledge.asked_after.unwrap_or_default();
+        for LeaseAge { lease, age, is_of_grant } in &ages.ages {
+            self.leases.times.merge(
+                *lease,
+                now - self.leases.ticks_in(*age),
+                *is_of_grant,
+                applied,
+            );
         }
         if leader == Some(self.id) {
             // Who was cut off knows less of the leader before than others.
