@@ -57,6 +57,15 @@ pub struct Compare {
     /// Only the measurements with these names
     #[arg(long, num_args = 1.., value_name = "NAME")]
     pub only: Vec<String>,
+    /// Number of keys of `restart` and `overwrites`
+    #[arg(long, value_name = "N")]
+    pub keys: Option<u64>,
+    /// Number of puts at full speed of `overwrites`
+    #[arg(long, value_name = "N")]
+    pub puts: Option<u64>,
+    /// Leave etcd out of `restart` and `overwrites`, where it takes long to fill
+    #[arg(long)]
+    pub without_etcd: bool,
     /// Directory for the results [default: target/compare]
     #[arg(long, value_name = "DIR")]
     pub out: Option<PathBuf>,

@@ -232,6 +232,15 @@ impl Cluster {
         self.folders().iter().map(|folder| allocated_bytes(folder)).max().unwrap_or_default()
     }
 
+    /// Returns a figure of the memory of member `n`, which `parse` finds in the status of its process.
+    pub fn memory(&self, n: usize, parse: fn(&str) -> Option<u64>) -> Result<u64> {
+        let read = |process: &Child| {
+            parse(&std::fs::read_to_string(format!("/proc/{}/status", process.id())).ok()?)
+        };
+        let found = self.members[n].process.as_ref().and_then(read);
+        found.ok_or_else(|| Error(format!("member {} has ended", n + 1)))
+    }
+
     /// Compacts the history but for the newest revisions. One that fails is made up for by the next.
     pub fn compact(&self, kept: i64) {
         let running = self.members.iter().find(|member| member.process.is_some());
@@ -305,6 +314,11 @@ impl Cluster {
             let _ = process.kill();
         }
         at
+    }
+
+    /// Kills a member and waits for its end. Nothing is asked of it until it is restarted.
+    pub fn take_down(&mut self, n: usize) {
+        self.members[n].kill();
     }
 
     /// Starts a member that was killed, without waiting until it serves.

@@ -20,7 +20,7 @@ use crate::programs::Programs;
 use crate::row::Row;
 use crate::sample::Sample;
 use crate::scenario::{self, Scenario};
-use crate::settings::{FULL, QUICK, SMOKE, Settings};
+use crate::settings::Settings;
 use crate::system::System;
 use crate::{failover, interrupt, machine, measure, overwrites, report, restart, scaling};
 
@@ -77,11 +77,7 @@ impl Selection {
 /// Runs all measurements, prints and writes the results, and deletes the members' data.
 pub fn run(options: &Compare) -> Result {
     interrupt::listen()?;
-    let settings = match options {
-        Compare { full: true, .. } => FULL,
-        Compare { smoke: true, .. } => SMOKE,
-        _ => QUICK,
-    };
+    let settings = Settings::of(options);
     let selection = Selection::new(&options.only, &settings)?;
     let target = target()?;
     let programs = Programs::find(options, &target)?;
@@ -234,6 +230,7 @@ fn idle(clusters: &[Cluster], time: Duration) -> Result<Vec<(System, f64)>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::settings::{FULL, QUICK};
 
     fn selection(only: &[&str], settings: &Settings) -> Result<Selection> {
         Selection::new(&only.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>(), settings)

@@ -64,6 +64,10 @@ pub struct Restarts {
     pub keys: u64,
     /// Seconds from each start to the first linearizable read, ascending.
     pub seconds: Vec<f64>,
+    /// Resident memory of a follower before the first kill.
+    pub running_bytes: u64,
+    /// The most resident memory of any start, until that read.
+    pub peak_bytes: u64,
 }
 
 impl Restarts {
@@ -82,9 +86,17 @@ pub struct Overwrites {
     pub directory: Vec<u64>,
     /// Bytes that a member wrote for each byte of a key or value.
     pub written_each: f64,
-    /// Bytes that a member wrote for each put of 256 bytes of one client, who waits for each answer.
-    pub written_alone: f64,
+    /// Puts of 256 bytes of one client, who waits for each answer: at the new cluster, and after the overwrites.
+    pub alone: [PutCost; 2],
     pub latencies: Latencies,
+}
+
+/// The cost of each put of a load.
+#[derive(Clone, Copy, Debug)]
+pub struct PutCost {
+    /// Bytes that a member wrote.
+    pub written_bytes: f64,
+    pub p50_micros: u64,
 }
 
 /// Latencies of puts beside a steady load. Each is the 99th percentile, in microseconds.

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use crate::cluster::{Cluster, MEMBERS, Testbed};
 use crate::error::{Error, Result};
-use crate::findings::{Findings, Latencies, LoadReport, Overwrites};
+use crate::findings::{Findings, Latencies, LoadReport, Overwrites, PutCost};
 use crate::generator::{self, End};
 use crate::interrupt::{self, failure_as_text};
 use crate::load::{Load, LoadKind};
@@ -13,7 +13,7 @@ use crate::prober::{Probe, Prober, quantile, writes_checkpoint};
 use crate::report;
 use crate::sample::Sample;
 use crate::settings::{OverwriteSettings, Settings};
-use crate::system::{BOTH, System};
+use crate::system::System;
 
 /// Clients that write as fast as they can, and the least rate that is expected of them.
 const CLIENTS: u32 = 256;
@@ -25,12 +25,14 @@ const REVISIONS_KEPT: i64 = 1000;
 const COMPACTION_INTERVAL: Duration = Duration::from_secs(1);
 /// Time in which a member must have written its checkpoint.
 const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(120);
+/// Time for which one client writes to the new cluster.
+const NEW_CLUSTER_TIME: Duration = Duration::from_secs(3);
 /// Bytes of a key.
 const KEY_BYTES: u32 = 8;
 
 /// Measures one system after the other: both share the disk.
 pub fn measure(testbed: &Testbed, settings: &Settings, findings: &mut Findings) -> Result {
-    for system in BOTH {
+    for &system in settings.systems {
         let found = failure_as_text(of_system(testbed, &settings.overwrites, system))?;
         report::text::overwrites(system, &found);
         findings.overwrites.push((system, found));
@@ -48,20 +50,22 @@ fn of_system(
     let load = Load { keys, value_bytes, ..Load::new(LoadKind::Put, CLIENTS) };
     let limit = Duration::from_secs(30 + keys.max(overwrites) / PER_SECOND_MIN);
     let mut run = Run { testbed, cluster: &mut cluster, directory: Vec::new() };
+    let one_client = Load::new(LoadKind::Put, 1);
+    let at_first = run.at_full_speed(&one_client, End::After(NEW_CLUSTER_TIME))?;
     run.at_full_speed(&load, End::Keys { up_to: keys, limit })?;
     run.directory.clear();
-    let written = run.at_full_speed(&load, End::Requests { total: overwrites, limit })?;
+    let cost = run.at_full_speed(&load, End::Requests { total: overwrites, limit })?;
     let directory = std::mem::take(&mut run.directory);
     run.wait_for_checkpoints()?;
     // By now the log goes to the files of segments that were released.
-    let written_alone = run.at_full_speed(&Load::new(LoadKind::Put, 1), End::After(window))?;
+    let later = run.at_full_speed(&one_client, End::After(window))?;
     let load = Load { rate: Some(STEADY_RATE), ..load };
     let latencies = run.while_a_member_is_away(&load, window)?;
     Ok(Overwrites {
         live_bytes: keys * u64::from(value_bytes + KEY_BYTES),
         directory,
-        written_each: written / f64::from(value_bytes + KEY_BYTES),
-        written_alone,
+        written_each: cost.written_bytes / f64::from(value_bytes + KEY_BYTES),
+        alone: [at_first, later],
         latencies,
     })
 }
@@ -75,12 +79,12 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
-    /// Runs a load to its end. Returns the bytes that a member wrote for each put.
-    fn at_full_speed(&mut self, load: &Load, end: End) -> Result<f64> {
+    /// Runs a load to its end.
+    fn at_full_speed(&mut self, load: &Load, end: End) -> Result<PutCost> {
         let (pids, device) = (self.cluster.pids(), self.testbed.device.as_deref());
         let endpoints = self.cluster.endpoints()?;
         let before = Sample::take(&pids, &[], device)?;
-        let puts = std::thread::scope(|scope| {
+        let report = std::thread::scope(|scope| {
             let raft_kv = &self.testbed.programs.raft_kv;
             let running = scope.spawn(|| generator::run(load, raft_kv, &endpoints, end));
             self.compact_until(|| running.is_finished())?;
@@ -88,7 +92,8 @@ impl Run<'_> {
         })?;
         let usage = Sample::take(&pids, &[], device)?.since(&before);
         let written = usage.device.map_or(0.0, |device| device.bytes_written as f64);
-        Ok(written / MEMBERS as f64 / puts as f64)
+        let written_bytes = written / MEMBERS as f64 / report.requests as f64;
+        Ok(PutCost { written_bytes, p50_micros: report.latency[0] })
     }
 
     /// Measures the latency of puts beside a steady load: for one window as it is, for another one without a member,
@@ -104,7 +109,7 @@ impl Run<'_> {
             let running = scope.spawn(|| generator::run(load, raft_kv, &endpoints, end));
             self.compact_for(window)?;
             let left = prober.seconds();
-            self.cluster.kill(victim);
+            self.cluster.take_down(victim);
             self.compact_for(window)?;
             self.cluster.restart(victim)?;
             let back = prober.seconds();
@@ -155,12 +160,12 @@ impl Run<'_> {
     }
 }
 
-/// Returns the number of puts, if all succeeded.
-fn without_errors(ended: std::thread::Result<Result<LoadReport>>) -> Result<u64> {
+/// Returns the report of a load, if all its puts succeeded.
+fn without_errors(ended: std::thread::Result<Result<LoadReport>>) -> Result<LoadReport> {
     let report = ended.map_err(|_| Error("the load generator's thread panicked".to_owned()))??;
     match report.errors.keys().next() {
         Some(error) => Err(Error(format!("a put failed: {error}"))),
-        None => Ok(report.requests),
+        None => Ok(report),
     }
 }
 

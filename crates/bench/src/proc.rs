@@ -47,6 +47,11 @@ pub fn resident_bytes(status: &str) -> Option<u64> {
     field(status, "VmRSS:").map(|kib| kib << 10)
 }
 
+/// The most memory that a process has had resident, in /proc/PID/status.
+pub fn resident_bytes_max(status: &str) -> Option<u64> {
+    field(status, "VmHWM:").map(|kib| kib << 10)
+}
+
 /// First number behind a name that begins a line.
 pub fn field(text: &str, name: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(name))?;

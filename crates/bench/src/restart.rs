@@ -1,4 +1,5 @@
-//! Measures how long a member with many keys takes from its start, after a kill, to its first linearizable read.
+//! Measures how long a member with many keys takes from its start, after a kill, to its first linearizable read,
+//! and how much memory.
 
 use std::time::{Duration, Instant};
 
@@ -7,9 +8,9 @@ use crate::error::Result;
 use crate::findings::{Findings, Restarts};
 use crate::generator::{self, End};
 use crate::load::{Load, LoadKind};
-use crate::report;
 use crate::settings::Settings;
-use crate::system::{BOTH, System};
+use crate::system::System;
+use crate::{proc, report};
 
 /// Clients that write the keys, and the least rate that is expected of them.
 const FILL_CLIENTS: u32 = 256;
@@ -18,22 +19,24 @@ const FILL_PER_SECOND_MIN: u64 = 2000;
 /// Measures one system after the other: both might not fit into memory.
 pub fn measure(testbed: &Testbed, settings: &Settings, findings: &mut Findings) -> Result {
     let keys = settings.restart_keys;
-    for system in BOTH {
-        let found = Restarts { keys, seconds: restarts(testbed, settings, system, keys)? };
+    for &system in settings.systems {
+        let found = restarts(testbed, settings, system, keys)?;
         report::text::restarts(system, &found);
         findings.restarts.push((system, found));
     }
     Ok(())
 }
 
-/// Kills a follower a few times. Returns the seconds of each start, ascending.
-fn restarts(testbed: &Testbed, settings: &Settings, system: System, keys: u64) -> Result<Vec<f64>> {
+/// Kills a follower a few times.
+fn restarts(testbed: &Testbed, settings: &Settings, system: System, keys: u64) -> Result<Restarts> {
     let mut cluster = testbed.start(system)?;
     let fill = Load { keys, ..Load::new(LoadKind::Put, FILL_CLIENTS) };
     let limit = Duration::from_secs(30 + keys / FILL_PER_SECOND_MIN);
     let endpoints = cluster.endpoints()?;
     generator::run(&fill, &testbed.programs.raft_kv, &endpoints, End::Keys { up_to: keys, limit })?;
-    let mut seconds = Vec::new();
+    let follower = (cluster.leader()? + 1) % MEMBERS;
+    let running_bytes = cluster.memory(follower, proc::resident_bytes)?;
+    let (mut seconds, mut peak_bytes) = (Vec::new(), 0);
     for _ in 0..settings.restart_rounds {
         cluster.serves()?;
         let victim = (cluster.leader()? + 1) % MEMBERS;
@@ -42,7 +45,8 @@ fn restarts(testbed: &Testbed, settings: &Settings, system: System, keys: u64) -
         let start = Instant::now();
         cluster.serves()?;
         seconds.push(start.elapsed().as_secs_f64());
+        peak_bytes = cluster.memory(victim, proc::resident_bytes_max)?.max(peak_bytes);
     }
     seconds.sort_by(f64::total_cmp);
-    Ok(seconds)
+    Ok(Restarts { keys, seconds, running_bytes, peak_bytes })
 }

@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+use crate::arguments::Compare;
+use crate::system::{BOTH, System};
+
 /// The choice of measurements, and their length.
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
@@ -14,6 +17,8 @@ pub struct Settings {
     pub keys_windows: Windows,
     pub value_bytes: &'static [u32],
     pub failover_rounds: usize,
+    /// The systems that are restarted and overwritten.
+    pub systems: &'static [System],
     /// Number of keys of the members that are restarted, and how often one is.
     pub restart_keys: u64,
     pub restart_rounds: usize,
@@ -21,6 +26,27 @@ pub struct Settings {
     pub scenarios: ScenarioSizes,
     /// Time for measuring noisy rows again; of several attempts, the quietest counts.
     pub retry_time: Duration,
+}
+
+impl Settings {
+    /// Returns the settings that a command line asks for.
+    pub fn of(options: &Compare) -> Settings {
+        let usual = match options {
+            Compare { full: true, .. } => FULL,
+            Compare { smoke: true, .. } => SMOKE,
+            _ => QUICK,
+        };
+        Settings {
+            systems: if options.without_etcd { &[System::RaftKv] } else { usual.systems },
+            restart_keys: options.keys.unwrap_or(usual.restart_keys),
+            overwrites: OverwriteSettings {
+                keys: options.keys.unwrap_or(usual.overwrites.keys),
+                overwrites: options.puts.unwrap_or(usual.overwrites.overwrites),
+                ..usual.overwrites
+            },
+            ..usual
+        }
+    }
 }
 
 const fn windows(warm_up: u64, measured: u64) -> Windows {
@@ -35,6 +61,7 @@ pub const QUICK: Settings = Settings {
     keys_windows: windows(200, 800),
     value_bytes: &[64, 4 << 10, 64 << 10, 1 << 20],
     failover_rounds: 5,
+    systems: &BOTH,
     restart_keys: 200_000,
     restart_rounds: 3,
     overwrites: OverwriteSettings {
@@ -67,6 +94,7 @@ pub const FULL: Settings = Settings {
     keys_windows: windows(500, 3000),
     value_bytes: &[64, 256, 1 << 10, 4 << 10, 16 << 10, 64 << 10, 256 << 10, 1 << 20],
     failover_rounds: 50,
+    systems: &BOTH,
     restart_keys: 1_000_000,
     restart_rounds: 9,
     overwrites: OverwriteSettings {

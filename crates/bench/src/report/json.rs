@@ -30,7 +30,12 @@ pub fn findings(findings: &Findings) -> Value {
             (system.name(), rounds.iter().map(round).collect::<Vec<_>>())
         }).collect::<Object<_>>().0,
         "restart": findings.restarts.iter().map(|(system, found)| {
-            (system.name(), json!({ "keys": found.keys, "seconds": found.seconds }))
+            (system.name(), json!({
+                "keys": found.keys,
+                "seconds": found.seconds,
+                "running_bytes": found.running_bytes,
+                "peak_bytes": found.peak_bytes,
+            }))
         }).collect::<Object<_>>().0,
         "overwrites": systems(&findings.overwrites, overwrites),
         "scenarios": findings.scenarios.iter().map(|one| {
@@ -86,7 +91,8 @@ fn overwrites(found: &Overwrites) -> Value {
         "live_bytes": found.live_bytes,
         "directory_bytes_by_second": found.directory,
         "bytes_written_per_byte": found.written_each,
-        "bytes_written_per_put_of_one_client": found.written_alone,
+        "bytes_written_per_put_of_one_client": found.alone.map(|cost| cost.written_bytes),
+        "p50_us_of_one_client": found.alone.map(|cost| cost.p50_micros),
         "p99_us": latencies.quiet,
         "p99_us_beside_checkpoint": latencies.beside_checkpoint,
         "p99_us_beside_catch_up": latencies.beside_catch_up,

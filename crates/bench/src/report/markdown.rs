@@ -328,9 +328,12 @@ fn restarts(findings: &Findings) -> String {
             first,
             micros(found.median() * 1e6),
             last,
+            bytes(found.running_bytes as f64),
+            bytes(found.peak_bytes as f64),
         ]
     });
-    let heading = ["", "keys", "rounds", "shortest", "median", "longest"];
+    let heading =
+        ["", "keys", "rounds", "shortest", "median", "longest", "memory before", "peak of a start"];
     format!(
         "\n### Restart\n\nFrom the start of a member that was killed to its first linearizable read. Its keys have \
          values of 256 bytes.\n\n{}",
@@ -348,20 +351,21 @@ fn overwrites(findings: &Findings, folder: &str) -> String {
         match found {
             Err(why) => {
                 cells.push(why.replace('|', "\\|"));
-                cells.resize(9, "–".to_owned());
+                cells.resize(11, "–".to_owned());
             }
-            Ok(Overwrites { live_bytes, directory, written_each, written_alone, latencies }) => {
-                cells.extend([
+            Ok(Overwrites { live_bytes, directory, written_each, alone, latencies }) => cells
+                .extend([
                     bytes(*live_bytes as f64),
                     bytes(directory.iter().max().copied().unwrap_or_default() as f64),
                     short(*written_each),
-                    bytes(*written_alone),
+                    bytes(alone[1].written_bytes),
+                    time(alone[1].p50_micros),
+                    bytes(alone[0].written_bytes),
                     time(latencies.quiet),
                     time(latencies.beside_checkpoint),
                     time(latencies.beside_catch_up),
                     micros(latencies.catch_up_seconds * 1e6),
-                ])
-            }
+                ]),
         }
         cells
     });
@@ -371,6 +375,8 @@ fn overwrites(findings: &Findings, folder: &str) -> String {
         "largest directory",
         "bytes written for each",
         "one client's put",
+        "its p50",
+        "at a new cluster",
         "p99 of puts",
         "beside a checkpoint",
         "beside a catch-up",

@@ -131,29 +131,33 @@ pub fn keys(keys: u64, found: &PerSystem<AtKeys>) {
 
 pub fn restarts(system: System, found: &Restarts) {
     println!(
-        "\n{}: a member with {} keys, killed, answers {} after its start ({} to {})",
+        "\n{}: a member with {} keys, killed, answers {} after its start ({} to {}), with at most {} of \
+         memory; it ran with {}",
         system.name(),
         rounded(found.keys),
         micros(found.median() * 1e6),
         micros(found.seconds.first().copied().unwrap_or_default() * 1e6),
         micros(found.seconds.last().copied().unwrap_or_default() * 1e6),
+        bytes(found.peak_bytes as f64),
+        bytes(found.running_bytes as f64),
     );
 }
 
 pub fn overwrites(system: System, found: &Result<Overwrites, String>) {
     let name = system.name();
-    let Overwrites { live_bytes, directory, written_each, written_alone, latencies } = match found {
+    let Overwrites { live_bytes, directory, written_each, alone, latencies } = match found {
         Ok(found) => found,
         Err(why) => return println!("\n{name}: {why}"),
     };
     let largest = directory.iter().max().copied().unwrap_or_default();
     println!(
         "\n{name}: {} of live data, overwritten, take at most {} of a member's disk; it writes {} bytes for each, \
-         and {} for a put of 256 bytes if there is one client",
+         and {} for a put of 256 bytes if there is one client ({} while the cluster is new)",
         bytes(*live_bytes as f64),
         bytes(largest as f64),
         short(*written_each),
-        bytes(*written_alone),
+        bytes(alone[1].written_bytes),
+        bytes(alone[0].written_bytes),
     );
     let time = |latency: u64| if latency > 0 { micros(latency as f64) } else { "–".to_owned() };
     println!(
