@@ -63,8 +63,9 @@ pub enum CheckpointWork {
     Write(FrozenState),
     /// Writes one that needs nothing which is damaged on the disk: see the line.
     Repair(FrozenState, String),
-    /// Begins to receive the checkpoint of another member after this entry.
-    Receive(Index),
+    /// Begins to receive the checkpoint of another member after this entry. Its state will share memory with
+    /// this member's own store.
+    Receive(Index, store::View),
     /// Takes a chunk of that.
     Take(Chunk),
     /// The state of this member differs from those of others. If it is the wrong one, its checkpoints go, so that

@@ -203,6 +203,13 @@ impl Block {
         }
     }
 
+    fn head_mut(&mut self) -> &mut Head {
+        match self {
+            Block::Many(packed) => &mut Arc::make_mut(packed).head,
+            Block::Few(packed) => &mut Arc::make_mut(packed).head,
+        }
+    }
+
     /// Returns the number of records that the block was made with.
     pub(crate) fn records(&self) -> u64 {
         u64::from(self.head().records)
@@ -271,11 +278,7 @@ impl Block {
     }
 
     pub(crate) fn discard(&mut self, at: Address) {
-        let head = match self {
-            Block::Many(packed) => &mut Arc::make_mut(packed).head,
-            Block::Few(packed) => &mut Arc::make_mut(packed).head,
-        };
-        head.reachable &= !bit(at.index());
+        self.head_mut().reachable &= !bit(at.index());
     }
 
     /// Returns whether no record is left.

@@ -83,6 +83,8 @@ pub fn key_range(mut blocks: &[u8]) -> Option<(Bytes, Bytes)> {
 #[derive(Debug)]
 pub struct Restore {
     history: History,
+    /// The history of a store that is in memory already.
+    beside: History,
     leases: Leases,
     revision: i64,
     compacted: i64,
@@ -216,6 +218,7 @@ impl Restore {
         }
         let mut restore = Restore {
             history: History::default(),
+            beside: History::default(),
             leases,
             revision,
             compacted,
@@ -231,6 +234,11 @@ impl Restore {
             }
         }
         Ok(restore)
+    }
+
+    /// Lets the new store share with this one the blocks that both have: it takes memory for the others only.
+    pub fn share_with(&mut self, view: &View) {
+        self.beside = view.history.clone();
     }
 
     /// Takes the next block out of `from`: one that [`CheckpointBlock::encode`] wrote, for this checkpoint
@@ -249,7 +257,9 @@ impl Restore {
         if needed == 0 {
             return Ok(());
         }
-        let block = encoded.block(needed, reachable);
+        let other = self.beside.block(Address::new(number, 0));
+        let shared = other.and_then(|other| encoded.shared_with(other, needed, reachable));
+        let block = shared.unwrap_or_else(|| encoded.block(needed, reachable));
         for (index, bytes) in block.held(reachable) {
             self.take_version(Address::new(number, index as u64), bytes);
         }

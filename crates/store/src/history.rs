@@ -350,8 +350,9 @@ impl History {
         self.reachable += 1;
     }
 
+    /// Returns the full block that a record is in, unless it is gone.
     #[inline]
-    fn block(&self, at: Address) -> Option<&Block> {
+    pub(crate) fn block(&self, at: Address) -> Option<&Block> {
         let number = at.block();
         if number >= self.tail_number {
             return None;

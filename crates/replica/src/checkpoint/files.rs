@@ -11,7 +11,7 @@ use proto::checkpoint::{DataFile, Manifest};
 use raft::Position;
 use std::collections::BTreeSet;
 use std::io;
-use store::{CheckpointBlock, Restore};
+use store::{CheckpointBlock, Restore, View};
 use wal::{CheckedWriter, ContentId, Disk, DiskFile, is_damage, read_checked_file};
 
 const DATA_SUFFIX: &str = ".data";
@@ -70,7 +70,7 @@ impl<D: Disk> CheckpointFiles<D> {
         for name in names.iter().rev() {
             let read = files.read_manifest(name, &mut buffer).and_then(|manifest| {
                 if restored.is_none() {
-                    restored = Some(files.restore(&manifest, &mut buffer)?);
+                    restored = Some(files.restore(&manifest, None, &mut buffer)?);
                 }
                 Ok(manifest)
             });
@@ -115,7 +115,7 @@ impl<D: Disk> CheckpointFiles<D> {
             }
             CheckpointWork::Write(state) => self.write(state, false, pace),
             CheckpointWork::Repair(state, _) => self.write(state, true, pace),
-            CheckpointWork::Receive(checkpoint) => Ok(self.receive(checkpoint)),
+            CheckpointWork::Receive(checkpoint, own) => Ok(self.receive(checkpoint, own)),
             CheckpointWork::Judge(divergence) => self.judge(divergence),
             CheckpointWork::Take(chunk) => {
                 let taken = self.take_chunk(&chunk);
@@ -324,15 +324,19 @@ impl<D: Disk> CheckpointFiles<D> {
         if is_named_so { Ok(manifest) } else { Err(damaged("it is another one")) }
     }
 
-    /// Reads the data files of a checkpoint, and makes its state.
+    /// Reads the data files of a checkpoint, and makes its state, which shares memory with the store `beside` it.
     pub(super) fn restore(
         &self,
         manifest: &Manifest,
+        beside: Option<&View>,
         buffer: &mut Vec<u8>,
     ) -> io::Result<RestoredState> {
         let malformed = |error: store::Malformed| damaged(&error.to_string());
         let kept = manifest.store.as_ref().ok_or_else(|| damaged("it has no store"))?;
         let mut restore = Restore::new(&manifest::remainder(kept)).map_err(malformed)?;
+        if let Some(view) = beside {
+            restore.share_with(view);
+        }
         for file in &manifest.files {
             let name = data_name(file.digest);
             let at = |error| in_file(&name, &error);

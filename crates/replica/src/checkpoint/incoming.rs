@@ -12,6 +12,7 @@ use proto::checkpoint::Manifest;
 use raft::Index;
 use std::collections::BTreeSet;
 use std::io;
+use store::View;
 use wal::{Disk, DiskFile, is_damage, read_checked_file};
 
 /// Bytes of a chunk. One is under way at a time, and it costs some milliseconds whatever its length.
@@ -36,6 +37,8 @@ pub(super) struct Incoming {
     missing: u64,
     /// Data files that are here and damaged. They stay until others take their places.
     damaged: BTreeSet<u64>,
+    /// The store that the member has meanwhile.
+    own: View,
 }
 
 impl Incoming {
@@ -52,9 +55,10 @@ impl Incoming {
 impl<D: Disk> CheckpointFiles<D> {
     /// Begins to receive the checkpoint after this entry. Of an earlier one that did not arrive whole only the
     /// whole files are of use.
-    pub(super) fn receive(&mut self, checkpoint: Index) -> CheckpointEvent {
+    pub(super) fn receive(&mut self, checkpoint: Index, own: View) -> CheckpointEvent {
         let (manifest, file, damaged) = (None, None, BTreeSet::new());
-        let incoming = Incoming { checkpoint, manifest, file, arrived: 0, missing: 0, damaged };
+        let incoming =
+            Incoming { checkpoint, manifest, file, arrived: 0, missing: 0, damaged, own };
         self.incoming.insert(incoming).wants(false)
     }
 
@@ -129,11 +133,12 @@ impl<D: Disk> CheckpointFiles<D> {
             return Ok(incoming.wants(false));
         }
         let Some(manifest) = incoming.manifest.clone() else { return Ok(CheckpointEvent::GivenUp) };
+        let own = incoming.own.clone();
         // Durable before its state is made, beside the one in use: a member that has not enough memory for both
         // starts again from this one.
         let manifest = Manifest { is_received: true, ..manifest };
         self.write_manifest(&manifest)?;
-        match self.restore(&manifest, &mut Vec::new()) {
+        match self.restore(&manifest, Some(&own), &mut Vec::new()) {
             Ok(restored) => {
                 self.incoming = None;
                 self.keep(manifest)?;

@@ -118,7 +118,7 @@ fn receive(
     for index in 1..=index {
         carry_out(&mut open(&source).0, freeze(stores, index))?;
     }
-    let mut event = carry_out(files, CheckpointWork::Receive(Index(index)))?;
+    let mut event = carry_out(files, CheckpointWork::Receive(Index(index), stores[3].view()))?;
     while let CheckpointEvent::Wants { chunk, is_damaged } = event {
         assert!(!is_damaged);
         if chunk.file.is_some()
@@ -255,7 +255,8 @@ fn checkpoint_that_finds_no_room_when_it_arrives_leaves_nothing() {
 fn endless_file_of_a_peer_is_given_up() {
     let disk = MemoryDisk::new(1);
     let (mut files, _, _) = open(&disk);
-    let mut event = carry_out(&mut files, CheckpointWork::Receive(Index(5))).unwrap();
+    let mut event =
+        carry_out(&mut files, CheckpointWork::Receive(Index(5), Store::new().view())).unwrap();
     for _ in 0..3 {
         let CheckpointEvent::Wants { chunk, .. } = event else { panic!("{event:?}") };
         let chunk = Chunk { id: chunk, len: u64::MAX, bytes: vec![0; 128 << 10].into() };

@@ -270,7 +270,7 @@ impl Replica {
         let others = self.known_members().all.iter().map(|member| member.id);
         let others = others.filter(|id| *id != self.id && *id != from).chain([from]);
         self.checkpoints.catch_up.begin(others.collect());
-        outbox.checkpoints.push(CheckpointWork::Receive(index));
+        outbox.checkpoints.push(CheckpointWork::Receive(index, self.state.view()));
     }
 
     pub(super) fn on_chunk_request(&mut self, from: NodeId, chunk: ChunkId, outbox: &mut Outbox) {

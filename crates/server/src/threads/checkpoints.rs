@@ -68,7 +68,7 @@ fn run<D: Disk>(
     let mut received = Pace::of(RECEIVED_BYTES_PER_SECOND);
     while let Ok(work) = queue.recv() {
         match &work {
-            CheckpointWork::Receive(checkpoint) => {
+            CheckpointWork::Receive(checkpoint, _) => {
                 info!(index = checkpoint.0, "receives a checkpoint of another member");
                 received = Pace::of(RECEIVED_BYTES_PER_SECOND);
             }

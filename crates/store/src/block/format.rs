@@ -103,6 +103,21 @@ impl<'a> EncodedBlock<'a> {
         indices.zip(lengths).filter_map(move |(index, len)| Some((index, rest.split_off(..len)?)))
     }
 
+    /// Returns what [`EncodedBlock::block`] does, in the memory of the same block of another store; `None` unless that
+    /// has all these records, to the byte.
+    pub(crate) fn shared_with(&self, other: &Block, records: u64, reachable: u64) -> Option<Block> {
+        let head = other.head();
+        let needed = self.records().map(|(index, record)| (index as usize, record));
+        let is_same = (head.digest, head.deletions, head.records)
+            == (self.digest, self.deletions, self.records)
+            && needed.filter(|(index, _)| records & bit(*index) != 0).eq(other.held(records));
+        is_same.then(|| {
+            let mut block = other.without(!records).unwrap_or_else(|| other.clone());
+            block.head_mut().reachable = reachable;
+            block
+        })
+    }
+
     /// Returns the block with these of its records, of which some are `reachable`.
     pub(crate) fn block(&self, records: u64, reachable: u64) -> Block {
         let held = self.held & records;

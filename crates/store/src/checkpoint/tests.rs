@@ -26,9 +26,14 @@ impl Written {
 
     /// Reads a checkpoint back. The newest blocks come first, and some that it does not have, too.
     fn restore(&self, checkpoint: &Checkpoint) -> Result<Store, Malformed> {
+        self.restore_beside(checkpoint, &Store::new().view())
+    }
+
+    fn restore_beside(&self, checkpoint: &Checkpoint, view: &View) -> Result<Store, Malformed> {
         let reachable: BTreeMap<u64, u64> =
             checkpoint.blocks().map(|block| (block.number(), block.reachable())).collect();
         let mut restore = Restore::new(&checkpoint.remainder())?;
+        restore.share_with(view);
         for (number, encoded) in self.0.iter().rev() {
             let mut rest = &encoded[..];
             restore.take_block(&mut rest, reachable.get(number).copied().unwrap_or(0))?;
@@ -77,6 +82,7 @@ proptest! {
     ) {
         let (mut stores, mut model) = ([Store::new(), Store::new()], Model::new());
         let mut written = [Written::default(), Written::default()];
+        let mut earlier = Store::new().view();
         for step in steps.iter().chain([&Step::Checkpoint(false)]) {
             match step {
                 Step::Apply(command) => {
@@ -101,7 +107,9 @@ proptest! {
                     prop_assert_eq!(one.remainder(), other.remainder());
                     written.iter_mut().zip(&checkpoints).for_each(|(written, one)| written.write(one));
                     prop_assert_eq!(&written[0].0, &written[1].0);
-                    let restored = written[0].restore(one).unwrap();
+                    is_same(one, &written[0].restore(one).unwrap());
+                    let restored = written[0].restore_beside(one, &earlier).unwrap();
+                    earlier = stores[0].view();
                     is_same(one, &restored);
                     same(&restored.view(), &model);
                     stores[usize::from(*which)] = restored;
@@ -199,4 +207,25 @@ fn records_that_changed_in_memory_are_found() {
         found += 1;
     }
     assert!(found > 1);
+}
+
+#[test]
+fn restored_store_shares_equal_blocks_and_no_others() {
+    let store_of = |keys: u8, value: &'static str| {
+        let mut store = Store::new();
+        for key in 0..keys {
+            let put = Put { key: vec![key].into(), value: value.into(), ..Put::default() };
+            store.apply(&Command::Put(put)).unwrap();
+        }
+        store
+    };
+    let place = |view: &View| view.history.key(view.history.first()).unwrap().as_ptr();
+    let (checkpoint, mut written) = (store_of(20, "a").freeze().checkpoint(), Written::default());
+    written.write(&checkpoint);
+    for (value, is_shared) in [("a", true), ("b", false)] {
+        let earlier = store_of(10, value).view();
+        let restored = written.restore_beside(&checkpoint, &earlier).unwrap();
+        is_same(&checkpoint, &restored);
+        assert_eq!(place(&restored.view()) == place(&earlier), is_shared, "{value}");
+    }
 }
