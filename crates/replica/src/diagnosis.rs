@@ -27,7 +27,7 @@ pub struct Diagnosis {
 pub fn diagnose<D: Disk>(disk: &D) -> Result<Diagnosis, StorageError> {
     let Outlook { identity, base, last, held, damage, damaged_copies } = examine(disk)?;
     let found = CheckpointFiles::open(disk.clone(), identity.cluster, 0);
-    let (_, checkpoint, mut damages) =
+    let (files, checkpoint, mut damages) =
         found.map_err(|source| WalError::Io { what: "reading checkpoints".to_owned(), source })?;
     damages.extend(damage);
     let of_copy = |name| format!("{name}: it is missing, damaged or older than the other copies");
@@ -36,13 +36,16 @@ pub fn diagnose<D: Disk>(disk: &D) -> Result<Diagnosis, StorageError> {
     let starts_after = checkpoint.map_or(Position::ORIGIN, |state| state.at());
     let (base, last, held) = (position(base), position(last), position(held));
     let is_cut_short = last.index < starts_after.index;
-    if base.index > starts_after.index {
+    if files.is_outvoted {
+        damages.push(StorageError::Outvoted.to_string());
+    } else if base.index > starts_after.index {
         let why = damages.join("; ");
         damages.push(StorageError::NoCheckpoint { after: base, why }.to_string());
     } else if is_cut_short && held == last {
         damages.push(StorageError::EntriesLost { last, checkpoint: starts_after }.to_string());
     }
-    let needs_others = base.index > starts_after.index || is_cut_short || held > last;
+    let needs_others =
+        files.is_outvoted || base.index > starts_after.index || is_cut_short || held > last;
     let has = position(Wal::intact_after(entry_id(starts_after), disk)?.0);
     Ok(Diagnosis { damages, starts_after, has, held, needs_others })
 }

@@ -107,6 +107,8 @@ pub enum StorageError {
     },
     /// The log holds another committed entry than this one, which the newest checkpoint ends with.
     OtherHistory(Position),
+    /// A majority has contradicted the state that this log made.
+    Outvoted,
 }
 
 /// Writes that are done.
@@ -132,6 +134,9 @@ impl<D: Disk> Storage<D> {
         draw: u64,
     ) -> Result<Started<D>, StorageError> {
         let (checkpoints, restored, mut warnings) = open_checkpoints(&disk, identity, &options)?;
+        if checkpoints.is_outvoted {
+            return Err(StorageError::Outvoted);
+        }
         let (base, state) = match restored {
             Some(RestoredState { is_received, base, state }) => ((base, is_received), Some(state)),
             None => Default::default(),
@@ -478,7 +483,9 @@ impl StorageError {
     pub fn can_be_repaired(&self) -> bool {
         match self {
             StorageError::Wal(error) => error.is_damage(),
-            StorageError::NoCheckpoint { .. } | StorageError::EntriesLost { .. } => true,
+            StorageError::NoCheckpoint { .. }
+            | StorageError::EntriesLost { .. }
+            | StorageError::Outvoted => true,
             _ => false,
         }
     }
@@ -533,6 +540,9 @@ impl fmt::Display for StorageError {
                 "the newest checkpoint ends with entry {at}, and the log holds another one there: files of two \
                  members were mixed; put the right ones back"
             ),
+            StorageError::Outvoted => {
+                f.write_str("the log made other data than a majority has, and is given up")
+            }
             StorageError::Unreadable(at) => write!(
                 f,
                 "entry {at} should say who the members are, or whose log counts, and cannot be read: start the \

@@ -5,8 +5,8 @@
 mod cluster;
 
 use cluster::*;
-use raft::NodeId;
-use replica::{Divergence, Input, Scrubber, Verdict};
+use raft::{Body, Message, NodeId};
+use replica::{Divergence, Input, PeerMessage, Scrubber, Verdict};
 use splitmix64::SplitMix64;
 use wal::{Disk, DiskFile, MemoryDisk, Options, Wal};
 
@@ -135,6 +135,47 @@ fn member_with_another_state_is_outvoted_and_starts_anew() {
     cluster.faulty = None;
     cluster.crash(faulty, || true);
     comes_back_whole(cluster, faulty, "after another state");
+}
+
+/// An entry that changed before it got its checksum makes the same wrong state at each start.
+#[test]
+fn outvoted_member_does_not_apply_its_log_again() {
+    for starts_are_interrupted in [false, true] {
+        let (mut cluster, leader) = Cluster::led(3, 8);
+        for (one, other) in [(1, 2), (2, 3), (3, 1)] {
+            cluster.connect(id(one), id(other));
+        }
+        cluster.tick(1);
+        let faulty = cluster.follower();
+        cluster.put(leader, "key", "right");
+        for mut envelope in cluster.take(|envelope| envelope.to == faulty) {
+            if let PeerMessage::Raft(Message { body: Body::Append { entries, .. }, .. }) =
+                &mut envelope.message
+            {
+                let before = entries[0].payload.strip_suffix(b"right").unwrap();
+                entries[0].payload = [before, b"wrong"].concat().into();
+            }
+            cluster.deliver(envelope);
+        }
+        let is_outvoted = (0..20).any(|_| {
+            cluster.put(leader, "other", &"v".repeat(300));
+            cluster.settle();
+            cluster.diverged.iter().any(|(_, found)| found.verdict == Verdict::Outvoted)
+        });
+        assert!(is_outvoted);
+        cluster.crash(faulty, || false);
+        let disk = cluster.slots[&faulty].disk.clone();
+        let diagnosis = replica::diagnose(&disk).unwrap();
+        if starts_are_interrupted {
+            // The log has begun anew, and the note is still there.
+            cluster.start(faulty);
+            disk.create("OUTVOTED").unwrap();
+            cluster.crash(faulty, || true);
+        }
+        comes_back_whole(cluster, faulty, "after a wrong entry");
+        assert!(diagnosis.needs_others);
+        assert_eq!(replica::diagnose(&disk).unwrap().damages, Vec::<String>::new());
+    }
 }
 
 /// Nobody is told of a file that a later start would miss, unless the scrubber finds it.

@@ -17,6 +17,8 @@ use wal::{CheckedWriter, ContentId, Disk, DiskFile, is_damage, read_checked_file
 const DATA_SUFFIX: &str = ".data";
 /// Names of files that are being written.
 const UNFINISHED: [&str; 3] = ["checkpoint.tmp", "data.tmp", ARRIVING];
+/// Name of an empty file that is there from when a majority contradicts the member's state until its log has begun anew.
+const OUTVOTED: &str = "OUTVOTED";
 /// Number of checkpoints that are kept.
 const KEPT: usize = 2;
 
@@ -33,6 +35,8 @@ pub struct CheckpointFiles<D: Disk> {
     pub(super) incoming: Option<Incoming>,
     /// Names of manifests that cannot be used.
     useless: Vec<String>,
+    /// Whether the member was outvoted before this start: neither its checkpoints nor its entries may be used.
+    pub(crate) is_outvoted: bool,
 }
 
 /// The result of a checkpoint.
@@ -60,12 +64,23 @@ impl<D: Disk> CheckpointFiles<D> {
         cluster: u64,
         file_bytes: u64,
     ) -> io::Result<(CheckpointFiles<D>, Option<RestoredState>, Vec<String>)> {
+        let mut names = disk.names()?;
+        let is_outvoted = names.iter().any(|name| name == OUTVOTED);
         let (kept, useless) = (Vec::new(), Vec::new());
-        let mut files =
-            CheckpointFiles { disk, cluster, file_bytes, kept, incoming: None, useless };
-        let mut names = files.disk.names()?;
+        let mut files = CheckpointFiles {
+            disk,
+            cluster,
+            file_bytes,
+            kept,
+            incoming: None,
+            useless,
+            is_outvoted,
+        };
         names.retain(|name| manifest::is_name(name));
         names.sort_unstable();
+        if is_outvoted {
+            files.useless.append(&mut names);
+        }
         let (mut restored, mut warnings, mut buffer) = (None, Vec::new(), Vec::new());
         for name in names.iter().rev() {
             let read = files.read_manifest(name, &mut buffer).and_then(|manifest| {
@@ -89,11 +104,15 @@ impl<D: Disk> CheckpointFiles<D> {
     /// Removes the manifests that cannot be used. Their data files stay for now: most are intact, and the next
     /// checkpoint may name them.
     pub(crate) fn remove_useless(&mut self) -> io::Result<()> {
-        if self.useless.is_empty() {
-            return Ok(());
+        if !self.useless.is_empty() {
+            self.useless.drain(..).try_for_each(|name| self.disk.remove(&name))?;
+            self.disk.sync_directory()?;
         }
-        self.useless.drain(..).try_for_each(|name| self.disk.remove(&name))?;
-        self.disk.sync_directory()
+        if std::mem::take(&mut self.is_outvoted) {
+            self.disk.remove(OUTVOTED)?;
+            self.disk.sync_directory()?;
+        }
+        Ok(())
     }
 
     /// Carries out what the member asks for. `pace` hears of the bytes of a checkpoint that are written, and
@@ -196,6 +215,8 @@ impl<D: Disk> CheckpointFiles<D> {
     fn judge(&mut self, mut divergence: Divergence) -> io::Result<CheckpointEvent> {
         divergence.keys = divergence.files.first().and_then(|file| self.keys_of(*file));
         if divergence.verdict == Verdict::Outvoted {
+            // An entry may have changed before it got its checksum: then the log makes the same state again.
+            let _ = self.disk.create(OUTVOTED).and_then(|_| self.disk.sync_directory());
             // Earlier ones may have the same fault, and nobody may have noticed.
             self.incoming = None;
             self.kept.clear();
@@ -416,12 +437,15 @@ mod tests {
         files.write_manifest(&manifest).unwrap();
         files.keep(manifest).unwrap();
         let checkpoint = raft::Index(9);
-        for (verdict, left) in
-            [(Verdict::Undecided, 1), (Verdict::MemoryChanged, 1), (Verdict::Outvoted, 0)]
-        {
+        let kept = &*manifest::name(raft::Index(5));
+        for (verdict, left) in [
+            (Verdict::Undecided, kept),
+            (Verdict::MemoryChanged, kept),
+            (Verdict::Outvoted, OUTVOTED),
+        ] {
             let found = Divergence { checkpoint, verdict, files: Vec::new(), keys: None };
             files.carry_out(CheckpointWork::Judge(found), &mut |_| Ok(())).unwrap();
-            assert_eq!(files.disk.names().unwrap().len(), left, "{verdict:?}");
+            assert_eq!(files.disk.names().unwrap(), [left], "{verdict:?}");
         }
     }
 

@@ -3,6 +3,7 @@
 use crate::cluster::Cluster;
 use crate::faults::disks::Rot;
 use crate::faults::kind::Fault;
+use crate::faults::wrong_digest::WrongDigest;
 use crate::marks::Mark;
 use crate::node::machine::{Machine, identity};
 use raft::NodeId;
@@ -72,6 +73,7 @@ pub(crate) fn is_told(error: &StorageError, machine: &Machine) -> bool {
             matches!(error, Damaged { .. } | SegmentMissing { .. } | TailLost { .. })
         }
         StorageError::NoCheckpoint { .. } => true,
+        StorageError::Outvoted => matches!(machine.wrong_digest, WrongDigest::Told(_)),
         StorageError::EntriesLost { .. } => machine.disk.had_silent_fault(),
         StorageError::OlderCopy { .. } => machine.lost.is_some(),
         _ => false,

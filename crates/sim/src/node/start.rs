@@ -64,7 +64,7 @@ impl Cluster {
             Err(error) if error.can_be_repaired() => {
                 let machine = self.machine(id);
                 let is_outvoted = matches!(machine.wrong_digest, WrongDigest::Told(_))
-                    && matches!(error, StorageError::NoCheckpoint { .. });
+                    && matches!(error, StorageError::NoCheckpoint { .. } | StorageError::Outvoted);
                 let is_damaged = disk.is_damaged() && is_told(&error, machine);
                 assert!(is_damaged || is_outvoted, "n{id}: its disk is answered with {error}");
                 let now = self.events.now();
