@@ -7,7 +7,7 @@
 //! On disk it is a *manifest*, which names *data files*. These hold the full blocks of the store, are about
 //! 8 MiB long, and never change. So a checkpoint writes the blocks that are new since the one before, and
 //! which records of the others are still reachable. A data file of which less than half is still needed
-//! is written anew, together with the new blocks. Which files there are follows from the checkpoint before and
+//! is written anew, apart from the new blocks. Which files there are follows from the checkpoint before and
 //! from the state; so members that took the same checkpoints have the same files, by name and content.
 //!
 //! A member whose log lacks what it needs next takes a checkpoint of another one, and only those files that

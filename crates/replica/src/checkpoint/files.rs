@@ -182,7 +182,15 @@ impl<D: Disk> CheckpointFiles<D> {
             let (verdict, checkpoint) = (Verdict::MemoryChanged, at.index);
             return self.judge(Divergence { checkpoint, verdict, files: Vec::new(), keys: None });
         }
-        self.write_blocks(new().map(|(block, _)| block), &mut files, pace)?;
+        // Which files are sparse differs at a member that has skipped a checkpoint. Their blocks must not shift the
+        // borders of the new files, or these would differ for ever.
+        let last_store = self.kept.last().and_then(|kept| kept.store.as_ref());
+        let first_new = last_store.map_or(0, |store| store.next_block);
+        for numbers in [0..first_new, first_new..u64::MAX] {
+            let part =
+                new().map(|(block, _)| block).filter(|block| numbers.contains(&block.number()));
+            self.write_blocks(part, &mut files, pace)?;
+        }
         if repairs && !files[kept..].iter().all(|file| self.is_intact(file, &mut Vec::new())) {
             return Err(damaged("what was written anew cannot be read"));
         }

@@ -70,13 +70,17 @@ fn stores() -> Vec<Store> {
 }
 
 fn freeze(stores: &[Store], index: u64) -> CheckpointWork {
+    checkpoint_of(&stores[index as usize], index)
+}
+
+fn checkpoint_of(store: &Store, index: u64) -> CheckpointWork {
     let position = Position::new(Term(1), Index(index));
     CheckpointWork::Write(FrozenState {
         base: LogBase { position, admitted: Admission::new(), history: 1, membership: None },
         level: FeatureLevel::LATEST,
         members: Members::default(),
         is_beyond_log: false,
-        store: stores[index as usize].freeze(),
+        store: store.freeze(),
         schedule: Schedule::default(),
     })
 }
@@ -264,4 +268,29 @@ fn endless_file_of_a_peer_is_given_up() {
         assert!(matches!(event, CheckpointEvent::Wants { is_damaged: true, .. }), "{event:?}");
     }
     assert!(disk.is_empty());
+}
+
+/// A member skips a checkpoint when the one before takes too long.
+#[test]
+fn new_blocks_make_equal_files_after_a_skipped_checkpoint() {
+    let (mut store, mut random) = (Store::new(), SplitMix64::new(3));
+    let mut members = [(); 2]
+        .map(|()| CheckpointFiles::open(MemoryDisk::new(1), CLUSTER, 3 * FILE_BYTES).unwrap().0);
+    for index in 1..12 {
+        let first_new = store.freeze().checkpoint().remainder().next_block;
+        for _ in 0..50 {
+            let (key, value) = (random.below(150).to_string().into(), vec![0; 2000].into());
+            store.apply(&Command::Put(Put { key, value, ..Put::default() })).unwrap();
+        }
+        store.apply(&Command::Compact(Compact { revision: store.view().revision().0 })).unwrap();
+        for files in members.iter_mut().skip(usize::from(index == 3)) {
+            carry_out(files, checkpoint_of(&store, index)).unwrap();
+        }
+        let [one, other] = members.each_ref().map(|member| {
+            let files = member.kept.last().unwrap().files.iter();
+            let new = files.filter(|file| file.blocks.last() >= Some(&first_new));
+            new.map(|file| file.digest).collect::<Vec<_>>()
+        });
+        assert!(index <= 4 || one == other, "after {index}: {one:x?} and {other:x?}");
+    }
 }
