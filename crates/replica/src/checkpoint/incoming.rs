@@ -114,6 +114,8 @@ impl<D: Disk> CheckpointFiles<D> {
                     return Err(damaged("it is another checkpoint"));
                 }
                 incoming.manifest = Some(manifest);
+                // A member that is too slow for one checkpoint after the other must not keep the files of all.
+                self.remove_unneeded()?;
             }
         }
         self.next_file()

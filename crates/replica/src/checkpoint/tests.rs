@@ -294,3 +294,21 @@ fn new_blocks_make_equal_files_after_a_skipped_checkpoint() {
         assert!(index <= 4 || one == other, "after {index}: {one:x?} and {other:x?}");
     }
 }
+
+#[test]
+fn files_of_checkpoints_that_never_arrive_whole_do_not_pile_up() {
+    let (stores, disk) = (stores(), MemoryDisk::new(1));
+    let (mut files, _, _) = open(&disk);
+    for index in [5, 8, 11] {
+        let source = MemoryDisk::new(1);
+        carry_out(&mut open(&source).0, freeze(&stores, index)).unwrap();
+        let mut work = CheckpointWork::Receive(Index(index), stores[0].view());
+        // The offer, the manifest, and one data file.
+        for _ in 0..3 {
+            let event = carry_out(&mut files, work).unwrap();
+            let CheckpointEvent::Wants { chunk, .. } = event else { panic!("it is whole") };
+            work = CheckpointWork::Take(read_chunk(&source, chunk).unwrap());
+        }
+        assert_eq!(names(&disk).len(), 1, "at {index}");
+    }
+}
