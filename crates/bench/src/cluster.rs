@@ -85,11 +85,11 @@ impl Testbed {
                 _ => self.member(system, local.flags(&folder.path().join(&local.name), &locals)),
             };
             let log = folder.path().join(format!("{}.log", local.name));
-            Member { client_port: local.client_port, command, log, process: None }
+            MemberProcess { client_port: local.client_port, command, log, process: None }
         };
         let members = locals.iter().map(member).collect();
         let mut cluster = Cluster { system, members, folder };
-        cluster.members.iter_mut().try_for_each(Member::start)?;
+        cluster.members.iter_mut().try_for_each(MemberProcess::start)?;
         cluster.serves()?;
         Ok(cluster)
     }
@@ -155,14 +155,14 @@ impl Drop for Processes {
 }
 
 /// One member, and its process while it runs.
-struct Member {
+struct MemberProcess {
     client_port: u16,
     command: Vec<String>,
     log: PathBuf,
     process: Option<Child>,
 }
 
-impl Member {
+impl MemberProcess {
     fn start(&mut self) -> Result {
         let log = File::options().create(true).append(true).open(&self.log);
         let log = log.context(self.log.display())?;
@@ -196,7 +196,7 @@ impl Member {
 /// Three members and their data, which is deleted with them.
 pub struct Cluster {
     pub system: System,
-    members: Vec<Member>,
+    members: Vec<MemberProcess>,
     folder: tempfile::TempDir,
 }
 
@@ -212,7 +212,7 @@ impl Cluster {
     }
 
     pub fn all_endpoints(&self) -> Vec<String> {
-        self.members.iter().map(Member::endpoint).collect()
+        self.members.iter().map(MemberProcess::endpoint).collect()
     }
 
     /// Client addresses of all members, the leader's first: so a single client talks to the leader.
@@ -293,7 +293,7 @@ impl Cluster {
             {
                 return Ok(*n);
             }
-            self.members.iter_mut().try_for_each(Member::check)?;
+            self.members.iter_mut().try_for_each(MemberProcess::check)?;
             self.check_time(start, "elect a leader")?;
         }
     }
@@ -340,7 +340,7 @@ impl Drop for Cluster {
         for process in self.members.iter_mut().filter_map(|member| member.process.as_mut()) {
             let _ = process.kill();
         }
-        self.members.iter_mut().for_each(Member::kill);
+        self.members.iter_mut().for_each(MemberProcess::kill);
     }
 }
 

@@ -2,7 +2,7 @@
 
 mod member;
 
-pub use member::Member;
+pub use member::MemberCommand;
 
 use std::ffi::OsString;
 use std::time::Duration;
@@ -101,7 +101,7 @@ pub enum Command {
     Defrag(Endpoints),
     /// List, add and remove members, and see how far they are behind
     #[command(subcommand)]
-    Member(Member),
+    Member(MemberCommand),
     /// Transfer leadership to another voter
     MoveLeader {
         /// Id in hexadecimal, or name

@@ -4,32 +4,32 @@ use proto::etcdserverpb::{self as pb, MemberListResponse};
 use raft_kv_client::{Client, Error};
 
 use crate::answer::{Answer, Format};
-use crate::arguments::Member;
+use crate::arguments::MemberCommand;
 use crate::failure::Failure;
 use crate::session::Session;
 use crate::{json, keys, member_status};
 
-pub(crate) async fn run(session: &Session, command: Member) -> Result<(), Failure> {
+pub(crate) async fn run(session: &Session, command: MemberCommand) -> Result<(), Failure> {
     let client = session.client()?;
     let find = async |member: &str| {
         check_format(session)?;
         id_of(&client, member).await
     };
     let (id, done, answer) = match command {
-        Member::List { consistency } => {
+        MemberCommand::List { consistency } => {
             let list = client.member_list(!keys::is_serializable(&consistency)?).await?;
             return session.print(Answer::Members(&list).render(session.style())?);
         }
-        Member::Status => return member_status::show(session).await,
-        Member::Wait { member } => return member_status::wait(session, &member).await,
-        Member::Add { name, peer_urls, learner } => {
+        MemberCommand::Status => return member_status::show(session).await,
+        MemberCommand::Wait { member } => return member_status::wait(session, &member).await,
+        MemberCommand::Add { name, peer_urls, learner } => {
             return add(session, &name, peer_urls, learner).await;
         }
-        Member::Remove { member } => {
+        MemberCommand::Remove { member } => {
             let id = find(&member).await?;
             (id, "removed from", client.member_remove(id).await.map(|it| (it.header, it.members)))
         }
-        Member::Update { member, peer_urls } => {
+        MemberCommand::Update { member, peer_urls } => {
             let id = find(&member).await?;
             (
                 id,
@@ -37,7 +37,7 @@ pub(crate) async fn run(session: &Session, command: Member) -> Result<(), Failur
                 client.member_update(id, peer_urls).await.map(|it| (it.header, it.members)),
             )
         }
-        Member::Promote { member } => {
+        MemberCommand::Promote { member } => {
             let id = find(&member).await?;
             (id, "promoted in", client.member_promote(id).await.map(|it| (it.header, it.members)))
         }

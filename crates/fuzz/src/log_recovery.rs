@@ -11,13 +11,13 @@ const OPTIONS: Options =
     Options { segment_bytes: 32 << 10, recover_kinds: &[1], kept_elsewhere: 0 };
 
 /// A log as a member left it: files by name, and where their batches are.
-struct Log {
+struct WrittenLog {
     files: BTreeMap<String, Vec<u8>>,
     batches: Vec<(String, Place)>,
     wal_id: u64,
 }
 
-static LOG: LazyLock<Log> = LazyLock::new(|| {
+static LOG: LazyLock<WrittenLog> = LazyLock::new(|| {
     let disk = MemoryDisk::new(7);
     let identity = Identity { cluster: 1, member: 2 };
     let mut wal = Wal::create(disk.clone(), identity, OPTIONS).expect("a sound disk");
@@ -45,7 +45,7 @@ static LOG: LazyLock<Log> = LazyLock::new(|| {
         batches.extend(places.into_iter().map(|place| (name.clone(), place)));
     }
     let wal_id = files["META.0"][32..40].try_into().map(u64::from_le_bytes).expect("its id");
-    Log { files, batches, wal_id }
+    WrittenLog { files, batches, wal_id }
 });
 
 /// Opens a log of which some bytes are others, with right checksums or wrong ones.

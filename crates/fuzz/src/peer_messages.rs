@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 /// The member's own rules hold, whatever its peers say, and what it applied it never applies again.
 pub fn peer_messages(input: &[u8]) {
     let mut input = Input::new(input);
-    let mut member = Member::new();
+    let mut member = Receiver::new();
     while !input.is_empty() {
         let node = &mut member.node;
         match input.byte() % 12 {
@@ -28,7 +28,7 @@ pub fn peer_messages(input: &[u8]) {
 }
 
 /// The member, and its disk.
-struct Member {
+struct Receiver {
     node: Node,
     log: Vec<Entry>,
     writing: VecDeque<Ticket>,
@@ -36,8 +36,8 @@ struct Member {
     applied: u64,
 }
 
-impl Member {
-    fn new() -> Member {
+impl Receiver {
+    fn new() -> Receiver {
         let config = Config {
             id: NodeId(1),
             election_ticks: 5,
@@ -50,7 +50,7 @@ impl Member {
             tail_bytes_max: 64,
         };
         let node = Node::new(config, Membership::new((1..=3).map(NodeId)), Restored::default());
-        Member { node, log: Vec::new(), writing: VecDeque::new(), is_slow: false, applied: 0 }
+        Receiver { node, log: Vec::new(), writing: VecDeque::new(), is_slow: false, applied: 0 }
     }
 
     /// Does what the member asks for, until it asks for nothing more.

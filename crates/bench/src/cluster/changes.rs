@@ -7,7 +7,7 @@ use raft_kv_client::members_api::MemberState;
 use rustix::process::{Pid, Signal, kill_process};
 use server::config::LocalMember;
 
-use super::{Cluster, Member, START_LIMIT, Testbed, ask, status};
+use super::{Cluster, MemberProcess, START_LIMIT, Testbed, ask, status};
 use crate::error::{Context, Error, Result};
 use crate::interrupt;
 use crate::system::System;
@@ -41,7 +41,7 @@ impl Cluster {
         let (command, log) =
             (testbed.member(self.system, flags), self.folder.path().join(format!("{name}.log")));
         let (mut member, start) =
-            (Member { client_port, command, log, process: None }, Instant::now());
+            (MemberProcess { client_port, command, log, process: None }, Instant::now());
         member.start()?;
         self.members.push(member);
         self.until("promote a member", async |client| match learner {

@@ -26,7 +26,7 @@ const CONNECT_LIMIT: Duration = Duration::from_secs(10);
 
 /// Runs one of the processes until it is killed.
 pub fn serve(options: &BareLog) -> Result {
-    let log = Log::create(&options.data)?;
+    let log = LogFile::create(&options.data)?;
     let listener = TcpListener::bind(options.listen).context(options.listen)?;
     match options.followers.as_slice() {
         [] => follow(log, &listener),
@@ -35,16 +35,16 @@ pub fn serve(options: &BareLog) -> Result {
 }
 
 /// The write-ahead log of one process.
-struct Log {
+struct LogFile {
     wal: Wal<FileDisk>,
     last: u64,
 }
 
-impl Log {
-    fn create(folder: &std::path::Path) -> Result<Log> {
+impl LogFile {
+    fn create(folder: &std::path::Path) -> Result<LogFile> {
         let disk = FileDisk::create(folder).context(folder.display())?;
         let wal = Wal::create(disk, Identity::default(), Options::default());
-        Ok(Log { wal: wal.context(folder.display())?, last: 0 })
+        Ok(LogFile { wal: wal.context(folder.display())?, last: 0 })
     }
 
     /// Makes records durable, all with one sync; returns the last one's index.
@@ -96,7 +96,7 @@ impl Records {
     }
 }
 
-fn follow(mut log: Log, listener: &TcpListener) -> Result {
+fn follow(mut log: LogFile, listener: &TcpListener) -> Result {
     let (mut leader, _) = listener.accept().context("the leader")?;
     leader.set_nodelay(true).context("the leader")?;
     let mut records = Records::new(leader.try_clone().context("the leader")?);
@@ -121,7 +121,7 @@ enum Event {
     },
 }
 
-fn lead(log: Log, listener: &TcpListener, addresses: &[SocketAddr]) -> Result {
+fn lead(log: LogFile, listener: &TcpListener, addresses: &[SocketAddr]) -> Result {
     let (events, inbox) = mpsc::channel();
     let mut followers = Vec::new();
     for (process, address) in (1..).zip(addresses) {
@@ -165,7 +165,7 @@ fn receive_acknowledgements(process: usize, mut answers: TcpStream, events: &Sen
 }
 
 /// Writes records to the disk; those that queue up during one sync are the next write.
-fn write(mut log: Log, queue: &Receiver<Bytes>, events: &Sender<Event>) -> Result {
+fn write(mut log: LogFile, queue: &Receiver<Bytes>, events: &Sender<Event>) -> Result {
     while let Ok(first) = queue.recv() {
         let last = log.append(std::iter::once(first).chain(queue.try_iter()))?;
         if events.send(Event::Durable { process: 0, last }).is_err() {

@@ -3,7 +3,7 @@
 use clap::Subcommand;
 
 #[derive(Clone, Debug, Subcommand)]
-pub enum Member {
+pub enum MemberCommand {
     /// Show id, status, name and addresses of each member
     List {
         /// Linearizable (l), or serializable (s): what the asked member has

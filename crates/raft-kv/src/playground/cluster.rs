@@ -25,7 +25,7 @@ const START_SECONDS_MAX: u64 = 30;
 const STOP_SECONDS_MAX: u64 = 10;
 
 /// One member, and its process while it runs.
-pub struct Member {
+pub struct MemberProcess {
     pub name: String,
     /// The ports are part of a member's identity, so they are chosen once and kept.
     pub client_port: u16,
@@ -40,7 +40,7 @@ pub struct Member {
 pub struct Cluster {
     pub data_dir: PathBuf,
     binary: PathBuf,
-    pub members: Vec<Member>,
+    pub members: Vec<MemberProcess>,
     /// Names by client port, for the thread that announces leaders. Taken to copy or replace them.
     pub names: Arc<Mutex<BTreeMap<u16, String>>>,
 }
@@ -89,7 +89,7 @@ impl Cluster {
         // Logs stay, so a name is not given twice.
         let is_new = |n: &u16| !log_path(&self.data_dir, &format!("m{n}")).exists();
         let n = (1..u16::MAX).find(is_new).ok_or_else(|| Error("no name is left".to_owned()))?;
-        self.members.push(Member { has_joined: true, ..Member::with_free_ports(n)? });
+        self.members.push(MemberProcess { has_joined: true, ..MemberProcess::with_free_ports(n)? });
         self.note_members()?;
         self.start(self.members.len() - 1)?;
         Ok(format!("m{n}"))
@@ -109,7 +109,7 @@ impl Cluster {
     fn note_members(&self) -> Result {
         let names = self.members.iter().map(|member| (member.client_port, member.name.clone()));
         *self.names.lock().unwrap_or_else(PoisonError::into_inner) = names.collect();
-        let text: String = self.members.iter().map(Member::line).collect();
+        let text: String = self.members.iter().map(MemberProcess::line).collect();
         let path = self.data_dir.join("members");
         std::fs::write(&path, text).context(&format!("cannot write {}", path.display()))
     }
@@ -170,21 +170,21 @@ impl Cluster {
         Ok(())
     }
 
-    fn flags(&self, member: &Member) -> Vec<String> {
+    fn flags(&self, member: &MemberProcess) -> Vec<String> {
         let data_dir = self.data_dir.join(&member.name);
         if member.has_joined {
             let others = self.members.iter().filter(|other| other.name != member.name);
             return member
                 .local()
-                .join_flags(&data_dir, &others.map(Member::endpoint).collect::<Vec<_>>());
+                .join_flags(&data_dir, &others.map(MemberProcess::endpoint).collect::<Vec<_>>());
         }
         let first = self.members.iter().filter(|other| !other.has_joined);
-        member.local().flags(&data_dir, &first.map(Member::local).collect::<Vec<_>>())
+        member.local().flags(&data_dir, &first.map(MemberProcess::local).collect::<Vec<_>>())
     }
 
     /// A client of all members.
     pub fn client(&self) -> Client {
-        let endpoints: Vec<String> = self.members.iter().map(Member::endpoint).collect();
+        let endpoints: Vec<String> = self.members.iter().map(MemberProcess::endpoint).collect();
         Client { binary: self.binary.clone(), endpoints: endpoints.join(",") }
     }
 
@@ -214,7 +214,7 @@ impl Cluster {
             }
         }
         let deadline = Instant::now() + Duration::from_secs(STOP_SECONDS_MAX);
-        let runs = |member: &mut Member| {
+        let runs = |member: &mut MemberProcess| {
             member.process.as_mut().is_some_and(|child| matches!(child.try_wait(), Ok(None)))
         };
         while self.members.iter_mut().any(runs) {
@@ -228,24 +228,32 @@ impl Cluster {
     }
 }
 
-impl Member {
-    fn new(name: String, client_port: u16, peer_port: u16) -> Member {
-        Member { name, client_port, peer_port, has_joined: false, process: None, is_paused: false }
+impl MemberProcess {
+    fn new(name: String, client_port: u16, peer_port: u16) -> MemberProcess {
+        MemberProcess {
+            name,
+            client_port,
+            peer_port,
+            has_joined: false,
+            process: None,
+            is_paused: false,
+        }
     }
 
     fn local(&self) -> LocalMember {
-        let Member { name, client_port, peer_port, .. } = self;
+        let MemberProcess { name, client_port, peer_port, .. } = self;
         let host = "127.0.0.1".to_owned();
         let (client_port, peer_port) = (*client_port, *peer_port);
         LocalMember { name: name.clone(), host, client_port, peer_port }
     }
 
     /// Reads a line of the file that lists the members.
-    fn parse(line: &str) -> Option<Member> {
+    fn parse(line: &str) -> Option<MemberProcess> {
         let mut words = line.split_whitespace();
         let name = words.next()?.to_owned();
-        let member = Member::new(name, words.next()?.parse().ok()?, words.next()?.parse().ok()?);
-        Some(Member { has_joined: words.next() == Some("joined"), ..member })
+        let member =
+            MemberProcess::new(name, words.next()?.parse().ok()?, words.next()?.parse().ok()?);
+        Some(MemberProcess { has_joined: words.next() == Some("joined"), ..member })
     }
 
     fn line(&self) -> String {
@@ -254,7 +262,7 @@ impl Member {
     }
 
     /// Chooses the customary ports (2379, 22379, 32379, ... and 2380, ...) where they are free.
-    fn with_free_ports(n: u16) -> Result<Member> {
+    fn with_free_ports(n: u16) -> Result<MemberProcess> {
         let customary = |port: u16| match n {
             1 => Some(port),
             2..=6 => Some(n * 10_000 + port),
@@ -264,7 +272,7 @@ impl Member {
             let wanted = customary(port).filter(|port| free_port(*port).is_ok());
             wanted.map_or_else(|| free_port(0), Ok).context("no free port on loopback")
         };
-        Ok(Member::new(format!("m{n}"), choose(2379)?, choose(2380)?))
+        Ok(MemberProcess::new(format!("m{n}"), choose(2379)?, choose(2380)?))
     }
 
     /// Host and port for clients.
@@ -304,10 +312,10 @@ impl Member {
 }
 
 /// The members that the data directory lists, or new ones.
-fn members(data_dir: &Path, wanted: Option<u16>) -> Result<Vec<Member>> {
+fn members(data_dir: &Path, wanted: Option<u16>) -> Result<Vec<MemberProcess>> {
     let path = data_dir.join("members");
     if let Ok(text) = std::fs::read_to_string(&path) {
-        let members: Option<Vec<Member>> = text.lines().map(Member::parse).collect();
+        let members: Option<Vec<MemberProcess>> = text.lines().map(MemberProcess::parse).collect();
         let members = members.filter(|members| !members.is_empty()).ok_or_else(|| {
             let path = path.display();
             Error(format!("{path} does not list a playground's members; give another --data-dir"))
@@ -321,7 +329,7 @@ fn members(data_dir: &Path, wanted: Option<u16>) -> Result<Vec<Member>> {
         }
         return Ok(members);
     }
-    (1..=wanted.unwrap_or(3)).map(Member::with_free_ports).collect()
+    (1..=wanted.unwrap_or(3)).map(MemberProcess::with_free_ports).collect()
 }
 
 /// Checks that a port is free; for port 0, chooses a free one.
