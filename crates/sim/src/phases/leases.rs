@@ -55,7 +55,9 @@ impl Cluster {
         let links = ids.iter().flat_map(|from| ids.iter().map(|to| (*from, *to)));
         let number = self.faults.next_cut();
         self.network.cut(number, links.filter(|(from, to)| from != to).collect());
-        self.run_until(self.events.now() + 2 * ttl * SECOND);
+        // The slowest clock says for how long nobody led, and the fastest may say how old the lease is.
+        let lasts = if self.clocks_differ(125) { ttl * SECOND / 3 } else { 2 * ttl * SECOND };
+        self.run_until(self.events.now() + lasts);
         self.events.add(0, Event::HealCut(number));
         self.converges(&ids, "everybody, after a time without a leader,");
         self.run_until(self.events.now() + settings.election());
