@@ -17,6 +17,8 @@
 //! that never pause make each step of a write's way wait for them. So a turn sweeps no longer than
 //! [`SWEEP_TURN_MAX`], and then nothing is swept for some time ([`SWEEP_REST`]). Nor is anything swept just after a
 //! compaction ([`SWEEP_DELAY`]): it may be of changes that watchers have yet to read.
+//!
+//! Leases that expire together get a share of the time, too ([`EXPIRY_SHARE`]), however many that are on this machine.
 
 use crate::checkpoint::CheckpointWork;
 use crate::disk_queue::Release;
@@ -46,6 +48,9 @@ const SWEEP_REST: u32 = 3;
 
 /// The time from a compaction to the first sweep: much longer than it takes to tell watchers of a change.
 const SWEEP_DELAY: Duration = Duration::from_millis(20);
+
+/// Once turns in which expired leases went have taken this part of a tick, the others wait for the next tick.
+const EXPIRY_SHARE: u32 = 10;
 
 /// A turn of so many inputs is one of many.
 const BUSY_INPUTS: usize = 8;
@@ -106,6 +111,8 @@ pub struct EventLoop {
     next_tick: Duration,
     /// Nothing is swept before.
     sweep_at: Duration,
+    /// The time of the turns since the last tick in which expired leases went.
+    expiry_time: Duration,
     /// The last turn had many inputs, so the next one may have more if it waits. With few, that would
     /// cost a look at all sockets for nothing.
     is_busy: bool,
@@ -131,6 +138,7 @@ impl EventLoop {
             tick,
             next_tick: now + tick,
             sweep_at: now,
+            expiry_time: Duration::ZERO,
             is_busy: false,
             longest: LongestTurn::default(),
         }
@@ -173,6 +181,7 @@ impl EventLoop {
         self.is_busy = self.inputs.len() >= BUSY_INPUTS;
         if began >= self.next_tick {
             self.inputs.push(Input::Tick);
+            self.expiry_time = Duration::ZERO;
             // After a pause time goes on from now: a burst of ticks would only start elections.
             let is_late = began > self.next_tick + self.tick;
             self.next_tick = if is_late { began } else { self.next_tick } + self.tick;
@@ -183,11 +192,16 @@ impl EventLoop {
                 ports.connected(*peer);
             }
         }
+        self.replica.pause_expiry(self.expiry_time >= self.tick / EXPIRY_SHARE);
+        let expired = self.replica.expired_leases();
         self.replica.pause_sweep(true);
         let was_sweeping = self.replica.is_sweeping();
         self.replica.handle(self.inputs.drain(..), &mut self.outbox);
         self.deliver(ports);
         let mut now = self.go_on(ports, began + TURN_MAX);
+        if self.replica.expired_leases() > expired {
+            self.expiry_time += now - began;
+        }
         if !was_sweeping {
             self.sweep_at = self.sweep_at.max(now + SWEEP_DELAY);
         }

@@ -53,9 +53,10 @@ pub(crate) struct Leases {
     pub(crate) revoking: BTreeSet<LeaseId>,
     /// The leases among them that have expired. While there are any, no others are revoked for that.
     pub(crate) expiring: BTreeSet<LeaseId>,
-    /// The leases and keys that this leader had revoked because they had expired, less those that time allows: others
-    /// want to be served, too.
-    pub(crate) revoked: u64,
+    /// The number of those that have gone so far.
+    pub(crate) expired: u64,
+    /// No others are revoked for now: clients want to be served, too.
+    pub(crate) is_expiry_paused: bool,
     /// The leader that this member last heard, and its term.
     pub(crate) heard: (Option<NodeId>, Term),
     /// The tick at which that was, or at which this member last took renewals as a leader.
@@ -80,7 +81,8 @@ impl Leases {
             asked_by: BTreeMap::new(),
             revoking: BTreeSet::new(),
             expiring: BTreeSet::new(),
-            revoked: 0,
+            expired: 0,
+            is_expiry_paused: false,
             heard: (None, Term(0)),
             led_at: None,
             leaderless: None,

@@ -199,3 +199,48 @@ fn a_sweep_ends_however_late_it_is() {
     }
     assert_eq!(world.answered, 4);
 }
+
+/// Returns the most leases that go between two ticks, of 20,000 that expire together, where a slice of work takes so long.
+fn expired_in_a_tick(slice: Duration) -> u64 {
+    let (mut event_loop, mut world) = alone();
+    world.slice = Duration::ZERO;
+    let settle = |event_loop: &mut EventLoop, mut events, world: &mut World| loop {
+        event_loop.turn(events, world);
+        events = disk(world);
+        if events.is_empty() && !event_loop.has_work() {
+            return event_loop.replica().read_state().view.leases().count() as u64;
+        }
+    };
+    // Until the feature level allows leases.
+    let first = Input::Propose { request: RequestId(0), proposal: put("k", "v") };
+    let mut left = settle(&mut event_loop, vec![NodeEvent::Inputs(vec![first])], &mut world);
+    for first in (1..20_000).step_by(2000) {
+        let grant = |id: i64| {
+            let request = proto::etcdserverpb::LeaseGrantRequest { id, ttl: 5 };
+            Input::Propose {
+                request: RequestId(id as u64),
+                proposal: Proposal::new(RequestKind::LeaseGrant, &request),
+            }
+        };
+        left = settle(
+            &mut event_loop,
+            vec![NodeEvent::Inputs((first..first + 2000).map(grant).collect())],
+            &mut world,
+        );
+    }
+    world.slice = slice;
+    let mut most = 0;
+    for _ in 0..200 {
+        world.now = world.now.max(event_loop.wake_at());
+        let now_left = settle(&mut event_loop, Vec::new(), &mut world);
+        (most, left) = (most.max(left.saturating_sub(now_left)), now_left);
+    }
+    assert_eq!(left, 0);
+    most
+}
+
+#[test]
+fn leases_that_expire_together_get_a_share_of_the_time() {
+    let [fast, slow] = [10, 500].map(|micros| expired_in_a_tick(Duration::from_micros(micros)));
+    assert!(slow <= 2000 && fast >= 10_000, "{fast} on a fast machine, {slow} on a slow one");
+}

@@ -15,10 +15,6 @@ use proto::etcdserverpb::LeaseRevokeRequest;
 use raft::{NodeId, Status, Term};
 use store::LeaseId;
 
-/// Leases and keys that are revoked in a tick, for they have expired: some 4 ms of work, in 25 ms. Others want to be
-/// served meanwhile.
-const COST_PER_TICK: u64 = 2000;
-
 impl Replica {
     /// Takes the leases of a state that came from a disk. When they were renewed this member has forgotten.
     pub(super) fn take_leases(&mut self) {
@@ -39,7 +35,7 @@ impl Replica {
         } else {
             self.leases.times.remove(lease);
             self.leases.revoking.remove(&lease);
-            self.leases.expiring.remove(&lease);
+            self.leases.expired += u64::from(self.leases.expiring.remove(&lease));
         }
     }
 
@@ -91,9 +87,18 @@ impl Replica {
         self.leases.revoking.extend(entries.iter().filter_map(revoked_lease));
     }
 
+    /// Proposes no revocations of expired leases for now, or goes on with them.
+    pub(crate) fn pause_expiry(&mut self, pause: bool) {
+        self.leases.is_expiry_paused = pause;
+    }
+
+    /// Counts the leases that have gone because this member found them expired.
+    pub(crate) fn expired_leases(&self) -> u64 {
+        self.leases.expired
+    }
+
     /// Answers those who waited too long.
     pub(super) fn tick_leases(&mut self, outbox: &mut Outbox) {
-        self.leases.revoked = self.leases.revoked.saturating_sub(COST_PER_TICK);
         self.leases.renewals.tick();
         let has_leader = self.status().leader.is_some();
         for request in self.leases.renewals.take_expired(self.now) {
@@ -136,7 +141,7 @@ impl Replica {
                 outbox.peers.push((member, PeerMessage::Renewed(answer)));
             }
         }
-        if self.leases.expiring.is_empty() && self.leases.revoked < COST_PER_TICK {
+        if self.leases.expiring.is_empty() && !self.leases.is_expiry_paused {
             self.revoke_expired();
         }
         // The only member has answered itself, and asked for the next ones.
@@ -176,7 +181,6 @@ impl Replica {
         };
         let entries = expired.leases.iter().map(revoke).collect();
         if self.node.propose(entries).is_ok() {
-            self.leases.revoked += expired.cost;
             self.leases.revoking.extend(&expired.leases);
             self.leases.expiring.extend(expired.leases);
         }
