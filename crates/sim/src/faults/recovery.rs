@@ -49,6 +49,11 @@ impl Cluster {
         }
         self.faults.counts.count(Fault::LogRot);
         match Storage::start(copy, identity(id), self.options(), 1) {
+            // The disk has lied about its newest batch, and this has taken the last trace of that away.
+            Ok(started)
+                if machine
+                    .expected_log
+                    .lacks_newest(&started.restored.log, &machine.interrupted) => {}
             Ok(started) => {
                 // Found among what was never written, or in what the crash had torn.
                 let committed = &self.oracle.committed;
