@@ -19,8 +19,8 @@ pub const CLIENT_PING_INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// The longest interval between pings, and timeout of one. Longer settings mean the same, and a clock can
 /// still be added to.
 pub const PING_INTERVAL_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
-/// The largest `--network-threads`. A request's id has 8 bits for its thread, and the main thread makes requests,
-/// too.
+/// The largest `--network-threads`. A request's id has 9 bits for its thread; the main thread and the node's make
+/// requests, too.
 pub const NETWORK_THREADS_MAX: u64 = 255;
 /// The quota that `--quota-backend-bytes=0` stands for.
 pub const QUOTA_BYTES_DEFAULT: i64 = 2 << 30;

@@ -28,7 +28,7 @@ pub struct ReplyRouter {
 impl ReplyRouter {
     /// Creates the router, and a handle for each thread that takes requests.
     pub fn new(routes: usize, inbox: &NodeInbox) -> (ReplyRouter, Vec<PendingHandle>) {
-        assert!(routes <= 256, "a request's id has 8 bits for its thread");
+        assert!(routes <= 512, "a request's id has 9 bits for its thread");
         let (senders, handles) = (0..routes as u64)
             .map(|number| {
                 let (sender, answers) = unbounded_channel();
@@ -41,7 +41,7 @@ impl ReplyRouter {
     /// Sends the replies of a round to their threads.
     pub fn deliver(&mut self, replies: &mut Replies) {
         for (request, reply) in replies.drain(..) {
-            self.routes[(request.0 >> 56) as usize].1.push((request, reply));
+            self.routes[(request.0 >> 55) as usize].1.push((request, reply));
         }
         for (sender, answers) in &mut self.routes {
             if !answers.is_empty() {
@@ -73,7 +73,7 @@ struct PendingRequests {
     deadline_changed: Arc<Notify>,
 }
 
-/// A place for one request. A request's id is thread, generation, slot: 8, 24 and 32 bits.
+/// A place for one request. A request's id is thread, generation, slot: 9, 23 and 32 bits.
 struct Slot {
     generation: u32,
     bytes: usize,
@@ -117,7 +117,7 @@ fn with<T>(act: impl FnOnce(&mut PendingRequests) -> T) -> T {
 pub fn install(handle: PendingHandle) {
     let PendingHandle { number, inbox, mut answers } = handle;
     PENDING.set(Some(PendingRequests {
-        number: number << 56,
+        number: number << 55,
         slots: Vec::new(),
         free: Vec::new(),
         waiting_bytes: 0,
@@ -287,7 +287,7 @@ impl PendingRequests {
             (self.slots.len() - 1) as u32
         });
         let slot = &mut self.slots[index as usize];
-        slot.generation = (slot.generation + 1) & 0xff_ffff;
+        slot.generation = (slot.generation + 1) & 0x7f_ffff;
         slot.bytes = bytes;
         slot.state = State::Waiting(None);
         Some(RequestId(self.number | u64::from(slot.generation) << 32 | u64::from(index)))
@@ -296,7 +296,7 @@ impl PendingRequests {
     /// Returns the slot of a request, if it still serves that request.
     fn slot(&mut self, id: RequestId) -> Option<&mut Slot> {
         let slot = self.slots.get_mut(id.0 as u32 as usize)?;
-        (slot.generation == (id.0 >> 32) as u32 & 0xff_ffff).then_some(slot)
+        (slot.generation == (id.0 >> 32) as u32 & 0x7f_ffff).then_some(slot)
     }
 
     fn free_slot(&mut self, id: RequestId) {
