@@ -122,6 +122,10 @@ impl Members {
 
     /// Lets go of those that are leaving and that consensus counts no more.
     pub(crate) fn note_counted(&mut self, counted: &Membership) {
+        // A joint membership may be given up, which brings back the learners that it left out.
+        if counted.is_joint() {
+            return;
+        }
         let is_counted = |member: &&Member| counted.contains(member.id);
         let leaving: Arc<[Member]> = self.leaving.iter().filter(is_counted).cloned().collect();
         self.version += u64::from(leaving.len() < self.leaving.len());
