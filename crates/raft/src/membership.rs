@@ -109,6 +109,14 @@ impl Membership {
         })
     }
 
+    /// Returns whether `holds` is true of a member of every majority, of each set of voters.
+    pub fn meets_every_majority(&self, holds: impl Fn(NodeId) -> bool) -> bool {
+        self.voter_sets().all(|voters| {
+            let others = voters.iter().filter(|id| !holds(**id)).count();
+            others <= voters.len() / 2
+        })
+    }
+
     /// Returns the highest index that a quorum has reached, when each member has reached
     /// `reached(member)`.
     pub fn quorum_index(&self, reached: impl Fn(NodeId) -> Index) -> Index {

@@ -17,7 +17,7 @@ pub struct Config {
     /// The list that this member was told when it joined, or has known before. While its own log has not come as far,
     /// that says who its peers are.
     pub known_members: Members,
-    /// The length of a tick, by which leases are measured.
+    /// The length of a tick.
     pub tick: Duration,
     /// Timeout of requests, in ticks.
     pub request_ticks_max: u32,
@@ -45,6 +45,8 @@ pub(crate) struct Limits {
     pub(crate) request_ticks_max: u64,
     /// An election takes longer only when it has failed.
     pub(crate) election_ticks_max: u64,
+    /// The time between two heartbeats.
+    pub(crate) heartbeat: Duration,
     /// Bytes of forwarded writes in one message.
     pub(crate) forward_bytes_max: usize,
     pub(crate) admitted_bytes_max: usize,
@@ -59,6 +61,7 @@ impl Limits {
         Limits {
             request_ticks_max: u64::from(config.request_ticks_max),
             election_ticks_max: 2 * u64::from(config.raft.election_ticks),
+            heartbeat: config.tick * config.raft.heartbeat_ticks,
             forward_bytes_max: config.raft.append_bytes_max,
             admitted_bytes_max: config.admitted_bytes_max,
             round: config.budget,

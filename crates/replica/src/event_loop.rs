@@ -174,10 +174,11 @@ impl EventLoop {
 
     /// Runs one turn with these events.
     pub fn turn(&mut self, events: impl IntoIterator<Item = NodeEvent>, ports: &mut impl Ports) {
-        let began = ports.now();
         for event in events {
             self.take(event, ports);
         }
+        let began = ports.now();
+        self.replica.set_time(began);
         self.is_busy = self.inputs.len() >= BUSY_INPUTS;
         if began >= self.next_tick {
             self.inputs.push(Input::Tick);

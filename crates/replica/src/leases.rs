@@ -9,26 +9,32 @@
 //! - Only the leader has expired leases revoked, by entries of its own. From the proposal until the entry is applied it
 //!   renews no such lease: whoever asks is to ask again. So a leader that was deposed revokes nothing: its entries are
 //!   never committed, or they are applied before the next leader takes renewals.
-//! - A new leader first asks the others what they noted, until a majority has told it everything: one of these has noted each
-//!   renewal that ever counted ([`LeaseAges`]). Then the others ask it in turn, so that all know the same.
-//! - A member that starts has forgotten what it noted. It is no part of such a majority until a leader has told it all, and
-//!   the leader knows what this member had noted: it noted that first. If a majority has forgotten, every lease gets its
-//!   whole time-to-live again.
-//! - When the voters change, nobody is part of such a majority until the leader has told it all again.
+//! - A new leader first asks the others what they noted, until one of each majority has told it everything: then it has heard of
+//!   each renewal that ever counted ([`LeaseAges`]). Then the others ask it in turn, so that all know the same.
+//! - The leader numbers renewals ([`RenewalId`]). Of all that members tell the last renewal counts, and the first moment at which
+//!   anybody noted that. So a member that was late makes no lease longer.
+//! - A member that starts has forgotten what it noted ([`Remembers`]). It does not count until a leader has told it all, and
+//!   the leader knows what this member had noted: it noted that first. If the last leader and with it a majority are gone or have
+//!   forgotten, any lease may have been renewed at their last moment, and each gets its whole time-to-live again.
+//! - When the voters change, the majorities of before count, too, until the leader has told all again.
 //! - While there is no leader nobody can renew a lease, so that time does not count.
 //!
-//! Time is counted in ticks of each member ([`LeaseTimes`]), and told to others as an age: no clocks are compared.
+//! Each member measures time by its own clock ([`LeaseClock`]), and tells others ages: no clocks are compared.
 
 mod ages;
+mod clock;
 mod renewals;
 mod times;
+mod wire;
 
-pub use ages::{LeaseAge, LeaseAges, LeaseAgesRequest};
+pub use ages::{LeaseAge, LeaseAges, LeaseAgesRequest, Remembers};
 pub use renewals::{Renew, Renewed};
+pub use times::RenewalId;
 
 pub(crate) use ages::{AGES_MAX, Knowledge};
+pub(crate) use clock::{LeaseClock, Micros, micros};
 pub(crate) use renewals::{Answered, NONE, REVOKING, Renewals};
-pub(crate) use times::LeaseTimes;
+pub(crate) use times::{LeaseTimes, Renewal};
 
 use raft::{Index, NodeId, Term};
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,13 +44,16 @@ use store::LeaseId;
 /// Everything about leases that a member has in memory alone.
 #[derive(Debug)]
 pub(crate) struct Leases {
+    pub(crate) clock: LeaseClock,
     pub(crate) times: LeaseTimes,
     pub(crate) renewals: Renewals,
     pub(crate) knowledge: Knowledge,
     /// The leader that all this is about, and its term.
     pub(crate) leadership: (Option<NodeId>, Term),
-    /// The tick since which that is so.
-    pub(crate) led_since: u64,
+    /// The moment since which that is so.
+    pub(crate) led_since: Micros,
+    /// The last grant or renewal of this leader, once it knows of each renewal that ever counted.
+    pub(crate) last: Option<RenewalId>,
     /// Renewals that this leader has yet to answer, by the member that sent them; each once the entry is applied.
     pub(crate) held: BTreeMap<NodeId, (Index, Renew)>,
     /// Members that asked what this one knows, and are yet to be told.
@@ -59,24 +68,25 @@ pub(crate) struct Leases {
     pub(crate) is_expiry_paused: bool,
     /// The leader that this member last heard, and its term.
     pub(crate) heard: (Option<NodeId>, Term),
-    /// The tick at which that was, or at which this member last took renewals as a leader.
-    pub(crate) led_at: Option<u64>,
-    /// The ticks in which no leader was heard before that one.
-    pub(crate) leaderless: Option<u64>,
+    /// The moment at which that was, or at which this member last took renewals as a leader.
+    pub(crate) led_at: Option<Micros>,
+    /// The time in which no leader was heard before that one.
+    pub(crate) leaderless: Option<Duration>,
     /// There is more to do at once.
     pub(crate) more: bool,
-    tick: Duration,
 }
 
 impl Leases {
     /// Creates the memory of a member that starts, with ticks of this length.
     pub(crate) fn new(tick: Duration, boot_id: u64) -> Leases {
         Leases {
-            times: LeaseTimes::default(),
+            clock: LeaseClock::new(tick),
+            times: LeaseTimes::new(tick),
             renewals: Renewals::new(boot_id),
-            knowledge: Knowledge::default(),
+            knowledge: Knowledge::new(boot_id),
             leadership: (None, Term(0)),
             led_since: 0,
+            last: None,
             held: BTreeMap::new(),
             asked_by: BTreeMap::new(),
             revoking: BTreeSet::new(),
@@ -87,28 +97,29 @@ impl Leases {
             led_at: None,
             leaderless: None,
             more: false,
-            tick,
         }
     }
 
-    /// Returns the least number of ticks that last so many seconds.
-    pub(crate) fn ticks(&self, seconds: i64) -> i64 {
-        let nanos = i128::from(seconds.max(0)) * 1_000_000_000;
-        let tick = i128::try_from(self.tick.as_nanos()).unwrap_or(i128::MAX).max(1);
-        i64::try_from((nanos + tick - 1) / tick).unwrap_or(i64::MAX / 4)
+    /// Renews those of these leases that exist and are not being revoked, if this member leads and knows enough.
+    pub(crate) fn renew(&mut self, leases: &[LeaseId]) {
+        let Some(last) = &mut self.last else { return };
+        last.sequence += 1;
+        let renewal = Renewal { id: *last, at: self.clock.now() };
+        for lease in leases.iter().filter(|lease| !self.revoking.contains(lease)) {
+            self.times.renew(*lease, renewal);
+        }
     }
 
-    /// Returns the milliseconds of so many ticks.
-    pub(crate) fn millis(&self, ticks: i64) -> i64 {
-        let nanos = i128::from(ticks) * i128::try_from(self.tick.as_nanos()).unwrap_or(i128::MAX);
-        i64::try_from(nanos / 1_000_000).unwrap_or(i64::MAX)
-    }
-
-    /// Returns the ticks that lie within so many milliseconds.
-    pub(crate) fn ticks_in(&self, millis: u64) -> i64 {
-        let tick = self.tick.as_nanos().max(1);
-        let ticks = i64::try_from(u128::from(millis) * 1_000_000 / tick).unwrap_or(i64::MAX);
-        // A peer may say anything.
-        ticks.min(i64::MAX / 4)
+    /// Notes renewals that the leader has taken, at a member that has applied the log up to `applied`.
+    pub(crate) fn note(&mut self, renew: &Renew, applied: Index) {
+        let at = self.clock.now();
+        for lease in &renew.leases {
+            let Some(id) = renew.renewal else {
+                // They came through a release that does not number renewals.
+                self.knowledge.remembers = Remembers::Nothing;
+                return self.knowledge.ask(None);
+            };
+            self.times.note(*lease, Renewal { id, at }, applied, at);
+        }
     }
 }

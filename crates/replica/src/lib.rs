@@ -103,7 +103,7 @@ pub use frames::{
 };
 pub use input::{Input, LeaseQuery, RequestId};
 pub use kv_hash::KvHash;
-pub use leases::{LeaseAge, LeaseAges, LeaseAgesRequest, Renew, Renewed};
+pub use leases::{LeaseAge, LeaseAges, LeaseAgesRequest, Remembers, Renew, RenewalId, Renewed};
 pub use log_identities::{ForeignLog, LogIdentities};
 pub use members::{MEMBERS_MAX, Member, MemberRefusal, Members, NoPeer};
 pub use new_cluster::force_new_cluster;

@@ -2,17 +2,13 @@
 //! What does not read as a message is named and dropped: a peer's nonsense is never trusted.
 
 use crate::entry::{Header, UnknownEntry};
-use crate::leases::{LeaseAge, LeaseAges, LeaseAgesRequest, Renew, Renewed};
+use crate::leases::{LeaseAges, LeaseAgesRequest, Renew, Renewed};
 use crate::state_digests::StateDigest;
 use bytes::Bytes;
 use proto::fields;
 use proto::peer as pb;
-use raft::{
-    Body, Entry, EntryKind, Incarnation, Index, Message, NodeId, Position, ReadId, Term,
-    decode_membership, encode_membership,
-};
+use raft::{Body, Entry, EntryKind, Incarnation, Index, Message, NodeId, Position, ReadId, Term};
 use std::fmt;
-use store::LeaseId;
 
 /// The most bytes of a long message that leave together, and of short messages that leave in one
 /// frame. At 1 MB/s it takes 32 ms, a third of a heartbeat's interval; smaller pieces cost fast links
@@ -94,13 +90,10 @@ impl PeerMessage {
             PeerMessage::Offer(_) | PeerMessage::ChunkRequest(_) => 64,
             PeerMessage::StateDigest(state) => 8 * state.files.len() + 64,
             PeerMessage::Chunk(chunk) => chunk.bytes.len() + 96,
-            PeerMessage::Renew(renew) => 8 * (renew.leases.len() + renew.asked.len()) + 64,
-            PeerMessage::Renewed(renewed) => {
-                let members = renewed.membership.as_ref().map_or(0, |all| all.members().count());
-                10 * (renewed.statuses.as_ref().map_or(0, Vec::len) + members) + 64
-            }
+            PeerMessage::Renew(renew) => renew.bytes(),
+            PeerMessage::Renewed(renewed) => renewed.bytes(),
             PeerMessage::LeaseAgesRequest(_) => 64,
-            PeerMessage::LeaseAges(ages) => 19 * ages.ages.len() + 64,
+            PeerMessage::LeaseAges(ages) => ages.bytes(),
         }
     }
 
@@ -150,18 +143,10 @@ impl PeerMessage {
             PeerMessage::StateDigest(StateDigest { checkpoint, digest, files }) => {
                 Kind::StateDigest(pb::StateDigest { checkpoint: checkpoint.0, digest, files })
             }
-            PeerMessage::Renew(renew) => Kind::Renew(encode_renew(&renew)),
-            PeerMessage::Renewed(Renewed { term, round, statuses, membership }) => {
-                let membership = membership.as_ref().map_or_else(Bytes::new, encode_membership);
-                let (leads, statuses) = (statuses.is_some(), statuses.unwrap_or_default());
-                Kind::Renewed(pb::Renewed { term: term.0, round, leads, statuses, membership })
-            }
-            PeerMessage::LeaseAgesRequest(LeaseAgesRequest { term, applied, after }) => {
-                let after = after.map(|lease| lease.0);
-                let request = pb::LeaseAgesRequest { term: term.0, applied: applied.0, after };
-                Kind::LeaseAgesRequest(request)
-            }
-            PeerMessage::LeaseAges(ages) => Kind::LeaseAges(encode_ages(&ages)),
+            PeerMessage::Renew(renew) => Kind::Renew(renew.encode()),
+            PeerMessage::Renewed(renewed) => Kind::Renewed(renewed.encode()),
+            PeerMessage::LeaseAgesRequest(request) => Kind::LeaseAgesRequest(request.encode()),
+            PeerMessage::LeaseAges(ages) => Kind::LeaseAges(ages.encode()),
         };
         pb::PeerMessage { message: Some(message) }
     }
@@ -199,17 +184,12 @@ impl PeerMessage {
                 let checkpoint = Index(checkpoint);
                 Ok(PeerMessage::StateDigest(StateDigest { checkpoint, digest, files }))
             }
-            Kind::Renew(renew) => Ok(PeerMessage::Renew(decode_renew(renew))),
-            Kind::Renewed(pb::Renewed { term, round, leads, statuses, membership }) => {
-                let membership = decode_membership(&membership);
-                let statuses = leads.then_some(statuses);
-                Ok(PeerMessage::Renewed(Renewed { term: Term(term), round, statuses, membership }))
+            Kind::Renew(renew) => Ok(PeerMessage::Renew(Renew::decode(renew))),
+            Kind::Renewed(renewed) => Ok(PeerMessage::Renewed(Renewed::decode(renewed))),
+            Kind::LeaseAgesRequest(request) => {
+                Ok(PeerMessage::LeaseAgesRequest(LeaseAgesRequest::decode(request)))
             }
-            Kind::LeaseAgesRequest(pb::LeaseAgesRequest { term, applied, after }) => {
-                let (term, applied, after) = (Term(term), Index(applied), after.map(LeaseId));
-                Ok(PeerMessage::LeaseAgesRequest(LeaseAgesRequest { term, applied, after }))
-            }
-            Kind::LeaseAges(ages) => Ok(PeerMessage::LeaseAges(decode_ages(ages))),
+            Kind::LeaseAges(ages) => Ok(PeerMessage::LeaseAges(LeaseAges::decode(ages))),
         }
     }
 
@@ -261,42 +241,6 @@ fn encode_chunk_id(id: ChunkId) -> pb::ChunkRequest {
 
 fn decode_chunk_id(id: &pb::ChunkRequest) -> ChunkId {
     ChunkId { checkpoint: Index(id.checkpoint), file: id.file, offset: id.offset }
-}
-
-fn encode_renew(renew: &Renew) -> pb::Renew {
-    let ids = |leases: &[LeaseId]| leases.iter().map(|lease| lease.0).collect();
-    let Renew { term, round, leases, asked } = renew;
-    pb::Renew { term: term.0, round: *round, leases: ids(leases), asked: ids(asked) }
-}
-
-fn decode_renew(renew: pb::Renew) -> Renew {
-    let pb::Renew { term, round, leases, asked } = renew;
-    let ids = |leases: Vec<i64>| leases.into_iter().map(LeaseId).collect();
-    Renew { term: Term(term), round, leases: ids(leases), asked: ids(asked) }
-}
-
-fn encode_ages(ages: &LeaseAges) -> pb::LeaseAges {
-    pb::LeaseAges {
-        term: ages.term.0,
-        after: ages.after.map(|lease| lease.0),
-        leases: ages.ages.iter().map(|one| one.lease.0).collect(),
-        ages: ages.ages.iter().map(|one| one.age).collect(),
-        are_of_grants: ages.ages.iter().map(|one| one.is_of_grant).collect(),
-        is_last: ages.is_last,
-        knows_all: ages.knows_all,
-        leaderless: ages.leaderless,
-    }
-}
-
-fn decode_ages(message: pb::LeaseAges) -> LeaseAges {
-    let pb::LeaseAges { term, after, leases, ages, is_last, knows_all, leaderless, are_of_grants } =
-        message;
-    let ages =
-        leases.into_iter().zip(ages).zip(are_of_grants.into_iter().chain(std::iter::repeat(false)));
-    let ages = ages
-        .map(|((lease, age), is_of_grant)| LeaseAge { lease: LeaseId(lease), age, is_of_grant })
-        .collect();
-    LeaseAges { term: Term(term), after: after.map(LeaseId), ages, is_last, knows_all, leaderless }
 }
 
 fn encode_raft(message: Message) -> pb::Raft {
@@ -436,6 +380,9 @@ fn decode_entry(entry: pb::Entry) -> Result<Entry, Unreadable> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::leases::{LeaseAge, Remembers, RenewalId};
+    use std::time::Duration;
+    use store::LeaseId;
 
     /// Not on the wire with each message: the handshake of the stream has it.
     const LIFE: Incarnation = Incarnation { start: 3, id: u64::MAX };
@@ -467,23 +414,34 @@ mod tests {
     fn of_leases(len: usize) -> [PeerMessage; 4] {
         let (term, round, lease) = (Term(u64::MAX), u64::MAX, LeaseId(-7));
         let (leases, after, applied) = (vec![lease; len], Some(lease), Index(u64::MAX));
-        let ages = vec![LeaseAge { lease, age: u64::MAX, is_of_grant: true }; len];
+        let (renewal, age) =
+            (RenewalId { index: applied, sequence: round }, Duration::from_millis(round));
+        let ages = vec![LeaseAge { lease, renewal, age }; len];
+        let (renewal, voters) = (Some(renewal), raft::Membership::new([NodeId(1)]));
         [
-            PeerMessage::Renew(Renew { term, round, leases: leases.clone(), asked: leases }),
+            PeerMessage::Renew(Renew {
+                term,
+                round,
+                leases: leases.clone(),
+                asked: leases,
+                renewal,
+            }),
             PeerMessage::Renewed(Renewed {
                 term,
                 round,
                 statuses: Some(vec![i64::MIN; len]),
-                membership: Some(raft::Membership::new([NodeId(1)])),
+                membership: Some(voters.clone()),
+                renewal,
             }),
-            PeerMessage::LeaseAgesRequest(LeaseAgesRequest { term, applied, after }),
+            PeerMessage::LeaseAgesRequest(LeaseAgesRequest { term, round, applied, after }),
             PeerMessage::LeaseAges(LeaseAges {
+                round,
                 term,
                 after,
                 ages,
                 is_last: true,
-                knows_all: true,
-                leaderless: Some(u64::MAX),
+                remembers: Remembers::Told(vec![voters; 2]),
+                leaderless: Some(age),
             }),
         ]
     }

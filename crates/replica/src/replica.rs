@@ -519,6 +519,7 @@ impl Replica {
     fn apply(&mut self, entry: Entry, outbox: &mut Outbox) {
         if entry.at.term > self.state.applied().term {
             self.proposals.reached(entry.at.term);
+            self.leases.knowledge.remembers.end_term(self.state.applied().term);
         }
         let mut waiter = None;
         let Effect { reply, members_changed, lease } = self.state.apply(&entry, |origin| {

@@ -230,7 +230,7 @@ fn expired_in_a_tick(slice: Duration) -> u64 {
     }
     world.slice = slice;
     let mut most = 0;
-    for _ in 0..200 {
+    while world.now < Duration::from_secs(10) {
         world.now = world.now.max(event_loop.wake_at());
         let now_left = settle(&mut event_loop, Vec::new(), &mut world);
         (most, left) = (most.max(left.saturating_sub(now_left)), now_left);

@@ -23,7 +23,7 @@ const LATE_TICKS: u32 = 6;
 /// A cluster with a leader, and a lease with one key.
 fn with_lease(size: u64, seed: u64) -> (Cluster, NodeId) {
     let (mut cluster, leader) = Cluster::led(size, seed);
-    connect_all(&mut cluster);
+    cluster.connect_all();
     assert_eq!(cluster.life(leader).published.feature_level, FeatureLevel::LATEST);
     cluster.propose(leader, grant(LEASE.0, TTL));
     let key = Bytes::from_static(b"k");
@@ -59,16 +59,6 @@ fn settle_up_to(cluster: &mut Cluster, last: Index) {
         let envelope = cluster.network.remove(0);
         cluster.deliver(envelope);
     }
-}
-
-fn connect_all(cluster: &mut Cluster) {
-    let ids = cluster.alive();
-    for one in &ids {
-        for other in ids.iter().filter(|other| *other > one) {
-            cluster.connect(*one, *other);
-        }
-    }
-    cluster.tick(4);
 }
 
 fn ask(cluster: &mut Cluster, at: NodeId, query: LeaseQuery) -> RequestId {
@@ -179,7 +169,7 @@ fn members_that_were_restarted_one_after_another_know_it_too() {
     for member in [1, 2, 3] {
         cluster.crash(id(member), || true);
         cluster.start(id(member));
-        connect_all(&mut cluster);
+        cluster.connect_all();
         while cluster.leader().is_none() {
             cluster.tick(1);
         }
@@ -425,36 +415,71 @@ fn only_time_without_any_leader_does_not_count() {
     assert!(led_by_it > 0);
 }
 
-/// A cluster whose follower has applied the grant 30 ticks late, and whose leader is dead. If `is_renewed`, only these two
-/// have noted a renewal just before. Returns the ticks that the lease lives on under the next leader.
-fn ticks_after_a_late_grant(seed: u64, is_renewed: bool) -> u32 {
-    let (mut cluster, leader) = Cluster::led(3, seed);
-    connect_all(&mut cluster);
+/// The only follower that notes a renewal still has the lease that had the id before.
+#[test]
+fn a_renewal_is_not_lost_with_an_earlier_lease_of_its_id() {
+    let (mut cluster, leader) = with_lease(3, 1);
     let (late, before) = (cluster.follower(), cluster.status(leader).last.index);
     cluster.isolate(late);
+    cluster.propose(leader, revoke(LEASE.0));
     cluster.propose(leader, grant(LEASE.0, TTL));
-    cluster.tick(30);
-    if is_renewed {
-        cluster.cut =
-            cluster.alive().into_iter().filter(|id| *id != late).map(|id| (leader, id)).collect();
-        let request = cluster.request();
-        cluster
-            .round(leader, vec![Input::Lease { request, lease: LEASE, query: LeaseQuery::Renew }]);
-        settle_up_to(&mut cluster, before);
-        assert_eq!(cluster.reply(request), Some(&Reply::LeaseRenewed { ttl: TTL }));
-    }
-    cluster.cut.clear();
-    cluster.tick(4);
+    cluster.tick(40);
+    let others = cluster.alive().into_iter().filter(|id| *id != late);
+    cluster.cut = others.map(|id| (leader, id)).collect();
+    let request = cluster.request();
+    cluster.round(leader, vec![Input::Lease { request, lease: LEASE, query: LeaseQuery::Renew }]);
+    settle_up_to(&mut cluster, before);
+    assert_eq!(cluster.reply(request), Some(&Reply::LeaseRenewed { ttl: TTL }));
     cluster.crash(leader, || true);
     let next = cluster.elect();
-    cluster.tick(1);
-    remaining(&mut cluster, next).unwrap() as u32 / 100
+    cluster.tick(4);
+    assert!(remaining(&mut cluster, next).unwrap() >= 4500);
 }
 
 #[test]
-fn a_grant_that_a_member_applies_late_makes_no_lease_longer_and_hides_no_renewal() {
+fn the_last_leader_alone_knows_enough() {
     for seed in 0..8 {
-        let left = [false, true].map(|is_renewed| ticks_after_a_late_grant(seed, is_renewed));
-        assert!((12..=22).contains(&left[0]) && left[1] >= 42, "seed {seed}: {left:?}");
+        let (mut cluster, old) = with_lease(3, seed);
+        cluster.tick(10);
+        let followers: Vec<NodeId> = cluster.alive().into_iter().filter(|id| *id != old).collect();
+        followers.iter().for_each(|id| cluster.crash(*id, || true));
+        let mut lived = 10;
+        while cluster.leader().is_some() {
+            cluster.tick(1);
+            lived += 1;
+        }
+        followers.iter().for_each(|id| cluster.start(*id));
+        let next = cluster.elect();
+        assert_lived(lived + ticks_until_gone(&mut cluster, next), TTL_TICKS);
     }
+}
+
+#[test]
+fn a_clock_that_jumps_takes_no_lease_away() {
+    let (mut cluster, leader) = with_lease(3, 1);
+    cluster.alive().into_iter().for_each(|id| cluster.stand_still(id, 36_000));
+    cluster.tick(10);
+    cluster.crash(leader, || true);
+    let next = cluster.elect();
+    assert_lived(10 + ticks_until_gone(&mut cluster, next), TTL_TICKS);
+}
+
+/// No other follower has noted the last renewal.
+#[test]
+fn a_follower_that_stood_still_learns_for_how_long() {
+    let (mut cluster, leader) = with_lease(3, 1);
+    let paused = cluster.follower();
+    let others: Vec<NodeId> = cluster.alive().into_iter().filter(|id| *id != paused).collect();
+    cluster.cut = others.iter().map(|id| (leader, *id)).collect();
+    renew(&mut cluster, leader);
+    cluster.cut.clear();
+    for _ in 0..30 {
+        others.iter().for_each(|id| cluster.round(*id, vec![Input::Tick]));
+        cluster.settle();
+    }
+    cluster.stand_still(paused, 30);
+    cluster.tick(1);
+    cluster.crash(leader, || true);
+    let next = cluster.elect();
+    assert_lived(31 + ticks_until_gone(&mut cluster, next), TTL_TICKS);
 }

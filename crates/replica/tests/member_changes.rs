@@ -11,8 +11,8 @@ use proto::log::member_change::Change;
 use proto::log::{AddMember, MemberChange, PromoteMember, RemoveMember, UpdateMember};
 use raft::NodeId;
 use replica::{
-    FeatureLevel, Input, LeaseQuery, MEMBERS_MAX, MemberRefusal, NoPeer, Proposal, Reply,
-    RequestId, RequestKind, force_new_cluster,
+    FeatureLevel, Input, LeaseQuery, MEMBERS_MAX, MemberRefusal, NoPeer, PeerMessage, Proposal,
+    Reply, RequestId, RequestKind, force_new_cluster,
 };
 use store::LeaseId;
 use wal::MemoryDisk;
@@ -262,8 +262,9 @@ fn renewals_do_not_wait_for_a_member_that_never_came() {
     cluster.renews();
 }
 
-#[test]
-fn a_renewal_outlives_all_members_that_noted_it() {
+/// Has two members note a renewal, of which one is removed and the other dies. Returns the cluster shortly before the
+/// lease's time is over.
+fn without_those_that_noted(loses: fn(&PeerMessage) -> bool) -> Cluster {
     let mut cluster = changeable(3, 9);
     let [leader, witness] = [cluster.leader().unwrap(), cluster.follower()];
     cluster.grant();
@@ -274,11 +275,21 @@ fn a_renewal_outlives_all_members_that_noted_it() {
     cluster.cut = others.map(|member| (leader, member)).collect();
     cluster.renews();
     cluster.cut.clear();
+    cluster.loses = loses;
     assert_eq!(cluster.changed(&promote(id(4))), Ok(()));
     assert_eq!(cluster.changed(&remove(witness)), Ok(()));
     cluster.crash(witness, || true);
     cluster.crash(leader, || true);
+    cluster.loses = |_| false;
     cluster.tick(335);
+    cluster
+}
+
+#[test]
+fn a_renewal_outlives_all_members_that_noted_it() {
+    let never_told = without_those_that_noted(|sent| matches!(sent, PeerMessage::LeaseAges(_)));
+    assert!(never_told.has_lease(), "never early");
+    let mut cluster = without_those_that_noted(|_| false);
     assert!(cluster.has_lease(), "never early");
     cluster.tick(50);
     assert!(!cluster.has_lease(), "it does not begin anew");
@@ -290,6 +301,24 @@ fn leases_do_not_begin_anew_when_the_leader_is_removed() {
     cluster.grant();
     cluster.tick(200);
     assert_eq!(cluster.changed(&remove(cluster.leader().unwrap())), Ok(()));
+    cluster.tick(165);
+    assert!(cluster.has_lease());
+    cluster.tick(15);
+    assert!(!cluster.has_lease());
+}
+
+#[test]
+fn leases_do_not_begin_anew_when_the_leader_is_lost_just_as_voters_change() {
+    let mut cluster = changeable(4, 10);
+    let [leader, removed] = [cluster.leader().unwrap(), cluster.follower()];
+    cluster.grant();
+    cluster.tick(200);
+    cluster.loses = |message| matches!(message, PeerMessage::LeaseAges(_));
+    assert_eq!(cluster.changed(&remove(removed)), Ok(()));
+    cluster.crash(removed, || true);
+    cluster.crash(leader, || true);
+    cluster.loses = |_| false;
+    cluster.elect();
     cluster.tick(165);
     assert!(cluster.has_lease());
     cluster.tick(15);

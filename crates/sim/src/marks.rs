@@ -205,11 +205,13 @@ pub enum Mark {
     LeaseRenewed,
     /// A lease expires that was renewed under an earlier leader.
     LeaseOutlivesLeader,
+    /// A lease expires in time under a leader that stood still when it was renewed.
+    LeaseExpiresInTime,
 }
 
 impl Mark {
     /// All marks. Every one of them is required of a set of runs.
-    pub const ALL: [Mark; 101] = [
+    pub const ALL: [Mark; 102] = [
         Mark::OldTail,
         Mark::Conflict,
         Mark::LongConflict,
@@ -311,6 +313,7 @@ impl Mark {
         Mark::LockOwnerFenced,
         Mark::LeaseRenewed,
         Mark::LeaseOutlivesLeader,
+        Mark::LeaseExpiresInTime,
     ];
 }
 

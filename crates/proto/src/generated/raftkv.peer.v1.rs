@@ -133,6 +133,17 @@ pub struct Renew {
     /// Leases whose remaining time the leader is asked for.
     #[prost(sfixed64, repeated, tag = "4")]
     pub asked: ::prost::alloc::vec::Vec<i64>,
+    /// As the leader has named the renewals; absent in the request to the leader.
+    #[prost(message, optional, tag = "5")]
+    pub renewal: ::core::option::Option<RenewalId>,
+}
+/// Names a grant, or renewals that a leader took together. Later ones are greater.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RenewalId {
+    #[prost(uint64, tag = "1")]
+    pub index: u64,
+    #[prost(uint64, tag = "2")]
+    pub sequence: u64,
 }
 /// The renewals of the round are noted.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -153,6 +164,9 @@ pub struct Renewed {
     /// the encoding of entries. Releases before feature level 6 send none.
     #[prost(bytes = "bytes", tag = "5")]
     pub membership: ::prost::bytes::Bytes,
+    /// Of the leader alone.
+    #[prost(message, optional, tag = "6")]
+    pub renewal: ::core::option::Option<RenewalId>,
 }
 /// When were the leases after this one renewed? It is answered by who has
 /// applied as much as the sender.
@@ -164,6 +178,9 @@ pub struct LeaseAgesRequest {
     pub applied: u64,
     #[prost(sfixed64, optional, tag = "3")]
     pub after: ::core::option::Option<i64>,
+    /// Names the sender's pass over all leases, and is given back in the answer.
+    #[prost(uint64, tag = "4")]
+    pub round: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LeaseAges {
@@ -179,17 +196,43 @@ pub struct LeaseAges {
     pub ages: ::prost::alloc::vec::Vec<u64>,
     #[prost(bool, tag = "5")]
     pub is_last: bool,
-    /// The sender has forgotten nothing that it noted. If not, it tells nothing.
-    #[prost(bool, tag = "6")]
-    pub knows_all: bool,
     /// The milliseconds in which the sender had heard no leader when it first
     /// heard the one of this term.
     #[prost(uint64, optional, tag = "7")]
     pub leaderless: ::core::option::Option<u64>,
-    /// Whether each age is that of the grant, as the sender applied it: it knows of
-    /// no renewal. Releases before feature level 6 do not say so.
-    #[prost(bool, repeated, tag = "8")]
-    pub are_of_grants: ::prost::alloc::vec::Vec<bool>,
+    #[prost(uint64, tag = "9")]
+    pub round: u64,
+    /// The two parts of the id of each lease's last renewal.
+    #[prost(uint64, repeated, tag = "10")]
+    pub indexes: ::prost::alloc::vec::Vec<u64>,
+    #[prost(uint64, repeated, tag = "11")]
+    pub sequences: ::prost::alloc::vec::Vec<u64>,
+    /// The renewals that the sender is sure to know of; none if this is absent.
+    #[prost(oneof = "lease_ages::Remembers", tags = "12, 13, 14")]
+    pub remembers: ::core::option::Option<lease_ages::Remembers>,
+}
+/// Nested message and enum types in `LeaseAges`.
+pub mod lease_ages {
+    /// The renewals that the sender is sure to know of; none if this is absent.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Remembers {
+        /// Those that it has noted itself.
+        #[prost(bool, tag = "12")]
+        Own(bool),
+        /// Those, and all from before a leader last told it.
+        #[prost(message, tag = "13")]
+        Told(super::VoterChanges),
+        /// All: it led in this term, and nobody has taken a renewal since.
+        #[prost(uint64, tag = "14")]
+        All(u64),
+    }
+}
+/// The changes of voters that began since a member was told of all renewals.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VoterChanges {
+    /// Joint memberships, in the encoding of entries.
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub changes: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
 }
 /// There is a checkpoint after the entry of this index, for a peer that needs
 /// entries which are gone from the leader's log.

@@ -1,5 +1,6 @@
 //! Requests of this member's clients about leases. All that wait share one round of messages, as reads do.
 
+use super::times::RenewalId;
 use crate::input::{LeaseQuery, RequestId};
 use raft::{Membership, NodeId, Term};
 use std::collections::BTreeSet;
@@ -26,6 +27,8 @@ pub struct Renew {
     pub leases: Vec<LeaseId>,
     /// Leases whose remaining time the leader is asked for.
     pub asked: Vec<LeaseId>,
+    /// The id that the leader gave these renewals, once it has answered.
+    pub renewal: Option<RenewalId>,
 }
 
 /// The answer to [`Renew`]: the renewals are noted.
@@ -39,6 +42,8 @@ pub struct Renewed {
     pub statuses: Option<Vec<i64>>,
     /// The members as the leader counts them: whoever asked may not know of a change yet.
     pub membership: Option<Membership>,
+    /// The id that the leader gave the renewals.
+    pub renewal: Option<RenewalId>,
 }
 
 /// A request that is answered, with the status of its lease: its time-to-live in seconds if it was renewed, or the
@@ -80,6 +85,7 @@ struct Round {
     statuses: Option<Vec<i64>>,
     /// The members of whom a quorum must note it, if the leader has named them.
     membership: Option<Membership>,
+    renewal: Option<RenewalId>,
     noted_by: BTreeSet<NodeId>,
     sent_at: Option<u64>,
 }
@@ -121,20 +127,7 @@ impl Renewals {
         }
         let round = self.round.as_mut().filter(|round| round.is_due(now))?;
         round.sent_at = Some(now);
-        let leases = |renews| {
-            let waiters = round.waiters.iter().filter(move |waiter| waiter.renews() == renews);
-            waiters.map(|waiter| waiter.lease).collect()
-        };
-        let (term, number) = (round.term, round.number);
-        Some(match &round.statuses {
-            None => {
-                (Renew { term, round: number, leases: leases(true), asked: leases(false) }, true)
-            }
-            Some(_) => {
-                let leases = round.renewed().collect();
-                (Renew { term, round: number, leases, asked: Vec::new() }, false)
-            }
-        })
+        Some((round.message(), round.statuses.is_none()))
     }
 
     /// Begins a round, unless nobody waits.
@@ -152,6 +145,7 @@ impl Renewals {
             waiters,
             statuses: None,
             membership: None,
+            renewal: None,
             noted_by,
             sent_at: None,
         });
@@ -162,37 +156,24 @@ impl Renewals {
         self.waiting.append(&mut self.postponed);
     }
 
-    /// Takes an answer. Returns the leases that the leader has renewed, if it comes from there: this member, `own`, notes
-    /// them at once, and the others are to be told.
-    pub(crate) fn answered(
-        &mut self,
-        from: NodeId,
-        own: NodeId,
-        answer: Renewed,
-    ) -> impl Iterator<Item = LeaseId> {
-        let current = self
-            .round
-            .as_mut()
-            .filter(|round| (round.term, round.number) == (answer.term, answer.round));
-        let mut is_news = false;
-        let round = current.map(|round| {
-            let is_answer = |statuses: &Vec<i64>| statuses.len() == round.waiters.len();
-            match answer.statuses.filter(is_answer) {
-                Some(statuses) if round.statuses.is_none() => {
-                    round.statuses = Some(statuses);
-                    round.membership = answer.membership;
-                    round.noted_by.extend([from, own]);
-                    round.sent_at = None;
-                    is_news = true;
-                }
-                Some(_) => {}
-                None => {
-                    round.noted_by.insert(from);
-                }
-            }
-            &*round
-        });
-        round.filter(|_| is_news).into_iter().flat_map(Round::renewed)
+    /// Takes an answer. Returns what the leader has renewed, if it comes from there: this member, `own`, notes
+    /// that at once, and the others are to be told.
+    pub(crate) fn answered(&mut self, from: NodeId, own: NodeId, answer: Renewed) -> Option<Renew> {
+        let is_meant =
+            |round: &&mut Round| (round.term, round.number) == (answer.term, answer.round);
+        let round = self.round.as_mut().filter(is_meant)?;
+        let is_answer = |statuses: &Vec<i64>| statuses.len() == round.waiters.len();
+        let Some(statuses) = answer.statuses.filter(is_answer) else {
+            round.noted_by.insert(from);
+            return None;
+        };
+        if round.statuses.is_some() {
+            return None;
+        }
+        (round.statuses, round.sent_at) = (Some(statuses), None);
+        (round.membership, round.renewal) = (answer.membership, answer.renewal);
+        round.noted_by.extend([from, own]);
+        Some(round.message())
     }
 
     /// Ends the round, and returns its requests, if the leader and a quorum have noted it. `membership` counts if the
@@ -260,6 +241,19 @@ impl Round {
     /// Returns whether it is to be sent: for the first time, or again, for its answers may be lost.
     fn is_due(&self, now: u64) -> bool {
         self.sent_at.is_none_or(|at| now >= at + RESEND_TICKS)
+    }
+
+    /// Returns the request for the leader, or once that has answered the one for the others.
+    fn message(&self) -> Renew {
+        let leases = |renews| {
+            let waiters = self.waiters.iter().filter(move |waiter| waiter.renews() == renews);
+            waiters.map(|waiter| waiter.lease).collect()
+        };
+        let (leases, asked) = match self.statuses {
+            None => (leases(true), leases(false)),
+            Some(_) => (self.renewed().collect(), Vec::new()),
+        };
+        Renew { term: self.term, round: self.number, leases, asked, renewal: self.renewal }
     }
 
     /// Yields the leases that the leader has renewed.

@@ -1,43 +1,81 @@
-//! When each lease was last renewed, in ticks of this member, and which ones have expired.
+//! When each lease was last renewed, by the clock of this member, and which ones have expired.
 
-use super::ages::LeaseAge;
+use super::clock::{Micros, micros};
 use raft::Index;
+use std::cmp::{Reverse, max_by_key};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
+use std::time::Duration;
 use store::LeaseId;
 
-/// Ticks that a lease lives beyond its time-to-live: it may be renewed late in a tick, and the next one may come early.
-const SLACK_TICKS: i64 = 2;
-/// Ticks after which an expired lease is looked at again, if it still exists.
-const RETRY_TICKS: i64 = 2;
 /// Leases that are looked at in one round.
 const LOOKS_MAX: usize = 2000;
 /// Keys and leases of the revocations that are proposed together; the last one may have more. They take a
 /// millisecond to apply.
 const COST_MAX: u64 = 500;
 /// Leases of which a member remembers that they were renewed before it had them. Beyond, any may have been.
-const RENEWED_AHEAD_MAX: usize = 100_000;
+const AHEAD_MAX: usize = 100_000;
+
+/// Names a grant, or renewals that a leader took together. The derived order is the one in which they happened, across
+/// leaders, and across leases that had the same id.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RenewalId {
+    /// The entry of a grant. Of a renewal, an entry of its leader's term, after which that had applied no grant.
+    pub index: Index,
+    /// 0 of a grant; a leader counts its renewals from 1.
+    pub sequence: u64,
+}
+
+/// A grant or a renewal, and a moment that is not before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Renewal {
+    pub(crate) id: RenewalId,
+    pub(crate) at: Micros,
+}
+
+impl Renewal {
+    /// Returns the later one of two renewals, or the earlier one of two moments for the same: whoever was cut off, stood
+    /// still or was behind has noted it late.
+    fn merge(self, other: Renewal) -> Renewal {
+        max_by_key(self, other, |renewal| (renewal.id, Reverse(renewal.at)))
+    }
+}
 
 /// The times of all leases.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct LeaseTimes {
     leases: BTreeMap<LeaseId, Times>,
-    /// The leases by the tick at which they are looked at next. A renewal leaves it as it is.
-    due: BTreeSet<(i64, LeaseId)>,
-    /// Leases that were renewed before this member had applied their grants.
-    renewed_ahead: BTreeSet<LeaseId>,
+    /// The leases by the moment at which they are looked at next. A renewal leaves it as it is.
+    due: BTreeSet<(Micros, LeaseId)>,
+    ahead: Ahead,
+    /// A lease lives so much longer than its time-to-live, for a renewal is answered after it was noted.
+    tick: Micros,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Times {
-    /// When the lease was renewed or granted, or later. `None` if this member has forgotten; then the lease is not due.
-    renewed: Option<i64>,
-    /// The entry of the grant, as long as `renewed` says no more than when somebody applied that.
-    grant: Option<Index>,
+    last: Renewal,
     /// The time-to-live.
-    ttl: i64,
-    /// When it is looked at next.
-    due: i64,
+    ttl: Micros,
+    /// When the lease is looked at next. One of a checkpoint is not, until something is known of it.
+    due: Micros,
+}
+
+/// Renewals that may be of leases whose grants this member has yet to apply.
+#[derive(Debug, Default)]
+struct Ahead {
+    leases: BTreeMap<LeaseId, Renewal>,
+    /// The latest of them.
+    latest: RenewalId,
+    /// Stands for those that were too many: it counts for every lease.
+    of_all: Option<Renewal>,
+}
+
+impl Ahead {
+    /// Returns the last renewal of a lease, which is `known` if none is here.
+    fn last(&self, lease: LeaseId, known: Renewal) -> Renewal {
+        self.leases.get(&lease).copied().into_iter().chain(self.of_all).fold(known, Renewal::merge)
+    }
 }
 
 /// Expired leases that are to be revoked together.
@@ -51,23 +89,28 @@ pub(crate) struct Expired {
 }
 
 impl LeaseTimes {
-    /// Creates the times of leases, ascending by id, of which this member knows only how many ticks each lives.
-    pub(crate) fn forgotten(leases: impl Iterator<Item = (LeaseId, i64)>) -> LeaseTimes {
-        let times = |(lease, ttl)| (lease, Times { renewed: None, grant: None, ttl, due: 0 });
-        LeaseTimes { leases: leases.map(times).collect(), ..LeaseTimes::default() }
+    pub(crate) fn new(tick: Duration) -> LeaseTimes {
+        let (leases, due, ahead) = Default::default();
+        LeaseTimes { leases, due, ahead, tick: micros(tick) }
     }
 
-    /// Adds a lease that lives for so many ticks, unless it is there. The entry at `grant` was applied at this tick.
-    pub(crate) fn add(&mut self, lease: LeaseId, ttl: i64, grant: Index, applied: Option<i64>) {
-        let is_renewed =
-            self.renewed_ahead.len() >= RENEWED_AHEAD_MAX || self.renewed_ahead.remove(&lease);
-        let times =
-            self.leases.entry(lease).or_insert(Times { renewed: None, grant: None, ttl, due: 0 });
-        match applied {
-            Some(at) if is_renewed || times.renewed.is_some() => self.renew(lease, at),
-            Some(at) => self.set(lease, at, Some(grant)),
-            None => {}
-        }
+    /// Takes the leases of a checkpoint in the place of all, each with its time-to-live in seconds. Renewals that were noted
+    /// stay.
+    pub(crate) fn restore(&mut self, leases: impl Iterator<Item = (LeaseId, i64)>, now: Micros) {
+        let unknown = Renewal { id: RenewalId::default(), at: now };
+        let times = |(lease, ttl)| {
+            let known = self.leases.get(&lease).map_or(unknown, |times| times.last);
+            let last = self.ahead.last(lease, known);
+            (lease, Times { last, ttl: seconds(ttl), due: Micros::MAX })
+        };
+        self.leases = leases.map(times).collect();
+        self.due.clear();
+    }
+
+    /// Adds a lease that lives for so many seconds.
+    pub(crate) fn add(&mut self, lease: LeaseId, ttl: i64, grant: Renewal) {
+        self.leases.insert(lease, Times { last: grant, ttl: seconds(ttl), due: Micros::MAX });
+        self.renew(lease, self.ahead.last(lease, grant));
     }
 
     pub(crate) fn remove(&mut self, lease: LeaseId) {
@@ -80,95 +123,84 @@ impl LeaseTimes {
         self.leases.is_empty()
     }
 
-    /// Notes that a lease was renewed at this tick. One that this member does not have yet counts from its grant here,
-    /// which is later.
-    pub(crate) fn renew(&mut self, lease: LeaseId, at: i64) {
-        match self.leases.get_mut(&lease) {
-            Some(Times { renewed: Some(renewed), grant, .. }) => {
-                (*renewed, *grant) = (at.max(*renewed), None)
-            }
-            Some(_) => self.set(lease, at, None),
-            None if self.renewed_ahead.len() < RENEWED_AHEAD_MAX => {
-                _ = self.renewed_ahead.insert(lease)
-            }
-            None => {}
-        }
-    }
-
-    /// Notes the tick that a member tells of a lease, which had applied the log up to `applied` at least. Of renewals the
-    /// last one counts. Of a grant the first tick at which anybody applied it does: one who was cut off is late.
-    pub(crate) fn merge(&mut self, lease: LeaseId, at: i64, is_of_grant: bool, applied: Index) {
-        match self.leases.get(&lease).map(|times| (times.renewed, times.grant)) {
-            // Of a later grant the other may not know, and may mean an earlier lease by that id.
-            Some((Some(own), Some(grant))) if grant <= applied && is_of_grant => {
-                self.set(lease, at.min(own), Some(grant))
-            }
-            Some((Some(_), Some(grant))) if grant <= applied => self.set(lease, at, None),
-            Some((Some(_), _)) | None if is_of_grant => {}
-            _ => self.renew(lease, at),
-        }
-    }
-
-    fn set(&mut self, lease: LeaseId, renewed: i64, grant: Option<Index>) {
+    /// Notes a renewal, if the lease exists.
+    pub(crate) fn renew(&mut self, lease: LeaseId, renewal: Renewal) {
         let Some(times) = self.leases.get_mut(&lease) else { return };
-        self.due.remove(&(times.due, lease));
-        *times = Times {
-            renewed: Some(renewed),
-            grant,
-            due: renewed + times.ttl + SLACK_TICKS,
-            ..*times
-        };
-        self.due.insert((times.due, lease));
+        times.last = times.last.merge(renewal);
+        let due = times.last.at + times.ttl + self.tick;
+        if due < times.due {
+            self.due.remove(&(times.due, lease));
+            self.due.insert((due, lease));
+            times.due = due;
+        }
     }
 
-    /// Renews all leases that this member has forgotten, and adds so many ticks, which do not count, to the others.
-    pub(crate) fn settle(&mut self, now: i64, uncounted: i64) {
+    /// Notes a renewal that another member tells, which may have applied more than this one has.
+    pub(crate) fn note(&mut self, lease: LeaseId, renewal: Renewal, applied: Index, now: Micros) {
+        self.renew(lease, renewal);
+        if renewal.id.index <= applied {
+            return;
+        }
+        let Ahead { leases, latest, of_all } = &mut self.ahead;
+        *latest = renewal.id.max(*latest);
+        leases.entry(lease).and_modify(|known| *known = known.merge(renewal)).or_insert(renewal);
+        if leases.len() > AHEAD_MAX {
+            leases.clear();
+            *of_all = Some(Renewal { id: *latest, at: now });
+        }
+    }
+
+    /// Frees what waited for grants up to this entry.
+    pub(crate) fn note_applied(&mut self, applied: Index) {
+        if (Index(1)..=applied).contains(&self.ahead.latest.index) {
+            self.ahead = Ahead::default();
+        }
+    }
+
+    /// Gives all leases so much more time, though no more than `renewal` would. Its id lets the new times replace those
+    /// that others have noted.
+    pub(crate) fn extend_all(&mut self, by: Duration, renewal: Renewal) {
         // All at once: there may be a million.
-        let mut due = Vec::new();
+        let (by, mut due) = (micros(by), Vec::new());
         for (lease, times) in &mut self.leases {
-            if let Some(at) = &mut times.renewed {
-                *at = at.saturating_add(uncounted).min(now);
-                times.grant.take_if(|_| uncounted > 0);
-            } else {
-                (times.renewed, times.due) = (Some(now), now + times.ttl + SLACK_TICKS);
+            times.last = Renewal { at: renewal.at.min(times.last.at + by), ..renewal };
+            if times.due == Micros::MAX {
+                times.due = times.last.at + times.ttl + self.tick;
                 due.push((times.due, *lease));
             }
         }
         self.due.append(&mut due.into_iter().collect());
+        self.ahead = Ahead::default();
     }
 
-    /// Returns when a lease was last renewed.
-    pub(crate) fn renewed(&self, lease: LeaseId) -> Option<i64> {
-        self.leases.get(&lease).and_then(|times| times.renewed)
+    /// Returns the time that a lease has left, if it exists.
+    pub(crate) fn remaining(&self, lease: LeaseId, now: Micros) -> Option<Micros> {
+        self.leases.get(&lease).map(|times| (times.last.at + times.ttl - now).max(0))
     }
 
-    /// Returns the ages of the next leases after this one, at most so many.
-    pub(crate) fn ages(&self, after: Option<LeaseId>, now: i64, max: usize) -> Vec<LeaseAge> {
+    /// Yields the leases after this one, each with its last renewal.
+    pub(crate) fn after(&self, after: Option<LeaseId>) -> impl Iterator<Item = (LeaseId, Renewal)> {
         let from = after.map_or(Unbounded, Excluded);
-        let age = |(lease, times): (&LeaseId, &Times)| {
-            // Members do not tick at the same moments: what is told is rather too young.
-            let age = u64::try_from(now - times.renewed? - 1).unwrap_or(0);
-            Some(LeaseAge { lease: *lease, age, is_of_grant: times.grant.is_some() })
-        };
-        self.leases.range((from, Unbounded)).filter_map(age).take(max).collect()
+        self.leases.range((from, Unbounded)).map(|(lease, times)| (*lease, times.last))
     }
 
     /// Looks at leases that are due, and returns those that have expired. `keys` tells how many keys one has, or nothing if
     /// it is being revoked.
     pub(crate) fn take_expired(
         &mut self,
-        now: i64,
+        now: Micros,
         keys: impl Fn(LeaseId) -> Option<u64>,
     ) -> Expired {
         let mut expired = Expired::default();
         for _ in 0..LOOKS_MAX {
-            let is_due = |(due, _): &(i64, LeaseId)| *due <= now;
+            let is_due = |(due, _): &(Micros, LeaseId)| *due <= now;
             let Some((_, lease)) = self.due.first().copied().filter(is_due) else { return expired };
             self.due.pop_first();
             let Some(times) = self.leases.get_mut(&lease) else { continue };
-            times.due = times.renewed.unwrap_or(now) + times.ttl + SLACK_TICKS;
+            times.due = times.last.at + times.ttl + self.tick;
             if times.due <= now {
-                times.due = now + RETRY_TICKS;
+                // Its revocation may be lost.
+                times.due = now + 2 * self.tick;
                 if let Some(keys) = keys(lease) {
                     expired.leases.push(lease);
                     expired.cost += 1 + keys;
@@ -184,26 +216,40 @@ impl LeaseTimes {
     }
 }
 
+fn seconds(ttl: i64) -> Micros {
+    micros(Duration::from_secs(u64::try_from(ttl).unwrap_or(0)))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     const LEASE: LeaseId = LeaseId(7);
+    const SECOND: Micros = 1_000_000;
 
-    fn expired(times: &mut LeaseTimes, now: i64) -> Vec<LeaseId> {
-        times.take_expired(now, |_| Some(1)).leases
+    fn renewal(index: u64, sequence: u64, second: i64) -> Renewal {
+        Renewal { id: RenewalId { index: Index(index), sequence }, at: second * SECOND }
+    }
+
+    /// Returns times with a lease of 20 seconds, which the first entry granted at second 0.
+    fn with_lease() -> LeaseTimes {
+        let mut times = LeaseTimes::new(Duration::from_secs(1));
+        times.add(LEASE, 20, renewal(1, 0, 0));
+        times
+    }
+
+    fn expired(times: &mut LeaseTimes, second: i64) -> Vec<LeaseId> {
+        times.take_expired(second * SECOND, |_| Some(1)).leases
     }
 
     #[test]
     fn a_lease_expires_after_its_time_since_the_last_renewal() {
-        let mut times = LeaseTimes::default();
-        times.add(LEASE, 20, Index(1), Some(0));
-        times.renew(LEASE, 15);
-        assert_eq!(expired(&mut times, 34), []);
-        assert_eq!(expired(&mut times, 36), []);
-        assert_eq!(expired(&mut times, 37), [LEASE]);
-        assert_eq!(expired(&mut times, 38), [], "its revocation is under way");
-        assert_eq!(expired(&mut times, 39), [LEASE], "it may have been lost");
+        let mut times = with_lease();
+        times.renew(LEASE, renewal(1, 1, 15));
+        assert_eq!(expired(&mut times, 35), []);
+        assert_eq!(expired(&mut times, 36), [LEASE]);
+        assert_eq!(expired(&mut times, 37), [], "its revocation is under way");
+        assert_eq!(expired(&mut times, 38), [LEASE], "it may have been lost");
         times.remove(LEASE);
         assert_eq!(expired(&mut times, 100), []);
         assert!(times.due.is_empty());
@@ -211,39 +257,47 @@ mod tests {
 
     #[test]
     fn time_without_a_leader_does_not_count() {
-        let mut times = LeaseTimes::default();
-        times.add(LEASE, 20, Index(1), Some(0));
-        times.add(LeaseId(8), 20, Index(1), None);
-        times.settle(50, 45);
-        assert_eq!((times.renewed(LEASE), times.renewed(LeaseId(8))), (Some(45), Some(50)));
-        assert_eq!(expired(&mut times, 66), []);
-        assert_eq!(expired(&mut times, 67), [LEASE]);
-        times.settle(70, i64::MAX);
-        assert_eq!(times.renewed(LEASE), Some(70), "never later than now");
+        let mut times = with_lease();
+        times.extend_all(Duration::from_secs(45), renewal(2, 1, 50));
+        assert_eq!(expired(&mut times, 65), []);
+        assert_eq!(expired(&mut times, 66), [LEASE]);
+        times.extend_all(Duration::MAX, renewal(3, 1, 70));
+        assert_eq!(times.remaining(LEASE, 70 * SECOND), Some(20 * SECOND), "never more than all");
     }
 
     #[test]
-    fn what_was_forgotten_expires_by_what_others_tell() {
-        let mut times = LeaseTimes::default();
-        times.add(LEASE, 20, Index(1), None);
-        assert_eq!(expired(&mut times, 1000), []);
-        assert_eq!(times.ages(None, 1000, 9), []);
-        times.renew(LEASE, 970);
-        times.renew(LEASE, 960);
-        assert_eq!(
-            times.ages(None, 1000, 9),
-            [LeaseAge { lease: LEASE, age: 29, is_of_grant: false }]
-        );
-        assert_eq!(expired(&mut times, 1000), [LEASE]);
+    fn the_first_moment_of_the_last_renewal_counts() {
+        let mut times = with_lease();
+        times.restore([(LEASE, 20)].into_iter(), 100 * SECOND);
+        assert_eq!(expired(&mut times, 1000), [], "the checkpoint may have a later grant");
+        for told in [renewal(5, 2, 90), renewal(5, 2, 70), renewal(5, 1, 95), renewal(4, 9, 99)] {
+            times.renew(LEASE, told);
+        }
+        assert_eq!(expired(&mut times, 90), []);
+        assert_eq!(expired(&mut times, 91), [LEASE]);
+    }
+
+    #[test]
+    fn renewals_ahead_of_their_grants_take_bounded_memory_and_none_is_lost() {
+        let mut times = with_lease();
+        for lease in 10..10 + 3 * AHEAD_MAX as i64 / 2 {
+            times.note(LeaseId(lease), renewal(9, 1, 30), Index(1), 30 * SECOND);
+        }
+        assert!(times.ahead.leases.len() <= AHEAD_MAX);
+        times.add(LeaseId(10), 20, renewal(2, 0, 40));
+        times.renew(LeaseId(10), renewal(2, 0, 5));
+        assert_eq!(times.remaining(LeaseId(10), 40 * SECOND), Some(10 * SECOND));
+        times.note_applied(Index(9));
+        assert!(times.ahead.leases.is_empty() && times.ahead.of_all.is_none());
     }
 
     #[test]
     fn very_many_expire_a_few_at_a_time() {
-        let mut times = LeaseTimes::default();
-        (1..=1000).for_each(|id| times.add(LeaseId(id), 20, Index(1), Some(0)));
+        let mut times = with_lease();
+        (11..1010).for_each(|id| times.add(LeaseId(id), 20, renewal(2, 0, 0)));
         let mut rounds = Vec::new();
         loop {
-            let expired = times.take_expired(22, |_| Some(1));
+            let expired = times.take_expired(22 * SECOND, |_| Some(1));
             expired.leases.iter().for_each(|lease| times.remove(*lease));
             rounds.push(expired.leases.len());
             if !expired.more {

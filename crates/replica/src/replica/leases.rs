@@ -5,33 +5,44 @@ use crate::entry::{Proposal, RequestKind, revoked_lease};
 use crate::feature_level::FeatureLevel;
 use crate::input::LeaseQuery;
 use crate::leases::{
-    AGES_MAX, Answered, LeaseAge, LeaseAges, LeaseAgesRequest, LeaseTimes, NONE, REVOKING, Renew,
-    Renewed,
+    AGES_MAX, Answered, LeaseAge, LeaseAges, LeaseAgesRequest, Leases, NONE, REVOKING, Remembers,
+    Renew, Renewal, RenewalId, Renewed, micros,
 };
 use crate::outbox::{Outbox, Reply};
 use crate::peer_message::PeerMessage;
 use bytes::Bytes;
 use proto::etcdserverpb::LeaseRevokeRequest;
 use raft::{NodeId, Status, Term};
+use std::time::Duration;
 use store::LeaseId;
 
 impl Replica {
-    /// Takes the leases of a state that came from a disk. When they were renewed this member has forgotten.
+    /// Takes a reading of a clock that never goes back, by which leases are measured. The inputs that follow had come before
+    /// it was read.
+    pub fn set_time(&mut self, now: Duration) {
+        self.leases.clock.set(now);
+    }
+
+    /// Takes the leases of a state that came from a checkpoint, which does not say when they were granted or renewed.
     pub(super) fn take_leases(&mut self) {
-        self.leases.knowledge.knows_all = false;
-        // As if there were a new leader: it is asked.
-        self.leases.leadership = (None, Term(0));
+        let knowledge = &mut self.leases.knowledge;
+        if knowledge.remembers != Remembers::Nothing {
+            knowledge.remembers = Remembers::Own;
+        }
+        // As if there were a new leader: it is asked from the beginning.
+        knowledge.ask(None);
+        (self.leases.leadership, self.leases.last) = ((None, Term(0)), None);
         let view = self.state.view();
-        let leases = view.leases().map(|lease| (lease.id, self.leases.ticks(lease.ttl)));
-        self.leases.times = LeaseTimes::forgotten(leases);
+        let leases = view.leases().map(|lease| (lease.id, lease.ttl));
+        self.leases.times.restore(leases, self.leases.clock.now());
     }
 
     /// Notes that a lease was granted, or that an entry that revokes it was applied.
     pub(super) fn on_lease_change(&mut self, lease: LeaseId) {
         if let Some(granted) = self.state.lease(lease) {
-            let ttl = self.leases.ticks(granted.ttl);
-            let renewed = self.leases.knowledge.knows_all.then(|| self.now.cast_signed());
-            self.leases.times.add(lease, ttl, self.state.applied().index, renewed);
+            let id = RenewalId { index: self.state.applied().index, sequence: 0 };
+            self.leases.times.add(lease, granted.ttl, Renewal { id, at: self.leases.clock.now() });
+            self.leases.last = self.leases.last.and(Some(id));
         } else {
             self.leases.times.remove(lease);
             self.leases.revoking.remove(&lease);
@@ -47,9 +58,9 @@ impl Replica {
         }
         if self.leases.heard != (leader, term) {
             self.leases.heard = (leader, term);
-            self.leases.leaderless = self.leases.led_at.map(|at| self.now - at);
+            self.leases.leaderless = self.leases.led_at.map(|at| self.leases.clock.since(at));
         }
-        self.leases.led_at = Some(self.now);
+        self.leases.led_at = Some(self.leases.clock.now());
     }
 
     /// Begins anew if another member leads, or in another term. A leader does so before it proposes anything, for it
@@ -62,11 +73,13 @@ impl Replica {
         self.leases.held.clear();
         self.leases.revoking.clear();
         self.leases.expiring.clear();
-        self.leases.led_since = self.now;
+        self.leases.led_since = self.leases.clock.now();
+        self.leases.last = None;
         self.leases.more = false;
         // All tell a new leader, then it tells all.
         let leads = leader == Some(self.id);
         let sources = if leads { self.peers() } else { leader.into_iter().collect() };
+        self.leases.knowledge.membership = self.node.membership().clone();
         self.leases.knowledge.ask(sources);
     }
 
@@ -74,9 +87,11 @@ impl Replica {
     /// afterwards.
     pub(super) fn on_other_voters(&mut self) {
         let (leader, term) = self.leases.leadership;
-        let leads = self.leads(term);
+        let takes_renewals = self.leads(term) && self.leases.last.is_some();
         let knowledge = &mut self.leases.knowledge;
-        knowledge.knows_all = leads && knowledge.is_ready;
+        if !takes_renewals {
+            knowledge.remembers.note_change(&self.member_changes.counted);
+        }
         if leader != Some(self.id) {
             knowledge.ask(leader);
         }
@@ -97,12 +112,20 @@ impl Replica {
         self.leases.expired
     }
 
-    /// Answers those who waited too long.
+    /// Answers those who waited too long, and asks the leader how old leases are if this member has stood still.
     pub(super) fn tick_leases(&mut self, outbox: &mut Outbox) {
         self.leases.renewals.tick();
-        let has_leader = self.status().leader.is_some();
+        self.leases.times.note_applied(self.state.applied().index);
+        let leader = self.status().leader;
+        let Leases { clock, knowledge, times, .. } = &mut self.leases;
+        if clock.skipped >= self.limits.heartbeat && knowledge.is_told() {
+            clock.skipped = Duration::ZERO;
+            if leader != Some(self.id) && !times.is_empty() {
+                knowledge.ask(leader);
+            }
+        }
         for request in self.leases.renewals.take_expired(self.now) {
-            let reply = if has_leader { Reply::TimedOut } else { Reply::NoLeader };
+            let reply = if leader.is_some() { Reply::TimedOut } else { Reply::NoLeader };
             self.reply(outbox, request, reply);
         }
     }
@@ -127,10 +150,10 @@ impl Replica {
 
     /// Does what only a leader does, which has applied an entry of its term.
     fn lead_leases(&mut self, outbox: &mut Outbox) {
-        if !self.leases.knowledge.is_ready && !self.become_ready() {
+        if self.leases.last.is_none() && !self.become_ready() {
             return;
         }
-        self.leases.led_at = Some(self.now);
+        self.leases.led_at = Some(self.leases.clock.now());
         let applied = self.state.applied().index;
         let served = self.leases.held.extract_if(.., |_, (index, _)| *index <= applied);
         for (member, (_, renew)) in served.collect::<Vec<_>>() {
@@ -150,17 +173,23 @@ impl Replica {
 
     /// Sees whether this leader knows of each renewal that ever counted, or has all leases begin anew.
     fn become_ready(&mut self) -> bool {
-        let knowledge = &mut self.leases.knowledge;
+        let Leases { clock, times, knowledge, led_at, last, held, .. } = &mut self.leases;
         // Where there is no lease there is nothing to know.
-        let knows_all =
-            self.leases.times.is_empty() || knowledge.has_quorum(self.id, self.node.membership());
-        if !knows_all && !knowledge.is_over(self.now, self.limits.election_ticks_max) {
+        let knows_all = times.is_empty() || knowledge.is_complete(self.id);
+        let ticks_max = self.limits.election_ticks_max;
+        if !knows_all && !knowledge.is_over(self.node.membership(), self.now, ticks_max) {
             return false;
         }
-        (knowledge.is_ready, knowledge.knows_all) = (true, true);
-        let without_leader = self.leases.led_at.map_or(0, |at| self.now - at);
-        let uncounted = if knows_all { without_leader.cast_signed() } else { i64::MAX };
-        self.leases.times.settle(self.now.cast_signed(), uncounted);
+        let applied = self.state.applied();
+        knowledge.remembers = Remembers::All(applied.term);
+        knowledge.ask(None);
+        let without_leader = led_at.map_or(Duration::ZERO, |at| clock.since(at));
+        let uncounted = if knows_all { without_leader } else { Duration::MAX };
+        let id = *last.insert(RenewalId { index: applied.index, sequence: 1 });
+        times.extend_all(uncounted, Renewal { id, at: clock.now() });
+        let waiting = held.values().flat_map(|(_, renew)| &renew.leases);
+        let waiting: Vec<LeaseId> = waiting.copied().collect();
+        self.leases.renew(&waiting);
         true
     }
 
@@ -169,7 +198,7 @@ impl Replica {
         let revoking = &self.leases.revoking;
         let keys =
             |id| self.state.lease(id).filter(|_| !revoking.contains(&id)).map(|lease| lease.keys);
-        let expired = self.leases.times.take_expired(self.now.cast_signed(), keys);
+        let expired = self.leases.times.take_expired(self.leases.clock.now(), keys);
         self.leases.more = expired.more && expired.leases.is_empty();
         if expired.leases.is_empty() {
             return;
@@ -207,52 +236,39 @@ impl Replica {
         if renew.term != term {
             return;
         }
-        // Noted at once, so that nobody's lease expires while its renewal waits.
-        for lease in renew.leases.iter().filter(|lease| !self.leases.revoking.contains(lease)) {
-            // A leader is asked for any id, the others only for those of leases.
-            if leader != Some(self.id) || self.state.lease(*lease).is_some() {
-                self.leases.times.renew(*lease, self.now.cast_signed());
-            }
-        }
         if leader == Some(self.id) {
+            // At once, so that nobody's lease expires while its renewal waits.
+            self.leases.renew(&renew.leases);
             let is_again = |(_, held): &(_, Renew)| held.round == renew.round;
             if !self.leases.held.get(&from).is_some_and(is_again) {
                 self.leases.held.insert(from, (commit, renew));
             }
             return;
         }
-        let answer = Renewed { term, round: renew.round, statuses: None, membership: None };
+        // A leader that has stepped down is still asked for a moment.
+        if renew.renewal.is_none() && leader.is_none() {
+            return;
+        }
+        self.leases.note(&renew, self.state.applied().index);
+        let answer = Renewed { term, round: renew.round, ..Renewed::default() };
         outbox.peers.push((from, PeerMessage::Renewed(answer)));
     }
 
     /// Renews leases at the leader, and tells what became of them.
     fn renew(&mut self, renew: Renew) -> Renewed {
-        let Renew { term, round, leases, asked } = renew;
-        let now = self.now.cast_signed();
-        let mut statuses = Vec::with_capacity(leases.len() + asked.len());
-        for lease in leases {
-            statuses.push(match self.state.lease(lease) {
-                None => NONE,
-                Some(_) if self.leases.revoking.contains(&lease) => REVOKING,
-                Some(found) => {
-                    self.leases.times.renew(lease, now);
-                    found.ttl
-                }
-            });
-        }
-        for lease in asked {
-            let remaining = self.state.lease(lease).map(|found| {
-                let renewed = self.leases.times.renewed(lease).unwrap_or(now);
-                self.leases.millis((renewed + self.leases.ticks(found.ttl) - now).max(0))
-            });
-            statuses.push(remaining.unwrap_or(NONE));
-        }
-        Renewed {
-            term,
-            round,
-            statuses: Some(statuses),
-            membership: Some(self.node.membership().clone()),
-        }
+        let Renew { term, round, leases, asked, .. } = renew;
+        self.leases.renew(&leases);
+        let Leases { clock, times, revoking, last, .. } = &self.leases;
+        let renewed = leases.into_iter().map(|lease| match self.state.lease(lease) {
+            None => NONE,
+            Some(_) if revoking.contains(&lease) => REVOKING,
+            Some(found) => found.ttl,
+        });
+        let millis_left =
+            |lease| times.remaining(lease, clock.now()).map_or(NONE, |left| left / 1000);
+        let statuses = Some(renewed.chain(asked.into_iter().map(millis_left)).collect());
+        let membership = Some(self.node.membership().clone());
+        Renewed { term, round, statuses, membership, renewal: *last }
     }
 
     /// Takes an answer to renewals of this member's clients, and answers these when enough members have noted them.
@@ -260,11 +276,12 @@ impl Replica {
         if answer.term != self.status().term {
             return;
         }
-        let leases = &mut self.leases;
-        for lease in leases.renewals.answered(from, self.id, answer) {
-            leases.times.renew(lease, self.now.cast_signed());
+        if let Some(renewed) = self.leases.renewals.answered(from, self.id, answer) {
+            self.leases.note(&renewed, self.state.applied().index);
+            // Also if these two are a quorum: this member may stand still, and then not know for how long.
+            self.send_renewals(outbox);
         }
-        let answered = leases.renewals.take_answered(self.node.membership());
+        let answered = self.leases.renewals.take_answered(self.node.membership());
         for Answered { request, query, status } in answered {
             let reply = match query {
                 LeaseQuery::Renew => Reply::LeaseRenewed { ttl: status.max(0) },
@@ -285,8 +302,8 @@ impl Replica {
             return;
         }
         for (member, after) in self.leases.knowledge.take_asked(self.now) {
-            self.leases.knowledge.asked_after.get_or_insert(applied.index);
-            let request = LeaseAgesRequest { term, applied: applied.index, after };
+            let round = self.leases.knowledge.round;
+            let request = LeaseAgesRequest { term, round, applied: applied.index, after };
             outbox.peers.push((member, PeerMessage::LeaseAgesRequest(request)));
         }
     }
@@ -299,29 +316,23 @@ impl Replica {
     /// Tells those who asked what this member knows, as soon as it can.
     fn tell_ages(&mut self, outbox: &mut Outbox) {
         let (applied, term) = (self.state.applied().index, self.status().term);
-        if self.leads(term) && !self.leases.knowledge.is_ready {
+        if self.leads(term) && self.leases.last.is_none() {
             return;
         }
-        let knows_all = self.leases.knowledge.knows_all;
         let can_be_told = |_: &_, asked: &mut LeaseAgesRequest| asked.applied <= applied;
         let asked_by: Vec<_> = self.leases.asked_by.extract_if(.., can_be_told).collect();
-        for (member, LeaseAgesRequest { term: asked_in, after, .. }) in asked_by {
+        for (member, LeaseAgesRequest { term: asked_in, round, after, .. }) in asked_by {
             if asked_in != term {
                 continue;
             }
-            let max = if knows_all { AGES_MAX } else { 0 };
-            let ages = self.leases.times.ages(after, self.now.cast_signed(), max);
+            let Leases { clock, times, knowledge, leaderless, .. } = &self.leases;
+            let (remembers, leaderless) = (knowledge.remembers.clone(), *leaderless);
+            let max = if remembers == Remembers::Nothing { 0 } else { AGES_MAX };
+            let age =
+                |(lease, Renewal { id, at })| LeaseAge { lease, renewal: id, age: clock.since(at) };
+            let ages: Vec<LeaseAge> = times.after(after).take(max).map(age).collect();
             let is_last = ages.len() < AGES_MAX;
-            let in_millis = |LeaseAge { lease, age, is_of_grant }| {
-                let age = self.leases.millis(age.cast_signed()).unsigned_abs();
-                LeaseAge { lease, age, is_of_grant }
-            };
-            let ages = ages.into_iter().map(in_millis).collect();
-            let leaderless = self
-                .leases
-                .leaderless
-                .map(|ticks| self.leases.millis(ticks.cast_signed()).unsigned_abs());
-            let answer = LeaseAges { term, after, ages, is_last, knows_all, leaderless };
+            let answer = LeaseAges { term, round, after, ages, is_last, remembers, leaderless };
             outbox.peers.push((member, PeerMessage::LeaseAges(answer)));
         }
     }
@@ -332,24 +343,16 @@ impl Replica {
         if ages.term != term || !self.leases.knowledge.told(from, ages, self.now) {
             return;
         }
-        let now = self.now.cast_signed();
-        let applied = self.leases.knowledge.asked_after.unwrap_or_default();
-        for LeaseAge { lease, age, is_of_grant } in &ages.ages {
-            self.leases.times.merge(
-                *lease,
-                now - self.leases.ticks_in(*age),
-                *is_of_grant,
-                applied,
-            );
+        let Leases { clock, times, knowledge, led_at, led_since, .. } = &mut self.leases;
+        let (now, applied) = (clock.now(), self.state.applied().index);
+        for &LeaseAge { lease, renewal: id, age } in &ages.ages {
+            times.note(lease, Renewal { id, at: now - micros(age) }, applied, now);
         }
         if leader == Some(self.id) {
             // Who was cut off knows less of the leader before than others.
-            let leaderless = ages.leaderless.map(|age| self.leases.ticks_in(age).unsigned_abs());
-            let heard_at = leaderless.map(|ticks| self.leases.led_since.saturating_sub(ticks));
-            self.leases.led_at = self.leases.led_at.max(heard_at);
-        } else if self.leases.knowledge.is_told() {
-            self.leases.knowledge.knows_all = true;
-            self.leases.times.settle(now, 0);
+            *led_at = ages.leaderless.map(|time| *led_since - micros(time)).max(*led_at);
+        } else if knowledge.is_told() && ages.remembers == Remembers::All(term) {
+            knowledge.remembers = Remembers::Told(Vec::new());
         }
     }
 }

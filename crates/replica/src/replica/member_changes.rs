@@ -131,7 +131,7 @@ impl Replica {
         let is_due = self.state.feature_level() >= FeatureLevel::MEMBERS
             && self.has_latest_list()
             // Only the voters of before can tell when leases were renewed.
-            && self.leases.knowledge.is_ready
+            && self.leases.last.is_some()
             && !self.node.is_changing_members();
         if !is_due {
             return;

@@ -36,6 +36,8 @@ pub struct Cluster {
     pub network: Vec<Envelope>,
     /// Messages of these pairs are lost.
     pub cut: Vec<(NodeId, NodeId)>,
+    /// So are messages of these kinds.
+    pub loses: fn(&PeerMessage) -> bool,
     pub replies: BTreeMap<RequestId, Answer>,
     /// The store's revision at each index that readers saw, which is the same on all members.
     revisions: BTreeMap<Index, i64>,
@@ -74,6 +76,8 @@ pub struct Life {
     pub reader: DiskReader<MemoryDisk>,
     pub checkpoints: CheckpointFiles<MemoryDisk>,
     pub published: ReadState,
+    /// The member's clock.
+    time: Duration,
 }
 
 impl Life {
@@ -96,6 +100,7 @@ impl Cluster {
             slots: BTreeMap::new(),
             network: Vec::new(),
             cut: Vec::new(),
+            loses: |_| false,
             replies: BTreeMap::new(),
             revisions: BTreeMap::new(),
             next_request: 0,
@@ -175,6 +180,22 @@ impl Cluster {
         }
     }
 
+    /// Connects all that are alive, and lets them agree on a feature level.
+    pub fn connect_all(&mut self) {
+        let ids = self.alive();
+        for one in &ids {
+            for other in ids.iter().filter(|other| *other > one) {
+                self.connect(*one, *other);
+            }
+        }
+        self.tick(4);
+    }
+
+    /// Moves a member's clock forward, while it does nothing.
+    pub fn stand_still(&mut self, member: NodeId, ticks: u32) {
+        self.slots.get_mut(&member).unwrap().life.as_mut().unwrap().time += ticks * TICK;
+    }
+
     pub fn start(&mut self, member: NodeId) {
         let config = self.config(member);
         let boot_id = config.boot_id;
@@ -193,7 +214,8 @@ impl Cluster {
         assert!(outbox.peers.is_empty() && outbox.persists.is_empty());
         let published = outbox.published.expect("readers see something from the start");
         let (reader, writer) = (DiskReader::new(&storage), DiskWriter::new(storage));
-        slot.life = Some(Life { boot_id, replica, writer, reader, checkpoints, published });
+        let time = Duration::ZERO;
+        slot.life = Some(Life { boot_id, replica, writer, reader, checkpoints, published, time });
         let fetched = self.fetch(member, outbox.fetches);
         self.round(member, fetched);
     }
@@ -223,6 +245,10 @@ impl Cluster {
         let life = self.slots.get_mut(&member).and_then(|slot| slot.life.as_mut());
         let Some(life) = life else { return };
         let mut outbox = Outbox::default();
+        for _ in inputs.iter().filter(|input| matches!(input, Input::Tick)) {
+            life.time += TICK;
+            life.replica.set_time(life.time);
+        }
         life.replica.handle(inputs, &mut outbox);
         outbox.persists.into_iter().for_each(|persist| life.writer.push(persist));
         let mut events = Vec::new();
@@ -301,7 +327,7 @@ impl Cluster {
 
     pub fn deliver(&mut self, envelope: Envelope) {
         let Envelope { from, to, message } = envelope;
-        if !self.cut.contains(&(from, to)) {
+        if !self.cut.contains(&(from, to)) && !(self.loses)(&message) {
             self.round(to, vec![Input::Peer(from, message)]);
         }
     }

@@ -27,6 +27,8 @@ impl Cluster {
         self.renews_at_once();
         self.keeps_lease_without_leader();
         self.connects_all();
+        self.expires_lease_in_time();
+        self.connects_all();
         self.keeps_leader_during_long_message();
         self.reads_overtake_long_messages();
         self.keeps_leader_when_reconnected();

@@ -1,0 +1,52 @@
+//! The clock by which a member measures leases.
+
+use std::time::Duration;
+
+/// Time in microseconds. A moment before the start of the member is negative.
+pub(crate) type Micros = i64;
+
+/// No span is longer, so that sums of a few do not overflow whatever a peer says.
+const SPAN_MAX: Micros = Micros::MAX / 8;
+
+/// Returns a span in microseconds.
+pub(crate) fn micros(span: Duration) -> Micros {
+    Micros::try_from(span.as_micros()).map_or(SPAN_MAX, |micros| micros.min(SPAN_MAX))
+}
+
+/// The time in which the member ran.
+///
+/// A member looks at the system's clock once a tick at least. A longer gap is a pause of the process or a jump of that clock,
+/// and nothing tells one from the other. A jump must not take leases away, so a gap counts as one tick.
+#[derive(Debug)]
+pub(crate) struct LeaseClock {
+    tick: Duration,
+    /// The last reading of the system's clock.
+    read: Option<Duration>,
+    now: Duration,
+    /// The sum of what did not count, until its owner resets it.
+    pub(crate) skipped: Duration,
+}
+
+impl LeaseClock {
+    pub(crate) fn new(tick: Duration) -> LeaseClock {
+        LeaseClock { tick, read: None, now: Duration::ZERO, skipped: Duration::ZERO }
+    }
+
+    /// Takes a reading of the system's clock.
+    pub(crate) fn set(&mut self, read: Duration) {
+        let gap = read.saturating_sub(self.read.unwrap_or(read));
+        let counted = if gap > 2 * self.tick { self.tick } else { gap };
+        self.read = self.read.max(Some(read));
+        self.now += counted;
+        self.skipped += gap - counted;
+    }
+
+    pub(crate) fn now(&self) -> Micros {
+        micros(self.now)
+    }
+
+    /// Returns the time since a moment, in whole milliseconds: so members tell it each other.
+    pub(crate) fn since(&self, moment: Micros) -> Duration {
+        Duration::from_millis(u64::try_from(self.now() - moment).unwrap_or(0) / 1000)
+    }
+}
