@@ -37,7 +37,7 @@ pub enum Command {
 Names for --only: put, get, sget, range, count, txn, mixed, each also with its clients (put-64),
 and limits, keys, values, failover, restart, overwrites; watch-one-key, watch-own-keys, watch-idle,
 watch-late, watch-stalled, control-plane, lease-renewals, lease-expiry, lease-revoke; member-join,
-member-replace, member-restart.")]
+member-replace, member-restart; one-client.")]
 pub struct Compare {
     /// A few minutes: fewer rows and short windows; this is the default
     #[arg(long, conflicts_with = "full")]

@@ -255,12 +255,16 @@ impl Cluster {
     /// Waits until a member has applied all that the leader has committed by now.
     pub fn catches_up(&mut self, member: usize) -> Result {
         let (start, leader) = (Instant::now(), self.leader()?);
-        let applied = |n: usize| status(&self.endpoint(n)).map(|status| status.applied);
-        let goal = applied(leader).ok_or_else(|| Error("the leader has gone".to_owned()))?;
-        while applied(member).is_none_or(|applied| applied < goal) {
+        let goal = self.applied(leader).ok_or_else(|| Error("the leader has gone".to_owned()))?;
+        while self.applied(member).is_none_or(|applied| applied < goal) {
             self.check_time(start, "catch up")?;
         }
         Ok(())
+    }
+
+    /// Returns the last entry that a member has applied, if it answers.
+    pub fn applied(&self, member: usize) -> Option<u64> {
+        status(&self.endpoint(member)).map(|status| status.applied)
     }
 
     /// Waits until every member that runs answers a linearizable read.

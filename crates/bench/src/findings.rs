@@ -86,17 +86,8 @@ pub struct Overwrites {
     pub directory: Vec<u64>,
     /// Bytes that a member wrote for each byte of a key or value.
     pub written_each: f64,
-    /// Puts of 256 bytes of one client, who waits for each answer: at the new cluster, and after the overwrites.
-    pub alone: [PutCost; 2],
-    pub latencies: Latencies,
-}
-
-/// The cost of each put of a load.
-#[derive(Clone, Copy, Debug)]
-pub struct PutCost {
-    /// Bytes that a member wrote.
-    pub written_bytes: f64,
-    pub p50_micros: u64,
+    /// The latencies of each round.
+    pub latencies: Vec<Latencies>,
 }
 
 /// Latencies of puts beside a steady load. Each is the 99th percentile, in microseconds.

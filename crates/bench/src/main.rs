@@ -21,6 +21,7 @@ mod machine;
 mod measure;
 mod members;
 mod number_format;
+mod one_client;
 mod overwrites;
 mod prober;
 mod proc;

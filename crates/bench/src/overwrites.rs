@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 
 use crate::cluster::{Cluster, MEMBERS, Testbed};
 use crate::error::{Error, Result};
-use crate::findings::{Findings, Latencies, LoadReport, Overwrites, PutCost};
+use crate::findings::{Findings, Latencies, LoadReport, Overwrites};
 use crate::generator::{self, End};
 use crate::interrupt::{self, failure_as_text};
 use crate::load::{Load, LoadKind};
-use crate::prober::{Probe, Prober, quantile, writes_checkpoint};
+use crate::prober::{Probe, Prober, quantile};
 use crate::report;
-use crate::sample::Sample;
+use crate::sample::{CheckpointThreads, Sample};
 use crate::settings::{OverwriteSettings, Settings};
 use crate::system::System;
 
@@ -25,8 +25,8 @@ const REVISIONS_KEPT: i64 = 1000;
 const COMPACTION_INTERVAL: Duration = Duration::from_secs(1);
 /// Time in which a member must have written its checkpoint.
 const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(120);
-/// Time for which one client writes to the new cluster.
-const NEW_CLUSTER_TIME: Duration = Duration::from_secs(3);
+/// Time between two looks whether a phase is over.
+const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 /// Bytes of a key.
 const KEY_BYTES: u32 = 8;
 
@@ -45,27 +45,23 @@ fn of_system(
     settings: &OverwriteSettings,
     system: System,
 ) -> Result<Overwrites> {
-    let OverwriteSettings { keys, value_bytes, overwrites, window } = *settings;
+    let OverwriteSettings { keys, value_bytes, overwrites, rounds, window } = *settings;
     let mut cluster = testbed.start(system)?;
     let load = Load { keys, value_bytes, ..Load::new(LoadKind::Put, CLIENTS) };
     let limit = Duration::from_secs(30 + keys.max(overwrites) / PER_SECOND_MIN);
     let mut run = Run { testbed, cluster: &mut cluster, directory: Vec::new() };
-    let one_client = Load::new(LoadKind::Put, 1);
-    let at_first = run.at_full_speed(&one_client, End::After(NEW_CLUSTER_TIME))?;
     run.at_full_speed(&load, End::Keys { up_to: keys, limit })?;
     run.directory.clear();
-    let cost = run.at_full_speed(&load, End::Requests { total: overwrites, limit })?;
+    let written = run.at_full_speed(&load, End::Requests { total: overwrites, limit })?;
     let directory = std::mem::take(&mut run.directory);
     run.wait_for_checkpoints()?;
-    // By now the log goes to the files of segments that were released.
-    let later = run.at_full_speed(&one_client, End::After(window))?;
     let load = Load { rate: Some(STEADY_RATE), ..load };
-    let latencies = run.while_a_member_is_away(&load, window)?;
+    let latencies =
+        (0..rounds).map(|_| run.while_a_member_is_away(&load, window)).collect::<Result<_>>()?;
     Ok(Overwrites {
         live_bytes: keys * u64::from(value_bytes + KEY_BYTES),
         directory,
-        written_each: cost.written_bytes / f64::from(value_bytes + KEY_BYTES),
-        alone: [at_first, later],
+        written_each: written / f64::from(value_bytes + KEY_BYTES),
         latencies,
     })
 }
@@ -79,30 +75,30 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
-    /// Runs a load to its end.
-    fn at_full_speed(&mut self, load: &Load, end: End) -> Result<PutCost> {
+    /// Runs a load to its end. Returns the bytes that a member wrote for each put.
+    fn at_full_speed(&mut self, load: &Load, end: End) -> Result<f64> {
         let (pids, device) = (self.cluster.pids(), self.testbed.device.as_deref());
         let endpoints = self.cluster.endpoints()?;
         let before = Sample::take(&pids, &[], device)?;
         let report = std::thread::scope(|scope| {
             let raft_kv = &self.testbed.programs.raft_kv;
             let running = scope.spawn(|| generator::run(load, raft_kv, &endpoints, end));
-            self.compact_until(|| running.is_finished())?;
+            self.compact_until(|_| running.is_finished())?;
             without_errors(running.join())
         })?;
         let usage = Sample::take(&pids, &[], device)?.since(&before);
         let written = usage.device.map_or(0.0, |device| device.bytes_written as f64);
-        let written_bytes = written / MEMBERS as f64 / report.requests as f64;
-        Ok(PutCost { written_bytes, p50_micros: report.latency[0] })
+        Ok(written / MEMBERS as f64 / report.requests as f64)
     }
 
     /// Measures the latency of puts beside a steady load: for one window as it is, for another one without a member,
     /// and until that has caught up.
     fn while_a_member_is_away(&mut self, load: &Load, window: Duration) -> Result<Latencies> {
-        let victim = (self.cluster.leader()? + 1) % MEMBERS;
+        let leader = self.cluster.leader()?;
+        let victim = (leader + 1) % MEMBERS;
         let others = (0..MEMBERS).filter(|n| *n != victim);
         let endpoints: Vec<String> = others.map(|n| self.cluster.endpoint(n)).collect();
-        let prober = Prober::start(endpoints.clone(), self.cluster.folders())?;
+        let prober = Prober::start(endpoints.clone(), self.cluster.pids())?;
         let raft_kv = &self.testbed.programs.raft_kv;
         let end = End::After(4 * window);
         let (left, back, caught_up) = std::thread::scope(|scope| {
@@ -113,9 +109,15 @@ impl Run<'_> {
             self.compact_for(window)?;
             self.cluster.restart(victim)?;
             let back = prober.seconds();
+            // Also with what is written meanwhile: until it has what the leader had at the last look.
+            let mut goal = None;
+            self.compact_until(|cluster| {
+                let goal = std::mem::replace(&mut goal, cluster.applied(leader));
+                goal.is_some() && cluster.applied(victim) >= goal || running.is_finished()
+            })?;
             self.cluster.catches_up(victim)?;
             let caught_up = prober.seconds();
-            self.compact_until(|| running.is_finished())?;
+            self.compact_until(|_| running.is_finished())?;
             without_errors(running.join())?;
             Ok((left, back, caught_up))
         })?;
@@ -132,10 +134,10 @@ impl Run<'_> {
         })
     }
 
-    /// Waits until no member writes a checkpoint: it would count as the next client's.
+    /// Waits until no member writes a checkpoint: those that are left of the full speed have no rests.
     fn wait_for_checkpoints(&self) -> Result {
-        let (start, folders) = (Instant::now(), self.cluster.folders());
-        while folders.iter().any(|folder| writes_checkpoint(folder)) {
+        let (start, mut threads) = (Instant::now(), CheckpointThreads::of(&self.cluster.pids()));
+        while threads.are_busy() {
             if start.elapsed() > CHECKPOINT_TIMEOUT {
                 return Err(Error("a member writes a checkpoint without end".to_owned()));
             }
@@ -146,15 +148,19 @@ impl Run<'_> {
 
     fn compact_for(&mut self, time: Duration) -> Result {
         let start = Instant::now();
-        self.compact_until(|| start.elapsed() >= time)
+        self.compact_until(|_| start.elapsed() >= time)
     }
 
     /// Compacts every second, and looks at the directories.
-    fn compact_until(&mut self, is_over: impl Fn() -> bool) -> Result {
-        while !is_over() {
-            interrupt::sleep(COMPACTION_INTERVAL)?;
-            self.cluster.compact(REVISIONS_KEPT);
-            self.directory.push(self.cluster.directory_bytes());
+    fn compact_until(&mut self, mut is_over: impl FnMut(&Cluster) -> bool) -> Result {
+        let mut compacted = Instant::now();
+        while !is_over(self.cluster) {
+            interrupt::sleep(LOOK_INTERVAL)?;
+            if compacted.elapsed() >= COMPACTION_INTERVAL {
+                compacted = Instant::now();
+                self.cluster.compact(REVISIONS_KEPT);
+                self.directory.push(self.cluster.directory_bytes());
+            }
         }
         Ok(())
     }

@@ -1,7 +1,6 @@
 //! Puts at a steady pace, one by one, whose latencies show what the members do beside their requests.
 
 use std::cell::RefCell;
-use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,10 +12,11 @@ use tokio::task::{JoinSet, LocalSet};
 use tokio::time::MissedTickBehavior;
 
 use crate::error::{Context, Error, Result};
+use crate::sample::CheckpointThreads;
 
 /// Time between the starts of two puts.
 const PUT_INTERVAL: Duration = Duration::from_millis(2);
-/// Puts between two looks at the members' directories.
+/// Puts between two looks at the members' threads.
 const LOOK_EVERY: u64 = 5;
 const KEYS: u64 = 1000;
 const VALUE_BYTES: usize = 256;
@@ -39,14 +39,14 @@ pub struct Prober {
 }
 
 impl Prober {
-    /// Starts to put at these endpoints in turn. `folders` are those of the members' data.
-    pub fn start(endpoints: Vec<String>, folders: Vec<PathBuf>) -> Result<Prober> {
+    /// Starts to put at these endpoints in turn. `pids` are the members whose checkpoints are noted.
+    pub fn start(endpoints: Vec<String>, pids: Vec<u32>) -> Result<Prober> {
         let (start, is_over) = (Instant::now(), Arc::new(AtomicBool::new(false)));
         let ends = Arc::clone(&is_over);
         let thread = std::thread::Builder::new().name("prober".to_owned()).spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             let runtime = runtime.context("no runtime")?;
-            LocalSet::new().block_on(&runtime, put_until(&ends, start, &endpoints, &folders))
+            LocalSet::new().block_on(&runtime, put_until(&ends, start, &endpoints, &pids))
         });
         Ok(Prober { start, is_over, thread: thread.context("no thread")? })
     }
@@ -67,7 +67,7 @@ async fn put_until(
     is_over: &AtomicBool,
     start: Instant,
     endpoints: &[String],
-    folders: &[PathBuf],
+    pids: &[u32],
 ) -> Result<Vec<Probe>> {
     // One endpoint each: a client of all would hide the silence of one behind another.
     let clients = endpoints.iter().map(|endpoint| Client::new([endpoint]));
@@ -75,14 +75,14 @@ async fn put_until(
     let (probes, mut tasks) = (Rc::new(RefCell::new(Vec::new())), JoinSet::new());
     let mut ticks = tokio::time::interval(PUT_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Burst);
-    let mut beside_checkpoint = false;
+    let (mut threads, mut beside_checkpoint) = (CheckpointThreads::of(pids), false);
     for n in 0_u64.. {
         let planned = ticks.tick().await;
         if is_over.load(Ordering::Relaxed) {
             break;
         }
         if n.is_multiple_of(LOOK_EVERY) {
-            beside_checkpoint = folders.iter().any(|folder| writes_checkpoint(folder));
+            beside_checkpoint = threads.are_busy();
         }
         let (client, probes) = (clients[n as usize % clients.len()].clone(), Rc::clone(&probes));
         tasks.spawn_local(async move {
@@ -104,9 +104,4 @@ pub fn quantile<'a>(probes: impl IntoIterator<Item = &'a Probe>, quantile: f64) 
     micros.sort_unstable();
     let at = (micros.len() as f64 * quantile) as usize;
     micros.get(at.min(micros.len().saturating_sub(1))).copied().unwrap_or_default()
-}
-
-/// Returns whether a member of ours is writing a checkpoint. etcd has none that could be seen.
-pub fn writes_checkpoint(folder: &Path) -> bool {
-    ["data.tmp", "checkpoint.tmp"].iter().any(|name| folder.join(name).exists())
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use crate::error::{Context, Error, Result};
 use crate::findings::ResourceUsage;
@@ -151,6 +151,41 @@ fn read(path: &str) -> Result<String> {
 
 fn unexpected_format(path: &str) -> Error {
     Error(format!("{path} has an unexpected format"))
+}
+
+/// The threads that write the checkpoints of our members. etcd has none.
+pub struct CheckpointThreads {
+    folders: Vec<String>,
+    /// The sum of their CPU time, and when it was last seen to grow.
+    nanos: u64,
+    ran: Instant,
+}
+
+impl CheckpointThreads {
+    /// Longer than any rest of such a thread.
+    const IDLE_AFTER: Duration = Duration::from_millis(80);
+
+    pub fn of(pids: &[u32]) -> CheckpointThreads {
+        let tasks = pids.iter().flat_map(|pid| fs::read_dir(format!("/proc/{pid}/task")));
+        let folders = tasks.flatten().flatten().map(|task| task.path().display().to_string());
+        let is_one = |folder: &String| {
+            read(&format!("{folder}/comm")).is_ok_and(|name| name == "checkpoint\n")
+        };
+        CheckpointThreads {
+            folders: folders.filter(is_one).collect(),
+            nanos: 0,
+            ran: Instant::now(),
+        }
+    }
+
+    /// Returns whether any has run a moment ago, for somebody who asks often.
+    pub fn are_busy(&mut self) -> bool {
+        let nanos = self.folders.iter().filter_map(|folder| schedstat(folder)).sum();
+        if nanos != self.nanos {
+            (self.nanos, self.ran) = (nanos, Instant::now());
+        }
+        nanos > 0 && self.ran.elapsed() < Self::IDLE_AFTER
+    }
 }
 
 fn schedstat(folder: &str) -> Option<u64> {

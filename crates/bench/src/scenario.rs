@@ -1,4 +1,4 @@
-//! Measures watches, leases and changes of members: each scenario at fresh members of one system after the other.
+//! Measures watches, leases, changes of members, and one client: each scenario at fresh members of one system after the other.
 
 use crate::cluster::Testbed;
 use crate::error::Result;
@@ -8,9 +8,9 @@ use crate::number_format::{bytes, count};
 use crate::settings::{ScenarioSizes, Settings};
 use crate::site::{Site, block_on};
 use crate::system::{BOTH, System};
-use crate::{leases, members, report, watches};
+use crate::{leases, members, one_client, report, watches};
 
-/// A load of watches or leases, or a change of members, with figures of its own.
+/// A load or a change of members, with figures of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scenario {
     OneKey,
@@ -25,10 +25,11 @@ pub enum Scenario {
     Join,
     Replace,
     RollingRestart,
+    OneClient,
 }
 
 impl Scenario {
-    pub const ALL: [Scenario; 12] = [
+    pub const ALL: [Scenario; 13] = [
         Scenario::OneKey,
         Scenario::OwnKeys,
         Scenario::IdleWatchers,
@@ -41,6 +42,7 @@ impl Scenario {
         Scenario::Join,
         Scenario::Replace,
         Scenario::RollingRestart,
+        Scenario::OneClient,
     ];
 
     pub fn name(self) -> &'static str {
@@ -57,6 +59,7 @@ impl Scenario {
             Scenario::Join => "member-join",
             Scenario::Replace => "member-replace",
             Scenario::RollingRestart => "member-restart",
+            Scenario::OneClient => "one-client",
         }
     }
 
@@ -91,6 +94,9 @@ impl Scenario {
             ),
             Scenario::Replace => "all members are replaced, one by one".to_owned(),
             Scenario::RollingRestart => "all members are restarted, one by one".to_owned(),
+            Scenario::OneClient => {
+                format!("the first {} puts of a cluster, by one client", number(sizes.single_puts))
+            }
         }
     }
 
@@ -108,6 +114,7 @@ impl Scenario {
             Scenario::Join => members::join(site),
             Scenario::Replace => members::replace(site),
             Scenario::RollingRestart => members::restart(site),
+            Scenario::OneClient => block_on(one_client::measure(site)),
         }
     }
 }

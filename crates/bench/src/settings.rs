@@ -68,6 +68,7 @@ pub const QUICK: Settings = Settings {
         keys: 20_000,
         value_bytes: 1 << 10,
         overwrites: 100_000,
+        rounds: 1,
         window: Duration::from_secs(5),
     },
     scenarios: ScenarioSizes {
@@ -81,6 +82,7 @@ pub const QUICK: Settings = Settings {
         leases_ttl: Duration::from_secs(20),
         lease_keys: 100_000,
         join_keys: 1 << 16,
+        single_puts: 10_000,
         window: Duration::from_secs(4),
     },
     retry_time: Duration::ZERO,
@@ -100,12 +102,14 @@ pub const FULL: Settings = Settings {
     overwrites: OverwriteSettings {
         keys: 1 << 18,
         value_bytes: 4 << 10,
-        overwrites: 1 << 18,
+        overwrites: 3 << 18,
+        rounds: 3,
         window: Duration::from_secs(30),
     },
     scenarios: ScenarioSizes {
         idle_watchers: 1_000_000,
         leases: 100_000,
+        single_puts: 200_000,
         leases_ttl: Duration::from_secs(40),
         window: Duration::from_secs(10),
         ..QUICK.scenarios
@@ -127,6 +131,7 @@ pub const SMOKE: Settings = Settings {
         leases_ttl: Duration::from_secs(5),
         lease_keys: 1000,
         join_keys: 100,
+        single_puts: 100,
         window: Duration::from_millis(500),
     },
     ..QUICK
@@ -139,6 +144,8 @@ pub struct OverwriteSettings {
     pub value_bytes: u32,
     /// Puts at full speed, after each key was written once.
     pub overwrites: u64,
+    /// Times that a member is away and catches up.
+    pub rounds: usize,
     /// Time in which latency is measured beside a steady load, and for which a member is away.
     pub window: Duration,
 }
@@ -165,6 +172,8 @@ pub struct ScenarioSizes {
     pub lease_keys: u64,
     /// Keys that a new member gets.
     pub join_keys: u64,
+    /// Puts of one client.
+    pub single_puts: u64,
     /// Time for which a load is measured, and puts before something happens.
     pub window: Duration,
 }

@@ -104,6 +104,7 @@ fn every_scenario_has_figures_of_both_systems() {
         "member-join",
         "member-replace",
         "member-restart",
+        "one-client",
     ];
     let found = compare(&[&["--smoke", "--only"], &names[..], &more].concat());
     let scenarios = found["scenarios"].as_array().unwrap();

@@ -3,8 +3,8 @@
 use serde_json::{Map, Value, json};
 
 use crate::findings::{
-    AtKeys, Commits, FailoverRound, Findings, Measurement, Overwrites, PerSystem, ScenarioResult,
-    Syncs, of,
+    AtKeys, Commits, FailoverRound, Findings, Latencies, Measurement, Overwrites, PerSystem,
+    ScenarioResult, Syncs, of,
 };
 use crate::row::Row;
 use crate::system::System;
@@ -86,13 +86,16 @@ fn systems<T>(found: &PerSystem<T>, show: fn(&T) -> Value) -> Value {
 }
 
 fn overwrites(found: &Overwrites) -> Value {
-    let latencies = &found.latencies;
     json!({
         "live_bytes": found.live_bytes,
         "directory_bytes_by_second": found.directory,
         "bytes_written_per_byte": found.written_each,
-        "bytes_written_per_put_of_one_client": found.alone.map(|cost| cost.written_bytes),
-        "p50_us_of_one_client": found.alone.map(|cost| cost.p50_micros),
+        "rounds": found.latencies.iter().map(latencies).collect::<Vec<_>>(),
+    })
+}
+
+fn latencies(latencies: &Latencies) -> Value {
+    json!({
         "p99_us": latencies.quiet,
         "p99_us_beside_checkpoint": latencies.beside_checkpoint,
         "p99_us_beside_catch_up": latencies.beside_catch_up,

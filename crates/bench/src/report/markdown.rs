@@ -3,8 +3,8 @@
 use super::columns::{BYTES_WRITTEN, CPU, Column, P99, RESOURCES, SPEED, figures};
 use super::plots;
 use crate::findings::{
-    AtKeys, FailoverRound, Findings, Measurement, Overwrites, PerSystem, ScenarioResult, noise, of,
-    quantile_of,
+    AtKeys, FailoverRound, Findings, Latencies, Measurement, Overwrites, PerSystem, ScenarioResult,
+    noise, of, quantile_of,
 };
 use crate::load::LoadKind;
 use crate::number_format::{bytes, count, micros, ratio, round as rounded, short};
@@ -341,6 +341,10 @@ fn restarts(findings: &Findings) -> String {
     )
 }
 
+fn of_rounds(rounds: &[Latencies], show: impl Fn(&Latencies) -> String) -> String {
+    rounds.iter().map(show).collect::<Vec<_>>().join(", ")
+}
+
 fn overwrites(findings: &Findings, folder: &str) -> String {
     if findings.overwrites.is_empty() {
         return String::new();
@@ -351,21 +355,17 @@ fn overwrites(findings: &Findings, folder: &str) -> String {
         match found {
             Err(why) => {
                 cells.push(why.replace('|', "\\|"));
-                cells.resize(11, "–".to_owned());
+                cells.resize(8, "–".to_owned());
             }
-            Ok(Overwrites { live_bytes, directory, written_each, alone, latencies }) => cells
-                .extend([
-                    bytes(*live_bytes as f64),
-                    bytes(directory.iter().max().copied().unwrap_or_default() as f64),
-                    short(*written_each),
-                    bytes(alone[1].written_bytes),
-                    time(alone[1].p50_micros),
-                    bytes(alone[0].written_bytes),
-                    time(latencies.quiet),
-                    time(latencies.beside_checkpoint),
-                    time(latencies.beside_catch_up),
-                    micros(latencies.catch_up_seconds * 1e6),
-                ]),
+            Ok(Overwrites { live_bytes, directory, written_each, latencies }) => cells.extend([
+                bytes(*live_bytes as f64),
+                bytes(directory.iter().max().copied().unwrap_or_default() as f64),
+                short(*written_each),
+                of_rounds(latencies, |round| time(round.quiet)),
+                of_rounds(latencies, |round| time(round.beside_checkpoint)),
+                of_rounds(latencies, |round| time(round.beside_catch_up)),
+                of_rounds(latencies, |round| micros(round.catch_up_seconds * 1e6)),
+            ]),
         }
         cells
     });
@@ -374,9 +374,6 @@ fn overwrites(findings: &Findings, folder: &str) -> String {
         "live data",
         "largest directory",
         "bytes written for each",
-        "one client's put",
-        "its p50",
-        "at a new cluster",
         "p99 of puts",
         "beside a checkpoint",
         "beside a catch-up",
@@ -385,9 +382,9 @@ fn overwrites(findings: &Findings, folder: &str) -> String {
     let text = format!(
         "\n### Overwrites\n\nEvery key is written again, at random, by 256 clients, and all but the last thousand \
          revisions are compacted each second. The directory is the largest of a member; bytes are those that one \
-         member writes for each byte of a key or value, and then for each put of 256 bytes of one client. Then latency \
+         member writes for each byte of a key or value. Then latency \
          is measured beside a steady load of 1,500 puts a second: as it is, while a member writes a checkpoint, and \
-         while one catches up that was away.\n\n{}",
+         while one catches up that was away; one figure for each round.\n\n{}",
         table(&heading, rows)
     );
     text + &charts(findings, folder, &["overwrites.svg"])

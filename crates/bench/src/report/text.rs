@@ -145,29 +145,28 @@ pub fn restarts(system: System, found: &Restarts) {
 
 pub fn overwrites(system: System, found: &Result<Overwrites, String>) {
     let name = system.name();
-    let Overwrites { live_bytes, directory, written_each, alone, latencies } = match found {
+    let Overwrites { live_bytes, directory, written_each, latencies } = match found {
         Ok(found) => found,
         Err(why) => return println!("\n{name}: {why}"),
     };
     let largest = directory.iter().max().copied().unwrap_or_default();
     println!(
-        "\n{name}: {} of live data, overwritten, take at most {} of a member's disk; it writes {} bytes for each, \
-         and {} for a put of 256 bytes if there is one client ({} while the cluster is new)",
+        "\n{name}: {} of live data, overwritten, take at most {} of a member's disk; it writes {} bytes for each",
         bytes(*live_bytes as f64),
         bytes(largest as f64),
         short(*written_each),
-        bytes(alone[1].written_bytes),
-        bytes(alone[0].written_bytes),
     );
     let time = |latency: u64| if latency > 0 { micros(latency as f64) } else { "–".to_owned() };
-    println!(
-        "  p99 of puts beside a steady load: {}; while a member writes a checkpoint {}, while one catches up {} \
+    for latencies in latencies {
+        println!(
+            "  p99 of puts beside a steady load: {}; while a member writes a checkpoint {}, while one catches up {} \
          (in {})",
-        time(latencies.quiet),
-        time(latencies.beside_checkpoint),
-        time(latencies.beside_catch_up),
-        micros(latencies.catch_up_seconds * 1e6),
-    );
+            time(latencies.quiet),
+            time(latencies.beside_checkpoint),
+            time(latencies.beside_catch_up),
+            micros(latencies.catch_up_seconds * 1e6),
+        );
+    }
 }
 
 /// Prints each figure of a scenario: ours, theirs, and their ratio.
