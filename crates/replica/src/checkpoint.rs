@@ -4,10 +4,10 @@
 //! when one is due follows from the log alone (`StateMachine::apply`). It is written in the background from a
 //! state that is frozen in O(1), while writes go on.
 //!
-//! On disk it is a *manifest*, which names *data files*. These hold the full blocks of the store, are about
+//! On disk it is a *manifest*, which names *data files*. These hold the full blocks of the store, are up to
 //! 8 MiB long, and never change. So a checkpoint writes the blocks that are new since the one before, and
 //! which records of the others are still reachable. A data file of which less than half is still needed
-//! is written anew, apart from the new blocks. Which files there are follows from the checkpoint before and
+//! is written anew, apart from other blocks. Which files there are follows from the checkpoint before and
 //! from the state; so members that took the same checkpoints have the same files, by name and content.
 //!
 //! A member whose log lacks what it needs next takes a checkpoint of another one, and only those files that
@@ -21,6 +21,7 @@ mod incoming;
 mod inspect;
 mod manifest;
 mod schedule;
+mod write;
 
 pub use files::{CheckpointFiles, Written};
 pub(crate) use files::{in_file, newest_files};
@@ -34,6 +35,13 @@ use crate::peer_message::{Chunk, ChunkId};
 use crate::state_digests::{Divergence, StateDigest};
 use crate::state_machine::StateMachine;
 use raft::{Index, LogBase, Position};
+use std::io;
+
+/// A function that is called between the small steps of long work. It may wait, or give the work up by an error.
+pub type Pace<'a> = &'a mut dyn FnMut() -> io::Result<()>;
+
+/// A function that hears how many data files of a checkpoint were read, and how many it has.
+pub type Progress<'a> = &'a mut dyn FnMut(usize, usize);
 
 /// The replicated state after one entry, to be written to a checkpoint. It shares its memory with the
 /// member's.
@@ -61,6 +69,8 @@ impl FrozenState {
 pub enum CheckpointWork {
     /// Writes a checkpoint.
     Write(FrozenState),
+    /// Nothing but the news that the next checkpoint waits: the work before this is to be done without rests.
+    Hurry,
     /// Writes one that needs nothing which is damaged on the disk: see the line.
     Repair(FrozenState, String),
     /// Begins to receive the checkpoint of another member after this entry. Its state will share memory with

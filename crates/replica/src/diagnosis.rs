@@ -26,7 +26,7 @@ pub struct Diagnosis {
 /// When the member cannot start, and others cannot help.
 pub fn diagnose<D: Disk>(disk: &D) -> Result<Diagnosis, StorageError> {
     let Outlook { identity, base, last, held, damage, damaged_copies } = examine(disk)?;
-    let found = CheckpointFiles::open(disk.clone(), identity.cluster, 0);
+    let found = CheckpointFiles::open(disk.clone(), identity.cluster, 0, &mut |_, _| {});
     let (files, checkpoint, mut damages) =
         found.map_err(|source| WalError::Io { what: "reading checkpoints".to_owned(), source })?;
     damages.extend(damage);

@@ -63,6 +63,7 @@ mod disk_queue;
 mod entry;
 mod event_loop;
 mod feature_level;
+mod fetch_throttle;
 mod forwards;
 mod frames;
 mod input;
@@ -85,8 +86,8 @@ mod storage;
 mod write_batching;
 
 pub use checkpoint::{
-    CheckpointEvent, CheckpointFiles, CheckpointWork, FrozenState, RestoredState, Written,
-    inspect_checkpoints,
+    CheckpointEvent, CheckpointFiles, CheckpointWork, FrozenState, Pace, Progress, RestoredState,
+    Written, inspect_checkpoints,
 };
 pub use command::{
     Malformed, compact, decode, delete_range, lease_grant, lease_revoke, put, range, txn,

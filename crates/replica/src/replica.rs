@@ -8,6 +8,7 @@ use crate::committed::Committed;
 use crate::config::{Config, Limits, RoundBudget};
 use crate::entry::{Proposal, RequestKind, is_of_level};
 use crate::feature_level::{FeatureLevel, SupportedLevels};
+use crate::fetch_throttle::FetchThrottle;
 use crate::forwards::{Forwards, forward, refuse};
 use crate::input::{Input, RequestId};
 use crate::invariants::{Facts, Invariants};
@@ -21,7 +22,7 @@ use crate::reads::Reads;
 use crate::state_machine::{Effect, StateMachine};
 use crate::storage::Restored;
 use bytes::Bytes;
-use raft::{Entry, FetchFor, Membership, Node, NodeId, Ready, RequestError, Status, Term};
+use raft::{Entry, Membership, Node, NodeId, Ready, RequestError, Status, Term};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use store::Revision;
@@ -39,6 +40,7 @@ pub struct Replica {
     limits: Limits,
     now: u64,
     committed: Committed,
+    fetches: FetchThrottle,
     proposals: Proposals,
     forwards: Forwards,
     reads: Reads,
@@ -87,6 +89,7 @@ impl Replica {
             limits,
             now: 0,
             committed: Committed::default(),
+            fetches: FetchThrottle::default(),
             proposals: Proposals::new(id, config.boot_id),
             forwards: Forwards::default(),
             cancelled: BTreeSet::new(),
@@ -230,12 +233,11 @@ impl Replica {
                 self.leases.renewals.push(request, lease, query, self.deadline());
             }
             Input::Persisted(ticket) => self.node.persisted(ticket),
-            Input::Fetched(fetch, entries)
-                if entries.is_empty() && fetch.purpose != FetchFor::Apply =>
-            {
-                self.checkpoints.fetched_nothing.push(fetch);
+            Input::Fetched(fetch, entries) => {
+                if let Some(entries) = self.fetches.admit(fetch, entries) {
+                    self.node.fetched(fetch, entries);
+                }
             }
-            Input::Fetched(fetch, entries) => self.node.fetched(fetch, entries),
             Input::Checkpoints(event) => self.on_checkpoints(event, outbox),
             Input::Damaged(what) => self.on_damage(what),
             Input::ChunkRead(peer, chunk) => {
@@ -273,6 +275,9 @@ impl Replica {
         self.follow_members();
         self.answer_member_requests(outbox);
         self.tick_leases(outbox);
+        for (fetch, entries) in self.fetches.tick() {
+            self.node.fetched(fetch, entries);
+        }
         self.tick_checkpoints(outbox);
     }
 
@@ -507,6 +512,7 @@ impl Replica {
         {
             room.entries -= 1;
             room.bytes = room.bytes.saturating_sub(entry.bytes());
+            self.fetches.note_applied(entry.bytes());
             let before = self.state.total_cost();
             self.apply(entry, outbox);
             room.keys = room.keys.saturating_sub(self.state.total_cost() - before);

@@ -33,11 +33,13 @@ impl<D: Disk> Scrubber<D> {
         self.files = newest_files(&self.disk)?;
         let names = self.disk.names()?;
         let is_read = |name: &&String| name.ends_with(".wal") || self.files.contains(name);
-        let len = |name| {
+        let len = |name: &str| {
             let file = self.disk.open(name);
             file.and_then(|file| {
                 // The disk is to be read, not the system's memory.
-                file.forget_cached();
+                if name.ends_with(".wal") {
+                    file.forget_cached();
+                }
                 file.len()
             })
             .unwrap_or(0)
@@ -57,8 +59,11 @@ impl<D: Disk> Scrubber<D> {
             }
         }
         let Some(name) = self.files.pop() else { return Ok(None) };
-        let read =
-            self.disk.open(&name).and_then(|file| read_checked_file(&file, &mut self.buffer));
+        let read = self.disk.open(&name).and_then(|file| {
+            // Not before: a peer may want it meanwhile, and to forget gigabytes at once takes long.
+            file.forget_cached();
+            read_checked_file(&file, &mut self.buffer)
+        });
         match read {
             Ok(content) => Ok(Some(content.len)),
             // A later checkpoint may do without it.

@@ -9,7 +9,7 @@ use raft::{Index, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Digests that are kept of each member: a slow one may write a checkpoint long after the others.
-const KEPT: usize = 4;
+const KEPT: usize = 8;
 
 /// The digest of a member's state after one entry.
 #[derive(Clone, Debug, PartialEq, Eq)]

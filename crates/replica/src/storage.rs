@@ -1,6 +1,6 @@
 //! The glue between consensus and disk: what a [`raft::Persist`] becomes in the log.
 
-use crate::checkpoint::{CheckpointFiles, RestoredState};
+use crate::checkpoint::{CheckpointFiles, Progress, RestoredState};
 use crate::disk_queue::Release;
 use crate::state_machine::StateMachine;
 use raft::{
@@ -133,7 +133,22 @@ impl<D: Disk> Storage<D> {
         options: Options,
         draw: u64,
     ) -> Result<Started<D>, StorageError> {
-        let (checkpoints, restored, mut warnings) = open_checkpoints(&disk, identity, &options)?;
+        Storage::start_with_progress(disk, identity, options, draw, &mut |_, _| {})
+    }
+
+    /// Does the same, and tells how much of the checkpoint is read.
+    ///
+    /// # Errors
+    /// Those of [`Storage::start`].
+    pub fn start_with_progress(
+        disk: D,
+        identity: Identity,
+        options: Options,
+        draw: u64,
+        progress: Progress<'_>,
+    ) -> Result<Started<D>, StorageError> {
+        let (checkpoints, restored, mut warnings) =
+            open_checkpoints(&disk, identity, &options, progress)?;
         if checkpoints.is_outvoted {
             return Err(StorageError::Outvoted);
         }
@@ -168,7 +183,8 @@ impl<D: Disk> Storage<D> {
         options: Options,
         draw: u64,
     ) -> Result<Started<D>, StorageError> {
-        let (checkpoints, restored, mut warnings) = open_checkpoints(&disk, identity, &options)?;
+        let (checkpoints, restored, mut warnings) =
+            open_checkpoints(&disk, identity, &options, &mut |_, _| {})?;
         let (base, state) = match restored {
             Some(RestoredState { base, state, .. }) => (base, Some(state)),
             None => Default::default(),
@@ -411,9 +427,10 @@ fn open_checkpoints<D: Disk>(
     disk: &D,
     identity: Identity,
     options: &Options,
+    progress: Progress<'_>,
 ) -> Result<OpenedCheckpoints<D>, WalError> {
     let file_bytes = options.segment_bytes / DATA_FILES_PER_SEGMENT;
-    CheckpointFiles::open(disk.clone(), identity.cluster, file_bytes)
+    CheckpointFiles::open(disk.clone(), identity.cluster, file_bytes, progress)
         .map_err(|source| WalError::Io { what: "reading checkpoints".to_owned(), source })
 }
 

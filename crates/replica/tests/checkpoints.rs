@@ -17,27 +17,25 @@ fn put_many(cluster: &mut Cluster, leader: NodeId) {
     }
 }
 
-/// Each state that waits keeps memory from being freed.
+/// Each state that waits keeps memory from being freed, and each that is skipped makes files differ from other members'.
 #[test]
-fn one_checkpoint_is_written_at_a_time() {
+fn a_few_checkpoints_wait_while_one_is_written() {
     let (mut cluster, leader) = Cluster::led(1, 3);
     cluster.hung = Some(Vec::new());
     put_many(&mut cluster, leader);
-    let hung = cluster.hung.replace(Vec::new()).unwrap();
-    let [CheckpointWork::Write(first)] = &hung[..] else { panic!("{} wait", hung.len()) };
-    let first = first.at();
-    put_many(&mut cluster, leader);
-    assert!(cluster.hung.take().unwrap().is_empty());
-    // The newest comes next.
-    let applied = cluster.status(leader).applied;
-    let life = cluster.slots.get_mut(&leader).unwrap().life.as_mut().unwrap();
-    let work = hung.into_iter().next().unwrap();
-    let event = life.checkpoints.carry_out(work, &mut |_| Ok(())).unwrap().unwrap();
-    cluster.hung = Some(Vec::new());
-    cluster.round(leader, vec![Input::Checkpoints(event)]);
-    let next = cluster.hung.take().unwrap();
-    let [CheckpointWork::Write(next)] = &next[..] else { panic!("{} wait", next.len()) };
-    assert!(next.at().index.0 > applied.0 - 50 && next.at() > first);
+    let (mut written, mut hurried) = (Vec::new(), Vec::new());
+    while let mut hung = cluster.hung.replace(Vec::new()).unwrap()
+        && let Some(CheckpointWork::Write(state)) = hung.first()
+    {
+        written.push(state.at().index.0);
+        hurried.push(matches!(hung[1..], [CheckpointWork::Hurry]));
+        let life = cluster.slots.get_mut(&leader).unwrap().life.as_mut().unwrap();
+        let event = life.checkpoints.carry_out(hung.remove(0), &mut || Ok(())).unwrap().unwrap();
+        cluster.round(leader, vec![Input::Checkpoints(event)]);
+    }
+    assert_eq!(hurried, [true, true, true, true, false], "while another one waits");
+    let applied = cluster.status(leader).applied.0;
+    assert!(written[3] < 60 && written[4] > applied - 15, "the first, and the newest: {written:?}");
 }
 
 /// The leader keeps the entries that a peer will need, though another member sends it the checkpoint.

@@ -44,13 +44,16 @@ pub const ADMITTED_BYTES_MAX: usize = 64 << 20;
 /// Bytes of entries after which a checkpoint is due. All members must have the same, or they take theirs at
 /// different entries. A member that starts applies no more than twice as many again: half a second's work.
 pub const CHECKPOINT_BYTES: usize = 64 << 20;
-/// Bytes of checkpoints that are written in a second, so that the log's writes on the same disk do not wait.
-pub const CHECKPOINT_BYTES_PER_SECOND: usize = 64 << 20;
-/// Bytes of another member's checkpoint that are received in a second. A member that is behind is of no use, so it
-/// may take more than for its own ones; whoever sends serves clients meanwhile.
+/// Work at a checkpoint between two rests: a request that needs the same processor or disk waits for no more.
+pub const CHECKPOINT_SLICE: Duration = Duration::from_micros(250);
+/// A rest takes this many times as long as the work before it, however fast the disk is.
+pub const CHECKPOINT_REST: u32 = 3;
+/// The longest rest: a step that took very long was rather waiting than working.
+pub const CHECKPOINT_REST_MAX: Duration = Duration::from_millis(50);
+/// Bytes of another member's checkpoint that are received in a second. Whoever sends serves clients meanwhile.
 pub const RECEIVED_BYTES_PER_SECOND: usize = 256 << 20;
-/// Bytes of a checkpoint between two looks at the clock.
-pub const CHECKPOINT_BURST_BYTES: usize = 256 << 10;
+/// Time between two lines that say how far a start has read its checkpoint.
+pub const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Time in which everything on the disk is read once, unless `--corrupt-check-time` says otherwise.
 pub const SCRUB_INTERVAL: Duration = Duration::from_secs(24 * 3600);

@@ -41,6 +41,9 @@ pub struct CheckpointBlock<'a> {
     block: &'a Block,
     /// The records that are needed.
     records: u64,
+    /// Copies of the block's own: a look into each block of a large store costs a miss of the processor's cache.
+    reachable: u64,
+    digest: u64,
 }
 
 /// All of a checkpoint that is not in full blocks.
@@ -105,6 +108,11 @@ impl Frozen {
         Frozen(store)
     }
 
+    /// Does a part of the work of [`Frozen::checkpoint`], as [`Store::sweep`] does. Returns whether more is left.
+    pub fn sweep(&mut self, bytes_max: usize) -> bool {
+        self.0.sweep(bytes_max)
+    }
+
     /// Removes what was compacted, as far as the store had not done so. This may take as long as the store
     /// itself takes for it.
     pub fn checkpoint(mut self) -> Checkpoint {
@@ -121,8 +129,9 @@ impl Checkpoint {
         let blocks = std::iter::from_fn(move || {
             let (number, block) = history.next_block(next)?;
             next = number + 1;
-            let records = block.reachable() | history.first().changes_in(number);
-            Some(CheckpointBlock { number, block, records })
+            let (reachable, digest) = (block.reachable(), block.digest());
+            let records = reachable | history.first().changes_in(number);
+            Some(CheckpointBlock { number, block, records, reachable, digest })
         });
         blocks.filter(|block| block.block.held(block.records).next().is_some())
     }
@@ -148,14 +157,19 @@ impl Checkpoint {
     /// Returns a hash of everything that was ever applied and of what is left of it. It costs a few steps
     /// for each block, not for each record.
     pub fn digest(&self) -> u64 {
+        self.digest_of(self.blocks())
+    }
+
+    /// Returns the same, for somebody who has all [`Checkpoint::blocks`] already.
+    pub fn digest_of<'a>(&self, blocks: impl Iterator<Item = CheckpointBlock<'a>>) -> u64 {
         let View { history, leases, revision, compacted, .. } = &self.0;
         let (next_block, tail) = history.tail();
         let mut hasher = Hasher::new(next_block);
         hasher.word(*revision as u64).word(*compacted as u64);
         hasher.word(history.deletions()).word(history.first().0);
         hasher.word(tail.digest()).word(tail.reachable());
-        for CheckpointBlock { number, block, records } in self.blocks() {
-            hasher.word(number).word(block.digest()).word(records).word(block.reachable());
+        for CheckpointBlock { number, records, reachable, digest, .. } in blocks {
+            hasher.word(number).word(digest).word(records).word(reachable);
         }
         for lease in leases.iter() {
             hasher.word(lease.id.0 as u64).word(lease.ttl as u64);
@@ -172,7 +186,7 @@ impl CheckpointBlock<'_> {
 
     /// Returns the records that reads can come to: bit i stands for record i.
     pub fn reachable(&self) -> u64 {
-        self.block.reachable()
+        self.reachable
     }
 
     /// Returns whether the block's records are those that it was made with, as far as all are held. If not, memory has

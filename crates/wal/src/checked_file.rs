@@ -135,40 +135,77 @@ impl<F: DiskFile> CheckedWriter<F> {
 /// # Errors
 /// The disk's, and [`io::ErrorKind::InvalidData`] with the offset of what is damaged.
 pub fn read_checked_file(file: &impl DiskFile, buffer: &mut Vec<u8>) -> io::Result<ContentId> {
-    let len = usize::try_from(file.len()?).map_err(|_| damaged(0, "the file is too long"))?;
-    if len < BLOCK || !len.is_multiple_of(BLOCK) {
-        return Err(damaged(len, "the file was cut short"));
-    }
-    buffer.resize(len, 0);
+    let table = Table::read(file)?;
+    buffer.resize(table.id.len as usize, 0);
     file.read_at(buffer, 0)?;
-    let trailer = len - TRAILER;
-    let [magic, version, content, digest] = [0, 8, 16, 24].map(|at| word64(buffer, trailer + at));
-    let chunks = content.div_ceil(CHUNK as u64);
-    let table_len = (4 * chunks + TRAILER as u64).next_multiple_of(BLOCK as u64);
-    let table = content.next_multiple_of(BLOCK as u64);
-    let fits = content <= len as u64 && table + table_len == len as u64;
-    let table = table as usize;
-    if magic != MAGIC || !fits || crc32c::crc32c(&buffer[table..len - 4]) != word32(buffer, len - 4)
-    {
-        return Err(damaged(trailer, "the table of checksums is damaged"));
-    }
-    // The trailer and the table's checksum stand where they stand in every version.
-    if version != VERSION {
-        let why = format!("a newer release wrote the file, in format version {version}");
-        return Err(io::Error::new(io::ErrorKind::Unsupported, why));
-    }
     let mut hasher = Hasher::new(MAGIC);
-    for (nth, chunk) in buffer[..content as usize].chunks(CHUNK).enumerate() {
-        if crc32c::crc32c(chunk) != word32(buffer, table + 4 * nth) {
-            return Err(damaged(nth * CHUNK, "the content is damaged"));
-        }
+    for (nth, chunk) in buffer.chunks(CHUNK).enumerate() {
+        table.check(nth, chunk)?;
         hasher.bytes(chunk);
     }
-    if hasher.finish() != digest {
+    if hasher.finish() != table.id.digest {
         return Err(damaged(0, "the content is not what was written"));
     }
-    buffer.truncate(content as usize);
-    Ok(ContentId { digest, len: content })
+    Ok(table.id)
+}
+
+/// Reads up to `len_max` bytes of a checked file as they are on the disk, its table included, and checks them. Both numbers
+/// are multiples of 64 KiB.
+///
+/// # Errors
+/// Those of [`read_checked_file`], and [`io::ErrorKind::InvalidInput`] if no such part begins at `offset`.
+pub fn read_checked_part(file: &impl DiskFile, offset: u64, len_max: usize) -> io::Result<Vec<u8>> {
+    assert!(len_max.is_multiple_of(CHUNK), "parts end where checksums do");
+    let table = Table::read(file)?;
+    let rest = file.len()?.checked_sub(offset).filter(|_| offset.is_multiple_of(CHUNK as u64));
+    let mut part = vec![0; rest.ok_or(io::ErrorKind::InvalidInput)?.min(len_max as u64) as usize];
+    file.read_at(&mut part, offset)?;
+    let content = part.len().min(table.id.len.saturating_sub(offset) as usize);
+    for (nth, chunk) in (offset as usize / CHUNK..).zip(part[..content].chunks(CHUNK)) {
+        table.check(nth, chunk)?;
+    }
+    Ok(part)
+}
+
+/// The end of a checked file, which is intact.
+struct Table {
+    id: ContentId,
+    checksums: Vec<u8>,
+}
+
+impl Table {
+    fn read(file: &impl DiskFile) -> io::Result<Table> {
+        let len = usize::try_from(file.len()?).map_err(|_| damaged(0, "the file is too long"))?;
+        if len < BLOCK || !len.is_multiple_of(BLOCK) {
+            return Err(damaged(len, "the file was cut short"));
+        }
+        let table_len =
+            |content: usize| (4 * content.div_ceil(CHUNK) + TRAILER).next_multiple_of(BLOCK);
+        let mut end = vec![0; table_len(len)];
+        let trailer = end.len() - TRAILER;
+        file.read_at(&mut end, (len - table_len(len)) as u64)?;
+        let [magic, version, content, digest] = [0, 8, 16, 24].map(|at| word64(&end, trailer + at));
+        let content = content.min(len as u64) as usize;
+        let fits = content.next_multiple_of(BLOCK) + table_len(content) == len;
+        let checksums = end.split_off(table_len(len) - table_len(content));
+        let last = checksums.len() - 4;
+        if magic != MAGIC || !fits || crc32c::crc32c(&checksums[..last]) != word32(&checksums, last)
+        {
+            return Err(damaged(len - TRAILER, "the table of checksums is damaged"));
+        }
+        // The trailer and the table's checksum stand where they stand in every version.
+        if version != VERSION {
+            let why = format!("a newer release wrote the file, in format version {version}");
+            return Err(io::Error::new(io::ErrorKind::Unsupported, why));
+        }
+        Ok(Table { id: ContentId { digest, len: content as u64 }, checksums })
+    }
+
+    /// Checks the `nth` chunk of the content.
+    fn check(&self, nth: usize, chunk: &[u8]) -> io::Result<()> {
+        let is_intact = crc32c::crc32c(chunk) == word32(&self.checksums, 4 * nth);
+        if is_intact { Ok(()) } else { Err(damaged(nth * CHUNK, "the content is damaged")) }
+    }
 }
 
 fn damaged(offset: usize, what: &str) -> io::Error {
@@ -179,7 +216,7 @@ fn damaged(offset: usize, what: &str) -> io::Error {
 mod tests {
     use super::*;
     use crate::sector::SECTOR;
-    use crate::{Disk, MemoryDisk};
+    use crate::{Disk, MemoryDisk, is_damage};
 
     fn write(disk: &MemoryDisk, name: &str, content: &[u8]) -> ContentId {
         let mut writer = CheckedWriter::new(disk.create(name).unwrap());
@@ -214,6 +251,11 @@ mod tests {
         let mut whole = vec![0; len];
         file.read_at(&mut whole, 0).unwrap();
         let read = || read_checked_file(&disk.open("file").unwrap(), &mut Vec::new());
+        let part = |offset: usize| read_checked_part(&file, offset as u64, CHUNK);
+        assert!([part(0).unwrap(), part(CHUNK).unwrap()].concat() == whole);
+        for offset in [BLOCK, 2 * CHUNK] {
+            assert!(!is_damage(&part(offset).unwrap_err()), "a peer may ask for anything");
+        }
         let content = (3 * CHUNK / 2).next_multiple_of(BLOCK);
         for at in (0..content).step_by(997).chain(content..len) {
             // Between content and table are zeros that nobody reads.
@@ -226,6 +268,7 @@ mod tests {
             file.write_at(&damaged, sector as u64).unwrap();
             let error = read().expect_err("a bit is flipped");
             assert_eq!(error.kind(), io::ErrorKind::InvalidData, "{at}");
+            assert!(part(at / CHUNK * CHUNK).is_err_and(|error| is_damage(&error)), "{at}");
             file.write_at(&whole[sector..sector + SECTOR], sector as u64).unwrap();
         }
         assert!(read().is_ok());

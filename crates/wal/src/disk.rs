@@ -39,6 +39,12 @@ pub trait Disk: Clone + Send + Sync + 'static {
     /// Removes a name; files that are open stay readable.
     fn remove(&self, name: &str) -> io::Result<()>;
 
+    /// Removes the name of a long file that nobody reads any more. Its room may become free little by little, so that
+    /// other writes do not wait.
+    fn remove_gradually(&self, name: &str) -> io::Result<()> {
+        self.remove(name)
+    }
+
     /// Makes all creations, renames and removals up to now durable.
     fn sync_directory(&self) -> io::Result<()>;
 

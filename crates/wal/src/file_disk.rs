@@ -8,9 +8,10 @@
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io;
 use std::io::{IoSlice, Read};
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
+use std::time::Instant;
 
 use rustix::fs::{Advice, FallocateFlags, OFlags, fadvise, fallocate};
 use rustix::io::{Errno, ReadWriteFlags, pwritev2};
@@ -24,6 +25,10 @@ const LOCK_NAME: &str = "LOCK";
 
 /// Flag that opens a file so that writes go past the page cache.
 const DIRECT: i32 = OFlags::DIRECT.bits() as i32;
+
+/// Bytes of a removed file that are freed at once. A file system that discards them keeps the disk busy for about a
+/// millisecond for each MiB.
+const FREED_AT_ONCE: u64 = 2 << 20;
 
 /// A data directory of the operating system.
 #[derive(Clone, Debug)]
@@ -39,6 +44,8 @@ struct Directory {
     read_only: bool,
     /// Whether writes may go past the page cache here, and be durable in one call.
     is_direct: bool,
+    /// Held by the thread that frees a removed file: one at a time does.
+    freeing: Mutex<()>,
 }
 
 impl FileDisk {
@@ -70,7 +77,8 @@ impl FileDisk {
             return Err(io::Error::from(io::ErrorKind::NotADirectory));
         }
         let is_direct = !read_only && takes_direct_writes(&path);
-        Ok(FileDisk { directory: Arc::new(Directory { path, handle, read_only, is_direct }) })
+        let directory = Directory { path, handle, read_only, is_direct, freeing: Mutex::new(()) };
+        Ok(FileDisk { directory: Arc::new(directory) })
     }
 
     /// Returns a file that is there now, with a second way to write to it.
@@ -165,6 +173,19 @@ impl Disk for FileDisk {
         std::fs::remove_file(self.file_path(name))
     }
 
+    fn remove_gradually(&self, name: &str) -> io::Result<()> {
+        let file = OpenOptions::new().write(true).open(self.file_path(name));
+        self.remove(name)?;
+        // Whatever fails, the system frees the rest when the file is closed.
+        let Ok(file) = file else { return Ok(()) };
+        let directory = Arc::clone(&self.directory);
+        let _ = std::thread::Builder::new().name("free".to_owned()).spawn(move || {
+            let _turn = directory.freeing.lock();
+            let _ = free(&file);
+        });
+        Ok(())
+    }
+
     fn sync_directory(&self) -> io::Result<()> {
         self.directory.handle.sync_all()
     }
@@ -174,6 +195,18 @@ impl Disk for FileDisk {
         File::open("/dev/urandom")?.read_exact(&mut bytes)?;
         Ok(u64::from_le_bytes(bytes))
     }
+}
+
+/// Frees the room of a file that has no name any more, with rests. One that a backup has linked stays as it is.
+fn free(file: &File) -> io::Result<()> {
+    let found = file.metadata()?;
+    let steps = if found.nlink() == 0 { found.len().div_ceil(FREED_AT_ONCE) } else { 0 };
+    for left in (0..steps).rev() {
+        let began = Instant::now();
+        file.set_len(left * FREED_AT_ONCE)?;
+        std::thread::sleep(3 * began.elapsed());
+    }
+    Ok(())
 }
 
 /// An open file of a [`FileDisk`].
@@ -296,6 +329,17 @@ mod tests {
         write_and_read(&disk.open("file").unwrap());
         let names = disk.names().unwrap();
         assert_eq!(names, ["file"], "the trial of direct writes leaves nothing behind");
+    }
+
+    #[test]
+    fn only_a_file_without_a_name_is_freed() {
+        let (file, name) = tempfile::NamedTempFile::new().unwrap().into_parts();
+        file.set_len(3 * FREED_AT_ONCE).unwrap();
+        free(&file).unwrap();
+        assert_eq!(file.metadata().unwrap().len(), 3 * FREED_AT_ONCE);
+        name.close().unwrap();
+        free(&file).unwrap();
+        assert_eq!(file.metadata().unwrap().len(), 0);
     }
 
     #[test]

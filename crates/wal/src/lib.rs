@@ -61,7 +61,7 @@ use std::fmt;
 
 use bytes::Bytes;
 
-pub use crate::checked_file::{CheckedWriter, ContentId, read_checked_file};
+pub use crate::checked_file::{CheckedWriter, ContentId, read_checked_file, read_checked_part};
 pub use crate::disk::{Disk, DiskFile};
 pub use crate::entry_index::Reader;
 pub use crate::error::{WalError, is_damage};

@@ -17,6 +17,9 @@ use crate::segment;
 /// again, while an append waits.
 const REST_BYTES_MAX: u64 = 512 << 10;
 
+/// Files that are kept beyond those that were needed last time: releases do not come where segments end, so the number varies.
+const EXTRA: usize = 3;
+
 /// A released segment whose file is kept.
 pub(crate) struct Spare<F> {
     pub(crate) number: u64,
@@ -26,7 +29,7 @@ pub(crate) struct Spare<F> {
     pub(crate) file: Arc<F>,
 }
 
-/// The files that are kept: at most as many as segments were begun between two releases. That many will be needed
+/// The files that are kept: about as many as segments were begun between two releases. That many will be needed
 /// until the next one, and the log had as much on the disk before it gave them up.
 pub(crate) struct SpareSegments<F> {
     files: Vec<Spare<F>>,
@@ -58,7 +61,7 @@ impl<F: DiskFile> SpareSegments<F> {
         let is_kept = spare.number >= self.kept_from
             && spare.len == len
             && spare.len - spare.end <= REST_BYTES_MAX
-            && self.files.len() < self.begun;
+            && self.files.len() < self.begun + EXTRA;
         if is_kept {
             self.files.push(spare);
         }

@@ -376,8 +376,10 @@ impl<D: Disk> Wal<D> {
         while let Some(segment) = self.segments.pop_front_if(|segment| segment.number < keep) {
             let Segment { number, len, end, .. } = segment;
             let (file, _) = files.remove(&number).expect("a segment in use is open");
+            let is_read = Arc::strong_count(&file) > 1;
             if !self.spares.keep(Spare { number, len, end, file }, needed_len) {
-                self.disk.remove(&segment::name(number))?;
+                let remove = if is_read { D::remove } else { D::remove_gradually };
+                remove(&self.disk, &segment::name(number))?;
             }
         }
         self.spares.note_released();

@@ -2,21 +2,21 @@
 
 use crate::checkpoint::RestoredState;
 use crate::checkpoint::incoming::{ARRIVING, Incoming};
-use crate::checkpoint::{CheckpointEvent, CheckpointWork, FrozenState, manifest};
-use crate::state_digests::{Divergence, StateDigest, Verdict};
+use crate::checkpoint::{CheckpointEvent, CheckpointWork, Pace, Progress, manifest};
+use crate::state_digests::{Divergence, Verdict};
 use crate::state_machine::StateMachine;
 use bytes::Bytes;
 use prost::Message as _;
-use proto::checkpoint::{DataFile, Manifest};
+use proto::checkpoint::Manifest;
 use raft::Position;
 use std::collections::BTreeSet;
 use std::io;
-use store::{CheckpointBlock, Restore, View};
+use store::{Restore, View};
 use wal::{CheckedWriter, ContentId, Disk, DiskFile, is_damage, read_checked_file};
 
 const DATA_SUFFIX: &str = ".data";
 /// Names of files that are being written.
-const UNFINISHED: [&str; 3] = ["checkpoint.tmp", "data.tmp", ARRIVING];
+pub(super) const UNFINISHED: [&str; 3] = ["checkpoint.tmp", "data.tmp", ARRIVING];
 /// Name of an empty file that is there from when a majority contradicts the member's state until its log has begun anew.
 const OUTVOTED: &str = "OUTVOTED";
 /// Number of checkpoints that are kept.
@@ -28,7 +28,7 @@ pub struct CheckpointFiles<D: Disk> {
     /// The id of the cluster: another one's checkpoints are of no use.
     pub(super) cluster: u64,
     /// Length from which on a data file takes no further block, in bytes: the same at all members.
-    file_bytes: u64,
+    pub(super) file_bytes: u64,
     /// The checkpoints that are kept, oldest first.
     pub(super) kept: Vec<Manifest>,
     /// The checkpoint of another member that is on its way here.
@@ -63,6 +63,7 @@ impl<D: Disk> CheckpointFiles<D> {
         disk: D,
         cluster: u64,
         file_bytes: u64,
+        progress: Progress<'_>,
     ) -> io::Result<(CheckpointFiles<D>, Option<RestoredState>, Vec<String>)> {
         let mut names = disk.names()?;
         let is_outvoted = names.iter().any(|name| name == OUTVOTED);
@@ -85,7 +86,7 @@ impl<D: Disk> CheckpointFiles<D> {
         for name in names.iter().rev() {
             let read = files.read_manifest(name, &mut buffer).and_then(|manifest| {
                 if restored.is_none() {
-                    restored = Some(files.restore(&manifest, None, &mut buffer)?);
+                    restored = Some(files.restore(&manifest, None, &mut buffer, progress)?);
                 }
                 Ok(manifest)
             });
@@ -115,15 +116,14 @@ impl<D: Disk> CheckpointFiles<D> {
         Ok(())
     }
 
-    /// Carries out what the member asks for. `pace` hears of the bytes of a checkpoint that are written, and
-    /// may wait, or give it up by an error.
+    /// Carries out what the member asks for.
     ///
     /// # Errors
     /// The disk's, or that of `pace`. Then the checkpoints are as they were, and a later one may succeed.
     pub fn carry_out(
         &mut self,
         work: CheckpointWork,
-        pace: &mut dyn FnMut(usize) -> io::Result<()>,
+        pace: Pace<'_>,
     ) -> io::Result<Option<CheckpointEvent>> {
         let event = match work {
             // The files of a later one lack what has gone since.
@@ -137,90 +137,22 @@ impl<D: Disk> CheckpointFiles<D> {
             CheckpointWork::Receive(checkpoint, own) => Ok(self.receive(checkpoint, own)),
             CheckpointWork::Judge(divergence) => self.judge(divergence),
             CheckpointWork::Take(chunk) => {
-                let taken = self.take_chunk(&chunk);
+                let taken = self.take_chunk(&chunk, pace);
                 if taken.is_err() {
                     self.incoming = None;
                     // Room for the log, as after a failed write.
-                    let _ = self.remove_unneeded();
+                    let _ = self.remove_unneeded(pace);
                 }
                 taken
             }
-            CheckpointWork::Discard(_) => return Ok(None),
+            CheckpointWork::Hurry | CheckpointWork::Discard(_) => return Ok(None),
         };
         event.map(Some)
     }
 
-    /// Writes a checkpoint, durably, and removes what is needed no more.
-    fn write(
-        &mut self,
-        state: FrozenState,
-        repairs: bool,
-        pace: &mut dyn FnMut(usize) -> io::Result<()>,
-    ) -> io::Result<CheckpointEvent> {
-        let written = self.try_write(state, repairs, pace);
-        if written.is_err() {
-            // Room for the log. Whether this succeeds does not matter: the next checkpoint does the same.
-            let _ = self.remove_unneeded();
-        }
-        written
-    }
-
-    fn try_write(
-        &mut self,
-        state: FrozenState,
-        repairs: bool,
-        pace: &mut dyn FnMut(usize) -> io::Result<()>,
-    ) -> io::Result<CheckpointEvent> {
-        let FrozenState { base, is_beyond_log, level, members, store, schedule } = state;
-        let (at, store) = (base.position, store.checkpoint());
-        let blocks: Vec<CheckpointBlock<'_>> = store.blocks().collect();
-        let mut is_kept = vec![false; blocks.len()];
-        let mut files = self.files_to_keep(&blocks, repairs, &mut is_kept);
-        let kept = files.len();
-        let new = || blocks.iter().zip(&is_kept).filter(|(_, is_kept)| !**is_kept);
-        if !new().all(|(block, _)| block.is_intact()) {
-            let (verdict, checkpoint) = (Verdict::MemoryChanged, at.index);
-            return self.judge(Divergence { checkpoint, verdict, files: Vec::new(), keys: None });
-        }
-        // Which files are sparse differs at a member that has skipped a checkpoint. Their blocks must not shift the
-        // borders of the new files, or these would differ for ever.
-        let last_store = self.kept.last().and_then(|kept| kept.store.as_ref());
-        let first_new = last_store.map_or(0, |store| store.next_block);
-        for numbers in [0..first_new, first_new..u64::MAX] {
-            let part =
-                new().map(|(block, _)| block).filter(|block| numbers.contains(&block.number()));
-            self.write_blocks(part, &mut files, pace)?;
-        }
-        if repairs && !files[kept..].iter().all(|file| self.is_intact(file, &mut Vec::new())) {
-            return Err(damaged("what was written anew cannot be read"));
-        }
-        let sum = |files: &[DataFile]| files.iter().map(|file| file.len).sum();
-        let (bytes, bytes_in_all) = (sum(&files[kept..]), sum(&files));
-        let digest = StateDigest {
-            checkpoint: at.index,
-            digest: store.digest(),
-            files: files.iter().map(|file| file.digest).collect(),
-        };
-        let manifest =
-            manifest::encode(self.cluster, (base, level, &members, &schedule), &store, files);
-        let before = self.kept.iter().find(|kept| manifest::position(kept) == at);
-        let is_received = is_beyond_log || before.is_some_and(|before| before.is_received);
-        let manifest = Manifest { is_received, ..manifest };
-        self.write_manifest(&manifest)?;
-        self.incoming.take_if(|incoming| incoming.checkpoint <= at.index);
-        if repairs {
-            // Earlier ones may need what is damaged.
-            self.kept.retain(|kept| manifest::position(kept) > at);
-        }
-        self.keep(manifest)?;
-        let oldest = self.kept.first().map_or(at, manifest::position);
-        let written = Written { at, oldest, bytes, bytes_in_all, repairs };
-        Ok(CheckpointEvent::Written(written, digest))
-    }
-
     /// Removes the checkpoints of a state that a majority contradicts, durably. If only memory has changed they are
     /// sound, and may be the only copy.
-    fn judge(&mut self, mut divergence: Divergence) -> io::Result<CheckpointEvent> {
+    pub(super) fn judge(&mut self, mut divergence: Divergence) -> io::Result<CheckpointEvent> {
         divergence.keys = divergence.files.first().and_then(|file| self.keys_of(*file));
         if divergence.verdict == Verdict::Outvoted {
             // An entry may have changed before it got its checksum: then the log makes the same state again.
@@ -229,7 +161,7 @@ impl<D: Disk> CheckpointFiles<D> {
             self.incoming = None;
             self.kept.clear();
             // Whatever the disk says, nobody may read from this state any more.
-            let _ = self.remove_unneeded().and_then(|()| self.disk.sync_directory());
+            let _ = self.remove_unneeded(&mut || Ok(())).and_then(|()| self.disk.sync_directory());
         }
         Ok(CheckpointEvent::Diverged(divergence))
     }
@@ -239,70 +171,6 @@ impl<D: Disk> CheckpointFiles<D> {
         let mut buffer = Vec::new();
         read_checked_file(&self.disk.open(&data_name(file)).ok()?, &mut buffer).ok()?;
         store::key_range(&buffer)
-    }
-
-    /// Returns the files of the last checkpoint of which enough is needed, and notes which blocks they have. They are
-    /// read before if `repairs`: those that are damaged are no use.
-    fn files_to_keep(
-        &self,
-        blocks: &[CheckpointBlock<'_>],
-        repairs: bool,
-        is_kept: &mut [bool],
-    ) -> Vec<DataFile> {
-        let (mut files, mut buffer) = (Vec::new(), Vec::new());
-        for file in self.kept.iter().last().map_or(&[][..], |manifest| &manifest.files) {
-            if repairs && !self.is_intact(file, &mut buffer) {
-                continue;
-            }
-            let find = |number| blocks.binary_search_by_key(number, CheckpointBlock::number).ok();
-            let found: Vec<Option<usize>> = file.blocks.iter().map(find).collect();
-            let needed = found.iter().flatten().map(|at| blocks[*at].encoded_len() as u64);
-            if 2 * needed.sum::<u64>() < file.len {
-                continue;
-            }
-            found.iter().flatten().for_each(|at| is_kept[*at] = true);
-            let reachable = found.iter().map(|at| at.map_or(0, |at| blocks[at].reachable()));
-            files.push(DataFile { reachable: reachable.collect(), ..file.clone() });
-        }
-        files
-    }
-
-    fn is_intact(&self, file: &DataFile, buffer: &mut Vec<u8>) -> bool {
-        let read = self.disk.open(&data_name(file.digest)).and_then(|file| {
-            file.forget_cached();
-            read_checked_file(&file, buffer)
-        });
-        read.is_ok_and(|content| content.digest == file.digest)
-    }
-
-    /// Writes blocks to new files.
-    fn write_blocks<'a>(
-        &self,
-        blocks: impl Iterator<Item = &'a CheckpointBlock<'a>>,
-        files: &mut Vec<DataFile>,
-        pace: &mut dyn FnMut(usize) -> io::Result<()>,
-    ) -> io::Result<()> {
-        let mut blocks = blocks.peekable();
-        let mut encoded = Vec::new();
-        while blocks.peek().is_some() {
-            let [_, name, _] = UNFINISHED;
-            let mut writer = CheckedWriter::new(self.disk.create(name)?);
-            let mut file = DataFile::default();
-            while writer.len() < self.file_bytes
-                && let Some(block) = blocks.next()
-            {
-                encoded.clear();
-                block.encode(&mut encoded);
-                writer.write(&encoded)?;
-                pace(encoded.len())?;
-                file.blocks.push(block.number());
-                file.reachable.push(block.reachable());
-            }
-            ContentId { digest: file.digest, len: file.len } = writer.finish()?;
-            self.disk.rename(name, &data_name(file.digest))?;
-            files.push(file);
-        }
-        Ok(())
     }
 
     pub(super) fn write_manifest(&self, manifest: &Manifest) -> io::Result<()> {
@@ -319,17 +187,17 @@ impl<D: Disk> CheckpointFiles<D> {
     /// Adds a checkpoint that is on disk to those that are kept. It need not be the newest: one that was frozen
     /// before another member's arrived may be written after that. Removes all but the newest, and data files
     /// that none of these names.
-    pub(super) fn keep(&mut self, manifest: Manifest) -> io::Result<()> {
+    pub(super) fn keep(&mut self, manifest: Manifest, pace: Pace<'_>) -> io::Result<()> {
         let position = manifest::position(&manifest);
         self.kept.retain(|kept| manifest::position(kept) != position);
         let place = self.kept.partition_point(|kept| manifest::position(kept) < position);
         self.kept.insert(place, manifest);
         self.kept.drain(..self.kept.len().saturating_sub(KEPT));
-        self.remove_unneeded()
+        self.remove_unneeded(pace)
     }
 
     /// Removes data files that no checkpoint names, and what was left unfinished.
-    pub(super) fn remove_unneeded(&mut self) -> io::Result<()> {
+    pub(super) fn remove_unneeded(&mut self, pace: Pace<'_>) -> io::Result<()> {
         let arriving = self.incoming.iter().filter_map(|incoming| incoming.manifest.as_ref());
         let files = self.kept.iter().chain(arriving).flat_map(|manifest| &manifest.files);
         let mut needed: BTreeSet<String> = files.map(|file| data_name(file.digest)).collect();
@@ -341,6 +209,8 @@ impl<D: Disk> CheckpointFiles<D> {
                 || UNFINISHED.contains(&&*name);
             if is_ours && !needed.contains(&name) {
                 self.disk.remove(&name)?;
+                // A file system that discards what is freed keeps the disk busy.
+                pace()?;
             }
         }
         Ok(())
@@ -359,6 +229,7 @@ impl<D: Disk> CheckpointFiles<D> {
         manifest: &Manifest,
         beside: Option<&View>,
         buffer: &mut Vec<u8>,
+        progress: Progress<'_>,
     ) -> io::Result<RestoredState> {
         let malformed = |error: store::Malformed| damaged(&error.to_string());
         let kept = manifest.store.as_ref().ok_or_else(|| damaged("it has no store"))?;
@@ -366,11 +237,14 @@ impl<D: Disk> CheckpointFiles<D> {
         if let Some(view) = beside {
             restore.share_with(view);
         }
-        for file in &manifest.files {
+        for (read, file) in manifest.files.iter().enumerate() {
+            progress(read, manifest.files.len());
             let name = data_name(file.digest);
             let at = |error| in_file(&name, &error);
             let opened = self.disk.open(&name).map_err(at)?;
             let content = read_checked_file(&opened, buffer).map_err(at)?;
+            // Or the system would find memory for everything twice.
+            opened.forget_cached();
             if content != (ContentId { digest: file.digest, len: file.len }) {
                 return Err(at(damaged("it is another file")));
             }
@@ -379,6 +253,7 @@ impl<D: Disk> CheckpointFiles<D> {
                 restore.take_block(&mut rest, *reachable).map_err(malformed).map_err(at)?;
             }
         }
+        progress(manifest.files.len(), manifest.files.len());
         let store = restore.finish().map_err(malformed)?;
         if store.freeze().checkpoint().digest() != kept.digest {
             return Err(damaged("the state that it makes is another one"));
@@ -440,10 +315,11 @@ mod tests {
     /// A cluster of one member has nobody to get them from.
     #[test]
     fn only_a_majority_takes_checkpoints_away() {
-        let (mut files, ..) = CheckpointFiles::open(MemoryDisk::default(), 0, 1).unwrap();
+        let (mut files, ..) =
+            CheckpointFiles::open(MemoryDisk::default(), 0, 1, &mut |_, _| {}).unwrap();
         let manifest = Manifest { index: 5, ..Manifest::default() };
         files.write_manifest(&manifest).unwrap();
-        files.keep(manifest).unwrap();
+        files.keep(manifest, &mut || Ok(())).unwrap();
         let checkpoint = raft::Index(9);
         let kept = &*manifest::name(raft::Index(5));
         for (verdict, left) in [
@@ -452,20 +328,21 @@ mod tests {
             (Verdict::Outvoted, OUTVOTED),
         ] {
             let found = Divergence { checkpoint, verdict, files: Vec::new(), keys: None };
-            files.carry_out(CheckpointWork::Judge(found), &mut |_| Ok(())).unwrap();
+            files.carry_out(CheckpointWork::Judge(found), &mut || Ok(())).unwrap();
             assert_eq!(files.disk.names().unwrap(), [left], "{verdict:?}");
         }
     }
 
     #[test]
     fn the_newest_checkpoints_are_kept_in_whatever_order_they_come() {
-        let (mut files, ..) = CheckpointFiles::open(MemoryDisk::default(), 0, 1).unwrap();
+        let (mut files, ..) =
+            CheckpointFiles::open(MemoryDisk::default(), 0, 1, &mut |_, _| {}).unwrap();
         let steps: [(u64, &[u64]); 5] =
             [(5, &[5]), (9, &[5, 9]), (7, &[7, 9]), (9, &[7, 9]), (6, &[7, 9])];
         for (index, expected) in steps {
             let manifest = Manifest { index, ..Manifest::default() };
             files.write_manifest(&manifest).unwrap();
-            files.keep(manifest).unwrap();
+            files.keep(manifest, &mut || Ok(())).unwrap();
             let kept: Vec<u64> = files.kept.iter().map(|kept| kept.index).collect();
             assert_eq!(kept, expected, "after {index}");
             let names = expected.iter().map(|index| manifest::name(raft::Index(*index)));

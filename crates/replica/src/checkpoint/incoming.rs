@@ -6,14 +6,14 @@
 //! again, whatever broke in between. The last step reads the whole checkpoint back.
 
 use crate::checkpoint::files::{CheckpointFiles, damaged, data_name, in_file};
-use crate::checkpoint::{CheckpointEvent, manifest};
+use crate::checkpoint::{CheckpointEvent, Pace, manifest};
 use crate::peer_message::{Chunk, ChunkId};
 use proto::checkpoint::Manifest;
 use raft::Index;
 use std::collections::BTreeSet;
 use std::io;
 use store::View;
-use wal::{Disk, DiskFile, is_damage, read_checked_file};
+use wal::{Disk, DiskFile, is_damage, read_checked_file, read_checked_part};
 
 /// Bytes of a chunk. One is under way at a time, and it costs some milliseconds whatever its length.
 pub(crate) const CHUNK_BYTES_MAX: usize = 1 << 20;
@@ -71,7 +71,11 @@ impl<D: Disk> CheckpointFiles<D> {
     ///
     /// # Errors
     /// The disk's.
-    pub(super) fn take_chunk(&mut self, chunk: &Chunk) -> io::Result<CheckpointEvent> {
+    pub(super) fn take_chunk(
+        &mut self,
+        chunk: &Chunk,
+        pace: Pace<'_>,
+    ) -> io::Result<CheckpointEvent> {
         let Some(incoming) = &mut self.incoming else { return Ok(CheckpointEvent::GivenUp) };
         let (offset, len) = (chunk.id.offset, chunk.bytes.len());
         let is_wanted = incoming.next() == chunk.id;
@@ -82,14 +86,14 @@ impl<D: Disk> CheckpointFiles<D> {
             return Ok(incoming.wants(is_wanted));
         }
         let file = if offset == 0 { self.disk.create(ARRIVING) } else { self.disk.open(ARRIVING) }?;
-        file.write_at(&chunk.bytes, offset)?;
+        // One sync of a whole file would hold up the logs that are on this disk.
+        file.write_durably(&chunk.bytes, offset)?;
         incoming.arrived += len as u64;
         if incoming.arrived < chunk.len {
             return Ok(incoming.wants(false));
         }
         incoming.arrived = 0;
-        file.sync()?;
-        match self.take_file(&file) {
+        match self.take_file(&file, pace) {
             Err(error) if is_damage(&error) => {
                 Ok(self.incoming.as_ref().map_or(CheckpointEvent::GivenUp, |it| it.wants(true)))
             }
@@ -98,10 +102,11 @@ impl<D: Disk> CheckpointFiles<D> {
     }
 
     /// Takes a file that has arrived.
-    fn take_file(&mut self, file: &D::File) -> io::Result<CheckpointEvent> {
+    fn take_file(&mut self, file: &D::File, pace: Pace<'_>) -> io::Result<CheckpointEvent> {
         let Some(incoming) = &mut self.incoming else { return Ok(CheckpointEvent::GivenUp) };
         let mut content = Vec::new();
         let id = read_checked_file(file, &mut content)?;
+        file.forget_cached();
         match incoming.file {
             Some(digest) if id.digest == digest => {
                 self.disk.rename(ARRIVING, &data_name(digest))?;
@@ -115,14 +120,14 @@ impl<D: Disk> CheckpointFiles<D> {
                 }
                 incoming.manifest = Some(manifest);
                 // A member that is too slow for one checkpoint after the other must not keep the files of all.
-                self.remove_unneeded()?;
+                self.remove_unneeded(pace)?;
             }
         }
-        self.next_file()
+        self.next_file(pace)
     }
 
     /// Asks for the next file that is missing, or puts the checkpoint into use.
-    fn next_file(&mut self) -> io::Result<CheckpointEvent> {
+    fn next_file(&mut self, pace: Pace<'_>) -> io::Result<CheckpointEvent> {
         let names: BTreeSet<String> = self.disk.names()?.into_iter().collect();
         let Some(incoming) = &mut self.incoming else { return Ok(CheckpointEvent::GivenUp) };
         let files = incoming.manifest.iter().flat_map(|manifest| &manifest.files);
@@ -140,17 +145,17 @@ impl<D: Disk> CheckpointFiles<D> {
         // starts again from this one.
         let manifest = Manifest { is_received: true, ..manifest };
         self.write_manifest(&manifest)?;
-        match self.restore(&manifest, Some(&own), &mut Vec::new()) {
+        match self.restore(&manifest, Some(&own), &mut Vec::new(), &mut |_, _| {}) {
             Ok(restored) => {
                 self.incoming = None;
-                self.keep(manifest)?;
+                self.keep(manifest, pace)?;
                 Ok(CheckpointEvent::Received(Box::new(restored)))
             }
             Err(error) => {
                 self.disk.remove(&manifest::name(manifest::position(&manifest).index))?;
                 self.disk.sync_directory()?;
                 if is_damage(&error) && self.note_damaged(&manifest)? {
-                    self.next_file()
+                    self.next_file(pace)
                 } else {
                     Err(error)
                 }
@@ -172,8 +177,7 @@ impl<D: Disk> CheckpointFiles<D> {
     }
 }
 
-/// Reads a chunk for a peer. Before the first one of a data file all of it is checked: a peer that gets damage
-/// would ask for it again and again.
+/// Reads a chunk for a peer. It is checked: a peer that gets damage would ask for it again and again.
 ///
 /// # Errors
 /// When the file is gone, or damaged.
@@ -184,13 +188,11 @@ pub(crate) fn read_chunk<D: Disk>(disk: &D, id: ChunkId) -> io::Result<Chunk> {
     };
     let read = || {
         let file = disk.open(&name)?;
-        if id.offset == 0 {
-            read_checked_file(&file, &mut Vec::new())?;
-        }
+        let bytes = read_checked_part(&file, id.offset, CHUNK_BYTES_MAX)?;
         let len = file.len()?;
-        let rest = len.checked_sub(id.offset).ok_or(io::ErrorKind::UnexpectedEof)?;
-        let mut bytes = vec![0; rest.min(CHUNK_BYTES_MAX as u64) as usize];
-        file.read_at(&mut bytes, id.offset)?;
+        if id.offset + bytes.len() as u64 == len {
+            file.forget_cached();
+        }
         Ok(Chunk { id, len, bytes: bytes.into() })
     };
     read().map_err(|error| in_file(&name, &error))

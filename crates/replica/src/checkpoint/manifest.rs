@@ -21,7 +21,7 @@ const SUFFIX: &str = ".checkpoint";
 pub(super) fn encode(
     cluster_id: u64,
     (base, level, members, schedule): (LogBase, FeatureLevel, &Members, &Schedule),
-    store: &Checkpoint,
+    store: pb::Store,
     files: Vec<pb::DataFile>,
 ) -> pb::Manifest {
     let LogBase { position, admitted, history, membership } = base;
@@ -40,7 +40,7 @@ pub(super) fn encode(
         removed_members: members.removed.iter().map(|id| id.0).collect(),
         admitted: admitted.collect(),
         history,
-        store: Some(encode_store(store)),
+        store: Some(store),
         files,
         is_received: false,
         schedule: Some(schedule.encode()),
@@ -48,7 +48,8 @@ pub(super) fn encode(
     }
 }
 
-fn encode_store(store: &Checkpoint) -> pb::Store {
+/// Returns all of a store with this digest that is not in data files.
+pub(super) fn encode_store(store: &Checkpoint, digest: u64) -> pb::Store {
     let remainder = store.remainder();
     pb::Store {
         revision: remainder.revision,
@@ -59,7 +60,7 @@ fn encode_store(store: &Checkpoint) -> pb::Store {
         records: remainder.records,
         record_ends: remainder.record_ends,
         reachable: remainder.reachable,
-        digest: store.digest(),
+        digest,
         leases: remainder.leases.iter().map(|(id, _)| id.0).collect(),
         lease_ttls: remainder.leases.iter().map(|(_, ttl)| *ttl).collect(),
     }

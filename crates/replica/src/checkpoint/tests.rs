@@ -87,7 +87,7 @@ fn checkpoint_of(store: &Store, index: u64) -> CheckpointWork {
 
 fn open(disk: &MemoryDisk) -> (CheckpointFiles<MemoryDisk>, u64, Vec<String>) {
     let (files, restored, warnings) =
-        CheckpointFiles::open(disk.clone(), CLUSTER, FILE_BYTES).unwrap();
+        CheckpointFiles::open(disk.clone(), CLUSTER, FILE_BYTES, &mut |_, _| {}).unwrap();
     (files, restored.map_or(0, |restored| restored.at().index.0), warnings)
 }
 
@@ -95,7 +95,7 @@ fn carry_out(
     files: &mut CheckpointFiles<MemoryDisk>,
     work: CheckpointWork,
 ) -> io::Result<CheckpointEvent> {
-    files.carry_out(work, &mut |_| Ok(())).map(|event| event.expect("this work has a result"))
+    files.carry_out(work, &mut || Ok(())).map(|event| event.expect("this work has a result"))
 }
 
 fn write(
@@ -274,8 +274,11 @@ fn endless_file_of_a_peer_is_given_up() {
 #[test]
 fn new_blocks_make_equal_files_after_a_skipped_checkpoint() {
     let (mut store, mut random) = (Store::new(), SplitMix64::new(3));
-    let mut members = [(); 2]
-        .map(|()| CheckpointFiles::open(MemoryDisk::new(1), CLUSTER, 3 * FILE_BYTES).unwrap().0);
+    let mut members = [(); 2].map(|()| {
+        CheckpointFiles::open(MemoryDisk::new(1), CLUSTER, 3 * FILE_BYTES, &mut |_, _| {})
+            .unwrap()
+            .0
+    });
     for index in 1..12 {
         let first_new = store.freeze().checkpoint().remainder().next_block;
         for _ in 0..50 {
@@ -293,6 +296,38 @@ fn new_blocks_make_equal_files_after_a_skipped_checkpoint() {
         });
         assert!(index <= 4 || one == other, "after {index}: {one:x?} and {other:x?}");
     }
+}
+
+#[test]
+fn files_that_differ_after_a_skipped_checkpoint_make_no_others_differ() {
+    let (mut store, mut random) = (Store::new(), SplitMix64::new(3));
+    let open =
+        || CheckpointFiles::open(MemoryDisk::new(1), CLUSTER, 8 * FILE_BYTES, &mut |_, _| {});
+    let mut members = [(); 2].map(|()| open().unwrap().0);
+    for index in 1..24 {
+        for _ in 0..400 {
+            let (key, value) = (random.below(2000).to_string().into(), vec![0; 2000].into());
+            store.apply(&Command::Put(Put { key, value, ..Put::default() })).unwrap();
+        }
+        store.apply(&Command::Compact(Compact { revision: store.view().revision().0 })).unwrap();
+        for files in members.iter_mut().skip(usize::from(index == 9)) {
+            carry_out(files, checkpoint_of(&store, index)).unwrap();
+        }
+    }
+    let [one, other] = members.each_ref().map(|member| &member.kept.last().unwrap().files);
+    let all: u64 = one.iter().map(|file| file.len).sum();
+    let differ: u64 = one.iter().filter(|file| !other.contains(file)).map(|file| file.len).sum();
+    assert!(differ < all / 8, "{differ} of {all} bytes");
+}
+
+#[test]
+fn a_start_tells_how_many_files_it_has_read() {
+    let (disk, mut told) = (MemoryDisk::new(1), Vec::new());
+    carry_out(&mut open(&disk).0, freeze(&stores(), 5)).unwrap();
+    let files = names(&disk).len() - 1;
+    CheckpointFiles::open(disk, CLUSTER, FILE_BYTES, &mut |read, of| told.push((read, of)))
+        .unwrap();
+    assert_eq!(told, (0..=files).map(|read| (read, files)).collect::<Vec<_>>());
 }
 
 #[test]

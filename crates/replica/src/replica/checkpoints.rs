@@ -9,13 +9,17 @@ use crate::feature_level::FeatureLevel;
 use crate::outbox::{Outbox, Reply};
 use crate::peer_message::{Chunk, ChunkId, PeerMessage};
 use crate::state_digests::{StateDigest, StateDigests};
-use raft::{Entry, Fetch, Index, NodeId, Persist};
+use raft::{Entry, Index, NodeId, Persist};
 use std::collections::{BTreeMap, VecDeque};
 
 /// While a peer receives a checkpoint the log is kept from that on, if it was the newest no more than so many
 /// checkpoints ago: the peer will need what follows. One that is slower is offered a later checkpoint, of which it
 /// has most files by then.
 const KEPT_FOR_RECEIVERS: usize = 16;
+
+/// States that wait while a checkpoint is written. Each keeps memory from being freed, and writes wait for no checkpoint: so
+/// beyond these one is skipped.
+const WAITING_MAX: usize = 4;
 
 /// Bytes of the log that each write takes at least.
 const LOG_BLOCK_BYTES: usize = 4096;
@@ -29,19 +33,17 @@ const REPAIR_RETRY_ELECTIONS: u64 = 10;
 /// The state of a member's checkpoints.
 #[derive(Debug, Default)]
 pub(super) struct Checkpoints {
-    /// A state that is to be written once the log on disk reaches as far.
-    frozen: Option<FrozenState>,
+    /// States that are to be written, oldest first, each once the log on disk reaches as far.
+    frozen: VecDeque<FrozenState>,
     /// The repair of a disk on which something is damaged, until it is done.
     repair: Option<Repair>,
-    /// Reads of entries for peers that gave nothing. The core would ask for the same again at once, so it is told
-    /// with the next tick.
-    pub(super) fetched_nothing: Vec<Fetch>,
     /// Bytes that the log took on the disk since a checkpoint was last due or asked for, at most: writes that wait for each
     /// other share their blocks.
     log_bytes: usize,
-    /// A checkpoint is being written. Each state keeps from memory what was written since, so no other waits
-    /// beside `frozen`.
+    /// A checkpoint is being written.
     is_writing: bool,
+    /// The writer of that was told that the next one waits.
+    is_hurried: bool,
     /// The last entries that the newest checkpoints have applied, oldest first.
     recent: VecDeque<Index>,
     /// Peers that receive a checkpoint, with its index, and until when they are waited for.
@@ -93,7 +95,8 @@ impl Replica {
     /// Freezes the state for a checkpoint, if one is due after the entry that was just applied.
     pub(super) fn freeze(&mut self) {
         if let Some(state) = self.state.freeze(self.limits.checkpoint_bytes, &self.node) {
-            self.checkpoints.frozen = Some(state);
+            self.checkpoints.frozen.truncate(WAITING_MAX - 1);
+            self.checkpoints.frozen.push_back(state);
             self.checkpoints.log_bytes = 0;
         }
     }
@@ -121,7 +124,7 @@ impl Replica {
     /// on the same disk may lose.
     pub(super) fn write_checkpoint(&mut self, outbox: &mut Outbox) {
         let raft::Status { durable, last: end, .. } = self.node.status();
-        let Checkpoints { frozen, is_writing, repair, .. } = &mut self.checkpoints;
+        let Checkpoints { frozen, is_writing, is_hurried, repair, .. } = &mut self.checkpoints;
         let applied = self.state.applied().index;
         if let Some(repair) = repair
             && repair.last.is_none()
@@ -141,9 +144,12 @@ impl Replica {
             outbox.checkpoints.push(CheckpointWork::Repair(state, damage.clone()));
             return;
         }
-        if let Some(state) = frozen.take_if(|state| !*is_writing && state.at().index <= durable) {
-            *is_writing = true;
-            outbox.checkpoints.push(CheckpointWork::Write(state));
+        if !*is_writing && frozen.front().is_some_and(|state| state.at().index <= durable) {
+            (*is_writing, *is_hurried) = (true, false);
+            outbox.checkpoints.extend(frozen.pop_front().map(CheckpointWork::Write));
+        }
+        if *is_writing && !frozen.is_empty() && !std::mem::replace(is_hurried, true) {
+            outbox.checkpoints.push(CheckpointWork::Hurry);
         }
     }
 
@@ -239,9 +245,6 @@ impl Replica {
     /// Lets time pass: offers checkpoints to peers that need one, and asks another source for a chunk that does
     /// not come.
     pub(super) fn tick_checkpoints(&mut self, outbox: &mut Outbox) {
-        for fetch in std::mem::take(&mut self.checkpoints.fetched_nothing) {
-            self.node.fetched(fetch, Vec::new());
-        }
         if self.now.is_multiple_of(self.limits.election_ticks_max / 4 + 1)
             && let Some(&newest) = self.checkpoints.recent.back()
         {
@@ -299,7 +302,7 @@ impl Replica {
         self.state.set_cost_limits(self.limits.cost_limits);
         self.supported_levels.check(self.state.feature_level());
         self.committed.clear();
-        self.checkpoints.frozen = None;
+        self.checkpoints.frozen.clear();
         self.checkpoints.note(index);
         self.checkpoints.offers_from = self.now + self.limits.election_ticks_max;
         self.note_members();

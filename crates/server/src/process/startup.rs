@@ -10,7 +10,7 @@ use crate::connections::listeners::Listeners;
 use crate::connections::resolver;
 use crate::limits::{
     ADMITTED_BYTES_MAX, APPEND_BYTES_MAX, CHECKPOINT_BYTES, INFLIGHT_BYTES_MAX, OWN_NAMES_TIMEOUT,
-    TAIL_BYTES_MAX, TICKS_PER_HEARTBEAT,
+    PROGRESS_INTERVAL, TAIL_BYTES_MAX, TICKS_PER_HEARTBEAT,
 };
 use crate::peers::{Handshake, Outgoing, Transport, founding};
 use crate::process::data_dir::{self, Contents};
@@ -36,7 +36,7 @@ use std::net::TcpListener;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::sync::watch;
@@ -292,7 +292,15 @@ fn open_data(config: &Config) -> Result<Started<FileDisk>, StartError> {
     let identity = config.cluster.identity();
     let draw = random_u64()?;
     let options = wal::Options::default();
-    let start = || Storage::start(disk.clone(), identity, options.clone(), draw);
+    let start = || {
+        Storage::start_with_progress(
+            disk.clone(),
+            identity,
+            options.clone(),
+            draw,
+            &mut log_progress(),
+        )
+    };
     let mut started = start();
     if started.as_ref().is_err_and(StorageError::can_be_repaired) {
         // Perhaps it was only a bad moment.
@@ -320,6 +328,17 @@ fn open_data(config: &Config) -> Result<Started<FileDisk>, StartError> {
     }
     note_start(config, &started.restored.log, started.is_new);
     Ok(started)
+}
+
+/// Returns a function that logs how much of a checkpoint is read: at its beginning, at its end, and now and then between.
+fn log_progress() -> impl FnMut(usize, usize) {
+    let mut due = Instant::now();
+    move |read, files| {
+        if read == files || Instant::now() >= due {
+            due = Instant::now() + PROGRESS_INTERVAL;
+            info!("reads its checkpoint: {read} of {files} data files");
+        }
+    }
 }
 
 fn tick(config: &Config) -> Duration {

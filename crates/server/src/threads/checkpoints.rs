@@ -1,11 +1,10 @@
 //! The thread that writes checkpoints, beside the log and never before it.
 
 use crate::limits::{
-    CHECKPOINT_BURST_BYTES, CHECKPOINT_BYTES_PER_SECOND, RECEIVED_BYTES_PER_SECOND,
+    CHECKPOINT_REST, CHECKPOINT_REST_MAX, CHECKPOINT_SLICE, RECEIVED_BYTES_PER_SECOND,
 };
 use crate::process::exit::start_again;
 use crate::threads::inbox::NodeInbox;
-use crate::threads::yield_to_others;
 use replica::{
     CheckpointEvent, CheckpointFiles, CheckpointWork, Divergence, Input, NodeEvent, Verdict,
     Written,
@@ -41,7 +40,6 @@ impl CheckpointThread {
         let (stops, inbox) = (Arc::clone(&is_stopping), inbox.clone());
         let thread =
             std::thread::Builder::new().name("checkpoint".to_owned()).spawn(move || {
-                yield_to_others();
                 run(files, &work, &inbox, &stops, &missing_bytes);
             })?;
         Ok((sender, CheckpointThread { thread, is_stopping }))
@@ -65,22 +63,26 @@ fn run<D: Disk>(
     is_stopping: &AtomicBool,
     missing_bytes: &AtomicU64,
 ) {
-    let mut received = Pace::of(RECEIVED_BYTES_PER_SECOND);
-    while let Ok(work) = queue.recv() {
+    let mut pace = Pace { queue, is_stopping, next: None, rested: Instant::now() };
+    let mut chunk_due = Instant::now();
+    while let Some(work) = pace.next_work() {
         match &work {
             CheckpointWork::Receive(checkpoint, _) => {
                 info!(index = checkpoint.0, "receives a checkpoint of another member");
-                received = Pace::of(RECEIVED_BYTES_PER_SECOND);
             }
             // The next chunk is asked for after this.
-            CheckpointWork::Take(chunk) => _ = received.wrote(chunk.bytes.len(), is_stopping),
+            CheckpointWork::Take(chunk) => {
+                std::thread::sleep(chunk_due.saturating_duration_since(Instant::now()));
+                let seconds = chunk.bytes.len() as f64 / RECEIVED_BYTES_PER_SECOND as f64;
+                chunk_due = Instant::now() + Duration::from_secs_f64(seconds);
+            }
             CheckpointWork::Repair(_, damage) => {
                 warn!("damaged: {damage}. What it holds is written anew, from memory");
             }
             _ => {}
         }
-        let mut pace = Pace::of(CHECKPOINT_BYTES_PER_SECOND);
-        let done = files.carry_out(work, &mut |bytes| pace.wrote(bytes, is_stopping));
+        let began = Instant::now();
+        let done = files.carry_out(work, &mut || pace.step());
         if is_stopping.load(Ordering::Relaxed) {
             return;
         }
@@ -93,7 +95,7 @@ fn run<D: Disk>(
         });
         missing_bytes.store(files.missing_bytes(), Ordering::Relaxed);
         let Some(event) = event else { continue };
-        note(&event, pace.began);
+        note(&event, began);
         if let CheckpointEvent::Diverged(divergence) = &event {
             on_divergence(divergence);
         }
@@ -143,32 +145,35 @@ fn on_divergence(Divergence { checkpoint, verdict, files, keys }: &Divergence) {
     }
 }
 
-/// Holds the writing of a checkpoint to a rate.
-struct Pace {
-    began: Instant,
-    bytes: usize,
-    /// Bytes at which the clock is looked at.
-    next: usize,
-    bytes_per_second: usize,
+/// Spreads work over time, as long as no other waits. The thread has the usual priority: with a lower one it would not
+/// keep up with clients that keep all processors busy.
+struct Pace<'a> {
+    queue: &'a Receiver<CheckpointWork>,
+    is_stopping: &'a AtomicBool,
+    /// Work that came during a rest.
+    next: Option<CheckpointWork>,
+    /// The end of the last rest.
+    rested: Instant,
 }
 
-impl Pace {
-    fn of(bytes_per_second: usize) -> Pace {
-        let (began, next) = (Instant::now(), CHECKPOINT_BURST_BYTES);
-        Pace { began, bytes: 0, next, bytes_per_second }
+impl Pace<'_> {
+    fn next_work(&mut self) -> Option<CheckpointWork> {
+        let work = self.next.take().or_else(|| self.queue.recv().ok());
+        self.rested = Instant::now();
+        work
     }
 
-    fn wrote(&mut self, bytes: usize, is_stopping: &AtomicBool) -> io::Result<()> {
-        self.bytes += bytes;
-        if self.bytes < self.next {
-            return Ok(());
-        }
-        if is_stopping.load(Ordering::Relaxed) {
+    /// Rests, if it is time to.
+    fn step(&mut self) -> io::Result<()> {
+        if self.is_stopping.load(Ordering::Relaxed) {
             return Err(io::ErrorKind::Interrupted.into());
         }
-        self.next = self.bytes + CHECKPOINT_BURST_BYTES;
-        let due = Duration::from_secs_f64(self.bytes as f64 / self.bytes_per_second as f64);
-        std::thread::sleep(due.saturating_sub(self.began.elapsed()));
+        let worked = self.rested.elapsed();
+        if self.next.is_none() && worked >= CHECKPOINT_SLICE {
+            let rest = CHECKPOINT_REST_MAX.min(worked * CHECKPOINT_REST);
+            self.next = self.queue.recv_timeout(rest).ok();
+            self.rested = Instant::now();
+        }
         Ok(())
     }
 }

@@ -3,7 +3,6 @@
 
 use crate::limits::{SCRUB_REST_MAX, SCRUB_RETRY_INTERVAL};
 use crate::threads::inbox::NodeInbox;
-use crate::threads::yield_to_others;
 use replica::{Input, NodeEvent, Scrubber};
 use std::io;
 use std::time::{Duration, Instant};
@@ -73,4 +72,12 @@ fn rest_until(until: Instant, inbox: &NodeInbox) {
     {
         std::thread::sleep(rest.min(SCRUB_REST_MAX));
     }
+}
+
+/// Lets other threads have most of the processor while they want it: the work of this one is long, and no client waits
+/// for it.
+fn yield_to_others() {
+    // Linux has a priority for each thread. Elsewhere this would be the priority of the process.
+    #[cfg(target_os = "linux")]
+    let _ = rustix::process::setpriority_process(None, 10);
 }

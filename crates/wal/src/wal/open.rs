@@ -343,7 +343,7 @@ fn finish_recovery<D: Disk>(
     for name in &list(disk)? {
         let released = segment::number(name).is_some_and(|number| number < meta.first_segment);
         if released && !meta.lacks_entries() || segment::is_temporary(name) {
-            io_context(|| format!("removing {name}"), disk.remove(name))?;
+            io_context(|| format!("removing {name}"), disk.remove_gradually(name))?;
         }
     }
     *syncs += 1;

@@ -1,0 +1,171 @@
+//! Writing a checkpoint: which data files stay, and which blocks go to new ones.
+
+use crate::checkpoint::files::{CheckpointFiles, UNFINISHED, Written, damaged, data_name};
+use crate::checkpoint::{CheckpointEvent, FrozenState, Pace, manifest};
+use crate::state_digests::{Divergence, StateDigest, Verdict};
+use proto::checkpoint::{DataFile, Manifest};
+use std::io;
+use store::{CheckpointBlock, SWEEP_BYTES};
+use wal::{CheckedWriter, ContentId, Disk, DiskFile, read_checked_file};
+
+/// The rest of a sparse file gets a file of its own, unless it is less than this part of a full one.
+const SMALL_FILE_PART: u64 = 16;
+
+/// The place of a block in a checkpoint that is about to be written. Blocks of different places share no file. So if a member
+/// has skipped a checkpoint, and some of its files differ from the others', the difference does not spread.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Place {
+    /// In the file in which it is.
+    Kept,
+    /// With what else is left of this file of the last checkpoint.
+    Rewritten(usize),
+    /// With what is left of all files that have become small.
+    Merged,
+    /// With the others that were not in the last checkpoint.
+    New,
+}
+
+impl<D: Disk> CheckpointFiles<D> {
+    /// Writes a checkpoint, durably, and removes what is needed no more.
+    pub(super) fn write(
+        &mut self,
+        state: FrozenState,
+        repairs: bool,
+        pace: Pace<'_>,
+    ) -> io::Result<CheckpointEvent> {
+        let written = self.try_write(state, repairs, pace);
+        if written.is_err() {
+            // Room for the log, at once. Whether this succeeds does not matter: the next checkpoint does the same.
+            let _ = self.remove_unneeded(&mut || Ok(()));
+        }
+        written
+    }
+
+    fn try_write(
+        &mut self,
+        state: FrozenState,
+        repairs: bool,
+        pace: Pace<'_>,
+    ) -> io::Result<CheckpointEvent> {
+        let FrozenState { base, is_beyond_log, level, members, mut store, schedule } = state;
+        while store.sweep(SWEEP_BYTES) {
+            pace()?;
+        }
+        let (at, store) = (base.position, store.checkpoint());
+        let blocks = store.blocks().map(|block| pace().map(|()| (Place::New, block)));
+        let mut blocks = blocks.collect::<io::Result<Vec<_>>>()?;
+        let digest = store.digest_of(blocks.iter().map(|(_, block)| *block));
+        let mut files = self.place(&mut blocks, repairs, pace)?;
+        let kept = files.len();
+        blocks.retain(|(place, _)| *place != Place::Kept);
+        for (_, block) in &blocks {
+            if !block.is_intact() {
+                let (verdict, checkpoint) = (Verdict::MemoryChanged, at.index);
+                return self.judge(Divergence {
+                    checkpoint,
+                    verdict,
+                    files: Vec::new(),
+                    keys: None,
+                });
+            }
+            pace()?;
+        }
+        blocks.sort_by_key(|(place, _)| *place);
+        for together in blocks.chunk_by(|(one, _), (other, _)| one == other) {
+            self.write_blocks(together.iter().map(|(_, block)| block), &mut files, pace)?;
+        }
+        if repairs && !files[kept..].iter().all(|file| self.is_intact(file, &mut Vec::new())) {
+            return Err(damaged("what was written anew cannot be read"));
+        }
+        let sum = |files: &[DataFile]| files.iter().map(|file| file.len).sum();
+        let (bytes, bytes_in_all) = (sum(&files[kept..]), sum(&files));
+        let digests = files.iter().map(|file| file.digest).collect();
+        let store = manifest::encode_store(&store, digest);
+        let manifest =
+            manifest::encode(self.cluster, (base, level, &members, &schedule), store, files);
+        let before = self.kept.iter().find(|kept| manifest::position(kept) == at);
+        let is_received = is_beyond_log || before.is_some_and(|before| before.is_received);
+        let manifest = Manifest { is_received, ..manifest };
+        self.write_manifest(&manifest)?;
+        self.incoming.take_if(|incoming| incoming.checkpoint <= at.index);
+        if repairs {
+            // Earlier ones may need what is damaged.
+            self.kept.retain(|kept| manifest::position(kept) > at);
+        }
+        self.keep(manifest, pace)?;
+        let oldest = self.kept.first().map_or(at, manifest::position);
+        let written = Written { at, oldest, bytes, bytes_in_all, repairs };
+        let digest = StateDigest { checkpoint: at.index, digest, files: digests };
+        Ok(CheckpointEvent::Written(written, digest))
+    }
+
+    /// Finds the places of the blocks that the last checkpoint has, and returns those of its files of which enough is needed.
+    /// They are read before if `repairs`: those that are damaged are no use.
+    fn place(
+        &self,
+        blocks: &mut [(Place, CheckpointBlock<'_>)],
+        repairs: bool,
+        pace: Pace<'_>,
+    ) -> io::Result<Vec<DataFile>> {
+        let (mut files, mut buffer) = (Vec::new(), Vec::new());
+        let before = self.kept.last().map_or(&[][..], |manifest| &manifest.files);
+        for (nth, file) in before.iter().enumerate() {
+            let find =
+                |number| blocks.binary_search_by_key(number, |(_, block)| block.number()).ok();
+            let found: Vec<Option<usize>> = file.blocks.iter().map(find).collect();
+            let needed = found.iter().flatten().map(|at| blocks[*at].1.encoded_len() as u64);
+            let needed: u64 = needed.sum();
+            let place = if 2 * needed >= file.len && (!repairs || self.is_intact(file, &mut buffer))
+            {
+                let reachable = found.iter().map(|at| at.map_or(0, |at| blocks[at].1.reachable()));
+                files.push(DataFile { reachable: reachable.collect(), ..file.clone() });
+                Place::Kept
+            } else if needed >= self.file_bytes / SMALL_FILE_PART {
+                Place::Rewritten(nth)
+            } else {
+                Place::Merged
+            };
+            found.iter().flatten().for_each(|at| blocks[*at].0 = place);
+            pace()?;
+        }
+        Ok(files)
+    }
+
+    fn is_intact(&self, file: &DataFile, buffer: &mut Vec<u8>) -> bool {
+        let read = self.disk.open(&data_name(file.digest)).and_then(|file| {
+            file.forget_cached();
+            read_checked_file(&file, buffer)
+        });
+        read.is_ok_and(|content| content.digest == file.digest)
+    }
+
+    /// Writes blocks to new files.
+    fn write_blocks<'a>(
+        &self,
+        blocks: impl Iterator<Item = &'a CheckpointBlock<'a>>,
+        files: &mut Vec<DataFile>,
+        pace: Pace<'_>,
+    ) -> io::Result<()> {
+        let mut blocks = blocks.peekable();
+        let mut encoded = Vec::new();
+        while blocks.peek().is_some() {
+            let [_, name, _] = UNFINISHED;
+            let mut writer = CheckedWriter::new(self.disk.create(name)?);
+            let mut file = DataFile::default();
+            while writer.len() < self.file_bytes
+                && let Some(block) = blocks.next()
+            {
+                encoded.clear();
+                block.encode(&mut encoded);
+                writer.write(&encoded)?;
+                pace()?;
+                file.blocks.push(block.number());
+                file.reachable.push(block.reachable());
+            }
+            ContentId { digest: file.digest, len: file.len } = writer.finish()?;
+            self.disk.rename(name, &data_name(file.digest))?;
+            files.push(file);
+        }
+        Ok(())
+    }
+}
