@@ -156,7 +156,10 @@ impl Follower {
     /// Asks the leader to confirm a read.
     pub(crate) fn read(&mut self, core: &mut Core, id: ReadId) -> Result<(), RequestError> {
         let leader = self.leader.ok_or(RequestError::NoLeader)?;
-        self.request_read(core, leader, id);
+        // A late answer for another read, perhaps from before a restart, must not confirm this one.
+        let token = ReadId(core.random());
+        self.reads.insert(token, PendingRead { id, ticks: 0 });
+        core.send(leader, Body::ReadRequest { id: token });
         Ok(())
     }
 
@@ -233,28 +236,16 @@ impl Follower {
         self.leader = Some(from);
     }
 
-    /// Asks the leader to confirm a read, with a new token for each attempt: a late answer to an
-    /// earlier one, perhaps from before a restart, must not confirm it.
-    fn request_read(&mut self, core: &mut Core, leader: NodeId, id: ReadId) {
-        let token = ReadId(core.random());
-        self.reads.insert(token, PendingRead { id, ticks: 0 });
-        core.send(leader, Body::ReadRequest { id: token });
-    }
-
-    /// Repeats requests that got no answer within a heartbeat interval.
+    /// Repeats requests that got no answer within a heartbeat interval. The answer to any attempt counts, for all were made
+    /// after the read had arrived; and where the way is long, each comes after the next attempt.
     fn retry_reads(&mut self, core: &mut Core) {
         let Some(leader) = self.leader else { return };
-        let mut overdue = Vec::new();
-        self.reads.retain(|_, read| {
+        for (token, read) in &mut self.reads {
             read.ticks += 1;
-            let late = read.ticks > core.config.heartbeat_ticks;
-            if late {
-                overdue.push(read.id);
+            if read.ticks > core.config.heartbeat_ticks {
+                read.ticks = 0;
+                core.send(leader, Body::ReadRequest { id: *token });
             }
-            !late
-        });
-        for id in overdue {
-            self.request_read(core, leader, id);
         }
     }
 }

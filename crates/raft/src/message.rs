@@ -101,7 +101,7 @@ pub enum Body {
     },
     /// Asks the leader to confirm a linearizable read.
     ReadRequest {
-        /// The sender's token for this attempt. Never used twice, not even across restarts.
+        /// The sender's token for this read. Never used for another, not even across restarts.
         id: ReadId,
     },
     /// Answers a [`Body::ReadRequest`].
