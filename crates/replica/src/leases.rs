@@ -36,7 +36,7 @@ pub(crate) use clock::{LeaseClock, Micros, micros};
 pub(crate) use renewals::{Answered, NONE, REVOKING, Renewals};
 pub(crate) use times::{LeaseTimes, Renewal};
 
-use raft::{Index, NodeId, Term};
+use raft::{Index, NodeId, Persist, Term, Ticket};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use store::LeaseId;
@@ -48,6 +48,7 @@ pub(crate) struct Leases {
     pub(crate) times: LeaseTimes,
     pub(crate) renewals: Renewals,
     pub(crate) knowledge: Knowledge,
+    pub(crate) durable: DurableTerm,
     /// The leader that all this is about, and its term.
     pub(crate) leadership: (Option<NodeId>, Term),
     /// The moment since which that is so.
@@ -58,8 +59,9 @@ pub(crate) struct Leases {
     pub(crate) held: BTreeMap<NodeId, (Index, Renew)>,
     /// Members that asked what this one knows, and are yet to be told.
     pub(crate) asked_by: BTreeMap<NodeId, LeaseAgesRequest>,
-    /// Leases whose revocation this leader has proposed, for whomever, until it is applied.
-    pub(crate) revoking: BTreeSet<LeaseId>,
+    /// Leases whose revocation this leader has proposed, for whomever, with the number of such entries that are not
+    /// applied. A grant of the same id may follow each.
+    pub(crate) revoking: BTreeMap<LeaseId, usize>,
     /// The leases among them that have expired. While there are any, no others are revoked for that.
     pub(crate) expiring: BTreeSet<LeaseId>,
     /// The number of those that have gone so far.
@@ -77,19 +79,20 @@ pub(crate) struct Leases {
 }
 
 impl Leases {
-    /// Creates the memory of a member that starts, with ticks of this length.
-    pub(crate) fn new(tick: Duration, boot_id: u64) -> Leases {
+    /// Creates the memory of a member that starts in this term, with ticks of this length.
+    pub(crate) fn new(tick: Duration, boot_id: u64, term: Term) -> Leases {
         Leases {
             clock: LeaseClock::new(tick),
             times: LeaseTimes::new(tick),
             renewals: Renewals::new(boot_id),
             knowledge: Knowledge::new(boot_id),
+            durable: DurableTerm { term, next: None },
             leadership: (None, Term(0)),
             led_since: 0,
             last: None,
             held: BTreeMap::new(),
             asked_by: BTreeMap::new(),
-            revoking: BTreeSet::new(),
+            revoking: BTreeMap::new(),
             expiring: BTreeSet::new(),
             expired: 0,
             is_expiry_paused: false,
@@ -105,7 +108,7 @@ impl Leases {
         let Some(last) = &mut self.last else { return };
         last.sequence += 1;
         let renewal = Renewal { id: *last, at: self.clock.now() };
-        for lease in leases.iter().filter(|lease| !self.revoking.contains(lease)) {
+        for lease in leases.iter().filter(|lease| !self.revoking.contains_key(lease)) {
             self.times.renew(*lease, renewal);
         }
     }
@@ -113,13 +116,51 @@ impl Leases {
     /// Notes renewals that the leader has taken, at a member that has applied the log up to `applied`.
     pub(crate) fn note(&mut self, renew: &Renew, applied: Index) {
         let at = self.clock.now();
-        for lease in &renew.leases {
-            let Some(id) = renew.renewal else {
-                // They came through a release that does not number renewals.
-                self.knowledge.remembers = Remembers::Nothing;
-                return self.knowledge.ask(None);
-            };
-            self.times.note(*lease, Renewal { id, at }, applied, at);
+        // They have no id if they came through a release that knows none.
+        let note = |lease: &LeaseId| {
+            renew.renewal.is_some_and(|id| self.times.note(*lease, Renewal { id, at }, applied))
+        };
+        if !renew.leases.iter().all(note) {
+            self.knowledge.forget();
+        }
+    }
+
+    /// Notes that this leader has proposed to revoke these leases.
+    pub(crate) fn note_revoking(&mut self, leases: impl IntoIterator<Item = LeaseId>) {
+        leases.into_iter().for_each(|lease| *self.revoking.entry(lease).or_default() += 1);
+    }
+
+    /// Notes that an entry of this term, which revokes a lease, was applied.
+    pub(crate) fn note_revoked(&mut self, lease: LeaseId, term: Term) {
+        self.times.remove(lease);
+        self.expired += u64::from(self.expiring.remove(&lease));
+        if term == self.leadership.1
+            && let Some(count @ 2..) = self.revoking.remove(&lease)
+        {
+            self.revoking.insert(lease, count - 1);
+        }
+    }
+}
+
+/// The term that this member would be in after a crash.
+///
+/// It vouches for renewals only in that one. Back in an earlier term it could be told all by a leader that is deposed, and would
+/// believe that it knows what it has noted for the next one.
+#[derive(Debug)]
+pub(crate) struct DurableTerm {
+    pub(crate) term: Term,
+    /// A later one, and the write that makes it durable.
+    next: Option<(Ticket, Term)>,
+}
+
+impl DurableTerm {
+    pub(crate) fn note_write(&mut self, persist: &Persist) {
+        self.next = persist.hard_state.map(|state| (persist.ticket, state.term)).or(self.next);
+    }
+
+    pub(crate) fn note_persisted(&mut self, done: Ticket) {
+        if let Some((_, term)) = self.next.take_if(|(ticket, _)| *ticket <= done) {
+            self.term = term;
         }
     }
 }

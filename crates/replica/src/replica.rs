@@ -79,6 +79,7 @@ impl Replica {
         assert!(state.applied().index == log.applied, "the log goes on where the state ends");
         state.set_cost_limits(config.cost_limits);
         let checkpoints = Checkpoints::new(log.applied);
+        let leases = Leases::new(config.tick, config.boot_id, log.hard_state.term);
         let supported_levels = SupportedLevels::new(config.feature_level);
         supported_levels.check(state.feature_level());
         let mut replica = Replica {
@@ -94,7 +95,7 @@ impl Replica {
             forwards: Forwards::default(),
             cancelled: BTreeSet::new(),
             reads: Reads::default(),
-            leases: Leases::new(config.tick, config.boot_id),
+            leases,
             transfer: None,
             member_changes: MemberChanges::new(config.known_members),
             supported_levels,
@@ -232,7 +233,10 @@ impl Replica {
                 self.invariants.taken += 1;
                 self.leases.renewals.push(request, lease, query, self.deadline());
             }
-            Input::Persisted(ticket) => self.node.persisted(ticket),
+            Input::Persisted(ticket) => {
+                self.node.persisted(ticket);
+                self.leases.durable.note_persisted(ticket);
+            }
             Input::Fetched(fetch, entries) => {
                 if let Some(entries) = self.fetches.admit(fetch, entries) {
                     self.node.fetched(fetch, entries);
@@ -481,6 +485,7 @@ impl Replica {
         outbox.peers.extend(messages.map(|message| (message.to, PeerMessage::Raft(message))));
         if let Some(persist) = ready.persist {
             self.checkpoints.note_write(&persist);
+            self.leases.durable.note_write(&persist);
             outbox.persists.push(persist);
         }
         outbox.fetches.extend(ready.fetches);

@@ -9,7 +9,7 @@ use cluster::{Cluster, id};
 use proto::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest, PutRequest};
 use raft::{Body, Index, Message, NodeId};
 use replica::{
-    FeatureLevel, Input, LeaseQuery, PeerMessage, Proposal, Reply, RequestId, RequestKind,
+    FeatureLevel, Input, LeaseQuery, PeerMessage, Proposal, Renew, Reply, RequestId, RequestKind,
 };
 use store::LeaseId;
 
@@ -482,4 +482,71 @@ fn a_follower_that_stood_still_learns_for_how_long() {
     cluster.crash(leader, || true);
     let next = cluster.elect();
     assert_lived(31 + ticks_until_gone(&mut cluster, next), TTL_TICKS);
+}
+
+#[test]
+fn a_follower_renews_and_reads_where_the_way_is_longer_than_a_heartbeat() {
+    let (mut cluster, _) = with_lease(3, 1);
+    let (follower, request) = (cluster.follower(), cluster.request());
+    cluster.round(follower, vec![Input::Lease { request, lease: LEASE, query: LeaseQuery::Renew }]);
+    let read = cluster.read(follower);
+    for _ in 0..8 {
+        let under_way = cluster.take(|_| true);
+        for member in cluster.alive().repeat(2) {
+            cluster.round(member, vec![Input::Tick]);
+        }
+        under_way.into_iter().for_each(|envelope| cluster.deliver(envelope));
+    }
+    assert_eq!(cluster.reply(request), Some(&Reply::LeaseRenewed { ttl: TTL }));
+    assert_eq!(cluster.reply(read), Some(&Reply::Readable));
+}
+
+#[test]
+fn a_member_vouches_for_renewals_only_in_a_term_that_is_on_its_disk() {
+    let (mut cluster, old) = with_lease(3, 1);
+    let others: Vec<NodeId> = cluster.alive().into_iter().filter(|id| *id != old).collect();
+    let (next, hung, request) = (others[0], others[1], cluster.request());
+    cluster.round(old, vec![Input::Transfer { request, to: Some(next) }]);
+    tick_with_hung_disks(&mut cluster, 2, &[hung]);
+    assert_eq!(cluster.status(hung).leader, Some(next));
+    cluster.isolate(old);
+    let requests = [next, hung].map(|at| {
+        let request = cluster.request();
+        cluster.round(at, vec![Input::Lease { request, lease: LEASE, query: LeaseQuery::Renew }]);
+        request
+    });
+    tick_with_hung_disks(&mut cluster, 2, &[hung]);
+    assert_eq!(requests.map(|request| cluster.reply(request)), [None; 2]);
+    cluster.tick(4);
+    let renewed = Some(&Reply::LeaseRenewed { ttl: TTL });
+    assert_eq!(requests.map(|request| cluster.reply(request)), [renewed; 2]);
+}
+
+/// The id is revoked and granted twice, and the first of these leases expires before the rest is committed.
+#[test]
+fn an_expiry_spares_a_grant_behind_a_second_revocation() {
+    let (mut cluster, leader) = with_lease(3, 1);
+    let followers: Vec<NodeId> = cluster.alive().into_iter().filter(|id| *id != leader).collect();
+    cluster.propose(leader, revoke(LEASE.0));
+    cluster.propose(leader, grant(LEASE.0, 2));
+    cluster.take(|_| true).into_iter().for_each(|envelope| cluster.deliver(envelope));
+    cluster.alive().into_iter().for_each(|id| assert!(cluster.run_disk(id)));
+    cluster.propose(leader, revoke(LEASE.0));
+    cluster.propose(leader, grant(LEASE.0, 1000));
+    tick_with_hung_disks(&mut cluster, 24, &followers);
+    cluster.tick(40);
+    assert!(remaining(&mut cluster, leader).is_some());
+}
+
+/// The renewal came through a member that was not upgraded yet.
+#[test]
+fn a_follower_asks_again_after_a_renewal_without_an_id() {
+    let (mut cluster, leader) = with_lease(3, 1);
+    let renew =
+        Renew { term: cluster.status(leader).term, leases: vec![LEASE], ..Renew::default() };
+    cluster.round(cluster.follower(), vec![Input::Peer(leader, PeerMessage::Renew(renew))]);
+    cluster.tick(30);
+    cluster.crash(leader, || true);
+    let next = cluster.elect();
+    assert_lived(30 + ticks_until_gone(&mut cluster, next), TTL_TICKS);
 }

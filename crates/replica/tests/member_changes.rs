@@ -262,6 +262,17 @@ fn renewals_do_not_wait_for_a_member_that_never_came() {
     cluster.renews();
 }
 
+#[test]
+fn renewals_do_not_wait_for_a_member_that_was_removed_meanwhile() {
+    let mut cluster = changeable(2, 8);
+    cluster.grant();
+    cluster.loses = |message| matches!(message, PeerMessage::Renew(_));
+    let (request, query) = (cluster.request(), LeaseQuery::Renew);
+    cluster.round(cluster.leader().unwrap(), vec![Input::Lease { request, lease: LEASE, query }]);
+    assert_eq!(cluster.changed(&remove(cluster.follower())), Ok(()));
+    assert_eq!(cluster.reply(request), Some(&Reply::LeaseRenewed { ttl: TTL }));
+}
+
 /// Has two members note a renewal, of which one is removed and the other dies. Returns the cluster shortly before the
 /// lease's time is over.
 fn without_those_that_noted(loses: fn(&PeerMessage) -> bool) -> Cluster {

@@ -125,6 +125,12 @@ impl Knowledge {
         self.sources = sources.into_iter().map(asked).collect();
     }
 
+    /// Notes that this member could not keep a renewal. What it is being told may lack that.
+    pub(crate) fn forget(&mut self) {
+        self.remembers = Remembers::Nothing;
+        self.ask(None);
+    }
+
     /// Returns whom to ask now, and for the leases after which one.
     pub(crate) fn take_asked(&mut self, now: u64) -> Vec<(NodeId, Option<LeaseId>)> {
         let mut asked = Vec::new();

@@ -114,15 +114,17 @@ impl Renewals {
 
     /// Returns what is to be sent now, again if an answer did not come, and whether the leader is to have it or all others.
     pub(crate) fn next(&mut self, term: Term, now: u64) -> Option<(Renew, bool)> {
-        // What was noted in an earlier term says nothing in this one, and the leader is asked only for those who still wait.
-        let begins_anew =
-            |round: &mut Round| round.term != term || round.statuses.is_none() && round.is_due(now);
-        if let Some(round) = self.round.take_if(begins_anew) {
-            self.begin(term, round.waiters.into_iter().filter(|waiter| waiter.request.is_some()));
+        // What was noted in an earlier term says nothing in this one.
+        let is_useless = |round: &Round| {
+            round.term != term
+                || round.is_due(now) && round.waiters.iter().all(|waiter| waiter.request.is_none())
+        };
+        if self.round.as_ref().is_some_and(is_useless) {
+            self.begin_anew();
         }
         if self.round.is_none() {
             let count = self.waiting.len().min(ROUND_MAX);
-            let waiters: Vec<Waiter> = self.waiting.drain(..count).collect();
+            let waiters = self.waiting.drain(..count).collect();
             self.begin(term, waiters);
         }
         let round = self.round.as_mut().filter(|round| round.is_due(now))?;
@@ -130,9 +132,14 @@ impl Renewals {
         Some((round.message(), round.statuses.is_none()))
     }
 
+    /// Gives the round up. Its requests are the first of the next one.
+    pub(crate) fn begin_anew(&mut self) {
+        let waiters = self.round.take().into_iter().flat_map(|round| round.waiters);
+        self.waiting.splice(..0, waiters.filter(|waiter| waiter.request.is_some()));
+    }
+
     /// Begins a round, unless nobody waits.
-    fn begin(&mut self, term: Term, waiters: impl IntoIterator<Item = Waiter>) {
-        let mut waiters: Vec<Waiter> = waiters.into_iter().collect();
+    fn begin(&mut self, term: Term, mut waiters: Vec<Waiter>) {
         if waiters.is_empty() {
             return;
         }
@@ -156,9 +163,9 @@ impl Renewals {
         self.waiting.append(&mut self.postponed);
     }
 
-    /// Takes an answer. Returns what the leader has renewed, if it comes from there: this member, `own`, notes
-    /// that at once, and the others are to be told.
-    pub(crate) fn answered(&mut self, from: NodeId, own: NodeId, answer: Renewed) -> Option<Renew> {
+    /// Takes an answer. Returns what the leader has renewed, if it comes from there: this member notes that at once,
+    /// and the others are to be told.
+    pub(crate) fn answered(&mut self, from: NodeId, answer: Renewed) -> Option<Renew> {
         let is_meant =
             |round: &&mut Round| (round.term, round.number) == (answer.term, answer.round);
         let round = self.round.as_mut().filter(is_meant)?;
@@ -172,16 +179,21 @@ impl Renewals {
         }
         (round.statuses, round.sent_at) = (Some(statuses), None);
         (round.membership, round.renewal) = (answer.membership, answer.renewal);
-        round.noted_by.extend([from, own]);
+        round.noted_by.insert(from);
         Some(round.message())
     }
 
     /// Ends the round, and returns its requests, if the leader and a quorum have noted it. `membership` counts if the
-    /// leader has named none.
-    pub(crate) fn take_answered(&mut self, membership: &Membership) -> Vec<Answered> {
+    /// leader has named none. This member counts if `own` names it.
+    pub(crate) fn take_answered(
+        &mut self,
+        own: Option<NodeId>,
+        membership: &Membership,
+    ) -> Vec<Answered> {
         let is_over = |round: &mut Round| {
             let membership = round.membership.as_ref().unwrap_or(membership);
-            round.statuses.is_some() && membership.is_quorum(|id| round.noted_by.contains(&id))
+            round.statuses.is_some()
+                && membership.is_quorum(|id| Some(id) == own || round.noted_by.contains(&id))
         };
         let Some(round) = self.round.take_if(is_over) else { return Vec::new() };
         let mut answered = Vec::new();
@@ -220,7 +232,8 @@ impl Renewals {
         for waiter in self.round.iter_mut().flat_map(|round| &mut round.waiters) {
             if let Some(request) = is_over(waiter) {
                 over.push(request);
-                waiter.request = None;
+                // No lease has this id: what was given up does not happen when the round is sent again.
+                (waiter.request, waiter.lease) = (None, LeaseId(0));
             }
         }
         for list in [&mut self.waiting, &mut self.postponed] {

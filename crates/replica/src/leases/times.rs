@@ -13,7 +13,7 @@ const LOOKS_MAX: usize = 2000;
 /// Keys and leases of the revocations that are proposed together; the last one may have more. They take a
 /// millisecond to apply.
 const COST_MAX: u64 = 500;
-/// Leases of which a member remembers that they were renewed before it had them. Beyond, any may have been.
+/// Leases of which a member remembers that they were renewed before it had them.
 const AHEAD_MAX: usize = 100_000;
 
 /// Names a grant, or renewals that a leader took together. The derived order is the one in which they happened, across
@@ -67,14 +67,12 @@ struct Ahead {
     leases: BTreeMap<LeaseId, Renewal>,
     /// The latest of them.
     latest: RenewalId,
-    /// Stands for those that were too many: it counts for every lease.
-    of_all: Option<Renewal>,
 }
 
 impl Ahead {
     /// Returns the last renewal of a lease, which is `known` if none is here.
     fn last(&self, lease: LeaseId, known: Renewal) -> Renewal {
-        self.leases.get(&lease).copied().into_iter().chain(self.of_all).fold(known, Renewal::merge)
+        self.leases.get(&lease).map_or(known, |ahead| ahead.merge(known))
     }
 }
 
@@ -136,18 +134,20 @@ impl LeaseTimes {
     }
 
     /// Notes a renewal that another member tells, which may have applied more than this one has.
-    pub(crate) fn note(&mut self, lease: LeaseId, renewal: Renewal, applied: Index, now: Micros) {
+    /// Returns whether it could: if too many wait for their grants, all those are forgotten.
+    #[must_use]
+    pub(crate) fn note(&mut self, lease: LeaseId, renewal: Renewal, applied: Index) -> bool {
         self.renew(lease, renewal);
         if renewal.id.index <= applied {
-            return;
+            return true;
         }
-        let Ahead { leases, latest, of_all } = &mut self.ahead;
-        *latest = renewal.id.max(*latest);
-        leases.entry(lease).and_modify(|known| *known = known.merge(renewal)).or_insert(renewal);
-        if leases.len() > AHEAD_MAX {
-            leases.clear();
-            *of_all = Some(Renewal { id: *latest, at: now });
+        self.ahead.latest = renewal.id.max(self.ahead.latest);
+        self.ahead.leases.insert(lease, self.ahead.last(lease, renewal));
+        let has_room = self.ahead.leases.len() <= AHEAD_MAX;
+        if !has_room {
+            self.ahead = Ahead::default();
         }
+        has_room
     }
 
     /// Frees what waited for grants up to this entry.
@@ -278,17 +278,15 @@ mod tests {
     }
 
     #[test]
-    fn renewals_ahead_of_their_grants_take_bounded_memory_and_none_is_lost() {
+    fn renewals_ahead_of_their_grants_take_bounded_memory() {
         let mut times = with_lease();
-        for lease in 10..10 + 3 * AHEAD_MAX as i64 / 2 {
-            times.note(LeaseId(lease), renewal(9, 1, 30), Index(1), 30 * SECOND);
-        }
-        assert!(times.ahead.leases.len() <= AHEAD_MAX);
+        let mut note = |lease| times.note(LeaseId(lease), renewal(9, 1, 30), Index(1));
+        assert_eq!((10..).position(|lease| !note(lease)), Some(AHEAD_MAX));
+        assert!(note(10));
         times.add(LeaseId(10), 20, renewal(2, 0, 40));
-        times.renew(LeaseId(10), renewal(2, 0, 5));
         assert_eq!(times.remaining(LeaseId(10), 40 * SECOND), Some(10 * SECOND));
         times.note_applied(Index(9));
-        assert!(times.ahead.leases.is_empty() && times.ahead.of_all.is_none());
+        assert!(times.ahead.leases.is_empty());
     }
 
     #[test]

@@ -44,9 +44,7 @@ impl Replica {
             self.leases.times.add(lease, granted.ttl, Renewal { id, at: self.leases.clock.now() });
             self.leases.last = self.leases.last.and(Some(id));
         } else {
-            self.leases.times.remove(lease);
-            self.leases.revoking.remove(&lease);
-            self.leases.expired += u64::from(self.leases.expiring.remove(&lease));
+            self.leases.note_revoked(lease, self.state.applied().term);
         }
     }
 
@@ -99,7 +97,7 @@ impl Replica {
 
     /// Notes the leases that entries revoke which this leader is about to propose.
     pub(super) fn note_revocations(&mut self, entries: &[Bytes]) {
-        self.leases.revoking.extend(entries.iter().filter_map(revoked_lease));
+        self.leases.note_revoking(entries.iter().filter_map(revoked_lease));
     }
 
     /// Proposes no revocations of expired leases for now, or goes on with them.
@@ -112,13 +110,16 @@ impl Replica {
         self.leases.expired
     }
 
-    /// Answers those who waited too long, and asks the leader how old leases are if this member has stood still.
+    /// Answers those who waited too long, and asks the leader how old leases are if this member has stood still, or
+    /// could not keep a renewal.
     pub(super) fn tick_leases(&mut self, outbox: &mut Outbox) {
         self.leases.renewals.tick();
         self.leases.times.note_applied(self.state.applied().index);
         let leader = self.status().leader;
         let Leases { clock, knowledge, times, .. } = &mut self.leases;
-        if clock.skipped >= self.limits.heartbeat && knowledge.is_told() {
+        let has_forgotten = knowledge.remembers == Remembers::Nothing
+            && self.now.is_multiple_of(self.limits.election_ticks_max);
+        if (has_forgotten || clock.skipped >= self.limits.heartbeat) && knowledge.is_told() {
             clock.skipped = Duration::ZERO;
             if leader != Some(self.id) && !times.is_empty() {
                 knowledge.ask(leader);
@@ -137,7 +138,7 @@ impl Replica {
             return;
         }
         self.ask_for_ages(term, outbox);
-        self.send_renewals(outbox);
+        self.answer_renewals(outbox);
         if self.leads(self.state.applied().term) {
             self.lead_leases(outbox);
         }
@@ -196,8 +197,9 @@ impl Replica {
     /// Proposes to revoke leases that have expired, some at a time.
     fn revoke_expired(&mut self) {
         let revoking = &self.leases.revoking;
-        let keys =
-            |id| self.state.lease(id).filter(|_| !revoking.contains(&id)).map(|lease| lease.keys);
+        let keys = |id| {
+            self.state.lease(id).filter(|_| !revoking.contains_key(&id)).map(|lease| lease.keys)
+        };
         let expired = self.leases.times.take_expired(self.leases.clock.now(), keys);
         self.leases.more = expired.more && expired.leases.is_empty();
         if expired.leases.is_empty() {
@@ -210,7 +212,7 @@ impl Replica {
         };
         let entries = expired.leases.iter().map(revoke).collect();
         if self.node.propose(entries).is_ok() {
-            self.leases.revoking.extend(&expired.leases);
+            self.leases.note_revoking(expired.leases.iter().copied());
             self.leases.expiring.extend(expired.leases);
         }
     }
@@ -250,8 +252,10 @@ impl Replica {
             return;
         }
         self.leases.note(&renew, self.state.applied().index);
-        let answer = Renewed { term, round: renew.round, ..Renewed::default() };
-        outbox.peers.push((from, PeerMessage::Renewed(answer)));
+        if self.leases.durable.term == term {
+            let answer = Renewed { term, round: renew.round, ..Renewed::default() };
+            outbox.peers.push((from, PeerMessage::Renewed(answer)));
+        }
     }
 
     /// Renews leases at the leader, and tells what became of them.
@@ -261,7 +265,7 @@ impl Replica {
         let Leases { clock, times, revoking, last, .. } = &self.leases;
         let renewed = leases.into_iter().map(|lease| match self.state.lease(lease) {
             None => NONE,
-            Some(_) if revoking.contains(&lease) => REVOKING,
+            Some(_) if revoking.contains_key(&lease) => REVOKING,
             Some(found) => found.ttl,
         });
         let millis_left =
@@ -271,17 +275,23 @@ impl Replica {
         Renewed { term, round, statuses, membership, renewal: *last }
     }
 
-    /// Takes an answer to renewals of this member's clients, and answers these when enough members have noted them.
+    /// Takes an answer to renewals of this member's clients.
     pub(super) fn on_renewed(&mut self, from: NodeId, answer: Renewed, outbox: &mut Outbox) {
         if answer.term != self.status().term {
             return;
         }
-        if let Some(renewed) = self.leases.renewals.answered(from, self.id, answer) {
+        if let Some(renewed) = self.leases.renewals.answered(from, answer) {
             self.leases.note(&renewed, self.state.applied().index);
             // Also if these two are a quorum: this member may stand still, and then not know for how long.
             self.send_renewals(outbox);
         }
-        let answered = self.leases.renewals.take_answered(self.node.membership());
+        self.answer_renewals(outbox);
+    }
+
+    /// Answers this member's clients when enough members have noted their renewals, and sends what is due.
+    fn answer_renewals(&mut self, outbox: &mut Outbox) {
+        let own = (self.leases.durable.term == self.status().term).then_some(self.id);
+        let answered = self.leases.renewals.take_answered(own, self.node.membership());
         for Answered { request, query, status } in answered {
             let reply = match query {
                 LeaseQuery::Renew => Reply::LeaseRenewed { ttl: status.max(0) },
@@ -316,7 +326,7 @@ impl Replica {
     /// Tells those who asked what this member knows, as soon as it can.
     fn tell_ages(&mut self, outbox: &mut Outbox) {
         let (applied, term) = (self.state.applied().index, self.status().term);
-        if self.leads(term) && self.leases.last.is_none() {
+        if self.leases.durable.term != term || self.leads(term) && self.leases.last.is_none() {
             return;
         }
         let can_be_told = |_: &_, asked: &mut LeaseAgesRequest| asked.applied <= applied;
@@ -346,7 +356,9 @@ impl Replica {
         let Leases { clock, times, knowledge, led_at, led_since, .. } = &mut self.leases;
         let (now, applied) = (clock.now(), self.state.applied().index);
         for &LeaseAge { lease, renewal: id, age } in &ages.ages {
-            times.note(lease, Renewal { id, at: now - micros(age) }, applied, now);
+            if !times.note(lease, Renewal { id, at: now - micros(age) }, applied) {
+                return knowledge.forget();
+            }
         }
         if leader == Some(self.id) {
             // Who was cut off knows less of the leader before than others.

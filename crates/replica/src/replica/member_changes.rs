@@ -84,6 +84,8 @@ impl Replica {
     pub(super) fn note_members(&mut self) {
         let counted = self.node.membership_at(self.state.applied().index);
         self.state.note_counted(counted);
+        // A round of renewals may wait for somebody who is gone.
+        self.leases.renewals.begin_anew();
         self.member_changes.counted = Arc::new(counted.clone());
         self.members_changed = true;
     }
