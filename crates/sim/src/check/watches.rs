@@ -183,8 +183,9 @@ impl WatchedStream {
         }
         let mut events = std::mem::take(&mut one.fragments);
         events.extend(message.events);
+        // Events do as well: a stream that seemed at rest may have waited for its turn to read them.
+        one.notified_at = None;
         if events.is_empty() {
-            one.notified_at = None;
             let is_wanted = one.request.progress_notify && std::mem::take(&mut one.may_be_notified);
             assert!(is_wanted, "n{id} tells watcher {watch_id} of its progress, unasked");
             one.take_progress(revision, source);
