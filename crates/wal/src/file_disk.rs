@@ -26,6 +26,9 @@ const LOCK_NAME: &str = "LOCK";
 /// Flag that opens a file so that writes go past the page cache.
 const DIRECT: i32 = OFlags::DIRECT.bits() as i32;
 
+/// Bytes that are read at once. For more the system would queue megabytes at the disk, ahead of the log's next write.
+const READ_AT_ONCE: usize = 256 << 10;
+
 /// Bytes of a removed file that are freed at once. A file system that discards them keeps the disk busy for about a
 /// millisecond for each MiB.
 const FREED_AT_ONCE: u64 = 2 << 20;
@@ -230,7 +233,8 @@ impl DiskFile for DiskFileHandle {
     }
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
-        self.file.read_exact_at(buffer, offset)
+        let mut pieces = buffer.chunks_mut(READ_AT_ONCE).zip((offset..).step_by(READ_AT_ONCE));
+        pieces.try_for_each(|(piece, offset)| self.file.read_exact_at(piece, offset))
     }
 
     fn forget_cached(&self) {

@@ -225,6 +225,10 @@ impl<'a, D: Disk> Recovery<'a, D> {
     fn scan(&mut self, number: u64, later: &[u64]) -> Result<(), WalError> {
         let (file, bytes) = self.read_segment(number)?;
         let salt = self.meta.salt(number, &bytes);
+        // The newest batch may be in the system's memory alone, until it is written again.
+        if number < self.meta.newest_segment {
+            file.forget_cached();
+        }
         let file = Arc::new(file);
         let base = self.chain;
         self.index.add_file(number, file.clone(), base.batch);
