@@ -6,7 +6,7 @@
 //!
 //! On disk it is a *manifest*, which names *data files*. These hold the full blocks of the store, are up to
 //! 8 MiB long, and never change. So a checkpoint writes the blocks that are new since the one before, and
-//! which records of the others are still reachable. A data file of which less than half is still needed
+//! which records of the others are still reachable. A data file of which little is still needed
 //! is written anew, apart from other blocks. Which files there are follows from the checkpoint before and
 //! from the state; so members that took the same checkpoints have the same files, by name and content.
 //!
@@ -38,7 +38,8 @@ use raft::{Index, LogBase, Position};
 use std::io;
 
 /// A function that is called between the small steps of long work. It may wait, or give the work up by an error.
-pub type Pace<'a> = &'a mut dyn FnMut() -> io::Result<()>;
+/// It returns whether other work waits.
+pub type Pace<'a> = &'a mut dyn FnMut() -> io::Result<bool>;
 
 /// A function that hears how many data files of a checkpoint were read, and how many it has.
 pub type Progress<'a> = &'a mut dyn FnMut(usize, usize);

@@ -30,7 +30,7 @@ fn a_few_checkpoints_wait_while_one_is_written() {
         written.push(state.at().index.0);
         hurried.push(matches!(hung[1..], [CheckpointWork::Hurry]));
         let life = cluster.slots.get_mut(&leader).unwrap().life.as_mut().unwrap();
-        let event = life.checkpoints.carry_out(hung.remove(0), &mut || Ok(())).unwrap().unwrap();
+        let event = life.checkpoints.carry_out(hung.remove(0), &mut || Ok(false)).unwrap().unwrap();
         cluster.round(leader, vec![Input::Checkpoints(event)]);
     }
     assert_eq!(hurried, [true, true, true, true, false], "while another one waits");

@@ -26,6 +26,8 @@ use crate::sector::{BLOCK, word32, word64};
 const CHUNK: usize = 64 << 10;
 /// Bytes that are written at once, durably: the log's writes on the same disk wait for no more than that.
 const WRITE: usize = 256 << 10;
+/// The same for a writer that is behind. A busy disk takes its writes and the log's in turn, so it gets more of it.
+const HURRIED_WRITE: usize = 4 << 20;
 const MAGIC: u64 = u64::from_le_bytes(*b"RKV-FILE");
 const VERSION: u64 = 1;
 const TRAILER: usize = 40;
@@ -46,6 +48,8 @@ pub struct CheckedWriter<F: DiskFile> {
     /// a short file.
     buffer: BlockBuffer,
     filled: usize,
+    /// Bytes that are written at once.
+    write_len: usize,
     /// Bytes that are written.
     written: u64,
     checksums: Vec<u8>,
@@ -56,7 +60,7 @@ impl<F: DiskFile> CheckedWriter<F> {
     /// Begins to write a file that is empty.
     pub fn new(file: F) -> CheckedWriter<F> {
         let (buffer, checksums, hasher) = (BlockBuffer::default(), Vec::new(), Hasher::new(MAGIC));
-        CheckedWriter { file, buffer, filled: 0, written: 0, checksums, hasher }
+        CheckedWriter { file, buffer, filled: 0, write_len: WRITE, written: 0, checksums, hasher }
     }
 
     /// Returns the bytes of content so far.
@@ -69,21 +73,26 @@ impl<F: DiskFile> CheckedWriter<F> {
         self.len() == 0
     }
 
+    /// Writes more at once from now on. The file will be the same.
+    pub fn hurry(&mut self) {
+        self.write_len = HURRIED_WRITE;
+    }
+
     /// Appends content.
     ///
     /// # Errors
     /// The disk's. The file is of no use then.
     pub fn write(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() {
-            let (now, later) = bytes.split_at(bytes.len().min(WRITE - self.filled));
+            let (now, later) = bytes.split_at(bytes.len().min(self.write_len - self.filled));
             self.make_room(self.filled + now.len());
             self.buffer[self.filled..][..now.len()].copy_from_slice(now);
             self.filled += now.len();
             bytes = later;
-            if self.filled == WRITE {
+            if self.filled == self.write_len {
                 self.note_chunks();
                 self.file.write_durably(&self.buffer, self.written)?;
-                self.written += WRITE as u64;
+                self.written += self.filled as u64;
                 self.filled = 0;
             }
         }
@@ -240,6 +249,18 @@ mod tests {
             assert!(!ids.contains(&id));
             ids.push(id);
         }
+    }
+
+    #[test]
+    fn a_writer_in_a_hurry_makes_the_same_file() {
+        let disk = MemoryDisk::new(1);
+        let content: Vec<u8> = (0..HURRIED_WRITE + 3 * WRITE).map(|n| (n / 7) as u8).collect();
+        let mut writer = CheckedWriter::new(disk.create("hurried").unwrap());
+        writer.write(&content[..WRITE + 5]).unwrap();
+        writer.hurry();
+        writer.write(&content[WRITE + 5..]).unwrap();
+        assert_eq!(writer.finish().unwrap(), write(&disk, "calm", &content));
+        assert!(disk.read("hurried") == disk.read("calm"));
     }
 
     #[test]

@@ -161,7 +161,8 @@ impl<D: Disk> CheckpointFiles<D> {
             self.incoming = None;
             self.kept.clear();
             // Whatever the disk says, nobody may read from this state any more.
-            let _ = self.remove_unneeded(&mut || Ok(())).and_then(|()| self.disk.sync_directory());
+            let _ =
+                self.remove_unneeded(&mut || Ok(false)).and_then(|()| self.disk.sync_directory());
         }
         Ok(CheckpointEvent::Diverged(divergence))
     }
@@ -319,7 +320,7 @@ mod tests {
             CheckpointFiles::open(MemoryDisk::default(), 0, 1, &mut |_, _| {}).unwrap();
         let manifest = Manifest { index: 5, ..Manifest::default() };
         files.write_manifest(&manifest).unwrap();
-        files.keep(manifest, &mut || Ok(())).unwrap();
+        files.keep(manifest, &mut || Ok(false)).unwrap();
         let checkpoint = raft::Index(9);
         let kept = &*manifest::name(raft::Index(5));
         for (verdict, left) in [
@@ -328,7 +329,7 @@ mod tests {
             (Verdict::Outvoted, OUTVOTED),
         ] {
             let found = Divergence { checkpoint, verdict, files: Vec::new(), keys: None };
-            files.carry_out(CheckpointWork::Judge(found), &mut || Ok(())).unwrap();
+            files.carry_out(CheckpointWork::Judge(found), &mut || Ok(false)).unwrap();
             assert_eq!(files.disk.names().unwrap(), [left], "{verdict:?}");
         }
     }
@@ -342,7 +343,7 @@ mod tests {
         for (index, expected) in steps {
             let manifest = Manifest { index, ..Manifest::default() };
             files.write_manifest(&manifest).unwrap();
-            files.keep(manifest, &mut || Ok(())).unwrap();
+            files.keep(manifest, &mut || Ok(false)).unwrap();
             let kept: Vec<u64> = files.kept.iter().map(|kept| kept.index).collect();
             assert_eq!(kept, expected, "after {index}");
             let names = expected.iter().map(|index| manifest::name(raft::Index(*index)));

@@ -95,7 +95,7 @@ fn carry_out(
     files: &mut CheckpointFiles<MemoryDisk>,
     work: CheckpointWork,
 ) -> io::Result<CheckpointEvent> {
-    files.carry_out(work, &mut || Ok(())).map(|event| event.expect("this work has a result"))
+    files.carry_out(work, &mut || Ok(false)).map(|event| event.expect("this work has a result"))
 }
 
 fn write(

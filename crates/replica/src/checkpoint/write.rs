@@ -4,12 +4,13 @@ use crate::checkpoint::files::{CheckpointFiles, UNFINISHED, Written, damaged, da
 use crate::checkpoint::{CheckpointEvent, FrozenState, Pace, manifest};
 use crate::state_digests::{Divergence, StateDigest, Verdict};
 use proto::checkpoint::{DataFile, Manifest};
+use std::collections::BTreeSet;
 use std::io;
 use store::{CheckpointBlock, SWEEP_BYTES};
 use wal::{CheckedWriter, ContentId, Disk, DiskFile, read_checked_file};
 
 /// The rest of a sparse file gets a file of its own, unless it is less than this part of a full one.
-const SMALL_FILE_PART: u64 = 16;
+const SMALL_FILE_PART: u64 = 32;
 
 /// The place of a block in a checkpoint that is about to be written. Blocks of different places share no file. So if a member
 /// has skipped a checkpoint, and some of its files differ from the others', the difference does not spread.
@@ -36,7 +37,7 @@ impl<D: Disk> CheckpointFiles<D> {
         let written = self.try_write(state, repairs, pace);
         if written.is_err() {
             // Room for the log, at once. Whether this succeeds does not matter: the next checkpoint does the same.
-            let _ = self.remove_unneeded(&mut || Ok(()));
+            let _ = self.remove_unneeded(&mut || Ok(false));
         }
         written
     }
@@ -52,7 +53,7 @@ impl<D: Disk> CheckpointFiles<D> {
             pace()?;
         }
         let (at, store) = (base.position, store.checkpoint());
-        let blocks = store.blocks().map(|block| pace().map(|()| (Place::New, block)));
+        let blocks = store.blocks().map(|block| pace().map(|_| (Place::New, block)));
         let mut blocks = blocks.collect::<io::Result<Vec<_>>>()?;
         let digest = store.digest_of(blocks.iter().map(|(_, block)| *block));
         let mut files = self.place(&mut blocks, repairs, pace)?;
@@ -109,18 +110,24 @@ impl<D: Disk> CheckpointFiles<D> {
     ) -> io::Result<Vec<DataFile>> {
         let (mut files, mut buffer) = (Vec::new(), Vec::new());
         let before = self.kept.last().map_or(&[][..], |manifest| &manifest.files);
-        for (nth, file) in before.iter().enumerate() {
+        let (mut found, mut uses) = (Vec::new(), Vec::new());
+        for file in before {
             let find =
                 |number| blocks.binary_search_by_key(number, |(_, block)| block.number()).ok();
-            let found: Vec<Option<usize>> = file.blocks.iter().map(find).collect();
-            let needed = found.iter().flatten().map(|at| blocks[*at].1.encoded_len() as u64);
-            let needed: u64 = needed.sum();
-            let place = if 2 * needed >= file.len && (!repairs || self.is_intact(file, &mut buffer))
+            let of_file: Vec<Option<usize>> = file.blocks.iter().map(find).collect();
+            let needed = of_file.iter().flatten().map(|at| blocks[*at].1.encoded_len() as u64);
+            uses.push(FileUse { len: file.len, needed: needed.sum() });
+            found.push(of_file);
+            pace()?;
+        }
+        let sparse = sparse_files(&uses);
+        for (nth, (file, found)) in before.iter().zip(found).enumerate() {
+            let place = if !sparse.contains(&nth) && (!repairs || self.is_intact(file, &mut buffer))
             {
                 let reachable = found.iter().map(|at| at.map_or(0, |at| blocks[at].1.reachable()));
                 files.push(DataFile { reachable: reachable.collect(), ..file.clone() });
                 Place::Kept
-            } else if needed >= self.file_bytes / SMALL_FILE_PART {
+            } else if uses[nth].needed >= self.file_bytes / SMALL_FILE_PART {
                 Place::Rewritten(nth)
             } else {
                 Place::Merged
@@ -158,7 +165,9 @@ impl<D: Disk> CheckpointFiles<D> {
                 encoded.clear();
                 block.encode(&mut encoded);
                 writer.write(&encoded)?;
-                pace()?;
+                if pace()? {
+                    writer.hurry();
+                }
                 file.blocks.push(block.number());
                 file.reachable.push(block.reachable());
             }
@@ -167,5 +176,48 @@ impl<D: Disk> CheckpointFiles<D> {
             files.push(file);
         }
         Ok(())
+    }
+}
+
+/// The bytes of a data file, and how many of them are still needed.
+#[derive(Clone, Copy)]
+struct FileUse {
+    len: u64,
+    needed: u64,
+}
+
+/// Returns the files that are to be written anew: those of which less than a quarter is needed, and the sparsest of the others
+/// until half of all bytes are.
+///
+/// Where keys are overwritten at random the first rule suffices, and each byte is written 4/3 times; with a half in its place it
+/// would be twice. The second one bounds the room whatever is overwritten.
+fn sparse_files(files: &[FileUse]) -> BTreeSet<usize> {
+    let dead_of = |file: &FileUse| file.len.saturating_sub(file.needed);
+    let needed: u64 = files.iter().map(|file| file.needed).sum();
+    let mut dead: u64 = files.iter().map(dead_of).sum();
+    let mut sparsest: Vec<_> = files.iter().enumerate().collect();
+    sparsest.sort_by_key(|(_, file)| 1024 * file.needed / file.len.max(1));
+    let mut sparse = BTreeSet::new();
+    for (nth, file) in sparsest {
+        if 4 * file.needed < file.len || dead > needed {
+            dead -= dead_of(file);
+            sparse.insert(nth);
+        }
+    }
+    sparse
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_take_at_most_twice_what_is_needed() {
+        let sparse = |needed: [u64; 4]| {
+            Vec::from_iter(sparse_files(&needed.map(|needed| FileUse { len: 100, needed })))
+        };
+        assert_eq!(sparse([100, 25, 24, 100]), [2]);
+        assert_eq!(sparse([50, 50, 50, 50]), [0_usize; 0]);
+        assert_eq!(sparse([45, 30, 40, 35]), [1, 3]);
     }
 }

@@ -163,8 +163,8 @@ impl Pace<'_> {
         work
     }
 
-    /// Rests, if it is time to.
-    fn step(&mut self) -> io::Result<()> {
+    /// Rests, if it is time to. Returns whether other work waits.
+    fn step(&mut self) -> io::Result<bool> {
         if self.is_stopping.load(Ordering::Relaxed) {
             return Err(io::ErrorKind::Interrupted.into());
         }
@@ -174,6 +174,6 @@ impl Pace<'_> {
             self.next = self.queue.recv_timeout(rest).ok();
             self.rested = Instant::now();
         }
-        Ok(())
+        Ok(self.next.is_some())
     }
 }
