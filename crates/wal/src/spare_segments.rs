@@ -17,8 +17,8 @@ use crate::segment;
 /// again, while an append waits.
 const REST_BYTES_MAX: u64 = 512 << 10;
 
-/// Files that are kept beyond those that were needed last time: releases do not come where segments end, so the number varies.
-const EXTRA: usize = 3;
+/// Files that are kept: a log is released whenever it has grown by a segment and a half, or sooner.
+const KEPT: usize = 2;
 
 /// A released segment whose file is kept.
 pub(crate) struct Spare<F> {
@@ -29,12 +29,9 @@ pub(crate) struct Spare<F> {
     pub(crate) file: Arc<F>,
 }
 
-/// The files that are kept: about as many as segments were begun between two releases. That many will be needed
-/// until the next one, and the log had as much on the disk before it gave them up.
+/// The files that are kept.
 pub(crate) struct SpareSegments<F> {
     files: Vec<Spare<F>>,
-    /// Number of segments that were begun since the last release.
-    begun: usize,
     /// Segments before this one may stand on damaged blocks, and are not kept.
     kept_from: u64,
 }
@@ -42,12 +39,7 @@ pub(crate) struct SpareSegments<F> {
 impl<F: DiskFile> SpareSegments<F> {
     /// Returns that there are none.
     pub(crate) fn none() -> SpareSegments<F> {
-        SpareSegments { files: Vec::new(), begun: 0, kept_from: 0 }
-    }
-
-    /// Notes that a segment was begun.
-    pub(crate) fn note_begun(&mut self) {
-        self.begun += 1;
+        SpareSegments { files: Vec::new(), kept_from: 0 }
     }
 
     /// Notes that the segments before this one may be damaged.
@@ -61,16 +53,11 @@ impl<F: DiskFile> SpareSegments<F> {
         let is_kept = spare.number >= self.kept_from
             && spare.len == len
             && spare.len - spare.end <= REST_BYTES_MAX
-            && self.files.len() < self.begun + EXTRA;
+            && self.files.len() < KEPT;
         if is_kept {
             self.files.push(spare);
         }
         is_kept
-    }
-
-    /// Notes the end of a release.
-    pub(crate) fn note_released(&mut self) {
-        self.begun = 0;
     }
 
     /// Forgets all files, whose names are about to be removed.
@@ -123,7 +110,6 @@ mod tests {
         for number in [1, 2] {
             let file = Arc::new(segment::make(&disk, number, 8192).unwrap());
             readers.push(file.clone());
-            spares.note_begun();
             assert!(spares.keep(Spare { number, len: 8192, end: 4096, file }, 8192));
         }
         let mut take = |len| {

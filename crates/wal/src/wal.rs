@@ -339,7 +339,6 @@ impl<D: Disk> Wal<D> {
         self.segments.push_back(Segment { number, len, end: 0, base: self.chain });
         self.reader.with_mut(|index| index.add_file(number, next.file.clone(), self.chain.batch));
         self.active = next;
-        self.spares.note_begun();
         Ok(())
     }
 
@@ -382,7 +381,6 @@ impl<D: Disk> Wal<D> {
                 remove(&self.disk, &segment::name(number))?;
             }
         }
-        self.spares.note_released();
         self.disk.sync_directory()?;
         self.syncs += 1;
         Ok(())

@@ -96,12 +96,10 @@ fn log_goes_on_where_there_is_no_room() {
 
 /// As many files are kept as segments were begun since the release before.
 #[test]
-fn spares_are_as_many_as_the_log_needs_until_the_next_release() {
+fn two_spares_are_kept_however_long_the_log_was() {
     let disk = MemoryDisk::default();
     let mut wal = Wal::create(disk.clone(), IDENTITY, OPTIONS).unwrap();
     let segments = |disk: &MemoryDisk| disk.files().len() - 4;
-    // The first and the last two releases give up all segments but one, and the log goes on in as many; before the
-    // second one it needed one more.
     let mut found = Vec::new();
     for (from, to, before) in [(1, 40, 36), (41, 47, 43), (48, 85, 85), (86, 127, 127)] {
         (from..=to).for_each(|index| wal.append(&batch(index, 3000)).unwrap());
@@ -109,7 +107,7 @@ fn spares_are_as_many_as_the_log_needs_until_the_next_release() {
         wal.release(before).unwrap();
         found.push((used, segments(&disk)));
     }
-    assert_eq!(found, [(6, 6), (6, 5), (7, 7), (7, 7)], "before and after");
+    assert_eq!(found, [(6, 3), (3, 3), (7, 3), (7, 3)], "before and after");
 }
 
 #[test]
