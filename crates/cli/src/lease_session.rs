@@ -70,6 +70,7 @@ fn is_final(status: &Status) -> bool {
         "etcdserver: leader changed",
         "etcdserver: server stopped",
         "etcdserver: request timed out",
+        "etcdserver: member is catching up",
     ];
     let is_unserved = matches!(status.code(), Code::Unimplemented | Code::InvalidArgument);
     let is_answer = status.code() == Code::Unknown

@@ -161,8 +161,9 @@ pub(crate) fn never_sent(status: &Status) -> bool {
 
 /// Whether the server says that it did nothing, although its code alone leaves that open.
 pub(crate) fn had_no_effect(status: &Status) -> bool {
-    // It is said of what waited for a leader, and was given to none.
-    status.code() == Code::Unavailable && status.message() == "etcdserver: no leader"
+    // The first is said of what waited for a leader, and was given to none.
+    let texts = ["etcdserver: no leader", "etcdserver: member is catching up; ask another one"];
+    status.code() == Code::Unavailable && texts.contains(&status.message())
 }
 
 /// Whether only the answer was refused; the request itself has happened.

@@ -123,6 +123,34 @@ fn running_members_find_damage_and_repair_it() {
 }
 
 #[test]
+fn a_damaged_member_says_what_no_majority_can_give_it_and_waits() {
+    if Kind::under_test() != Kind::RaftKv {
+        return;
+    }
+    run_alone(async {
+        let cluster = &mut Cluster::start(Kind::RaftKv, 3, &[]).await;
+        let (leader, endpoints) = (cluster.leader().await, cluster.endpoints());
+        let (damaged, behind) = ((leader + 1) % 3, (leader + 2) % 3);
+        cluster.members[behind].kill();
+        let (connection, mut revision) = (Connection::new(&endpoints[leader], START_LIMIT), 0);
+        for number in 0..20 {
+            revision = put(&connection, number).await;
+        }
+        let expected = hash(&endpoints[leader], revision).await;
+        [leader, damaged].into_iter().for_each(|member| cluster.members[member].kill());
+        let segment = cluster.members[damaged].data_dir().join("0000000000000001.wal");
+        let segment = OpenOptions::new().write(true).open(segment).unwrap();
+        segment.write_all_at(&[0xa5; SECTOR], 3 << 20).unwrap();
+        [damaged, behind].into_iter().for_each(|member| cluster.members[member].start());
+        cluster.members[damaged].says("0000000000000001.wal at offset 3145728", 0).await;
+        cluster.members[damaged].says("were lost to damage, and may have been", 0).await;
+        cluster.members[leader].start();
+        cluster.wait_until_serving().await;
+        assert_eq!(hash(&endpoints[damaged], revision).await, expected);
+    });
+}
+
+#[test]
 fn damaged_members_come_back_whole() {
     if Kind::under_test() != Kind::RaftKv {
         return;

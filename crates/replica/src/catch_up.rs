@@ -2,8 +2,9 @@
 //!
 //! The leader offers a checkpoint to a peer that needs entries which are gone from its log, and sends the
 //! manifest. Any member may have the files, so the others are asked before the leader, which has most to do.
-//! There is one chunk under way at a time: that bounds what it costs everybody. Who does not have it, sends
-//! something else, or sends nothing for an election, is not asked for the next one. When nobody helps, the
+//! There is one chunk under way at a time: that bounds what it costs everybody. Who does not have a file is asked
+//! again for the next one; who sends something else, or nothing for an election, only when the others fail.
+//! When nobody helps, the
 //! checkpoint is given up; the leader offers its newest one soon, and what has arrived is of use then.
 
 use crate::peer_message::{Chunk, ChunkId};
@@ -25,8 +26,8 @@ struct Incoming {
     failures: usize,
     /// Sources that sent the file which is arriving, and it was damaged.
     damaged: usize,
-    /// Data files are being asked for.
-    has_manifest: bool,
+    /// Place in `sources` of the one that is asked first for a data file.
+    first: usize,
     /// The chunk that was asked for, and when another source is asked for it.
     wanted: Option<(ChunkId, u64)>,
 }
@@ -41,14 +42,8 @@ impl CatchUp {
     pub(crate) fn begin(&mut self, sources: Vec<NodeId>) {
         // The manifest says what the state is: it comes from the leader.
         let source = sources.len().saturating_sub(1);
-        self.incoming = Some(Incoming {
-            sources,
-            source,
-            failures: 0,
-            damaged: 0,
-            wanted: None,
-            has_manifest: false,
-        });
+        self.incoming =
+            Some(Incoming { sources, source, failures: 0, damaged: 0, wanted: None, first: 0 });
     }
 
     /// Ends it: the checkpoint is complete, or given up.
@@ -60,11 +55,11 @@ impl CatchUp {
     pub(crate) fn want(&mut self, chunk: ChunkId, is_damaged: bool, until: u64) -> Option<NodeId> {
         let incoming = self.incoming.as_mut()?;
         incoming.wanted = Some((chunk, until));
-        if chunk.file.is_some() && !incoming.has_manifest {
-            (incoming.has_manifest, incoming.source) = (true, 0);
-        }
         if chunk.offset == 0 && !is_damaged {
             incoming.damaged = 0;
+            if chunk.file.is_some() {
+                incoming.source = incoming.first;
+            }
         }
         // A chunk is no help if the file is damaged all the same.
         incoming.failures = incoming.damaged;
@@ -72,7 +67,7 @@ impl CatchUp {
             return incoming.sources.get(incoming.source).copied();
         }
         incoming.damaged += 1;
-        self.try_next(until).map(|(source, _)| source)
+        self.try_next(until, true).map(|(source, _)| source)
     }
 
     /// Returns whether this is the chunk that was asked for. If its sender does not have it, the next source is
@@ -104,10 +99,11 @@ impl CatchUp {
     /// none has helped.
     pub(crate) fn retry(&mut self, now: u64, until: u64) -> Option<(NodeId, ChunkId)> {
         let (_, deadline) = self.incoming.as_ref()?.wanted?;
-        if deadline > now { None } else { self.try_next(until) }
+        if deadline > now { None } else { self.try_next(until, deadline > 0) }
     }
 
-    fn try_next(&mut self, until: u64) -> Option<(NodeId, ChunkId)> {
+    /// Turns to the next source. The last one `has_failed`, unless it has just said that it lacks the file.
+    fn try_next(&mut self, until: u64, has_failed: bool) -> Option<(NodeId, ChunkId)> {
         let incoming = self.incoming.as_mut()?;
         let (chunk, deadline) = incoming.wanted.as_mut()?;
         incoming.failures += 1;
@@ -116,6 +112,9 @@ impl CatchUp {
             return None;
         }
         incoming.source = (incoming.source + 1) % incoming.sources.len();
+        if has_failed {
+            incoming.first = incoming.source;
+        }
         *deadline = until;
         Some((incoming.sources[incoming.source], *chunk))
     }
@@ -125,6 +124,19 @@ impl CatchUp {
 mod tests {
     use super::*;
     use raft::Index;
+
+    #[test]
+    fn who_lacks_a_file_is_asked_for_the_next_one_and_who_is_silent_is_not() {
+        let (mut catch_up, other, leader) = (CatchUp::default(), NodeId(2), NodeId(1));
+        catch_up.begin(vec![other, leader]);
+        let id = |file| ChunkId { checkpoint: Index(7), file: Some(file), offset: 0 };
+        assert_eq!(catch_up.want(id(1), false, 9), Some(other));
+        assert!(!catch_up.take(other, &Chunk { id: id(1), len: 0, bytes: "".into() }));
+        assert_eq!(catch_up.retry(0, 9), Some((leader, id(1))));
+        assert_eq!(catch_up.want(id(2), false, 9), Some(other));
+        assert_eq!(catch_up.retry(9, 18), Some((leader, id(2))));
+        assert_eq!(catch_up.want(id(3), false, 18), Some(leader));
+    }
 
     #[test]
     fn file_that_is_damaged_everywhere_is_given_up() {

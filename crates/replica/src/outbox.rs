@@ -110,6 +110,8 @@ pub enum Reply {
     /// The write was proposed, the leader was lost, and nobody was elected for long: it may have happened,
     /// or may still.
     OutcomeUnknown,
+    /// This member receives a checkpoint, and could not answer for long. Nothing was done.
+    CatchingUp,
     /// The request was no message of its kind. It did nothing.
     Malformed,
     /// There was no leader for as long as a request may wait. It did nothing.

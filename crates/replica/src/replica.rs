@@ -22,7 +22,7 @@ use crate::reads::Reads;
 use crate::state_machine::{Effect, StateMachine};
 use crate::storage::Restored;
 use bytes::Bytes;
-use raft::{Entry, Membership, Node, NodeId, Ready, RequestError, Status, Term};
+use raft::{Entry, Fetch, Membership, Node, NodeId, Ready, RequestError, Status, Term};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use store::Revision;
@@ -217,6 +217,10 @@ impl Replica {
                     .catch_up
                     .on_contact(peer, self.now + self.limits.election_ticks_max);
             }
+            Input::Propose { request, .. } | Input::Read { request } if self.is_far_behind() => {
+                self.invariants.taken += 1;
+                self.reply(outbox, request, Reply::CatchingUp);
+            }
             Input::Propose { request, proposal } => {
                 self.invariants.taken += 1;
                 if self.is_full(proposal.bytes()) {
@@ -237,11 +241,7 @@ impl Replica {
                 self.node.persisted(ticket);
                 self.leases.durable.note_persisted(ticket);
             }
-            Input::Fetched(fetch, entries) => {
-                if let Some(entries) = self.fetches.admit(fetch, entries) {
-                    self.node.fetched(fetch, entries);
-                }
-            }
+            Input::Fetched(fetch, entries) => self.on_fetched(fetch, entries),
             Input::Checkpoints(event) => self.on_checkpoints(event, outbox),
             Input::Damaged(what) => self.on_damage(what),
             Input::ChunkRead(peer, chunk) => {
@@ -251,6 +251,13 @@ impl Replica {
             Input::Cancel(request) => {
                 self.cancelled.insert(request);
             }
+        }
+    }
+
+    fn on_fetched(&mut self, fetch: Fetch, entries: Vec<Entry>) {
+        self.keep_log_for(fetch);
+        if let Some(entries) = self.fetches.admit(fetch, entries) {
+            self.node.fetched(fetch, entries);
         }
     }
 

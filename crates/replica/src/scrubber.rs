@@ -62,7 +62,7 @@ impl<D: Disk> Scrubber<D> {
         let read = self.disk.open(&name).and_then(|file| {
             // Not before: a peer may want it meanwhile, and to forget gigabytes at once takes long.
             file.forget_cached();
-            read_checked_file(&file, &mut self.buffer)
+            read_checked_file(&file, &mut self.buffer).inspect(|_| file.forget_cached())
         });
         match read {
             Ok(content) => Ok(Some(content.len)),

@@ -5,8 +5,8 @@
 mod cluster;
 
 use cluster::*;
-use raft::Index;
-use replica::inspect_checkpoints;
+use raft::{Index, NodeId};
+use replica::{PeerMessage, Reply, inspect_checkpoints};
 use wal::{Disk, DiskFile, MemoryDisk};
 
 fn write(cluster: &mut Cluster, puts: u32) {
@@ -64,4 +64,51 @@ fn a_member_that_was_away_goes_on_from_a_checkpoint_of_the_others() {
     cluster.put(away, "key 1", "after");
     cluster.tick(5);
     assert_eq!(cluster.contents(leader), cluster.contents(away));
+}
+
+/// Returns a cluster, its leader, and a follower that is back and needs a checkpoint.
+fn with_one_far_behind() -> (Cluster, NodeId, NodeId) {
+    let (mut cluster, leader) = Cluster::led(3, 6);
+    cluster.connect_all();
+    let away = cluster.follower();
+    cluster.isolate(away);
+    write(&mut cluster, 300);
+    cluster.cut.clear();
+    (cluster, leader, away)
+}
+
+#[test]
+fn clients_of_a_member_that_waits_long_for_a_checkpoint_are_told_so() {
+    let (mut cluster, _, away) = with_one_far_behind();
+    cluster.hung = Some(Vec::new());
+    cluster.tick(60);
+    let requests = [cluster.read(away), cluster.put(away, "refused", "v")];
+    assert_eq!(requests.map(|request| cluster.reply(request)), [Some(&Reply::CatchingUp); 2]);
+}
+
+#[test]
+fn the_log_is_kept_for_a_peer_that_gets_entries_from_the_disk_within_a_bound() {
+    let (mut cluster, leader, slow) = with_one_far_behind();
+    cluster.tick(200);
+    let base = |cluster: &Cluster| {
+        let log = wal::Wal::open(cluster.slots[&leader].disk.copy(), wal::Options::default());
+        Index(log.unwrap().1.base.index)
+    };
+    cluster.isolate(slow);
+    write(&mut cluster, 4);
+    let has = cluster.status(slow).last.index;
+    cluster.cut.clear();
+    // Probes arrive, and entries are on their way for long.
+    cluster.loses = |message| message.bytes() > 300 && matches!(message, PeerMessage::Raft(_));
+    cluster.connect(leader, slow);
+    cluster.tick(2);
+    cluster.loses = |_| false;
+    cluster.isolate(slow);
+    write(&mut cluster, 60);
+    assert!(base(&cluster).0 < has.0 + 4, "ten checkpoints later");
+    write(&mut cluster, 90);
+    assert!(base(&cluster).0 > has.0 + 4, "not for ever");
+    cluster.cut.clear();
+    cluster.tick(200);
+    assert_eq!(cluster.contents(slow), cluster.contents(leader));
 }

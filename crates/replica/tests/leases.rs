@@ -455,6 +455,20 @@ fn the_last_leader_alone_knows_enough() {
 }
 
 #[test]
+fn the_leader_before_the_last_one_does_not_know_enough() {
+    let (mut cluster, old) = with_lease(3, 1);
+    let others: Vec<NodeId> = cluster.alive().into_iter().filter(|id| *id != old).collect();
+    cluster.isolate(old);
+    cluster.tick(45);
+    renew(&mut cluster, others[0]);
+    others.iter().for_each(|id| cluster.crash(*id, || true));
+    others.iter().for_each(|id| cluster.start(*id));
+    cluster.cut.clear();
+    let next = cluster.elect();
+    assert_lived(ticks_until_gone(&mut cluster, next), TTL_TICKS);
+}
+
+#[test]
 fn a_clock_that_jumps_takes_no_lease_away() {
     let (mut cluster, leader) = with_lease(3, 1);
     cluster.alive().into_iter().for_each(|id| cluster.stand_still(id, 36_000));

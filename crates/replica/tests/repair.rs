@@ -54,7 +54,7 @@ fn comes_back_whole(mut cluster: Cluster, victim: NodeId, what: &str) {
 fn members_heal_a_changed_sector_anywhere() {
     let mut rng = SplitMix64::new(1);
     let (mut changed, mut names) = (0, std::collections::BTreeSet::new());
-    while changed < 60 {
+    while changed < 500 {
         let (cluster, victim) = cluster_with_one_down(rng.below(4));
         let disk = cluster.slots[&victim].disk.clone();
         let all = disk.names().unwrap();
@@ -68,10 +68,14 @@ fn members_heal_a_changed_sector_anywhere() {
         if sector.iter().all(|byte| *byte == 0) {
             continue;
         }
-        let what = match rng.below(2) {
+        let what = match rng.below(3) {
             0 => {
                 sector[rng.below(SECTOR as u64) as usize] ^= 1 << rng.below(8);
                 "a flipped bit"
+            }
+            1 => {
+                sector.fill(0);
+                "zeros"
             }
             _ => {
                 sector.iter_mut().for_each(|byte| *byte = rng.next() as u8);
@@ -232,4 +236,25 @@ fn running_member_writes_anew_what_is_damaged() {
     }
     cluster.crash(leader, || true);
     comes_back_whole(cluster, leader, "after damage while it ran");
+}
+
+/// The leader commits nothing without the follower, and the follower needs what is damaged.
+#[test]
+fn a_leader_repairs_what_the_only_follower_needs() {
+    let (mut cluster, late) = cluster_with_one_down(3);
+    let (leader, other) = (cluster.leader().unwrap(), cluster.follower());
+    for number in 0..200 {
+        cluster.put(leader, &format!("key {number}"), &"v".repeat(300));
+        cluster.settle();
+    }
+    let disk = cluster.slots[&leader].disk.clone();
+    for name in disk.names().unwrap().iter().filter(|name| name.ends_with(".data")) {
+        disk.take(name);
+    }
+    cluster.crash(other, || true);
+    cluster.put(leader, "waits", "for the follower");
+    cluster.start(late);
+    cluster.connect_all();
+    cluster.tick(200);
+    assert!(cluster.get(late, "waits").is_some());
 }

@@ -202,6 +202,10 @@ fn a_member_hashes_its_keys_and_has_nothing_to_defragment() {
             assert_eq!(found.into_inner().hash, hash);
         }
         assert_ne!(hashes[0].1, hashes[1].1);
+        kv.put(put("long", "v".repeat(1 << 20))).await.unwrap();
+        let status = maintenance.status(pb::StatusRequest {}).await.unwrap().into_inner();
+        assert!((1 << 20..2 << 20).contains(&status.db_size), "{status:?}");
+        assert_eq!(status.db_size_in_use, status.db_size);
         let defragmented = maintenance.defragment(pb::DefragmentRequest {}).await.unwrap();
         assert_eq!(defragmented.into_inner().header, None);
         let refused = maintenance.snapshot(pb::SnapshotRequest {}).await.unwrap_err();

@@ -61,6 +61,10 @@ pub enum Mark {
     AnsweredNoLeader,
     /// Too much waits.
     AnsweredBusy,
+    /// A member that receives a checkpoint refuses a request.
+    AnsweredCatchingUp,
+    /// A sector of a data file or of a manifest rots.
+    CheckpointRots,
     /// A write of unknown outcome took effect.
     UnknownHappened,
     /// A read comes after what it wants to see was compacted.
@@ -211,7 +215,7 @@ pub enum Mark {
 
 impl Mark {
     /// All marks. Every one of them is required of a set of runs.
-    pub const ALL: [Mark; 102] = [
+    pub const ALL: [Mark; 104] = [
         Mark::OldTail,
         Mark::Conflict,
         Mark::LongConflict,
@@ -241,6 +245,8 @@ impl Mark {
         Mark::AnsweredTimedOut,
         Mark::AnsweredNoLeader,
         Mark::AnsweredBusy,
+        Mark::AnsweredCatchingUp,
+        Mark::CheckpointRots,
         Mark::UnknownHappened,
         Mark::Compacted,
         Mark::FutureRevision,

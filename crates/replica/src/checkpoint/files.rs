@@ -125,11 +125,13 @@ impl<D: Disk> CheckpointFiles<D> {
         work: CheckpointWork,
         pace: Pace<'_>,
     ) -> io::Result<Option<CheckpointEvent>> {
+        let newest = self.kept.last().map(manifest::position);
         let event = match work {
             // The files of a later one lack what has gone since.
-            CheckpointWork::Write(state)
-                if self.kept.iter().any(|kept| state.at() <= manifest::position(kept)) =>
-            {
+            CheckpointWork::Write(state) if Some(state.at()) <= newest => {
+                Ok(CheckpointEvent::GivenUp)
+            }
+            CheckpointWork::Repair(state, _) if Some(state.at()) < newest => {
                 Ok(CheckpointEvent::GivenUp)
             }
             CheckpointWork::Write(state) => self.write(state, false, pace),

@@ -5,7 +5,7 @@
 //! other. Each is checked when it is whole, and then has its name; so what is here already is never sent
 //! again, whatever broke in between. The last step reads the whole checkpoint back.
 
-use crate::checkpoint::files::{CheckpointFiles, damaged, data_name, in_file};
+use crate::checkpoint::files::{CheckpointFiles, damaged, data_name, in_file, newest_files};
 use crate::checkpoint::{CheckpointEvent, Pace, manifest};
 use crate::peer_message::{Chunk, ChunkId};
 use proto::checkpoint::Manifest;
@@ -81,6 +81,7 @@ impl<D: Disk> CheckpointFiles<D> {
         let is_wanted = incoming.next() == chunk.id;
         let is_possible = (1..=CHUNK_BYTES_MAX).contains(&len)
             && len.is_multiple_of(ALIGNMENT)
+            && (len == CHUNK_BYTES_MAX || offset.saturating_add(len as u64) == chunk.len)
             && chunk.len <= FILE_BYTES_MAX;
         if !is_wanted || !is_possible {
             return Ok(incoming.wants(is_wanted));
@@ -195,5 +196,11 @@ pub(crate) fn read_chunk<D: Disk>(disk: &D, id: ChunkId) -> io::Result<Chunk> {
         }
         Ok(Chunk { id, len, bytes: bytes.into() })
     };
-    read().map_err(|error| in_file(&name, &error))
+    read().map_err(|error: io::Error| {
+        // A checkpoint may have been completed just now: so the file is looked for again.
+        let is_lost = error.kind() == io::ErrorKind::NotFound
+            && newest_files(disk).is_ok_and(|files| files.contains(&name))
+            && disk.open(&name).is_err();
+        in_file(&name, &if is_lost { damaged("it is missing") } else { error })
+    })
 }

@@ -24,17 +24,20 @@ const SAMPLES: usize = 32;
 enum Step {
     /// Writes the checkpoint after this entry.
     Write(u64),
+    /// The same, to repair damage.
+    Repair(u64),
     /// Receives the one after this entry. When its manifest is there, another is written first.
     Receive(u64, Option<u64>),
 }
-use Step::{Receive, Write};
+use Step::{Receive, Repair, Write};
 
-/// The first three are written in order. Then others come from a peer: one that is of use, one that is overtaken,
+/// The first three are written in order, and one repairs. Then others come from a peer: one that is of use, one that is overtaken,
 /// and one that overtakes what waits to be written.
-const SCRIPT: [Step; 8] = [
+const SCRIPT: [Step; 9] = [
     Write(1),
     Write(2),
     Write(3),
+    Repair(4),
     Receive(5, None),
     Receive(6, Some(7)),
     Receive(9, None),
@@ -112,6 +115,20 @@ fn write(
     Ok(())
 }
 
+fn repair(
+    files: &mut CheckpointFiles<MemoryDisk>,
+    stores: &[Store],
+    index: u64,
+    known: &mut Known,
+) -> io::Result<()> {
+    let CheckpointWork::Write(state) = freeze(stores, index) else { unreachable!() };
+    // The checkpoints before it may be damaged, and are not kept.
+    (known.next, known.log_base) = (index, index);
+    carry_out(files, CheckpointWork::Repair(state, String::new()))?;
+    known.newest = index;
+    Ok(())
+}
+
 fn receive(
     files: &mut CheckpointFiles<MemoryDisk>,
     stores: &[Store],
@@ -148,6 +165,7 @@ fn run(disk: &MemoryDisk, stores: &[Store]) -> Known {
     for step in SCRIPT {
         let done = match step {
             Write(index) => write(&mut files, stores, index, &mut known),
+            Repair(index) => repair(&mut files, stores, index, &mut known),
             Receive(index, overtaken_by) => {
                 receive(&mut files, stores, (index, overtaken_by), &mut known)
             }
@@ -256,14 +274,15 @@ fn checkpoint_that_finds_no_room_when_it_arrives_leaves_nothing() {
 }
 
 #[test]
-fn endless_file_of_a_peer_is_given_up() {
+fn endless_file_or_short_chunk_of_a_peer_is_given_up() {
     let disk = MemoryDisk::new(1);
     let (mut files, _, _) = open(&disk);
     let mut event =
         carry_out(&mut files, CheckpointWork::Receive(Index(5), Store::new().view())).unwrap();
-    for _ in 0..3 {
+    // After a short chunk no other peer could go on.
+    for (len, sent) in [(u64::MAX, 1 << 20), (8 << 20, 4096)] {
         let CheckpointEvent::Wants { chunk, .. } = event else { panic!("{event:?}") };
-        let chunk = Chunk { id: chunk, len: u64::MAX, bytes: vec![0; 128 << 10].into() };
+        let chunk = Chunk { id: chunk, len, bytes: vec![0; sent].into() };
         event = carry_out(&mut files, CheckpointWork::Take(chunk)).unwrap();
         assert!(matches!(event, CheckpointEvent::Wants { is_damaged: true, .. }), "{event:?}");
     }
@@ -346,4 +365,34 @@ fn files_of_checkpoints_that_never_arrive_whole_do_not_pile_up() {
         }
         assert_eq!(names(&disk).len(), 1, "at {index}");
     }
+}
+
+#[test]
+fn a_member_that_starts_again_asks_only_for_the_files_that_are_missing() {
+    let (stores, disk, source) = (stores(), MemoryDisk::new(1), MemoryDisk::new(1));
+    carry_out(&mut open(&source).0, freeze(&stores, 11)).unwrap();
+    // Each start gets the manifest and one data file.
+    for _ in 1..names(&source).len() {
+        let (mut files, newest, _) = open(&disk);
+        assert_eq!(newest, 0);
+        let mut event = carry_out(&mut files, CheckpointWork::Receive(Index(11), stores[0].view()));
+        for _ in 0..2 {
+            let Ok(CheckpointEvent::Wants { chunk, .. }) = event else { panic!("{event:?}") };
+            event =
+                carry_out(&mut files, CheckpointWork::Take(read_chunk(&source, chunk).unwrap()));
+        }
+    }
+    assert!(names(&source).len() > 2 && open(&disk).1 == 11);
+}
+
+#[test]
+fn a_difference_names_the_keys_of_its_file() {
+    let (mut files, ..) = open(&MemoryDisk::new(1));
+    let written = carry_out(&mut files, freeze(&stores(), 1)).unwrap();
+    let CheckpointEvent::Written(_, digest) = written else { panic!("{written:?}") };
+    let verdict = crate::Verdict::Undecided;
+    let found = Divergence { checkpoint: Index(1), verdict, files: digest.files, keys: None };
+    let judged = carry_out(&mut files, CheckpointWork::Judge(found)).unwrap();
+    let CheckpointEvent::Diverged(Divergence { keys, .. }) = judged else { panic!("{judged:?}") };
+    assert_eq!(keys, Some(("0".into(), "9".into())));
 }

@@ -9,7 +9,7 @@ use crate::feature_level::FeatureLevel;
 use crate::outbox::{Outbox, Reply};
 use crate::peer_message::{Chunk, ChunkId, PeerMessage};
 use crate::state_digests::{StateDigest, StateDigests};
-use raft::{Entry, Index, NodeId, Persist};
+use raft::{Entry, Fetch, FetchFor, Index, NodeId, Persist};
 use std::collections::{BTreeMap, VecDeque};
 
 /// While a peer receives a checkpoint the log is kept from that on, if it was the newest no more than so many
@@ -46,10 +46,12 @@ pub(super) struct Checkpoints {
     is_hurried: bool,
     /// The last entries that the newest checkpoints have applied, oldest first.
     recent: VecDeque<Index>,
-    /// Peers that receive a checkpoint, with its index, and until when they are waited for.
+    /// Peers that catch up, with the entry after which they need the log, and until when they are waited for.
     receivers: BTreeMap<NodeId, (Index, u64)>,
     pub(super) catch_up: CatchUp,
     digests: StateDigests,
+    /// The last offer that was taken, and when.
+    offer: (Index, u64),
     /// When offers are taken again: after a checkpoint was given up, or was installed. Then the leader needs a moment
     /// to see that entries help from there on.
     offers_from: u64,
@@ -65,6 +67,9 @@ struct Repair {
     last: Option<Index>,
     /// Not before: a try that failed, on a full disk perhaps, is not repeated at once.
     from: u64,
+    /// From then on a checkpoint is written though it comes too early to end the repair: `last` may not be committed before a
+    /// peer has got what is damaged.
+    waits_until: u64,
 }
 
 impl Checkpoints {
@@ -81,7 +86,7 @@ impl Checkpoints {
     }
 
     fn note(&mut self, index: Index) {
-        if self.recent.back() == Some(&index) {
+        if self.recent.back() >= Some(&index) {
             return;
         }
         self.recent.push_back(index);
@@ -133,13 +138,15 @@ impl Replica {
             repair.last = Some(end.index);
             outbox.release(Release { up_to: Index(0), ends_segment: true });
         }
-        if let Some(Repair { damage, last: Some(last), from }) = repair
+        if let Some(Repair { damage, last: Some(last), from, waits_until }) = repair
             && !*is_writing
             && *from <= self.now
-            && ((*last).min(end.index)..=durable).contains(&applied)
+            && applied <= durable
+            && ((*last).min(end.index) <= applied && frozen.is_empty() || *waits_until <= self.now)
         {
-            *is_writing = true;
+            (*is_writing, *is_hurried) = (true, false);
             *from = self.now + REPAIR_RETRY_ELECTIONS * self.limits.election_ticks_max;
+            *waits_until = *from;
             let state = self.state.freeze_now(&self.node);
             outbox.checkpoints.push(CheckpointWork::Repair(state, damage.clone()));
             return;
@@ -156,7 +163,13 @@ impl Replica {
     /// Has everything on the disk written anew. All of it is in memory, too.
     pub(super) fn on_damage(&mut self, damage: String) {
         if self.state.applied().index > Index(0) {
-            self.checkpoints.repair.get_or_insert(Repair { damage, last: None, from: 0 });
+            let waits_until = self.now + self.limits.election_ticks_max;
+            self.checkpoints.repair.get_or_insert(Repair {
+                damage,
+                last: None,
+                from: 0,
+                waits_until,
+            });
         }
     }
 
@@ -165,7 +178,11 @@ impl Replica {
             CheckpointEvent::Written(Written { at, repairs: true, .. }, _) => {
                 self.checkpoints.is_writing = false;
                 self.checkpoints.note(at.index);
-                self.checkpoints.repair = None;
+                let end = self.node.status().last.index;
+                let repair = self.checkpoints.repair.take();
+                let goes_on =
+                    |repair: &Repair| repair.last.is_some_and(|last| at.index < last.min(end));
+                self.checkpoints.repair = repair.filter(goes_on).map(|it| Repair { from: 0, ..it });
                 if self.state.feature_level() >= FeatureLevel::CHECKPOINTS {
                     self.give_up(at.index, outbox);
                 }
@@ -257,6 +274,11 @@ impl Replica {
                 outbox.peers.push((peer, PeerMessage::Offer(newest)));
             }
         }
+        self.ask_next_source(outbox);
+    }
+
+    /// Asks another source for the chunk, if the last one does not have it or is silent.
+    fn ask_next_source(&mut self, outbox: &mut Outbox) {
         let until = self.now + self.limits.election_ticks_max;
         if let Some((source, chunk)) = self.checkpoints.catch_up.retry(self.now, until) {
             outbox.peers.push((source, PeerMessage::ChunkRequest(chunk)));
@@ -273,7 +295,25 @@ impl Replica {
         let others = self.known_members().all.iter().map(|member| member.id);
         let others = others.filter(|id| *id != self.id && *id != from).chain([from]);
         self.checkpoints.catch_up.begin(others.collect());
+        self.checkpoints.offer = (index, self.now);
         outbox.checkpoints.push(CheckpointWork::Receive(index, self.state.view()));
+    }
+
+    /// Returns whether this member has waited for a checkpoint for so long that its clients had better ask another one.
+    pub(super) fn is_far_behind(&self) -> bool {
+        let (index, since) = self.checkpoints.offer;
+        self.checkpoints.catch_up.is_receiving()
+            && index > self.state.applied().index
+            && self.now > since + self.limits.election_ticks_max
+    }
+
+    /// Keeps the log for a peer that gets entries from the disk, as for one that receives a checkpoint: it would need the
+    /// next one otherwise, again and again.
+    pub(super) fn keep_log_for(&mut self, fetch: Fetch) {
+        if let FetchFor::Peer(peer) = fetch.purpose {
+            let until = self.now + 2 * self.limits.election_ticks_max;
+            self.checkpoints.receivers.insert(peer, (fetch.from.prev(), until));
+        }
     }
 
     pub(super) fn on_chunk_request(&mut self, from: NodeId, chunk: ChunkId, outbox: &mut Outbox) {
@@ -286,6 +326,7 @@ impl Replica {
         if self.checkpoints.catch_up.take(from, &chunk) {
             outbox.checkpoints.push(CheckpointWork::Take(chunk));
         }
+        self.ask_next_source(outbox);
     }
 
     /// Puts the state of another member's checkpoint in the place of this member's own.

@@ -46,6 +46,9 @@ pub fn failed(reply: &Reply, kind: Access) -> Status {
         Reply::OutcomeUnknown => Status::unavailable("etcdserver: leader changed"),
         Reply::NoLeader => no_leader(),
         Reply::TimedOut => Status::unavailable("etcdserver: request timed out"),
+        Reply::CatchingUp => {
+            Status::unavailable("etcdserver: member is catching up; ask another one")
+        }
         Reply::Busy => busy(),
         Reply::Malformed => Status::invalid_argument("etcdserver: malformed request"),
         Reply::TransferRefused(raft::RequestError::NotLeader { .. }) => {

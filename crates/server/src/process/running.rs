@@ -79,8 +79,9 @@ async fn report_missing_members(member: Arc<ApiService>) {
 
 impl Running {
     /// Publishes this member's name and addresses through the log. Once that is applied here, there is a
-    /// leader and this member has caught up with it. Returns false if it was cancelled before.
-    pub(super) async fn join(&self, cancelled: impl Fn() -> bool) -> bool {
+    /// leader and this member has caught up with it. Returns false if it was cancelled before. A damaged log may
+    /// have held entries up to `lost`.
+    pub(super) async fn join(&self, lost: raft::Index, cancelled: impl Fn() -> bool) -> bool {
         let config = &self.service.config;
         let publish = proto::log::MemberAttributes {
             member_id: config.cluster.own.0,
@@ -96,7 +97,7 @@ impl Running {
             }
             if complained.elapsed() >= JOIN_WARNING_INTERVAL {
                 complained = Instant::now();
-                self.log_join_progress();
+                self.log_join_progress(lost);
             }
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
@@ -116,7 +117,7 @@ impl Running {
                     Err(_) if complained.elapsed() < JOIN_WARNING_INTERVAL => {}
                     Err(_) => {
                         complained = Instant::now();
-                        self.log_join_progress();
+                        self.log_join_progress(lost);
                     }
                 }
             };
@@ -127,12 +128,19 @@ impl Running {
         }
     }
 
-    fn log_join_progress(&self) {
+    fn log_join_progress(&self, lost: raft::Index) {
         let status = self.service.published.load().status;
         let (applied, last) = (status.applied.0, status.last.index.0);
         if status.leader.is_some() {
             info!(applied, last, "catches up with the log; clients are not served yet");
             return;
+        }
+        if lost.0 > last {
+            warn!(
+                "entries {} to {lost} were lost to damage, and may have been acknowledged: this member waits for a \
+                 majority that has them. Start the other members; if they are gone for good, see `raft-kv recover`",
+                last + 1
+            );
         }
         let members = &self.service.published.load().known_members;
         let missing: Vec<String> =

@@ -64,6 +64,7 @@ pub fn start(
     let (stop, stopped) = watch::channel(false);
     let (inbox, messages) = unbounded_channel();
     let (replies, mut handles) = ReplyRouter::new(config.network_threads + 2, &inbox);
+    let lost = restored.log.lost.index;
     let replica = Replica::new(replica_config(&config)?, restored);
     let service = new_service(Arc::new(config), &replica, stopped.clone())?;
     let watching = WatchingThreads::new(service.config.network_threads);
@@ -98,7 +99,7 @@ pub fn start(
         Running { service, outgoing, inbox, stop, control, node, disk, disk_work, checkpoints, networks: Vec::new(), accept_tasks };
     let clients = (listeners.clients, listeners.sockets);
     let is_removed = running.service.is_removed.subscribe();
-    if !running.control.block_on(running.join(|| cancelled() || *is_removed.borrow())) {
+    if !running.control.block_on(running.join(lost, || cancelled() || *is_removed.borrow())) {
         drop((clients, listeners.pages));
         let removed = StartError::Removed(running.service.config.data_dir.clone());
         running.stop();

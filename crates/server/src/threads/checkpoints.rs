@@ -123,8 +123,9 @@ fn on_divergence(Divergence { checkpoint, verdict, files, keys }: &Divergence) {
     let text = |key: &[u8]| String::from_utf8_lossy(key).into_owned();
     let keys = match keys {
         Some((first, last)) => format!(
-            "; {} data files differ, the first has keys from {:?} to {:?}",
+            "; {} data files differ, the first is {:016x}.data, with keys from {:?} to {:?}",
             files.len(),
+            files[0],
             text(first),
             text(last)
         ),

@@ -51,6 +51,15 @@ impl Cluster {
                 assert!(may_be_full, "n{id} has room, and says that it has none: {asked:?}");
                 return;
             }
+            Reply::CatchingUp => {
+                let is_behind =
+                    self.status(id).is_some_and(|it| it.applied < self.oracle.committed());
+                assert!(
+                    is_behind || self.installs_now(id),
+                    "n{id} has all, and says it catches up"
+                );
+                return;
+            }
             _ => return,
         };
         assert!(is_due, "n{id} answers {reply:?} too early: {asked:?}, now {now:?}");
@@ -60,7 +69,10 @@ impl Cluster {
     /// Checks that a request does not fail while nothing is wrong, nor a read of a member that has caught up.
     pub(crate) fn check_served(&self, asked: &PendingRequest, reply: &Reply) {
         let PendingRequest { member: id, what, leader_changed, .. } = *asked;
-        let has_failed = matches!(reply, Reply::OutcomeUnknown | Reply::TimedOut | Reply::NoLeader);
+        let has_failed = matches!(
+            reply,
+            Reply::OutcomeUnknown | Reply::TimedOut | Reply::NoLeader | Reply::CatchingUp
+        );
         // Where one clock is fast and the others are slow, all time is over before anybody campaigns.
         let has_failed = has_failed && !(leader_changed.is_some() && self.clocks_differ(130));
         let has_failed = has_failed && !self.lags(id) && !self.installs_now(id);

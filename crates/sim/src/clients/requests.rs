@@ -150,7 +150,7 @@ impl Cluster {
                 self.events.add(hop, Event::Serve(id, boot, operation));
                 return;
             }
-            Reply::NoLeader | Reply::Busy => ClientOutcome::Nothing,
+            Reply::NoLeader | Reply::Busy | Reply::CatchingUp => ClientOutcome::Nothing,
             Reply::OutcomeUnknown | Reply::TimedOut => ClientOutcome::Unknown,
             other => panic!("n{id} answers {request:?} with {other:?}"),
         };
@@ -168,6 +168,7 @@ impl Cluster {
         mark(Mark::AnsweredTimedOut, *reply == Reply::TimedOut);
         mark(Mark::AnsweredNoLeader, *reply == Reply::NoLeader);
         mark(Mark::AnsweredBusy, *reply == Reply::Busy);
+        mark(Mark::AnsweredCatchingUp, *reply == Reply::CatchingUp);
         mark(Mark::Transferred, matches!(reply, Reply::Transferred(_)));
     }
 

@@ -2,6 +2,8 @@
 
 use crate::cluster::{Cluster, Event};
 use crate::faults::kind::Fault;
+use crate::marks::Mark;
+use crate::node::checkpoints::DATA_SUFFIX;
 use crate::scenario::Micros;
 use raft::NodeId;
 use wal::MemoryDisk;
@@ -45,7 +47,9 @@ impl Cluster {
         match fault {
             Fault::LiveRot => {
                 let rot = Rot::draw(disk, rng);
-                return rot.is_some_and(|rot| disk.damage(&rot.name, rot.offset, &rot.sector));
+                let rot = rot.filter(|rot| disk.damage(&rot.name, rot.offset, &rot.sector));
+                let Some(rot) = rot else { return false };
+                self.marks.sometimes(Mark::CheckpointRots, !rot.name.ends_with(".wal"));
             }
             Fault::LostWrite => {
                 let lie = rng.pick(&[wal::SilentFault::LostSector, wal::SilentFault::LostWrite]);
@@ -60,7 +64,7 @@ impl Cluster {
     }
 }
 
-/// A change of a sector of the log.
+/// A change of a sector of the log, or of a checkpoint.
 pub(crate) struct Rot {
     pub(crate) name: String,
     pub(crate) offset: usize,
@@ -73,10 +77,9 @@ impl Rot {
     /// it had synced is beyond what can be told.
     pub(crate) fn draw(disk: &MemoryDisk, rng: &mut crate::rng::Rng) -> Option<Rot> {
         let names = wal::Disk::names(disk).unwrap_or_default();
-        let segments: Vec<String> =
-            names.into_iter().filter(|name| name.ends_with(".wal")).collect();
-        let at = rng.below(segments.len() as u64) as usize;
-        let name = segments.get(at)?;
+        let suffix = rng.pick(&[".wal", ".wal", ".wal", ".wal", DATA_SUFFIX, ".checkpoint"]);
+        let files: Vec<String> = names.into_iter().filter(|name| name.ends_with(suffix)).collect();
+        let name = files.get(rng.below(files.len() as u64) as usize)?;
         let bytes = disk.read(name).expect("the file exists");
         let written: Vec<usize> = (0..bytes.len())
             .step_by(SECTOR)
@@ -88,7 +91,7 @@ impl Rot {
         match rng.below(3) {
             0 => sector[rng.below(SECTOR as u64) as usize] ^= 1 << rng.below(8),
             1 => sector.iter_mut().for_each(|byte| *byte = rng.next() as u8),
-            _ if Some(name) != segments.last() => sector.fill(0),
+            _ if suffix != ".wal" || Some(name) != files.last() => sector.fill(0),
             _ => sector.reverse(),
         }
         Some(Rot { name: name.clone(), offset, sector })

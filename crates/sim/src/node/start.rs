@@ -7,6 +7,7 @@ use crate::faults::recovery::is_told;
 use crate::faults::wrong_digest::WrongDigest;
 use crate::marks::Mark;
 use crate::network::streams::Streams;
+use crate::node::checkpoints::DATA_SUFFIX;
 use crate::node::effects::Effects;
 use crate::node::machine::identity;
 use crate::node::process::Process;
@@ -21,7 +22,7 @@ use replica::{
 };
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
-use wal::MemoryDisk;
+use wal::{Disk as _, MemoryDisk};
 
 /// Bytes that may wait for a peer that takes nothing for a while: the server's limits are beyond
 /// what these clients fill.
@@ -192,7 +193,7 @@ impl Cluster {
         machine.tainted = machine.disk.unsynced_files();
         machine.copy_disk(restored.log.incarnation);
         if machine.tainted.is_empty() {
-            machine.disk.forget_damage();
+            forget_damage(&machine.disk);
         } else {
             // What recovery cleared may come back; what it found must be found again.
             let copy = machine.disk.after_power_loss(|_| false);
@@ -344,6 +345,17 @@ impl Cluster {
             checkpoint_bytes: self.scenario.members.checkpoint_bytes,
             feature_level: FeatureLevel::LATEST,
         }
+    }
+}
+
+/// Forgets the damage that a start has dealt with. It reads one checkpoint, and leaves the data files of others as they are.
+fn forget_damage(disk: &MemoryDisk) {
+    let is_damaged = |name: &String| {
+        let read = || wal::read_checked_file(&disk.open(name)?, &mut Vec::new());
+        name.ends_with(DATA_SUFFIX) && read().is_err()
+    };
+    if !(disk.is_damaged() && disk.names().unwrap_or_default().iter().any(is_damaged)) {
+        disk.forget_damage();
     }
 }
 

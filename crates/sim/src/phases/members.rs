@@ -84,6 +84,7 @@ impl Cluster {
                 Some(
                     Reply::MembersChanged(Err(MemberRefusal::NoQuorum | MemberRefusal::InProgress))
                     | Reply::Busy
+                    | Reply::CatchingUp
                     | Reply::OutcomeUnknown
                     | Reply::TimedOut
                     | Reply::NoLeader,
