@@ -4,8 +4,8 @@
 //! manifest. Any member may have the files, so the others are asked before the leader, which has most to do.
 //! There is one chunk under way at a time: that bounds what it costs everybody. Who does not have a file is asked
 //! again for the next one; who sends something else, or nothing for an election, only when the others fail.
-//! When nobody helps, the
-//! checkpoint is given up; the leader offers its newest one soon, and what has arrived is of use then.
+//! When nobody helps, the checkpoint is given up; the leader offers its newest one soon, and what has arrived is of
+//! use then.
 
 use crate::peer_message::{Chunk, ChunkId};
 use raft::NodeId;

@@ -60,7 +60,7 @@ impl<D: Disk> Scrubber<D> {
         }
         let Some(name) = self.files.pop() else { return Ok(None) };
         let read = self.disk.open(&name).and_then(|file| {
-            // Not before: a peer may want it meanwhile, and to forget gigabytes at once takes long.
+            // Not at the beginning of the pass: to forget gigabytes at once takes long.
             file.forget_cached();
             read_checked_file(&file, &mut self.buffer).inspect(|_| file.forget_cached())
         });

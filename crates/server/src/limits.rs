@@ -42,7 +42,8 @@ pub const ADMITTED_BYTES_MAX: usize = 64 << 20;
 // Checkpoints.
 
 /// Bytes of entries after which a checkpoint is due. All members must have the same, or they take theirs at
-/// different entries. A member that starts applies no more than twice as many again: half a second's work.
+/// different entries. A member that starts applies twice as many again, half a second's work; more only if its
+/// checkpoints had fallen behind.
 pub const CHECKPOINT_BYTES: usize = 64 << 20;
 /// Work at a checkpoint between two rests: a request that needs the same processor or disk waits for no more.
 pub const CHECKPOINT_SLICE: Duration = Duration::from_micros(250);
