@@ -274,10 +274,13 @@ impl Restore {
         let other = self.beside.block(Address::new(number, 0));
         let shared = other.and_then(|other| encoded.shared_with(other, needed, reachable));
         let block = shared.unwrap_or_else(|| encoded.block(needed, reachable));
+        if !self.history.add(number, block.clone()) {
+            return Err(Malformed);
+        }
         for (index, bytes) in block.held(reachable) {
             self.take_version(Address::new(number, index as u64), bytes);
         }
-        if self.history.add(number, block) { Ok(()) } else { Err(Malformed) }
+        Ok(())
     }
 
     /// Takes a reachable version.
