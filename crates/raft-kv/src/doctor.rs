@@ -1,5 +1,6 @@
 //! Says what a start would repair in a member's data directory, and what it would lack.
 
+use crate::directory_state::{CHANGED, DirectoryState};
 use replica::{Diagnosis, diagnose};
 use std::fmt::Write as _;
 use std::path::PathBuf;
@@ -11,8 +12,8 @@ use wal::FileDisk;
 #[command(after_help = "Examples:
   raft-kv doctor /var/lib/raft-kv/m1
 
-Exits with 0 if nothing is damaged, with 1 if something is. It only reads; `raft-kv inspect` shows the
-contents.")]
+Exits with 0 if nothing is damaged, with 1 if something is, or if a running member changes the files
+so that it cannot tell. It only reads; `raft-kv inspect` shows the contents.")]
 pub struct Options {
     /// The data directory of one member
     data_dir: PathBuf,
@@ -25,11 +26,18 @@ pub fn run(options: &Options) -> ExitCode {
         Ok(disk) => disk,
         Err(error) => return fail(format_args!("{dir}: {error}")),
     };
-    match diagnose(&disk) {
+    let before = DirectoryState::of(&options.data_dir);
+    let found = diagnose(&disk);
+    let has_changed = before != DirectoryState::of(&options.data_dir);
+    match found {
         Ok(diagnosis) => {
             let _ = cli::print(text(&diagnosis).as_bytes());
+            if has_changed && !diagnosis.damages.is_empty() {
+                return fail(format_args!("{dir}: {CHANGED}"));
+            }
             ExitCode::from(u8::from(!diagnosis.damages.is_empty()))
         }
+        Err(error) if has_changed => fail(format_args!("{dir}: {error}; {CHANGED}")),
         Err(error) => fail(format_args!("{dir}: the member cannot start: {error}")),
     }
 }

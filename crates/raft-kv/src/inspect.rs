@@ -1,5 +1,6 @@
 //! Prints the contents of a member's data directory, for people or for programs.
 
+use crate::directory_state::{CHANGED, DirectoryState};
 use serde_json::{Map, Value};
 use std::io::{BufWriter, ErrorKind, Write};
 use std::path::{Path, PathBuf};
@@ -36,9 +37,13 @@ pub fn run(options: &Options, format: Option<&str>) -> ExitCode {
             writeln!(out, "{}", text(&finding))
         }
     };
+    let before = DirectoryState::of(dir);
     let verdict = inspect(dir, &mut report);
     match verdict.and_then(|verdict| out.flush().map(|()| verdict)) {
         Ok(Verdict::Sound) => ExitCode::SUCCESS,
+        Ok(Verdict::Damaged) if before != DirectoryState::of(dir) => {
+            fail(format_args!("{}: {CHANGED}", dir.display()))
+        }
         Ok(Verdict::Damaged) => ExitCode::FAILURE,
         Ok(Verdict::NoLog) => {
             fail(format_args!("{} is no member's data directory{}", dir.display(), nearby(dir)))

@@ -1,5 +1,6 @@
 //! The binary: runs a member, a playground, an inspection of a log, or a client command.
 
+mod directory_state;
 mod doctor;
 mod inspect;
 mod playground;

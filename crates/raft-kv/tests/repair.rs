@@ -80,12 +80,13 @@ fn damage(dir: &Path, rng: &mut SplitMix64) -> String {
     }
 }
 
-/// Returns what `raft-kv doctor` says.
-fn diagnosis(dir: &Path) -> String {
+/// Returns what `raft-kv doctor` says, unless the files changed meanwhile so that it cannot tell.
+fn diagnosis(dir: &Path) -> Option<String> {
     let program = env!("CARGO_BIN_EXE_raft-kv");
     let output = Command::new(program).arg("doctor").arg(dir).output().unwrap();
-    assert!(output.stderr.is_empty(), "{}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8(output.stdout).unwrap()
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(error.is_empty() || error.contains("changed while they were read"), "{error}");
+    error.is_empty().then(|| String::from_utf8(output.stdout).unwrap())
 }
 
 /// A member that finds damage while it runs has in memory what is lost.
@@ -104,12 +105,15 @@ fn running_members_find_damage_and_repair_it() {
         let dir = cluster.members[0].data_dir();
         let segment = dir.join("0000000000000001.wal");
         let segment = OpenOptions::new().write(true).open(segment).unwrap();
+        // Or it might be repaired before the doctor looks. A write that was under way may still end.
+        cluster.members[0].pause();
         segment.write_all_at(&[0xa5; SECTOR], 3 << 20).unwrap();
-        let said = diagnosis(&dir);
+        let said = (0..10).find_map(|_| diagnosis(&dir)).unwrap();
+        cluster.members[0].resume();
         assert!(said.starts_with("DAMAGED 0000000000000001.wal at offset 3145728"), "{said}");
         assert!(said.contains("from the other members"), "{said}");
         let start = Instant::now();
-        while !diagnosis(&dir).starts_with("nothing is damaged") {
+        while !diagnosis(&dir).is_some_and(|said| said.starts_with("nothing is damaged")) {
             assert!(start.elapsed() < START_LIMIT, "{}", cluster.members[0].log());
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
@@ -166,12 +170,15 @@ fn damaged_members_come_back_whole() {
         for number in 0..PUTS {
             put(&connection, number).await;
         }
+        for member in &cluster.members {
+            member.says("wrote a checkpoint", 0).await;
+        }
         let mut times = Vec::new();
         for number in 0..damages as usize {
             let victim = rng.below(3) as usize;
             cluster.members[victim].kill();
             let what = damage(&cluster.members[victim].data_dir(), &mut rng);
-            println!("{}", diagnosis(&cluster.members[victim].data_dir()));
+            println!("{}", diagnosis(&cluster.members[victim].data_dir()).unwrap());
             let start = Instant::now();
             cluster.members[victim].start();
             wait_until_member_serves(&mut cluster.members[victim]).await;
