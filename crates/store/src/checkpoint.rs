@@ -44,6 +44,7 @@ pub struct CheckpointBlock<'a> {
     /// Copies of the block's own: a look into each block of a large store costs a miss of the processor's cache.
     reachable: u64,
     digest: u64,
+    encoded_len: usize,
 }
 
 /// All of a checkpoint that is not in full blocks.
@@ -125,13 +126,11 @@ impl Checkpoint {
     /// Returns all full blocks that have records which are needed, ascending by number.
     pub fn blocks(&self) -> impl Iterator<Item = CheckpointBlock<'_>> {
         let history = &self.0.history;
-        let mut next = 0;
-        let blocks = std::iter::from_fn(move || {
-            let (number, block) = history.next_block(next)?;
-            next = number + 1;
+        let blocks = history.blocks().map(|(number, block)| {
             let (reachable, digest) = (block.reachable(), block.digest());
             let records = reachable | history.first().changes_in(number);
-            Some(CheckpointBlock { number, block, records, reachable, digest })
+            let encoded_len = block.encoded_len(records);
+            CheckpointBlock { number, block, records, reachable, digest, encoded_len }
         });
         blocks.filter(|block| block.block.held(block.records).next().is_some())
     }
@@ -197,7 +196,7 @@ impl CheckpointBlock<'_> {
 
     /// Returns the number of bytes that [`CheckpointBlock::encode`] writes.
     pub fn encoded_len(&self) -> usize {
-        self.block.encoded_len(self.records)
+        self.encoded_len
     }
 
     /// Appends the block to these bytes, with those records that are needed now.

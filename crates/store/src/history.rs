@@ -57,16 +57,16 @@ enum Page {
 }
 
 impl Page {
-    /// Returns the first block from this number on. The page is of this level, and its first block has
-    /// the number `start`.
-    fn next_block(&self, level: u32, start: u64, from: u64) -> Option<(u64, &Block)> {
-        let blocks = 1 << (PAGE_BITS * level);
-        let starts = (0..PAGE as u64).map(|nth| start + nth * blocks);
-        let mut children = starts.enumerate().filter(|(_, start)| start + blocks > from);
-        children.find_map(|(nth, start)| match self {
-            Page::Blocks(blocks) => blocks[nth].as_ref().map(|block| (start, block)),
-            Page::Pages(pages) => pages[nth].as_ref()?.next_block(level - 1, start, from),
-        })
+    /// Returns the blocks of the first page that reaches this number or lies beyond it, and the number of its first place.
+    /// This page is of `level`, and its first place has the number `start`.
+    fn next_blocks(&self, level: u32, start: u64, from: u64) -> Option<(u64, &[Option<Block>])> {
+        match self {
+            _ if from >= start + (1 << (PAGE_BITS * (level + 1))) => None,
+            Page::Blocks(blocks) => Some((start, blocks)),
+            Page::Pages(pages) => pages.iter().zip(0..).find_map(|(page, nth)| {
+                page.as_ref()?.next_blocks(level - 1, start + (nth << (PAGE_BITS * level)), from)
+            }),
+        }
     }
 }
 
@@ -308,9 +308,16 @@ impl History {
         }
     }
 
-    /// Returns the first full block from this number on, and its number.
-    pub(crate) fn next_block(&self, from: u64) -> Option<(u64, &Block)> {
-        self.root.as_deref()?.next_block(self.levels, 0, from)
+    /// Returns all full blocks with their numbers, ascending.
+    pub(crate) fn blocks(&self) -> impl Iterator<Item = (u64, &Block)> {
+        let from = |number| self.root.as_deref()?.next_blocks(self.levels, 0, number);
+        let pages = std::iter::successors(from(0), move |(start, _)| from(start + PAGE as u64));
+        pages.flat_map(|(start, blocks)| {
+            // The memory of one is waited for while that of the others is.
+            let heads = blocks.iter().flatten().map(|block| block.records() ^ block.len() as u64);
+            std::hint::black_box(heads.fold(0, |all, head| all ^ head));
+            (start..).zip(blocks).filter_map(|(number, block)| Some((number, block.as_ref()?)))
+        })
     }
 
     /// Returns the block that is being filled, and the number that it will have.

@@ -36,6 +36,10 @@ pub(crate) struct EncodedBlock<'a> {
 impl Block {
     /// Returns the number of bytes that [`Block::encode`] writes.
     pub(crate) fn encoded_len(&self, records: u64) -> usize {
+        let Head { held, bytes, .. } = self.head();
+        if held & !records == 0 {
+            return HEAD + held.count_ones() as usize * LENGTH + bytes.len();
+        }
         HEAD + self.held(records).map(|(_, record)| LENGTH + record.len()).sum::<usize>()
     }
 
