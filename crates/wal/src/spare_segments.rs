@@ -17,8 +17,9 @@ use crate::segment;
 /// again, while an append waits.
 const REST_BYTES_MAX: u64 = 512 << 10;
 
-/// Files that are kept: a log is released whenever it has grown by a segment and a half, or sooner.
-const KEPT: usize = 2;
+/// Files that are kept: a log is released whenever it has grown by a segment and a half, or sooner, and one more segment may
+/// be begun while the checkpoint is written.
+const KEPT: usize = 3;
 
 /// A released segment whose file is kept.
 pub(crate) struct Spare<F> {

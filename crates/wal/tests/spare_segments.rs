@@ -96,7 +96,7 @@ fn log_goes_on_where_there_is_no_room() {
 
 /// As many files are kept as segments were begun since the release before.
 #[test]
-fn two_spares_are_kept_however_long_the_log_was() {
+fn three_spares_are_kept_however_long_the_log_was() {
     let disk = MemoryDisk::default();
     let mut wal = Wal::create(disk.clone(), IDENTITY, OPTIONS).unwrap();
     let segments = |disk: &MemoryDisk| disk.files().len() - 4;
@@ -107,7 +107,7 @@ fn two_spares_are_kept_however_long_the_log_was() {
         wal.release(before).unwrap();
         found.push((used, segments(&disk)));
     }
-    assert_eq!(found, [(6, 3), (3, 3), (7, 3), (7, 3)], "before and after");
+    assert_eq!(found, [(6, 4), (4, 4), (7, 4), (7, 4)], "before and after");
 }
 
 #[test]
