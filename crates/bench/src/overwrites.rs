@@ -20,6 +20,10 @@ const CLIENTS: u32 = 256;
 const PER_SECOND_MIN: u64 = 500;
 /// Puts per second of the load beside which latency is measured.
 const STEADY_RATE: u32 = 1500;
+/// Time at the start of that load that does not count: its process starts, and its clients connect.
+const WARM_UP: Duration = Duration::from_secs(4);
+/// Time for which that load goes on beside a catch-up, besides a window.
+const CATCH_UP_SLACK: Duration = Duration::from_secs(5);
 /// Revisions that each compaction leaves, and the time between two.
 const REVISIONS_KEPT: i64 = 1000;
 const COMPACTION_INTERVAL: Duration = Duration::from_secs(1);
@@ -91,7 +95,7 @@ impl Run<'_> {
         Ok(written / MEMBERS as f64 / report.requests as f64)
     }
 
-    /// Measures the latency of puts beside a steady load: for one window as it is, for another one without a member,
+    /// Measures the latency of puts beside a steady load: for two windows as it is, for another one without a member,
     /// and until that has caught up.
     fn while_a_member_is_away(&mut self, load: &Load, window: Duration) -> Result<Latencies> {
         let leader = self.cluster.leader()?;
@@ -100,10 +104,10 @@ impl Run<'_> {
         let endpoints: Vec<String> = others.map(|n| self.cluster.endpoint(n)).collect();
         let prober = Prober::start(endpoints.clone(), self.cluster.pids())?;
         let raft_kv = &self.testbed.programs.raft_kv;
-        let end = End::After(4 * window);
+        let end = End::After(WARM_UP + 4 * window + CATCH_UP_SLACK);
         let (left, back, caught_up) = std::thread::scope(|scope| {
             let running = scope.spawn(|| generator::run(load, raft_kv, &endpoints, end));
-            self.compact_for(window)?;
+            self.compact_for(WARM_UP + 2 * window)?;
             let left = prober.seconds();
             self.cluster.take_down(victim);
             self.compact_for(window)?;
@@ -126,8 +130,10 @@ impl Run<'_> {
             probes.iter().filter(move |probe| (from..to).contains(&probe.second))
         };
         Ok(Latencies {
-            quiet: p99(during(0.0, left).filter(|probe| !probe.beside_checkpoint)),
-            beside_checkpoint: p99(during(0.0, left).filter(|probe| probe.beside_checkpoint)),
+            quiet: p99(during(WARM_UP.as_secs_f64(), left).filter(|probe| !probe.beside_checkpoint)),
+            beside_checkpoint: p99(
+                during(WARM_UP.as_secs_f64(), left).filter(|probe| probe.beside_checkpoint)
+            ),
             beside_catch_up: p99(during(back, caught_up)),
             catch_up_seconds: caught_up - back,
             by_second: by_second(&probes),
