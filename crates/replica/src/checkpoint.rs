@@ -19,6 +19,7 @@
 mod files;
 mod incoming;
 mod inspect;
+mod log_growth;
 mod manifest;
 mod schedule;
 mod write;
@@ -27,6 +28,7 @@ pub use files::{CheckpointFiles, Written};
 pub(crate) use files::{in_file, newest_files};
 pub(crate) use incoming::read_chunk;
 pub use inspect::inspect_checkpoints;
+pub(crate) use log_growth::LogGrowth;
 pub(crate) use schedule::Schedule;
 
 use crate::feature_level::FeatureLevel;
@@ -37,9 +39,9 @@ use crate::state_machine::StateMachine;
 use raft::{Index, LogBase, Position};
 use std::io;
 
-/// A function that is called between the small steps of long work. It may wait, or give the work up by an error.
-/// It returns whether other work waits.
-pub type Pace<'a> = &'a mut dyn FnMut() -> io::Result<bool>;
+/// A function that is called between the small steps of long work, with the bytes that the last one has written. It may wait, or
+/// give the work up by an error. It returns whether other work waits.
+pub type Pace<'a> = &'a mut dyn FnMut(usize) -> io::Result<bool>;
 
 /// A function that hears how many data files of a checkpoint were read, and how many it has.
 pub type Progress<'a> = &'a mut dyn FnMut(usize, usize);
@@ -70,7 +72,7 @@ impl FrozenState {
 pub enum CheckpointWork {
     /// Writes a checkpoint.
     Write(FrozenState),
-    /// Nothing but the news that the next checkpoint waits: the work before this is to be done without rests.
+    /// Nothing but the news that the next checkpoint or a repair waits: the work before this is to be done without rests.
     Hurry,
     /// Writes one that needs nothing which is damaged on the disk: see the line.
     Repair(FrozenState, String),

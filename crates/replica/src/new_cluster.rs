@@ -67,7 +67,7 @@ pub fn force_new_cluster<D: Disk>(
     };
     // As a repair, which leaves no earlier checkpoint.
     let written =
-        checkpoints.carry_out(CheckpointWork::Repair(frozen, String::new()), &mut || Ok(false))?;
+        checkpoints.carry_out(CheckpointWork::Repair(frozen, String::new()), &mut |_| Ok(false))?;
     if !matches!(written, Some(CheckpointEvent::Written(..))) {
         return Err(io::Error::other("the state has changed in memory"));
     }

@@ -491,7 +491,7 @@ impl Replica {
         let messages = ready.messages.into_iter();
         outbox.peers.extend(messages.map(|message| (message.to, PeerMessage::Raft(message))));
         if let Some(persist) = ready.persist {
-            self.checkpoints.note_write(&persist);
+            self.checkpoints.log_growth.note_write(&persist.entries);
             self.leases.durable.note_write(&persist);
             outbox.persists.push(persist);
         }

@@ -30,12 +30,27 @@ fn a_few_checkpoints_wait_while_one_is_written() {
         written.push(state.at().index.0);
         hurried.push(matches!(hung[1..], [CheckpointWork::Hurry]));
         let life = cluster.slots.get_mut(&leader).unwrap().life.as_mut().unwrap();
-        let event = life.checkpoints.carry_out(hung.remove(0), &mut || Ok(false)).unwrap().unwrap();
+        let event =
+            life.checkpoints.carry_out(hung.remove(0), &mut |_| Ok(false)).unwrap().unwrap();
         cluster.round(leader, vec![Input::Checkpoints(event)]);
     }
     assert_eq!(hurried, [true, true, true, true, false], "while another one waits");
     let applied = cluster.status(leader).applied.0;
     assert!(written[3] < 60 && written[4] > applied - 15, "the first, and the newest: {written:?}");
+}
+
+/// A checkpoint may be spread over minutes.
+#[test]
+fn a_repair_hurries_the_checkpoint_before_it() {
+    let (mut cluster, leader) = Cluster::led(1, 3);
+    cluster.hung = Some(Vec::new());
+    while cluster.hung.as_ref().unwrap().is_empty() {
+        cluster.put(leader, "k", "v");
+        cluster.settle();
+    }
+    cluster.round(leader, vec![Input::Damaged("a sector".to_owned())]);
+    let work = cluster.hung.unwrap();
+    assert!(matches!(work[..], [CheckpointWork::Write(_), CheckpointWork::Hurry]), "{work:?}");
 }
 
 /// The leader keeps the entries that a peer will need, though another member sends it the checkpoint.

@@ -228,7 +228,7 @@ fn running_member_writes_anew_what_is_damaged() {
         cluster.settle();
         for work in cluster.hung.take().unwrap() {
             let life = cluster.slots.get_mut(&leader).unwrap().life.as_mut().unwrap();
-            let event = life.checkpoints.carry_out(work, &mut || Ok(false)).unwrap().unwrap();
+            let event = life.checkpoints.carry_out(work, &mut |_| Ok(false)).unwrap().unwrap();
             cluster.round(leader, vec![Input::Checkpoints(event)]);
         }
         cluster.settle();

@@ -47,12 +47,18 @@ pub const ADMITTED_BYTES_MAX: usize = 64 << 20;
 pub const CHECKPOINT_BYTES: usize = 64 << 20;
 /// Work at a checkpoint between two rests: a request that needs the same processor or disk waits for no more.
 pub const CHECKPOINT_SLICE: Duration = Duration::from_micros(250);
-/// A rest takes this many times as long as the work before it, however fast the disk is.
+/// A rest takes at least this many times as long as the work before it, however fast the disk is.
 pub const CHECKPOINT_REST: u32 = 3;
+/// Percent of the time between two checkpoints over which the writes of one are spread. The rest is for its other work, and for
+/// a load that grows.
+pub const CHECKPOINT_SPREAD_PERCENT: u32 = 66;
+/// Bytes of a checkpoint that may be written in a second, however far away the next one is.
+pub const CHECKPOINT_BYTES_PER_SECOND_MIN: u64 = 8 << 20;
 /// The longest rest: a step that took very long was rather waiting than working.
 pub const CHECKPOINT_REST_MAX: Duration = Duration::from_millis(50);
 /// Bytes of another member's checkpoint that are received in a second. Whoever sends serves clients meanwhile.
-pub const RECEIVED_BYTES_PER_SECOND: usize = 256 << 20;
+/// With much less, heavy overwrites remove the files before they have arrived, again and again.
+pub const RECEIVED_BYTES_PER_SECOND: u64 = 256 << 20;
 /// Time between two lines that say how far a start has read its checkpoint.
 pub const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 

@@ -164,7 +164,7 @@ impl<D: Disk> CheckpointFiles<D> {
             self.kept.clear();
             // Whatever the disk says, nobody may read from this state any more.
             let _ =
-                self.remove_unneeded(&mut || Ok(false)).and_then(|()| self.disk.sync_directory());
+                self.remove_unneeded(&mut |_| Ok(false)).and_then(|()| self.disk.sync_directory());
         }
         Ok(CheckpointEvent::Diverged(divergence))
     }
@@ -213,7 +213,7 @@ impl<D: Disk> CheckpointFiles<D> {
             if is_ours && !needed.contains(&name) {
                 self.disk.remove(&name)?;
                 // A file system that discards what is freed keeps the disk busy.
-                pace()?;
+                pace(0)?;
             }
         }
         Ok(())
@@ -322,7 +322,7 @@ mod tests {
             CheckpointFiles::open(MemoryDisk::default(), 0, 1, &mut |_, _| {}).unwrap();
         let manifest = Manifest { index: 5, ..Manifest::default() };
         files.write_manifest(&manifest).unwrap();
-        files.keep(manifest, &mut || Ok(false)).unwrap();
+        files.keep(manifest, &mut |_| Ok(false)).unwrap();
         let checkpoint = raft::Index(9);
         let kept = &*manifest::name(raft::Index(5));
         for (verdict, left) in [
@@ -331,7 +331,7 @@ mod tests {
             (Verdict::Outvoted, OUTVOTED),
         ] {
             let found = Divergence { checkpoint, verdict, files: Vec::new(), keys: None };
-            files.carry_out(CheckpointWork::Judge(found), &mut || Ok(false)).unwrap();
+            files.carry_out(CheckpointWork::Judge(found), &mut |_| Ok(false)).unwrap();
             assert_eq!(files.disk.names().unwrap(), [left], "{verdict:?}");
         }
     }
@@ -345,7 +345,7 @@ mod tests {
         for (index, expected) in steps {
             let manifest = Manifest { index, ..Manifest::default() };
             files.write_manifest(&manifest).unwrap();
-            files.keep(manifest, &mut || Ok(false)).unwrap();
+            files.keep(manifest, &mut |_| Ok(false)).unwrap();
             let kept: Vec<u64> = files.kept.iter().map(|kept| kept.index).collect();
             assert_eq!(kept, expected, "after {index}");
             let names = expected.iter().map(|index| manifest::name(raft::Index(*index)));

@@ -98,7 +98,7 @@ fn carry_out(
     files: &mut CheckpointFiles<MemoryDisk>,
     work: CheckpointWork,
 ) -> io::Result<CheckpointEvent> {
-    files.carry_out(work, &mut || Ok(false)).map(|event| event.expect("this work has a result"))
+    files.carry_out(work, &mut |_| Ok(false)).map(|event| event.expect("this work has a result"))
 }
 
 fn write(

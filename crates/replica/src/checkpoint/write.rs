@@ -6,11 +6,14 @@ use crate::state_digests::{Divergence, StateDigest, Verdict};
 use proto::checkpoint::{DataFile, Manifest};
 use std::collections::BTreeSet;
 use std::io;
-use store::{CheckpointBlock, SWEEP_BYTES};
+use store::{Checkpoint, CheckpointBlock, SWEEP_BYTES};
 use wal::{CheckedWriter, ContentId, Disk, DiskFile, read_checked_file};
 
 /// The rest of a sparse file gets a file of its own, unless it is less than this part of a full one.
 const SMALL_FILE_PART: u64 = 32;
+
+/// Blocks that are looked at in one step: the clock costs as much as a block.
+const BLOCKS_PER_STEP: usize = 64;
 
 /// The place of a block in a checkpoint that is about to be written. Blocks of different places share no file. So if a member
 /// has skipped a checkpoint, and some of its files differ from the others', the difference does not spread.
@@ -37,7 +40,7 @@ impl<D: Disk> CheckpointFiles<D> {
         let written = self.try_write(state, repairs, pace);
         if written.is_err() {
             // Room for the log, at once. Whether this succeeds does not matter: the next checkpoint does the same.
-            let _ = self.remove_unneeded(&mut || Ok(false));
+            let _ = self.remove_unneeded(&mut |_| Ok(false));
         }
         written
     }
@@ -50,11 +53,10 @@ impl<D: Disk> CheckpointFiles<D> {
     ) -> io::Result<CheckpointEvent> {
         let FrozenState { base, is_beyond_log, level, members, mut store, schedule } = state;
         while store.sweep(SWEEP_BYTES) {
-            pace()?;
+            pace(0)?;
         }
         let (at, store) = (base.position, store.checkpoint());
-        let blocks = store.blocks().map(|block| pace().map(|_| (Place::New, block)));
-        let mut blocks = blocks.collect::<io::Result<Vec<_>>>()?;
+        let mut blocks = blocks_of(&store, pace)?;
         let digest = store.digest_of(blocks.iter().map(|(_, block)| *block));
         let mut files = self.place(&mut blocks, repairs, pace)?;
         let kept = files.len();
@@ -69,7 +71,7 @@ impl<D: Disk> CheckpointFiles<D> {
                     keys: None,
                 });
             }
-            pace()?;
+            pace(0)?;
         }
         blocks.sort_by_key(|(place, _)| *place);
         for together in blocks.chunk_by(|(one, _), (other, _)| one == other) {
@@ -112,13 +114,24 @@ impl<D: Disk> CheckpointFiles<D> {
         let before = self.kept.last().map_or(&[][..], |manifest| &manifest.files);
         let (mut found, mut uses) = (Vec::new(), Vec::new());
         for file in before {
-            let find =
-                |number| blocks.binary_search_by_key(number, |(_, block)| block.number()).ok();
+            // Most blocks follow the one before them, and a search would miss the processor's cache at each step.
+            let mut next = 0;
+            let find = |number: &u64| {
+                let number_of = |(_, block): &(Place, CheckpointBlock<'_>)| block.number();
+                let is_next = blocks.get(next).map(number_of) == Some(*number);
+                let at = if is_next {
+                    next
+                } else {
+                    blocks.binary_search_by_key(number, number_of).ok()?
+                };
+                next = at + 1;
+                Some(at)
+            };
             let of_file: Vec<Option<usize>> = file.blocks.iter().map(find).collect();
             let needed = of_file.iter().flatten().map(|at| blocks[*at].1.encoded_len() as u64);
             uses.push(FileUse { len: file.len, needed: needed.sum() });
             found.push(of_file);
-            pace()?;
+            pace(0)?;
         }
         let sparse = sparse_files(&uses);
         for (nth, (file, found)) in before.iter().zip(found).enumerate() {
@@ -133,7 +146,7 @@ impl<D: Disk> CheckpointFiles<D> {
                 Place::Merged
             };
             found.iter().flatten().for_each(|at| blocks[*at].0 = place);
-            pace()?;
+            pace(0)?;
         }
         Ok(files)
     }
@@ -165,7 +178,7 @@ impl<D: Disk> CheckpointFiles<D> {
                 encoded.clear();
                 block.encode(&mut encoded);
                 writer.write(&encoded)?;
-                if pace()? {
+                if pace(encoded.len())? {
                     writer.hurry();
                 }
                 file.blocks.push(block.number());
@@ -177,6 +190,21 @@ impl<D: Disk> CheckpointFiles<D> {
         }
         Ok(())
     }
+}
+
+/// Returns all blocks of a store, each as a new one.
+fn blocks_of<'a>(
+    store: &'a Checkpoint,
+    pace: Pace<'_>,
+) -> io::Result<Vec<(Place, CheckpointBlock<'a>)>> {
+    let mut blocks = Vec::new();
+    for block in store.blocks() {
+        blocks.push((Place::New, block));
+        if blocks.len().is_multiple_of(BLOCKS_PER_STEP) {
+            pace(0)?;
+        }
+    }
+    Ok(blocks)
 }
 
 /// The bytes of a data file, and how many of them are still needed.

@@ -2,14 +2,16 @@
 
 use super::Replica;
 use crate::catch_up::CatchUp;
-use crate::checkpoint::{CheckpointEvent, CheckpointWork, FrozenState, RestoredState, Written};
+use crate::checkpoint::{
+    CheckpointEvent, CheckpointWork, FrozenState, LogGrowth, RestoredState, Written,
+};
 use crate::disk_queue::Release;
 use crate::entry::{Proposal, RequestKind};
 use crate::feature_level::FeatureLevel;
 use crate::outbox::{Outbox, Reply};
 use crate::peer_message::{Chunk, ChunkId, PeerMessage};
 use crate::state_digests::{StateDigest, StateDigests};
-use raft::{Entry, Fetch, FetchFor, Index, NodeId, Persist};
+use raft::{Fetch, FetchFor, Index, NodeId};
 use std::collections::{BTreeMap, VecDeque};
 
 /// While a peer receives a checkpoint the log is kept from that on, if it was the newest no more than so many
@@ -21,12 +23,6 @@ const KEPT_FOR_RECEIVERS: usize = 16;
 /// beyond these one is skipped.
 const WAITING_MAX: usize = 4;
 
-/// Bytes of the log that each write takes at least.
-const LOG_BLOCK_BYTES: usize = 4096;
-
-/// Bytes that the log may always take until a checkpoint is due: the request for one takes some, too.
-const LOG_BYTES_MIN: usize = 16 * LOG_BLOCK_BYTES;
-
 /// Election timeouts until a repair that failed is tried again.
 const REPAIR_RETRY_ELECTIONS: u64 = 10;
 
@@ -37,12 +33,13 @@ pub(super) struct Checkpoints {
     frozen: VecDeque<FrozenState>,
     /// The repair of a disk on which something is damaged, until it is done.
     repair: Option<Repair>,
-    /// Bytes that the log took on the disk since a checkpoint was last due or asked for, at most: writes that wait for each
-    /// other share their blocks.
-    log_bytes: usize,
+    /// The growth of the log since a checkpoint was last due or asked for.
+    pub(super) log_growth: LogGrowth,
+    /// Bytes of all data files of the checkpoint that was written last; 0 after a start.
+    bytes: u64,
     /// A checkpoint is being written.
     is_writing: bool,
-    /// The writer of that was told that the next one waits.
+    /// The writer of that was told that the next one waits, or a repair.
     is_hurried: bool,
     /// The last entries that the newest checkpoints have applied, oldest first.
     recent: VecDeque<Index>,
@@ -79,12 +76,6 @@ impl Checkpoints {
         Checkpoints { recent: recent.into_iter().collect(), ..Checkpoints::default() }
     }
 
-    /// Notes a write of the log. It takes whole blocks, however short its entries are.
-    pub(super) fn note_write(&mut self, persist: &Persist) {
-        let bytes: usize = persist.entries.iter().map(Entry::bytes).sum();
-        self.log_bytes += bytes.next_multiple_of(LOG_BLOCK_BYTES);
-    }
-
     fn note(&mut self, index: Index) {
         if self.recent.back() >= Some(&index) {
             return;
@@ -102,7 +93,7 @@ impl Replica {
         if let Some(state) = self.state.freeze(self.limits.checkpoint_bytes, &self.node) {
             self.checkpoints.frozen.truncate(WAITING_MAX - 1);
             self.checkpoints.frozen.push_back(state);
-            self.checkpoints.log_bytes = 0;
+            self.checkpoints.log_growth = LogGrowth::default();
         }
     }
 
@@ -111,16 +102,15 @@ impl Replica {
     /// somebody has to say it in the log.
     pub(super) fn ask_for_checkpoint(&mut self) {
         let applied = self.state.applied();
-        let log_bytes_max = self.limits.checkpoint_bytes.saturating_mul(3) / 2;
-        let is_due = self.checkpoints.log_bytes > log_bytes_max.max(LOG_BYTES_MIN);
-        if is_due
+        let Checkpoints { log_growth, bytes, .. } = &self.checkpoints;
+        if log_growth.wants_checkpoint(self.limits.checkpoint_bytes, *bytes)
             && self.state.feature_level() >= FeatureLevel::REQUESTED_CHECKPOINTS
             && self.leads(applied.term)
         {
             let request = Proposal::encoded(RequestKind::TakeCheckpoint, &[]);
             let entry = request.encode(self.proposals.next_origin());
             if self.node.propose(vec![entry]).is_ok() {
-                self.checkpoints.log_bytes = 0;
+                self.checkpoints.log_growth = LogGrowth::default();
             }
         }
     }
@@ -155,7 +145,12 @@ impl Replica {
             (*is_writing, *is_hurried) = (true, false);
             outbox.checkpoints.extend(frozen.pop_front().map(CheckpointWork::Write));
         }
-        if *is_writing && !frozen.is_empty() && !std::mem::replace(is_hurried, true) {
+        // One that was begun may be the work that is under way.
+        let repair_waits = repair.as_ref().is_some_and(|repair| repair.from == 0);
+        if *is_writing
+            && (repair_waits || !frozen.is_empty())
+            && !std::mem::replace(is_hurried, true)
+        {
             outbox.checkpoints.push(CheckpointWork::Hurry);
         }
     }
@@ -187,7 +182,8 @@ impl Replica {
                     self.give_up(at.index, outbox);
                 }
             }
-            CheckpointEvent::Written(Written { at, oldest, .. }, digest) => {
+            CheckpointEvent::Written(Written { at, oldest, bytes_in_all, .. }, digest) => {
+                self.checkpoints.bytes = bytes_in_all;
                 self.checkpoints.is_writing = false;
                 self.checkpoints.note(at.index);
                 self.purge(oldest.index, outbox);

@@ -256,7 +256,7 @@ impl Cluster {
             hung.append(&mut outbox.checkpoints);
         }
         for work in outbox.checkpoints {
-            let event = life.checkpoints.carry_out(work, &mut || Ok(false)).unwrap();
+            let event = life.checkpoints.carry_out(work, &mut |_| Ok(false)).unwrap();
             let Some(mut event) = event else { continue };
             match &mut event {
                 // As if its memory had changed by itself.

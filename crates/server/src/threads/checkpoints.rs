@@ -1,9 +1,7 @@
 //! The thread that writes checkpoints, beside the log and never before it.
 
-use crate::limits::{
-    CHECKPOINT_REST, CHECKPOINT_REST_MAX, CHECKPOINT_SLICE, RECEIVED_BYTES_PER_SECOND,
-};
 use crate::process::exit::start_again;
+use crate::threads::checkpoint_pacer::Pacer;
 use crate::threads::inbox::NodeInbox;
 use replica::{
     CheckpointEvent, CheckpointFiles, CheckpointWork, Divergence, Input, NodeEvent, Verdict,
@@ -14,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 use tracing::{error, info, warn};
 use wal::Disk;
 
@@ -63,26 +61,21 @@ fn run<D: Disk>(
     is_stopping: &AtomicBool,
     missing_bytes: &AtomicU64,
 ) {
-    let mut pace = Pace { queue, is_stopping, next: None, rested: Instant::now() };
-    let mut chunk_due = Instant::now();
-    while let Some(work) = pace.next_work() {
+    let mut pacer = Pacer::new(queue, is_stopping);
+    while let Some(work) = pacer.next_work() {
         match &work {
             CheckpointWork::Receive(checkpoint, _) => {
                 info!(index = checkpoint.0, "receives a checkpoint of another member");
             }
             // The next chunk is asked for after this.
-            CheckpointWork::Take(chunk) => {
-                std::thread::sleep(chunk_due.saturating_duration_since(Instant::now()));
-                let seconds = chunk.bytes.len() as f64 / RECEIVED_BYTES_PER_SECOND as f64;
-                chunk_due = Instant::now() + Duration::from_secs_f64(seconds);
-            }
+            CheckpointWork::Take(chunk) => pacer.admit_chunk(chunk.bytes.len()),
             CheckpointWork::Repair(_, damage) => {
                 warn!("damaged: {damage}. What it holds is written anew, from memory");
             }
             _ => {}
         }
         let began = Instant::now();
-        let done = files.carry_out(work, &mut || pace.step());
+        let done = files.carry_out(work, &mut |bytes| pacer.step(bytes));
         if is_stopping.load(Ordering::Relaxed) {
             return;
         }
@@ -143,38 +136,5 @@ fn on_divergence(Divergence { checkpoint, verdict, files, keys }: &Divergence) {
             "after entry {checkpoint} this member's data differ from another member's{keys}. As long as no \
              majority agrees nobody can tell which are right, and nothing is changed"
         ),
-    }
-}
-
-/// Spreads work over time, as long as no other waits. The thread has the usual priority: with a lower one it would not
-/// keep up with clients that keep all processors busy.
-struct Pace<'a> {
-    queue: &'a Receiver<CheckpointWork>,
-    is_stopping: &'a AtomicBool,
-    /// Work that came during a rest.
-    next: Option<CheckpointWork>,
-    /// The end of the last rest.
-    rested: Instant,
-}
-
-impl Pace<'_> {
-    fn next_work(&mut self) -> Option<CheckpointWork> {
-        let work = self.next.take().or_else(|| self.queue.recv().ok());
-        self.rested = Instant::now();
-        work
-    }
-
-    /// Rests, if it is time to. Returns whether other work waits.
-    fn step(&mut self) -> io::Result<bool> {
-        if self.is_stopping.load(Ordering::Relaxed) {
-            return Err(io::ErrorKind::Interrupted.into());
-        }
-        let worked = self.rested.elapsed();
-        if self.next.is_none() && worked >= CHECKPOINT_SLICE {
-            let rest = CHECKPOINT_REST_MAX.min(worked * CHECKPOINT_REST);
-            self.next = self.queue.recv_timeout(rest).ok();
-            self.rested = Instant::now();
-        }
-        Ok(self.next.is_some())
     }
 }

@@ -153,7 +153,7 @@ impl Process {
         if is_written && std::mem::take(write_fails) {
             return Err(io::ErrorKind::StorageFull.into());
         }
-        self.checkpoints.carry_out(work, &mut || Ok(false))
+        self.checkpoints.carry_out(work, &mut |_| Ok(false))
     }
 }
 

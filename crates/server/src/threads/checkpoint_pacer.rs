@@ -1,0 +1,136 @@
+//! The rests of the thread that writes and receives checkpoints.
+//!
+//! The log shares its disk with that thread, and its slowest writes are those beside a burst of others. So work is spread
+//! evenly over the time that it has, as PostgreSQL does with its checkpoints.
+
+use crate::limits::{
+    CHECKPOINT_BYTES, CHECKPOINT_BYTES_PER_SECOND_MIN, CHECKPOINT_REST, CHECKPOINT_REST_MAX,
+    CHECKPOINT_SLICE, CHECKPOINT_SPREAD_PERCENT, RECEIVED_BYTES_PER_SECOND,
+};
+use replica::CheckpointWork;
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::Receiver;
+use std::time::{Duration, Instant};
+
+/// Spreads work over time, as long as no other waits. The thread has the usual priority: with a lower one it would not
+/// keep up with clients that keep all processors busy.
+pub struct Pacer<'a> {
+    queue: &'a Receiver<CheckpointWork>,
+    is_stopping: &'a AtomicBool,
+    /// Work that came during a rest.
+    next: Option<CheckpointWork>,
+    /// The end of the last rest.
+    rested: Instant,
+    /// The time before which no more bytes are to be written.
+    bytes_due: Instant,
+    /// Bytes that the present work may write in a second.
+    write_rate: u64,
+    /// The beginning of the last checkpoint, and the bytes that were written since.
+    last_checkpoint: Instant,
+    written: u64,
+}
+
+impl<'a> Pacer<'a> {
+    /// Returns the pacer of the work in this queue.
+    pub fn new(queue: &'a Receiver<CheckpointWork>, is_stopping: &'a AtomicBool) -> Pacer<'a> {
+        let now = Instant::now();
+        Pacer {
+            queue,
+            is_stopping,
+            next: None,
+            rested: now,
+            bytes_due: now,
+            write_rate: u64::MAX,
+            last_checkpoint: now,
+            written: CHECKPOINT_BYTES as u64,
+        }
+    }
+
+    /// Waits for work. Returns `None` when all senders are dropped.
+    pub fn next_work(&mut self) -> Option<CheckpointWork> {
+        let work = self.next.take().or_else(|| self.queue.recv().ok())?;
+        let now = Instant::now();
+        (self.rested, self.write_rate) = (now, u64::MAX);
+        if matches!(work, CheckpointWork::Write(_)) {
+            self.write_rate = write_rate(self.written, now - self.last_checkpoint);
+            (self.last_checkpoint, self.written) = (now, 0);
+        }
+        Some(work)
+    }
+
+    /// Waits until it is time for a chunk of another member's checkpoint.
+    pub fn admit_chunk(&mut self, bytes: usize) {
+        std::thread::sleep(self.bytes_due.saturating_duration_since(Instant::now()));
+        self.rested = Instant::now();
+        self.bytes_due = self.rested + time_for(bytes, RECEIVED_BYTES_PER_SECOND);
+    }
+
+    /// Notes a step that wrote so many bytes, and rests if it is time to. Returns whether other work waits.
+    ///
+    /// # Errors
+    /// When the member stops.
+    pub fn step(&mut self, bytes: usize) -> io::Result<bool> {
+        if self.is_stopping.load(Ordering::Relaxed) {
+            return Err(io::ErrorKind::Interrupted.into());
+        }
+        self.written += bytes as u64;
+        if self.next.is_some() {
+            return Ok(true);
+        }
+        self.bytes_due = self.bytes_due.max(self.rested) + time_for(bytes, self.write_rate);
+        let now = Instant::now();
+        let worked = now - self.rested;
+        if worked >= CHECKPOINT_SLICE {
+            let rest = CHECKPOINT_REST_MAX.min(worked * CHECKPOINT_REST);
+            let rest = rest.max(self.bytes_due.saturating_duration_since(now));
+            self.next = self.queue.recv_timeout(rest).ok();
+            self.rested = Instant::now();
+        }
+        Ok(self.next.is_some())
+    }
+}
+
+/// Returns the bytes a second for a checkpoint, if the last one wrote so many and began so long ago.
+fn write_rate(bytes: u64, interval: Duration) -> u64 {
+    let time = interval * CHECKPOINT_SPREAD_PERCENT / 100;
+    ((bytes as f64 / time.as_secs_f64()) as u64).max(CHECKPOINT_BYTES_PER_SECOND_MIN)
+}
+
+fn time_for(bytes: usize, rate: u64) -> Duration {
+    Duration::from_secs_f64(bytes as f64 / rate as f64)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::mpsc::channel;
+
+    #[test]
+    fn rates_follow_the_time_that_the_work_has() {
+        let written_after = |seconds| write_rate(66 << 20, Duration::from_secs(seconds)) >> 20;
+        assert_eq!([0, 3, 86_400].map(written_after), [u64::MAX >> 20, 33, 8]);
+    }
+
+    /// A slow machine only makes it take longer.
+    #[test]
+    fn chunks_are_taken_no_faster_than_their_rate() {
+        let ((_sender, queue), is_stopping) = (channel(), AtomicBool::new(false));
+        let (began, mut pacer) = (Instant::now(), Pacer::new(&queue, &is_stopping));
+        (0..5).for_each(|_| pacer.admit_chunk(8 << 20));
+        assert!(began.elapsed() >= Duration::from_millis(125));
+    }
+
+    #[test]
+    fn writes_keep_their_rate_until_other_work_waits() {
+        let ((sender, queue), is_stopping) = (channel(), AtomicBool::new(false));
+        let mut pacer = Pacer { write_rate: 1000, ..Pacer::new(&queue, &is_stopping) };
+        let began = pacer.rested;
+        std::thread::sleep(CHECKPOINT_SLICE);
+        assert!(!pacer.step(100).unwrap() && began.elapsed() >= Duration::from_millis(100));
+        sender.send(CheckpointWork::Hurry).unwrap();
+        std::thread::sleep(CHECKPOINT_SLICE);
+        assert!(pacer.step(60_000).unwrap());
+        assert!(matches!(pacer.next_work(), Some(CheckpointWork::Hurry)));
+    }
+}
