@@ -14,7 +14,8 @@
 //! it does not have: `incoming.rs`.
 //!
 //! Files are written under a temporary name, synced, and renamed; the manifest comes last. So a crash at any
-//! moment leaves the checkpoints of before, or one more. The two newest are kept.
+//! moment leaves the checkpoints of before, or one more. The two newest are kept, and the data files of one that a peer
+//! is receiving.
 
 mod files;
 mod incoming;
@@ -70,8 +71,8 @@ impl FrozenState {
 /// Work for the thread that owns a member's checkpoints.
 #[derive(Debug)]
 pub enum CheckpointWork {
-    /// Writes a checkpoint.
-    Write(FrozenState),
+    /// Writes a checkpoint. The data files of the earlier ones after these entries stay: peers are receiving them.
+    Write(FrozenState, Vec<Index>),
     /// Nothing but the news that the next checkpoint or a repair waits: the work before this is to be done without rests.
     Hurry,
     /// Writes one that needs nothing which is damaged on the disk: see the line.

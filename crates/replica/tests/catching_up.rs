@@ -87,6 +87,21 @@ fn clients_of_a_member_that_waits_long_for_a_checkpoint_are_told_so() {
 }
 
 #[test]
+fn clients_are_told_so_however_often_the_member_begins_again() {
+    let (mut cluster, _, away) = with_one_far_behind();
+    cluster.loses = |message| matches!(message, PeerMessage::Chunk(_));
+    cluster.tick(100);
+    cluster.hung = Some(Vec::new());
+    let begins_again = |_| {
+        cluster.tick(1);
+        cluster.hung.as_ref().is_some_and(|work| !work.is_empty())
+    };
+    assert!((0..100).any(begins_again));
+    let request = cluster.read(away);
+    assert_eq!(cluster.reply(request), Some(&Reply::CatchingUp));
+}
+
+#[test]
 fn the_log_is_kept_for_a_peer_that_gets_entries_from_the_disk_within_a_bound() {
     let (mut cluster, leader, slow) = with_one_far_behind();
     cluster.tick(200);

@@ -4,7 +4,7 @@
 
 mod cluster;
 
-use cluster::{Cluster, Envelope, id};
+use cluster::{Cluster, Envelope, compact, id};
 use raft::NodeId;
 use replica::{CheckpointWork, ChunkId, Input, PeerMessage};
 use wal::{Options, Wal};
@@ -25,7 +25,7 @@ fn a_few_checkpoints_wait_while_one_is_written() {
     put_many(&mut cluster, leader);
     let (mut written, mut hurried) = (Vec::new(), Vec::new());
     while let mut hung = cluster.hung.replace(Vec::new()).unwrap()
-        && let Some(CheckpointWork::Write(state)) = hung.first()
+        && let Some(CheckpointWork::Write(state, _)) = hung.first()
     {
         written.push(state.at().index.0);
         hurried.push(matches!(hung[1..], [CheckpointWork::Hurry]));
@@ -50,10 +50,11 @@ fn a_repair_hurries_the_checkpoint_before_it() {
     }
     cluster.round(leader, vec![Input::Damaged("a sector".to_owned())]);
     let work = cluster.hung.unwrap();
-    assert!(matches!(work[..], [CheckpointWork::Write(_), CheckpointWork::Hurry]), "{work:?}");
+    assert!(matches!(work[..], [CheckpointWork::Write(..), CheckpointWork::Hurry]), "{work:?}");
 }
 
-/// The leader keeps the entries that a peer will need, though another member sends it the checkpoint.
+/// The leader keeps the entries that a peer will need, though another member sends it the checkpoint; that one keeps the
+/// files, though all that they hold is compacted.
 #[test]
 fn peer_gets_entries_after_another_members_checkpoint() {
     let (mut cluster, leader) = Cluster::led(3, 3);
@@ -64,7 +65,7 @@ fn peer_gets_entries_after_another_members_checkpoint() {
     }
     cluster.tick(1);
     cluster.cut = [leader, other].iter().flat_map(|id| [(*id, late), (late, *id)]).collect();
-    put_many(&mut cluster, leader);
+    (0..3).for_each(|_| put_many(&mut cluster, leader));
     cluster.cut.clear();
     cluster.connect(leader, late);
     cluster.connect(other, late);
@@ -76,6 +77,7 @@ fn peer_gets_entries_after_another_members_checkpoint() {
         tick(&mut cluster);
         manifests += settle(&mut cluster, Some(&mut held));
     }
+    cluster.propose(leader, compact(600, false));
     for number in 0..100 {
         cluster.put(leader, "k", &format!("{number:0100}"));
         manifests += settle(&mut cluster, Some(&mut held));

@@ -8,8 +8,8 @@ use crate::state_machine::StateMachine;
 use bytes::Bytes;
 use prost::Message as _;
 use proto::checkpoint::Manifest;
-use raft::Position;
-use std::collections::BTreeSet;
+use raft::{Index, Position};
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use store::{Restore, View};
 use wal::{CheckedWriter, ContentId, Disk, DiskFile, is_damage, read_checked_file};
@@ -31,6 +31,8 @@ pub struct CheckpointFiles<D: Disk> {
     pub(super) file_bytes: u64,
     /// The checkpoints that are kept, oldest first.
     pub(super) kept: Vec<Manifest>,
+    /// The data files of each checkpoint that a peer is receiving.
+    pub(super) pinned: BTreeMap<Index, Vec<u64>>,
     /// The checkpoint of another member that is on its way here.
     pub(super) incoming: Option<Incoming>,
     /// Names of manifests that cannot be used.
@@ -73,6 +75,7 @@ impl<D: Disk> CheckpointFiles<D> {
             cluster,
             file_bytes,
             kept,
+            pinned: BTreeMap::new(),
             incoming: None,
             useless,
             is_outvoted,
@@ -128,13 +131,16 @@ impl<D: Disk> CheckpointFiles<D> {
         let newest = self.kept.last().map(manifest::position);
         let event = match work {
             // The files of a later one lack what has gone since.
-            CheckpointWork::Write(state) if Some(state.at()) <= newest => {
+            CheckpointWork::Write(state, _) if Some(state.at()) <= newest => {
                 Ok(CheckpointEvent::GivenUp)
             }
             CheckpointWork::Repair(state, _) if Some(state.at()) < newest => {
                 Ok(CheckpointEvent::GivenUp)
             }
-            CheckpointWork::Write(state) => self.write(state, false, pace),
+            CheckpointWork::Write(state, pinned) => {
+                self.pin(&pinned);
+                self.write(state, false, pace)
+            }
             CheckpointWork::Repair(state, _) => self.write(state, true, pace),
             CheckpointWork::Receive(checkpoint, own) => Ok(self.receive(checkpoint, own)),
             CheckpointWork::Judge(divergence) => self.judge(divergence),
@@ -152,6 +158,16 @@ impl<D: Disk> CheckpointFiles<D> {
         event.map(Some)
     }
 
+    /// Pins the data files of these checkpoints, and of no others. Under heavy overwrites they would be gone before
+    /// a peer has them, and so would those of the next one.
+    fn pin(&mut self, checkpoints: &[Index]) {
+        self.pinned.retain(|index, _| checkpoints.contains(index));
+        for kept in self.kept.iter().filter(|kept| checkpoints.contains(&Index(kept.index))) {
+            let files = kept.files.iter().map(|file| file.digest);
+            self.pinned.insert(Index(kept.index), files.collect());
+        }
+    }
+
     /// Removes the checkpoints of a state that a majority contradicts, durably. If only memory has changed they are
     /// sound, and may be the only copy.
     pub(super) fn judge(&mut self, mut divergence: Divergence) -> io::Result<CheckpointEvent> {
@@ -162,6 +178,7 @@ impl<D: Disk> CheckpointFiles<D> {
             // Earlier ones may have the same fault, and nobody may have noticed.
             self.incoming = None;
             self.kept.clear();
+            self.pinned.clear();
             // Whatever the disk says, nobody may read from this state any more.
             let _ =
                 self.remove_unneeded(&mut |_| Ok(false)).and_then(|()| self.disk.sync_directory());
@@ -205,6 +222,7 @@ impl<D: Disk> CheckpointFiles<D> {
         let files = self.kept.iter().chain(arriving).flat_map(|manifest| &manifest.files);
         let mut needed: BTreeSet<String> = files.map(|file| data_name(file.digest)).collect();
         needed.extend(self.kept.iter().map(|kept| manifest::name(manifest::position(kept).index)));
+        needed.extend(self.pinned.values().flatten().map(|digest| data_name(*digest)));
         needed.extend(self.incoming.iter().map(|_| ARRIVING.to_owned()));
         for name in self.disk.names()? {
             let is_ours = manifest::is_name(&name)
@@ -323,8 +341,8 @@ mod tests {
         let manifest = Manifest { index: 5, ..Manifest::default() };
         files.write_manifest(&manifest).unwrap();
         files.keep(manifest, &mut |_| Ok(false)).unwrap();
-        let checkpoint = raft::Index(9);
-        let kept = &*manifest::name(raft::Index(5));
+        let checkpoint = Index(9);
+        let kept = &*manifest::name(Index(5));
         for (verdict, left) in [
             (Verdict::Undecided, kept),
             (Verdict::MemoryChanged, kept),
@@ -348,7 +366,7 @@ mod tests {
             files.keep(manifest, &mut |_| Ok(false)).unwrap();
             let kept: Vec<u64> = files.kept.iter().map(|kept| kept.index).collect();
             assert_eq!(kept, expected, "after {index}");
-            let names = expected.iter().map(|index| manifest::name(raft::Index(*index)));
+            let names = expected.iter().map(|index| manifest::name(Index(*index)));
             assert_eq!(files.disk.names().unwrap(), names.collect::<Vec<_>>());
         }
     }

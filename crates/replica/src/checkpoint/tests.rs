@@ -78,14 +78,15 @@ fn freeze(stores: &[Store], index: u64) -> CheckpointWork {
 
 fn checkpoint_of(store: &Store, index: u64) -> CheckpointWork {
     let position = Position::new(Term(1), Index(index));
-    CheckpointWork::Write(FrozenState {
+    let state = FrozenState {
         base: LogBase { position, admitted: Admission::new(), history: 1, membership: None },
         level: FeatureLevel::LATEST,
         members: Members::default(),
         is_beyond_log: false,
         store: store.freeze(),
         schedule: Schedule::default(),
-    })
+    };
+    CheckpointWork::Write(state, Vec::new())
 }
 
 fn open(disk: &MemoryDisk) -> (CheckpointFiles<MemoryDisk>, u64, Vec<String>) {
@@ -121,7 +122,7 @@ fn repair(
     index: u64,
     known: &mut Known,
 ) -> io::Result<()> {
-    let CheckpointWork::Write(state) = freeze(stores, index) else { unreachable!() };
+    let CheckpointWork::Write(state, _) = freeze(stores, index) else { unreachable!() };
     // The checkpoints before it may be damaged, and are not kept.
     (known.next, known.log_base) = (index, index);
     carry_out(files, CheckpointWork::Repair(state, String::new()))?;
@@ -395,4 +396,30 @@ fn a_difference_names_the_keys_of_its_file() {
     let judged = carry_out(&mut files, CheckpointWork::Judge(found)).unwrap();
     let CheckpointEvent::Diverged(Divergence { keys, .. }) = judged else { panic!("{judged:?}") };
     assert_eq!(keys, Some(("0".into(), "9".into())));
+}
+
+#[test]
+fn pinned_files_stay_until_no_peer_needs_them_or_the_disk_is_full_or_damaged() {
+    let stores = stores();
+    let pinning = |index| {
+        let CheckpointWork::Write(state, _) = freeze(&stores, index) else { unreachable!() };
+        CheckpointWork::Write(state, vec![Index(2)])
+    };
+    for end in ["received", "full", "damaged"] {
+        let disk = MemoryDisk::new(1);
+        let (mut files, ..) = open(&disk);
+        for index in 2..10 {
+            carry_out(&mut files, pinning(index)).unwrap();
+        }
+        assert!(names(&disk).len() > needed(&files).len());
+        match end {
+            "received" => write(&mut files, &stores, 10, &mut Known::default()).unwrap(),
+            "damaged" => repair(&mut files, &stores, 10, &mut Known::default()).unwrap(),
+            _ => {
+                disk.set_capacity(Some(disk.len()));
+                carry_out(&mut files, pinning(10)).unwrap_err();
+            }
+        }
+        assert_eq!(names(&disk), needed(&files), "{end}");
+    }
 }

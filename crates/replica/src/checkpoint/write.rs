@@ -40,6 +40,7 @@ impl<D: Disk> CheckpointFiles<D> {
         let written = self.try_write(state, repairs, pace);
         if written.is_err() {
             // Room for the log, at once. Whether this succeeds does not matter: the next checkpoint does the same.
+            self.pinned.clear();
             let _ = self.remove_unneeded(&mut |_| Ok(false));
         }
         written
@@ -94,6 +95,7 @@ impl<D: Disk> CheckpointFiles<D> {
         if repairs {
             // Earlier ones may need what is damaged.
             self.kept.retain(|kept| manifest::position(kept) > at);
+            self.pinned.clear();
         }
         self.keep(manifest, pace)?;
         let oldest = self.kept.first().map_or(at, manifest::position);

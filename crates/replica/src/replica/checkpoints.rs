@@ -14,9 +14,8 @@ use crate::state_digests::{StateDigest, StateDigests};
 use raft::{Fetch, FetchFor, Index, NodeId};
 use std::collections::{BTreeMap, VecDeque};
 
-/// While a peer receives a checkpoint the log is kept from that on, if it was the newest no more than so many
-/// checkpoints ago: the peer will need what follows. One that is slower is offered a later checkpoint, of which it
-/// has most files by then.
+/// While a peer receives a checkpoint its data files are kept, and the log from there on, if it was the newest no more
+/// than so many checkpoints ago. A peer that is slower is offered a later checkpoint, of which it has most files by then.
 const KEPT_FOR_RECEIVERS: usize = 16;
 
 /// States that wait while a checkpoint is written. Each keeps memory from being freed, and writes wait for no checkpoint: so
@@ -47,7 +46,7 @@ pub(super) struct Checkpoints {
     receivers: BTreeMap<NodeId, (Index, u64)>,
     pub(super) catch_up: CatchUp,
     digests: StateDigests,
-    /// The last offer that was taken, and when.
+    /// The last offer that was taken, and since when this member has waited for a checkpoint.
     offer: (Index, u64),
     /// When offers are taken again: after a checkpoint was given up, or was installed. Then the leader needs a moment
     /// to see that entries help from there on.
@@ -119,7 +118,8 @@ impl Replica {
     /// on the same disk may lose.
     pub(super) fn write_checkpoint(&mut self, outbox: &mut Outbox) {
         let raft::Status { durable, last: end, .. } = self.node.status();
-        let Checkpoints { frozen, is_writing, is_hurried, repair, .. } = &mut self.checkpoints;
+        let Checkpoints { frozen, is_writing, is_hurried, repair, receivers, recent, .. } =
+            &mut self.checkpoints;
         let applied = self.state.applied().index;
         if let Some(repair) = repair
             && repair.last.is_none()
@@ -143,7 +143,10 @@ impl Replica {
         }
         if !*is_writing && frozen.front().is_some_and(|state| state.at().index <= durable) {
             (*is_writing, *is_hurried) = (true, false);
-            outbox.checkpoints.extend(frozen.pop_front().map(CheckpointWork::Write));
+            let waited_for = receivers.values().filter(|(_, until)| *until > self.now);
+            let pinned = waited_for.map(|(index, _)| *index).filter(|index| recent.contains(index));
+            let write = |state| CheckpointWork::Write(state, pinned.collect());
+            outbox.checkpoints.extend(frozen.pop_front().map(write));
         }
         // One that was begun may be the work that is under way.
         let repair_waits = repair.as_ref().is_some_and(|repair| repair.from == 0);
@@ -291,7 +294,9 @@ impl Replica {
         let others = self.known_members().all.iter().map(|member| member.id);
         let others = others.filter(|id| *id != self.id && *id != from).chain([from]);
         self.checkpoints.catch_up.begin(others.collect());
-        self.checkpoints.offer = (index, self.now);
+        let (before, since) = self.checkpoints.offer;
+        let begins_again = before > self.state.applied().index;
+        self.checkpoints.offer = (index, if begins_again { since } else { self.now });
         outbox.checkpoints.push(CheckpointWork::Receive(index, self.state.view()));
     }
 

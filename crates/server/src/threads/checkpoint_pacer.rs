@@ -52,7 +52,7 @@ impl<'a> Pacer<'a> {
         let work = self.next.take().or_else(|| self.queue.recv().ok())?;
         let now = Instant::now();
         (self.rested, self.write_rate) = (now, u64::MAX);
-        if matches!(work, CheckpointWork::Write(_)) {
+        if matches!(work, CheckpointWork::Write(..)) {
             self.write_rate = write_rate(self.written, now - self.last_checkpoint);
             (self.last_checkpoint, self.written) = (now, 0);
         }

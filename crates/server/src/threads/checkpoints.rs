@@ -64,6 +64,10 @@ fn run<D: Disk>(
     let mut pacer = Pacer::new(queue, is_stopping);
     while let Some(work) = pacer.next_work() {
         match &work {
+            CheckpointWork::Receive(checkpoint, ..) if files.missing_bytes() > 0 => warn!(
+                index = checkpoint.0,
+                "no member has sent the rest of a checkpoint: receives the newest one instead"
+            ),
             CheckpointWork::Receive(checkpoint, _) => {
                 info!(index = checkpoint.0, "receives a checkpoint of another member");
             }

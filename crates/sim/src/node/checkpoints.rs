@@ -16,6 +16,9 @@ impl Cluster {
     /// Gives work to the thread that owns the checkpoints.
     pub(crate) fn on_checkpoint_work(&mut self, id: NodeId, work: CheckpointWork) {
         let takes = self.checkpoint_time(id);
+        if matches!(work, CheckpointWork::Receive(..)) {
+            *self.activity.received.entry(id).or_default() += 1;
+        }
         // The state that another one took the place of.
         if matches!(work, CheckpointWork::Discard(_)) {
             self.requests.last_install = Some((id, self.events.now()));
@@ -92,7 +95,6 @@ impl Cluster {
         match event {
             CheckpointEvent::Diverged(divergence) => self.on_divergence(id, divergence),
             CheckpointEvent::Received(state) => {
-                *self.activity.received.entry(id).or_default() += 1;
                 self.activity.note_checkpoint(id, state.at().index, false);
                 if let Some(process) = &mut self.machine(id).process {
                     process.installed = Some((state.at().index, now));

@@ -149,7 +149,7 @@ impl Process {
         write_fails: &mut bool,
     ) -> io::Result<Option<CheckpointEvent>> {
         let Some(work) = self.checkpoint_work.pop_front() else { return Ok(None) };
-        let is_written = matches!(work, CheckpointWork::Write(_));
+        let is_written = matches!(work, CheckpointWork::Write(..));
         if is_written && std::mem::take(write_fails) {
             return Err(io::ErrorKind::StorageFull.into());
         }

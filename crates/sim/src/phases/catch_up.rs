@@ -1,5 +1,6 @@
 //! A rule for members that catch up by a checkpoint while clients write.
 
+use crate::clients::workload::Probe;
 use crate::cluster::{Cluster, Event};
 use crate::marks::Mark;
 use crate::node::checkpoints::DATA_SUFFIX;
@@ -14,7 +15,7 @@ const CHECKPOINTS: usize = 5;
 
 impl Cluster {
     /// Checks that a follower that lacks entries which are gone needs one checkpoint only, though others become due
-    /// while it arrives: the leader keeps the log that follows the first.
+    /// while it arrives: the leader keeps the files of the first, and the log that follows it.
     pub(crate) fn needs_one_checkpoint(&mut self) {
         let settings = self.scenario.members.clone();
         let is_protected = settings.pre_vote && settings.check_quorum;
@@ -37,6 +38,7 @@ impl Cluster {
             self.let_pass(64);
         }
         self.machine(victim).hung_until = self.events.now() + settings.election() / 2;
+        self.probe_once(leader, Probe::Compaction);
         self.take_checkpoints(leader);
         self.converges(&self.ids(), "everybody, after a checkpoint,");
         let received = count(self).unwrap_or_default() - before;
@@ -49,6 +51,8 @@ impl Cluster {
     pub(crate) fn writes_checkpoints(&mut self) {
         let are_short = self.scenario.members.checkpoint_bytes <= CHECKPOINT_BYTES_MAX;
         let Some(leader) = self.leader().filter(|_| are_short) else { return };
+        // Until no files are pinned for a peer any more, also by a slow clock.
+        self.run_until(self.events.now() + 12 * self.scenario.members.election());
         self.machine(leader).next_checkpoint_fails = true;
         self.take_checkpoints(leader);
         let end = self.events.now() + self.good_time();
