@@ -27,6 +27,10 @@ impl Cluster {
         self.marks.sometimes(Mark::AllDead, all_dead);
         let down = self.timing.around(2 * self.scenario.members.election());
         self.events.add(1 + down, Event::Start(id));
+        let alive = self.ids().into_iter().filter(|id| self.is_alive(*id)).count();
+        if 2 * alive <= self.ids().len() {
+            self.disturb_until(now + down);
+        }
     }
 
     fn note_death(&mut self, id: NodeId, death: Death) {
