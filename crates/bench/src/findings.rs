@@ -86,8 +86,19 @@ pub struct Overwrites {
     pub directory: Vec<u64>,
     /// Bytes that a member wrote for each byte of a key or value.
     pub written_each: f64,
-    /// The latencies of each round.
-    pub latencies: Vec<Latencies>,
+    /// The latencies of the puts of all rounds together: in one round a single stall of the machine decides a percentile.
+    pub latencies: Latencies,
+    pub rounds: Vec<CatchUpRound>,
+}
+
+/// A steady load, during which a member leaves, starts again and catches up.
+#[derive(Clone, Debug)]
+pub struct CatchUpRound {
+    pub latencies: Latencies,
+    /// Seconds from the start of that member until it had caught up.
+    pub catch_up_seconds: f64,
+    /// The 99th percentile of each second, in microseconds.
+    pub by_second: Vec<u64>,
 }
 
 /// Latencies of puts beside a steady load. Each is the 99th percentile, in microseconds.
@@ -96,11 +107,10 @@ pub struct Latencies {
     pub quiet: u64,
     /// While a member writes a checkpoint; 0 for a system that has none.
     pub beside_checkpoint: u64,
-    /// While a member catches up that was away.
+    /// While a member is down. Each put then waits for the slower of the two others, as it does beside a catch-up.
+    pub with_member_down: u64,
+    /// While a member that was away starts and catches up.
     pub beside_catch_up: u64,
-    /// Seconds from the start of that member until it had caught up.
-    pub catch_up_seconds: f64,
-    pub by_second: Vec<u64>,
 }
 
 /// The results of a scenario.

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use crate::cluster::{Cluster, MEMBERS, Testbed};
 use crate::error::{Error, Result};
-use crate::findings::{Findings, Latencies, LoadReport, Overwrites};
+use crate::findings::{CatchUpRound, Findings, Latencies, LoadReport, Overwrites};
 use crate::generator::{self, End};
 use crate::interrupt::{self, failure_as_text};
 use crate::load::{Load, LoadKind};
@@ -53,20 +53,21 @@ fn of_system(
     let mut cluster = testbed.start(system)?;
     let load = Load { keys, value_bytes, ..Load::new(LoadKind::Put, CLIENTS) };
     let limit = Duration::from_secs(30 + keys.max(overwrites) / PER_SECOND_MIN);
-    let mut run = Run { testbed, cluster: &mut cluster, directory: Vec::new() };
+    let mut run = Run { testbed, cluster: &mut cluster, directory: Vec::new(), probes: Vec::new() };
     run.at_full_speed(&load, End::Keys { up_to: keys, limit })?;
     run.directory.clear();
     let written = run.at_full_speed(&load, End::Requests { total: overwrites, limit })?;
     let directory = std::mem::take(&mut run.directory);
     run.wait_for_checkpoints()?;
     let load = Load { rate: Some(STEADY_RATE), ..load };
-    let latencies =
+    let rounds =
         (0..rounds).map(|_| run.while_a_member_is_away(&load, window)).collect::<Result<_>>()?;
     Ok(Overwrites {
         live_bytes: keys * u64::from(value_bytes + KEY_BYTES),
         directory,
         written_each: written / f64::from(value_bytes + KEY_BYTES),
-        latencies,
+        latencies: latencies(&run.probes),
+        rounds,
     })
 }
 
@@ -76,6 +77,17 @@ struct Run<'a> {
     cluster: &'a mut Cluster,
     /// Bytes of the largest directory of a member, each second.
     directory: Vec<u64>,
+    /// The puts of all rounds whose latencies count.
+    probes: Vec<(Phase, Probe)>,
+}
+
+/// The work of the members beside a put.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    Quiet,
+    Checkpoint,
+    MemberDown,
+    CatchUp,
 }
 
 impl Run<'_> {
@@ -97,7 +109,7 @@ impl Run<'_> {
 
     /// Measures the latency of puts beside a steady load: for two windows as it is, for another one without a member,
     /// and until that has caught up.
-    fn while_a_member_is_away(&mut self, load: &Load, window: Duration) -> Result<Latencies> {
+    fn while_a_member_is_away(&mut self, load: &Load, window: Duration) -> Result<CatchUpRound> {
         let leader = self.cluster.leader()?;
         let victim = (leader + 1) % MEMBERS;
         let others = (0..MEMBERS).filter(|n| *n != victim);
@@ -105,7 +117,7 @@ impl Run<'_> {
         let prober = Prober::start(endpoints.clone(), self.cluster.pids())?;
         let raft_kv = &self.testbed.programs.raft_kv;
         let end = End::After(WARM_UP + 4 * window + CATCH_UP_SLACK);
-        let (left, back, caught_up) = std::thread::scope(|scope| {
+        let (before, catch_up, caught_up) = std::thread::scope(|scope| {
             let running = scope.spawn(|| generator::run(load, raft_kv, &endpoints, end));
             self.compact_for(WARM_UP + 2 * window)?;
             let left = prober.seconds();
@@ -119,23 +131,29 @@ impl Run<'_> {
                 let goal = std::mem::replace(&mut goal, cluster.applied(leader));
                 goal.is_some() && cluster.applied(victim) >= goal || running.is_finished()
             })?;
+            // If the load has ended first, the puts after that would look too good.
+            let catch_up = back..prober.seconds();
             self.cluster.catches_up(victim)?;
             let caught_up = prober.seconds();
             self.compact_until(|_| running.is_finished())?;
             without_errors(running.join())?;
-            Ok((left, back, caught_up))
+            Ok((WARM_UP.as_secs_f64()..left, catch_up, caught_up))
         })?;
         let probes = prober.stop()?;
-        let during = |from: f64, to: f64| {
-            probes.iter().filter(move |probe| (from..to).contains(&probe.second))
-        };
-        Ok(Latencies {
-            quiet: p99(during(WARM_UP.as_secs_f64(), left).filter(|probe| !probe.beside_checkpoint)),
-            beside_checkpoint: p99(
-                during(WARM_UP.as_secs_f64(), left).filter(|probe| probe.beside_checkpoint)
-            ),
-            beside_catch_up: p99(during(back, caught_up)),
-            catch_up_seconds: caught_up - back,
+        let first = self.probes.len();
+        for probe in &probes {
+            let phase = match probe.second {
+                second if !(before.start..catch_up.end).contains(&second) => continue,
+                second if second >= catch_up.start => Phase::CatchUp,
+                second if second >= before.end => Phase::MemberDown,
+                _ if probe.beside_checkpoint => Phase::Checkpoint,
+                _ => Phase::Quiet,
+            };
+            self.probes.push((phase, *probe));
+        }
+        Ok(CatchUpRound {
+            latencies: latencies(&self.probes[first..]),
+            catch_up_seconds: caught_up - catch_up.start,
             by_second: by_second(&probes),
         })
     }
@@ -178,6 +196,16 @@ fn without_errors(ended: std::thread::Result<Result<LoadReport>>) -> Result<Load
     match report.errors.keys().next() {
         Some(error) => Err(Error(format!("a put failed: {error}"))),
         None => Ok(report),
+    }
+}
+
+fn latencies(probes: &[(Phase, Probe)]) -> Latencies {
+    let during = |phase| p99(probes.iter().filter(|(of, _)| *of == phase).map(|(_, probe)| probe));
+    Latencies {
+        quiet: during(Phase::Quiet),
+        beside_checkpoint: during(Phase::Checkpoint),
+        with_member_down: during(Phase::MemberDown),
+        beside_catch_up: during(Phase::CatchUp),
     }
 }
 

@@ -103,7 +103,7 @@ pub const FULL: Settings = Settings {
         keys: 1 << 18,
         value_bytes: 4 << 10,
         overwrites: 3 << 18,
-        rounds: 3,
+        rounds: 5,
         window: Duration::from_secs(30),
     },
     scenarios: ScenarioSizes {

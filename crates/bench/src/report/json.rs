@@ -3,8 +3,8 @@
 use serde_json::{Map, Value, json};
 
 use crate::findings::{
-    AtKeys, Commits, FailoverRound, Findings, Latencies, Measurement, Overwrites, PerSystem,
-    ScenarioResult, Syncs, of,
+    AtKeys, CatchUpRound, Commits, FailoverRound, Findings, Latencies, Measurement, Overwrites,
+    PerSystem, ScenarioResult, Syncs, of,
 };
 use crate::row::Row;
 use crate::system::System;
@@ -90,7 +90,16 @@ fn overwrites(found: &Overwrites) -> Value {
         "live_bytes": found.live_bytes,
         "directory_bytes_by_second": found.directory,
         "bytes_written_per_byte": found.written_each,
-        "rounds": found.latencies.iter().map(latencies).collect::<Vec<_>>(),
+        "latencies": latencies(&found.latencies),
+        "rounds": found.rounds.iter().map(catch_up_round).collect::<Vec<_>>(),
+    })
+}
+
+fn catch_up_round(round: &CatchUpRound) -> Value {
+    json!({
+        "latencies": latencies(&round.latencies),
+        "catch_up_seconds": round.catch_up_seconds,
+        "p99_us_by_second": round.by_second,
     })
 }
 
@@ -98,9 +107,8 @@ fn latencies(latencies: &Latencies) -> Value {
     json!({
         "p99_us": latencies.quiet,
         "p99_us_beside_checkpoint": latencies.beside_checkpoint,
+        "p99_us_with_member_down": latencies.with_member_down,
         "p99_us_beside_catch_up": latencies.beside_catch_up,
-        "catch_up_seconds": latencies.catch_up_seconds,
-        "p99_us_by_second": latencies.by_second,
     })
 }
 

@@ -3,8 +3,8 @@
 use super::columns::{BYTES_WRITTEN, CPU, Column, P99, RESOURCES, SPEED, figures};
 use super::plots;
 use crate::findings::{
-    AtKeys, FailoverRound, Findings, Latencies, Measurement, Overwrites, PerSystem, ScenarioResult,
-    noise, of, quantile_of,
+    AtKeys, CatchUpRound, FailoverRound, Findings, Measurement, Overwrites, PerSystem,
+    ScenarioResult, noise, of, quantile_of,
 };
 use crate::load::LoadKind;
 use crate::number_format::{bytes, count, micros, ratio, round as rounded, short};
@@ -341,7 +341,7 @@ fn restarts(findings: &Findings) -> String {
     )
 }
 
-fn of_rounds(rounds: &[Latencies], show: impl Fn(&Latencies) -> String) -> String {
+fn of_rounds(rounds: &[CatchUpRound], show: impl Fn(&CatchUpRound) -> String) -> String {
     rounds.iter().map(show).collect::<Vec<_>>().join(", ")
 }
 
@@ -355,17 +355,19 @@ fn overwrites(findings: &Findings, folder: &str) -> String {
         match found {
             Err(why) => {
                 cells.push(why.replace('|', "\\|"));
-                cells.resize(8, "–".to_owned());
+                cells.resize(9, "–".to_owned());
             }
-            Ok(Overwrites { live_bytes, directory, written_each, latencies }) => cells.extend([
-                bytes(*live_bytes as f64),
-                bytes(directory.iter().max().copied().unwrap_or_default() as f64),
-                short(*written_each),
-                of_rounds(latencies, |round| time(round.quiet)),
-                of_rounds(latencies, |round| time(round.beside_checkpoint)),
-                of_rounds(latencies, |round| time(round.beside_catch_up)),
-                of_rounds(latencies, |round| micros(round.catch_up_seconds * 1e6)),
-            ]),
+            Ok(Overwrites { live_bytes, directory, written_each, latencies, rounds }) => cells
+                .extend([
+                    bytes(*live_bytes as f64),
+                    bytes(directory.iter().max().copied().unwrap_or_default() as f64),
+                    short(*written_each),
+                    time(latencies.quiet),
+                    time(latencies.beside_checkpoint),
+                    time(latencies.with_member_down),
+                    time(latencies.beside_catch_up),
+                    of_rounds(rounds, |round| micros(round.catch_up_seconds * 1e6)),
+                ]),
         }
         cells
     });
@@ -376,6 +378,7 @@ fn overwrites(findings: &Findings, folder: &str) -> String {
         "bytes written for each",
         "p99 of puts",
         "beside a checkpoint",
+        "with a member down",
         "beside a catch-up",
         "catch-up",
     ];
@@ -383,8 +386,8 @@ fn overwrites(findings: &Findings, folder: &str) -> String {
         "\n### Overwrites\n\nEvery key is written again, at random, by 256 clients, and all but the last thousand \
          revisions are compacted each second. The directory is the largest of a member; bytes are those that one \
          member writes for each byte of a key or value. Then latency \
-         is measured beside a steady load of 1,500 puts a second: as it is, while a member writes a checkpoint, and \
-         while one catches up that was away; one figure for each round.\n\n{}",
+         is measured beside a steady load of 1,500 puts a second: as it is, while a member writes a checkpoint, \
+         while one is down, and while that starts and catches up; the puts of all rounds count together.\n\n{}",
         table(&heading, rows)
     );
     text + &charts(findings, folder, &["overwrites.svg"])

@@ -187,7 +187,7 @@ fn overwrites(findings: &Findings) -> Vec<Panel> {
         panel(
             "latency of puts, 99 % are faster; then one member leaves, and returns",
             micros,
-            |found| &found.latencies[0].by_second,
+            |found| &found.rounds[0].by_second,
         ),
     ]
 }

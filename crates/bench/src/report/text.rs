@@ -2,8 +2,8 @@
 
 use super::columns::{CPU, Column, P50, P99, REQUESTS, figures};
 use crate::findings::{
-    AtKeys, FailoverRound, Findings, Machine, Measurement, Overwrites, PerSystem, Restarts,
-    ScenarioFindings, noise, of, quantile_of,
+    AtKeys, FailoverRound, Findings, Latencies, Machine, Measurement, Overwrites, PerSystem,
+    Restarts, ScenarioFindings, noise, of, quantile_of,
 };
 use crate::number_format::{bytes, count, micros, ratio, round as rounded, short};
 use crate::row::Row;
@@ -145,7 +145,7 @@ pub fn restarts(system: System, found: &Restarts) {
 
 pub fn overwrites(system: System, found: &Result<Overwrites, String>) {
     let name = system.name();
-    let Overwrites { live_bytes, directory, written_each, latencies } = match found {
+    let Overwrites { live_bytes, directory, written_each, latencies, rounds } = match found {
         Ok(found) => found,
         Err(why) => return println!("\n{name}: {why}"),
     };
@@ -156,17 +156,26 @@ pub fn overwrites(system: System, found: &Result<Overwrites, String>) {
         bytes(largest as f64),
         short(*written_each),
     );
-    let time = |latency: u64| if latency > 0 { micros(latency as f64) } else { "–".to_owned() };
-    for latencies in latencies {
-        println!(
-            "  p99 of puts beside a steady load: {}; while a member writes a checkpoint {}, while one catches up {} \
-         (in {})",
-            time(latencies.quiet),
-            time(latencies.beside_checkpoint),
-            time(latencies.beside_catch_up),
-            micros(latencies.catch_up_seconds * 1e6),
-        );
+    println!("  p99 of puts beside a steady load: {}", p99s(latencies));
+    for round in rounds {
+        let took = micros(round.catch_up_seconds * 1e6);
+        println!("    in one round: {}, which took {took}", p99s(&round.latencies));
     }
+}
+
+fn p99s(latencies: &Latencies) -> String {
+    let quiet = latencies.quiet as f64;
+    let show = |latency: u64| match latency {
+        0 => "–".to_owned(),
+        _ => format!("{} ({}×)", micros(latency as f64), short(latency as f64 / quiet)),
+    };
+    format!(
+        "{}; {} beside a checkpoint, {} with a member down, {} beside a catch-up",
+        micros(quiet),
+        show(latencies.beside_checkpoint),
+        show(latencies.with_member_down),
+        show(latencies.beside_catch_up),
+    )
 }
 
 /// Prints each figure of a scenario: ours, theirs, and their ratio.
