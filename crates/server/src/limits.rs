@@ -54,10 +54,9 @@ pub const CHECKPOINT_REST: u32 = 3;
 pub const CHECKPOINT_SPREAD_PERCENT: u32 = 66;
 /// Bytes of a checkpoint that may be written in a second, however far away the next one is.
 pub const CHECKPOINT_BYTES_PER_SECOND_MIN: u64 = 8 << 20;
-/// The longest rest: a step that took very long was rather waiting than working.
+/// The longest rest for the time that a step took: one that took very long was rather waiting than working.
 pub const CHECKPOINT_REST_MAX: Duration = Duration::from_millis(50);
 /// Bytes of another member's checkpoint that are received in a second. Whoever sends serves clients meanwhile.
-/// With much less, heavy overwrites remove the files before they have arrived, again and again.
 pub const RECEIVED_BYTES_PER_SECOND: u64 = 256 << 20;
 /// Time between two lines that say how far a start has read its checkpoint.
 pub const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);

@@ -112,13 +112,13 @@ impl Running {
                 if cancelled() {
                     return false;
                 }
-                match tokio::time::timeout(Duration::from_millis(100), asked.as_mut()).await {
-                    Ok(reply) => break reply,
-                    Err(_) if complained.elapsed() < JOIN_WARNING_INTERVAL => {}
-                    Err(_) => {
-                        complained = Instant::now();
-                        self.log_join_progress(lost);
-                    }
+                if complained.elapsed() >= JOIN_WARNING_INTERVAL {
+                    complained = Instant::now();
+                    self.log_join_progress(lost);
+                }
+                let wait = Duration::from_millis(100);
+                if let Ok(reply) = tokio::time::timeout(wait, asked.as_mut()).await {
+                    break reply;
                 }
             };
             if reply == Reply::AttributesSet {
