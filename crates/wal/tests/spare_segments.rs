@@ -94,7 +94,6 @@ fn log_goes_on_where_there_is_no_room() {
     }
 }
 
-/// As many files are kept as segments were begun since the release before.
 #[test]
 fn three_spares_are_kept_however_long_the_log_was() {
     let disk = MemoryDisk::default();
