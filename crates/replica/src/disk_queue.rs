@@ -12,7 +12,6 @@ use crate::checkpoint::read_chunk;
 use crate::input::Input;
 use crate::peer_message::{Chunk, ChunkId};
 use crate::storage::{Persisted, Storage, from_wal};
-use bytes::Bytes;
 use raft::{Fetch, FetchFor, Index, NodeId, Persist};
 use std::collections::VecDeque;
 use std::io;
@@ -194,8 +193,7 @@ impl<D: Disk> DiskReader<D> {
             Err(error) => {
                 let is_damage = wal::is_damage(&error);
                 let damaged = is_damage.then(|| Input::Damaged(error.to_string()));
-                let chunk = Chunk { id, len: 0, bytes: Bytes::new() };
-                damaged.into_iter().chain([Input::ChunkRead(peer, chunk)]).collect()
+                damaged.into_iter().chain([Input::ChunkRead(peer, Chunk::missing(id))]).collect()
             }
         }
     }

@@ -65,6 +65,11 @@ impl SupportedLevels {
         self.peers.remove(&peer);
     }
 
+    /// Returns whether a peer is connected.
+    pub(crate) fn is_connected(&self, peer: NodeId) -> bool {
+        self.peers.contains_key(&peer)
+    }
+
     /// Checks that this release can follow a log of this level.
     ///
     /// # Panics

@@ -75,6 +75,13 @@ pub struct Chunk {
     pub bytes: Bytes,
 }
 
+impl Chunk {
+    /// Returns the answer of a member that does not have the file.
+    pub(crate) fn missing(id: ChunkId) -> Chunk {
+        Chunk { id, len: 0, bytes: Bytes::new() }
+    }
+}
+
 impl PeerMessage {
     /// About what the message costs in memory and on the wire, in bytes; not less than on the wire.
     pub fn bytes(&self) -> usize {

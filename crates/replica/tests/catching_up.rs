@@ -6,7 +6,7 @@ mod cluster;
 
 use cluster::*;
 use raft::{Index, NodeId};
-use replica::{PeerMessage, Reply, inspect_checkpoints};
+use replica::{Input, PeerMessage, Reply, inspect_checkpoints};
 use wal::{Disk, DiskFile, MemoryDisk};
 
 fn write(cluster: &mut Cluster, puts: u32) {
@@ -99,6 +99,17 @@ fn clients_are_told_so_however_often_the_member_begins_again() {
     assert!((0..100).any(begins_again));
     let request = cluster.read(away);
     assert_eq!(cluster.reply(request), Some(&Reply::CatchingUp));
+}
+
+#[test]
+fn a_member_that_is_down_is_not_asked_for_chunks() {
+    let (mut cluster, leader, away) = with_one_far_behind();
+    let other = cluster.alive().into_iter().find(|id| ![leader, away].contains(id)).unwrap();
+    cluster.crash(other, || true);
+    cluster.round(away, vec![Input::Disconnected(other)]);
+    cluster.connect(leader, away);
+    cluster.tick(10);
+    assert_eq!(cluster.status(away).applied, cluster.status(leader).applied);
 }
 
 #[test]

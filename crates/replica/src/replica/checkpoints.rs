@@ -201,9 +201,9 @@ impl Replica {
             }
             CheckpointEvent::Wants { chunk, is_damaged } => {
                 let until = self.now + self.limits.election_ticks_max;
-                let source = self.checkpoints.catch_up.want(chunk, is_damaged, until);
-                let request = PeerMessage::ChunkRequest(chunk);
-                outbox.peers.extend(source.map(|source| (source, request)));
+                if let Some(source) = self.checkpoints.catch_up.want(chunk, is_damaged, until) {
+                    self.ask_for_chunk(source, chunk, outbox);
+                }
             }
             CheckpointEvent::Received(restored) => self.install(*restored, outbox),
             // Its driver ends the process if it was outvoted.
@@ -280,7 +280,16 @@ impl Replica {
     fn ask_next_source(&mut self, outbox: &mut Outbox) {
         let until = self.now + self.limits.election_ticks_max;
         if let Some((source, chunk)) = self.checkpoints.catch_up.retry(self.now, until) {
+            self.ask_for_chunk(source, chunk, outbox);
+        }
+    }
+
+    /// Asks a source for a chunk. One that is down is not waited for: that is just when a quorum needs this member.
+    fn ask_for_chunk(&mut self, source: NodeId, chunk: ChunkId, outbox: &mut Outbox) {
+        if self.supported_levels.is_connected(source) || self.status().leader == Some(source) {
             outbox.peers.push((source, PeerMessage::ChunkRequest(chunk)));
+        } else {
+            self.on_chunk(source, Chunk::missing(chunk), outbox);
         }
     }
 
