@@ -114,8 +114,19 @@ fn a_member_that_is_down_is_not_asked_for_chunks() {
 
 #[test]
 fn the_log_is_kept_for_a_peer_that_gets_entries_from_the_disk_within_a_bound() {
+    log_is_kept(0, 60);
+}
+
+#[test]
+fn the_more_data_there_are_the_more_of_the_log_is_kept() {
+    log_is_kept(600, 200);
+}
+
+/// Checks that after `puts_before` the log is kept for so many `puts`, and not for three times as many.
+fn log_is_kept(puts_before: u32, puts: u32) {
     let (mut cluster, leader, slow) = with_one_far_behind();
     cluster.tick(200);
+    write(&mut cluster, puts_before);
     let base = |cluster: &Cluster| {
         let log = wal::Wal::open(cluster.slots[&leader].disk.copy(), wal::Options::default());
         Index(log.unwrap().1.base.index)
@@ -130,9 +141,9 @@ fn the_log_is_kept_for_a_peer_that_gets_entries_from_the_disk_within_a_bound() {
     cluster.tick(2);
     cluster.loses = |_| false;
     cluster.isolate(slow);
-    write(&mut cluster, 60);
-    assert!(base(&cluster).0 < has.0 + 4, "ten checkpoints later");
-    write(&mut cluster, 90);
+    write(&mut cluster, puts);
+    assert!(base(&cluster).0 < has.0 + 4, "many checkpoints later");
+    write(&mut cluster, 2 * puts);
     assert!(base(&cluster).0 > has.0 + 4, "not for ever");
     cluster.cut.clear();
     cluster.tick(200);

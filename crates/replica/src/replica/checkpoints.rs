@@ -17,6 +17,9 @@ use std::collections::{BTreeMap, VecDeque};
 /// While a peer receives a checkpoint its data files are kept, and the log from there on, if it was the newest no more
 /// than so many checkpoints ago. A peer that is slower is offered a later checkpoint, of which it has most files by then.
 const KEPT_FOR_RECEIVERS: usize = 16;
+/// Files and log are kept beyond that until the log is this part of a checkpoint. A peer reads all of a checkpoint, however little it
+/// lacked, so with a fixed bound it would never catch up on much data. It reads several times as fast as clients write.
+const KEPT_PART_OF_CHECKPOINT: usize = 4;
 
 /// States that wait while a checkpoint is written. Each keeps memory from being freed, and writes wait for no checkpoint: so
 /// beyond these one is skipped.
@@ -75,14 +78,15 @@ impl Checkpoints {
         Checkpoints { recent: recent.into_iter().collect(), ..Checkpoints::default() }
     }
 
-    fn note(&mut self, index: Index) {
+    /// Notes a checkpoint that is on disk. One is due after so many bytes of entries.
+    fn note(&mut self, index: Index, interval_bytes: usize) {
         if self.recent.back() >= Some(&index) {
             return;
         }
         self.recent.push_back(index);
-        if self.recent.len() > KEPT_FOR_RECEIVERS {
-            self.recent.pop_front();
-        }
+        let log_bytes = self.bytes as usize / KEPT_PART_OF_CHECKPOINT;
+        let kept = KEPT_FOR_RECEIVERS.max(log_bytes / interval_bytes.max(1));
+        self.recent.drain(..self.recent.len().saturating_sub(kept));
     }
 }
 
@@ -175,7 +179,7 @@ impl Replica {
         match event {
             CheckpointEvent::Written(Written { at, repairs: true, .. }, _) => {
                 self.checkpoints.is_writing = false;
-                self.checkpoints.note(at.index);
+                self.checkpoints.note(at.index, self.limits.checkpoint_bytes);
                 let end = self.node.status().last.index;
                 let repair = self.checkpoints.repair.take();
                 let goes_on =
@@ -188,7 +192,7 @@ impl Replica {
             CheckpointEvent::Written(Written { at, oldest, bytes_in_all, .. }, digest) => {
                 self.checkpoints.bytes = bytes_in_all;
                 self.checkpoints.is_writing = false;
-                self.checkpoints.note(at.index);
+                self.checkpoints.note(at.index, self.limits.checkpoint_bytes);
                 self.purge(oldest.index, outbox);
                 let members = self.state.members();
                 // A release that writes no checkpoints does not know the message.
@@ -354,7 +358,7 @@ impl Replica {
         self.supported_levels.check(self.state.feature_level());
         self.committed.clear();
         self.checkpoints.frozen.clear();
-        self.checkpoints.note(index);
+        self.checkpoints.note(index, self.limits.checkpoint_bytes);
         self.checkpoints.offers_from = self.now + self.limits.election_ticks_max;
         self.note_members();
         self.take_leases();
