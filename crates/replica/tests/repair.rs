@@ -258,3 +258,21 @@ fn a_leader_repairs_what_the_only_follower_needs() {
     cluster.tick(200);
     assert!(cluster.get(late, "waits").is_some());
 }
+
+/// Each try reads all data files.
+#[test]
+fn a_repair_that_waits_for_a_quorum_is_repeated_only_for_new_damage() {
+    let (mut cluster, _) = cluster_with_one_down(3);
+    let (leader, other) = (cluster.leader().unwrap(), cluster.follower());
+    cluster.crash(other, || true);
+    cluster.put(leader, "waits", "for a follower");
+    cluster.settle();
+    let damage = || vec![Input::Damaged("a test".to_owned())];
+    cluster.round(leader, damage());
+    cluster.tick(100);
+    cluster.hung = Some(Vec::new());
+    cluster.tick(500);
+    assert!(cluster.hung.as_ref().unwrap().is_empty());
+    cluster.round(leader, damage());
+    assert_eq!(cluster.hung.unwrap().len(), 1);
+}

@@ -69,6 +69,8 @@ struct Repair {
     /// From then on a checkpoint is written though it comes too early to end the repair: `last` may not be committed before a
     /// peer has got what is damaged.
     waits_until: u64,
+    /// The entry after which such a checkpoint was written, if no damage was found since. It is not written twice.
+    written: Option<Index>,
 }
 
 impl Checkpoints {
@@ -132,11 +134,12 @@ impl Replica {
             repair.last = Some(end.index);
             outbox.release(Release { up_to: Index(0), ends_segment: true });
         }
-        if let Some(Repair { damage, last: Some(last), from, waits_until }) = repair
+        if let Some(Repair { damage, last: Some(last), from, waits_until, written }) = repair
             && !*is_writing
             && *from <= self.now
             && applied <= durable
-            && ((*last).min(end.index) <= applied && frozen.is_empty() || *waits_until <= self.now)
+            && ((*last).min(end.index) <= applied && frozen.is_empty()
+                || *waits_until <= self.now && *written != Some(applied))
         {
             (*is_writing, *is_hurried) = (true, false);
             *from = self.now + REPAIR_RETRY_ELECTIONS * self.limits.election_ticks_max;
@@ -166,12 +169,8 @@ impl Replica {
     pub(super) fn on_damage(&mut self, damage: String) {
         if self.state.applied().index > Index(0) {
             let waits_until = self.now + self.limits.election_ticks_max;
-            self.checkpoints.repair.get_or_insert(Repair {
-                damage,
-                last: None,
-                from: 0,
-                waits_until,
-            });
+            let repair = Repair { damage, last: None, from: 0, waits_until, written: None };
+            self.checkpoints.repair.get_or_insert(repair).written = None;
         }
     }
 
@@ -184,7 +183,11 @@ impl Replica {
                 let repair = self.checkpoints.repair.take();
                 let goes_on =
                     |repair: &Repair| repair.last.is_some_and(|last| at.index < last.min(end));
-                self.checkpoints.repair = repair.filter(goes_on).map(|it| Repair { from: 0, ..it });
+                self.checkpoints.repair = repair.filter(goes_on).map(|it| Repair {
+                    from: 0,
+                    written: Some(at.index),
+                    ..it
+                });
                 if self.state.feature_level() >= FeatureLevel::CHECKPOINTS {
                     self.give_up(at.index, outbox);
                 }
