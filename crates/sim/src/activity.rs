@@ -22,7 +22,7 @@ pub struct Activity {
     pub checkpoint_due: Index,
     /// The newest checkpoint that each member has had.
     pub checkpoints: BTreeMap<NodeId, Index>,
-    /// The number of checkpoints that each member began to receive.
+    /// The number of checkpoints of which each member received the manifest.
     pub received: BTreeMap<NodeId, u64>,
     /// Read states of members that answered in this turn that compacted versions are gone.
     pub swept: Vec<store::View>,

@@ -16,7 +16,10 @@ impl Cluster {
     /// Gives work to the thread that owns the checkpoints.
     pub(crate) fn on_checkpoint_work(&mut self, id: NodeId, work: CheckpointWork) {
         let takes = self.checkpoint_time(id);
-        if matches!(work, CheckpointWork::Receive(..)) {
+        // An offer may be out of date when it is taken. That costs a message, and no transfer.
+        if let CheckpointWork::Take(chunk) = &work
+            && (chunk.id.file, chunk.id.offset) == (None, 0)
+        {
             *self.activity.received.entry(id).or_default() += 1;
         }
         // The state that another one took the place of.
