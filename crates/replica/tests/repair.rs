@@ -272,7 +272,12 @@ fn a_repair_that_waits_for_a_quorum_is_repeated_only_for_new_damage() {
     cluster.tick(100);
     cluster.hung = Some(Vec::new());
     cluster.tick(500);
-    assert!(cluster.hung.as_ref().unwrap().is_empty());
+    assert!(cluster.hung.take().unwrap().is_empty());
     cluster.round(leader, damage());
-    assert_eq!(cluster.hung.unwrap().len(), 1);
+    cluster.tick(50);
+    cluster.hung = Some(Vec::new());
+    cluster.round(leader, vec![Input::Damaged("another file".to_owned())]);
+    cluster.tick(50);
+    let work = cluster.hung.unwrap();
+    assert!(matches!(&work[..], [replica::CheckpointWork::Repair(_, it)] if it == "another file"));
 }

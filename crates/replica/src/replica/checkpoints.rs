@@ -69,7 +69,7 @@ struct Repair {
     /// From then on a checkpoint is written though it comes too early to end the repair: `last` may not be committed before a
     /// peer has got what is damaged.
     waits_until: u64,
-    /// The entry after which such a checkpoint was written, if no damage was found since. It is not written twice.
+    /// The entry after which such a checkpoint was written. It is not written twice.
     written: Option<Index>,
 }
 
@@ -143,7 +143,7 @@ impl Replica {
         {
             (*is_writing, *is_hurried) = (true, false);
             *from = self.now + REPAIR_RETRY_ELECTIONS * self.limits.election_ticks_max;
-            *waits_until = *from;
+            (*waits_until, *written) = (*from, None);
             let state = self.state.freeze_now(&self.node);
             outbox.checkpoints.push(CheckpointWork::Repair(state, damage.clone()));
             return;
@@ -169,8 +169,10 @@ impl Replica {
     pub(super) fn on_damage(&mut self, damage: String) {
         if self.state.applied().index > Index(0) {
             let waits_until = self.now + self.limits.election_ticks_max;
+            // One that has written its checkpoint does not cover this damage.
+            self.checkpoints.repair.take_if(|repair| repair.written.is_some());
             let repair = Repair { damage, last: None, from: 0, waits_until, written: None };
-            self.checkpoints.repair.get_or_insert(repair).written = None;
+            self.checkpoints.repair.get_or_insert(repair);
         }
     }
 
