@@ -132,7 +132,12 @@ impl Running {
         let status = self.service.published.load().status;
         let (applied, last) = (status.applied.0, status.last.index.0);
         if status.leader.is_some() {
-            info!(applied, last, "catches up with the log; clients are not served yet");
+            match self.service.missing_bytes.load(Ordering::Relaxed) {
+                0 => info!(applied, last, "catches up with the log; clients are not served yet"),
+                missing_bytes => {
+                    info!(missing_bytes, "catches up by a checkpoint; clients are not served yet")
+                }
+            }
             return;
         }
         if lost.0 > last {

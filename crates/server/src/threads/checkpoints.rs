@@ -62,14 +62,15 @@ fn run<D: Disk>(
     missing_bytes: &AtomicU64,
 ) {
     let mut pacer = Pacer::new(queue, is_stopping);
+    let mut last_receive = None;
     while let Some(work) = pacer.next_work() {
         match &work {
-            CheckpointWork::Receive(checkpoint, ..) if files.missing_bytes() > 0 => warn!(
-                index = checkpoint.0,
-                "no member has sent the rest of a checkpoint: receives the newest one instead"
-            ),
             CheckpointWork::Receive(checkpoint, _) => {
-                info!(index = checkpoint.0, "receives a checkpoint of another member");
+                // While no peer can send it, the same one is offered several times a second.
+                let (index, is_retry) = (checkpoint.0, files.missing_bytes() > 0);
+                if last_receive.replace((index, is_retry)) != Some((index, is_retry)) {
+                    note_receive(index, is_retry);
+                }
             }
             // The next chunk is asked for after this.
             CheckpointWork::Take(chunk) => pacer.admit_chunk(chunk.bytes.len()),
@@ -97,6 +98,14 @@ fn run<D: Disk>(
             on_divergence(divergence);
         }
         let _ = inbox.send(NodeEvent::Inputs(vec![Input::Checkpoints(event)]).into());
+    }
+}
+
+fn note_receive(index: u64, is_retry: bool) {
+    if is_retry {
+        warn!(index, "no member has sent the rest of a checkpoint: tries again");
+    } else {
+        info!(index, "receives a checkpoint of another member");
     }
 }
 
