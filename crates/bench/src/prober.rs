@@ -18,6 +18,8 @@ use crate::sample::CheckpointThreads;
 const PUT_INTERVAL: Duration = Duration::from_millis(2);
 /// Puts between two looks at the members' threads.
 const LOOK_EVERY: u64 = 5;
+/// The least latency that a failed put counts with: failures must not make a percentile look better.
+const FAILED_PUT: Duration = Duration::from_secs(5);
 const KEYS: u64 = 1000;
 const VALUE_BYTES: usize = 256;
 
@@ -56,7 +58,7 @@ impl Prober {
         self.start.elapsed().as_secs_f64()
     }
 
-    /// Ends, and returns all puts that were acknowledged.
+    /// Ends, and returns all puts.
     pub fn stop(self) -> Result<Vec<Probe>> {
         self.is_over.store(true, Ordering::Relaxed);
         self.thread.join().map_err(|_| Error("the prober panicked".to_owned()))?
@@ -87,11 +89,10 @@ async fn put_until(
         let (client, probes) = (clients[n as usize % clients.len()].clone(), Rc::clone(&probes));
         tasks.spawn_local(async move {
             let put = client.put(format!("probe-{}", n % KEYS), vec![b'v'; VALUE_BYTES]).await;
-            let micros = planned.elapsed().as_micros() as u64;
+            let least = if put.is_ok() { Duration::ZERO } else { FAILED_PUT };
+            let micros = planned.elapsed().max(least).as_micros() as u64;
             let second = planned.into_std().duration_since(start).as_secs_f64();
-            if put.is_ok() {
-                probes.borrow_mut().push(Probe { second, micros, beside_checkpoint });
-            }
+            probes.borrow_mut().push(Probe { second, micros, beside_checkpoint });
         });
     }
     while tasks.join_next().await.is_some() {}
