@@ -11,6 +11,7 @@ use crate::Entry;
 use crate::batch::{HEAD, Head, ROW, Row};
 use crate::batch_decoder::{self, DecodedBatch};
 use crate::disk::{Disk, DiskFile};
+use crate::error::is_damage;
 use crate::sector::{BLOCK, CONTENT, SECTOR, Salt, Sector};
 use crate::segment;
 
@@ -295,7 +296,10 @@ impl<F: DiskFile> BatchSectors<'_, F> {
     pub(crate) fn read(&self, from: usize, count: usize) -> io::Result<Vec<u8>> {
         let start = self.offset + (from * SECTOR) as u64;
         let mut bytes = vec![0; count * SECTOR];
-        self.file.read_at(&mut bytes, start)?;
+        self.file.read_at(&mut bytes, start).map_err(|error| match is_damage(&error) {
+            true => self.damage(from, &format!("the disk cannot read it: {error}")),
+            false => error,
+        })?;
         // The first batch of a segment counts the sectors of the header block before it.
         let lead = if self.offset == BLOCK as u64 { BLOCK / SECTOR } else { 0 };
         for (number, sector) in bytes.chunks_exact(SECTOR).enumerate() {
