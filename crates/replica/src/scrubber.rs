@@ -1,19 +1,20 @@
 //! The scrubber: it reads everything that a member would need at its next start, so that damage is found while
 //! the other members still have what it took.
 
-use crate::checkpoint::{in_file, newest_files};
+use crate::checkpoint::{KEPT, check_file, in_file, newest_files};
 use crate::storage::Storage;
+use std::collections::BTreeSet;
 use std::io;
-use wal::{Disk, DiskFile, Reader, Scan, read_checked_file};
+use wal::{Disk, DiskFile, Reader, Scan, check_meta};
 
-/// Reads a member's log and its newest checkpoint, beside those who use them.
+/// Reads a member's META, its log and its checkpoints, beside those who use them.
 pub struct Scrubber<D: Disk> {
     log: Reader<D>,
     disk: D,
     /// The pass over the log, until it is done.
     scan: Option<Scan<D>>,
-    /// Files of the newest checkpoint that are still to be read.
-    files: Vec<String>,
+    /// Files of checkpoints that are still to be read.
+    files: BTreeSet<String>,
     buffer: Vec<u8>,
 }
 
@@ -21,7 +22,7 @@ impl<D: Disk> Scrubber<D> {
     /// Creates a scrubber that is at the end of a pass.
     pub fn new(storage: &Storage<D>) -> Scrubber<D> {
         let (log, disk) = (storage.log_reader(), storage.disk());
-        Scrubber { log, disk, scan: None, files: Vec::new(), buffer: Vec::new() }
+        Scrubber { log, disk, scan: None, files: BTreeSet::new(), buffer: Vec::new() }
     }
 
     /// Begins a pass. Returns about how many bytes it will read.
@@ -29,10 +30,11 @@ impl<D: Disk> Scrubber<D> {
     /// # Errors
     /// As those of [`Scrubber::step`].
     pub fn begin(&mut self) -> io::Result<u64> {
+        check_meta(&self.disk)?;
         self.scan = Some(self.log.scan());
-        self.files = newest_files(&self.disk)?;
+        self.files = newest_files(&self.disk, KEPT)?;
         let names = self.disk.names()?;
-        let is_read = |name: &&String| name.ends_with(".wal") || self.files.contains(name);
+        let is_read = |name: &&String| name.ends_with(".wal") || self.files.contains(*name);
         let len = |name: &str| {
             let file = self.disk.open(name);
             file.and_then(|file| {
@@ -58,18 +60,13 @@ impl<D: Disk> Scrubber<D> {
                 read => return read,
             }
         }
-        let Some(name) = self.files.pop() else { return Ok(None) };
-        let read = self.disk.open(&name).and_then(|file| {
-            // Not at the beginning of the pass: to forget gigabytes at once takes long.
-            file.forget_cached();
-            read_checked_file(&file, &mut self.buffer).inspect(|_| file.forget_cached())
-        });
-        match read {
+        let Some(name) = self.files.pop_last() else { return Ok(None) };
+        match check_file(&self.disk, &name, &mut self.buffer) {
             Ok(content) => Ok(Some(content.len)),
-            // A later checkpoint may do without it.
+            // The newest checkpoint may do without it, and earlier ones are removed file by file.
             Err(error)
                 if error.kind() == io::ErrorKind::NotFound
-                    && !newest_files(&self.disk)?.contains(&name) =>
+                    && !newest_files(&self.disk, 1)?.contains(&name) =>
             {
                 Ok(Some(0))
             }

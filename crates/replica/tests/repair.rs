@@ -182,25 +182,49 @@ fn outvoted_member_does_not_apply_its_log_again() {
     }
 }
 
+/// Reads everything on the disk of a running member.
+fn scrub(cluster: &Cluster, member: NodeId) -> std::io::Result<()> {
+    let mut scrubber = Scrubber::new(cluster.life(member).writer.storage());
+    scrubber.begin()?;
+    while scrubber.step()?.is_some() {}
+    Ok(())
+}
+
 /// Nobody is told of a file that a later start would miss, unless the scrubber finds it.
 #[test]
 fn scrubber_misses_a_lost_file() {
-    let (cluster, victim) = cluster_with_one_down(5);
+    let (cluster, _) = cluster_with_one_down(5);
     let leader = cluster.leader().unwrap();
-    let life = cluster.life(leader);
-    let mut scrubber = Scrubber::new(life.writer.storage());
     let disk = cluster.slots[&leader].disk.clone();
-    let mut pass = || {
-        scrubber.begin()?;
-        while scrubber.step()?.is_some() {}
-        Ok::<_, std::io::Error>(())
-    };
-    pass().unwrap();
+    scrub(&cluster, leader).unwrap();
     let name = disk.names().unwrap().into_iter().find(|name| name.ends_with(".data")).unwrap();
     disk.remove(&name).unwrap();
-    let why = pass().unwrap_err();
+    let why = scrub(&cluster, leader).unwrap_err();
     assert!(wal::is_damage(&why) && why.to_string() == format!("{name} is missing"), "{why}");
-    assert_ne!(leader, victim);
+}
+
+/// A start needs neither, as long as the other copies and the newest checkpoint are intact.
+#[test]
+fn scrubber_has_meta_and_the_older_checkpoint_repaired() {
+    let (mut cluster, _) = cluster_with_one_down(5);
+    let leader = cluster.leader().unwrap();
+    let disk = cluster.slots[&leader].disk.clone();
+    let mut manifests = disk.names().unwrap();
+    manifests.retain(|name| name.ends_with(".checkpoint"));
+    assert_eq!(manifests.len(), 2);
+    // The last one finds a segment that nothing was written to.
+    for (name, is_lost) in [(&*manifests[0], false), ("META.1", false), ("META.2", true)] {
+        match is_lost {
+            true => disk.remove(name).unwrap(),
+            false => disk.open(name).unwrap().write_durably(&[0xa5; SECTOR], 0).unwrap(),
+        }
+        let why = scrub(&cluster, leader).unwrap_err();
+        assert!(wal::is_damage(&why) && why.to_string().starts_with(name), "{why}");
+        cluster.round(leader, vec![Input::Damaged(why.to_string())]);
+        cluster.tick(1);
+        scrub(&cluster, leader).unwrap();
+    }
+    assert_eq!(replica::diagnose(&disk).unwrap().damages, Vec::<String>::new());
 }
 
 /// A running member has all of it in memory.

@@ -69,6 +69,7 @@ pub use crate::file_disk::{DiskFileHandle, FileDisk};
 pub use crate::inspect::{Fact, Finding, Outlook, Verdict, examine, inspect};
 pub use crate::memory_disk::{MemoryDisk, MemoryFile, MemoryLock};
 pub use crate::memory_disk_state::{Fault, Loss, SilentFault};
+pub use crate::meta::check_meta;
 pub use crate::scan::Scan;
 pub use crate::wal::Wal;
 

@@ -10,6 +10,7 @@ use crate::sector::{BLOCK, Salt, word32, word64};
 use crate::segment_header::SegmentHeader;
 use crate::{EntryId, HardState, Identity, Incarnation};
 use hash64::Hasher;
+use std::io;
 
 /// The version of META that is written. A release that changes META raises it.
 pub(crate) const META_VERSION: u32 = 4;
@@ -192,7 +193,7 @@ pub(crate) fn read_copy<D: Disk>(disk: &D, copy: usize) -> Result<Copy, WalError
     let name = Meta::name(copy);
     let file = match disk.open(&name) {
         Ok(file) => file,
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Copy::Missing),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Copy::Missing),
         Err(source) => return Err(WalError::Io { what: format!("opening {name}"), source }),
     };
     let mut block = vec![0; BLOCK];
@@ -210,6 +211,26 @@ pub(crate) fn read_copy<D: Disk>(disk: &D, copy: usize) -> Result<Copy, WalError
 /// Reads all copies.
 pub(crate) fn read_copies<D: Disk>(disk: &D) -> Result<Vec<Copy>, WalError> {
     (0..COPIES).map(|copy| read_copy(disk, copy)).collect()
+}
+
+/// Reads all copies of META from the disk, beside a log that is in use.
+///
+/// # Errors
+/// An error that [is damage](crate::is_damage), with the name of the copy; else another one of the disk.
+pub fn check_meta<D: Disk>(disk: &D) -> io::Result<()> {
+    for copy in 0..COPIES {
+        let name = Meta::name(copy);
+        let is_whole = || -> io::Result<bool> {
+            disk.open(&name).iter().for_each(DiskFile::forget_cached);
+            Ok(matches!(read_copy(disk, copy).map_err(io::Error::other)?, Copy::Whole(_)))
+        };
+        // The first read may have met a write.
+        if !is_whole()? && !is_whole()? {
+            let why = format!("{name}: it is missing or damaged");
+            return Err(io::Error::new(io::ErrorKind::InvalidData, why));
+        }
+    }
+    Ok(())
 }
 
 /// Returns whether any copy, whole or not, exists.
@@ -323,8 +344,22 @@ impl<F: DiskFile> MetaFiles<F> {
         Ok(MetaFiles { files: files.into_iter().flatten().collect() })
     }
 
+    /// Writes anew the copies that do not say `meta`, if there are any.
+    pub(crate) fn repair<D: Disk<File = F>>(
+        &mut self,
+        disk: &D,
+        meta: &Meta,
+        syncs: &mut u64,
+    ) -> Result<(), WalError> {
+        let copies = read_copies(disk)?;
+        if copies.iter().any(|copy| *copy != Copy::Whole(*meta)) {
+            *self = MetaFiles::open(disk, &copies, meta, syncs)?;
+        }
+        Ok(())
+    }
+
     /// Makes all copies say `meta`, one after the other, durably.
-    pub(crate) fn update(&self, meta: &Meta, syncs: &mut u64) -> std::io::Result<()> {
+    pub(crate) fn update(&self, meta: &Meta, syncs: &mut u64) -> io::Result<()> {
         let block = meta.encode();
         for file in &self.files {
             file.write_at(&block, 0)?;

@@ -145,11 +145,14 @@ impl<D: Disk> Wal<D> {
     }
 
     /// Ends the segment that is written, if it has entries: the next one goes to another, and all before can be
-    /// released. That is for damage: what stands on damaged blocks is not written again, but removed.
+    /// released. That is for damage: what stands on damaged blocks is not written again, but removed. Copies of META
+    /// that are damaged or missing are written anew.
     ///
     /// Fails as [`append`](Wal::append) does.
     pub fn end_segment(&mut self) -> io::Result<()> {
         self.reader.with(EntryIndex::check)?;
+        let done = self.meta_files.repair(&self.disk, &self.meta, &mut self.syncs);
+        self.latch(done.map_err(io::Error::other))?;
         if self.active.at == 0 {
             return Ok(());
         }

@@ -20,7 +20,7 @@ pub(super) const UNFINISHED: [&str; 3] = ["checkpoint.tmp", "data.tmp", ARRIVING
 /// Name of an empty file that is there from when a majority contradicts the member's state until its log has begun anew.
 const OUTVOTED: &str = "OUTVOTED";
 /// Number of checkpoints that are kept.
-const KEPT: usize = 2;
+pub(crate) const KEPT: usize = 2;
 
 /// Reads and writes the checkpoints in a member's directory.
 pub struct CheckpointFiles<D: Disk> {
@@ -290,22 +290,43 @@ impl<D: Disk> CheckpointFiles<D> {
     }
 }
 
-/// Returns the names of the files of the newest checkpoint, if there is one.
+/// Returns the names of the files of the newest `checkpoints`, as far as there are so many.
 ///
 /// # Errors
-/// The disk's, or that its manifest is damaged.
-pub(crate) fn newest_files<D: Disk>(disk: &D) -> io::Result<Vec<String>> {
-    let names = disk.names()?;
-    let Some(name) = names.into_iter().filter(|name| manifest::is_name(name)).max() else {
-        return Ok(Vec::new());
-    };
-    let mut buffer = Vec::new();
-    let at = |error| in_file(&name, &error);
-    read_checked_file(&disk.open(&name)?, &mut buffer).map_err(at)?;
-    let manifest = manifest::decode(&buffer).map_err(at)?;
-    let mut files: Vec<String> = manifest.files.iter().map(|file| data_name(file.digest)).collect();
-    files.push(name);
+/// The disk's, or that one of their manifests is damaged.
+pub(crate) fn newest_files<D: Disk>(disk: &D, checkpoints: usize) -> io::Result<BTreeSet<String>> {
+    let mut manifests = disk.names()?;
+    manifests.retain(|name| manifest::is_name(name));
+    manifests.sort_unstable();
+    let (mut files, mut buffer) = (BTreeSet::new(), Vec::new());
+    for name in manifests.into_iter().rev().take(checkpoints) {
+        let file = match disk.open(&name) {
+            // A later one has taken its place just now.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+            file => file?,
+        };
+        let read = read_checked_file(&file, &mut buffer).and_then(|_| manifest::decode(&buffer));
+        let manifest = read.map_err(|error| in_file(&name, &error))?;
+        files.extend(manifest.files.iter().map(|file| data_name(file.digest)).chain([name]));
+    }
     Ok(files)
+}
+
+/// Reads a file of a checkpoint from the disk, not from the system's memory, and leaves its content in `buffer`.
+///
+/// # Errors
+/// The disk's, or damage. A data file that has the content of another one is damaged.
+pub(crate) fn check_file<D: Disk>(
+    disk: &D,
+    name: &str,
+    buffer: &mut Vec<u8>,
+) -> io::Result<ContentId> {
+    let file = disk.open(name)?;
+    file.forget_cached();
+    let content = read_checked_file(&file, buffer)?;
+    file.forget_cached();
+    let is_named_so = !name.ends_with(DATA_SUFFIX) || name == data_name(content.digest);
+    if is_named_so { Ok(content) } else { Err(damaged("it is another file")) }
 }
 
 pub(super) fn data_name(digest: u64) -> String {

@@ -199,7 +199,7 @@ pub(crate) fn read_chunk<D: Disk>(disk: &D, id: ChunkId) -> io::Result<Chunk> {
     read().map_err(|error: io::Error| {
         // A checkpoint may have been completed just now: so the file is looked for again.
         let is_lost = error.kind() == io::ErrorKind::NotFound
-            && newest_files(disk).is_ok_and(|files| files.contains(&name))
+            && newest_files(disk, 1).is_ok_and(|files| files.contains(&name))
             && disk.open(&name).is_err();
         in_file(&name, &if is_lost { damaged("it is missing") } else { error })
     })

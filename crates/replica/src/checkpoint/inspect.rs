@@ -1,10 +1,10 @@
 //! Looking at checkpoints without changing them, damaged or not.
 
-use crate::checkpoint::manifest;
+use crate::checkpoint::{check_file, manifest};
 use proto::checkpoint::{DataFile, Manifest, Store};
 use std::collections::BTreeMap;
 use std::io;
-use wal::{Disk, Fact, Finding, read_checked_file};
+use wal::{Disk, Fact, Finding};
 
 /// Reports the checkpoints in a member's directory and their data files, and what is damaged. Returns whether
 /// all are intact.
@@ -21,8 +21,7 @@ pub fn inspect_checkpoints<D: Disk>(
     let mut damaged = Vec::new();
     let mut files: BTreeMap<u64, DataFile> = BTreeMap::new();
     for name in names.iter().filter(|name| manifest::is_name(name)) {
-        let read = disk.open(name).and_then(|file| read_checked_file(&file, &mut buffer));
-        match read.and_then(|_| manifest::decode(&buffer)) {
+        match check_file(disk, name, &mut buffer).and_then(|_| manifest::decode(&buffer)) {
             Ok(manifest) => {
                 report(of_manifest(name, &manifest))?;
                 files.extend(manifest.files.into_iter().map(|file| (file.digest, file)));
@@ -32,8 +31,7 @@ pub fn inspect_checkpoints<D: Disk>(
     }
     for file in files.into_values() {
         let name = super::files::data_name(file.digest);
-        let read = disk.open(&name).and_then(|file| read_checked_file(&file, &mut buffer));
-        match read {
+        match check_file(disk, &name, &mut buffer) {
             Ok(_) => report(of_data_file(&name, &file))?,
             Err(error) => damaged.push((name, error)),
         }

@@ -1,13 +1,15 @@
 //! Writing a checkpoint: which data files stay, and which blocks go to new ones.
 
-use crate::checkpoint::files::{CheckpointFiles, UNFINISHED, Written, damaged, data_name};
+use crate::checkpoint::files::{
+    CheckpointFiles, UNFINISHED, Written, check_file, damaged, data_name,
+};
 use crate::checkpoint::{CheckpointEvent, FrozenState, Pace, manifest};
 use crate::state_digests::{Divergence, StateDigest, Verdict};
 use proto::checkpoint::{DataFile, Manifest};
 use std::collections::BTreeSet;
 use std::io;
 use store::{Checkpoint, CheckpointBlock, SWEEP_BYTES};
-use wal::{CheckedWriter, ContentId, Disk, DiskFile, read_checked_file};
+use wal::{CheckedWriter, ContentId, Disk};
 
 /// The rest of a sparse file gets a file of its own, unless it is less than this part of a full one.
 const SMALL_FILE_PART: u64 = 32;
@@ -154,11 +156,7 @@ impl<D: Disk> CheckpointFiles<D> {
     }
 
     fn is_intact(&self, file: &DataFile, buffer: &mut Vec<u8>) -> bool {
-        let read = self.disk.open(&data_name(file.digest)).and_then(|file| {
-            file.forget_cached();
-            read_checked_file(&file, buffer)
-        });
-        read.is_ok_and(|content| content.digest == file.digest)
+        check_file(&self.disk, &data_name(file.digest), buffer).is_ok()
     }
 
     /// Writes blocks to new files.
