@@ -1,9 +1,8 @@
 //! Says what a start would repair in a member's data directory, and what it would lack.
 
 use crate::directory_state::{CHANGED, DirectoryState};
-use replica::{Diagnosis, diagnose};
-use std::fmt::Write as _;
-use std::path::PathBuf;
+use replica::{Diagnosis, LostEntries, StorageError, diagnose};
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use wal::FileDisk;
 
@@ -27,42 +26,67 @@ pub fn run(options: &Options) -> ExitCode {
         Err(error) => return fail(format_args!("{dir}: {error}")),
     };
     let before = DirectoryState::of(&options.data_dir);
-    let found = diagnose(&disk);
+    let found = examine(&options.data_dir, &disk);
     let has_changed = before != DirectoryState::of(&options.data_dir);
     match found {
-        Ok(diagnosis) => {
-            let _ = cli::print(text(&diagnosis).as_bytes());
-            if has_changed && !diagnosis.damages.is_empty() {
+        Ok(Examination { damages, outlook }) => {
+            let lines = damages.iter().map(|damage| format!("DAMAGED {damage}\n"));
+            let _ = cli::print(lines.collect::<String>() + &outlook + "\n");
+            if has_changed && !damages.is_empty() {
                 return fail(format_args!("{dir}: {CHANGED}"));
             }
-            ExitCode::from(u8::from(!diagnosis.damages.is_empty()))
+            ExitCode::from(u8::from(!damages.is_empty()))
         }
         Err(error) if has_changed => fail(format_args!("{dir}: {error}; {CHANGED}")),
         Err(error) => fail(format_args!("{dir}: the member cannot start: {error}")),
     }
 }
 
-fn text(Diagnosis { damages, starts_after, held, needs_others, .. }: &Diagnosis) -> String {
-    let mut text = String::new();
-    for damage in damages {
-        let _ = writeln!(text, "DAMAGED {damage}");
-    }
-    let _ = if *needs_others {
-        writeln!(
-            text,
-            "a start goes on after entry {starts_after}, and gets what followed, up to {held}, from the other \
-             members, if there are any; until then it takes no part in elections. If a majority of the others cannot elect a \
-             leader, it waits, and the damaged files stay"
-        )
-    } else if damages.is_empty() {
-        writeln!(text, "nothing is damaged: a start goes on after entry {held}")
-    } else {
-        writeln!(
-            text,
-            "a start does without what is damaged, and lacks nothing: it goes on after entry {held}"
-        )
+/// The state of a data directory, in words.
+pub struct Examination {
+    /// One line for everything that is damaged.
+    damages: Vec<String>,
+    /// One line that says what a start heals, and what is lost if the other members cannot help.
+    pub outlook: String,
+}
+
+/// Reads a data directory as a start would.
+///
+/// # Errors
+/// When the member cannot start, and others cannot help.
+pub fn examine(dir: &Path, disk: &FileDisk) -> Result<Examination, StorageError> {
+    let mut diagnosis = diagnose(disk)?;
+    let cluster = server::read_members(dir).unwrap_or_else(|error| {
+        diagnosis.damages.push(format!("{error}; a start goes by its flags, and writes it anew"));
+        None
+    });
+    let outlook = outlook(&diagnosis, cluster.is_some_and(|cluster| cluster.is_alone()));
+    Ok(Examination { damages: diagnosis.damages, outlook })
+}
+
+fn outlook(diagnosis: &Diagnosis, is_alone: bool) -> String {
+    let Diagnosis { damages, starts_after, has, held, needs_others } = diagnosis;
+    let recovers = match LostEntries::between(has.index, held.index) {
+        Some(lost) => format!("`raft-kv recover` keeps all up to entry {has}, and loses {lost}"),
+        None => format!("`raft-kv recover` keeps all up to entry {has}"),
     };
-    text
+    match (needs_others, is_alone) {
+        (true, true) => format!(
+            "a start is refused: there is no other member to get it from. Put the directory back from a copy; \
+             without one, {recovers}"
+        ),
+        (true, false) => format!(
+            "a start goes on after entry {starts_after}, and gets what followed from the other members: nothing is \
+             lost. Until then it takes no part in elections; while the others cannot elect a leader it waits, and the \
+             damaged files stay. If they are gone for good, {recovers}"
+        ),
+        _ if damages.is_empty() => {
+            format!("nothing is damaged: a start goes on after entry {held}")
+        }
+        _ => format!(
+            "a start does without what is damaged, and lacks nothing: it goes on after entry {held}"
+        ),
+    }
 }
 
 fn fail(why: impl std::fmt::Display) -> ExitCode {

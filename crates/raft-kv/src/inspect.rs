@@ -1,6 +1,7 @@
 //! Prints the contents of a member's data directory, for people or for programs.
 
 use crate::directory_state::{CHANGED, DirectoryState};
+use crate::doctor;
 use serde_json::{Map, Value};
 use std::io::{BufWriter, ErrorKind, Write};
 use std::path::{Path, PathBuf};
@@ -48,18 +49,28 @@ pub fn run(options: &Options, format: Option<&str>) -> ExitCode {
         Ok(Verdict::NoLog) => {
             fail(format_args!("{} is no member's data directory{}", dir.display(), nearby(dir)))
         }
+        Err(error) if before != DirectoryState::of(dir) => {
+            fail(format_args!("{}: {error}; {CHANGED}", dir.display()))
+        }
         Err(error) => fail(format_args!("{}: {error}", dir.display())),
     }
 }
 
-/// Reports the log, then the checkpoints beside it.
+/// Reports the log, then the checkpoints beside it; after damage, what a start makes of it.
 fn inspect(
     dir: &Path,
     report: &mut dyn FnMut(Finding) -> std::io::Result<()>,
 ) -> std::io::Result<Verdict> {
     let of_log = wal::inspect(dir, &mut *report)?;
-    let are_intact = replica::inspect_checkpoints(&FileDisk::open_read_only(dir)?, report)?;
-    Ok(if are_intact || of_log != Verdict::Sound { of_log } else { Verdict::Damaged })
+    let disk = FileDisk::open_read_only(dir)?;
+    let are_intact = replica::inspect_checkpoints(&disk, &mut *report)?;
+    let verdict = if are_intact || of_log != Verdict::Sound { of_log } else { Verdict::Damaged };
+    if verdict == Verdict::Damaged
+        && let Ok(found) = doctor::examine(dir, &disk)
+    {
+        report(Finding { what: "outlook", facts: vec![("text", Fact::Text(found.outlook))] })?;
+    }
+    Ok(verdict)
 }
 
 fn fail(why: impl std::fmt::Display) -> ExitCode {
@@ -111,6 +122,7 @@ fn text(finding: &Finding) -> String {
         "batch" | "space" => format!("  {finding}"),
         "entry" => format!("    {finding}"),
         "damage" => finding.to_string().replacen("damage", "DAMAGED", 1),
+        "outlook" => finding.to_string().replacen("outlook text ", "", 1),
         "log" => format!("sound {finding}"),
         _ => finding.to_string(),
     }

@@ -1,9 +1,10 @@
 //! The diagnosis of a member's disk: what a start would find there, told beforehand.
 
 use crate::checkpoint::CheckpointFiles;
-use crate::storage::{StorageError, entry_id};
-use raft::{Index, Position, Term};
-use wal::{Disk, EntryId, Outlook, Wal, WalError, examine};
+use crate::storage::{StorageError, entry_id, position};
+use raft::{Index, Position};
+use std::fmt;
+use wal::{Disk, Outlook, UNKNOWN_END, Wal, WalError, examine, owner};
 
 /// The state of a member's files, and what the next start makes of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,32 +21,77 @@ pub struct Diagnosis {
     pub needs_others: bool,
 }
 
-/// Reads everything that a member has on its disk, and changes nothing.
+/// Entries that a log may have held, and cannot give any more. `Display` names them: `entries 5 to 9`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LostEntries {
+    first: Index,
+    /// `None` if the damage hides how far the log reached.
+    last: Option<Index>,
+}
+
+impl LostEntries {
+    /// Returns those after the last one that a log `has`, up to the last one that it may have `held`, if there are any.
+    pub fn between(has: Index, held: Index) -> Option<LostEntries> {
+        let last = Some(held).filter(|held| held.0 != UNKNOWN_END);
+        (has < held).then(|| LostEntries { first: has.next(), last })
+    }
+}
+
+impl fmt::Display for LostEntries {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.last {
+            Some(last) => write!(f, "entries {} to {last}", self.first),
+            None => write!(f, "entries from {} on", self.first),
+        }
+    }
+}
+
+/// Reads everything that a start would read on a member's disk, and changes nothing.
 ///
 /// # Errors
 /// When the member cannot start, and others cannot help.
 pub fn diagnose<D: Disk>(disk: &D) -> Result<Diagnosis, StorageError> {
-    let Outlook { identity, base, last, held, damage, damaged_copies } = examine(disk)?;
-    let found = CheckpointFiles::open(disk.clone(), identity.cluster, 0, &mut |_, _| {});
+    let found = CheckpointFiles::open(disk.clone(), owner(disk)?.cluster, 0, &mut |_, _| {});
     let (files, checkpoint, mut damages) =
         found.map_err(|source| WalError::Io { what: "reading checkpoints".to_owned(), source })?;
+    let (starts_after, is_received) =
+        checkpoint.map_or((Position::ORIGIN, false), |state| (state.at(), state.is_received));
+    let Outlook { base, last, held, damage, is_refused, damaged_copies } =
+        examine(disk, starts_after.index.0)?;
     damages.extend(damage);
     let of_copy = |name| format!("{name}: it is missing, damaged or older than the other copies");
     damages.extend(damaged_copies.into_iter().map(of_copy));
-    let position = |id: EntryId| Position::new(Term(id.term), Index(id.index));
-    let starts_after = checkpoint.map_or(Position::ORIGIN, |state| state.at());
     let (base, last, held) = (position(base), position(last), position(held));
-    let is_cut_short = last.index < starts_after.index;
+    let lacks_checkpoint = base.index > starts_after.index;
+    // The log begins anew after another member's checkpoint, and a crash may have come before that.
+    let is_cut_short = last.index < starts_after.index && !is_received;
     if files.is_outvoted {
         damages.push(StorageError::Outvoted.to_string());
-    } else if base.index > starts_after.index {
+    } else if lacks_checkpoint {
         let why = damages.join("; ");
         damages.push(StorageError::NoCheckpoint { after: base, why }.to_string());
-    } else if is_cut_short && held == last {
+    } else if is_cut_short && !is_refused {
         damages.push(StorageError::EntriesLost { last, checkpoint: starts_after }.to_string());
     }
     let needs_others =
-        files.is_outvoted || base.index > starts_after.index || is_cut_short || held > last;
+        files.is_outvoted || is_refused || lacks_checkpoint || is_cut_short || held > last;
     let has = position(Wal::intact_after(entry_id(starts_after), disk)?.0);
+    // Nobody can tell how much a disk has lost that loses what it had synced.
+    let is_end_lost = needs_others && held < has;
+    let held =
+        if is_end_lost { Position::new(has.term, Index(UNKNOWN_END)) } else { held.max(has) };
     Ok(Diagnosis { damages, starts_after, has, held, needs_others })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lost_entries_are_named_as_far_as_they_are_known() {
+        let named = |held| LostEntries::between(Index(4), Index(held)).map(|lost| lost.to_string());
+        assert_eq!(named(4), None);
+        assert_eq!(named(9).unwrap(), "entries 5 to 9");
+        assert_eq!(named(UNKNOWN_END).unwrap(), "entries from 5 on");
+    }
 }

@@ -472,7 +472,7 @@ fn incarnation(named: wal::Incarnation) -> Incarnation {
     Incarnation { start: named.start, id: named.id }
 }
 
-fn position(id: EntryId) -> Position {
+pub(crate) fn position(id: EntryId) -> Position {
     Position::new(Term(id.term), Index(id.index))
 }
 

@@ -6,8 +6,9 @@ mod cluster;
 
 use cluster::*;
 use raft::{Body, Message, NodeId};
-use replica::{Divergence, Input, PeerMessage, Scrubber, Verdict};
+use replica::{Diagnosis, Divergence, Input, PeerMessage, Scrubber, Storage, Verdict};
 use splitmix64::SplitMix64;
+use std::collections::BTreeSet;
 use wal::{Disk, DiskFile, MemoryDisk, Options, Wal};
 
 const SECTOR: usize = 512;
@@ -53,7 +54,7 @@ fn comes_back_whole(mut cluster: Cluster, victim: NodeId, what: &str) {
 #[test]
 fn members_heal_a_changed_sector_anywhere() {
     let mut rng = SplitMix64::new(1);
-    let (mut changed, mut names) = (0, std::collections::BTreeSet::new());
+    let (mut changed, mut kinds, mut outlooks) = (0, BTreeSet::new(), BTreeSet::new());
     while changed < 500 {
         let (cluster, victim) = cluster_with_one_down(rng.below(4));
         let disk = cluster.slots[&victim].disk.clone();
@@ -84,11 +85,32 @@ fn members_heal_a_changed_sector_anywhere() {
         };
         file.write_at(&sector, at).unwrap();
         file.sync().unwrap();
-        comes_back_whole(cluster, victim, &format!("{what} at {at} of {name}"));
-        names.insert(name.rsplit('.').next().unwrap().to_owned());
+        let kind = name.split('.').find(|part| part.parse::<u8>().is_err() && part.len() < 16);
+        kinds.insert((kind.unwrap().to_owned(), what));
+        let what = format!("{what} at {at} of {name}");
+        outlooks.insert(check_diagnosis(&disk, victim, &what));
+        comes_back_whole(cluster, victim, &what);
         changed += 1;
     }
-    println!("{names:?}");
+    assert_eq!(kinds.len(), 4 * 3, "each damage of META, log, data and manifest: {kinds:?}");
+    assert_eq!(outlooks.len(), 2, "some need the others, and some do not");
+}
+
+/// Checks that a start does what the diagnosis says, which changes nothing. Returns whether it needs the others.
+fn check_diagnosis(disk: &MemoryDisk, member: NodeId, what: &str) -> bool {
+    let operations = disk.operations();
+    let Diagnosis { needs_others, has, held, damages, .. } = replica::diagnose(disk).unwrap();
+    assert_eq!(disk.operations(), operations, "{what}: the diagnosis writes");
+    let identity = wal::Identity { cluster: CLUSTER, member: member.0 };
+    match Storage::start(disk.copy(), identity, Options::default(), 1) {
+        Ok(started) => {
+            assert!(!needs_others, "{what}: {damages:?}");
+            let log = started.restored.log;
+            assert_eq!([*log.positions.last().unwrap_or(&log.base.position); 2], [has, held]);
+        }
+        Err(error) => assert!(needs_others && has < held, "{what}: {error}; {has}, {held}"),
+    }
+    needs_others
 }
 
 #[test]
@@ -102,7 +124,9 @@ fn members_heal_lost_files() {
             }
         }
         disk.sync_directory().unwrap();
-        comes_back_whole(cluster, victim, &format!("without {suffixes:?}"));
+        let what = format!("without {suffixes:?}");
+        assert!(check_diagnosis(&disk, victim, &what));
+        comes_back_whole(cluster, victim, &what);
     };
     lose(&[".wal"]);
     lose(&[".data"]);

@@ -15,7 +15,8 @@ use crate::recovery::{Recovery, TailScan};
 use crate::sector::{BLOCK, SECTOR, Salt, Sector};
 use crate::segment;
 use crate::segment_header::SegmentHeader;
-use crate::{EntryId, Identity};
+use crate::wal::recover;
+use crate::{EntryId, Identity, Options};
 
 /// One thing that is found in a log's directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,39 +56,54 @@ pub enum Verdict {
 /// The contents of a log as the next open would find them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outlook {
-    /// The owner of the log.
-    pub identity: Identity,
     /// The entry that the log begins after.
     pub base: EntryId,
     /// The last entry that can be read, with all before it.
     pub last: EntryId,
     /// The last entry that the log may have held.
     pub held: EntryId,
-    /// The damage that [`Wal::open`](crate::Wal::open) would refuse, in one line.
+    /// The damage that [`Wal::open`](crate::Wal::open) would refuse, or do without, in one line.
     pub damage: Option<String>,
+    /// Whether it would refuse.
+    pub is_refused: bool,
     /// Copies of META that an open would write anew.
     pub damaged_copies: Vec<String>,
 }
 
-/// Reads a log as [`Wal::open`](crate::Wal::open) does, and changes nothing.
+/// Reads whose log this is.
+///
+/// # Errors
+/// When no copy of META can be read.
+pub fn owner<D: Disk>(disk: &D) -> Result<Identity, WalError> {
+    Ok(meta::newest(&meta::read_copies(disk)?)?.identity)
+}
+
+/// Reads a log as [`Wal::open`](crate::Wal::open) does with [`Options::kept_elsewhere`], and changes nothing.
 ///
 /// # Errors
 /// When it cannot be opened for another reason than damage of its segments.
-pub fn examine<D: Disk>(disk: &D) -> Result<Outlook, WalError> {
+pub fn examine<D: Disk>(disk: &D, kept_elsewhere: u64) -> Result<Outlook, WalError> {
     let copies = meta::read_copies(disk)?;
     let meta = meta::newest(&copies)?;
     let is_damaged = |copy: &usize| copies[*copy] != Copy::Whole(meta);
     let damaged_copies = (0..COPIES).filter(is_damaged).map(Meta::name).collect();
     let names = io_context(|| "listing the data directory".into(), disk.names())?;
-    let (last, damage) = match Recovery::run(disk, meta, &names, &[]) {
-        Ok(recovery) => (recovery.chain.last, None),
-        Err(error) if error.is_damage() => (meta.base.last, Some(error.to_string())),
+    let options = Options { kept_elsewhere, ..Options::default() };
+    let recovered = recover(disk, meta, &names, &options);
+    let is_refused = recovered.is_err();
+    let (base, last, held, damage) = match recovered {
+        Ok((later, mut recovery)) => {
+            // Then the last warning says why the log begins later.
+            let damage = recovery.warnings.pop().filter(|_| later != meta);
+            (later.base.last, recovery.chain.last, recovery.chain.last, damage)
+        }
+        Err(error) if error.is_damage() => {
+            let held = last_held(disk, &meta, &names).last;
+            (meta.base.last, meta.base.last, held, Some(error.to_string()))
+        }
         Err(error) => return Err(error),
     };
-    let held = if damage.is_none() { last } else { last_held(disk, &meta, &names).last };
-    let held = held.max(meta.lost);
-    let (identity, base) = (meta.identity, meta.base.last);
-    Ok(Outlook { identity, base, last, held, damage, damaged_copies })
+    Ok(Outlook { base, last, held: held.max(meta.lost), damage, is_refused, damaged_copies })
 }
 
 /// Reports META, segments, batches and entries of the log in `dir`, and what is damaged.

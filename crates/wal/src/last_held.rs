@@ -10,6 +10,9 @@ use crate::segment;
 use crate::segment_header::SegmentHeader;
 use crate::{EntryId, HardState};
 
+/// The index that stands for the end of a damaged log of which nobody can tell how far it reached.
+pub const UNKNOWN_END: u64 = u64::MAX / 2;
+
 /// The end of a log as far as it can be told: what was acknowledged is not behind it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LastHeld {
@@ -101,7 +104,7 @@ pub(crate) fn last_held<D: Disk>(disk: &D, meta: &Meta, names: &[String]) -> Las
 
 /// Returns a position behind all entries that a log can hold in this term.
 pub(crate) fn behind(hard_state: HardState) -> EntryId {
-    EntryId { term: hard_state.term, index: u64::MAX / 2 }
+    EntryId { term: hard_state.term, index: UNKNOWN_END }
 }
 
 /// Returns the later one of two states: a newer term, and a vote where none is known, are always safe to adopt.

@@ -2,6 +2,8 @@
 
 mod open;
 
+pub(crate) use open::recover;
+
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;

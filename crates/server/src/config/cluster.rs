@@ -41,6 +41,11 @@ impl Cluster {
             && (self.known.get(own).is_some() || self.known.is_gone(own))
     }
 
+    /// Returns whether there is no other voter, from which this member could get what it has lost.
+    pub fn is_alone(&self) -> bool {
+        self.known.present().all(|member| member.is_learner || member.id == self.own.into())
+    }
+
     /// Returns the owner of this member's log.
     pub fn identity(&self) -> wal::Identity {
         wal::Identity { cluster: self.id.0, member: self.own.0 }

@@ -69,8 +69,7 @@ pub fn inspect(path: &Path) -> io::Result<Contents> {
 /// # Errors
 /// When that cannot be read.
 pub fn owner(path: &Path) -> io::Result<Identity> {
-    let log = wal::examine(&FileDisk::open_read_only(path)?).map_err(io::Error::other)?;
-    Ok(log.identity)
+    wal::owner(&FileDisk::open_read_only(path)?).map_err(io::Error::other)
 }
 
 /// Reads the members of the cluster; `None` if the directory has no list.

@@ -83,7 +83,7 @@ impl fmt::Display for StartError {
             StartError::DamagedAlone { path, error } => write!(
                 f,
                 "data directory {}: {error}; nothing was changed. There is no other member to get it from: \
-                 put the directory back from a copy",
+                 put the directory back from a copy, or see `raft-kv doctor`",
                 path.display()
             ),
             StartError::NothingThere(path) => write!(

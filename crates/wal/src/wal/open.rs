@@ -265,7 +265,7 @@ fn take_lock<D: Disk>(disk: &D) -> Result<D::Lock, WalError> {
 }
 
 /// Recovers the log. If its oldest segments are damaged, and hold nothing that is needed, it begins after them.
-fn recover<'a, D: Disk>(
+pub(crate) fn recover<'a, D: Disk>(
     disk: &'a D,
     found: Meta,
     names: &[String],
