@@ -7,6 +7,8 @@
 
 mod support;
 
+use std::io::{ErrorKind, Read as _, Write as _};
+use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use prost::Message as _;
@@ -96,6 +98,42 @@ fn members_go_on_from_checkpoints() {
             assert!(started_at(member) > 0, "{} applied its whole log again", member.name);
         }
         assert_equal_hashes(&cluster).await;
+    });
+}
+
+#[test]
+fn a_member_that_starts_far_behind_tells_who_asks_and_attracts_nobody() {
+    if Kind::under_test() != Kind::RaftKv {
+        return;
+    }
+    run_alone(async {
+        let mut cluster = Cluster::start(Kind::RaftKv, 3, &[]).await;
+        let leader = cluster.leader().await;
+        let away = (leader + 1) % 3;
+        cluster.members[away].kill();
+        overwrite_until_log_is_cut(&cluster.members[leader], true).await;
+        let member = &mut cluster.members[away];
+        // No chunk can be written while this is in the way.
+        let obstacle = member.data_dir().join("arriving.tmp");
+        std::fs::create_dir(&obstacle).unwrap();
+        member.start();
+        member.says("clients are not served yet", 0).await;
+
+        // As etcd's client does: it sends its settings, and waits for the member's.
+        let mut waiting = TcpStream::connect(member.endpoint()).unwrap();
+        waiting.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").unwrap();
+        let connection = Connection::new(&member.endpoint(), START_LIMIT);
+        let get =
+            pb::RangeRequest { key: "key/0".into(), serializable: true, ..Default::default() };
+        let refusal = connection.range(get.clone()).await.unwrap_err();
+        assert_eq!(refusal.message(), "etcdserver: member is catching up; ask another one");
+        waiting.set_read_timeout(Some(Duration::from_millis(200))).unwrap();
+        assert_eq!(waiting.read(&mut [0]).unwrap_err().kind(), ErrorKind::WouldBlock);
+
+        std::fs::remove_dir(obstacle).unwrap();
+        waiting.set_read_timeout(Some(START_LIMIT)).unwrap();
+        waiting.read_exact(&mut [0; 9]).unwrap();
+        assert_eq!(connection.range(get).await.unwrap().kvs.len(), 1);
     });
 }
 

@@ -71,5 +71,8 @@ fn admit(service: &ApiService, headers: &HeaderMap) -> Result<(), Status> {
     if service.stopping.load(Ordering::Relaxed) {
         return Err(status::stopped());
     }
+    if !service.ready.initialized() {
+        return Err(status::catching_up());
+    }
     Ok(())
 }

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Instant;
 use store::Revision;
-use tokio::sync::{Mutex, watch};
+use tokio::sync::{Mutex, SetOnce, watch};
 use tonic::Status;
 
 /// The version of etcd whose API this is. Clients parse it, and decide by it which methods they use.
@@ -42,6 +42,10 @@ pub struct ApiService {
     pub longest_turn: Arc<AtomicU64>,
     /// Threads and budgets that the connections of all clients share.
     pub shared: Arc<SharedResources>,
+    /// Set when connections of clients are accepted: when the member is ready, or has been catching up for long.
+    pub accepting: SetOnce<()>,
+    /// Set when the member has caught up with a leader, after its start. Until then calls are refused.
+    pub ready: SetOnce<()>,
     /// Whether the member is stopping: then it finishes calls and refuses new ones.
     pub stopping: AtomicBool,
     /// Turns true when calls that would never end by themselves are to end.

@@ -87,6 +87,9 @@ async fn connection(service: Arc<ApiService>, socket: Socket, stop: watch::Recei
     let mut socket = Coalescing::new(socket, CLIENT_HELD_BYTES_MAX);
     match tokio::time::timeout(CLIENT_HANDSHAKE_TIMEOUT, socket.announces_http2()).await {
         Ok(Ok(true)) => {
+            if !is_to_be_answered(&service, &mut socket, stop.clone()).await {
+                return;
+            }
             let budget = ConnectionBudget::new(Arc::clone(&service.shared));
             let serve_request =
                 |request, respond| serve_request(&service, &budget, request, respond);
@@ -96,6 +99,23 @@ async fn connection(service: Arc<ApiService>, socket: Socket, stop: watch::Recei
         Ok(Ok(false)) => serve_http1(service, socket, stop).await,
         Ok(Err(error)) => debug!(%error, "a client's connection ended at once"),
         Err(_) => debug!("a client connected and sent nothing"),
+    }
+}
+
+/// Waits until the member is ready, or the client makes a call. Returns false if the connection or the member ends before.
+///
+/// A client that balances, as etcd's own does, waits for the server's first frame and uses its other endpoints meanwhile.
+/// Once it has that frame it sends its share of the writes here, and does not repeat those that are refused.
+async fn is_to_be_answered(
+    service: &ApiService,
+    socket: &mut Coalescing<Socket>,
+    mut stop: watch::Receiver<bool>,
+) -> bool {
+    tokio::select! {
+        biased;
+        _ = service.ready.wait() => true,
+        begun = socket.begins_request() => begun.is_ok(),
+        _ = stop.wait_for(|stop| *stop) => false,
     }
 }
 

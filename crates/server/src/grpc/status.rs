@@ -46,9 +46,7 @@ pub fn failed(reply: &Reply, kind: Access) -> Status {
         Reply::OutcomeUnknown => Status::unavailable("etcdserver: leader changed"),
         Reply::NoLeader => no_leader(),
         Reply::TimedOut => Status::unavailable("etcdserver: request timed out"),
-        Reply::CatchingUp => {
-            Status::unavailable("etcdserver: member is catching up; ask another one")
-        }
+        Reply::CatchingUp => catching_up(),
         Reply::Busy => busy(),
         Reply::Malformed => Status::invalid_argument("etcdserver: malformed request"),
         Reply::TransferRefused(raft::RequestError::NotLeader { .. }) => {
@@ -68,6 +66,11 @@ pub fn failed(reply: &Reply, kind: Access) -> Status {
             Status::internal("an answer of another kind than what was asked")
         }
     }
+}
+
+/// Returns the status of a call at a member that is far behind. Nothing was done.
+pub fn catching_up() -> Status {
+    Status::unavailable("etcdserver: member is catching up; ask another one")
 }
 
 fn members_refused(refusal: MemberRefusal) -> Status {

@@ -17,7 +17,7 @@ use crate::threads::disk::{DiskHandle, Work};
 use crate::threads::inbox::{NodeInbox, NodeMessage};
 use crate::threads::pending_requests::{self, PendingHandle};
 use crate::threads::watching::{self, WatchingThreads};
-use replica::{Input, Proposal, Reply};
+use replica::{Input, LostEntries, Proposal, Reply};
 use std::io;
 use std::net::TcpListener;
 use std::sync::Arc;
@@ -43,6 +43,14 @@ pub struct Running {
     pub(super) networks: Vec<JoinHandle<()>>,
     /// Tasks that accept connections of clients.
     pub(super) accept_tasks: Vec<tokio::task::JoinHandle<()>>,
+}
+
+/// The damage that a member starts with.
+pub(super) struct Loss {
+    /// The last entry that the damaged log may have held; 0 if it lacks nothing.
+    pub(super) held: raft::Index,
+    /// The damage and its file, in one line, unless an earlier start has found it.
+    pub(super) damage: Option<String>,
 }
 
 /// Returns the names of members that have never joined: their logs do not count yet.
@@ -79,9 +87,8 @@ async fn report_missing_members(member: Arc<ApiService>) {
 
 impl Running {
     /// Publishes this member's name and addresses through the log. Once that is applied here, there is a
-    /// leader and this member has caught up with it. Returns false if it was cancelled before. A damaged log may
-    /// have held entries up to `lost`.
-    pub(super) async fn join(&self, lost: raft::Index, cancelled: impl Fn() -> bool) -> bool {
+    /// leader and this member has caught up with it. Returns false if it was cancelled before.
+    pub(super) async fn join(&self, loss: &Loss, cancelled: impl Fn() -> bool) -> bool {
         let config = &self.service.config;
         let publish = proto::log::MemberAttributes {
             member_id: config.cluster.own.0,
@@ -97,7 +104,7 @@ impl Running {
             }
             if complained.elapsed() >= JOIN_WARNING_INTERVAL {
                 complained = Instant::now();
-                self.log_join_progress(lost);
+                self.on_slow_join(loss);
             }
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
@@ -114,7 +121,7 @@ impl Running {
                 }
                 if complained.elapsed() >= JOIN_WARNING_INTERVAL {
                     complained = Instant::now();
-                    self.log_join_progress(lost);
+                    self.on_slow_join(loss);
                 }
                 let wait = Duration::from_millis(100);
                 if let Ok(reply) = tokio::time::timeout(wait, asked.as_mut()).await {
@@ -128,10 +135,12 @@ impl Running {
         }
     }
 
-    fn log_join_progress(&self, lost: raft::Index) {
+    /// Says why the member is not ready yet: in the log, and to clients if it is catching up.
+    fn on_slow_join(&self, loss: &Loss) {
         let status = self.service.published.load().status;
         let (applied, last) = (status.applied.0, status.last.index.0);
         if status.leader.is_some() {
+            let _ = self.service.accepting.set(());
             match self.service.missing_bytes.load(Ordering::Relaxed) {
                 0 => info!(applied, last, "catches up with the log; clients are not served yet"),
                 missing_bytes => {
@@ -140,11 +149,11 @@ impl Running {
             }
             return;
         }
-        if lost.0 > last {
+        if let Some(lost) = LostEntries::between(status.last.index, loss.held) {
+            let damage = loss.damage.as_deref().unwrap_or("see the lines of an earlier start");
             warn!(
-                "entries {} to {lost} were lost to damage, and may have been acknowledged: this member waits for a \
-                 majority that has them. Start the other members; if they are gone for good, see `raft-kv recover`",
-                last + 1
+                "{lost} were lost to damage, and may have been acknowledged ({damage}): this member waits for a \
+                 majority that has them. Start the other members; if they are gone for good, see `raft-kv recover`"
             );
         }
         let members = &self.service.published.load().known_members;
@@ -162,7 +171,7 @@ impl Running {
         );
     }
 
-    /// Starts to serve clients.
+    /// Starts the threads that serve clients. They get connections once the member is [accepting](ApiService::accepting).
     pub(super) fn serve(
         mut self,
         (clients, sockets): (Vec<TcpListener>, Vec<ClientSocket>),
@@ -190,25 +199,31 @@ impl Running {
                 });
             })?);
         }
+        let (service, tasks) = (&self.service, &mut self.accept_tasks);
         self.control.block_on(async {
             for listener in clients {
                 let listener = LimitedListener::new(listener, ConnectionKind::Clients, files)?;
-                self.accept_tasks.push(tokio::spawn(clients::accept(listener, senders.clone())));
+                tasks.push(accept_later(service, clients::accept(listener, senders.clone())));
             }
             for socket in sockets {
-                self.accept_tasks.push(tokio::spawn(socket.accept(files.clone(), senders.clone())));
+                tasks.push(accept_later(service, socket.accept(files.clone(), senders.clone())));
             }
             for listener in pages {
                 let listener = LimitedListener::new(listener, ConnectionKind::Pages, files)?;
-                let member = Arc::clone(&self.service);
-                let pages = clients::serve_pages(listener, member, stopped.clone());
-                self.accept_tasks.push(tokio::spawn(pages));
+                let pages = clients::serve_pages(listener, Arc::clone(service), stopped.clone());
+                tasks.push(accept_later(service, pages));
             }
-            // They end with their runtime.
-            tokio::spawn(report_missing_members(Arc::clone(&self.service)));
-            tokio::spawn(Arc::clone(&self.service).watch_leader());
             Ok::<_, io::Error>(())
         })?;
+        Ok(self)
+    }
+
+    /// Has clients served from now on.
+    pub(super) fn announce_ready(&self) {
+        let _ = (self.service.ready.set(()), self.service.accepting.set(()));
+        // They end with their runtime.
+        self.control.spawn(report_missing_members(Arc::clone(&self.service)));
+        self.control.spawn(Arc::clone(&self.service).watch_leader());
         let urls: Vec<String> =
             self.service.config.listen_client_urls.iter().map(Url::to_string).collect();
         info!(
@@ -218,7 +233,6 @@ impl Running {
             api = API_VERSION,
             "ready to serve client requests"
         );
-        Ok(self)
     }
 
     /// Returns this member's id.
@@ -302,6 +316,18 @@ impl Running {
         }
         warn!("no other member took leadership over");
     }
+}
+
+/// Spawns a task that accepts connections, once the member is accepting.
+fn accept_later(
+    service: &Arc<ApiService>,
+    accept: impl Future<Output = ()> + Send + 'static,
+) -> tokio::task::JoinHandle<()> {
+    let service = Arc::clone(service);
+    tokio::spawn(async move {
+        service.accepting.wait().await;
+        accept.await;
+    })
 }
 
 /// Waits until the calls on this thread are done, at most [`DRAIN_TIMEOUT`].

@@ -16,7 +16,7 @@ use crate::peers::{Handshake, Outgoing, Transport, founding};
 use crate::process::data_dir::{self, Contents};
 use crate::process::exit::{fatal, start_again};
 use crate::process::open_files::{ConnectionKind, FileBudget};
-use crate::process::running::Running;
+use crate::process::running::{Loss, Running};
 use crate::process::service_manager::Watchdog;
 use crate::process::start_error::StartError;
 use crate::process::{join, members, new_cluster};
@@ -39,7 +39,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
-use tokio::sync::watch;
+use tokio::sync::{SetOnce, watch};
 use tracing::{info, warn};
 use wal::FileDisk;
 
@@ -59,12 +59,11 @@ pub fn start(
     {
         return Ok(None);
     }
-    let Started { storage, checkpoints, restored, .. } = open_data(&config)?;
+    let (Started { storage, checkpoints, restored, .. }, loss) = open_data(&config)?;
     let control = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (stop, stopped) = watch::channel(false);
     let (inbox, messages) = unbounded_channel();
     let (replies, mut handles) = ReplyRouter::new(config.network_threads + 2, &inbox);
-    let lost = restored.log.lost.index;
     let replica = Replica::new(replica_config(&config)?, restored);
     let service = new_service(Arc::new(config), &replica, stopped.clone())?;
     let watching = WatchingThreads::new(service.config.network_threads);
@@ -97,15 +96,16 @@ pub fn start(
     #[rustfmt::skip]
     let running =
         Running { service, outgoing, inbox, stop, control, node, disk, disk_work, checkpoints, networks: Vec::new(), accept_tasks };
-    let clients = (listeners.clients, listeners.sockets);
+    let (clients, pages) = ((listeners.clients, listeners.sockets), listeners.pages);
+    let running = running.serve(clients, pages, &files, (handles, &watching), &stopped)?;
     let is_removed = running.service.is_removed.subscribe();
-    if !running.control.block_on(running.join(lost, || cancelled() || *is_removed.borrow())) {
-        drop((clients, listeners.pages));
+    if !running.control.block_on(running.join(&loss, || cancelled() || *is_removed.borrow())) {
         let removed = StartError::Removed(running.service.config.data_dir.clone());
         running.stop();
         return if *is_removed.borrow() { Err(removed) } else { Ok(None) };
     }
-    running.serve(clients, listeners.pages, &files, (handles, &watching), &stopped).map(Some)
+    running.announce_ready();
+    Ok(Some(running))
 }
 
 fn new_transport(
@@ -138,6 +138,8 @@ fn new_service(
         member_change: tokio::sync::Mutex::default(),
         member_status: tokio::sync::Mutex::default(),
         shared: SharedResources::new(Readers::start()?),
+        accepting: SetOnce::new(),
+        ready: SetOnce::new(),
         stopping: AtomicBool::new(false),
         stopped,
         lease_ids: LeaseIds::new(member),
@@ -285,7 +287,8 @@ fn serve_early(
     })
 }
 
-fn open_data(config: &Config) -> Result<Started<FileDisk>, StartError> {
+/// Opens the data directory, and begins to repair it if it is damaged.
+fn open_data(config: &Config) -> Result<(Started<FileDisk>, Loss), StartError> {
     let path = || config.data_dir.clone();
     let at = |error| StartError::DataDir { path: path(), error };
     let storage_error = |error| StartError::Storage { path: path(), error };
@@ -307,20 +310,22 @@ fn open_data(config: &Config) -> Result<Started<FileDisk>, StartError> {
         // Perhaps it was only a bad moment.
         started = start();
     }
-    if let Err(error) = &started
-        && error.can_be_repaired()
-    {
-        let mut voters = config.cluster.known.present().filter(|member| !member.is_learner);
-        if voters.all(|voter| voter.id.0 == identity.member) {
-            return started.map_err(|error| StartError::DamagedAlone { path: path(), error });
+    let mut damage = None;
+    let started = match started {
+        Err(error) if error.can_be_repaired() => {
+            if config.cluster.is_alone() {
+                return Err(StartError::DamagedAlone { path: path(), error });
+            }
+            warn!(
+                "data directory {}: {error}. What is missing comes from the other members: this one takes no part \
+                 in elections until it has all of it",
+                config.data_dir.display()
+            );
+            damage = Some(error.to_string());
+            Storage::start_over(disk, identity, options, draw)
         }
-        warn!(
-            "data directory {}: {error}. What is missing comes from the other members: this one takes no part in \
-             elections until it has all of it",
-            config.data_dir.display()
-        );
-        started = Storage::start_over(disk, identity, options, draw);
-    }
+        started => started,
+    };
     let started = started.map_err(storage_error)?;
     // Now the directory is locked, and known to be this member's.
     data_dir::write_members(&config.data_dir, &config.cluster).map_err(at)?;
@@ -328,7 +333,8 @@ fn open_data(config: &Config) -> Result<Started<FileDisk>, StartError> {
         warn!("{warning}");
     }
     note_start(config, &started.restored.log, started.is_new);
-    Ok(started)
+    let loss = Loss { held: started.restored.log.lost.index, damage };
+    Ok((started, loss))
 }
 
 /// Returns a function that logs how much of a checkpoint is read: at its beginning, at its end, and now and then between.
