@@ -14,7 +14,7 @@ mod support;
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
 use proto::etcdserverpb as pb;
@@ -51,19 +51,17 @@ fn damage(dir: &Path, rng: &mut SplitMix64) -> String {
         files.sort();
         let path = rng.pick(&files);
         let file: File = OpenOptions::new().read(true).write(true).open(path).unwrap();
-        let sectors = file.metadata().unwrap().len() / SECTOR as u64;
-        if sectors == 0 {
-            continue;
-        }
-        let at = rng.below(sectors) * SECTOR as u64;
-        let mut sector = [0; SECTOR];
+        let len = file.metadata().unwrap().len();
+        let at = rng.below(len.div_ceil(SECTOR as u64).max(1)) * SECTOR as u64;
+        let mut sector = vec![0; SECTOR.min((len - at) as usize)];
         file.read_exact_at(&mut sector, at).unwrap();
         if sector.iter().all(|byte| *byte == 0) {
             continue;
         }
         let what = match rng.below(3) {
             0 => {
-                sector[rng.below(SECTOR as u64) as usize] ^= 1 << rng.below(8);
+                let byte = rng.below(sector.len() as u64) as usize;
+                sector[byte] ^= 1 << rng.below(8);
                 "a flipped bit"
             }
             1 => {
@@ -80,10 +78,13 @@ fn damage(dir: &Path, rng: &mut SplitMix64) -> String {
     }
 }
 
+fn output_of(command: &str, dir: &Path) -> Output {
+    Command::new(env!("CARGO_BIN_EXE_raft-kv")).arg(command).arg(dir).output().unwrap()
+}
+
 /// Returns what `raft-kv doctor` says, unless the files changed meanwhile so that it cannot tell.
 fn diagnosis(dir: &Path) -> Option<String> {
-    let program = env!("CARGO_BIN_EXE_raft-kv");
-    let output = Command::new(program).arg("doctor").arg(dir).output().unwrap();
+    let output = output_of("doctor", dir);
     let error = String::from_utf8_lossy(&output.stderr);
     assert!(error.is_empty() || error.contains("changed while they were read"), "{error}");
     error.is_empty().then(|| String::from_utf8(output.stdout).unwrap())
@@ -145,12 +146,102 @@ fn a_damaged_member_says_what_no_majority_can_give_it_and_waits() {
         let segment = cluster.members[damaged].data_dir().join("0000000000000001.wal");
         let segment = OpenOptions::new().write(true).open(segment).unwrap();
         segment.write_all_at(&[0xa5; SECTOR], 3 << 20).unwrap();
+        let dir = cluster.members[damaged].data_dir();
+        let (foretold, inspected) = (diagnosis(&dir).unwrap(), output_of("inspect", &dir));
+        let (_, lost) = foretold.trim_end().rsplit_once(", and loses ").expect(&foretold);
+        let range = lost.strip_prefix("entries ").and_then(|range| range.split_once(" to "));
+        let (first, last) = range.expect(lost);
+        // Each put takes a little more than a quarter of a MiB, and 11 are in front of the damage.
+        assert_eq!(last.parse::<u64>().unwrap() - first.parse::<u64>().unwrap() + 1, 20 - 11);
+        assert!(inspected.stdout.ends_with(format!("and loses {lost}\n").as_bytes()));
         [damaged, behind].into_iter().for_each(|member| cluster.members[member].start());
-        cluster.members[damaged].says("0000000000000001.wal at offset 3145728", 0).await;
-        cluster.members[damaged].says("were lost to damage, and may have been", 0).await;
+        // It has no checkpoint, and so asks for all.
+        let line = format!(
+            " to {last} were lost to damage, and may have been acknowledged (0000000000000001.wal at offset 3145728, \
+             index {first}"
+        );
+        cluster.members[damaged].says(&line, 0).await;
         cluster.members[leader].start();
         cluster.wait_until_serving().await;
         assert_eq!(hash(&endpoints[damaged], revision).await, expected);
+    });
+}
+
+/// Changes the first byte of this text wherever a process has it in its memory.
+fn change_memory(process: u32, text: &[u8]) {
+    let memory = OpenOptions::new().read(true).write(true).open(format!("/proc/{process}/mem"));
+    let (memory, mut piece) = (memory.unwrap(), vec![0; 1 << 20]);
+    let maps = std::fs::read_to_string(format!("/proc/{process}/maps")).unwrap();
+    for map in maps.lines().filter(|map| map.contains(" rw-p ")) {
+        let mut ends = map.split(['-', ' ']).map(|end| u64::from_str_radix(end, 16).unwrap());
+        let (start, end) = (ends.next().unwrap(), ends.next().unwrap());
+        for offset in (start..end).step_by(piece.len() - text.len()) {
+            let len = memory.read_at(&mut piece, offset).unwrap_or(0);
+            // Most of it was only reserved.
+            if piece[..len] == vec![0; len] {
+                continue;
+            }
+            let places = piece[..len].windows(text.len()).zip(offset..);
+            for (_, at) in places.filter(|(found, _)| *found == text) {
+                memory.write_all_at(b"?", at).unwrap();
+            }
+        }
+    }
+}
+
+/// No checksum tells of a bit that flips before its block is full.
+#[test]
+fn a_member_whose_memory_changes_is_outvoted_and_serves_the_right_value_again() {
+    if Kind::under_test() != Kind::RaftKv {
+        return;
+    }
+    run_alone(async {
+        const VALUE: &str = "a value that all members had";
+        let cluster = &mut Cluster::start(Kind::RaftKv, 3, &[]).await;
+        let (leader, endpoints) = (cluster.leader().await, cluster.endpoints());
+        let (faulty, writer) = ((leader + 1) % 3, Connection::new(&endpoints[leader], START_LIMIT));
+        let read = async || {
+            let request = pb::RangeRequest { key: "a".into(), ..Default::default() };
+            let found = Connection::new(&endpoints[faulty], START_LIMIT).range(request).await;
+            found.unwrap().kvs.remove(0).value
+        };
+        let request = pb::PutRequest { key: "a".into(), value: VALUE.into(), ..Default::default() };
+        writer.put(request).await.unwrap();
+        assert_eq!(read().await, VALUE);
+        change_memory(cluster.members[faulty].process_id(), VALUE.as_bytes());
+        assert_ne!(read().await, VALUE);
+
+        let mut revision = 0;
+        for number in 0..PUTS {
+            revision = put(&writer, number).await;
+        }
+        let member = &mut cluster.members[faulty];
+        member.says("this member's data differ from those of a majority", 0).await;
+        member.says(".data, with keys from \"a\" to \"key/9\"", 0).await;
+        member.says("What is missing comes from the other members", 0).await;
+        wait_until_member_serves(member).await;
+        assert_eq!(read().await, VALUE);
+        let expected = hash(&endpoints[leader], revision).await;
+        assert_eq!(hash(&endpoints[faulty], revision).await, expected);
+    });
+}
+
+#[test]
+fn doctor_tells_the_only_member_that_nobody_can_help() {
+    if Kind::under_test() != Kind::RaftKv {
+        return;
+    }
+    run_alone(async {
+        let member = &mut Cluster::start(Kind::RaftKv, 1, &[]).await.members[0];
+        let connection = Connection::new(&member.endpoint(), START_LIMIT);
+        put(&connection, 0).await;
+        member.kill();
+        std::fs::remove_file(member.data_dir().join("0000000000000001.wal")).unwrap();
+        let said = diagnosis(&member.data_dir()).unwrap();
+        assert!(said.contains("\na start is refused: there is no other member"), "{said}");
+        assert!(said.ends_with("and loses entries from 1 on\n"), "{said}");
+        member.start();
+        assert!(!member.ends().await.success());
     });
 }
 
@@ -178,8 +269,9 @@ fn damaged_members_come_back_whole() {
             let victim = rng.below(3) as usize;
             cluster.members[victim].kill();
             let what = damage(&cluster.members[victim].data_dir(), &mut rng);
-            println!("{}", diagnosis(&cluster.members[victim].data_dir()).unwrap());
-            let start = Instant::now();
+            let foretold = diagnosis(&cluster.members[victim].data_dir()).unwrap();
+            println!("{foretold}");
+            let (start, logged) = (Instant::now(), cluster.members[victim].log().len());
             cluster.members[victim].start();
             wait_until_member_serves(&mut cluster.members[victim]).await;
             times.push(start.elapsed());
@@ -189,6 +281,9 @@ fn damaged_members_come_back_whole() {
                 hashes.push(hash(endpoint, revision).await);
             }
             assert!(hashes.iter().all(|hash| *hash == hashes[0]), "{what}: {hashes:?}");
+            let log = cluster.members[victim].log().split_off(logged);
+            let needs_others = |text: &str| text.contains("from the other members");
+            assert_eq!(needs_others(&foretold), needs_others(&log), "{what}: {foretold}{log}");
             println!("{what}: serves after {:?}", times[number]);
         }
         times.sort_unstable();
