@@ -1,11 +1,14 @@
 //! How fast a peer that is behind gets entries from the leader's disk.
 //!
-//! At full speed it would take the leader's loop, its disk and its link from the clients. So it gets one append a tick, and
-//! besides twice what clients write: it catches up whatever the load. While nothing is committed nobody is in the way, or
-//! everybody waits for this peer, and there is no limit.
+//! At full speed it would take the leader's loop, its disk and its link from the clients. So it gets short appends: in each tick
+//! one, and besides twice what clients write, so that it catches up whatever the load. Beside few writes it gets as much as one
+//! full append has. While nothing is committed nobody is in the way, or everybody waits for this peer, and there is no limit.
 
 use raft::{Entry, Fetch, FetchFor, NodeId};
 use std::collections::BTreeMap;
+
+/// A read for a peer is this part of a full append. Clients' writes wait for each one, at the disk and in the loop.
+const READS_PER_APPEND: usize = 4;
 
 /// Holds back entries that were read for peers. The core asks for more only when it has got them.
 #[derive(Debug, Default)]
@@ -25,12 +28,23 @@ impl FetchThrottle {
         self.applied += bytes;
     }
 
+    /// Returns what is read for a fetch that the core asks for.
+    pub(crate) fn shorten(fetch: Fetch) -> Fetch {
+        match fetch.purpose {
+            FetchFor::Peer(_) => {
+                Fetch { bytes_max: fetch.bytes_max.div_ceil(READS_PER_APPEND), ..fetch }
+            }
+            FetchFor::Apply => fetch,
+        }
+    }
+
     /// Returns entries that were read, unless they are to wait.
     pub(crate) fn admit(&mut self, fetch: Fetch, entries: Vec<Entry>) -> Option<Vec<Entry>> {
         let FetchFor::Peer(peer) = fetch.purpose else { return Some(entries) };
         let read = self.read.entry(peer).or_default();
         *read += entries.iter().map(Entry::bytes).sum::<usize>();
-        let is_too_fast = self.applied_before > 0 && *read > 2 * self.applied_before;
+        let spare = READS_PER_APPEND * fetch.bytes_max.saturating_sub(self.applied_before);
+        let is_too_fast = self.applied_before > 0 && *read > spare.max(2 * self.applied_before);
         // After a read that gave nothing the core would ask for the same again at once.
         if is_too_fast || entries.is_empty() {
             self.held.insert(peer, (fetch, entries));
@@ -52,20 +66,24 @@ mod tests {
     use super::*;
     use raft::{EntryKind, Index, Position};
 
-    /// Returns how many entries a peer gets in a tick, of a hundred, if so many were applied in the last one.
+    /// Returns how many entries a peer gets in a tick, of a hundred, if so many were applied in the last one. A full
+    /// append has 40.
     fn sent_beside(applied: usize) -> usize {
         let entry = Entry { at: Position::ORIGIN, kind: EntryKind::Command, payload: "x".into() };
         let purpose = FetchFor::Peer(NodeId(2));
-        let fetch = Fetch { purpose, from: Index(1), to: Index(100), bytes_max: 1 };
+        let fetch =
+            Fetch { purpose, from: Index(1), to: Index(100), bytes_max: 40 * entry.bytes() };
+        let fetch = FetchThrottle::shorten(fetch);
+        let read = vec![entry.clone(); fetch.bytes_max / entry.bytes()];
         let mut throttle = FetchThrottle::default();
         throttle.note_applied(applied * entry.bytes());
         assert_eq!(throttle.tick().count(), 0);
-        let at_once = (0..100).map_while(|_| throttle.admit(fetch, vec![entry.clone()])).count();
-        at_once + throttle.tick().count()
+        let at_once = (0..100 / read.len()).map_while(|_| throttle.admit(fetch, read.clone()));
+        (at_once.count() + throttle.tick().count()) * read.len()
     }
 
     #[test]
     fn a_peer_gets_more_than_clients_write_and_all_if_they_write_nothing() {
-        assert_eq!([0, 1, 20].map(sent_beside), [100, 3, 41]);
+        assert_eq!([0, 1, 8, 20, 40].map(sent_beside), [100, 40, 20, 50, 90]);
     }
 }

@@ -495,7 +495,7 @@ impl Replica {
             self.leases.durable.note_write(&persist);
             outbox.persists.push(persist);
         }
-        outbox.fetches.extend(ready.fetches);
+        outbox.fetches.extend(ready.fetches.into_iter().map(FetchThrottle::shorten));
         outbox.notices.extend(ready.notices);
         self.committed.extend(ready.committed);
         self.apply_committed(room, outbox);
