@@ -164,11 +164,18 @@ struct MemberProcess {
 
 impl MemberProcess {
     fn start(&mut self) -> Result {
+        self.start_under(&[])
+    }
+
+    /// Starts the process by a program that runs its arguments in its own place.
+    fn start_under(&mut self, program: &[&str]) -> Result {
+        let words = program.iter().map(|word| (*word).to_owned());
+        let words: Vec<String> = words.chain(self.command.iter().cloned()).collect();
         let log = File::options().create(true).append(true).open(&self.log);
         let log = log.context(self.log.display())?;
         let again = log.try_clone().context(self.log.display())?;
-        let child = command(&self.command).stdout(again).stderr(log).spawn();
-        self.process = Some(child.context(&self.command[0])?);
+        let child = command(&words).stdout(again).stderr(log).spawn();
+        self.process = Some(child.context(&words[0])?);
         Ok(())
     }
 
@@ -329,6 +336,12 @@ impl Cluster {
     pub fn restart(&mut self, n: usize) -> Result {
         self.members[n].kill();
         self.members[n].start()
+    }
+
+    /// Does the same with a process that gets only the time of the processors that nobody else wants.
+    pub fn restart_on_spare_time(&mut self, n: usize) -> Result {
+        self.members[n].kill();
+        self.members[n].start_under(&["chrt", "--idle", "0"])
     }
 }
 

@@ -109,8 +109,11 @@ pub struct Latencies {
     pub beside_checkpoint: u64,
     /// While a member is down. Each put then waits for the slower of the two others, as it does beside a catch-up.
     pub with_member_down: u64,
-    /// While a member that was away starts and catches up.
+    /// While a member that was away starts and catches up, and takes no processor from the others: as if it had a machine
+    /// of its own, but for the disk. 0 in a round of the other kind.
     pub beside_catch_up: u64,
+    /// The same while it competes with them for the processors.
+    pub beside_catch_up_on_shared_cores: u64,
 }
 
 /// The results of a scenario.

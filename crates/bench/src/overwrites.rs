@@ -22,7 +22,7 @@ const PER_SECOND_MIN: u64 = 500;
 const STEADY_RATE: u32 = 1500;
 /// Time at the start of that load that does not count: its process starts, and its clients connect.
 const WARM_UP: Duration = Duration::from_secs(4);
-/// Time for which that load goes on beside a catch-up, besides a window.
+/// Time for which that load goes on beside a catch-up, besides one or two windows.
 const CATCH_UP_SLACK: Duration = Duration::from_secs(5);
 /// Revisions that each compaction leaves, and the time between two.
 const REVISIONS_KEPT: i64 = 1000;
@@ -60,8 +60,9 @@ fn of_system(
     let directory = std::mem::take(&mut run.directory);
     run.wait_for_checkpoints()?;
     let load = Load { rate: Some(STEADY_RATE), ..load };
-    let rounds =
-        (0..rounds).map(|_| run.while_a_member_is_away(&load, window)).collect::<Result<_>>()?;
+    let rounds = (0..rounds).flat_map(|_| [Cores::Spare, Cores::Shared]);
+    let rounds = rounds.map(|cores| run.while_a_member_is_away(&load, window, cores));
+    let rounds = rounds.collect::<Result<_>>()?;
     Ok(Overwrites {
         live_bytes: keys * u64::from(value_bytes + KEY_BYTES),
         directory,
@@ -87,7 +88,18 @@ enum Phase {
     Quiet,
     Checkpoint,
     MemberDown,
-    CatchUp,
+    CatchUp(Cores),
+}
+
+/// The time of the processors that a member gets while it catches up.
+///
+/// Most of its work is to read its checkpoint, twice. Among machines that costs the others nothing; here it takes one of their cores.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Cores {
+    /// Only what the others leave: they pay for what they send, and for the disk that all share.
+    Spare,
+    /// As much as any other process.
+    Shared,
 }
 
 impl Run<'_> {
@@ -109,21 +121,30 @@ impl Run<'_> {
 
     /// Measures the latency of puts beside a steady load: for two windows as it is, for another one without a member,
     /// and until that has caught up.
-    fn while_a_member_is_away(&mut self, load: &Load, window: Duration) -> Result<CatchUpRound> {
+    fn while_a_member_is_away(
+        &mut self,
+        load: &Load,
+        window: Duration,
+        cores: Cores,
+    ) -> Result<CatchUpRound> {
         let leader = self.cluster.leader()?;
         let victim = (leader + 1) % MEMBERS;
         let others = (0..MEMBERS).filter(|n| *n != victim);
         let endpoints: Vec<String> = others.map(|n| self.cluster.endpoint(n)).collect();
         let prober = Prober::start(endpoints.clone(), self.cluster.pids())?;
         let raft_kv = &self.testbed.programs.raft_kv;
-        let end = End::After(WARM_UP + 4 * window + CATCH_UP_SLACK);
+        let windows = if cores == Cores::Spare { 5 } else { 4 };
+        let end = End::After(WARM_UP + windows * window + CATCH_UP_SLACK);
         let (before, catch_up, caught_up) = std::thread::scope(|scope| {
             let running = scope.spawn(|| generator::run(load, raft_kv, &endpoints, end));
             self.compact_for(WARM_UP + 2 * window)?;
             let left = prober.seconds();
             self.cluster.take_down(victim);
             self.compact_for(window)?;
-            self.cluster.restart(victim)?;
+            match cores {
+                Cores::Spare => self.cluster.restart_on_spare_time(victim)?,
+                Cores::Shared => self.cluster.restart(victim)?,
+            }
             let back = prober.seconds();
             // Also with what is written meanwhile: until it has what the leader had at the last look.
             let mut goal = None;
@@ -140,17 +161,20 @@ impl Run<'_> {
             Ok((WARM_UP.as_secs_f64()..left, catch_up, caught_up))
         })?;
         let probes = prober.stop()?;
-        let first = self.probes.len();
-        for probe in &probes {
-            let phase = match probe.second {
-                second if !(before.start..catch_up.end).contains(&second) => continue,
-                second if second >= catch_up.start => Phase::CatchUp,
-                second if second >= before.end => Phase::MemberDown,
-                _ if probe.beside_checkpoint => Phase::Checkpoint,
-                _ => Phase::Quiet,
-            };
-            self.probes.push((phase, *probe));
+        if cores == Cores::Spare {
+            // Only a privileged process could give it its share back.
+            self.cluster.restart(victim)?;
+            self.cluster.serves()?;
         }
+        let phase = |probe: &Probe| match probe.second {
+            second if !(before.start..catch_up.end).contains(&second) => None,
+            second if second >= catch_up.start => Some(Phase::CatchUp(cores)),
+            second if second >= before.end => Some(Phase::MemberDown),
+            _ if probe.beside_checkpoint => Some(Phase::Checkpoint),
+            _ => Some(Phase::Quiet),
+        };
+        let first = self.probes.len();
+        self.probes.extend(probes.iter().filter_map(|probe| Some((phase(probe)?, *probe))));
         Ok(CatchUpRound {
             latencies: latencies(&self.probes[first..]),
             catch_up_seconds: caught_up - catch_up.start,
@@ -205,7 +229,8 @@ fn latencies(probes: &[(Phase, Probe)]) -> Latencies {
         quiet: during(Phase::Quiet),
         beside_checkpoint: during(Phase::Checkpoint),
         with_member_down: during(Phase::MemberDown),
-        beside_catch_up: during(Phase::CatchUp),
+        beside_catch_up: during(Phase::CatchUp(Cores::Spare)),
+        beside_catch_up_on_shared_cores: during(Phase::CatchUp(Cores::Shared)),
     }
 }
 

@@ -103,7 +103,7 @@ pub const FULL: Settings = Settings {
         keys: 1 << 18,
         value_bytes: 4 << 10,
         overwrites: 3 << 18,
-        rounds: 5,
+        rounds: 3,
         window: Duration::from_secs(30),
     },
     scenarios: ScenarioSizes {
@@ -144,7 +144,7 @@ pub struct OverwriteSettings {
     pub value_bytes: u32,
     /// Puts at full speed, after each key was written once.
     pub overwrites: u64,
-    /// Times that a member is away and catches up.
+    /// Times that a member is away and catches up on spare time of the processors, and as many on shared ones.
     pub rounds: usize,
     /// Time in which latency is measured beside a steady load, and for which a member is away.
     pub window: Duration,

@@ -355,7 +355,7 @@ fn overwrites(findings: &Findings, folder: &str) -> String {
         match found {
             Err(why) => {
                 cells.push(why.replace('|', "\\|"));
-                cells.resize(9, "–".to_owned());
+                cells.resize(10, "–".to_owned());
             }
             Ok(Overwrites { live_bytes, directory, written_each, latencies, rounds }) => cells
                 .extend([
@@ -366,6 +366,7 @@ fn overwrites(findings: &Findings, folder: &str) -> String {
                     time(latencies.beside_checkpoint),
                     time(latencies.with_member_down),
                     time(latencies.beside_catch_up),
+                    time(latencies.beside_catch_up_on_shared_cores),
                     of_rounds(rounds, |round| micros(round.catch_up_seconds * 1e6)),
                 ]),
         }
@@ -380,6 +381,7 @@ fn overwrites(findings: &Findings, folder: &str) -> String {
         "beside a checkpoint",
         "with a member down",
         "beside a catch-up",
+        "on shared cores",
         "catch-up",
     ];
     let text = format!(
@@ -387,7 +389,8 @@ fn overwrites(findings: &Findings, folder: &str) -> String {
          revisions are compacted each second. The directory is the largest of a member; bytes are those that one \
          member writes for each byte of a key or value. Then latency \
          is measured beside a steady load of 1,500 puts a second: as it is, while a member writes a checkpoint, \
-         while one is down, and while that starts and catches up; the puts of all rounds count together.\n\n{}",
+         while one is down, and while that starts and catches up: in one round with the time of the processors that \
+         the others leave, in the next on cores that it shares with them. The puts of all rounds count together.\n\n{}",
         table(&heading, rows)
     );
     text + &charts(findings, folder, &["overwrites.svg"])
