@@ -72,6 +72,9 @@ pub fn diagnose<D: Disk>(disk: &D) -> Result<Diagnosis, StorageError> {
         damages.push(StorageError::NoCheckpoint { after: base, why }.to_string());
     } else if is_cut_short && !is_refused {
         damages.push(StorageError::EntriesLost { last, checkpoint: starts_after }.to_string());
+    } else if held > last && !is_refused {
+        damages
+            .push("an earlier start has found damage, and the repair is not finished".to_owned());
     }
     let needs_others =
         files.is_outvoted || is_refused || lacks_checkpoint || is_cut_short || held > last;

@@ -539,8 +539,8 @@ impl fmt::Display for StorageError {
             ),
             StorageError::NoCheckpoint { after, why } => write!(
                 f,
-                "the log begins after entry {after}, and no checkpoint can be read that has what came before: \
-                 {why}"
+                "the log begins after entry {after}, and no checkpoint can be read that has what came before: {}",
+                if why.is_empty() { "there is none" } else { why }
             ),
             StorageError::LogMissing(at) => write!(
                 f,

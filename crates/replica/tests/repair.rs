@@ -113,6 +113,40 @@ fn check_diagnosis(disk: &MemoryDisk, member: NodeId, what: &str) -> bool {
     needs_others
 }
 
+/// A member starts again by itself, long before somebody finds that the others are gone for good.
+#[test]
+fn what_could_be_read_before_a_repair_began_is_not_lost_to_a_new_cluster() {
+    let (mut cluster, victim) = cluster_with_one_down(7);
+    let disk = cluster.slots[&victim].disk.clone();
+    let newest = disk.names().unwrap().into_iter().filter(|name| name.ends_with(".wal")).max();
+    let newest = newest.unwrap();
+    let written = disk.read(&newest).unwrap().len() - SECTOR;
+    disk.open(&newest).unwrap().write_durably(&[0xa5; SECTOR], written as u64).unwrap();
+    // So that there are some entries between the checkpoint and the damage.
+    let manifest = disk.names().unwrap().into_iter().filter(|name| name.ends_with("point")).max();
+    disk.remove(&manifest.unwrap()).unwrap();
+    let before = replica::diagnose(&disk).unwrap();
+    assert!(before.starts_after < before.has && before.has < before.held, "{before:?}");
+    let members = cluster.config(victim).members;
+    let new_cluster = |disk: MemoryDisk| {
+        let identity = wal::Identity { cluster: CLUSTER, member: victim.0 };
+        let first = members.clone();
+        let own = first.iter().find(|member| member.id == victim).unwrap().clone();
+        replica::force_new_cluster(&disk, (identity, Options::default()), (first, &own), 1)
+            .unwrap()
+            .1
+    };
+    let revision = new_cluster(disk.copy());
+
+    cluster.alive().into_iter().for_each(|member| cluster.crash(member, || true));
+    cluster.start(victim);
+    cluster.crash(victim, || true);
+    let after = replica::diagnose(&disk).unwrap();
+    assert_eq!((after.has, after.held), (before.has, before.held));
+    assert!(after.needs_others && !after.damages.is_empty());
+    assert_eq!(new_cluster(disk), revision);
+}
+
 #[test]
 fn members_heal_lost_files() {
     let lose = |suffixes: &[&str]| {

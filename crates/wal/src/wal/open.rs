@@ -129,20 +129,28 @@ impl<D: Disk> Wal<D> {
 
     /// Finds what follows the entry `after` in a log that may be damaged, up to the first damage, and changes nothing.
     /// Returns the last of these entries, which is `after` if there are none, and a reader of them.
+    ///
+    /// While a log that was [begun anew](Wal::start_over) lacks entries, the segments of before count if they reach further.
     pub fn intact_after(after: EntryId, disk: &D) -> Result<(EntryId, Reader<D>), WalError> {
         let (found, names) = (meta::newest(&meta::read_copies(disk)?)?, list(disk)?);
         let options = Options { kept_elsewhere: after.index, ..Options::default() };
-        let (meta, recovery) = match recover(disk, found, &names, &options) {
+        let in_use = match recover(disk, found, &names, &options) {
             Err(error) if error.is_damage() => {
                 (found, Recovery::until_damage(disk, found, &names)?)
             }
             whole => whole?,
         };
-        let follows = meta.base.last == after || recovery.entry_ids.contains(&after);
-        Ok((
-            if follows { recovery.chain.last } else { after },
-            Reader::new(meta.wal_id, recovery.index),
-        ))
+        let holds = |(meta, recovery): &(Meta, Recovery<'_, D>), id| {
+            meta.base.last == id || recovery.entry_ids.contains(&id)
+        };
+        let last = if holds(&in_use, after) { in_use.1.chain.last } else { after };
+        // Where the two differ, the one in use is a later leader's.
+        let given_up = given_up_log(disk, &found, names, after.index);
+        let (last, index) = match given_up.filter(|log| holds(log, after) && holds(log, last)) {
+            Some((_, recovery)) => (recovery.chain.last, recovery.index),
+            None => (last, in_use.1.index),
+        };
+        Ok((last, Reader::new(found.wal_id, index)))
     }
 
     /// Begins a log anew that [`open`](Wal::open) refuses because of damage, or that is of no use because what was
@@ -283,6 +291,23 @@ pub(crate) fn recover<'a, D: Disk>(
     let base = later.base.last;
     recovery.warnings.push(format!("{error}; all up to entry {base} is kept elsewhere, and goes"));
     Ok((later, recovery))
+}
+
+/// Reads the log of before a repair that is not finished, from the segment that is needed first up to the damage.
+fn given_up_log<'a, D: Disk>(
+    disk: &'a D,
+    found: &Meta,
+    mut names: Vec<String>,
+    kept_elsewhere: u64,
+) -> Option<(Meta, Recovery<'a, D>)> {
+    if !found.lacks_entries() {
+        return None;
+    }
+    names.retain(|name| segment::number(name).is_some_and(|number| number < found.first_segment));
+    // META says nothing of these segments any more; their headers do.
+    let before = Meta { first_segment: 0, newest_segment: 0, ..*found };
+    let meta = later_beginning(disk, &before, &names, kept_elsewhere)?;
+    Some((meta, Recovery::until_damage(disk, meta, &names).ok()?))
 }
 
 /// Returns META of a log that begins with the newest segment before which nothing is needed.
