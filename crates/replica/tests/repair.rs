@@ -282,6 +282,11 @@ fn scrubber_has_meta_and_the_older_checkpoint_repaired() {
         cluster.tick(1);
         scrub(&cluster, leader).unwrap();
     }
+    disk.put("META.3", cluster.slots[&cluster.follower()].disk.read("META.3").unwrap());
+    let why = scrub(&cluster, leader).unwrap_err();
+    assert!(wal::is_damage(&why), "{why}");
+    cluster.round(leader, vec![Input::Damaged(why.to_string())]);
+    cluster.tick(1);
     assert_eq!(replica::diagnose(&disk).unwrap().damages, Vec::<String>::new());
 }
 

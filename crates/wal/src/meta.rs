@@ -218,19 +218,25 @@ pub(crate) fn read_copies<D: Disk>(disk: &D) -> Result<Vec<Copy>, WalError> {
 /// # Errors
 /// An error that [is damage](crate::is_damage), with the name of the copy; else another one of the disk.
 pub fn check_meta<D: Disk>(disk: &D) -> io::Result<()> {
-    for copy in 0..COPIES {
-        let name = Meta::name(copy);
-        let is_whole = || -> io::Result<bool> {
+    let mut copies = Vec::new();
+    for number in 0..COPIES {
+        let name = Meta::name(number);
+        let read = || {
             disk.open(&name).iter().for_each(DiskFile::forget_cached);
-            Ok(matches!(read_copy(disk, copy).map_err(io::Error::other)?, Copy::Whole(_)))
+            read_copy(disk, number).map_err(io::Error::other)
         };
-        // The first read may have met a write.
-        if !is_whole()? && !is_whole()? {
+        copies.push(match read()? {
+            whole @ Copy::Whole(_) => whole,
+            // It may have met a write.
+            _ => read()?,
+        });
+        if !matches!(copies[number], Copy::Whole(_)) {
             let why = format!("{name}: it is missing or damaged");
             return Err(io::Error::new(io::ErrorKind::InvalidData, why));
         }
     }
-    Ok(())
+    // One may be of another log.
+    newest(&copies).map(drop).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
 }
 
 /// Returns whether any copy, whole or not, exists.
