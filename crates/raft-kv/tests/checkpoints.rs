@@ -101,6 +101,13 @@ fn members_go_on_from_checkpoints() {
     });
 }
 
+/// Returns a member's answer to a request for a page, with its head.
+fn page(member: &Member, path: &str) -> String {
+    let mut socket = TcpStream::connect(member.endpoint()).unwrap();
+    write!(socket, "GET {path} HTTP/1.0\r\n\r\n").unwrap();
+    std::io::read_to_string(socket).unwrap()
+}
+
 #[test]
 fn a_member_that_starts_far_behind_tells_who_asks_and_attracts_nobody() {
     if Kind::under_test() != Kind::RaftKv {
@@ -127,6 +134,8 @@ fn a_member_that_starts_far_behind_tells_who_asks_and_attracts_nobody() {
             pb::RangeRequest { key: "key/0".into(), serializable: true, ..Default::default() };
         let refusal = connection.range(get.clone()).await.unwrap_err();
         assert_eq!(refusal.message(), "etcdserver: member is catching up; ask another one");
+        assert!(page(member, "/livez").starts_with("HTTP/1.0 200"));
+        assert!(page(member, "/readyz").contains("failed: etcdserver: member is catching up"));
         waiting.set_read_timeout(Some(Duration::from_millis(200))).unwrap();
         assert_eq!(waiting.read(&mut [0]).unwrap_err().kind(), ErrorKind::WouldBlock);
 

@@ -37,6 +37,9 @@ impl Check {
             Check::DataCorruption | Check::NonLearner => Ok(()),
             Check::SerializableRead => read(service),
             Check::LinearizableRead => {
+                if service.accepting.initialized() && !service.ready.initialized() {
+                    return Err(crate::grpc::status::catching_up());
+                }
                 service.read_barrier().await?;
                 read(service)
             }
