@@ -29,7 +29,7 @@ pub fn run(options: &Options) -> ExitCode {
     let found = examine(&options.data_dir, &disk);
     let has_changed = before != DirectoryState::of(&options.data_dir);
     match found {
-        Ok(Examination { damages, outlook }) => {
+        Ok(Examination { damages, outlook, .. }) => {
             let lines = damages.iter().map(|damage| format!("DAMAGED {damage}\n"));
             let _ = cli::print(lines.collect::<String>() + &outlook + "\n");
             if has_changed && !damages.is_empty() {
@@ -46,6 +46,8 @@ pub fn run(options: &Options) -> ExitCode {
 pub struct Examination {
     /// One line for everything that is damaged.
     damages: Vec<String>,
+    /// Whether a start lacks something that only other members have.
+    pub needs_others: bool,
     /// One line that says what a start heals, and what is lost if the other members cannot help.
     pub outlook: String,
 }
@@ -60,22 +62,27 @@ pub fn examine(dir: &Path, disk: &FileDisk) -> Result<Examination, StorageError>
         diagnosis.damages.push(format!("{error}; a start goes by its flags, and writes it anew"));
         None
     });
-    let outlook = outlook(&diagnosis, cluster.is_some_and(|cluster| cluster.is_alone()));
-    Ok(Examination { damages: diagnosis.damages, outlook })
+    let outlook = outlook(&diagnosis, cluster.map(|cluster| cluster.is_alone()));
+    Ok(Examination { needs_others: diagnosis.needs_others, damages: diagnosis.damages, outlook })
 }
 
-fn outlook(diagnosis: &Diagnosis, is_alone: bool) -> String {
+/// Says what a start does. Without a list of members it is not known whether this one `is_alone`.
+fn outlook(diagnosis: &Diagnosis, is_alone: Option<bool>) -> String {
     let Diagnosis { damages, starts_after, has, held, needs_others } = diagnosis;
     let recovers = match LostEntries::between(has.index, held.index) {
         Some(lost) => format!("`raft-kv recover` keeps all up to entry {has}, and loses {lost}"),
         None => format!("`raft-kv recover` keeps all up to entry {has}"),
     };
     match (needs_others, is_alone) {
-        (true, true) => format!(
+        (true, Some(true)) => format!(
             "a start is refused: there is no other member to get it from. Put the directory back from a copy; \
              without one, {recovers}"
         ),
-        (true, false) => format!(
+        (true, None) => format!(
+            "a start goes on after entry {starts_after}, and needs what followed from the other members. Whether there \
+             are any only its flags say, for it has no list of members. It has all up to entry {has}"
+        ),
+        (true, Some(false)) => format!(
             "a start goes on after entry {starts_after}, and gets what followed from the other members: nothing is \
              lost. Until then it takes no part in elections; while the others cannot elect a leader it waits, and the \
              damaged files stay. If they are gone for good, {recovers}"

@@ -3,6 +3,7 @@
 use crate::directory_state::{CHANGED, DirectoryState};
 use crate::doctor;
 use serde_json::{Map, Value};
+use std::collections::BTreeSet;
 use std::io::{BufWriter, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -61,16 +62,26 @@ fn inspect(
     dir: &Path,
     report: &mut dyn FnMut(Finding) -> std::io::Result<()>,
 ) -> std::io::Result<Verdict> {
-    let of_log = wal::inspect(dir, &mut *report)?;
+    let mut kinds = BTreeSet::new();
+    let mut note = |finding: Finding| {
+        kinds.insert(finding.what);
+        report(finding)
+    };
+    let of_log = wal::inspect(dir, &mut note)?;
     let disk = FileDisk::open_read_only(dir)?;
-    let are_intact = replica::inspect_checkpoints(&disk, &mut *report)?;
+    let are_intact = replica::inspect_checkpoints(&disk, note)?;
     let verdict = if are_intact || of_log != Verdict::Sound { of_log } else { Verdict::Damaged };
-    if verdict == Verdict::Damaged
-        && let Ok(found) = doctor::examine(dir, &disk)
-    {
-        report(Finding { what: "outlook", facts: vec![("text", Fact::Text(found.outlook))] })?;
+    // The doctor builds the whole store, in as much memory as a member takes.
+    if verdict == Verdict::NoLog || kinds.contains("checkpoint") && !kinds.contains("damage") {
+        return Ok(verdict);
     }
-    Ok(verdict)
+    match doctor::examine(dir, &disk) {
+        Ok(found) if found.needs_others || verdict == Verdict::Damaged => {
+            report(Finding { what: "outlook", facts: vec![("text", Fact::Text(found.outlook))] })?;
+            Ok(Verdict::Damaged)
+        }
+        _ => Ok(verdict),
+    }
 }
 
 fn fail(why: impl std::fmt::Display) -> ExitCode {

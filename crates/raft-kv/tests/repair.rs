@@ -161,6 +161,11 @@ fn a_damaged_member_says_what_no_majority_can_give_it_and_waits() {
              index {first}"
         );
         cluster.members[damaged].says(&line, 0).await;
+        cluster.members[damaged].kill();
+        let inspected = output_of("inspect", &dir);
+        assert!(inspected.stdout.ends_with(format!("and loses {lost}\n").as_bytes()));
+        assert!(!inspected.status.success() && !output_of("doctor", &dir).status.success());
+        cluster.members[damaged].start();
         cluster.members[leader].start();
         cluster.wait_until_serving().await;
         assert_eq!(hash(&endpoints[damaged], revision).await, expected);

@@ -77,8 +77,8 @@ pub fn owner(path: &Path) -> io::Result<Identity> {
 /// # Errors
 /// When the file is damaged or cannot be read.
 pub fn read_members(path: &Path) -> io::Result<Option<Cluster>> {
-    match fs::read_to_string(path.join(MEMBERS)) {
-        Ok(text) => decode(&text).map(Some).ok_or_else(|| {
+    match fs::read(path.join(MEMBERS)) {
+        Ok(bytes) => decode(&String::from_utf8_lossy(&bytes)).map(Some).ok_or_else(|| {
             io::Error::new(io::ErrorKind::InvalidData, format!("{MEMBERS} is damaged"))
         }),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
