@@ -41,7 +41,7 @@ use raft::{Index, LogBase, Position};
 use std::io;
 
 /// A function that is called between the small steps of long work, with the bytes that the last one has written. It may wait, or
-/// give the work up by an error. It returns whether other work waits.
+/// give the work up by an error. It returns whether the work is behind, and is to take more of a busy disk.
 pub type Pace<'a> = &'a mut dyn FnMut(usize) -> io::Result<bool>;
 
 /// A function that hears how many data files of a checkpoint were read, and how many it has.

@@ -20,6 +20,8 @@ pub struct Pacer<'a> {
     is_stopping: &'a AtomicBool,
     /// Work that came during a rest.
     next: Option<CheckpointWork>,
+    /// The beginning of the present work.
+    began: Instant,
     /// The end of the last rest.
     rested: Instant,
     /// The time before which no more bytes are to be written.
@@ -39,6 +41,7 @@ impl<'a> Pacer<'a> {
             queue,
             is_stopping,
             next: None,
+            began: now,
             rested: now,
             bytes_due: now,
             write_rate: u64::MAX,
@@ -51,7 +54,7 @@ impl<'a> Pacer<'a> {
     pub fn next_work(&mut self) -> Option<CheckpointWork> {
         let work = self.next.take().or_else(|| self.queue.recv().ok())?;
         let now = Instant::now();
-        (self.rested, self.write_rate) = (now, u64::MAX);
+        (self.began, self.rested, self.write_rate) = (now, now, u64::MAX);
         if matches!(work, CheckpointWork::Write(..)) {
             self.write_rate = write_rate(self.written, now - self.last_checkpoint);
             (self.last_checkpoint, self.written) = (now, 0);
@@ -66,7 +69,7 @@ impl<'a> Pacer<'a> {
         self.bytes_due = self.rested + time_for(bytes, RECEIVED_BYTES_PER_SECOND);
     }
 
-    /// Notes a step that wrote so many bytes, and rests if it is time to. Returns whether other work waits.
+    /// Notes a step that wrote so many bytes, and rests if it is time to. Returns whether the work is behind.
     ///
     /// # Errors
     /// When the member stops.
@@ -75,11 +78,11 @@ impl<'a> Pacer<'a> {
             return Err(io::ErrorKind::Interrupted.into());
         }
         self.written += bytes as u64;
+        let now = Instant::now();
         if self.next.is_some() {
-            return Ok(true);
+            return Ok(is_behind(self.rested - self.began, now - self.rested));
         }
         self.bytes_due = self.bytes_due.max(self.rested) + time_for(bytes, self.write_rate);
-        let now = Instant::now();
         let worked = now - self.rested;
         if worked >= CHECKPOINT_SLICE {
             let rest = CHECKPOINT_REST_MAX.min(worked * CHECKPOINT_REST);
@@ -87,8 +90,16 @@ impl<'a> Pacer<'a> {
             self.next = self.queue.recv_timeout(rest).ok();
             self.rested = Instant::now();
         }
-        Ok(self.next.is_some())
+        Ok(false)
     }
+}
+
+/// Returns whether work is behind that was `alone` for a time, and has gone on without rests while the next one `waited`.
+///
+/// Then it writes megabytes at once, for which the log waits. Mostly it is enough to leave out the rests; if it is not, this
+/// is so well before a second checkpoint waits.
+fn is_behind(alone: Duration, waited: Duration) -> bool {
+    2 * waited >= alone
 }
 
 /// Returns the bytes a second for a checkpoint, if the last one wrote so many and began so long ago.
@@ -130,7 +141,11 @@ mod tests {
         assert!(!pacer.step(100).unwrap() && began.elapsed() >= Duration::from_millis(100));
         sender.send(CheckpointWork::Hurry).unwrap();
         std::thread::sleep(CHECKPOINT_SLICE);
-        assert!(pacer.step(60_000).unwrap());
+        let sent = Instant::now();
+        while !pacer.step(60_000).unwrap() {
+            assert!(sent.elapsed() < Duration::from_secs(50), "it rests, or is never behind");
+        }
+        assert!(began.elapsed() >= Duration::from_millis(150), "not at once");
         assert!(matches!(pacer.next_work(), Some(CheckpointWork::Hurry)));
     }
 }
