@@ -63,6 +63,9 @@ pub struct Compare {
     /// Number of puts at full speed of `overwrites`
     #[arg(long, value_name = "N")]
     pub puts: Option<u64>,
+    /// Puts a second beside which `overwrites` measures latency; fewer for a machine that 1,500 keep busy
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    pub rate: Option<u32>,
     /// Leave etcd out of `restart` and `overwrites`, where it takes long to fill
     #[arg(long)]
     pub without_etcd: bool,

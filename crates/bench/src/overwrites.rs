@@ -18,9 +18,7 @@ use crate::system::System;
 /// Clients that write as fast as they can, and the least rate that is expected of them.
 const CLIENTS: u32 = 256;
 const PER_SECOND_MIN: u64 = 500;
-/// Puts per second of the load beside which latency is measured.
-const STEADY_RATE: u32 = 1500;
-/// Time at the start of that load that does not count: its process starts, and its clients connect.
+/// Time at the start of a steady load that does not count: its process starts, and its clients connect.
 const WARM_UP: Duration = Duration::from_secs(4);
 /// Time for which that load goes on beside a catch-up, besides one or two windows.
 const CATCH_UP_SLACK: Duration = Duration::from_secs(5);
@@ -49,7 +47,7 @@ fn of_system(
     settings: &OverwriteSettings,
     system: System,
 ) -> Result<Overwrites> {
-    let OverwriteSettings { keys, value_bytes, overwrites, rounds, window } = *settings;
+    let OverwriteSettings { keys, value_bytes, overwrites, rate, rounds, .. } = *settings;
     let mut cluster = testbed.start(system)?;
     let load = Load { keys, value_bytes, ..Load::new(LoadKind::Put, CLIENTS) };
     let limit = Duration::from_secs(30 + keys.max(overwrites) / PER_SECOND_MIN);
@@ -59,9 +57,9 @@ fn of_system(
     let written = run.at_full_speed(&load, End::Requests { total: overwrites, limit })?;
     let directory = std::mem::take(&mut run.directory);
     run.wait_for_checkpoints()?;
-    let load = Load { rate: Some(STEADY_RATE), ..load };
+    let load = Load { rate: Some(rate), ..load };
     let rounds = (0..rounds).flat_map(|_| [Cores::Spare, Cores::Shared]);
-    let rounds = rounds.map(|cores| run.while_a_member_is_away(&load, window, cores));
+    let rounds = rounds.map(|cores| run.while_a_member_is_away(&load, settings, cores));
     let rounds = rounds.collect::<Result<_>>()?;
     Ok(Overwrites {
         live_bytes: keys * u64::from(value_bytes + KEY_BYTES),
@@ -119,28 +117,29 @@ impl Run<'_> {
         Ok(written / MEMBERS as f64 / report.requests as f64)
     }
 
-    /// Measures the latency of puts beside a steady load: for two windows as it is, for another one without a member,
+    /// Measures the latency of puts beside a steady load: for two windows as it is, for some time without a member,
     /// and until that has caught up.
     fn while_a_member_is_away(
         &mut self,
         load: &Load,
-        window: Duration,
+        settings: &OverwriteSettings,
         cores: Cores,
     ) -> Result<CatchUpRound> {
         let leader = self.cluster.leader()?;
         let victim = (leader + 1) % MEMBERS;
-        let others = (0..MEMBERS).filter(|n| *n != victim);
-        let endpoints: Vec<String> = others.map(|n| self.cluster.endpoint(n)).collect();
+        let mut endpoints = self.cluster.all_endpoints();
+        endpoints.remove(victim);
         let prober = Prober::start(endpoints.clone(), self.cluster.pids())?;
         let raft_kv = &self.testbed.programs.raft_kv;
-        let windows = if cores == Cores::Spare { 5 } else { 4 };
-        let end = End::After(WARM_UP + windows * window + CATCH_UP_SLACK);
+        let (window, absence) = (settings.window, settings.absence());
+        let windows = if cores == Cores::Spare { 4 } else { 3 };
+        let end = End::After(WARM_UP + windows * window + absence + CATCH_UP_SLACK);
         let (before, catch_up, caught_up) = std::thread::scope(|scope| {
             let running = scope.spawn(|| generator::run(load, raft_kv, &endpoints, end));
             self.compact_for(WARM_UP + 2 * window)?;
             let left = prober.seconds();
             self.cluster.take_down(victim);
-            self.compact_for(window)?;
+            self.compact_for(absence)?;
             match cores {
                 Cores::Spare => self.cluster.restart_on_spare_time(victim)?,
                 Cores::Shared => self.cluster.restart(victim)?,

@@ -5,6 +5,9 @@ use std::time::Duration;
 use crate::arguments::Compare;
 use crate::system::{BOTH, System};
 
+/// Puts a second beside which `overwrites` measures latency, unless it is told otherwise.
+const STEADY_RATE: u32 = 1500;
+
 /// The choice of measurements, and their length.
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
@@ -42,6 +45,7 @@ impl Settings {
             overwrites: OverwriteSettings {
                 keys: options.keys.unwrap_or(usual.overwrites.keys),
                 overwrites: options.puts.unwrap_or(usual.overwrites.overwrites),
+                rate: options.rate.unwrap_or(STEADY_RATE),
                 ..usual.overwrites
             },
             ..usual
@@ -68,6 +72,7 @@ pub const QUICK: Settings = Settings {
         keys: 20_000,
         value_bytes: 1 << 10,
         overwrites: 100_000,
+        rate: STEADY_RATE,
         rounds: 1,
         window: Duration::from_secs(5),
     },
@@ -103,6 +108,7 @@ pub const FULL: Settings = Settings {
         keys: 1 << 18,
         value_bytes: 4 << 10,
         overwrites: 3 << 18,
+        rate: STEADY_RATE,
         rounds: 3,
         window: Duration::from_secs(30),
     },
@@ -144,10 +150,19 @@ pub struct OverwriteSettings {
     pub value_bytes: u32,
     /// Puts at full speed, after each key was written once.
     pub overwrites: u64,
+    /// Puts a second of the steady load.
+    pub rate: u32,
     /// Times that a member is away and catches up on spare time of the processors, and as many on shared ones.
     pub rounds: usize,
-    /// Time in which latency is measured beside a steady load, and for which a member is away.
+    /// Half of the time in which latency is measured beside a steady load.
     pub window: Duration,
+}
+
+impl OverwriteSettings {
+    /// Returns the time for which a member is away: it misses as much at any rate.
+    pub fn absence(&self) -> Duration {
+        self.window * STEADY_RATE / self.rate
+    }
 }
 
 /// Sizes of the scenarios of watches and leases.

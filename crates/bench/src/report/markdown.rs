@@ -388,7 +388,7 @@ fn overwrites(findings: &Findings, folder: &str) -> String {
         "\n### Overwrites\n\nEvery key is written again, at random, by 256 clients, and all but the last thousand \
          revisions are compacted each second. The directory is the largest of a member; bytes are those that one \
          member writes for each byte of a key or value. Then latency \
-         is measured beside a steady load of 1,500 puts a second: as it is, while a member writes a checkpoint, \
+         is measured beside a steady load, by default of 1,500 puts a second: as it is, while a member writes a checkpoint, \
          while one is down, and while that starts and catches up: in one round with the time of the processors that \
          the others leave, in the next on cores that it shares with them. The puts of all rounds count together.\n\n{}",
         table(&heading, rows)
