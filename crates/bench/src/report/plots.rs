@@ -184,11 +184,9 @@ fn overwrites(findings: &Findings) -> Vec<Panel> {
     };
     vec![
         panel("largest directory of a member, at full speed", bytes, |found| &found.directory),
-        panel(
-            "latency of puts, 99 % are faster; then one member leaves, and returns",
-            micros,
-            |found| &found.rounds[0].by_second,
-        ),
+        panel("p99 of puts; a member leaves, and returns", micros, |found| {
+            &found.rounds[0].by_second
+        }),
     ]
 }
 
