@@ -162,8 +162,7 @@ impl Run<'_> {
         let probes = prober.stop()?;
         if cores == Cores::Spare {
             // Only a privileged process could give it its share back.
-            self.cluster.restart(victim)?;
-            self.cluster.serves()?;
+            self.cluster.restart(victim).and_then(|()| self.cluster.serves())?;
         }
         let phase = |probe: &Probe| match probe.second {
             second if !(before.start..catch_up.end).contains(&second) => None,
