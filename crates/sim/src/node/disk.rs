@@ -62,6 +62,10 @@ impl Cluster {
         let (has_only_entries, syncs) =
             (process.writes_only_entries(), process.writer.storage().syncs());
         let had_lied = disk.had_silent_fault();
+        // A repair writes all copies of META anew if one differs.
+        let meta = |copy| disk.read(&format!("META.{copy}"));
+        let may_repair_meta = had_lied && (1..4).any(|copy| meta(copy) != meta(0));
+        let has_only_entries = has_only_entries && !may_repair_meta;
         let finished = process.finish_write();
         let lied = disk.had_silent_fault() && !had_lied;
         let (oldest_now, newest_now) = process.writer.storage().segment_numbers();
