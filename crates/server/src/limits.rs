@@ -54,6 +54,11 @@ pub const CHECKPOINT_REST: u32 = 3;
 pub const CHECKPOINT_SPREAD_PERCENT: u32 = 66;
 /// Bytes of a checkpoint that may be written in a second, however far away the next one is.
 pub const CHECKPOINT_BYTES_PER_SECOND_MIN: u64 = 8 << 20;
+/// Work that writes nothing, as sweeping or freeing files, counts as so many bytes for each second of it. So it is spread
+/// like the writes, and is no burst at the beginning and the end of a checkpoint.
+pub const CHECKPOINT_WORK_BYTES_PER_SECOND: u64 = 128 << 20;
+/// The longest step that counts so: beside the lowest rate it is followed by a rest of 64 ms.
+pub const CHECKPOINT_WORK_COUNTED_MAX: Duration = Duration::from_millis(4);
 /// The longest rest for the time that a step took: one that took very long was rather waiting than working.
 pub const CHECKPOINT_REST_MAX: Duration = Duration::from_millis(50);
 /// Bytes of another member's checkpoint that are received in a second. Whoever sends serves clients meanwhile.

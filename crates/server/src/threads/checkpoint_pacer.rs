@@ -5,7 +5,8 @@
 
 use crate::limits::{
     CHECKPOINT_BYTES, CHECKPOINT_BYTES_PER_SECOND_MIN, CHECKPOINT_REST, CHECKPOINT_REST_MAX,
-    CHECKPOINT_SLICE, CHECKPOINT_SPREAD_PERCENT, RECEIVED_BYTES_PER_SECOND,
+    CHECKPOINT_SLICE, CHECKPOINT_SPREAD_PERCENT, CHECKPOINT_WORK_BYTES_PER_SECOND,
+    CHECKPOINT_WORK_COUNTED_MAX, RECEIVED_BYTES_PER_SECOND,
 };
 use replica::CheckpointWork;
 use std::io;
@@ -77,14 +78,17 @@ impl<'a> Pacer<'a> {
         if self.is_stopping.load(Ordering::Relaxed) {
             return Err(io::ErrorKind::Interrupted.into());
         }
-        self.written += bytes as u64;
         let now = Instant::now();
-        if self.next.is_some() {
-            return Ok(is_behind(self.rested - self.began, now - self.rested));
-        }
-        self.bytes_due = self.bytes_due.max(self.rested) + time_for(bytes, self.write_rate);
         let worked = now - self.rested;
-        if worked >= CHECKPOINT_SLICE {
+        if self.next.is_some() {
+            self.written += bytes as u64;
+            return Ok(is_behind(self.rested - self.began, worked));
+        }
+        let ends_slice = worked >= CHECKPOINT_SLICE;
+        let bytes = if ends_slice && bytes == 0 { as_bytes(worked) } else { bytes };
+        self.written += bytes as u64;
+        self.bytes_due = self.bytes_due.max(self.rested) + time_for(bytes, self.write_rate);
+        if ends_slice {
             let rest = CHECKPOINT_REST_MAX.min(worked * CHECKPOINT_REST);
             let rest = rest.max(self.bytes_due.saturating_duration_since(now));
             self.next = self.queue.recv_timeout(rest).ok();
@@ -106,6 +110,12 @@ fn is_behind(alone: Duration, waited: Duration) -> bool {
 fn write_rate(bytes: u64, interval: Duration) -> u64 {
     let time = interval * CHECKPOINT_SPREAD_PERCENT / 100;
     ((bytes as f64 / time.as_secs_f64()) as u64).max(CHECKPOINT_BYTES_PER_SECOND_MIN)
+}
+
+/// Returns the bytes that work counts as which has written none.
+fn as_bytes(work: Duration) -> usize {
+    let seconds = work.min(CHECKPOINT_WORK_COUNTED_MAX).as_secs_f64();
+    (seconds * CHECKPOINT_WORK_BYTES_PER_SECOND as f64) as usize
 }
 
 fn time_for(bytes: usize, rate: u64) -> Duration {
@@ -133,6 +143,15 @@ mod tests {
     }
 
     #[test]
+    fn work_that_writes_nothing_is_spread_like_writes() {
+        let ((_sender, queue), is_stopping) = (channel(), AtomicBool::new(false));
+        let mut pacer = Pacer { write_rate: 4 << 20, ..Pacer::new(&queue, &is_stopping) };
+        let began = pacer.rested;
+        std::thread::sleep(CHECKPOINT_WORK_COUNTED_MAX);
+        assert!(!pacer.step(0).unwrap() && began.elapsed() >= Duration::from_millis(125));
+    }
+
+    #[test]
     fn writes_keep_their_rate_until_other_work_waits() {
         let ((sender, queue), is_stopping) = (channel(), AtomicBool::new(false));
         let mut pacer = Pacer { write_rate: 1000, ..Pacer::new(&queue, &is_stopping) };
@@ -142,9 +161,12 @@ mod tests {
         sender.send(CheckpointWork::Hurry).unwrap();
         std::thread::sleep(CHECKPOINT_SLICE);
         let sent = Instant::now();
+        pacer.step(60_000).unwrap();
+        let rested = pacer.rested;
         while !pacer.step(60_000).unwrap() {
             assert!(sent.elapsed() < Duration::from_secs(50), "it rests, or is never behind");
         }
+        assert_eq!(pacer.rested, rested, "there was no rest since");
         assert!(began.elapsed() >= Duration::from_millis(150), "not at once");
         assert!(matches!(pacer.next_work(), Some(CheckpointWork::Hurry)));
     }
