@@ -7,6 +7,9 @@
 
 use std::io;
 
+/// A function that is called between the steps of a removal. It may wait, and returns whether to hurry.
+pub(crate) type Rest<'a> = &'a mut dyn FnMut() -> io::Result<bool>;
+
 /// The files of one flat data directory. A clone is another handle to the same directory.
 ///
 /// Names are plain file names. Creating, renaming and removing a name survives a crash only once
@@ -43,6 +46,13 @@ pub trait Disk: Clone + Send + Sync + 'static {
     /// other writes do not wait.
     fn remove_gradually(&self, name: &str) -> io::Result<()> {
         self.remove(name)
+    }
+
+    /// Removes a name, and frees the file's room in steps, after each of which `rest` is called. When that returns true all
+    /// that is left is freed at once. Whoever has the file open may find it shorter.
+    fn remove_in_steps(&self, name: &str, rest: Rest<'_>) -> io::Result<()> {
+        self.remove(name)?;
+        rest().map(drop)
     }
 
     /// Makes all creations, renames and removals up to now durable.

@@ -17,7 +17,7 @@ use rustix::fs::{Advice, FallocateFlags, OFlags, fadvise, fallocate};
 use rustix::io::{Errno, ReadWriteFlags, pwritev2};
 
 use crate::block_buffer::{BlockBuffer, is_aligned};
-use crate::disk::{Disk, DiskFile};
+use crate::disk::{Disk, DiskFile, Rest};
 use crate::sector::BLOCK;
 
 /// Name of the file that carries the lock. It stays empty.
@@ -31,7 +31,7 @@ const READ_AT_ONCE: usize = 256 << 10;
 
 /// Bytes of a removed file that are freed at once. A file system that discards them keeps the disk busy for about a
 /// millisecond for each MiB.
-const FREED_AT_ONCE: u64 = 2 << 20;
+const FREED_AT_ONCE: u64 = 1 << 20;
 
 /// A data directory of the operating system.
 #[derive(Clone, Debug)]
@@ -184,9 +184,20 @@ impl Disk for FileDisk {
         let directory = Arc::clone(&self.directory);
         let _ = std::thread::Builder::new().name("free".to_owned()).spawn(move || {
             let _turn = directory.freeing.lock();
-            let _ = free(&file);
+            let mut began = Instant::now();
+            let _ = free(file, &mut || {
+                std::thread::sleep(3 * began.elapsed());
+                began = Instant::now();
+                Ok(false)
+            });
         });
         Ok(())
+    }
+
+    fn remove_in_steps(&self, name: &str, rest: Rest<'_>) -> io::Result<()> {
+        let file = OpenOptions::new().write(true).open(self.file_path(name));
+        self.remove(name)?;
+        file.map_or(Ok(()), |file| free(file, rest))
     }
 
     fn sync_directory(&self) -> io::Result<()> {
@@ -201,15 +212,19 @@ impl Disk for FileDisk {
 }
 
 /// Frees the room of a file that has no name any more, with rests. One that a backup has linked stays as it is.
-fn free(file: &File) -> io::Result<()> {
-    let found = file.metadata()?;
-    let steps = if found.nlink() == 0 { found.len().div_ceil(FREED_AT_ONCE) } else { 0 };
-    for left in (0..steps).rev() {
-        let began = Instant::now();
-        file.set_len(left * FREED_AT_ONCE)?;
-        std::thread::sleep(3 * began.elapsed());
+///
+/// # Errors
+/// Those of `rest`. What cannot be freed in steps is freed when the file is closed.
+fn free(file: File, rest: Rest<'_>) -> io::Result<()> {
+    let unnamed = file.metadata().ok().filter(|found| found.nlink() == 0);
+    let steps = unnamed.map_or(0, |found| found.len().div_ceil(FREED_AT_ONCE));
+    for left in (1..steps).rev() {
+        if file.set_len(left * FREED_AT_ONCE).is_err() || rest()? {
+            break;
+        }
     }
-    Ok(())
+    drop(file);
+    rest().map(drop)
 }
 
 /// An open file of a [`FileDisk`].
@@ -336,14 +351,26 @@ mod tests {
     }
 
     #[test]
-    fn only_a_file_without_a_name_is_freed() {
-        let (file, name) = tempfile::NamedTempFile::new().unwrap().into_parts();
-        file.set_len(3 * FREED_AT_ONCE).unwrap();
-        free(&file).unwrap();
-        assert_eq!(file.metadata().unwrap().len(), 3 * FREED_AT_ONCE);
-        name.close().unwrap();
-        free(&file).unwrap();
-        assert_eq!(file.metadata().unwrap().len(), 0);
+    fn a_removed_file_is_freed_in_steps_unless_it_has_another_name() {
+        let directory = tempfile::tempdir().unwrap();
+        let disk = FileDisk::open(directory.path()).unwrap();
+        let lengths_at_rests = |name, hurries| {
+            let (file, mut lengths) = (disk.open(name).unwrap(), Vec::new());
+            let mut rest = || {
+                lengths.push(file.len()? / FREED_AT_ONCE);
+                Ok(hurries)
+            };
+            disk.remove_in_steps(name, &mut rest).unwrap();
+            lengths
+        };
+        for name in ["file", "hurried"] {
+            disk.create(name).unwrap().allocate(4 * FREED_AT_ONCE).unwrap();
+        }
+        std::fs::hard_link(disk.file_path("file"), disk.file_path("backup")).unwrap();
+        assert_eq!(lengths_at_rests("file", false), [4]);
+        assert_eq!(lengths_at_rests("backup", false), [3, 2, 1, 1]);
+        assert_eq!(lengths_at_rests("hurried", true), [3, 3]);
+        assert!(disk.names().unwrap().is_empty());
     }
 
     #[test]

@@ -181,7 +181,7 @@ impl<D: Disk> CheckpointFiles<D> {
             self.pinned.clear();
             // Whatever the disk says, nobody may read from this state any more.
             let _ =
-                self.remove_unneeded(&mut |_| Ok(false)).and_then(|()| self.disk.sync_directory());
+                self.remove_unneeded(&mut |_| Ok(true)).and_then(|()| self.disk.sync_directory());
         }
         Ok(CheckpointEvent::Diverged(divergence))
     }
@@ -229,9 +229,8 @@ impl<D: Disk> CheckpointFiles<D> {
                 || name.ends_with(DATA_SUFFIX)
                 || UNFINISHED.contains(&&*name);
             if is_ours && !needed.contains(&name) {
-                self.disk.remove(&name)?;
                 // A file system that discards what is freed keeps the disk busy.
-                pace(0)?;
+                self.disk.remove_in_steps(&name, &mut || pace(0))?;
             }
         }
         Ok(())
@@ -300,13 +299,12 @@ pub(crate) fn newest_files<D: Disk>(disk: &D, checkpoints: usize) -> io::Result<
     manifests.sort_unstable();
     let (mut files, mut buffer) = (BTreeSet::new(), Vec::new());
     for name in manifests.into_iter().rev().take(checkpoints) {
-        let file = match disk.open(&name) {
+        let read = read_unless_removed(disk, &name, |file| read_checked_file(file, &mut buffer));
+        let manifest = match read.and_then(|_| manifest::decode(&buffer)) {
             // A later one has taken its place just now.
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-            file => file?,
+            read => read.map_err(|error| in_file(&name, &error))?,
         };
-        let read = read_checked_file(&file, &mut buffer).and_then(|_| manifest::decode(&buffer));
-        let manifest = read.map_err(|error| in_file(&name, &error))?;
         files.extend(manifest.files.iter().map(|file| data_name(file.digest)).chain([name]));
     }
     Ok(files)
@@ -321,12 +319,22 @@ pub(crate) fn check_file<D: Disk>(
     name: &str,
     buffer: &mut Vec<u8>,
 ) -> io::Result<ContentId> {
-    let file = disk.open(name)?;
-    file.forget_cached();
-    let content = read_checked_file(&file, buffer)?;
-    file.forget_cached();
+    let content = read_unless_removed(disk, name, |file| {
+        file.forget_cached();
+        read_checked_file(file, buffer).inspect(|_| file.forget_cached())
+    })?;
     let is_named_so = !name.ends_with(DATA_SUFFIX) || name == data_name(content.digest);
     if is_named_so { Ok(content) } else { Err(damaged("it is another file")) }
+}
+
+/// Reads a file that another thread may remove. It becomes shorter then: that is no damage, the file is not found.
+pub(super) fn read_unless_removed<D: Disk, T>(
+    disk: &D,
+    name: &str,
+    read: impl FnOnce(&D::File) -> io::Result<T>,
+) -> io::Result<T> {
+    let read = read(&disk.open(name)?);
+    disk.open(name).and(read)
 }
 
 pub(super) fn data_name(digest: u64) -> String {
@@ -352,6 +360,17 @@ mod tests {
     fn a_sector_that_the_disk_gives_no_more_is_damage_in_a_file_too() {
         let error = in_file("a file", &io::Error::from_raw_os_error(5));
         assert!(is_damage(&error) && error.to_string().starts_with("a file: "), "{error}");
+    }
+
+    #[test]
+    fn a_file_that_is_removed_while_it_is_read_is_not_damaged() {
+        let disk = MemoryDisk::default();
+        disk.create("file").unwrap();
+        let read = |file: &_| read_checked_file(file, &mut Vec::new());
+        assert!(is_damage(&read_unless_removed(&disk, "file", read).unwrap_err()));
+        let removed = |file: &_| disk.remove("file").and_then(|()| read(file));
+        let error = read_unless_removed(&disk, "file", removed).unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::NotFound);
     }
 
     /// A cluster of one member has nobody to get them from.

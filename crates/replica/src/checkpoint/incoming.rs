@@ -5,7 +5,9 @@
 //! other. Each is checked when it is whole, and then has its name; so what is here already is never sent
 //! again, whatever broke in between. The last step reads the whole checkpoint back.
 
-use crate::checkpoint::files::{CheckpointFiles, damaged, data_name, in_file, newest_files};
+use crate::checkpoint::files::{
+    CheckpointFiles, check_file, damaged, data_name, in_file, newest_files, read_unless_removed,
+};
 use crate::checkpoint::{CheckpointEvent, Pace, manifest};
 use crate::peer_message::{Chunk, ChunkId};
 use proto::checkpoint::Manifest;
@@ -169,8 +171,7 @@ impl<D: Disk> CheckpointFiles<D> {
         let Some(incoming) = &mut self.incoming else { return Ok(false) };
         let mut buffer = Vec::new();
         for file in &manifest.files {
-            let content = read_checked_file(&self.disk.open(&data_name(file.digest))?, &mut buffer);
-            if !content.is_ok_and(|content| content.digest == file.digest) {
+            if check_file(&self.disk, &data_name(file.digest), &mut buffer).is_err() {
                 incoming.damaged.insert(file.digest);
             }
         }
@@ -187,16 +188,15 @@ pub(crate) fn read_chunk<D: Disk>(disk: &D, id: ChunkId) -> io::Result<Chunk> {
         Some(digest) => data_name(digest),
         None => manifest::name(id.checkpoint),
     };
-    let read = || {
-        let file = disk.open(&name)?;
-        let bytes = read_checked_part(&file, id.offset, CHUNK_BYTES_MAX)?;
+    let read = |file: &D::File| {
+        let bytes = read_checked_part(file, id.offset, CHUNK_BYTES_MAX)?;
         let len = file.len()?;
         if id.offset + bytes.len() as u64 == len {
             file.forget_cached();
         }
         Ok(Chunk { id, len, bytes: bytes.into() })
     };
-    read().map_err(|error: io::Error| {
+    read_unless_removed(disk, &name, read).map_err(|error| {
         // A checkpoint may have been completed just now: so the file is looked for again.
         let is_lost = error.kind() == io::ErrorKind::NotFound
             && newest_files(disk, 1).is_ok_and(|files| files.contains(&name))

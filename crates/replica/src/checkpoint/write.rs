@@ -43,7 +43,7 @@ impl<D: Disk> CheckpointFiles<D> {
         if written.is_err() {
             // Room for the log, at once. Whether this succeeds does not matter: the next checkpoint does the same.
             self.pinned.clear();
-            let _ = self.remove_unneeded(&mut |_| Ok(false));
+            let _ = self.remove_unneeded(&mut |_| Ok(true));
         }
         written
     }
