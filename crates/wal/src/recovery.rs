@@ -127,7 +127,9 @@ impl<'a, D: Disk> Recovery<'a, D> {
         kinds: &'static [u8],
     ) -> Result<Self, WalError> {
         let mut recovery = Recovery::new(disk, meta, kinds);
-        recovery.scan_all(names)?;
+        let numbers = recovery.numbers(names);
+        numbers.iter().try_for_each(|number| recovery.check_header(*number))?;
+        recovery.scan_all(&numbers)?;
         Ok(recovery)
     }
 
@@ -138,10 +140,15 @@ impl<'a, D: Disk> Recovery<'a, D> {
         names: &[String],
     ) -> Result<Self, WalError> {
         let mut recovery = Recovery::new(disk, meta, &[]);
-        match recovery.scan_all(names) {
-            Err(error) if !error.is_damage() => Err(error),
-            _ => Ok(recovery),
-        }
+        let unless_damage = |read: Result<(), WalError>| match read {
+            Err(error) if error.is_damage() => Ok(()),
+            read => read,
+        };
+        let numbers = recovery.numbers(names);
+        // A file of another length has batches all the same, and so have those before it.
+        numbers.iter().try_for_each(|number| unless_damage(recovery.check_header(*number)))?;
+        unless_damage(recovery.scan_all(&numbers))?;
+        Ok(recovery)
     }
 
     fn new(disk: &'a D, meta: Meta, kinds: &'static [u8]) -> Self {
@@ -162,14 +169,16 @@ impl<'a, D: Disk> Recovery<'a, D> {
         }
     }
 
-    fn scan_all(&mut self, names: &[String]) -> Result<(), WalError> {
-        let meta = self.meta;
+    /// Returns the numbers of the log's segments among these files, in order.
+    fn numbers(&self, names: &[String]) -> Vec<u64> {
         let mut numbers: Vec<u64> = names.iter().filter_map(|name| segment::number(name)).collect();
-        numbers.retain(|number| *number >= meta.first_segment);
+        numbers.retain(|number| *number >= self.meta.first_segment);
         numbers.sort_unstable();
-        for number in &numbers {
-            self.check_header(*number)?;
-        }
+        numbers
+    }
+
+    fn scan_all(&mut self, numbers: &[u64]) -> Result<(), WalError> {
+        let meta = self.meta;
         let newest = numbers.last().copied().unwrap_or(0).max(meta.newest_segment);
         for number in meta.first_segment..=newest {
             let Ok(at) = numbers.binary_search(&number) else {

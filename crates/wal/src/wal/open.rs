@@ -13,9 +13,8 @@ use crate::invariants::Invariants;
 use crate::last_held::{LastHeld, behind, last_held};
 use crate::meta::{self, Meta, MetaFiles};
 use crate::recovery::{Recovery, ScannedSegment};
-use crate::sector::{BLOCK, SECTOR, Sector};
+use crate::sector::{BLOCK, SECTOR, Salt, Sector};
 use crate::segment;
-use crate::segment_header::SegmentHeader;
 use crate::spare_segments::SpareSegments;
 use crate::{EntryId, HardState, Identity, Incarnation, Options, Recovered};
 
@@ -132,25 +131,31 @@ impl<D: Disk> Wal<D> {
     ///
     /// While a log that was [begun anew](Wal::start_over) lacks entries, the segments of before count if they reach further.
     pub fn intact_after(after: EntryId, disk: &D) -> Result<(EntryId, Reader<D>), WalError> {
-        let (found, names) = (meta::newest(&meta::read_copies(disk)?)?, list(disk)?);
-        let options = Options { kept_elsewhere: after.index, ..Options::default() };
-        let in_use = match recover(disk, found, &names, &options) {
-            Err(error) if error.is_damage() => {
-                (found, Recovery::until_damage(disk, found, &names)?)
+        let (found, mut names) = (meta::newest(&meta::read_copies(disk)?)?, list(disk)?);
+        let mut intact = Intact { after, last: after, index: None };
+        let later = later_beginning(disk, &found, &names, after.index);
+        for meta in later.into_iter().chain([found]) {
+            if intact.index.is_none() {
+                intact.extend(meta, Recovery::until_damage(disk, meta, &names)?);
             }
-            whole => whole?,
+        }
+        // Each repair that was interrupted has left a log. META says nothing of these any more; their segments do.
+        let before = Meta { first_segment: 0, newest_segment: 0, ..found };
+        let older = |names: &mut Vec<String>, end| {
+            names.retain(|name| segment::number(name).is_some_and(|number| number < end));
         };
-        let holds = |(meta, recovery): &(Meta, Recovery<'_, D>), id| {
-            meta.base.last == id || recovery.entry_ids.contains(&id)
-        };
-        let last = if holds(&in_use, after) { in_use.1.chain.last } else { after };
-        // Where the two differ, the one in use is a later leader's.
-        let given_up = given_up_log(disk, &found, names, after.index);
-        let (last, index) = match given_up.filter(|log| holds(log, after) && holds(log, last)) {
-            Some((_, recovery)) => (recovery.chain.last, recovery.index),
-            None => (last, in_use.1.index),
-        };
-        Ok((last, Reader::new(found.wal_id, index)))
+        older(&mut names, if found.lacks_entries() { found.first_segment } else { 0 });
+        let mut beginnings = names.clone();
+        while let Some(meta) = later_beginning(disk, &before, &beginnings, after.index) {
+            older(&mut beginnings, meta.first_segment);
+            if Recovery::until_damage(disk, meta, &names).is_ok_and(|log| intact.extend(meta, log))
+            {
+                // From an earlier segment of the same log these would give no more.
+                older(&mut names, meta.first_segment);
+            }
+        }
+        let index = intact.index.unwrap_or_else(|| EntryIndex::new(after.index));
+        Ok((intact.last, Reader::new(found.wal_id, index)))
     }
 
     /// Begins a log anew that [`open`](Wal::open) refuses because of damage, or that is of no use because what was
@@ -293,21 +298,25 @@ pub(crate) fn recover<'a, D: Disk>(
     Ok((later, recovery))
 }
 
-/// Reads the log of before a repair that is not finished, from the segment that is needed first up to the damage.
-fn given_up_log<'a, D: Disk>(
-    disk: &'a D,
-    found: &Meta,
-    mut names: Vec<String>,
-    kept_elsewhere: u64,
-) -> Option<(Meta, Recovery<'a, D>)> {
-    if !found.lacks_entries() {
-        return None;
+/// The entries that are found to follow one.
+struct Intact<F> {
+    after: EntryId,
+    last: EntryId,
+    /// Their places, once a log is found that holds them.
+    index: Option<EntryIndex<F>>,
+}
+
+impl<F> Intact<F> {
+    /// Takes a log if it holds all entries that were found so far, and returns whether it does. Where two logs differ, the one
+    /// that was found first is a later leader's.
+    fn extend<D: Disk<File = F>>(&mut self, meta: Meta, log: Recovery<'_, D>) -> bool {
+        let holds = |id| meta.base.last == id || log.entry_ids.contains(&id);
+        let holds_all = holds(self.after) && holds(self.last);
+        if holds_all {
+            (self.last, self.index) = (log.chain.last, Some(log.index));
+        }
+        holds_all
     }
-    names.retain(|name| segment::number(name).is_some_and(|number| number < found.first_segment));
-    // META says nothing of these segments any more; their headers do.
-    let before = Meta { first_segment: 0, newest_segment: 0, ..*found };
-    let meta = later_beginning(disk, &before, &names, kept_elsewhere)?;
-    Some((meta, Recovery::until_damage(disk, meta, &names).ok()?))
 }
 
 /// Returns META of a log that begins with the newest segment before which nothing is needed.
@@ -321,15 +330,15 @@ fn later_beginning<D: Disk>(
     numbers.retain(|number| *number > found.first_segment);
     numbers.sort_unstable();
     numbers.iter().rev().find_map(|number| {
-        // The header, and the first sector of the first batch.
+        // The header, which may be damaged, and the first sector of the first batch.
         let mut bytes = [0; BLOCK + SECTOR];
         disk.open(&segment::name(*number)).ok()?.read_at(&mut bytes, 0).ok()?;
-        let (SegmentHeader { salt, previous, .. }, _) = SegmentHeader::find(&bytes[..BLOCK])?;
-        let first = Head::of_first(&bytes[BLOCK..])?.first_index;
-        let is_written = matches!(Sector::at(&bytes, BLOCK, salt), Sector::Intact { .. });
-        let is_it = (salt.wal_id, salt.segment) == (found.wal_id, *number) && is_written;
+        let sector = Sector::at(&bytes, BLOCK, Salt::of_written(found.wal_id, *number));
+        let is_it = matches!(sector, Sector::Intact { .. });
+        let head = Head::of_first(&bytes[BLOCK..])?;
+        let (first, previous) = (head.first_index, head.previous());
         // META cannot say after which entry a log begins that begins by replacing some.
-        let is_joined = first == previous.last.index + 1;
+        let is_joined = first.checked_sub(1) == Some(previous.last.index);
         let is_enough = is_it && is_joined && previous.last.index <= kept_elsewhere;
         let sequence = found.sequence + 1;
         is_enough.then_some(Meta { first_segment: *number, base: previous, sequence, ..*found })
