@@ -1,6 +1,6 @@
 //! The diagnosis of a member's disk: what a start would find there, told beforehand.
 
-use crate::checkpoint::CheckpointFiles;
+use crate::checkpoint::{CheckpointFiles, SET_ASIDE};
 use crate::storage::{StorageError, entry_id, position};
 use raft::{Index, Position};
 use std::fmt;
@@ -78,12 +78,26 @@ pub fn diagnose<D: Disk>(disk: &D) -> Result<Diagnosis, StorageError> {
     }
     let needs_others =
         files.is_outvoted || is_refused || lacks_checkpoint || is_cut_short || held > last;
+    if needs_others {
+        damages.extend(set_aside(disk));
+    }
     let has = position(Wal::intact_after(entry_id(starts_after), disk)?.0);
     // Nobody can tell how much a disk has lost that loses what it had synced.
     let is_end_lost = needs_others && held < has;
     let held =
         if is_end_lost { Position::new(has.term, Index(UNKNOWN_END)) } else { held.max(has) };
     Ok(Diagnosis { damages, starts_after, has, held, needs_others })
+}
+
+/// Returns a line for each manifest that an earlier start could not use.
+fn set_aside<D: Disk>(disk: &D) -> impl Iterator<Item = String> {
+    let names = disk.names().unwrap_or_default().into_iter();
+    names.filter(|name| name.ends_with(SET_ASIDE)).map(|name| {
+        format!(
+            "{name}: a start could not use it. If no majority is intact, take `.damaged` off its name, and copy the data \
+             files that it lacks from other members"
+        )
+    })
 }
 
 #[cfg(test)]

@@ -38,11 +38,11 @@ pub struct Started<D: Disk> {
 }
 
 impl<D: Disk> Started<D> {
-    /// Removes the checkpoints that cannot be used, now that the member starts without them.
+    /// Sets the checkpoints aside that cannot be used, now that the member starts without them.
     fn without_useless_checkpoints(mut self) -> Result<Started<D>, StorageError> {
-        let what = || "removing damaged checkpoints".to_owned();
-        let removed = self.checkpoints.remove_useless();
-        removed.map_err(|source| WalError::Io { what: what(), source })?;
+        let what = || "setting damaged checkpoints aside".to_owned();
+        let done = self.checkpoints.set_useless_aside();
+        done.map_err(|source| WalError::Io { what: what(), source })?;
         Ok(self)
     }
 }

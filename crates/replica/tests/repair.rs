@@ -147,6 +147,27 @@ fn what_could_be_read_before_a_repair_began_is_not_lost_to_a_new_cluster() {
     assert_eq!(new_cluster(disk), revision);
 }
 
+/// If each member lacks another data file, nobody can help, and yet all is there.
+#[test]
+fn a_member_that_waits_keeps_the_manifests_that_it_cannot_use() {
+    let (mut cluster, victim) = cluster_with_one_down(7);
+    let disk = cluster.slots[&victim].disk.clone();
+    let (whole, mut data) = (replica::diagnose(&disk).unwrap().has, disk.files());
+    data.retain(|name, _| name.ends_with(".data") && disk.take(name).is_some());
+    cluster.start(victim);
+    cluster.crash(victim, || true);
+    let said = replica::diagnose(&disk).unwrap().damages.join("\n");
+    assert!(said.contains("take `.damaged` off its name"), "{said}");
+    let mended = disk.copy();
+    data.into_iter().for_each(|(name, bytes)| mended.put(&name, bytes));
+    for name in mended.names().unwrap() {
+        name.strip_suffix(".damaged").inspect(|before| mended.rename(&name, before).unwrap());
+    }
+    assert_eq!(replica::diagnose(&mended).unwrap().has, whole);
+    comes_back_whole(cluster, victim, "without data files");
+    assert!(!disk.names().unwrap().iter().any(|name| name.ends_with(".damaged")));
+}
+
 #[test]
 fn members_heal_lost_files() {
     let lose = |suffixes: &[&str]| {

@@ -15,6 +15,8 @@ use store::{Restore, View};
 use wal::{CheckedWriter, ContentId, Disk, DiskFile, is_damage, read_checked_file};
 
 const DATA_SUFFIX: &str = ".data";
+/// The end of the name of a manifest that a start could not use.
+pub(crate) const SET_ASIDE: &str = ".checkpoint.damaged";
 /// Names of files that are being written.
 pub(super) const UNFINISHED: [&str; 3] = ["checkpoint.tmp", "data.tmp", ARRIVING];
 /// Name of an empty file that is there from when a majority contradicts the member's state until its log has begun anew.
@@ -105,11 +107,16 @@ impl<D: Disk> CheckpointFiles<D> {
         Ok((files, restored, warnings))
     }
 
-    /// Removes the manifests that cannot be used. Their data files stay for now: most are intact, and the next
-    /// checkpoint may name them.
-    pub(crate) fn remove_useless(&mut self) -> io::Result<()> {
+    /// Sets the manifests aside that cannot be used. They and their data files stay until the next checkpoint, which may name most of
+    /// these. If each member lacks another data file, they are all that is left of the cluster.
+    pub(crate) fn set_useless_aside(&mut self) -> io::Result<()> {
         if !self.useless.is_empty() {
-            self.useless.drain(..).try_for_each(|name| self.disk.remove(&name))?;
+            for name in self.useless.drain(..) {
+                match self.is_outvoted {
+                    true => self.disk.remove(&name)?,
+                    false => self.disk.rename(&name, &format!("{name}.damaged"))?,
+                }
+            }
             self.disk.sync_directory()?;
         }
         if std::mem::take(&mut self.is_outvoted) {
@@ -227,6 +234,7 @@ impl<D: Disk> CheckpointFiles<D> {
         for name in self.disk.names()? {
             let is_ours = manifest::is_name(&name)
                 || name.ends_with(DATA_SUFFIX)
+                || name.ends_with(SET_ASIDE)
                 || UNFINISHED.contains(&&*name);
             if is_ours && !needed.contains(&name) {
                 // A file system that discards what is freed keeps the disk busy.
