@@ -1,8 +1,9 @@
 //! The scrubber: it reads everything that a member would need at its next start, so that damage is found while
 //! the other members still have what it took.
 
-use crate::checkpoint::{KEPT, check_file, in_file, newest_files};
+use crate::checkpoint::{KEPT, check_file, in_file, lacks_checkpoint_from, newest_files};
 use crate::storage::Storage;
+use raft::Index;
 use std::collections::BTreeSet;
 use std::io;
 use wal::{Disk, DiskFile, Reader, Scan, check_meta};
@@ -33,7 +34,7 @@ impl<D: Disk> Scrubber<D> {
         check_meta(&self.disk)?;
         self.scan = Some(self.log.scan());
         self.files = newest_files(&self.disk, KEPT)?;
-        let names = self.disk.names()?;
+        let names = self.checked_names()?;
         let is_read = |name: &&String| name.ends_with(".wal") || self.files.contains(*name);
         let len = |name: &str| {
             let file = self.disk.open(name);
@@ -70,10 +71,28 @@ impl<D: Disk> Scrubber<D> {
             {
                 Ok(Some(0))
             }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                Err(io::Error::new(io::ErrorKind::InvalidData, format!("{name} is missing")))
-            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Err(missing(&name)),
             Err(error) => Err(in_file(&name, &error)),
         }
     }
+
+    /// Lists the files, and checks that all segments are among them, and a manifest from which the log goes on.
+    fn checked_names(&self) -> io::Result<Vec<String>> {
+        // Before the list: a file has its name before the log needs it.
+        let (segments, base) = (self.log.segment_names(), Index(self.log.base_index()));
+        let names = self.disk.names()?;
+        // And after it: a segment may have been released meanwhile.
+        let is_missing = |name: &&String| segments.contains(name) && !names.contains(name);
+        if let Some(name) = self.log.segment_names().iter().find(is_missing) {
+            return Err(missing(name));
+        }
+        if base > Index(0) && lacks_checkpoint_from(base, &names) {
+            return Err(missing(&format!("a checkpoint of the entries up to {base}")));
+        }
+        Ok(names)
+    }
+}
+
+fn missing(what: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, format!("{what} is missing"))
 }

@@ -271,15 +271,23 @@ fn scrub(cluster: &Cluster, member: NodeId) -> std::io::Result<()> {
 
 /// Nobody is told of a file that a later start would miss, unless the scrubber finds it.
 #[test]
-fn scrubber_misses_a_lost_file() {
-    let (cluster, _) = cluster_with_one_down(5);
+fn scrubber_has_lost_files_written_anew() {
+    let (mut cluster, _) = cluster_with_one_down(5);
     let leader = cluster.leader().unwrap();
     let disk = cluster.slots[&leader].disk.clone();
     scrub(&cluster, leader).unwrap();
-    let name = disk.names().unwrap().into_iter().find(|name| name.ends_with(".data")).unwrap();
-    disk.remove(&name).unwrap();
-    let why = scrub(&cluster, leader).unwrap_err();
-    assert!(wal::is_damage(&why) && why.to_string() == format!("{name} is missing"), "{why}");
+    // The second time it is a segment that nothing was written to.
+    for suffix in [".wal", ".wal", ".data", ".checkpoint"] {
+        for name in disk.names().unwrap().iter().filter(|name| name.ends_with(suffix)) {
+            disk.remove(name).unwrap();
+        }
+        let why = scrub(&cluster, leader).unwrap_err();
+        assert!(wal::is_damage(&why) && why.to_string().ends_with(" is missing"), "{why}");
+        cluster.round(leader, vec![Input::Damaged(why.to_string())]);
+        cluster.tick(1);
+        scrub(&cluster, leader).unwrap();
+        assert!(!check_diagnosis(&disk, leader, suffix));
+    }
 }
 
 /// A start needs neither, as long as the other copies and the newest checkpoint are intact.

@@ -89,6 +89,10 @@ impl<F> EntryIndex<F> {
         self.newest_batch
     }
 
+    pub(crate) fn segment_numbers(&self) -> impl Iterator<Item = u64> {
+        self.files.keys().copied()
+    }
+
     /// Returns this segment, or the next one that there is.
     pub(crate) fn batches_from(&self, segment: u64) -> Option<SegmentBatches<F>> {
         let mut files = self.files.range(segment..);

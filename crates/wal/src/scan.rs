@@ -7,6 +7,7 @@ use crate::batch_decoder;
 use crate::disk::Disk;
 use crate::entry_index::{BatchSectors, Reader};
 use crate::sector::{BLOCK, Salt};
+use crate::segment;
 
 /// A pass over all batches that the log had when it began: also those whose entries others have replaced, for the
 /// next start reads them, too.
@@ -25,6 +26,16 @@ impl<D: Disk> Reader<D> {
     pub fn scan(&self) -> Scan<D> {
         let last = self.with(|index| index.newest_batch());
         Scan { log: self.clone(), segment: 0, offset: 0, batch: 0, last }
+    }
+
+    /// Returns the names of the segments in use. A file that was removed can still be read and written, until the next start.
+    pub fn segment_names(&self) -> Vec<String> {
+        self.with(|index| index.segment_numbers().map(segment::name).collect())
+    }
+
+    /// Returns the index of the entry that the log begins after.
+    pub fn base_index(&self) -> u64 {
+        self.with(|index| index.first_index() - 1)
     }
 }
 

@@ -91,7 +91,11 @@ impl<F: DiskFile> SpareSegments<F> {
             spare.file.write_durably(&rest, spare.end)?;
             *syncs += 1;
         }
-        disk.rename(&segment::name(spare.number), &segment::name(number))?;
+        match disk.rename(&segment::name(spare.number), &segment::name(number)) {
+            // Somebody has removed it.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            renamed => renamed?,
+        }
         disk.sync_directory()?;
         *syncs += 1;
         Ok(Some(spare))

@@ -146,7 +146,7 @@ impl<D: Disk> Wal<D> {
         self.latch(done)
     }
 
-    /// Ends the segment that is written, if it has entries: the next one goes to another, and all before can be
+    /// Ends the segment that is written, if it has entries or was removed: the next one goes to another, and all before can be
     /// released. That is for damage: what stands on damaged blocks is not written again, but removed. Copies of META
     /// that are damaged or missing are written anew.
     ///
@@ -155,10 +155,8 @@ impl<D: Disk> Wal<D> {
         self.reader.with(EntryIndex::check)?;
         let done = self.meta_files.repair(&self.disk, &self.meta, &mut self.syncs);
         self.latch(done.map_err(io::Error::other))?;
-        if self.active.at == 0 {
-            return Ok(());
-        }
-        let done = self.next_segment(0);
+        let is_there = || self.disk.open(&segment::name(self.active.number)).is_ok();
+        let done = if self.active.at == 0 && is_there() { Ok(()) } else { self.next_segment(0) };
         self.spares.keep_none_before(self.active.number);
         self.latch(done)
     }
@@ -383,7 +381,11 @@ impl<D: Disk> Wal<D> {
             let is_read = Arc::strong_count(&file) > 1;
             if !self.spares.keep(Spare { number, len, end, file }, needed_len) {
                 let remove = if is_read { D::remove } else { D::remove_gradually };
-                remove(&self.disk, &segment::name(number))?;
+                match remove(&self.disk, &segment::name(number)) {
+                    // A repair releases a segment that somebody has removed.
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                    removed => removed?,
+                }
             }
         }
         self.disk.sync_directory()?;

@@ -318,6 +318,12 @@ pub(crate) fn newest_files<D: Disk>(disk: &D, checkpoints: usize) -> io::Result<
     Ok(files)
 }
 
+/// Returns whether none of these files is the manifest of this entry or a later one. A member that is outvoted has removed them itself.
+pub(crate) fn lacks_checkpoint_from(index: Index, names: &[String]) -> bool {
+    let oldest = manifest::name(index);
+    !names.iter().any(|name| name == OUTVOTED || manifest::is_name(name) && *name >= oldest)
+}
+
 /// Reads a file of a checkpoint from the disk, not from the system's memory, and leaves its content in `buffer`.
 ///
 /// # Errors
