@@ -1,7 +1,7 @@
 //! Says what a start would repair in a member's data directory, and what it would lack.
 
 use crate::directory_state::{CHANGED, DirectoryState};
-use replica::{Diagnosis, LostEntries, StorageError, diagnose};
+use replica::{Diagnosis, LostEntries, diagnose};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use wal::FileDisk;
@@ -26,10 +26,10 @@ pub fn run(options: &Options) -> ExitCode {
         Err(error) => return fail(format_args!("{dir}: {error}")),
     };
     let before = DirectoryState::of(&options.data_dir);
-    let found = examine(&options.data_dir, &disk);
+    let found = diagnose(&disk).map(|diagnosis| examine(&options.data_dir, diagnosis));
     let has_changed = before != DirectoryState::of(&options.data_dir);
     match found {
-        Ok(Examination { damages, outlook, .. }) => {
+        Ok(Examination { damages, outlook }) => {
             let lines = damages.iter().map(|damage| format!("DAMAGED {damage}\n"));
             let _ = cli::print(lines.collect::<String>() + &outlook + "\n");
             if has_changed && !damages.is_empty() {
@@ -45,35 +45,32 @@ pub fn run(options: &Options) -> ExitCode {
 /// The state of a data directory, in words.
 pub struct Examination {
     /// One line for everything that is damaged.
-    damages: Vec<String>,
-    /// Whether a start lacks something that only other members have.
-    pub needs_others: bool,
+    pub damages: Vec<String>,
     /// One line that says what a start heals, and what is lost if the other members cannot help.
     pub outlook: String,
 }
 
-/// Reads a data directory as a start would.
-///
-/// # Errors
-/// When the member cannot start, and others cannot help.
-pub fn examine(dir: &Path, disk: &FileDisk) -> Result<Examination, StorageError> {
-    let mut diagnosis = diagnose(disk)?;
+/// Adds the list of members to the diagnosis of a data directory.
+pub fn examine(dir: &Path, mut diagnosis: Diagnosis) -> Examination {
     let cluster = server::read_members(dir).unwrap_or_else(|error| {
         diagnosis.damages.push(format!("{error}; a start goes by its flags, and writes it anew"));
         None
     });
     let outlook = outlook(&diagnosis, cluster.map(|cluster| cluster.is_alone()));
-    Ok(Examination { needs_others: diagnosis.needs_others, damages: diagnosis.damages, outlook })
+    Examination { damages: diagnosis.damages, outlook }
 }
 
 /// Says what a start does. Without a list of members it is not known whether this one `is_alone`.
 fn outlook(diagnosis: &Diagnosis, is_alone: Option<bool>) -> String {
-    let Diagnosis { damages, starts_after, has, held, needs_others } = diagnosis;
+    let Diagnosis { damages, starts_after, has, held, needs_others, refusal } = diagnosis;
     let recovers = match LostEntries::between(has.index, held.index) {
         Some(lost) => format!("`raft-kv recover` keeps all up to entry {has}, and loses {lost}"),
         None => format!("`raft-kv recover` keeps all up to entry {has}"),
     };
     match (needs_others, is_alone) {
+        _ if refusal.is_some() => {
+            format!("a start is refused. The log can be read up to entry {has}")
+        }
         (true, Some(true)) => format!(
             "a start is refused: there is no other member to get it from. Put the directory back from a copy; \
              without one, {recovers}"

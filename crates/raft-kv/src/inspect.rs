@@ -3,7 +3,6 @@
 use crate::directory_state::{CHANGED, DirectoryState};
 use crate::doctor;
 use serde_json::{Map, Value};
-use std::collections::BTreeSet;
 use std::io::{BufWriter, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -62,26 +61,27 @@ fn inspect(
     dir: &Path,
     report: &mut dyn FnMut(Finding) -> std::io::Result<()>,
 ) -> std::io::Result<Verdict> {
-    let mut kinds = BTreeSet::new();
-    let mut note = |finding: Finding| {
-        kinds.insert(finding.what);
-        report(finding)
-    };
-    let of_log = wal::inspect(dir, &mut note)?;
+    let of_log = wal::inspect(dir, &mut *report)?;
     let disk = FileDisk::open_read_only(dir)?;
-    let are_intact = replica::inspect_checkpoints(&disk, note)?;
-    let verdict = if are_intact || of_log != Verdict::Sound { of_log } else { Verdict::Damaged };
-    // The doctor builds the whole store, in as much memory as a member takes.
-    if verdict == Verdict::NoLog || kinds.contains("checkpoint") && !kinds.contains("damage") {
-        return Ok(verdict);
+    let are_intact = replica::inspect_checkpoints(&disk, &mut *report)?;
+    if of_log == Verdict::NoLog {
+        return Ok(of_log);
     }
-    match doctor::examine(dir, &disk) {
-        Ok(found) if found.needs_others || verdict == Verdict::Damaged => {
-            report(Finding { what: "outlook", facts: vec![("text", Fact::Text(found.outlook))] })?;
-            Ok(Verdict::Damaged)
+    let looks_sound = of_log == Verdict::Sound && are_intact;
+    let mut say =
+        |what, name, text| report(Finding { what, facts: vec![(name, Fact::Text(text))] });
+    // The whole diagnosis takes as much memory as the member that may run here.
+    match replica::diagnose_by_checksums(&disk).map(|diagnosis| doctor::examine(dir, diagnosis)) {
+        Ok(found) if looks_sound && found.damages.is_empty() => return Ok(Verdict::Sound),
+        Ok(found) => {
+            for damage in found.damages.into_iter().filter(|_| looks_sound) {
+                say("damage", "why", damage)?;
+            }
+            say("outlook", "text", found.outlook)?;
         }
-        _ => Ok(verdict),
+        Err(error) => say("outlook", "text", format!("the member cannot start: {error}"))?,
     }
+    Ok(Verdict::Damaged)
 }
 
 fn fail(why: impl std::fmt::Display) -> ExitCode {

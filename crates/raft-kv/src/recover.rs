@@ -93,10 +93,15 @@ impl Survivor<'_> {
     }
 
     fn line(&self) -> String {
-        let Diagnosis { has, needs_others, .. } = self.diagnosis;
+        let has = self.diagnosis.has;
         let member = label(&self.cluster.known, self.cluster.own.into());
-        let damage =
-            if needs_others { "; what followed is damaged (see `raft-kv doctor`)" } else { "" };
+        let damage = match self.diagnosis {
+            Diagnosis { refusal: Some(_), .. } => "; it cannot start (see `raft-kv doctor`)",
+            Diagnosis { needs_others: true, .. } => {
+                "; what followed is damaged (see `raft-kv doctor`)"
+            }
+            _ => "",
+        };
         format!(
             "{}: member {member} has the log up to term {}, index {}{damage}",
             self.path.display(),
@@ -110,7 +115,7 @@ impl Survivor<'_> {
 fn what_may_be_lost(best: &Survivor<'_>, survivors: &[Survivor<'_>]) -> String {
     let members = &best.cluster.known;
     let is_whole = |id| {
-        let mut whole = survivors.iter().filter(|survivor| !survivor.diagnosis.needs_others);
+        let mut whole = survivors.iter().filter(|survivor| survivor.diagnosis.is_whole());
         whole.any(|survivor| id == raft::NodeId::from(survivor.cluster.own))
     };
     let voters = members.present().filter(|member| !member.is_learner).map(|member| member.id);

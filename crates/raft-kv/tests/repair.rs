@@ -241,6 +241,13 @@ fn doctor_tells_the_only_member_that_nobody_can_help() {
         let connection = Connection::new(&member.endpoint(), START_LIMIT);
         put(&connection, 0).await;
         member.kill();
+        // The log is intact, and only the diagnosis knows what this means.
+        let outvoted = member.data_dir().join("OUTVOTED");
+        std::fs::write(&outvoted, "").unwrap();
+        let inspected = output_of("inspect", &member.data_dir());
+        let said = String::from_utf8_lossy(&inspected.stdout);
+        assert!(!inspected.status.success() && said.contains("DAMAGED why the log made"), "{said}");
+        std::fs::remove_file(outvoted).unwrap();
         std::fs::remove_file(member.data_dir().join("0000000000000001.wal")).unwrap();
         let said = diagnosis(&member.data_dir()).unwrap();
         assert!(said.contains("\na start is refused: there is no other member"), "{said}");

@@ -1,10 +1,10 @@
 //! The diagnosis of a member's disk: what a start would find there, told beforehand.
 
 use crate::checkpoint::{CheckpointFiles, SET_ASIDE};
-use crate::storage::{StorageError, entry_id, position};
-use raft::{Index, Position};
-use std::fmt;
-use wal::{Disk, Outlook, UNKNOWN_END, Wal, WalError, examine, owner};
+use crate::storage::{StorageError, check_log, entry_id, options_after, position};
+use raft::{Index, LogBase, Position};
+use std::{fmt, io};
+use wal::{Disk, Options, Outlook, UNKNOWN_END, Wal, WalError, examine, owner};
 
 /// The state of a member's files, and what the next start makes of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,6 +19,15 @@ pub struct Diagnosis {
     pub held: Position,
     /// Whether other members have to supply the entries between the two.
     pub needs_others: bool,
+    /// The line with which a start is refused, though the log can be read.
+    pub refusal: Option<String>,
+}
+
+impl Diagnosis {
+    /// Returns whether the member starts with all that it has acknowledged.
+    pub fn is_whole(&self) -> bool {
+        !self.needs_others && self.refusal.is_none()
+    }
 }
 
 /// Entries that a log may have held, and cannot give any more. `Display` names them: `entries 5 to 9`.
@@ -52,12 +61,36 @@ impl fmt::Display for LostEntries {
 /// When the member cannot start, and others cannot help.
 pub fn diagnose<D: Disk>(disk: &D) -> Result<Diagnosis, StorageError> {
     let found = CheckpointFiles::open(disk.clone(), owner(disk)?.cluster, 0, &mut |_, _| {});
-    let (files, checkpoint, mut damages) =
-        found.map_err(|source| WalError::Io { what: "reading checkpoints".to_owned(), source })?;
-    let (starts_after, is_received) =
-        checkpoint.map_or((Position::ORIGIN, false), |state| (state.at(), state.is_received));
-    let Outlook { base, last, held, damage, is_refused, damaged_copies } =
-        examine(disk, starts_after.index.0)?;
+    let (files, checkpoint, damages) = found.map_err(of_checkpoints)?;
+    diagnose_log(disk, &files, checkpoint.map(|state| (state.base, state.is_received)), damages)
+}
+
+/// Does the same in little memory: it takes a checkpoint for usable if its checksums are right, and does not make its state.
+///
+/// # Errors
+/// Those of [`diagnose`].
+pub fn diagnose_by_checksums<D: Disk>(disk: &D) -> Result<Diagnosis, StorageError> {
+    let found = CheckpointFiles::check(disk.clone(), owner(disk)?.cluster);
+    let (files, checkpoint, damages) = found.map_err(of_checkpoints)?;
+    diagnose_log(disk, &files, checkpoint, damages)
+}
+
+fn of_checkpoints(source: io::Error) -> WalError {
+    WalError::Io { what: "reading checkpoints".to_owned(), source }
+}
+
+/// Reads the log for a start from a checkpoint at this place, which may be another member's.
+fn diagnose_log<D: Disk>(
+    disk: &D,
+    files: &CheckpointFiles<D>,
+    checkpoint: Option<(LogBase, bool)>,
+    mut damages: Vec<String>,
+) -> Result<Diagnosis, StorageError> {
+    let (checkpoint, is_received) = checkpoint.unwrap_or_default();
+    let starts_after = checkpoint.position;
+    let Outlook { base, last, held, damage, recovered, damaged_copies } =
+        examine(disk, &options_after(starts_after, Options::default()))?;
+    let is_refused = recovered.is_none();
     damages.extend(damage);
     let of_copy = |name| format!("{name}: it is missing, damaged or older than the other copies");
     damages.extend(damaged_copies.into_iter().map(of_copy));
@@ -81,12 +114,16 @@ pub fn diagnose<D: Disk>(disk: &D) -> Result<Diagnosis, StorageError> {
     if needs_others {
         damages.extend(set_aside(disk));
     }
+    let usable = recovered.filter(|_| !files.is_outvoted && !lacks_checkpoint);
+    let refusal = usable.and_then(|found| check_log(found, checkpoint).err());
+    let refusal = refusal.map(|error| error.to_string());
+    damages.extend(refusal.clone());
     let has = position(Wal::intact_after(entry_id(starts_after), disk)?.0);
     // Nobody can tell how much a disk has lost that loses what it had synced.
     let is_end_lost = needs_others && held < has;
     let held =
         if is_end_lost { Position::new(has.term, Index(UNKNOWN_END)) } else { held.max(has) };
-    Ok(Diagnosis { damages, starts_after, has, held, needs_others })
+    Ok(Diagnosis { damages, starts_after, has, held, needs_others, refusal })
 }
 
 /// Returns a line for each manifest that an earlier start could not use.

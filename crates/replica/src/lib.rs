@@ -93,7 +93,7 @@ pub use command::{
     Malformed, compact, decode, delete_range, lease_grant, lease_revoke, put, range, txn,
 };
 pub use config::{Config, RoundBudget};
-pub use diagnosis::{Diagnosis, LostEntries, diagnose};
+pub use diagnosis::{Diagnosis, LostEntries, diagnose, diagnose_by_checksums};
 pub use disk_queue::{DiskReader, DiskWriter, Release};
 pub use entry::{Header, Origin, Proposal, RequestKind, UnknownEntry};
 pub use event_loop::{EventLoop, NodeEvent, Ports, SWEEP_TURN_MAX, TURN_EVENTS_MAX, TURN_MAX};

@@ -10,7 +10,7 @@ use crate::diagnosis::diagnose;
 use crate::feature_level::FeatureLevel;
 use crate::members::{Member, Members};
 use crate::state_machine::StateMachine;
-use crate::storage::{Restored, Started, Storage, entry_id, from_wal};
+use crate::storage::{Restored, Started, Storage, StorageError, entry_id, from_wal};
 use raft::{LogBase, Membership, Position};
 use std::io;
 use std::sync::Arc;
@@ -38,7 +38,10 @@ pub fn force_new_cluster<D: Disk>(
     let checkpoint = diagnose(disk).map_err(io::Error::other)?.starts_after;
     let (last, reader) = Wal::intact_after(entry_id(checkpoint), disk).map_err(io::Error::other)?;
     let started = match start() {
-        Err(error) if error.can_be_repaired() => {
+        // What an older copy has forgotten it has promised to the old cluster.
+        Err(error)
+            if error.can_be_repaired() || matches!(error, StorageError::OlderCopy { .. }) =>
+        {
             Storage::start_over(disk.clone(), identity, options.clone(), draw)
         }
         started => started,

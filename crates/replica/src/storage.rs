@@ -1,6 +1,6 @@
 //! The glue between consensus and disk: what a [`raft::Persist`] becomes in the log.
 
-use crate::checkpoint::{CheckpointFiles, Progress, RestoredState};
+use crate::checkpoint::{CheckpointFiles, Opened, Progress, RestoredState};
 use crate::disk_queue::Release;
 use crate::state_machine::StateMachine;
 use raft::{
@@ -211,8 +211,7 @@ impl<D: Disk> Storage<D> {
         options: Options,
         draw: u64,
     ) -> Result<OpenedLog<D>, StorageError> {
-        let kept_elsewhere = checkpoint.position.index.0;
-        let options = Options { recover_kinds: KINDS_OF_CONSENSUS, kept_elsewhere, ..options };
+        let options = options_after(checkpoint.position, options);
         let is_new = !Wal::exists(&disk)?;
         if is_new && checkpoint.position != Position::ORIGIN {
             return Err(StorageError::LogMissing(checkpoint.position));
@@ -242,18 +241,8 @@ impl<D: Disk> Storage<D> {
         is_received: bool,
         found: &mut Recovered,
     ) -> Result<(), StorageError> {
-        let Some(behind_base) = checkpoint.index.checked_sub(found.base.index) else {
+        if goes_on_from(checkpoint, found)? {
             return Ok(());
-        };
-        let held = match behind_base.checked_sub(1) {
-            None => Some(&found.base),
-            Some(place) => found.entry_ids.get(place as usize),
-        };
-        if held == Some(&checkpoint) {
-            return Ok(());
-        }
-        if checkpoint.index <= found.commit {
-            return Err(StorageError::OtherHistory(position(checkpoint)));
         }
         if !is_received {
             // It was made when the log on this disk reached as far.
@@ -294,25 +283,7 @@ impl<D: Disk> Storage<D> {
         draw: u64,
     ) -> Result<(), StorageError> {
         let found = restored.incarnation;
-        let base = &restored.base;
-        let before = std::iter::once((base.position.index, &base.admitted));
-        let admissions = before.chain(restored.admissions.iter().map(|(at, it)| (*at, it)));
-        let incarnations =
-            || admissions.clone().filter_map(|(at, admission)| Some((at, *admission.get(&own)?)));
-        // An admission that is not committed may yet be replaced.
-        let committed = incarnations()
-            .filter(|(at, _)| *at <= restored.commit)
-            .map(|(_, incarnation)| incarnation);
-        let counts =
-            committed.reduce(
-                |counts, incarnation| {
-                    if incarnation.continues(counts) { incarnation } else { counts }
-                },
-            );
-        if let Some(admitted) = counts.filter(|admitted| !found.continues(*admitted)) {
-            return Err(StorageError::OlderCopy { found, admitted });
-        }
-        let is_admitted = incarnations().any(|(_, incarnation)| incarnation == found);
+        let is_admitted = check_incarnation(own, restored)?;
         if is_admitted && restored.lost != Position::ORIGIN {
             self.end_repair()?;
             restored.lost = Position::ORIGIN;
@@ -419,16 +390,58 @@ impl<D: Disk> Storage<D> {
     }
 }
 
-/// The checkpoints in a member's directory, the state of the newest that can be read, and a line for each that
-/// cannot.
-type OpenedCheckpoints<D> = (CheckpointFiles<D>, Option<RestoredState>, Vec<String>);
+/// Returns the options with which a log is read for a state that starts after this entry.
+pub(crate) fn options_after(checkpoint: Position, options: Options) -> Options {
+    Options { recover_kinds: KINDS_OF_CONSENSUS, kept_elsewhere: checkpoint.index.0, ..options }
+}
+
+/// Checks what a start checks of a log that can be read, and changes nothing.
+pub(crate) fn check_log(found: Recovered, checkpoint: LogBase) -> Result<(), StorageError> {
+    if goes_on_from(entry_id(checkpoint.position), &found)? {
+        check_incarnation(NodeId(found.identity.member), &restored_log(found, checkpoint)?)?;
+    }
+    Ok(())
+}
+
+/// Returns whether a log holds the last entry of a checkpoint, or begins after it.
+fn goes_on_from(checkpoint: EntryId, found: &Recovered) -> Result<bool, StorageError> {
+    let Some(behind_base) = checkpoint.index.checked_sub(found.base.index) else {
+        return Ok(true);
+    };
+    let held = match behind_base.checked_sub(1) {
+        None => Some(&found.base),
+        Some(place) => found.entry_ids.get(place as usize),
+    };
+    if held != Some(&checkpoint) && checkpoint.index <= found.commit {
+        return Err(StorageError::OtherHistory(position(checkpoint)));
+    }
+    Ok(held == Some(&checkpoint))
+}
+
+/// Checks that a log admits no later incarnation of itself. Returns whether it admits the one that it has.
+fn check_incarnation(own: NodeId, restored: &raft::Restored) -> Result<bool, StorageError> {
+    let (found, base) = (restored.incarnation, &restored.base);
+    let before = std::iter::once((base.position.index, &base.admitted));
+    let admissions = before.chain(restored.admissions.iter().map(|(at, it)| (*at, it)));
+    let incarnations =
+        || admissions.clone().filter_map(|(at, admission)| Some((at, *admission.get(&own)?)));
+    // An admission that is not committed may yet be replaced.
+    let committed =
+        incarnations().filter(|(at, _)| *at <= restored.commit).map(|(_, incarnation)| incarnation);
+    let counts =
+        committed.reduce(|counts, next| if next.continues(counts) { next } else { counts });
+    match counts.filter(|admitted| !found.continues(*admitted)) {
+        Some(admitted) => Err(StorageError::OlderCopy { found, admitted }),
+        None => Ok(incarnations().any(|(_, incarnation)| incarnation == found)),
+    }
+}
 
 fn open_checkpoints<D: Disk>(
     disk: &D,
     identity: Identity,
     options: &Options,
     progress: Progress<'_>,
-) -> Result<OpenedCheckpoints<D>, WalError> {
+) -> Result<Opened<D, RestoredState>, WalError> {
     let file_bytes = options.segment_bytes / DATA_FILES_PER_SEGMENT;
     CheckpointFiles::open(disk.clone(), identity.cluster, file_bytes, progress)
         .map_err(|source| WalError::Io { what: "reading checkpoints".to_owned(), source })

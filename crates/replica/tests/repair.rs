@@ -99,7 +99,10 @@ fn members_heal_a_changed_sector_anywhere() {
 /// Checks that a start does what the diagnosis says, which changes nothing. Returns whether it needs the others.
 fn check_diagnosis(disk: &MemoryDisk, member: NodeId, what: &str) -> bool {
     let operations = disk.operations();
-    let Diagnosis { needs_others, has, held, damages, .. } = replica::diagnose(disk).unwrap();
+    let diagnosis = replica::diagnose(disk).unwrap();
+    assert_eq!(replica::diagnose_by_checksums(disk).unwrap(), diagnosis, "{what}");
+    assert_eq!(diagnosis.refusal, None, "{what}");
+    let Diagnosis { needs_others, has, held, damages, .. } = diagnosis;
     assert_eq!(disk.operations(), operations, "{what}: the diagnosis writes");
     let identity = wal::Identity { cluster: CLUSTER, member: member.0 };
     match Storage::start(disk.copy(), identity, Options::default(), 1) {
@@ -127,16 +130,7 @@ fn what_could_be_read_before_a_repair_began_is_not_lost_to_a_new_cluster() {
     disk.remove(&manifest.unwrap()).unwrap();
     let before = replica::diagnose(&disk).unwrap();
     assert!(before.starts_after < before.has && before.has < before.held, "{before:?}");
-    let members = cluster.config(victim).members;
-    let new_cluster = |disk: MemoryDisk| {
-        let identity = wal::Identity { cluster: CLUSTER, member: victim.0 };
-        let first = members.clone();
-        let own = first.iter().find(|member| member.id == victim).unwrap().clone();
-        replica::force_new_cluster(&disk, (identity, Options::default()), (first, &own), 1)
-            .unwrap()
-            .1
-    };
-    let revision = new_cluster(disk.copy());
+    let revision = new_cluster(&mut cluster, victim, &disk.copy());
 
     cluster.alive().into_iter().for_each(|member| cluster.crash(member, || true));
     cluster.start(victim);
@@ -144,7 +138,38 @@ fn what_could_be_read_before_a_repair_began_is_not_lost_to_a_new_cluster() {
     let after = replica::diagnose(&disk).unwrap();
     assert_eq!((after.has, after.held), (before.has, before.held));
     assert!(after.needs_others && !after.damages.is_empty());
-    assert_eq!(new_cluster(disk), revision);
+    assert_eq!(new_cluster(&mut cluster, victim, &disk), revision);
+}
+
+/// Makes a new cluster of a member's disk, and returns its revision.
+fn new_cluster(cluster: &mut Cluster, member: NodeId, disk: &MemoryDisk) -> i64 {
+    let log = (wal::Identity { cluster: CLUSTER, member: member.0 }, Options::default());
+    let first = cluster.config(member).members;
+    let own = first.iter().find(|one| one.id == member).unwrap().clone();
+    replica::force_new_cluster(disk, log, (first, &own), 1).unwrap().1.0
+}
+
+#[test]
+fn a_log_with_an_older_meta_is_refused_as_foretold_and_makes_a_new_cluster() {
+    let (mut cluster, _) = Cluster::led(1, 3);
+    let (member, disk) = (id(1), cluster.slots[&id(1)].disk.clone());
+    let older = disk.files().into_iter().filter(|(name, _)| name.starts_with("META"));
+    for _ in 0..2 {
+        cluster.crash(member, || true);
+        cluster.start(member);
+        cluster.elect();
+        for key in ["one", "other"] {
+            cluster.put(member, key, "value");
+            cluster.settle();
+        }
+    }
+    let revision = cluster.contents(member).0;
+    cluster.crash(member, || true);
+    older.for_each(|(name, bytes)| disk.put(&name, bytes));
+    let identity = wal::Identity { cluster: CLUSTER, member: member.0 };
+    let refused = Storage::start(disk.copy(), identity, Options::default(), 1).err().unwrap();
+    assert_eq!(replica::diagnose(&disk).unwrap().refusal, Some(refused.to_string()));
+    assert_eq!(new_cluster(&mut cluster, member, &disk), revision);
 }
 
 /// If each member lacks another data file, nobody can help, and yet all is there.

@@ -16,7 +16,7 @@ use crate::sector::{BLOCK, SECTOR, Salt, Sector};
 use crate::segment;
 use crate::segment_header::SegmentHeader;
 use crate::wal::recover;
-use crate::{EntryId, Identity, Options};
+use crate::{EntryId, Identity, Options, Recovered};
 
 /// One thing that is found in a log's directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,8 +64,8 @@ pub struct Outlook {
     pub held: EntryId,
     /// The damage that [`Wal::open`](crate::Wal::open) would refuse, or do without, in one line.
     pub damage: Option<String>,
-    /// Whether it would refuse.
-    pub is_refused: bool,
+    /// What it would find; nothing if it would refuse.
+    pub recovered: Option<Recovered>,
     /// Copies of META that an open would write anew.
     pub damaged_copies: Vec<String>,
 }
@@ -78,32 +78,28 @@ pub fn owner<D: Disk>(disk: &D) -> Result<Identity, WalError> {
     Ok(meta::newest(&meta::read_copies(disk)?)?.identity)
 }
 
-/// Reads a log as [`Wal::open`](crate::Wal::open) does with [`Options::kept_elsewhere`], and changes nothing.
+/// Reads a log as [`Wal::open`](crate::Wal::open) does, and changes nothing.
 ///
 /// # Errors
 /// When it cannot be opened for another reason than damage of its segments.
-pub fn examine<D: Disk>(disk: &D, kept_elsewhere: u64) -> Result<Outlook, WalError> {
+pub fn examine<D: Disk>(disk: &D, options: &Options) -> Result<Outlook, WalError> {
     let copies = meta::read_copies(disk)?;
     let meta = meta::newest(&copies)?;
     let is_damaged = |copy: &usize| copies[*copy] != Copy::Whole(meta);
     let damaged_copies = (0..COPIES).filter(is_damaged).map(Meta::name).collect();
     let names = io_context(|| "listing the data directory".into(), disk.names())?;
-    let options = Options { kept_elsewhere, ..Options::default() };
-    let recovered = recover(disk, meta, &names, &options);
-    let is_refused = recovered.is_err();
-    let (base, last, held, damage) = match recovered {
+    let (base, last, held, damage, recovered) = match recover(disk, meta, &names, options) {
         Ok((later, mut recovery)) => {
-            // Then the last warning says why the log begins later.
-            let damage = recovery.warnings.pop().filter(|_| later != meta);
-            (later.base.last, recovery.chain.last, recovery.chain.last, damage)
+            let (last, damage) = (recovery.chain.last, recovery.skipped_damage.clone());
+            (later.base.last, last, last, damage, Some(recovery.take_recovered()))
         }
         Err(error) if error.is_damage() => {
             let held = last_held(disk, &meta, &names).last;
-            (meta.base.last, meta.base.last, held, Some(error.to_string()))
+            (meta.base.last, meta.base.last, held, Some(error.to_string()), None)
         }
         Err(error) => return Err(error),
     };
-    Ok(Outlook { base, last, held: held.max(meta.lost), damage, is_refused, damaged_copies })
+    Ok(Outlook { base, last, held: held.max(meta.lost), damage, recovered, damaged_copies })
 }
 
 /// Reports META, segments, batches and entries of the log in `dir`, and what is damaged.

@@ -16,7 +16,7 @@ use crate::meta::Meta;
 use crate::sector::{BLOCK, SECTOR, Salt, Sector};
 use crate::segment;
 use crate::segment_header::{SEGMENT_VERSION, SegmentHeader};
-use crate::{Entry, EntryId, HardState};
+use crate::{Entry, EntryId, HardState, Recovered};
 
 /// A segment that recovery has read.
 pub(crate) struct ScannedSegment<F> {
@@ -48,6 +48,8 @@ pub(crate) struct Recovery<'a, D: Disk> {
     /// The range of the last write to the last segment.
     pub(crate) newest: std::ops::Range<usize>,
     pub(crate) warnings: Vec<String>,
+    /// The damage in older segments, because of which the log begins later than META says.
+    pub(crate) skipped_damage: Option<String>,
 }
 
 /// The sectors behind the last intact batch of a segment.
@@ -166,6 +168,23 @@ impl<'a, D: Disk> Recovery<'a, D> {
             clear: Vec::new(),
             newest: 0..0,
             warnings: Vec::new(),
+            skipped_damage: None,
+        }
+    }
+
+    /// Takes out what the owner of the log is told.
+    pub(crate) fn take_recovered(&mut self) -> Recovered {
+        let Meta { identity, incarnation, base, lost, .. } = self.meta;
+        Recovered {
+            identity,
+            incarnation,
+            hard_state: self.hard_state,
+            base: base.last,
+            entry_ids: std::mem::take(&mut self.entry_ids),
+            whole_entries: std::mem::take(&mut self.whole_entries),
+            commit: self.commit,
+            lost,
+            warnings: self.warnings.drain(..).chain(self.skipped_damage.take()).collect(),
         }
     }
 

@@ -8,7 +8,7 @@ use crate::state_machine::StateMachine;
 use bytes::Bytes;
 use prost::Message as _;
 use proto::checkpoint::Manifest;
-use raft::{Index, Position};
+use raft::{Index, LogBase, Position};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use store::{Restore, View};
@@ -43,6 +43,9 @@ pub struct CheckpointFiles<D: Disk> {
     pub(crate) is_outvoted: bool,
 }
 
+/// The checkpoints in a member's directory, what was made of the newest that can be read, and a line for each that cannot.
+pub(crate) type Opened<D, T> = (CheckpointFiles<D>, Option<T>, Vec<String>);
+
 /// The result of a checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Written {
@@ -68,7 +71,28 @@ impl<D: Disk> CheckpointFiles<D> {
         cluster: u64,
         file_bytes: u64,
         progress: Progress<'_>,
-    ) -> io::Result<(CheckpointFiles<D>, Option<RestoredState>, Vec<String>)> {
+    ) -> io::Result<Opened<D, RestoredState>> {
+        CheckpointFiles::open_with(disk, cluster, file_bytes, |files, manifest, buffer| {
+            files.restore(manifest, None, buffer, progress)
+        })
+    }
+
+    /// Does the same without making a state. Returns of the checkpoint its place, and whether it is another member's.
+    pub(crate) fn check(disk: D, cluster: u64) -> io::Result<Opened<D, (LogBase, bool)>> {
+        CheckpointFiles::open_with(disk, cluster, 0, |files, manifest, buffer| {
+            for name in manifest.files.iter().map(|file| data_name(file.digest)) {
+                check_file(&files.disk, &name, buffer).map_err(|error| in_file(&name, &error))?;
+            }
+            Ok((manifest::base(manifest), manifest.is_received))
+        })
+    }
+
+    fn open_with<T>(
+        disk: D,
+        cluster: u64,
+        file_bytes: u64,
+        mut read_files: impl FnMut(&Self, &Manifest, &mut Vec<u8>) -> io::Result<T>,
+    ) -> io::Result<Opened<D, T>> {
         let mut names = disk.names()?;
         let is_outvoted = names.iter().any(|name| name == OUTVOTED);
         let (kept, useless) = (Vec::new(), Vec::new());
@@ -91,7 +115,7 @@ impl<D: Disk> CheckpointFiles<D> {
         for name in names.iter().rev() {
             let read = files.read_manifest(name, &mut buffer).and_then(|manifest| {
                 if restored.is_none() {
-                    restored = Some(files.restore(&manifest, None, &mut buffer, progress)?);
+                    restored = Some(read_files(&files, &manifest, &mut buffer)?);
                 }
                 Ok(manifest)
             });

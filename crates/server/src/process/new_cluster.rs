@@ -84,7 +84,7 @@ fn check_nobody_runs(cluster: &Cluster) -> Result<(), StartError> {
 }
 
 fn is_damaged(data_dir: &Path) -> io::Result<bool> {
-    Ok(diagnose(&FileDisk::open_read_only(data_dir)?).map_err(io::Error::other)?.needs_others)
+    Ok(!diagnose(&FileDisk::open_read_only(data_dir)?).map_err(io::Error::other)?.is_whole())
 }
 
 /// Copies the files of a directory into a new one, durably.

@@ -90,22 +90,11 @@ impl<D: Disk> Wal<D> {
             io_context(|| "writing META".into(), meta_files.update(&meta, &mut syncs))?;
         }
         finish_recovery(&disk, &recovery, &meta, &mut syncs)?;
-        let mut warnings = copy_warnings(&copies, &found);
-        warnings.append(&mut recovery.warnings);
         if adopt_newer(&mut meta, &recovery) {
             io_context(|| "writing META".into(), meta_files.update(&meta, &mut syncs))?;
         }
-        let recovered = Recovered {
-            identity: meta.identity,
-            incarnation: meta.incarnation,
-            hard_state: recovery.hard_state,
-            base: meta.base.last,
-            entry_ids: std::mem::take(&mut recovery.entry_ids),
-            whole_entries: std::mem::take(&mut recovery.whole_entries),
-            commit: recovery.commit,
-            lost: meta.lost,
-            warnings,
-        };
+        let mut recovered = recovery.take_recovered();
+        recovered.warnings.splice(..0, copy_warnings(&copies, &found));
         if recovery.segments.is_empty() {
             return Ok((Wal::begin(disk, lock, options, meta, meta_files, syncs)?, recovered));
         }
@@ -294,7 +283,8 @@ pub(crate) fn recover<'a, D: Disk>(
         return Err(error);
     };
     let base = later.base.last;
-    recovery.warnings.push(format!("{error}; all up to entry {base} is kept elsewhere, and goes"));
+    recovery.skipped_damage =
+        Some(format!("{error}; all up to entry {base} is kept elsewhere, and goes"));
     Ok((later, recovery))
 }
 
