@@ -29,7 +29,7 @@ pub fn force_new_cluster(data_dir: &Path, cluster: &mut Cluster) -> Result<Revis
     check_nobody_runs(cluster)?;
     let (disk, draw) = (FileDisk::open(data_dir).map_err(at)?, random_u64()?);
     if is_damaged(data_dir).map_err(at)? {
-        copy_files(data_dir, &data_dir.join(format!("damaged-{draw:x}"))).map_err(at)?;
+        keep_copy(data_dir, &data_dir.join(format!("damaged-{draw:x}"))).map_err(at)?;
     }
     let log = (cluster.identity(), wal::Options::default());
     let (members, revision) =
@@ -87,9 +87,17 @@ fn is_damaged(data_dir: &Path) -> io::Result<bool> {
     Ok(!diagnose(&FileDisk::open_read_only(data_dir)?).map_err(io::Error::other)?.is_whole())
 }
 
-/// Copies the files of a directory into a new one, durably.
-fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
+/// Copies the files of a directory into a new one, durably. A copy that fails leaves nothing, for it may have filled the disk.
+fn keep_copy(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir(to)?;
+    copy_files(from, to).map_err(|error| {
+        let _ = fs::remove_dir_all(to);
+        let why = "its damaged files are copied first, which takes as much room again";
+        io::Error::new(error.kind(), format!("{why}: {error}. Nothing was changed"))
+    })
+}
+
+fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
     for entry in fs::read_dir(from)? {
         let entry = entry?;
         if entry.file_type()?.is_file() {
