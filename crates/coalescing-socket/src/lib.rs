@@ -17,12 +17,6 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 
 /// The first bytes of every HTTP/2 connection.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// Bytes of the head of a frame: three of its length, one of its type, and five more (RFC 9113, section 4.1).
-const FRAME_HEAD: usize = 9;
-/// The type of the frame with which a request begins.
-const HEADERS: u8 = 1;
-/// Bytes that may come before the first request: settings, windows, and hours of pings.
-const EARLY_BYTES_MAX: usize = 64 << 10;
 
 /// Wraps a socket, and holds back what is written until the next read.
 #[derive(Debug)]
@@ -78,23 +72,15 @@ impl<S: AsyncRead + Unpin> Coalescing<S> {
         Ok(self.holds)
     }
 
-    /// Reads on after that, until the peer begins a request without having heard anything. Nothing is lost if it is cancelled.
+    /// Returns the peer's first `len` bytes, which the connection reads again. Nothing is lost if it is cancelled.
     ///
     /// # Errors
-    /// When the peer closes the connection before that, or sends more of other frames than any client does.
-    pub async fn begins_request(&mut self) -> io::Result<()> {
-        let mut frame = PREFACE.len();
-        while frame < EARLY_BYTES_MAX {
-            while self.early.len() < frame + FRAME_HEAD {
-                self.read_early(frame + FRAME_HEAD).await?;
-            }
-            let head = &self.early[frame..];
-            if head[3] == HEADERS {
-                return Ok(());
-            }
-            frame += FRAME_HEAD + u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize;
+    /// When the peer closes the connection before that.
+    pub async fn peek(&mut self, len: usize) -> io::Result<&[u8]> {
+        while self.early.len() < len {
+            self.read_early(len).await?;
         }
-        Err(io::ErrorKind::InvalidData.into())
+        Ok(&self.early[..len])
     }
 
     /// Reads some of the peer's first `len` bytes.
@@ -271,30 +257,6 @@ mod tests {
             far.read_to_end(&mut got).await.unwrap();
             writer.await.unwrap();
             assert!(got == sent);
-        });
-    }
-
-    #[test]
-    fn a_request_is_told_from_other_frames_and_all_are_read_again() {
-        run(async {
-            let (near, mut far) = tokio::io::duplex(1 << 20);
-            let mut near = Coalescing::new(near, HELD_BYTES_MAX);
-            let settings = [0, 0, 6, 4, 0, 0, 0, 0, 0, 1, 1, 1, 1, 1, 1];
-            let headers = [0, 0, 1, HEADERS, 4, 0, 0, 0, 1, 0x82];
-            let sent = [PREFACE, &settings, &headers].concat();
-            let (before, rest) = sent.split_at(sent.len() - 2);
-            far.write_all(before).await.unwrap();
-            assert!(near.announces_http2().await.unwrap());
-            assert!(pending(near.begins_request()).await);
-            far.write_all(rest).await.unwrap();
-            near.begins_request().await.unwrap();
-            let mut got = vec![0; sent.len()];
-            near.read_exact(&mut got).await.unwrap();
-            assert_eq!(got, sent);
-
-            far.write_all(&[PREFACE, &[255, 255, 255, 4, 0, 0, 0, 0, 0]].concat()).await.unwrap();
-            assert!(near.announces_http2().await.unwrap());
-            assert!(near.begins_request().await.is_err(), "no memory is taken for 16 MiB");
         });
     }
 

@@ -114,7 +114,7 @@ async fn is_to_be_answered(
     tokio::select! {
         biased;
         _ = service.ready.wait() => true,
-        begun = socket.begins_request() => begun.is_ok(),
+        begun = http2::begins_request(socket) => begun.is_ok(),
         _ = stop.wait_for(|stop| *stop) => false,
     }
 }

@@ -25,9 +25,9 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// The length of the preface, before the first frame.
-const PREFACE_BYTES: usize = 24;
+pub(super) const PREFACE_BYTES: usize = 24;
 /// Bytes of a frame's header: length, kind, flags and stream.
-const FRAME_HEADER_BYTES: usize = 9;
+pub(super) const FRAME_HEADER_BYTES: usize = 9;
 /// The longest payload of a client's frame: no client is told that it may send more.
 const FRAME_BYTES_MAX: usize = 16 << 10;
 
@@ -35,7 +35,7 @@ const FRAME_BYTES_MAX: usize = 16 << 10;
 const HEADER_BLOCK_BYTES_MAX: usize =
     ADVERTISED_METADATA_BYTES as usize + HEADER_FRAMES_MAX * FRAME_HEADER_BYTES;
 
-const HEADERS: u8 = 1;
+pub(super) const HEADERS: u8 = 1;
 const CONTINUATION: u8 = 9;
 const END_STREAM: u8 = 0x1;
 const END_HEADERS: u8 = 0x4;

@@ -1,9 +1,11 @@
 //! HTTP/2 with clients.
 
 mod connection;
+mod first_request;
 mod header_filter;
 mod hpack;
 mod huffman;
 pub mod send;
 
 pub use connection::{ConnectionLimits, KeepAlive, serve};
+pub use first_request::begins_request;
