@@ -102,8 +102,10 @@ impl Survivor<'_> {
             }
             _ => "",
         };
+        let lines: String =
+            self.diagnosis.damages.iter().map(|it| format!("\n  DAMAGED {it}")).collect();
         format!(
-            "{}: member {member} has the log up to term {}, index {}{damage}",
+            "{}: member {member} has the log up to term {}, index {}{damage}{lines}",
             self.path.display(),
             has.term,
             has.index

@@ -1,6 +1,6 @@
 //! The diagnosis of a member's disk: what a start would find there, told beforehand.
 
-use crate::checkpoint::{CheckpointFiles, SET_ASIDE};
+use crate::checkpoint::CheckpointFiles;
 use crate::storage::{StorageError, check_log, entry_id, options_after, position};
 use raft::{Index, LogBase, Position};
 use std::{fmt, io};
@@ -112,7 +112,7 @@ fn diagnose_log<D: Disk>(
     let needs_others =
         files.is_outvoted || is_refused || lacks_checkpoint || is_cut_short || held > last;
     if needs_others {
-        damages.extend(set_aside(disk));
+        damages.extend(files.set_aside().map_err(of_checkpoints)?.into_iter().map(of_set_aside));
     }
     let usable = recovered.filter(|_| !files.is_outvoted && !lacks_checkpoint);
     let refusal = usable.and_then(|found| check_log(found, checkpoint).err());
@@ -126,15 +126,12 @@ fn diagnose_log<D: Disk>(
     Ok(Diagnosis { damages, starts_after, has, held, needs_others, refusal })
 }
 
-/// Returns a line for each manifest that an earlier start could not use.
-fn set_aside<D: Disk>(disk: &D) -> impl Iterator<Item = String> {
-    let names = disk.names().unwrap_or_default().into_iter();
-    names.filter(|name| name.ends_with(SET_ASIDE)).map(|name| {
-        format!(
-            "{name}: a start could not use it. If no majority is intact, take `.damaged` off its name, and copy the data \
-             files that it lacks from other members"
-        )
-    })
+/// Returns the line for a manifest that an earlier start could not use.
+fn of_set_aside(name: String) -> String {
+    format!(
+        "{name}: a start could not use it. If no majority is intact, take `.damaged` off its name and copy the data \
+         files that it lacks from other members, before `raft-kv recover --new-cluster`"
+    )
 }
 
 #[cfg(test)]

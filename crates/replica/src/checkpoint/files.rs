@@ -16,7 +16,7 @@ use wal::{CheckedWriter, ContentId, Disk, DiskFile, is_damage, read_checked_file
 
 const DATA_SUFFIX: &str = ".data";
 /// The end of the name of a manifest that a start could not use.
-pub(crate) const SET_ASIDE: &str = ".checkpoint.damaged";
+const SET_ASIDE: &str = ".checkpoint.damaged";
 /// Names of files that are being written.
 pub(super) const UNFINISHED: [&str; 3] = ["checkpoint.tmp", "data.tmp", ARRIVING];
 /// Name of an empty file that is there from when a majority contradicts the member's state until its log has begun anew.
@@ -244,13 +244,17 @@ impl<D: Disk> CheckpointFiles<D> {
         let place = self.kept.partition_point(|kept| manifest::position(kept) < position);
         self.kept.insert(place, manifest);
         self.kept.drain(..self.kept.len().saturating_sub(KEPT));
+        self.set_aside()?.iter().try_for_each(|name| self.disk.remove(name))?;
         self.remove_unneeded(pace)
     }
 
     /// Removes data files that no checkpoint names, and what was left unfinished.
     pub(super) fn remove_unneeded(&mut self, pace: Pace<'_>) -> io::Result<()> {
         let arriving = self.incoming.iter().filter_map(|incoming| incoming.manifest.as_ref());
-        let files = self.kept.iter().chain(arriving).flat_map(|manifest| &manifest.files);
+        let read = |name: &String| self.read_any_manifest(name, &mut Vec::new()).ok();
+        let set_aside: Vec<Manifest> = self.set_aside()?.iter().filter_map(read).collect();
+        let manifests = self.kept.iter().chain(arriving).chain(&set_aside);
+        let files = manifests.flat_map(|manifest| &manifest.files);
         let mut needed: BTreeSet<String> = files.map(|file| data_name(file.digest)).collect();
         needed.extend(self.kept.iter().map(|kept| manifest::name(manifest::position(kept).index)));
         needed.extend(self.pinned.values().flatten().map(|digest| data_name(*digest)));
@@ -258,7 +262,6 @@ impl<D: Disk> CheckpointFiles<D> {
         for name in self.disk.names()? {
             let is_ours = manifest::is_name(&name)
                 || name.ends_with(DATA_SUFFIX)
-                || name.ends_with(SET_ASIDE)
                 || UNFINISHED.contains(&&*name);
             if is_ours && !needed.contains(&name) {
                 // A file system that discards what is freed keeps the disk busy.
@@ -268,9 +271,19 @@ impl<D: Disk> CheckpointFiles<D> {
         Ok(())
     }
 
-    fn read_manifest(&self, name: &str, buffer: &mut Vec<u8>) -> io::Result<Manifest> {
+    /// Returns the names of the manifests that a start has set aside.
+    pub(crate) fn set_aside(&self) -> io::Result<Vec<String>> {
+        Ok(self.disk.names()?.into_iter().filter(|name| name.ends_with(SET_ASIDE)).collect())
+    }
+
+    /// Reads a manifest, whatever its name says.
+    fn read_any_manifest(&self, name: &str, buffer: &mut Vec<u8>) -> io::Result<Manifest> {
         read_checked_file(&self.disk.open(name)?, buffer)?;
-        let manifest = manifest::decode_own(buffer, self.cluster)?;
+        manifest::decode_own(buffer, self.cluster)
+    }
+
+    fn read_manifest(&self, name: &str, buffer: &mut Vec<u8>) -> io::Result<Manifest> {
+        let manifest = self.read_any_manifest(name, buffer)?;
         let is_named_so = manifest::name(manifest::position(&manifest).index) == name;
         if is_named_so { Ok(manifest) } else { Err(damaged("it is another one")) }
     }
@@ -409,6 +422,24 @@ mod tests {
         let removed = |file: &_| disk.remove("file").and_then(|()| read(file));
         let error = read_unless_removed(&disk, "file", removed).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::NotFound);
+    }
+
+    /// The peer that sends another checkpoint may go before that is whole.
+    #[test]
+    fn what_was_set_aside_stays_until_a_checkpoint_takes_its_place() {
+        let disk = MemoryDisk::default();
+        let open = || CheckpointFiles::open(disk.clone(), 0, 1, &mut |_, _| {}).unwrap().0;
+        let of = |index, files| Manifest { index, files, ..Manifest::default() };
+        let file = proto::checkpoint::DataFile { digest: 7, ..Default::default() };
+        open().write_manifest(&of(5, vec![file])).unwrap();
+        disk.create(&data_name(7)).unwrap();
+        let mut files = open();
+        files.set_useless_aside().unwrap();
+        files.remove_unneeded(&mut |_| Ok(false)).unwrap();
+        assert_eq!(disk.names().unwrap(), ["0000000000000005.checkpoint.damaged", &data_name(7)]);
+        files.write_manifest(&of(9, Vec::new())).unwrap();
+        files.keep(of(9, Vec::new()), &mut |_| Ok(false)).unwrap();
+        assert_eq!(disk.names().unwrap(), [manifest::name(Index(9))]);
     }
 
     /// A cluster of one member has nobody to get them from.
