@@ -64,7 +64,7 @@ pub struct Outlook {
     pub held: EntryId,
     /// The damage that [`Wal::open`](crate::Wal::open) would refuse, or do without, in one line.
     pub damage: Option<String>,
-    /// What it would find; nothing if it would refuse.
+    /// The contents that it would find; nothing if it would refuse.
     pub recovered: Option<Recovered>,
     /// Copies of META that an open would write anew.
     pub damaged_copies: Vec<String>,

@@ -1,4 +1,4 @@
-//! What can still be read of a damaged log, for a new cluster that is made of it.
+//! The entries that can still be read of a damaged log, for a new cluster that is made of it.
 
 #![allow(clippy::unwrap_used, reason = "a test stops where it fails")]
 

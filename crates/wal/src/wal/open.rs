@@ -292,7 +292,7 @@ pub(crate) fn recover<'a, D: Disk>(
 struct Intact<F> {
     after: EntryId,
     last: EntryId,
-    /// Their places, once a log is found that holds them.
+    /// The places of the entries, once a log is found that holds them.
     index: Option<EntryIndex<F>>,
 }
 
