@@ -7,7 +7,7 @@ use server::config::LocalMember;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::net::TcpListener;
-use std::os::unix::process::CommandExt;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ExitStatus, Stdio};
 use std::sync::mpsc::Receiver;
@@ -122,6 +122,10 @@ impl Cluster {
         let deadline = Instant::now() + Duration::from_secs(START_SECONDS_MAX);
         while self.client().statuses().len() < self.members.len() {
             for (name, status) in &self.take_ended() {
+                // A ctrl-C also reaches a member that is not in its own group yet.
+                if status.signal() == Some(Signal::INT.as_raw()) {
+                    return Ok(false);
+                }
                 let last = self.log_tail(name, 1);
                 // It was removed by another client than the prompt.
                 if let Some(n) = self.members.iter().position(|member| member.name == *name)
