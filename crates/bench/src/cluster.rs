@@ -12,6 +12,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use raft_kv_client::{Client, Options};
+use rustix::process::{Pid, Signal, kill_process};
 use server::config::LocalMember;
 
 use crate::block_device;
@@ -85,7 +86,7 @@ impl Testbed {
                 _ => self.member(system, local.flags(&folder.path().join(&local.name), &locals)),
             };
             let log = folder.path().join(format!("{}.log", local.name));
-            MemberProcess { client_port: local.client_port, command, log, process: None }
+            MemberProcess::new(local.client_port, command, log)
         };
         let members = locals.iter().map(member).collect();
         let mut cluster = Cluster { system, members, folder };
@@ -160,23 +161,30 @@ struct MemberProcess {
     command: Vec<String>,
     log: PathBuf,
     process: Option<Child>,
+    is_paused: bool,
 }
 
 impl MemberProcess {
-    fn start(&mut self) -> Result {
-        self.start_under(&[])
+    fn new(client_port: u16, command: Vec<String>, log: PathBuf) -> MemberProcess {
+        MemberProcess { client_port, command, log, process: None, is_paused: false }
     }
 
-    /// Starts the process by a program that runs its arguments in its own place.
-    fn start_under(&mut self, program: &[&str]) -> Result {
-        let words = program.iter().map(|word| (*word).to_owned());
-        let words: Vec<String> = words.chain(self.command.iter().cloned()).collect();
+    fn start(&mut self) -> Result {
         let log = File::options().create(true).append(true).open(&self.log);
         let log = log.context(self.log.display())?;
         let again = log.try_clone().context(self.log.display())?;
-        let child = command(&words).stdout(again).stderr(log).spawn();
-        self.process = Some(child.context(&words[0])?);
+        let child = command(&self.command).stdout(again).stderr(log).spawn();
+        self.process = Some(child.context(&self.command[0])?);
         Ok(())
+    }
+
+    fn signal(&self, signal: Signal) -> Result {
+        let Some(process) = &self.process else { return Ok(()) };
+        kill_process(Pid::from_child(process), signal).context("a signal to a member")
+    }
+
+    fn runs(&self) -> bool {
+        self.process.is_some() && !self.is_paused
     }
 
     fn kill(&mut self) {
@@ -250,7 +258,7 @@ impl Cluster {
 
     /// Compacts the history but for the newest revisions. One that fails is made up for by the next.
     pub fn compact(&self, kept: i64) {
-        let running = self.members.iter().find(|member| member.process.is_some());
+        let running = self.members.iter().find(|member| member.runs());
         running.and_then(|member| {
             ask(&member.endpoint(), async |client| {
                 let revision = client.get("compacted").await.ok()?.header?.revision;
@@ -278,7 +286,7 @@ impl Cluster {
     pub fn serves(&mut self) -> Result {
         let start = Instant::now();
         for n in 0..self.members.len() {
-            while self.members[n].process.is_some() && !is_serving(&self.endpoint(n)) {
+            while self.members[n].runs() && !is_serving(&self.endpoint(n)) {
                 self.members[n].check()?;
                 self.check_time(start, "start serving")?;
             }
@@ -293,7 +301,7 @@ impl Cluster {
             if self.system == System::Empty {
                 return Ok(0);
             }
-            let runs = |n: &usize| self.members[*n].process.is_some();
+            let runs = |n: &usize| self.members[*n].runs();
             let output: Vec<_> = (0..self.members.len())
                 .filter(runs)
                 .filter_map(|n| Some((n, status(&self.endpoint(n))?)))
@@ -338,10 +346,15 @@ impl Cluster {
         self.members[n].start()
     }
 
-    /// Does the same with a process that gets only the time of the processors that nobody else wants.
-    pub fn restart_on_spare_time(&mut self, n: usize) -> Result {
-        self.members[n].kill();
-        self.members[n].start_under(&["chrt", "--idle", "0"])
+    /// Stops a member where it is, as a virtual machine is suspended. Nothing is asked of it until it is resumed.
+    pub fn pause(&mut self, n: usize) -> Result {
+        self.members[n].is_paused = true;
+        self.members[n].signal(Signal::STOP)
+    }
+
+    pub fn resume(&mut self, n: usize) -> Result {
+        self.members[n].is_paused = false;
+        self.members[n].signal(Signal::CONT)
     }
 }
 

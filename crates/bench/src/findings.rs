@@ -91,11 +91,11 @@ pub struct Overwrites {
     pub rounds: Vec<CatchUpRound>,
 }
 
-/// A steady load, during which a member leaves, starts again and catches up.
+/// A steady load, during which a member leaves, returns and catches up.
 #[derive(Clone, Debug)]
 pub struct CatchUpRound {
     pub latencies: Latencies,
-    /// Seconds from the start of that member until it had caught up.
+    /// Seconds from the return of that member until it had caught up.
     pub catch_up_seconds: f64,
     /// The 99th percentile of each second, in microseconds.
     pub by_second: Vec<u64>,
@@ -109,11 +109,10 @@ pub struct Latencies {
     pub beside_checkpoint: u64,
     /// While a member is down. Each put then waits for the slower of the two others, as it does beside a catch-up.
     pub with_member_down: u64,
-    /// While a member that was away starts and catches up, and takes no processor from the others: as if it had a machine
-    /// of its own, but for the disk. 0 in a round of the other kind.
+    /// While a member that was paused catches up; 0 in a round in which it was killed.
     pub beside_catch_up: u64,
-    /// The same while it competes with them for the processors.
-    pub beside_catch_up_on_shared_cores: u64,
+    /// While a member that was killed starts and catches up; 0 in a round in which it was paused.
+    pub beside_start_and_catch_up: u64,
 }
 
 /// The results of a scenario.

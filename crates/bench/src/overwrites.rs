@@ -20,15 +20,15 @@ const CLIENTS: u32 = 256;
 const PER_SECOND_MIN: u64 = 500;
 /// Time at the start of a steady load that does not count: its process starts, and its clients connect.
 const WARM_UP: Duration = Duration::from_secs(4);
-/// Time for which that load goes on beside a catch-up, besides one or two windows.
+/// Time for which that load goes on beside a catch-up, besides a window.
 const CATCH_UP_SLACK: Duration = Duration::from_secs(5);
 /// Revisions that each compaction leaves, and the time between two.
 const REVISIONS_KEPT: i64 = 1000;
 const COMPACTION_INTERVAL: Duration = Duration::from_secs(1);
 /// Time in which a member must have written its checkpoint.
 const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(120);
-/// Time between two looks whether a phase is over.
-const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+/// Time between two looks whether a phase is over. A look at a catch-up is work that no other phase has: two new connections.
+const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 /// Bytes of a key.
 const KEY_BYTES: u32 = 8;
 
@@ -58,8 +58,8 @@ fn of_system(
     let directory = std::mem::take(&mut run.directory);
     run.wait_for_checkpoints()?;
     let load = Load { rate: Some(rate), ..load };
-    let rounds = (0..rounds).flat_map(|_| [Cores::Spare, Cores::Shared]);
-    let rounds = rounds.map(|cores| run.while_a_member_is_away(&load, settings, cores));
+    let rounds = (0..rounds).flat_map(|_| [Absence::Paused, Absence::Killed]);
+    let rounds = rounds.map(|absence| run.while_a_member_is_away(&load, settings, absence));
     let rounds = rounds.collect::<Result<_>>()?;
     Ok(Overwrites {
         live_bytes: keys * u64::from(value_bytes + KEY_BYTES),
@@ -86,18 +86,16 @@ enum Phase {
     Quiet,
     Checkpoint,
     MemberDown,
-    CatchUp(Cores),
+    CatchUp(Absence),
 }
 
-/// The time of the processors that a member gets while it catches up.
-///
-/// Most of its work is to read its checkpoint, twice. Among machines that costs the others nothing; here it takes one of their cores.
+/// The reason why a member misses what is written.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Cores {
-    /// Only what the others leave: they pay for what they send, and for the disk that all share.
-    Spare,
-    /// As much as any other process.
-    Shared,
+enum Absence {
+    /// It is stopped, and keeps its memory as behind a broken link. Then it only catches up.
+    Paused,
+    /// It is killed. Before it catches up it reads its own checkpoint, with one of the cores that all members share here.
+    Killed,
 }
 
 impl Run<'_> {
@@ -123,7 +121,7 @@ impl Run<'_> {
         &mut self,
         load: &Load,
         settings: &OverwriteSettings,
-        cores: Cores,
+        absence: Absence,
     ) -> Result<CatchUpRound> {
         let leader = self.cluster.leader()?;
         let victim = (leader + 1) % MEMBERS;
@@ -131,19 +129,13 @@ impl Run<'_> {
         endpoints.remove(victim);
         let prober = Prober::start(endpoints.clone(), self.cluster.pids())?;
         let raft_kv = &self.testbed.programs.raft_kv;
-        let (window, absence) = (settings.window, settings.absence());
-        let windows = if cores == Cores::Spare { 4 } else { 3 };
-        let end = End::After(WARM_UP + windows * window + absence + CATCH_UP_SLACK);
+        let (window, time_away) = (settings.window, settings.time_away());
+        let end = End::After(WARM_UP + 3 * window + time_away + CATCH_UP_SLACK);
         let (before, catch_up, caught_up) = std::thread::scope(|scope| {
             let running = scope.spawn(|| generator::run(load, raft_kv, &endpoints, end));
             self.compact_for(WARM_UP + 2 * window)?;
             let left = prober.seconds();
-            self.cluster.take_down(victim);
-            self.compact_for(absence)?;
-            match cores {
-                Cores::Spare => self.cluster.restart_on_spare_time(victim)?,
-                Cores::Shared => self.cluster.restart(victim)?,
-            }
+            self.keep_away(victim, absence, time_away)?;
             let back = prober.seconds();
             // Also with what is written meanwhile: until it has what the leader had at the last look.
             let mut goal = None;
@@ -160,13 +152,9 @@ impl Run<'_> {
             Ok((WARM_UP.as_secs_f64()..left, catch_up, caught_up))
         })?;
         let probes = prober.stop()?;
-        if cores == Cores::Spare {
-            // Only a privileged process could give it its share back.
-            self.cluster.restart(victim).and_then(|()| self.cluster.serves())?;
-        }
         let phase = |probe: &Probe| match probe.second {
             second if !(before.start..catch_up.end).contains(&second) => None,
-            second if second >= catch_up.start => Some(Phase::CatchUp(cores)),
+            second if second >= catch_up.start => Some(Phase::CatchUp(absence)),
             second if second >= before.end => Some(Phase::MemberDown),
             _ if probe.beside_checkpoint => Some(Phase::Checkpoint),
             _ => Some(Phase::Quiet),
@@ -178,6 +166,19 @@ impl Run<'_> {
             catch_up_seconds: caught_up - catch_up.start,
             by_second: by_second(&probes),
         })
+    }
+
+    /// Has a member miss what is written for some time, and lets it return.
+    fn keep_away(&mut self, member: usize, absence: Absence, time: Duration) -> Result {
+        match absence {
+            Absence::Paused => self.cluster.pause(member)?,
+            Absence::Killed => self.cluster.take_down(member),
+        }
+        self.compact_for(time)?;
+        match absence {
+            Absence::Paused => self.cluster.resume(member),
+            Absence::Killed => self.cluster.restart(member),
+        }
     }
 
     /// Waits until no member writes a checkpoint: those that are left of the full speed have no rests.
@@ -227,8 +228,8 @@ fn latencies(probes: &[(Phase, Probe)]) -> Latencies {
         quiet: during(Phase::Quiet),
         beside_checkpoint: during(Phase::Checkpoint),
         with_member_down: during(Phase::MemberDown),
-        beside_catch_up: during(Phase::CatchUp(Cores::Spare)),
-        beside_catch_up_on_shared_cores: during(Phase::CatchUp(Cores::Shared)),
+        beside_catch_up: during(Phase::CatchUp(Absence::Paused)),
+        beside_start_and_catch_up: during(Phase::CatchUp(Absence::Killed)),
     }
 }
 

@@ -152,7 +152,7 @@ pub struct OverwriteSettings {
     pub overwrites: u64,
     /// Puts a second of the steady load.
     pub rate: u32,
-    /// Times that a member is away and catches up on spare time of the processors, and as many on shared ones.
+    /// Times that a member is paused and catches up. It is killed as often.
     pub rounds: usize,
     /// Half of the time in which latency is measured beside a steady load.
     pub window: Duration,
@@ -160,7 +160,7 @@ pub struct OverwriteSettings {
 
 impl OverwriteSettings {
     /// Returns the time for which a member is away: it misses as much at any rate.
-    pub fn absence(&self) -> Duration {
+    pub fn time_away(&self) -> Duration {
         self.window * STEADY_RATE / self.rate
     }
 }

@@ -4,11 +4,11 @@ use std::time::{Duration, Instant};
 
 use raft_kv_client::Client;
 use raft_kv_client::members_api::MemberState;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use server::config::LocalMember;
 
 use super::{Cluster, MemberProcess, START_LIMIT, Testbed, ask, status};
-use crate::error::{Context, Error, Result};
+use crate::error::{Error, Result};
 use crate::interrupt;
 use crate::system::System;
 
@@ -40,8 +40,7 @@ impl Cluster {
         }
         let (command, log) =
             (testbed.member(self.system, flags), self.folder.path().join(format!("{name}.log")));
-        let (mut member, start) =
-            (MemberProcess { client_port, command, log, process: None }, Instant::now());
+        let (mut member, start) = (MemberProcess::new(client_port, command, log), Instant::now());
         member.start()?;
         self.members.push(member);
         self.until("promote a member", async |client| match learner {
@@ -85,9 +84,7 @@ impl Cluster {
 
     /// Stops a member by SIGTERM, starts it again, and waits until it serves.
     pub fn restart_gently(&mut self, n: usize) -> Result {
-        if let Some(process) = &self.members[n].process {
-            kill_process(Pid::from_child(process), Signal::TERM).context("SIGTERM")?;
-        }
+        self.members[n].signal(Signal::TERM)?;
         self.ends(n)?;
         self.restart(n)?;
         self.serves()

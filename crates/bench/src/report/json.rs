@@ -109,7 +109,7 @@ fn latencies(latencies: &Latencies) -> Value {
         "p99_us_beside_checkpoint": latencies.beside_checkpoint,
         "p99_us_with_member_down": latencies.with_member_down,
         "p99_us_beside_catch_up": latencies.beside_catch_up,
-        "p99_us_beside_catch_up_on_shared_cores": latencies.beside_catch_up_on_shared_cores,
+        "p99_us_beside_start_and_catch_up": latencies.beside_start_and_catch_up,
     })
 }
 

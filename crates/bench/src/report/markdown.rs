@@ -366,7 +366,7 @@ fn overwrites(findings: &Findings, folder: &str) -> String {
                     time(latencies.beside_checkpoint),
                     time(latencies.with_member_down),
                     time(latencies.beside_catch_up),
-                    time(latencies.beside_catch_up_on_shared_cores),
+                    time(latencies.beside_start_and_catch_up),
                     of_rounds(rounds, |round| micros(round.catch_up_seconds * 1e6)),
                 ]),
         }
@@ -381,7 +381,7 @@ fn overwrites(findings: &Findings, folder: &str) -> String {
         "beside a checkpoint",
         "with a member down",
         "beside a catch-up",
-        "on shared cores",
+        "beside a start and a catch-up",
         "catch-up",
     ];
     let text = format!(
@@ -389,8 +389,8 @@ fn overwrites(findings: &Findings, folder: &str) -> String {
          revisions are compacted each second. The directory is the largest of a member; bytes are those that one \
          member writes for each byte of a key or value. Then latency \
          is measured beside a steady load, by default of 1,500 puts a second: as it is, while a member writes a checkpoint, \
-         while one is down, and while that starts and catches up: in one round with the time of the processors that \
-         the others leave, in the next on cores that it shares with them. The puts of all rounds count together.\n\n{}",
+         while one is down, and while that catches up: in one round it was paused, in the next it was killed and \
+         has to start first. The puts of all rounds count together.\n\n{}",
         table(&heading, rows)
     );
     text + &charts(findings, folder, &["overwrites.svg"])

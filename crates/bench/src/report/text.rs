@@ -170,12 +170,12 @@ fn p99s(latencies: &Latencies) -> String {
         _ => format!("{} ({}×)", micros(latency as f64), short(latency as f64 / quiet)),
     };
     format!(
-        "{}; {} beside a checkpoint, {} with a member down, {} beside a catch-up, {} on shared cores",
+        "{}; {} beside a checkpoint, {} with a member down, {} beside a catch-up, {} beside a start and a catch-up",
         micros(quiet),
         show(latencies.beside_checkpoint),
         show(latencies.with_member_down),
         show(latencies.beside_catch_up),
-        show(latencies.beside_catch_up_on_shared_cores),
+        show(latencies.beside_start_and_catch_up),
     )
 }
 
