@@ -26,7 +26,9 @@ mod schedule;
 mod write;
 
 pub use files::{CheckpointFiles, Written};
-pub(crate) use files::{KEPT, Opened, check_file, in_file, lacks_checkpoint_from, newest_files};
+pub(crate) use files::{
+    KEPT, Opened, check_file, damaged, in_file, lacks_checkpoint_from, newest_files,
+};
 pub(crate) use incoming::read_chunk;
 pub use inspect::inspect_checkpoints;
 pub(crate) use log_growth::LogGrowth;

@@ -1,10 +1,10 @@
 //! The diagnosis of a member's disk: what a start would find there, told beforehand.
 
 use crate::checkpoint::CheckpointFiles;
-use crate::storage::{StorageError, check_log, entry_id, options_after, position};
+use crate::storage::{StorageError, check_log, entry_id, of_checkpoints, options_after, position};
 use raft::{Index, LogBase, Position};
-use std::{fmt, io};
-use wal::{Disk, Options, Outlook, UNKNOWN_END, Wal, WalError, examine, owner};
+use std::fmt;
+use wal::{Disk, Options, Outlook, UNKNOWN_END, Wal, examine, owner};
 
 /// The state of a member's files, and what the next start makes of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,10 +73,6 @@ pub fn diagnose_by_checksums<D: Disk>(disk: &D) -> Result<Diagnosis, StorageErro
     let found = CheckpointFiles::check(disk.clone(), owner(disk)?.cluster);
     let (files, checkpoint, damages) = found.map_err(of_checkpoints)?;
     diagnose_log(disk, &files, checkpoint, damages)
-}
-
-fn of_checkpoints(source: io::Error) -> WalError {
-    WalError::Io { what: "reading checkpoints".to_owned(), source }
 }
 
 /// Reads the log for a start from a checkpoint at this place, which may be another member's.

@@ -1,7 +1,7 @@
 //! The scrubber: it reads everything that a member would need at its next start, so that damage is found while
 //! the other members still have what it took.
 
-use crate::checkpoint::{KEPT, check_file, in_file, lacks_checkpoint_from, newest_files};
+use crate::checkpoint::{KEPT, check_file, damaged, in_file, lacks_checkpoint_from, newest_files};
 use crate::storage::Storage;
 use raft::Index;
 use std::collections::BTreeSet;
@@ -79,7 +79,7 @@ impl<D: Disk> Scrubber<D> {
     /// Lists the files, and checks that all segments are among them, and a manifest from which the log goes on.
     fn checked_names(&self) -> io::Result<Vec<String>> {
         // Before the list: a file has its name before the log needs it.
-        let (segments, base) = (self.log.segment_names(), Index(self.log.base_index()));
+        let (segments, base) = (self.log.segment_names(), Index(self.log.first_index()).prev());
         let names = self.disk.names()?;
         // And after it: a segment may have been released meanwhile.
         let is_missing = |name: &&String| segments.contains(name) && !names.contains(name);
@@ -94,5 +94,5 @@ impl<D: Disk> Scrubber<D> {
 }
 
 fn missing(what: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("{what} is missing"))
+    damaged(&format!("{what} is missing"))
 }

@@ -444,7 +444,12 @@ fn open_checkpoints<D: Disk>(
 ) -> Result<Opened<D, RestoredState>, WalError> {
     let file_bytes = options.segment_bytes / DATA_FILES_PER_SEGMENT;
     CheckpointFiles::open(disk.clone(), identity.cluster, file_bytes, progress)
-        .map_err(|source| WalError::Io { what: "reading checkpoints".to_owned(), source })
+        .map_err(of_checkpoints)
+}
+
+/// Says of an error of the disk that it came while checkpoints were read.
+pub(crate) fn of_checkpoints(source: io::Error) -> WalError {
+    WalError::Io { what: "reading checkpoints".to_owned(), source }
 }
 
 /// Makes the state from which consensus starts out of the log and the place of the checkpoint from which

@@ -44,7 +44,7 @@ pub trait Disk: Clone + Send + Sync + 'static {
 
     /// Removes the name of a long file that nobody reads any more. Its room may become free little by little, so that
     /// other writes do not wait.
-    fn remove_gradually(&self, name: &str) -> io::Result<()> {
+    fn remove_in_background(&self, name: &str) -> io::Result<()> {
         self.remove(name)
     }
 

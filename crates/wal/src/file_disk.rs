@@ -176,7 +176,7 @@ impl Disk for FileDisk {
         std::fs::remove_file(self.file_path(name))
     }
 
-    fn remove_gradually(&self, name: &str) -> io::Result<()> {
+    fn remove_in_background(&self, name: &str) -> io::Result<()> {
         let file = OpenOptions::new().write(true).open(self.file_path(name));
         self.remove(name)?;
         // Whatever fails, the system frees the rest when the file is closed.

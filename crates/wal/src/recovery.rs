@@ -190,9 +190,8 @@ impl<'a, D: Disk> Recovery<'a, D> {
 
     /// Returns the numbers of the log's segments among these files, in order.
     fn numbers(&self, names: &[String]) -> Vec<u64> {
-        let mut numbers: Vec<u64> = names.iter().filter_map(|name| segment::number(name)).collect();
+        let mut numbers = segment::numbers(names);
         numbers.retain(|number| *number >= self.meta.first_segment);
-        numbers.sort_unstable();
         numbers
     }
 

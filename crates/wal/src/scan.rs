@@ -32,11 +32,6 @@ impl<D: Disk> Reader<D> {
     pub fn segment_names(&self) -> Vec<String> {
         self.with(|index| index.segment_numbers().map(segment::name).collect())
     }
-
-    /// Returns the index of the entry that the log begins after.
-    pub fn base_index(&self) -> u64 {
-        self.with(|index| index.first_index() - 1)
-    }
 }
 
 impl<D: Disk> Scan<D> {

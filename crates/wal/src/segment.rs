@@ -30,6 +30,13 @@ pub(crate) fn number(file_name: &str) -> Option<u64> {
     (name(number) == file_name).then_some(number)
 }
 
+/// Returns the numbers of the segments among these files, ascending.
+pub(crate) fn numbers(names: &[String]) -> Vec<u64> {
+    let mut numbers: Vec<u64> = names.iter().filter_map(|name| number(name)).collect();
+    numbers.sort_unstable();
+    numbers
+}
+
 /// Returns whether this is the name of a file that was being made when its process died.
 pub(crate) fn is_temporary(file_name: &str) -> bool {
     file_name == UNFINISHED

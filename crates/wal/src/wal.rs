@@ -380,7 +380,7 @@ impl<D: Disk> Wal<D> {
             let (file, _) = files.remove(&number).expect("a segment in use is open");
             let is_read = Arc::strong_count(&file) > 1;
             if !self.spares.keep(Spare { number, len, end, file }, needed_len) {
-                let remove = if is_read { D::remove } else { D::remove_gradually };
+                let remove = if is_read { D::remove } else { D::remove_in_background };
                 match remove(&self.disk, &segment::name(number)) {
                     // A repair releases a segment that somebody has removed.
                     Err(error) if error.kind() == io::ErrorKind::NotFound => {}

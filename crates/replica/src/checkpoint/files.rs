@@ -15,8 +15,8 @@ use store::{Restore, View};
 use wal::{CheckedWriter, ContentId, Disk, DiskFile, is_damage, read_checked_file};
 
 const DATA_SUFFIX: &str = ".data";
-/// The end of the name of a manifest that a start could not use.
-const SET_ASIDE: &str = ".checkpoint.damaged";
+/// Added to the name of a manifest that a start could not use.
+const SET_ASIDE: &str = ".damaged";
 /// Names of files that are being written.
 pub(super) const UNFINISHED: [&str; 3] = ["checkpoint.tmp", "data.tmp", ARRIVING];
 /// Name of an empty file that is there from when a majority contradicts the member's state until its log has begun anew.
@@ -138,7 +138,7 @@ impl<D: Disk> CheckpointFiles<D> {
             for name in self.useless.drain(..) {
                 match self.is_outvoted {
                     true => self.disk.remove(&name)?,
-                    false => self.disk.rename(&name, &format!("{name}.damaged"))?,
+                    false => self.disk.rename(&name, &format!("{name}{SET_ASIDE}"))?,
                 }
             }
             self.disk.sync_directory()?;
@@ -251,15 +251,17 @@ impl<D: Disk> CheckpointFiles<D> {
     /// Removes data files that no checkpoint names, and what was left unfinished.
     pub(super) fn remove_unneeded(&mut self, pace: Pace<'_>) -> io::Result<()> {
         let arriving = self.incoming.iter().filter_map(|incoming| incoming.manifest.as_ref());
+        let names = self.disk.names()?;
         let read = |name: &String| self.read_any_manifest(name, &mut Vec::new()).ok();
-        let set_aside: Vec<Manifest> = self.set_aside()?.iter().filter_map(read).collect();
+        let set_aside: Vec<Manifest> =
+            names.iter().filter(|name| is_set_aside(name)).filter_map(read).collect();
         let manifests = self.kept.iter().chain(arriving).chain(&set_aside);
         let files = manifests.flat_map(|manifest| &manifest.files);
         let mut needed: BTreeSet<String> = files.map(|file| data_name(file.digest)).collect();
         needed.extend(self.kept.iter().map(|kept| manifest::name(manifest::position(kept).index)));
         needed.extend(self.pinned.values().flatten().map(|digest| data_name(*digest)));
         needed.extend(self.incoming.iter().map(|_| ARRIVING.to_owned()));
-        for name in self.disk.names()? {
+        for name in names {
             let is_ours = manifest::is_name(&name)
                 || name.ends_with(DATA_SUFFIX)
                 || UNFINISHED.contains(&&*name);
@@ -273,7 +275,7 @@ impl<D: Disk> CheckpointFiles<D> {
 
     /// Returns the names of the manifests that a start has set aside.
     pub(crate) fn set_aside(&self) -> io::Result<Vec<String>> {
-        Ok(self.disk.names()?.into_iter().filter(|name| name.ends_with(SET_ASIDE)).collect())
+        Ok(self.disk.names()?.into_iter().filter(|name| is_set_aside(name)).collect())
     }
 
     /// Reads a manifest, whatever its name says.
@@ -388,6 +390,10 @@ pub(super) fn read_unless_removed<D: Disk, T>(
     disk.open(name).and(read)
 }
 
+fn is_set_aside(name: &str) -> bool {
+    name.strip_suffix(SET_ASIDE).is_some_and(manifest::is_name)
+}
+
 pub(super) fn data_name(digest: u64) -> String {
     format!("{digest:016x}{DATA_SUFFIX}")
 }
@@ -398,7 +404,7 @@ pub(crate) fn in_file(name: &str, error: &io::Error) -> io::Error {
     io::Error::new(kind, format!("{name}: {error}"))
 }
 
-pub(super) fn damaged(what: &str) -> io::Error {
+pub(crate) fn damaged(what: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what)
 }
 

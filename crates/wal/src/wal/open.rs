@@ -316,9 +316,8 @@ fn later_beginning<D: Disk>(
     names: &[String],
     kept_elsewhere: u64,
 ) -> Option<Meta> {
-    let mut numbers: Vec<u64> = names.iter().filter_map(|name| segment::number(name)).collect();
+    let mut numbers = segment::numbers(names);
     numbers.retain(|number| *number > found.first_segment);
-    numbers.sort_unstable();
     numbers.iter().rev().find_map(|number| {
         // The header, which may be damaged, and the first sector of the first batch.
         let mut bytes = [0; BLOCK + SECTOR];
@@ -367,7 +366,7 @@ fn finish_recovery<D: Disk>(
     for name in &list(disk)? {
         let released = segment::number(name).is_some_and(|number| number < meta.first_segment);
         if released && !meta.lacks_entries() || segment::is_temporary(name) {
-            io_context(|| format!("removing {name}"), disk.remove_gradually(name))?;
+            io_context(|| format!("removing {name}"), disk.remove_in_background(name))?;
         }
     }
     *syncs += 1;
