@@ -80,6 +80,15 @@ fn a_damaged_header_hides_no_log_that_was_given_up() {
 }
 
 #[test]
+fn an_interrupted_repair_that_did_not_come_so_far_hides_no_earlier_log() {
+    let disk = log();
+    damage(&disk, 3, 3);
+    append(&mut start_over(&disk), (1..=2).map(id));
+    start_over(&disk);
+    assert_eq!(intact(&disk, 4), id(8));
+}
+
+#[test]
 fn of_the_logs_of_interrupted_repairs_the_longest_counts_unless_a_later_one_differs() {
     for (second, expected) in
         [(id(2), id(8)), (EntryId { term: 2, index: 2 }, EntryId { term: 2, index: 2 })]

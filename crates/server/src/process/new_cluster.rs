@@ -108,3 +108,21 @@ fn copy_files(from: &Path, to: &Path) -> io::Result<()> {
     }
     fs::File::open(to)?.sync_all()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_that_fails_leaves_nothing() {
+        let folder = tempfile::tempdir().unwrap();
+        for name in ["short", &"long".repeat(60)] {
+            fs::write(folder.path().join(name), "content").unwrap();
+        }
+        // With the long name the path is longer than the system allows, even for root.
+        let padding = "./".repeat((3950 - folder.path().as_os_str().len()) / 2);
+        let error = keep_copy(folder.path(), &folder.path().join(padding + "copy")).unwrap_err();
+        assert!(error.to_string().ends_with("Nothing was changed"), "{error}");
+        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 2);
+    }
+}
