@@ -183,7 +183,9 @@ fn a_member_that_waits_keeps_the_manifests_that_it_cannot_use() {
     cluster.crash(victim, || true);
     let said = replica::diagnose(&disk).unwrap().damages.join("\n");
     assert!(said.contains("take `.damaged` off its name"), "{said}");
-    let mended = disk.copy();
+    let (mended, given_up) = (disk.copy(), disk.copy());
+    new_cluster(&mut cluster, victim, &given_up);
+    assert!(!given_up.names().unwrap().iter().any(|name| name.ends_with(".damaged")));
     data.into_iter().for_each(|(name, bytes)| mended.put(&name, bytes));
     for name in mended.names().unwrap() {
         name.strip_suffix(".damaged").inspect(|before| mended.rename(&name, before).unwrap());

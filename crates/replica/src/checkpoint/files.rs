@@ -131,7 +131,7 @@ impl<D: Disk> CheckpointFiles<D> {
         Ok((files, restored, warnings))
     }
 
-    /// Sets the manifests aside that cannot be used. They and their data files stay until the next checkpoint, which may name most of
+    /// Sets the manifests aside that cannot be used. They and their data files stay until a checkpoint reaches as far, which may name most of
     /// these. If each member lacks another data file, they are all that is left of the cluster.
     pub(crate) fn set_useless_aside(&mut self) -> io::Result<()> {
         if !self.useless.is_empty() {
@@ -244,8 +244,15 @@ impl<D: Disk> CheckpointFiles<D> {
         let place = self.kept.partition_point(|kept| manifest::position(kept) < position);
         self.kept.insert(place, manifest);
         self.kept.drain(..self.kept.len().saturating_sub(KEPT));
-        self.set_aside()?.iter().try_for_each(|name| self.disk.remove(name))?;
+        self.remove_set_aside(position.index)?;
         self.remove_unneeded(pace)
+    }
+
+    /// Removes the manifests that were set aside, up to the one after this entry. A later one may be all that is left of later entries.
+    pub(crate) fn remove_set_aside(&self, up_to: Index) -> io::Result<()> {
+        let last = manifest::name(up_to) + SET_ASIDE;
+        let names = self.set_aside()?;
+        names.iter().filter(|name| **name <= last).try_for_each(|name| self.disk.remove(name))
     }
 
     /// Removes data files that no checkpoint names, and what was left unfinished.
@@ -443,9 +450,14 @@ mod tests {
         files.set_useless_aside().unwrap();
         files.remove_unneeded(&mut |_| Ok(false)).unwrap();
         assert_eq!(disk.names().unwrap(), ["0000000000000005.checkpoint.damaged", &data_name(7)]);
-        files.write_manifest(&of(9, Vec::new())).unwrap();
-        files.keep(of(9, Vec::new()), &mut |_| Ok(false)).unwrap();
-        assert_eq!(disk.names().unwrap(), [manifest::name(Index(9))]);
+        let mut names_after = |index| {
+            files.write_manifest(&of(index, Vec::new())).unwrap();
+            files.keep(of(index, Vec::new()), &mut |_| Ok(false)).unwrap();
+            disk.names().unwrap()
+        };
+        // A member that waits repairs other damage with the older state that it has.
+        assert_eq!(names_after(3)[1..], ["0000000000000005.checkpoint.damaged", &data_name(7)]);
+        assert_eq!(names_after(5), [3, 5].map(|index| manifest::name(Index(index))));
     }
 
     /// A cluster of one member has nobody to get them from.
