@@ -389,10 +389,14 @@ impl Leader {
         if self.reads.is_due() && core.log.committed() >= self.term_start {
             self.reads.begin(core.log.committed());
             self.heartbeat(core);
-            let round = self.reads.round();
-            if core.is_admitted() {
-                self.confirm_reads(core, core.config.id, round);
-            }
+            self.answer_own_round(core);
+        }
+    }
+
+    /// Counts this member for the round that is under way, if there is one.
+    fn answer_own_round(&mut self, core: &mut Core) {
+        if core.is_admitted() {
+            self.confirm_reads(core, core.config.id, self.reads.round());
         }
     }
 

@@ -137,6 +137,9 @@ impl Leader {
         for id in next.members().filter(|id| *id != core.config.id) {
             self.progress.entry(id).or_insert_with(|| Progress::new(last));
         }
-        core.append(EntryKind::Membership, encode_membership(&next))
+        let position = core.append(EntryKind::Membership, encode_membership(&next));
+        // Those who have answered may be a quorum now, and nobody else may ever answer.
+        self.answer_own_round(core);
+        position
     }
 }
