@@ -92,9 +92,9 @@ enum Phase {
 /// The reason why a member misses what is written.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Absence {
-    /// It is stopped, and keeps its memory as behind a broken link. Then it only catches up.
+    /// The member is stopped, and keeps its memory as behind a broken link. Then it only catches up.
     Paused,
-    /// It is killed. Before it catches up it reads its own checkpoint, with one of the cores that all members share here.
+    /// The member is killed. Before it catches up it reads its own checkpoint, with one of the cores that all members share here.
     Killed,
 }
 
