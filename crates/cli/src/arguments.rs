@@ -107,7 +107,7 @@ pub enum Command {
         /// Id in hexadecimal, or name
         member: String,
     },
-    /// Measure throughput and latency
+    /// Measure throughput and latency; ctrl-C ends early, with the report
     Bench(Bench),
     /// Print the version of this program and of the API
     Version,

@@ -15,12 +15,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::sync::Semaphore;
-use tokio::task::spawn_local;
+use tokio::task::{JoinError, spawn_local};
 
 use crate::answer::Format;
 use crate::arguments::{Bench, Load};
 use crate::failure::Failure;
 use crate::session::Session;
+use crate::signals::Signals;
 use crate::stdio::print_error;
 use connection::Connection;
 use load::Run;
@@ -66,11 +67,12 @@ pub(crate) async fn run(session: &Session, bench: Bench) -> Result<(), Failure> 
     }
 }
 
-/// Runs the load to its end; returns the run and the CPU time of its measured part.
+/// Runs the load to its end, or to a signal; returns the run and the CPU time of its measured part.
 async fn drive(
     connections: &[Rc<Connection>],
     bench: Bench,
 ) -> Result<(Rc<Run>, Duration), Failure> {
+    let mut signals = Signals::catch()?;
     let start = Instant::now();
     let measured = start + bench.warm_up;
     // Without --total, ten seconds.
@@ -92,10 +94,18 @@ async fn drive(
         })
         .collect();
     let progress = spawn_local(progress(run.clone()));
-    tokio::time::sleep_until(measured.into()).await;
-    let before = report::cpu_time();
-    for client in clients {
-        client.await.map_err(|error| Failure::error(error.to_string()))?;
+    let mut before = report::cpu_time();
+    let to_the_end = async {
+        tokio::time::sleep_until(measured.into()).await;
+        before = report::cpu_time();
+        for client in clients {
+            client.await?;
+        }
+        Ok::<_, JoinError>(())
+    };
+    tokio::select! {
+        ended = to_the_end => ended.map_err(|error| Failure::error(error.to_string()))?,
+        _ = signals.next() => {}
     }
     let cpu = report::cpu_time() - before;
     progress.abort();

@@ -13,7 +13,7 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal, kill_process};
 use support::cluster::{Cluster, Kind};
 use support::run_alone;
 
@@ -140,6 +140,22 @@ fn a_load_leaves_other_keys_alone_and_says_what_it_writes() {
         assert_ne!(stdout(&others), "0\n");
         let left = raft_kv(&format!("get --prefix '' --keys-only {at}")).output().unwrap();
         assert_eq!(stdout(&left), "");
+    });
+}
+
+#[test]
+fn a_load_that_is_interrupted_reports_what_it_has_measured() {
+    run_alone(async {
+        let cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
+        let at = format!("--endpoints={}", cluster.members[0].endpoint());
+        let mut load = raft_kv(&format!("bench get --duration 1h --warm-up 0s -w json {at}"));
+        let mut load = load.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        let mut progress = BufReader::new(load.stderr.take().unwrap()).lines();
+        progress.find(|line| !line.as_ref().unwrap().contains(" 0/s")).unwrap().unwrap();
+        kill_process(Pid::from_child(&load), Signal::INT).unwrap();
+        let output = load.wait_with_output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        assert!(stdout(&output).contains(r#""requests_per_second":"#), "{output:?}");
     });
 }
 

@@ -37,7 +37,7 @@ impl Report<'_> {
     }
 
     fn rate(&self) -> f64 {
-        self.statistics.latencies.len() as f64 / self.seconds()
+        self.statistics.latencies.len() as f64 / self.seconds().max(f64::MIN_POSITIVE)
     }
 
     fn cpu_micros(&self) -> f64 {
