@@ -188,6 +188,7 @@ impl MemberProcess {
     }
 
     fn kill(&mut self) {
+        self.is_paused = false;
         if let Some(mut process) = self.process.take() {
             let _ = process.kill();
             let _ = process.wait();
@@ -265,16 +266,6 @@ impl Cluster {
                 client.compact(revision - kept, false).await.ok()
             })
         });
-    }
-
-    /// Waits until a member has applied all that the leader has committed by now.
-    pub fn catches_up(&mut self, member: usize) -> Result {
-        let (start, leader) = (Instant::now(), self.leader()?);
-        let goal = self.applied(leader).ok_or_else(|| Error("the leader has gone".to_owned()))?;
-        while self.applied(member).is_none_or(|applied| applied < goal) {
-            self.check_time(start, "catch up")?;
-        }
-        Ok(())
     }
 
     /// Returns the last entry that a member has applied, if it answers.

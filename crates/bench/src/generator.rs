@@ -2,9 +2,10 @@
 
 use std::io::Read;
 use std::path::Path;
-use std::process::Stdio;
-use std::time::Duration;
+use std::process::{Child, Stdio};
+use std::time::{Duration, Instant};
 
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 use crate::cluster::command;
@@ -15,6 +16,7 @@ use crate::load::Load;
 
 /// How much longer than its planned time a run may take.
 const RUN_SLACK: Duration = Duration::from_secs(30);
+const NAME: &str = "the load generator";
 
 /// The condition that ends a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,6 +35,11 @@ pub enum End {
 
 /// Runs a load against `endpoints`. Nothing is left out as warm-up: that is a separate run.
 pub fn run(load: &Load, raft_kv: &Path, endpoints: &[String], end: End) -> Result<LoadReport> {
+    start(load, raft_kv, endpoints, end)?.wait()
+}
+
+/// Starts a load against `endpoints`.
+pub fn start(load: &Load, raft_kv: &Path, endpoints: &[String], end: End) -> Result<Generator> {
     let mut words = vec![raft_kv.display().to_string(), "bench".to_owned()];
     words.extend(load.kind.words().iter().map(|word| (*word).to_owned()));
     words.extend([
@@ -61,27 +68,56 @@ pub fn run(load: &Load, raft_kv: &Path, endpoints: &[String], end: End) -> Resul
             limit
         }
     };
-    wait(&words, limit + RUN_SLACK)
+    let child = command(&words).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
+    Ok(Generator { child: child.context(&words[0])?, deadline: Instant::now() + limit + RUN_SLACK })
 }
 
-fn wait(words: &[String], limit: Duration) -> Result<LoadReport> {
-    let child = command(words).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
-    let mut child = child.context(&words[0])?;
-    // A few hundred bytes: they fit into the pipes, nobody waits for us to read.
-    let ended = interrupt::wait(&mut child, limit, "the load generator")?;
-    let (mut out, mut error) = (String::new(), String::new());
-    if let Some(mut pipe) = child.stdout.take() {
-        pipe.read_to_string(&mut out).context("the load generator's answer")?;
+/// A load generator that was started. It is killed when it is dropped.
+pub struct Generator {
+    child: Child,
+    deadline: Instant,
+}
+
+impl Generator {
+    /// Returns whether the load has ended, or should have long ago.
+    pub fn is_over(&mut self) -> bool {
+        Instant::now() > self.deadline || !matches!(self.child.try_wait(), Ok(None))
     }
-    if let Some(mut pipe) = child.stderr.take() {
-        let _ = pipe.read_to_string(&mut error);
-    }
-    match serde_json::from_str(&out) {
-        Ok(found) => parse_report(&found),
-        Err(_) => {
-            let line = error.lines().find(|line| !line.trim().is_empty()).unwrap_or("no answer");
-            Err(Error(format!("the load generator ended ({ended}): {line}")))
+
+    /// Ends the load now.
+    pub fn stop(mut self) -> Result<LoadReport> {
+        if !self.is_over() {
+            kill_process(Pid::from_child(&self.child), Signal::TERM).context(NAME)?;
         }
+        self.wait()
+    }
+
+    /// Waits for the end of the load.
+    pub fn wait(mut self) -> Result<LoadReport> {
+        let limit = self.deadline.saturating_duration_since(Instant::now());
+        // A few hundred bytes: they fit into the pipes, nobody waits for us to read.
+        let ended = interrupt::wait(&mut self.child, limit, NAME)?;
+        let (mut out, mut error) = (String::new(), String::new());
+        if let Some(mut pipe) = self.child.stdout.take() {
+            pipe.read_to_string(&mut out).context("the load generator's answer")?;
+        }
+        if let Some(mut pipe) = self.child.stderr.take() {
+            let _ = pipe.read_to_string(&mut error);
+        }
+        match serde_json::from_str(&out) {
+            Ok(found) => parse_report(&found),
+            Err(_) => {
+                let line = error.lines().find(|line| !line.trim().is_empty());
+                Err(Error(format!("{NAME} ended ({ended}): {}", line.unwrap_or("no answer"))))
+            }
+        }
+    }
+}
+
+impl Drop for Generator {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
     }
 }
 

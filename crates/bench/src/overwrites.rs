@@ -20,8 +20,8 @@ const CLIENTS: u32 = 256;
 const PER_SECOND_MIN: u64 = 500;
 /// Time at the start of a steady load that does not count: its process starts, and its clients connect.
 const WARM_UP: Duration = Duration::from_secs(4);
-/// Time for which that load goes on beside a catch-up, besides a window.
-const CATCH_UP_SLACK: Duration = Duration::from_secs(5);
+/// Time in which a member must catch up beside that load.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(240);
 /// Revisions that each compaction leaves, and the time between two.
 const REVISIONS_KEPT: i64 = 1000;
 const COMPACTION_INTERVAL: Duration = Duration::from_secs(1);
@@ -104,12 +104,9 @@ impl Run<'_> {
         let (pids, device) = (self.cluster.pids(), self.testbed.device.as_deref());
         let endpoints = self.cluster.endpoints()?;
         let before = Sample::take(&pids, &[], device)?;
-        let report = std::thread::scope(|scope| {
-            let raft_kv = &self.testbed.programs.raft_kv;
-            let running = scope.spawn(|| generator::run(load, raft_kv, &endpoints, end));
-            self.compact_until(|_| running.is_finished())?;
-            without_errors(running.join())
-        })?;
+        let mut running = generator::start(load, &self.testbed.programs.raft_kv, &endpoints, end)?;
+        self.compact_until(|_| running.is_over())?;
+        let report = without_errors(running.wait()?)?;
         let usage = Sample::take(&pids, &[], device)?.since(&before);
         let written = usage.device.map_or(0.0, |device| device.bytes_written as f64);
         Ok(written / MEMBERS as f64 / report.requests as f64)
@@ -130,27 +127,25 @@ impl Run<'_> {
         let prober = Prober::start(endpoints.clone(), self.cluster.pids())?;
         let raft_kv = &self.testbed.programs.raft_kv;
         let (window, time_away) = (settings.window, settings.time_away());
-        let end = End::After(WARM_UP + 3 * window + time_away + CATCH_UP_SLACK);
-        let (before, catch_up, caught_up) = std::thread::scope(|scope| {
-            let running = scope.spawn(|| generator::run(load, raft_kv, &endpoints, end));
-            self.compact_for(WARM_UP + 2 * window)?;
-            let left = prober.seconds();
-            self.keep_away(victim, absence, time_away)?;
-            let back = prober.seconds();
-            // Also with what is written meanwhile: until it has what the leader had at the last look.
-            let mut goal = None;
-            self.compact_until(|cluster| {
-                let goal = std::mem::replace(&mut goal, cluster.applied(leader));
-                goal.is_some() && cluster.applied(victim) >= goal || running.is_finished()
-            })?;
-            // If the load has ended first, the puts after that would look too good.
-            let catch_up = back..prober.seconds();
-            self.cluster.catches_up(victim)?;
-            let caught_up = prober.seconds();
-            self.compact_until(|_| running.is_finished())?;
-            without_errors(running.join())?;
-            Ok((WARM_UP.as_secs_f64()..left, catch_up, caught_up))
+        let end = End::After(WARM_UP + 2 * window + time_away + CATCH_UP_TIMEOUT);
+        let mut running = generator::start(load, raft_kv, &endpoints, end)?;
+        self.compact_for(WARM_UP + 2 * window)?;
+        let before = WARM_UP.as_secs_f64()..prober.seconds();
+        self.keep_away(victim, absence, time_away)?;
+        let back = prober.seconds();
+        // Also with what is written meanwhile: until it has what the leader had at the last look.
+        let mut goal = None;
+        self.compact_until(|cluster| {
+            let goal = std::mem::replace(&mut goal, cluster.applied(leader));
+            goal.is_some() && cluster.applied(victim) >= goal || running.is_over()
         })?;
+        let catch_up = back..prober.seconds();
+        if running.is_over() {
+            without_errors(running.wait()?)?;
+            return Err(Error(format!("a member did not catch up within {CATCH_UP_TIMEOUT:?}")));
+        }
+        self.compact_for(window / 3)?;
+        without_errors(running.stop()?)?;
         let probes = prober.stop()?;
         let phase = |probe: &Probe| match probe.second {
             second if !(before.start..catch_up.end).contains(&second) => None,
@@ -163,7 +158,7 @@ impl Run<'_> {
         self.probes.extend(probes.iter().filter_map(|probe| Some((phase(probe)?, *probe))));
         Ok(CatchUpRound {
             latencies: latencies(&self.probes[first..]),
-            catch_up_seconds: caught_up - catch_up.start,
+            catch_up_seconds: catch_up.end - catch_up.start,
             by_second: by_second(&probes),
         })
     }
@@ -214,8 +209,7 @@ impl Run<'_> {
 }
 
 /// Returns the report of a load, if all its puts succeeded.
-fn without_errors(ended: std::thread::Result<Result<LoadReport>>) -> Result<LoadReport> {
-    let report = ended.map_err(|_| Error("the load generator's thread panicked".to_owned()))??;
+fn without_errors(report: LoadReport) -> Result<LoadReport> {
     match report.errors.keys().next() {
         Some(error) => Err(Error(format!("a put failed: {error}"))),
         None => Ok(report),
