@@ -48,10 +48,11 @@ fn recover(options: &Options) -> Result<(), String> {
         survivors.push(Survivor::read(path).map_err(|why| format!("{}: {why}", path.display()))?);
     }
     // The order of positions is Raft's: the log that is most up to date has all that the others have committed.
+    // Of two that reach as far, the log of a member that was outvoted may hold an entry that has changed.
     let best = survivors
         .iter()
         .rev()
-        .max_by_key(|survivor| survivor.diagnosis.has)
+        .max_by_key(|survivor| (survivor.diagnosis.has, survivor.diagnosis.is_whole()))
         .expect("one is required");
     let path = best.path.display();
     if let Some(other) = survivors.iter().find(|other| other.cluster.id != best.cluster.id) {

@@ -273,6 +273,23 @@ fn the_survivor_that_has_most_becomes_a_cluster_that_old_members_cannot_join() {
 }
 
 #[test]
+fn of_two_survivors_that_have_as_much_the_outvoted_one_is_not_taken() {
+    run_alone(async {
+        let mut cluster = with_key(1).await;
+        cluster.members[0].kill();
+        let (whole, outvoted) = (cluster.members[0].data_dir(), cluster.add().data_dir());
+        std::fs::create_dir(&outvoted).unwrap();
+        for file in std::fs::read_dir(&whole).unwrap().map(Result::unwrap) {
+            std::fs::copy(file.path(), outvoted.join(file.file_name())).unwrap();
+        }
+        std::fs::write(outvoted.join("OUTVOTED"), "").unwrap();
+        let (whole, outvoted) = (whole.display(), outvoted.display());
+        let told = run(&cluster, &format!("recover {outvoted} {whole}")).unwrap();
+        assert!(told.contains(&format!("{whole} has most")), "{told}");
+    });
+}
+
+#[test]
 fn a_new_cluster_is_forced_once_and_only_when_no_member_runs() {
     run_alone(async {
         let mut cluster = with_key(3).await;
