@@ -1,6 +1,7 @@
 //! Runs the load generator as a process of its own.
 
 use std::io::Read;
+use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
@@ -89,11 +90,15 @@ impl Generator {
         if !self.is_over() {
             kill_process(Pid::from_child(&self.child), Signal::TERM).context(NAME)?;
         }
-        self.wait()
+        self.report(true)
     }
 
     /// Waits for the end of the load.
-    pub fn wait(mut self) -> Result<LoadReport> {
+    pub fn wait(self) -> Result<LoadReport> {
+        self.report(false)
+    }
+
+    fn report(mut self, is_stopped: bool) -> Result<LoadReport> {
         let limit = self.deadline.saturating_duration_since(Instant::now());
         // A few hundred bytes: they fit into the pipes, nobody waits for us to read.
         let ended = interrupt::wait(&mut self.child, limit, NAME)?;
@@ -105,8 +110,8 @@ impl Generator {
             let _ = pipe.read_to_string(&mut error);
         }
         match serde_json::from_str(&out) {
-            Ok(found) => parse_report(&found),
-            Err(_) => {
+            Ok(found) if is_stopped || ended.signal().is_none() => parse_report(&found),
+            _ => {
                 let line = error.lines().find(|line| !line.trim().is_empty());
                 Err(Error(format!("{NAME} ended ({ended}): {}", line.unwrap_or("no answer"))))
             }

@@ -10,12 +10,14 @@ mod statistics;
 use std::cell::RefCell;
 use std::io::{IsTerminal, Write};
 use std::num::NonZeroU64;
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use rustix::process::Signal;
 use tokio::sync::Semaphore;
-use tokio::task::{JoinError, spawn_local};
+use tokio::task::spawn_local;
 
 use crate::answer::Format;
 use crate::arguments::{Bench, Load};
@@ -45,7 +47,7 @@ pub(crate) async fn run(session: &Session, bench: Bench) -> Result<(), Failure> 
             _ => format!("{keys}; they stay until `raft-kv del --prefix {prefix}`"),
         });
     }
-    let (run, cpu) = local.run_until(drive(&connections, bench)).await?;
+    let (run, cpu, signal) = local.run_until(drive(&connections, bench)).await?;
     let end = Instant::now();
     let statistics = run.statistics.borrow();
     let report = report::Report {
@@ -60,6 +62,10 @@ pub(crate) async fn run(session: &Session, bench: Bench) -> Result<(), Failure> 
         Format::Json => report.json(),
         _ => report.table(),
     })?;
+    if let Some(signal) = signal {
+        // A shell ends its loop only if the signal has ended this process.
+        let _ = signal_hook::low_level::emulate_default_handler(signal.as_raw());
+    }
     if statistics.latencies.is_empty() {
         Err(Failure::error("no request was answered"))
     } else {
@@ -67,11 +73,11 @@ pub(crate) async fn run(session: &Session, bench: Bench) -> Result<(), Failure> 
     }
 }
 
-/// Runs the load to its end, or to a signal; returns the run and the CPU time of its measured part.
+/// Runs the load to its end, or to a signal; returns the run, the CPU time of its measured part, and the signal.
 async fn drive(
     connections: &[Rc<Connection>],
     bench: Bench,
-) -> Result<(Rc<Run>, Duration), Failure> {
+) -> Result<(Rc<Run>, Duration, Option<Signal>), Failure> {
     let mut signals = Signals::catch()?;
     let start = Instant::now();
     let measured = start + bench.warm_up;
@@ -81,7 +87,7 @@ async fn drive(
         permits: bench.rate.map(|rate| (pace(start, rate), rate)),
         start,
         measured,
-        end: duration.map(|duration| measured + duration),
+        end: duration.map(|duration| measured + duration).into(),
         statistics: RefCell::new(Statistics::new(measured)),
         issued: 0.into(),
         recorded: 0.into(),
@@ -95,21 +101,29 @@ async fn drive(
         .collect();
     let progress = spawn_local(progress(run.clone()));
     let mut before = report::cpu_time();
-    let to_the_end = async {
-        tokio::time::sleep_until(measured.into()).await;
-        before = report::cpu_time();
+    let mut signal = None;
+    let mut ended = pin!(async {
         for client in clients {
-            client.await?;
+            client.await.map_err(|error| Failure::error(error.to_string()))?;
         }
-        Ok::<_, JoinError>(())
-    };
-    tokio::select! {
-        ended = to_the_end => ended.map_err(|error| Failure::error(error.to_string()))?,
-        _ = signals.next() => {}
+        Ok::<_, Failure>(())
+    });
+    let mut warm_up = pin!(tokio::time::sleep_until(measured.into()));
+    let mut is_warm = false;
+    loop {
+        tokio::select! {
+            () = &mut warm_up, if !is_warm => (before, is_warm) = (report::cpu_time(), true),
+            ended = &mut ended => break ended?,
+            // Requests that are under way may be the slowest ones: only a second signal leaves them out.
+            caught = signals.next() => match signal.replace(caught) {
+                None => run.end_now(),
+                Some(_) => break,
+            },
+        }
     }
     let cpu = report::cpu_time() - before;
     progress.abort();
-    Ok((run, cpu))
+    Ok((run, cpu, signal))
 }
 
 /// Selects the endpoints that the load is sent to.

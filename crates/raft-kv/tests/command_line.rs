@@ -154,8 +154,20 @@ fn a_load_that_is_interrupted_reports_what_it_has_measured() {
         progress.find(|line| !line.as_ref().unwrap().contains(" 0/s")).unwrap().unwrap();
         kill_process(Pid::from_child(&load), Signal::INT).unwrap();
         let output = load.wait_with_output().unwrap();
-        assert!(output.status.success(), "{output:?}");
+        assert_eq!(output.status.signal(), Some(Signal::INT.as_raw()), "{output:?}");
         assert!(stdout(&output).contains(r#""requests_per_second":"#), "{output:?}");
+    });
+}
+
+#[test]
+fn a_load_that_nobody_answers_ends_and_counts_what_piled_up() {
+    run_alone(async {
+        let mut cluster = Cluster::start(Kind::RaftKv, 3, &[]).await;
+        cluster.members[1..].iter_mut().for_each(|member| member.kill());
+        let at = format!("--endpoints={}", cluster.members[0].endpoint());
+        let load = format!("bench put --clients 1 --rate 20 --duration 1s --warm-up 0s {at}");
+        let output = raft_kv(&load).output().unwrap();
+        assert!(stdout(&output).contains("not sent by 10 s after the end"), "{output:?}");
     });
 }
 

@@ -27,7 +27,8 @@ pub(super) struct Run {
     pub(super) start: Instant,
     /// Requests that are due from here on are counted.
     pub(super) measured: Instant,
-    pub(super) end: Option<Instant>,
+    /// Requests that are due from here on are not sent.
+    pub(super) end: Cell<Option<Instant>>,
     pub(super) statistics: RefCell<Statistics>,
     /// Number of requests started.
     pub(super) issued: Cell<u64>,
@@ -42,6 +43,12 @@ pub(super) fn due(start: Instant, n: u64, rate: u32) -> Instant {
 }
 
 impl Run {
+    /// Ends the run with the requests that are due by now.
+    pub(super) fn end_now(&self) {
+        let now = Instant::now();
+        self.end.set(Some(self.end.get().map_or(now, |end| end.min(now))));
+    }
+
     /// Waits until the next request may start; `None` at the end of the run.
     async fn next_start(&self) -> Option<Timing> {
         let timing = match &self.permits {
@@ -71,7 +78,7 @@ impl Run {
 
     /// Whether requests due at this time are no longer sent.
     fn is_over(&self, due: Instant) -> bool {
-        self.end.is_some_and(|end| due >= end)
+        self.end.get().is_some_and(|end| due >= end)
             || self.bench.total.is_some_and(|total| self.recorded.get() >= total)
     }
 }
@@ -80,12 +87,16 @@ pub(super) async fn client(run: Rc<Run>, connection: Rc<Connection>, number: u64
     let mut requests = Requests::new(&run.bench, number);
     let mut timeout = RequestTimeout::new(REQUEST_TIMEOUT);
     while let Some(timing) = run.next_start().await {
-        let request = requests.next(run.issued.get());
-        let method = request.method();
-        let call = pin!(connection.call(method, request.frame()));
-        let answer = match timeout.wait(call).await {
-            Some(answer) => answer.and_then(|message| requests::keys_found(method, message)),
-            None => Err("no answer in 10 s".to_owned()),
+        // At a fixed rate, requests pile up while none is answered. They could take hours.
+        let answer = if run.end.get().is_some_and(|end| timing.started > end + REQUEST_TIMEOUT) {
+            Err("not sent by 10 s after the end".to_owned())
+        } else {
+            let request = requests.next(run.issued.get());
+            let method = request.method();
+            match timeout.wait(pin!(connection.call(method, request.frame()))).await {
+                Some(answer) => answer.and_then(|message| requests::keys_found(method, message)),
+                None => Err("no answer in 10 s".to_owned()),
+            }
         };
         if timing.due >= run.measured {
             run.statistics.borrow_mut().record(&timing, Instant::now(), answer);
