@@ -304,6 +304,8 @@ impl Leader {
         self.commit(core);
         self.leave_joint(core);
         self.append_admission(core);
+        // Those who have answered may be a quorum by now, with other voters or this member admitted, and nobody else may ever answer.
+        self.answer_own_round(core);
         self.begin_reads(core);
         for (id, progress) in &mut self.progress {
             replicate(core, progress, *id);
@@ -395,7 +397,7 @@ impl Leader {
 
     /// Counts this member for the round that is under way, if there is one.
     fn answer_own_round(&mut self, core: &mut Core) {
-        if core.is_admitted() {
+        if self.reads.is_under_way() && core.is_admitted() {
             self.confirm_reads(core, core.config.id, self.reads.round());
         }
     }

@@ -57,6 +57,11 @@ impl Reads {
         self.round
     }
 
+    /// Returns whether a round waits for answers.
+    pub(crate) fn is_under_way(&self) -> bool {
+        self.current.is_some()
+    }
+
     /// Returns whether a round should begin.
     pub(crate) fn is_due(&self) -> bool {
         self.current.is_none() && !self.waiting.is_empty()

@@ -137,9 +137,6 @@ impl Leader {
         for id in next.members().filter(|id| *id != core.config.id) {
             self.progress.entry(id).or_insert_with(|| Progress::new(last));
         }
-        let position = core.append(EntryKind::Membership, encode_membership(&next));
-        // Those who have answered may be a quorum now, and nobody else may ever answer.
-        self.answer_own_round(core);
-        position
+        core.append(EntryKind::Membership, encode_membership(&next))
     }
 }
