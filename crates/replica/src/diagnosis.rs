@@ -125,8 +125,8 @@ fn diagnose_log<D: Disk>(
 /// Returns the line for a manifest that an earlier start could not use.
 fn of_set_aside(name: String) -> String {
     format!(
-        "{name}: a start could not use it. If no majority is intact, take `.damaged` off its name and copy the data \
-         files that it lacks from other members, before `raft-kv recover --new-cluster`"
+        "{name}: a start could not use it. If no majority is intact, stop the member, take `.damaged` off its name, and \
+         copy from other members the files that `raft-kv doctor` names then, before `raft-kv recover --new-cluster`"
     )
 }
 

@@ -11,7 +11,7 @@ use crate::feature_level::FeatureLevel;
 use crate::members::{Member, Members};
 use crate::state_machine::StateMachine;
 use crate::storage::{Restored, Started, Storage, StorageError, entry_id, from_wal};
-use raft::{Index, LogBase, Membership, Position};
+use raft::{LogBase, Membership, Position};
 use std::io;
 use std::sync::Arc;
 use store::Revision;
@@ -74,8 +74,8 @@ pub fn force_new_cluster<D: Disk>(
     if !matches!(written, Some(CheckpointEvent::Written(..))) {
         return Err(io::Error::other("the state has changed in memory"));
     }
-    // They are the old cluster's, however far they reach.
-    checkpoints.remove_set_aside(Index(u64::MAX))?;
+    // It is the old cluster's.
+    checkpoints.give_up_set_aside()?;
     let revision = state.revision();
     drop((storage, state));
     // The log begins anew after it.

@@ -39,6 +39,8 @@ pub struct CheckpointFiles<D: Disk> {
     pub(super) incoming: Option<Incoming>,
     /// Names of manifests that cannot be used.
     useless: Vec<String>,
+    /// Names of the data files that were here at the start.
+    found_at_start: Vec<String>,
     /// Whether the member was outvoted before this start: neither its checkpoints nor its entries may be used.
     pub(crate) is_outvoted: bool,
 }
@@ -80,7 +82,7 @@ impl<D: Disk> CheckpointFiles<D> {
     /// Does the same without making a state. Returns of the checkpoint its place, and whether it is another member's.
     pub(crate) fn check(disk: D, cluster: u64) -> io::Result<Opened<D, (LogBase, bool)>> {
         CheckpointFiles::open_with(disk, cluster, 0, |files, manifest, buffer| {
-            for name in manifest.files.iter().map(|file| data_name(file.digest)) {
+            for name in data_names(manifest) {
                 check_file(&files.disk, &name, buffer).map_err(|error| in_file(&name, &error))?;
             }
             Ok((manifest::base(manifest), manifest.is_received))
@@ -96,6 +98,7 @@ impl<D: Disk> CheckpointFiles<D> {
         let mut names = disk.names()?;
         let is_outvoted = names.iter().any(|name| name == OUTVOTED);
         let (kept, useless) = (Vec::new(), Vec::new());
+        let found_at_start = names.extract_if(.., |name| name.ends_with(DATA_SUFFIX)).collect();
         let mut files = CheckpointFiles {
             disk,
             cluster,
@@ -104,6 +107,7 @@ impl<D: Disk> CheckpointFiles<D> {
             pinned: BTreeMap::new(),
             incoming: None,
             useless,
+            found_at_start,
             is_outvoted,
         };
         names.retain(|name| manifest::is_name(name));
@@ -249,22 +253,31 @@ impl<D: Disk> CheckpointFiles<D> {
     }
 
     /// Removes the manifests that were set aside, up to the one after this entry. A later one may be all that is left of later entries.
-    pub(crate) fn remove_set_aside(&self, up_to: Index) -> io::Result<()> {
+    fn remove_set_aside(&self, up_to: Index) -> io::Result<()> {
         let last = manifest::name(up_to) + SET_ASIDE;
         let names = self.set_aside()?;
         names.iter().filter(|name| **name <= last).try_for_each(|name| self.disk.remove(name))
+    }
+
+    /// Removes all that was set aside, however far it reaches.
+    pub(crate) fn give_up_set_aside(&mut self) -> io::Result<()> {
+        self.remove_set_aside(Index(u64::MAX))?;
+        self.remove_unneeded(&mut |_| Ok(true))
     }
 
     /// Removes data files that no checkpoint names, and what was left unfinished.
     pub(super) fn remove_unneeded(&mut self, pace: Pace<'_>) -> io::Result<()> {
         let arriving = self.incoming.iter().filter_map(|incoming| incoming.manifest.as_ref());
         let names = self.disk.names()?;
-        let read = |name: &String| self.read_any_manifest(name, &mut Vec::new()).ok();
-        let set_aside: Vec<Manifest> =
-            names.iter().filter(|name| is_set_aside(name)).filter_map(read).collect();
-        let manifests = self.kept.iter().chain(arriving).chain(&set_aside);
-        let files = manifests.flat_map(|manifest| &manifest.files);
-        let mut needed: BTreeSet<String> = files.map(|file| data_name(file.digest)).collect();
+        let mut needed: BTreeSet<String> =
+            self.kept.iter().chain(arriving).flat_map(data_names).collect();
+        for name in names.iter().filter(|name| is_set_aside(name)) {
+            match self.read_any_manifest(name, &mut Vec::new()) {
+                Ok(manifest) => needed.extend(data_names(&manifest)),
+                // It may name any of them, and another member may have it intact.
+                Err(_) => needed.extend(self.found_at_start.iter().cloned()),
+            }
+        }
         needed.extend(self.kept.iter().map(|kept| manifest::name(manifest::position(kept).index)));
         needed.extend(self.pinned.values().flatten().map(|digest| data_name(*digest)));
         needed.extend(self.incoming.iter().map(|_| ARRIVING.to_owned()));
@@ -359,7 +372,7 @@ pub(crate) fn newest_files<D: Disk>(disk: &D, checkpoints: usize) -> io::Result<
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             read => read.map_err(|error| in_file(&name, &error))?,
         };
-        files.extend(manifest.files.iter().map(|file| data_name(file.digest)).chain([name]));
+        files.extend(data_names(&manifest).chain([name]));
     }
     Ok(files)
 }
@@ -399,6 +412,10 @@ pub(super) fn read_unless_removed<D: Disk, T>(
 
 fn is_set_aside(name: &str) -> bool {
     name.strip_suffix(SET_ASIDE).is_some_and(manifest::is_name)
+}
+
+fn data_names(manifest: &Manifest) -> impl Iterator<Item = String> {
+    manifest.files.iter().map(|file| data_name(file.digest))
 }
 
 pub(super) fn data_name(digest: u64) -> String {
@@ -458,6 +475,22 @@ mod tests {
         // A member that waits repairs other damage with the older state that it has.
         assert_eq!(names_after(3)[1..], ["0000000000000005.checkpoint.damaged", &data_name(7)]);
         assert_eq!(names_after(5), [3, 5].map(|index| manifest::name(Index(index))));
+    }
+
+    #[test]
+    fn a_manifest_that_cannot_be_read_keeps_the_data_files_of_the_start() {
+        let disk = MemoryDisk::default();
+        for name in [manifest::name(Index(5)), data_name(7)] {
+            disk.create(&name).unwrap();
+        }
+        let (mut files, ..) = CheckpointFiles::open(disk.clone(), 0, 1, &mut |_, _| {}).unwrap();
+        files.set_useless_aside().unwrap();
+        // Of a checkpoint that failed: the log may need its room.
+        disk.create(&data_name(8)).unwrap();
+        files.remove_unneeded(&mut |_| Ok(false)).unwrap();
+        assert_eq!(disk.names().unwrap(), ["0000000000000005.checkpoint.damaged", &data_name(7)]);
+        files.give_up_set_aside().unwrap();
+        assert!(disk.names().unwrap().is_empty());
     }
 
     /// A cluster of one member has nobody to get them from.
