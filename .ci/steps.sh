@@ -1,6 +1,7 @@
 # The reports of .ci/run and .ci/without-members, which both read this file.
 
-# Begins a step. Its time and the processor's time of all that it starts are listed at the end.
+# Begins a step. Its time and the processor's time of all that it starts are listed at the end. The step of .ci/run
+# during which .ci/without-members ends is charged with all of that, too.
 step() {
     local stat cpu
     read -ra stat </proc/$$/stat
