@@ -144,7 +144,8 @@ impl Run<'_> {
             without_errors(running.wait()?)?;
             return Err(Error(format!("a member did not catch up within {CATCH_UP_TIMEOUT:?}")));
         }
-        self.compact_for(window / 3)?;
+        // Memory that the member frees may stall a virtual machine, and must not raise the next round's first figure.
+        self.compact_for(window)?;
         without_errors(running.stop()?)?;
         let probes = prober.stop()?;
         let phase = |probe: &Probe| match probe.second {
