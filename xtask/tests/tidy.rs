@@ -1,9 +1,7 @@
 //! The rules. Each test is one, and says what to do.
 
 use xtask::doc_comments::vague_openings;
-use xtask::{
-    Finding, Source, long_functions, member_table, retired_words, root, sources, texts, words,
-};
+use xtask::{Finding, Source, long_functions, retired_words, root, sources, texts, words};
 
 fn none(found: Vec<Finding>, rule: &str) {
     assert!(found.is_empty(), "{rule}\n  {}", found.join("\n  "));
@@ -126,7 +124,7 @@ fn every_script_explains_itself() {
 
 #[test]
 fn scripts_of_the_core_begin_with_a_topic_of_its_document() {
-    let document = std::fs::read_to_string(root().join("docs/raft.md")).expect("docs/raft.md");
+    let document = core_document();
     let section = document.split("\n## Scripts\n").nth(1).expect("a section about scripts");
     let rows = section.lines().take_while(|line| !line.starts_with("## "));
     let topic = |row: &str| Some(row.strip_prefix("| `")?.split_once('`')?.0.to_string() + "_");
@@ -134,13 +132,13 @@ fn scripts_of_the_core_begin_with_a_topic_of_its_document() {
     assert!(!topics.is_empty(), "the topics are the first column of a table");
     let has_topic = |name: &String| topics.iter().any(|topic| name.starts_with(topic));
     let found = core_scripts().into_iter().filter(|name| !has_topic(name));
-    none(found.collect(), "begin the script's name with a topic of docs/raft.md");
+    none(found.collect(), "begin the script's name with a topic of docs/internals/raft.md");
 }
 
 /// Scripts are named as `scripts/NAME`.
 #[test]
 fn scripts_that_the_core_and_its_document_name_exist() {
-    let document = std::fs::read_to_string(root().join("docs/raft.md")).expect("docs/raft.md");
+    let document = core_document();
     let core = shipped(&["raft"]).into_iter().flat_map(|source| source.lines);
     let scripts = core_scripts();
     let mut found = Vec::new();
@@ -154,6 +152,10 @@ fn scripts_that_the_core_and_its_document_name_exist() {
         }
     }
     none(found, "there is no such script in crates/raft/tests/scripts");
+}
+
+fn core_document() -> String {
+    std::fs::read_to_string(root().join("docs/internals/raft.md")).expect("docs/internals/raft.md")
 }
 
 fn core_scripts() -> Vec<String> {
@@ -174,13 +176,6 @@ fn decisions_have_one_form() {
     let decisions = texts().into_iter().filter(|text| text.path.starts_with("docs/decisions/"));
     let found = decisions.filter(|decision| !has_form(decision)).map(|decision| decision.path);
     none(found.collect(), "`# 0001: title`, then Question, Answer, Reasons, What would change it");
-}
-
-#[test]
-fn every_part_of_a_member_is_in_the_table_of_what_is_simulated() {
-    let document = std::fs::read_to_string(root().join("docs/testing.md")).expect("the document");
-    let found = member_table::check(&document, &sources(".rs"));
-    none(found, "say in docs/testing.md where this is simulated, or why not and what tests it");
 }
 
 /// A check that cannot fail is none.

@@ -1,5 +1,5 @@
-//! The checksums of the log on disk, after `docs/formats.md` and not after the code of `wal`: so the
-//! document is checked, too.
+//! The log's checksums, implemented from `docs/internals/formats.md` and not from the code of
+//! `wal`, so that the document is checked too.
 
 use crc32c::{crc32c, crc32c_append};
 

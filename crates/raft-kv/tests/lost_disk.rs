@@ -1,6 +1,6 @@
 //! A member whose disk was lost, or replaced by an older copy, has forgotten its promises: it votes
 //! for nobody and acknowledges nothing, in whatever order the members start. Uses real processes;
-//! the rules are in `docs/raft.md`, "Admissions".
+//! the rules are in `docs/internals/raft.md`, "Admissions".
 
 // Tests may unwrap, and so may what only they use.
 #![allow(clippy::unwrap_used)]

@@ -1,4 +1,4 @@
-//! `sim`: runs whole clusters, from seeds. `docs/testing.md` says how to read what it prints.
+//! `sim`: runs whole clusters, from seeds. `docs/internals/testing.md` explains its output.
 
 #![allow(clippy::disallowed_types, reason = "says how long it all took")]
 

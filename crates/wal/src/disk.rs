@@ -3,7 +3,7 @@
 //! The log asks very little of a disk, and asks it through these two traits only, so that a
 //! simulator can stand in for it: keep written and synced bytes apart, keep directory entries
 //! changed and synced apart, fail any single operation, and lose at a crash any part of what was
-//! not synced. What the log assumes of an implementation is in `docs/formats.md`.
+//! not synced. What the log assumes of an implementation is in `docs/internals/formats.md`.
 
 use std::io;
 

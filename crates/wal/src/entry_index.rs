@@ -175,7 +175,7 @@ impl<F> EntryIndex<F> {
 ///
 /// Reading goes through the system's cache, which may hold blocks behind a batch as they were before
 /// they were written. The write past the cache drops them before it returns (assumption 4 in
-/// `docs/formats.md`), so before the index names them.
+/// `docs/internals/formats.md`), so before the index names them.
 pub struct Reader<D: Disk> {
     wal_id: u64,
     /// The index. The appending thread takes the lock for a moment after each sync; readers take it

@@ -10,7 +10,7 @@
 //! without gaps. A segment is a row of batches, each naming the hash
 //! of the one before. Each 512-byte sector of a batch carries its own checksum and place, so that
 //! what was never written, what was written, and what has rotted can be told apart.
-//! `docs/formats.md` describes every byte.
+//! `docs/internals/formats.md` describes every byte.
 //!
 //! What always holds:
 //!

@@ -2,7 +2,7 @@
 //!
 //! Batches are followed from the base that META names, each checked against the hash and the last
 //! id of the one before. Where that ends, the rest of the segment decides what it was: nothing
-//! (never written), a batch cut short by a crash, or damage. `docs/formats.md` has the table and
+//! (never written), a batch cut short by a crash, or damage. `docs/internals/formats.md` has the table and
 //! argues why a torn batch was never acknowledged.
 
 use std::sync::Arc;

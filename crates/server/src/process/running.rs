@@ -63,7 +63,7 @@ fn never_joined(member: &ApiService) -> Vec<String> {
 }
 
 /// Logs which members have never joined, and when all have. A member that comes for the first time cannot
-/// stand in for one that was lost meanwhile (docs/raft.md), so the others are needed.
+/// stand in for one that was lost meanwhile (docs/internals/raft.md), so the others are needed.
 async fn report_missing_members(member: Arc<ApiService>) {
     let mut is_reported = false;
     loop {

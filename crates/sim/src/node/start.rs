@@ -77,7 +77,7 @@ impl Cluster {
     }
 
     /// Returns whether recovery finds on a damaged disk all that must be there, or knows what is missing. If
-    /// it cannot know that the newest batch is lost (docs/formats.md), the member waits for an operator: one
+    /// it cannot know that the newest batch is lost (docs/internals/formats.md), the member waits for an operator: one
     /// that has less than it promised is beyond what consensus tolerates.
     fn may_start(&mut self, id: NodeId) -> bool {
         let (options, now) = (self.options(), self.events.now());

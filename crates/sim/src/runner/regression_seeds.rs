@@ -9,7 +9,7 @@ pub struct RegressionSeed {
 }
 
 /// Returns all seeds that once failed. A seed means another run after a change of what is drawn;
-/// what a fault taught is kept for good in a script or a test (docs/track-record.md).
+/// what a fault taught is kept for good in a script or a test.
 pub fn regression_seeds() -> impl Iterator<Item = RegressionSeed> {
     let lines = include_str!("../../seeds.txt").lines();
     lines.filter(|line| !line.starts_with('#') && !line.is_empty()).map(|line| {
