@@ -2,7 +2,6 @@
 //! are in CONTRIBUTING.md; a rule that no machine checks is a wish.
 
 pub mod doc_comments;
-pub mod member_table;
 pub mod retired_words;
 
 use std::path::{Path, PathBuf};
