@@ -304,7 +304,7 @@ pub(crate) mod tests {
 
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(500))]
-        /// Runs with the tiny nodes, blocks and strides of unit tests, which `tests/model.rs` does
+        /// Runs with the tiny nodes, blocks and strides of unit tests, which `tests/store/model.rs` does
         /// not have.
         #[test]
         fn store_of_tiny_parts_does_what_the_model_does(

@@ -32,7 +32,7 @@ pub struct View {
     pub(crate) cost_limits: CostLimits,
 }
 
-/// Bytes of memory that a key takes in the tree, as `tests/memory.rs` measures it.
+/// Bytes of memory that a key takes in the tree, as `tests/store_memory.rs` measures it.
 const KEY_OVERHEAD: u64 = 20;
 /// Bytes of memory that a version takes beyond its key and value.
 const VERSION_OVERHEAD: u64 = 16;

@@ -1,0 +1,3 @@
+//! Tests of the benchmark program.
+
+mod compare;

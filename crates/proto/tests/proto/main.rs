@@ -1,0 +1,3 @@
+//! Tests of the wire format.
+
+mod wire;

@@ -1,0 +1,224 @@
+//! The command line among other programs: readers that close the pipe, variables that a shell has
+//! set, wrong endpoints and directories.
+
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
+use std::os::unix::process::ExitStatusExt;
+use std::path::Path;
+use std::process::{Command, Output, Stdio};
+use std::time::Duration;
+
+use rustix::process::{Pid, Signal, kill_process};
+
+use crate::support::cluster::{Cluster, Kind};
+use crate::support::run_alone;
+
+fn raft_kv(words: &str) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_raft-kv"));
+    command
+        .args(words.split(' ').filter(|word| !word.is_empty()).map(|word| word.replace("''", "")));
+    let shells = std::env::vars_os().map(|(name, _)| name);
+    for name in shells.filter(|name| name.to_string_lossy().starts_with("ETCDCTL_")) {
+        command.env_remove(name);
+    }
+    command.env_remove("RAFTKV_ENDPOINTS").stdin(Stdio::null());
+    command
+}
+
+/// Creates a pipe without a reader.
+fn closed() -> Stdio {
+    let (reader, writer) = std::io::pipe().unwrap();
+    drop(reader);
+    writer.into()
+}
+
+fn stdout(output: &Output) -> String {
+    String::from_utf8_lossy(&output.stdout).into_owned()
+}
+
+fn stderr(output: &Output) -> String {
+    String::from_utf8_lossy(&output.stderr).into_owned()
+}
+
+/// With `| head`, a program must end by SIGPIPE, as a shell expects, and print no error.
+fn ends_with_its_reader(words: &str) {
+    let output = raft_kv(words).stdout(closed()).stderr(Stdio::piped()).output().unwrap();
+    assert_eq!(output.status.signal(), Some(Signal::PIPE.as_raw()), "{words}: {output:?}");
+    assert_eq!(stderr(&output), "", "{words}");
+}
+
+#[test]
+fn readers_may_go_whenever_they_like() {
+    run_alone(async {
+        let cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
+        let member = &cluster.members[0];
+        let at = format!("--endpoints={}", member.endpoint());
+        let put = raft_kv(&format!("put a 1 {at}")).output().unwrap();
+        assert_eq!(stdout(&put), "OK\n");
+        for shell in ["bash", "zsh", "fish"] {
+            ends_with_its_reader(&format!("completion {shell}"));
+        }
+        ends_with_its_reader(&format!("get --prefix '' {at}"));
+        ends_with_its_reader(&format!("endpoint status {at}"));
+        ends_with_its_reader(&format!("bench get --total 1 --warm-up 0s {at}"));
+        ends_with_its_reader(&format!("inspect {}", member.data_dir().display()));
+    });
+}
+
+#[test]
+fn errors_that_nobody_reads_are_still_errors() {
+    for words in [
+        "get a --endpoints=127.0.0.1:1",
+        "endpoint health --endpoints=127.0.0.1:1",
+        "inspect /nowhere",
+    ] {
+        let output = raft_kv(words).stdout(Stdio::null()).stderr(closed()).output().unwrap();
+        assert_eq!(output.status.code(), Some(1), "{words}: {output:?}");
+    }
+}
+
+#[test]
+fn variables_of_etcdctl_are_honoured_or_named() {
+    run_alone(async {
+        let cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
+        // As etcdctl takes endpoints.
+        let endpoints = format!("HTTP://{},", cluster.members[0].endpoint());
+        let run = |words: &str, set: &[(&str, &str)]| {
+            let set = set.iter().copied().chain([("ETCDCTL_ENDPOINTS", endpoints.as_str())]);
+            raft_kv(words).envs(set).output().unwrap()
+        };
+        assert_eq!(stdout(&run("put a 1", &[])), "OK\n");
+        let json = run("get a", &[("ETCDCTL_WRITE_OUT", "json"), ("ETCDCTL_API", "3")]);
+        assert!(stdout(&json).starts_with('{') && json.stderr.is_empty(), "{json:?}");
+        let simple =
+            run("get a -w simple", &[("ETCDCTL_WRITE_OUT", "json"), ("ETCDCTL_HEX", "true")]);
+        assert_eq!(stdout(&simple), "\\x61\n\\x31\n");
+        let empty = run("get a", &[("ETCDCTL_COMMAND_TIMEOUT", ""), ("ETCDCTL_HEX", "")]);
+        assert_eq!(stdout(&empty), "a\n1\n");
+
+        let user = run("get a", &[("ETCDCTL_USER", "root"), ("ETCDCTL_CACERT", "ca.pem")]);
+        assert_eq!(stdout(&user), "a\n1\n");
+        assert_eq!(stderr(&user), "Warning: without effect here: ETCDCTL_CACERT, ETCDCTL_USER\n");
+        let wrong = run("get a", &[("ETCDCTL_COMMAND_TIMEOUT", "soon")]);
+        assert!(
+            stderr(&wrong).starts_with("Error: ETCDCTL_COMMAND_TIMEOUT: \"soon\""),
+            "{wrong:?}"
+        );
+        let load = run("bench put --total 10 --warm-up 0s", &[]);
+        assert!(stdout(&load).contains("errors            0"), "{load:?}");
+    });
+}
+
+#[test]
+fn an_endpoint_that_fails_is_named() {
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let silent = silent.local_addr().unwrap();
+    let flags = "--dial-timeout=100ms --command-timeout=300ms";
+    let output =
+        raft_kv(&format!("get a {flags} --endpoints=127.0.0.1:1,127.0.0.1:2")).output().unwrap();
+    let error = stderr(&output);
+    assert!(
+        error.contains("127.0.0.1:1: Connection refused") && error.contains("127.0.0.1:2: "),
+        "{error}"
+    );
+    let output = raft_kv(&format!("put a 1 {flags} --endpoints={silent}")).output().unwrap();
+    assert!(stderr(&output).contains(&format!("{silent}: no answer")), "{output:?}");
+}
+
+#[test]
+fn a_load_leaves_other_keys_alone_and_says_what_it_writes() {
+    run_alone(async {
+        let cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
+        let at = format!("--endpoints={}", cluster.members[0].endpoint());
+        let load = raft_kv(&format!("bench put --total 100 --warm-up 0s {at}")).output().unwrap();
+        assert!(stderr(&load).contains("raft-kv del --prefix bench/"), "{load:?}");
+        let others = raft_kv(&format!("del --prefix bench/ {at}")).output().unwrap();
+        assert_ne!(stdout(&others), "0\n");
+        let left = raft_kv(&format!("get --prefix '' --keys-only {at}")).output().unwrap();
+        assert_eq!(stdout(&left), "");
+    });
+}
+
+#[test]
+fn a_load_that_is_interrupted_reports_what_it_has_measured() {
+    run_alone(async {
+        let cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
+        let at = format!("--endpoints={}", cluster.members[0].endpoint());
+        let mut load = raft_kv(&format!("bench get --duration 1h --warm-up 0s -w json {at}"));
+        let mut load = load.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        let mut progress = BufReader::new(load.stderr.take().unwrap()).lines();
+        progress.find(|line| !line.as_ref().unwrap().contains(" 0/s")).unwrap().unwrap();
+        kill_process(Pid::from_child(&load), Signal::INT).unwrap();
+        let output = load.wait_with_output().unwrap();
+        assert_eq!(output.status.signal(), Some(Signal::INT.as_raw()), "{output:?}");
+        assert!(stdout(&output).contains(r#""requests_per_second":"#), "{output:?}");
+    });
+}
+
+#[test]
+fn a_load_that_nobody_answers_ends_and_counts_what_piled_up() {
+    run_alone(async {
+        let mut cluster = Cluster::start(Kind::RaftKv, 3, &[]).await;
+        cluster.members[1..].iter_mut().for_each(|member| member.kill());
+        let at = format!("--endpoints={}", cluster.members[0].endpoint());
+        let load = format!("bench put --clients 1 --rate 20 --duration 1s --warm-up 0s {at}");
+        let output = raft_kv(&load).output().unwrap();
+        assert!(stdout(&output).contains("not sent by 10 s after the end"), "{output:?}");
+    });
+}
+
+#[test]
+fn inspect_tells_a_wrong_directory_from_a_damaged_log() {
+    run_alone(async {
+        let mut cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
+        let member = &mut cluster.members[0];
+        member.terminate();
+        let inspect = |dir: &Path, more: &str| {
+            raft_kv(&format!("inspect {} {more}", dir.display())).output().unwrap()
+        };
+        let empty = tempfile::tempdir().unwrap();
+        let wrong = inspect(empty.path(), "");
+        assert!(!wrong.status.success() && wrong.stdout.is_empty(), "{wrong:?}");
+        assert!(stderr(&wrong).contains("is no member's data directory"), "{wrong:?}");
+        let data_dir = member.data_dir();
+        let above = inspect(&member.folder, "");
+        assert!(stderr(&above).contains(&format!("look at {}", data_dir.display())), "{above:?}");
+
+        let sound = inspect(&data_dir, "");
+        assert!(sound.status.success(), "{sound:?}");
+        assert!(stdout(&sound).contains("    entry at 2@1 kind noop bytes 0\n"), "{sound:?}");
+        let json = inspect(&data_dir, "-w json");
+        for line in stdout(&json).lines() {
+            let found: serde_json::Value = serde_json::from_str(line).unwrap();
+            assert!(found["what"].is_string(), "{line}");
+        }
+        assert!(stdout(&json).contains(r#""kind":"command""#), "{json:?}");
+        assert_eq!(inspect(&data_dir, "-w table").status.code(), Some(1));
+    });
+}
+
+#[test]
+fn a_watch_goes_on_while_another_ones_command_runs() {
+    run_alone(async {
+        let cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
+        let at = format!("--endpoints={}", cluster.members[0].endpoint());
+        for key in ["a", "b"] {
+            assert!(raft_kv(&format!("put {key} 1 {at}")).status().unwrap().success());
+        }
+        let mut watch = raft_kv(&format!("watch -i {at}"));
+        let mut watch = watch.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        let (mut input, output) = (watch.stdin.take().unwrap(), watch.stdout.take().unwrap());
+        let (sender, lines) = std::sync::mpsc::channel();
+        std::thread::spawn(move || {
+            BufReader::new(output).lines().try_for_each(|line| sender.send(line.unwrap()))
+        });
+        let mut said = Vec::new();
+        for line in ["watch a --rev 1 -- sleep 20", "watch b --rev 1"] {
+            writeln!(input, "{line}").unwrap();
+            said.extend((0..3).map_while(|_| lines.recv_timeout(Duration::from_secs(10)).ok()));
+        }
+        watch.kill().unwrap();
+        watch.wait().unwrap();
+        assert_eq!(said, ["PUT", "a", "1", "PUT", "b", "1"]);
+    });
+}

@@ -1,0 +1,151 @@
+//! The commands `lock` and `elect`, when signals come and members stand still.
+
+use std::io::{BufRead, BufReader};
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use proto::etcdserverpb::RangeRequest;
+use rustix::process::{Pid, Signal, kill_process};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::support::cluster::{Cluster, Kind};
+use crate::support::kv::Connection;
+use crate::support::run_alone;
+use crate::support::terminal::wait;
+
+/// Longer than anything takes that does not wait for somebody.
+const LIMIT: Duration = Duration::from_secs(20);
+/// Time in which a command that waits shows that it does.
+const WHILE: Duration = Duration::from_millis(300);
+
+/// Runs `raft-kv lock a` for as long as its standard input is open.
+fn lock_command(endpoints: &[String]) -> Child {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_raft-kv"));
+    command
+        .arg(format!("--endpoints={}", endpoints.join(",")))
+        .args(["lock", "a", "--", "sh", "-c"]);
+    command.arg("echo $ETCD_LOCK_KEY; cat");
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap()
+}
+
+/// Waits until the command has the lock. Returns its key.
+async fn until_locked(command: &mut Child) -> String {
+    let mut output = BufReader::new(command.stdout.take().unwrap());
+    let read = tokio::task::spawn_blocking(move || {
+        let mut line = String::new();
+        output.read_line(&mut line).map(|_| line.trim().to_owned())
+    });
+    timeout(2 * LIMIT, read).await.expect("it gets the lock").unwrap().unwrap()
+}
+
+/// Whoever ends a service sends SIGTERM to the process that it has started.
+#[test]
+fn a_command_that_has_a_lock_is_told_to_end() {
+    run_alone(async {
+        let cluster = Cluster::start(Kind::under_test(), 1, &[]).await;
+        let endpoints = cluster.endpoints();
+        let mut owner = lock_command(&endpoints);
+        until_locked(&mut owner).await;
+        kill_process(Pid::from_child(&owner), Signal::TERM).unwrap();
+        let start = Instant::now();
+        let status = loop {
+            if let Some(status) = owner.try_wait().unwrap() {
+                break status;
+            }
+            if start.elapsed() > LIMIT {
+                owner.kill().unwrap();
+                panic!("it runs on after {LIMIT:?}");
+            }
+            sleep(WHILE / 10).await;
+        };
+        assert_eq!(status.code(), Some(128 + Signal::TERM.as_raw()));
+        let mut next = lock_command(&endpoints);
+        timeout(LIMIT / 4, until_locked(&mut next)).await.expect("the lock is free");
+        drop(next.stdin.take());
+        assert!(next.wait().unwrap().success());
+    });
+}
+
+#[test]
+fn who_cannot_say_that_it_leads_does_not() {
+    run_alone(async {
+        let cluster = Cluster::start(Kind::under_test(), 1, &[]).await;
+        let endpoint = &cluster.endpoints()[0];
+        let mut elect = Command::new(env!("CARGO_BIN_EXE_raft-kv"));
+        elect.arg(format!("--endpoints={endpoint}")).args(["elect", "e", "me"]);
+        let full = std::fs::File::options().write(true).open("/dev/full").unwrap();
+        let output = elect.stdout(full).output().unwrap();
+        assert_eq!(output.status.code(), Some(1), "{output:?}");
+        let range = RangeRequest { key: "e/".into(), range_end: "e0".into(), ..Default::default() };
+        assert_eq!(Connection::new(endpoint, LIMIT).range(range).await.unwrap().count, 0);
+    });
+}
+
+/// The member that was asked first stands still, and gives up the place of a client that has left it long after another
+/// member has given that client the lock.
+#[test]
+fn a_lock_is_kept_when_the_member_that_was_asked_first_awakes() {
+    run_alone(async {
+        let cluster = Cluster::start(Kind::under_test(), 3, &[]).await;
+        let (leader, endpoints) = (cluster.leader().await, cluster.endpoints());
+        let (first, second) = ((leader + 1) % 3, (leader + 2) % 3);
+        let keys = Connection::new(&endpoints[second], LIMIT);
+        let queue = || {
+            let (key, range_end) = ("a/".into(), "a0".into());
+            keys.range(RangeRequest { key, range_end, ..Default::default() })
+        };
+        let mut owner = lock_command(&endpoints[second..=second]);
+        until_locked(&mut owner).await;
+        let mut next = lock_command(&[endpoints[first].clone(), endpoints[second].clone()]);
+        while queue().await.unwrap().count < 2 {
+            sleep(WHILE / 10).await;
+        }
+        let last = queue().await.unwrap().kvs.iter().map(|kv| kv.create_revision).max();
+        cluster.members[first].pause();
+        // By then it waits at the other member, in another place if that is how it does it.
+        let start = Instant::now();
+        while start.elapsed() < LIMIT
+            && queue().await.unwrap().kvs.iter().map(|kv| kv.create_revision).max() == last
+        {
+            sleep(WHILE).await;
+        }
+        drop(owner.stdin.take());
+        let key = until_locked(&mut next).await;
+        cluster.members[first].resume();
+        let start = Instant::now();
+        while start.elapsed() < 10 * WHILE {
+            let kvs = queue().await.unwrap().kvs;
+            assert!(kvs.iter().any(|kv| kv.key == key), "its owner still works, and it is free");
+            sleep(WHILE / 10).await;
+        }
+        drop(next.stdin.take());
+        assert!(next.wait().unwrap().success() && owner.wait().unwrap().success());
+    });
+}
+
+/// A terminal that is closed sends SIGHUP, which `nohup` has its program ignore.
+#[test]
+fn a_leader_resigns_when_its_terminal_is_closed_unless_it_ignores_that() {
+    run_alone(async {
+        let cluster = Cluster::start(Kind::under_test(), 1, &[]).await;
+        let endpoint = &cluster.endpoints()[0];
+        let keys = Connection::new(endpoint, LIMIT);
+        for ignores in [false, true] {
+            let mut elect = Command::new("env");
+            elect.arg(if ignores { "--ignore-signal=HUP" } else { "--default-signal=HUP" });
+            elect.arg(env!("CARGO_BIN_EXE_raft-kv")).arg(format!("--endpoints={endpoint}"));
+            let mut elect =
+                elect.args(["elect", "e", "me"]).stdout(Stdio::piped()).spawn().unwrap();
+            let key =
+                RangeRequest { key: until_locked(&mut elect).await.into(), ..Default::default() };
+            kill_process(Pid::from_child(&elect), Signal::HUP).unwrap();
+            if ignores {
+                sleep(WHILE).await;
+                assert_eq!(keys.range(key.clone()).await.unwrap().count, 1);
+                kill_process(Pid::from_child(&elect), Signal::TERM).unwrap();
+            }
+            assert!(wait(&mut elect).success());
+            assert_eq!(keys.range(key).await.unwrap().count, 0);
+        }
+    });
+}

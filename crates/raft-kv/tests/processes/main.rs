@@ -1,0 +1,30 @@
+//! Tests of the `raft-kv` program, with real member processes on loopback.
+
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
+
+mod bad_input;
+mod checkpoints;
+mod client;
+mod clients;
+mod command_line;
+mod conformance;
+mod conformance_of_members;
+mod etcdctl;
+mod faults;
+mod flags;
+mod http2;
+mod joining;
+mod limits;
+mod lock_commands;
+mod locks;
+mod lost_disk;
+mod members;
+mod names;
+mod playground;
+mod readme;
+mod repair;
+mod service_manager;
+mod slow_link;
+mod stall;
+mod support;
+mod upgrade;

@@ -1,0 +1,157 @@
+//! Members whose addresses are host names: the resolver is slow, knows a name late, or has several
+//! addresses for it.
+//!
+//! The test serves its own DNS, in network namespaces (see `support::network`). Where those are not
+//! permitted the tests skip, and say so.
+
+use std::collections::BTreeMap;
+use std::net::{Ipv4Addr, UdpSocket};
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use crate::support::cluster::{Cluster, Kind, Member};
+use crate::support::network::Network;
+use crate::support::{peer, print_note, run_alone};
+
+const MEMBERS: usize = 3;
+
+/// The answers of the resolver.
+#[derive(Clone, Default)]
+struct Zone {
+    addresses: BTreeMap<String, Vec<Ipv4Addr>>,
+    /// Delay of every answer.
+    delay: Duration,
+    /// Time from which on names are known; always, if there is none.
+    known_from: Option<Instant>,
+}
+
+impl Zone {
+    /// Serves port 53 of this address until the process ends.
+    fn serve_at(self, host: &str) {
+        let socket = UdpSocket::bind((host, 53)).unwrap();
+        std::thread::spawn(move || {
+            let mut buffer = [0; 512];
+            while let Ok((length, from)) = socket.recv_from(&mut buffer) {
+                let (zone, socket) = (self.clone(), socket.try_clone().unwrap());
+                let question = buffer[..length].to_vec();
+                std::thread::spawn(move || {
+                    std::thread::sleep(zone.delay);
+                    let _ = socket.send_to(&zone.answer(&question), from);
+                });
+            }
+        });
+    }
+
+    /// Builds an answer by RFC 1035, section 4: header, the question again, and a record for each
+    /// address.
+    fn answer(&self, query: &[u8]) -> Vec<u8> {
+        let (mut name, mut at) = (String::new(), 12);
+        while query[at] != 0 {
+            let label = &query[at + 1..at + 1 + usize::from(query[at])];
+            name += &String::from_utf8_lossy(label);
+            name.push('.');
+            at += 1 + label.len();
+        }
+        let question = &query[12..at + 5];
+        let asks_for_ipv4 = query[at + 1..at + 3] == [0, 1];
+        let known = self.known_from.is_none_or(|from| Instant::now() >= from);
+        let found = self.addresses.get(&name).filter(|_| known);
+        let error = if found.is_some() { 0 } else { 3 };
+        let addresses = found.filter(|_| asks_for_ipv4).map_or(&[][..], Vec::as_slice);
+        let mut answer = query[..2].to_vec();
+        answer.extend([0x81, 0x80 | error, 0, 1, 0, addresses.len() as u8, 0, 0, 0, 0]);
+        answer.extend(question);
+        for address in addresses {
+            answer.extend([0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 0, 0, 4]);
+            answer.extend(address.octets());
+        }
+        answer
+    }
+}
+
+fn name(member: usize) -> String {
+    format!("m{}.test.", member + 1)
+}
+
+/// Makes a member use only the test's resolver.
+fn use_resolver(member: &mut Member, network: &Network, n: usize, folder: &Path) {
+    let file = folder.join("resolv.conf");
+    std::fs::write(&file, format!("nameserver {}\n", network.client())).unwrap();
+    let script = format!("mount --bind {} /etc/resolv.conf && exec \"$@\"", file.display());
+    member.wrapper = network.wrapper(n);
+    member.wrapper.extend(["sh".to_owned(), "-c".to_owned(), script, "sh".to_owned()]);
+}
+
+/// Replaces addresses by names in the flag with this prefix.
+fn rename(member: &mut Member, flag: &str, hosts: &[String]) {
+    let flag = member.flags.iter_mut().find(|given| given.starts_with(flag)).unwrap();
+    for (n, host) in hosts.iter().enumerate() {
+        *flag = flag.replace(&format!("//{host}:"), &format!("//{}:", name(n)));
+    }
+}
+
+/// Starts a cluster with names in the flags, and waits until it serves.
+async fn start(test: &str, network: &Network, zone: Zone, renamed: &[&str]) -> Cluster {
+    let hosts = network.hosts();
+    zone.serve_at(&network.client());
+    let mut cluster = Cluster::at(Kind::under_test(), &hosts, &[]);
+    let start = Instant::now();
+    for (n, member) in cluster.members.iter_mut().enumerate() {
+        renamed.iter().for_each(|flag| rename(member, flag, &hosts));
+        let folder = member.folder.clone();
+        use_resolver(member, network, n, &folder);
+        member.start();
+    }
+    cluster.wait_until_serving().await;
+    print_note(format!("{test}: served after {:?}", start.elapsed()));
+    cluster
+}
+
+fn addresses(network: &Network) -> BTreeMap<String, Vec<Ipv4Addr>> {
+    let hosts = network.hosts().into_iter().enumerate();
+    hosts.map(|(n, host)| (name(n), vec![host.parse().unwrap()])).collect()
+}
+
+fn run(test: &str, act: impl AsyncFnOnce(Network)) {
+    run_alone(async {
+        match Network::enter(MEMBERS) {
+            Ok(network) => act(network).await,
+            Err(why) => peer::skip(test, &why),
+        }
+    });
+}
+
+const BOTH: &[&str] = &["--initial-cluster=", "--initial-advertise-peer-urls="];
+
+#[test]
+fn a_slow_resolver_keeps_no_cluster_from_forming() {
+    let test = "a_slow_resolver_keeps_no_cluster_from_forming";
+    run(test, async |network| {
+        let delay = Duration::from_millis(1300);
+        let zone = Zone { addresses: addresses(&network), delay, known_from: None };
+        start(test, &network, zone, BOTH).await;
+    });
+}
+
+#[test]
+fn a_name_that_is_known_late_is_waited_for() {
+    let test = "a_name_that_is_known_late_is_waited_for";
+    run(test, async |network| {
+        let known_from = Some(Instant::now() + Duration::from_secs(4));
+        let zone = Zone { addresses: addresses(&network), known_from, ..Zone::default() };
+        // What is advertised has to be compared with addresses, and cannot be at first.
+        start(test, &network, zone, &["--initial-advertise-peer-urls="]).await;
+    });
+}
+
+#[test]
+fn all_addresses_of_a_name_are_tried() {
+    let test = "all_addresses_of_a_name_are_tried";
+    run(test, async |network| {
+        let mut addresses = addresses(&network);
+        let silent = network.add_silent_address().unwrap().parse().unwrap();
+        addresses.values_mut().for_each(|addresses| addresses.insert(0, silent));
+        let zone = Zone { addresses, ..Zone::default() };
+        start(test, &network, zone, BOTH).await;
+    });
+}

@@ -1,0 +1,46 @@
+//! Runs lines of the README as they are written.
+
+use std::path::Path;
+use std::process::Command;
+
+use crate::support::cluster::{Cluster, Kind};
+use crate::support::{print_note, run_alone};
+
+const README: &str = include_str!("../../../../README.md");
+
+/// The part of the README between two texts.
+fn between(start: &str, end: &str) -> &'static str {
+    let (_, rest) = README.split_once(start).unwrap();
+    rest.split_once(end).unwrap().0
+}
+
+/// Finds or installs a Python with the packages that the README names; `None` where that is
+/// impossible.
+fn python() -> Option<std::path::PathBuf> {
+    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("readme-python");
+    let python = folder.join("bin/python");
+    let succeeds =
+        |command: &mut Command| command.output().is_ok_and(|output| output.status.success());
+    let install =
+        format!("'{}' -m pip install {}", python.display(), between("(`pip install ", "`)"));
+    let is_there = succeeds(Command::new(&python).args(["-c", "import pyetcd"]))
+        || succeeds(Command::new("python3").args(["-m", "venv"]).arg(&folder))
+            && succeeds(Command::new("sh").args(["-c", &install]));
+    is_there.then_some(python)
+}
+
+#[test]
+fn python_lines_write_and_read() {
+    let Some(python) = python() else {
+        return print_note(
+            "SKIP the README's Python lines: no Python here, or its client cannot be installed",
+        );
+    };
+    run_alone(async {
+        let cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
+        let port = cluster.members[0].client_port.to_string();
+        let lines = between("```python\n", "```").replace("2379", &port);
+        let output = Command::new(python).args(["-c", &lines]).output().unwrap();
+        assert_eq!(String::from_utf8_lossy(&output.stdout), "hello\n", "{output:?}");
+    });
+}

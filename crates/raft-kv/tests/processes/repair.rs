@@ -1,0 +1,304 @@
+//! Members whose files are damaged come back whole by themselves: a flipped bit, a sector of zeros or of
+//! noise, anywhere in the directory of a member that is down. Uses real processes.
+//!
+//! | variable | what |
+//! |---|---|
+//! | `RAFT_KV_DAMAGES` | number of damaged places, 8 |
+//! | `RAFT_KV_SEED` | repeats the choices of a run |
+
+use std::fs::{File, OpenOptions};
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
+use std::process::{Command, Output};
+use std::time::{Duration, Instant};
+
+use proto::etcdserverpb as pb;
+use splitmix64::SplitMix64;
+
+use crate::support::cluster::{Cluster, Kind, START_LIMIT, wait_until_member_serves};
+use crate::support::kv::Connection;
+use crate::support::{count_from_env, run_alone, seed};
+
+const SECTOR: usize = 512;
+/// Length of the values, in bytes.
+const VALUE_BYTES: usize = 256 << 10;
+/// Number of the first puts: enough for a checkpoint.
+const PUTS: usize = 300;
+
+async fn put(connection: &Connection, number: usize) -> i64 {
+    let (key, value) = (format!("key/{}", number % 20), vec![number as u8; VALUE_BYTES]);
+    let request = pb::PutRequest { key: key.into(), value: value.into(), ..Default::default() };
+    connection.put(request).await.unwrap().header.unwrap().revision
+}
+
+/// Returns a hash of everything that a member has at a revision.
+async fn hash(endpoint: &str, revision: i64) -> u32 {
+    let connection = Connection::new(endpoint, START_LIMIT);
+    // A linearizable read first: then the member has applied the revision.
+    connection.range(pb::RangeRequest { key: "key".into(), ..Default::default() }).await.unwrap();
+    connection.hash_kv(revision).await.unwrap().hash
+}
+
+/// Changes a sector that was written. Returns what it did.
+fn damage(dir: &Path, rng: &mut SplitMix64) -> String {
+    loop {
+        let entries = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
+        let mut files: Vec<_> = entries.filter(|path| !path.ends_with("LOCK")).collect();
+        files.sort();
+        let path = rng.pick(&files);
+        let file: File = OpenOptions::new().read(true).write(true).open(path).unwrap();
+        let len = file.metadata().unwrap().len();
+        let at = rng.below(len.div_ceil(SECTOR as u64).max(1)) * SECTOR as u64;
+        let mut sector = vec![0; SECTOR.min((len - at) as usize)];
+        file.read_exact_at(&mut sector, at).unwrap();
+        if sector.iter().all(|byte| *byte == 0) {
+            continue;
+        }
+        let what = match rng.below(3) {
+            0 => {
+                let byte = rng.below(sector.len() as u64) as usize;
+                sector[byte] ^= 1 << rng.below(8);
+                "a flipped bit"
+            }
+            1 => {
+                sector.fill(0);
+                "zeros"
+            }
+            _ => {
+                sector.iter_mut().for_each(|byte| *byte = rng.next() as u8);
+                "noise"
+            }
+        };
+        file.write_all_at(&sector, at).unwrap();
+        return format!("{what} at {at} of {}", path.file_name().unwrap().display());
+    }
+}
+
+fn output_of(command: &str, dir: &Path) -> Output {
+    Command::new(env!("CARGO_BIN_EXE_raft-kv")).arg(command).arg(dir).output().unwrap()
+}
+
+/// Returns what `raft-kv doctor` says, unless the files changed meanwhile so that it cannot tell.
+fn diagnosis(dir: &Path) -> Option<String> {
+    let output = output_of("doctor", dir);
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(error.is_empty() || error.contains("changed while they were read"), "{error}");
+    error.is_empty().then(|| String::from_utf8(output.stdout).unwrap())
+}
+
+/// A member that finds damage while it runs has in memory what is lost.
+#[test]
+fn running_members_find_damage_and_repair_it() {
+    if Kind::under_test() != Kind::RaftKv {
+        return;
+    }
+    run_alone(async {
+        let cluster = &mut Cluster::start(Kind::RaftKv, 3, &["--corrupt-check-time=1s"]).await;
+        let endpoints = cluster.endpoints();
+        let connection = Connection::new(&endpoints[0], START_LIMIT);
+        for number in 0..20 {
+            put(&connection, number).await;
+        }
+        let dir = cluster.members[0].data_dir();
+        let segment = dir.join("0000000000000001.wal");
+        let segment = OpenOptions::new().write(true).open(segment).unwrap();
+        // Or it might be repaired before the doctor looks. A write that was under way may still end.
+        cluster.members[0].pause();
+        segment.write_all_at(&[0xa5; SECTOR], 3 << 20).unwrap();
+        let said = (0..10).find_map(|_| diagnosis(&dir)).unwrap();
+        cluster.members[0].resume();
+        assert!(said.starts_with("DAMAGED 0000000000000001.wal at offset 3145728"), "{said}");
+        assert!(said.contains("from the other members"), "{said}");
+        let start = Instant::now();
+        while !diagnosis(&dir).is_some_and(|said| said.starts_with("nothing is damaged")) {
+            assert!(start.elapsed() < START_LIMIT, "{}", cluster.members[0].log());
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        assert!(cluster.members[0].log().contains("written anew, from memory"));
+        cluster.members[0].kill();
+        cluster.members[0].start();
+        wait_until_member_serves(&mut cluster.members[0]).await;
+        let revision = put(&connection, 1).await;
+        assert_eq!(hash(&endpoints[0], revision).await, hash(&endpoints[1], revision).await);
+    });
+}
+
+#[test]
+fn a_damaged_member_says_what_no_majority_can_give_it_and_waits() {
+    if Kind::under_test() != Kind::RaftKv {
+        return;
+    }
+    run_alone(async {
+        let cluster = &mut Cluster::start(Kind::RaftKv, 3, &[]).await;
+        let (leader, endpoints) = (cluster.leader().await, cluster.endpoints());
+        let (damaged, behind) = ((leader + 1) % 3, (leader + 2) % 3);
+        cluster.members[behind].kill();
+        let (connection, mut revision) = (Connection::new(&endpoints[leader], START_LIMIT), 0);
+        for number in 0..20 {
+            revision = put(&connection, number).await;
+        }
+        let expected = hash(&endpoints[leader], revision).await;
+        [leader, damaged].into_iter().for_each(|member| cluster.members[member].kill());
+        let segment = cluster.members[damaged].data_dir().join("0000000000000001.wal");
+        let segment = OpenOptions::new().write(true).open(segment).unwrap();
+        segment.write_all_at(&[0xa5; SECTOR], 3 << 20).unwrap();
+        let dir = cluster.members[damaged].data_dir();
+        let (foretold, inspected) = (diagnosis(&dir).unwrap(), output_of("inspect", &dir));
+        let (_, lost) = foretold.trim_end().rsplit_once(", and loses ").expect(&foretold);
+        let range = lost.strip_prefix("entries ").and_then(|range| range.split_once(" to "));
+        let (first, last) = range.expect(lost);
+        // Each put takes a little more than a quarter of a MiB, and 11 are in front of the damage.
+        assert_eq!(last.parse::<u64>().unwrap() - first.parse::<u64>().unwrap() + 1, 20 - 11);
+        assert!(inspected.stdout.ends_with(format!("and loses {lost}\n").as_bytes()));
+        [damaged, behind].into_iter().for_each(|member| cluster.members[member].start());
+        // It has no checkpoint, and so asks for all.
+        let line = format!(
+            " to {last} were lost to damage, and may have been acknowledged (0000000000000001.wal at offset 3145728, \
+             index {first}"
+        );
+        cluster.members[damaged].says(&line, 0).await;
+        cluster.members[damaged].kill();
+        let inspected = output_of("inspect", &dir);
+        assert!(inspected.stdout.ends_with(format!("and loses {lost}\n").as_bytes()));
+        assert!(!inspected.status.success() && !output_of("doctor", &dir).status.success());
+        cluster.members[damaged].start();
+        cluster.members[leader].start();
+        cluster.wait_until_serving().await;
+        assert_eq!(hash(&endpoints[damaged], revision).await, expected);
+    });
+}
+
+/// Changes the first byte of this text wherever a process has it in its memory.
+fn change_memory(process: u32, text: &[u8]) {
+    let memory = OpenOptions::new().read(true).write(true).open(format!("/proc/{process}/mem"));
+    let (memory, mut piece) = (memory.unwrap(), vec![0; 1 << 20]);
+    let maps = std::fs::read_to_string(format!("/proc/{process}/maps")).unwrap();
+    for map in maps.lines().filter(|map| map.contains(" rw-p ")) {
+        let mut ends = map.split(['-', ' ']).map(|end| u64::from_str_radix(end, 16).unwrap());
+        let (start, end) = (ends.next().unwrap(), ends.next().unwrap());
+        for offset in (start..end).step_by(piece.len() - text.len()) {
+            let len = memory.read_at(&mut piece, offset).unwrap_or(0);
+            // Most of it was only reserved.
+            if piece[..len] == vec![0; len] {
+                continue;
+            }
+            let places = piece[..len].windows(text.len()).zip(offset..);
+            for (_, at) in places.filter(|(found, _)| *found == text) {
+                memory.write_all_at(b"?", at).unwrap();
+            }
+        }
+    }
+}
+
+/// No checksum tells of a bit that flips before its block is full.
+#[test]
+fn a_member_whose_memory_changes_is_outvoted_and_serves_the_right_value_again() {
+    if Kind::under_test() != Kind::RaftKv {
+        return;
+    }
+    run_alone(async {
+        const VALUE: &str = "a value that all members had";
+        let cluster = &mut Cluster::start(Kind::RaftKv, 3, &[]).await;
+        let (leader, endpoints) = (cluster.leader().await, cluster.endpoints());
+        let (faulty, writer) = ((leader + 1) % 3, Connection::new(&endpoints[leader], START_LIMIT));
+        let read = async || {
+            let request = pb::RangeRequest { key: "a".into(), ..Default::default() };
+            let found = Connection::new(&endpoints[faulty], START_LIMIT).range(request).await;
+            found.unwrap().kvs.remove(0).value
+        };
+        let request = pb::PutRequest { key: "a".into(), value: VALUE.into(), ..Default::default() };
+        writer.put(request).await.unwrap();
+        assert_eq!(read().await, VALUE);
+        change_memory(cluster.members[faulty].process_id(), VALUE.as_bytes());
+        assert_ne!(read().await, VALUE);
+
+        let mut revision = 0;
+        for number in 0..PUTS {
+            revision = put(&writer, number).await;
+        }
+        let member = &mut cluster.members[faulty];
+        member.says("this member's data differ from those of a majority", 0).await;
+        member.says(".data, with keys from \"a\" to \"key/9\"", 0).await;
+        member.says("What is missing comes from the other members", 0).await;
+        wait_until_member_serves(member).await;
+        assert_eq!(read().await, VALUE);
+        let expected = hash(&endpoints[leader], revision).await;
+        assert_eq!(hash(&endpoints[faulty], revision).await, expected);
+    });
+}
+
+#[test]
+fn doctor_tells_the_only_member_that_nobody_can_help() {
+    if Kind::under_test() != Kind::RaftKv {
+        return;
+    }
+    run_alone(async {
+        let member = &mut Cluster::start(Kind::RaftKv, 1, &[]).await.members[0];
+        let connection = Connection::new(&member.endpoint(), START_LIMIT);
+        put(&connection, 0).await;
+        member.kill();
+        // The log is intact, and only the diagnosis knows what this means.
+        let outvoted = member.data_dir().join("OUTVOTED");
+        std::fs::write(&outvoted, "").unwrap();
+        let inspected = output_of("inspect", &member.data_dir());
+        let said = String::from_utf8_lossy(&inspected.stdout);
+        assert!(!inspected.status.success() && said.contains("DAMAGED why the log made"), "{said}");
+        std::fs::remove_file(outvoted).unwrap();
+        std::fs::remove_file(member.data_dir().join("0000000000000001.wal")).unwrap();
+        let said = diagnosis(&member.data_dir()).unwrap();
+        assert!(said.contains("\na start is refused: there is no other member"), "{said}");
+        assert!(said.ends_with("and loses entries from 1 on\n"), "{said}");
+        member.start();
+        assert!(!member.ends().await.success());
+    });
+}
+
+#[test]
+fn damaged_members_come_back_whole() {
+    if Kind::under_test() != Kind::RaftKv {
+        return;
+    }
+    run_alone(async {
+        let (mut rng, damages) = (
+            SplitMix64::new(seed("damaged_members_come_back_whole")),
+            count_from_env("RAFT_KV_DAMAGES", 8),
+        );
+        let mut cluster = Cluster::start(Kind::RaftKv, 3, &[]).await;
+        let endpoints = cluster.endpoints();
+        let connection = Connection::new(&endpoints[0], START_LIMIT);
+        for number in 0..PUTS {
+            put(&connection, number).await;
+        }
+        for member in &cluster.members {
+            member.says("wrote a checkpoint", 0).await;
+        }
+        let mut times = Vec::new();
+        for number in 0..damages as usize {
+            let victim = rng.below(3) as usize;
+            cluster.members[victim].kill();
+            let what = damage(&cluster.members[victim].data_dir(), &mut rng);
+            let foretold = diagnosis(&cluster.members[victim].data_dir()).unwrap();
+            println!("{foretold}");
+            let (start, logged) = (Instant::now(), cluster.members[victim].log().len());
+            cluster.members[victim].start();
+            wait_until_member_serves(&mut cluster.members[victim]).await;
+            times.push(start.elapsed());
+            let revision = put(&Connection::new(&endpoints[victim], START_LIMIT), number).await;
+            let mut hashes = Vec::new();
+            for endpoint in &endpoints {
+                hashes.push(hash(endpoint, revision).await);
+            }
+            assert!(hashes.iter().all(|hash| *hash == hashes[0]), "{what}: {hashes:?}");
+            let log = cluster.members[victim].log().split_off(logged);
+            let needs_others = |text: &str| text.contains("from the other members");
+            assert_eq!(needs_others(&foretold), needs_others(&log), "{what}: {foretold}{log}");
+            println!("{what}: serves after {:?}", times[number]);
+        }
+        times.sort_unstable();
+        println!(
+            "{damages} damages, serves again after {:?} in the middle",
+            times[times.len() / 2]
+        );
+        assert!(times.iter().all(|time| *time < Duration::from_secs(30)), "{times:?}");
+    });
+}

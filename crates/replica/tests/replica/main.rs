@@ -1,0 +1,17 @@
+//! Tests of replicas, alone and in a cluster with an in-memory network and disks.
+
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
+
+mod catching_up;
+mod checkpoints;
+mod cluster;
+mod connections;
+mod event_loop;
+mod feature_level;
+mod lease_bounds;
+mod leases;
+mod member_changes;
+mod repair;
+mod requests;
+mod storage;
+mod sweep;

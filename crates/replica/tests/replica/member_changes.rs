@@ -1,0 +1,445 @@
+//! Members come and go while clients write.
+
+// Tests may unwrap, and so may what only they use.
+
+use proto::etcdserverpb::LeaseGrantRequest;
+use proto::log::member_change::Change;
+use proto::log::{AddMember, MemberChange, PromoteMember, RemoveMember, UpdateMember};
+use raft::NodeId;
+use replica::{
+    FeatureLevel, Input, LeaseQuery, MEMBERS_MAX, MemberRefusal, NoPeer, PeerMessage, Proposal,
+    Reply, RequestId, RequestKind, force_new_cluster,
+};
+use store::LeaseId;
+use wal::MemoryDisk;
+
+use crate::cluster::{CLUSTER, Cluster, Slot, id, put_at};
+
+const LEASE: LeaseId = LeaseId(7);
+/// The time-to-live of the lease in seconds, of ten ticks each.
+const TTL: i64 = 40;
+
+/// Creates a cluster whose members may change.
+fn changeable(size: u64, seed: u64) -> Cluster {
+    let mut cluster = Cluster::new(size, seed);
+    let leader = cluster.elect();
+    for member in cluster.alive() {
+        if member != leader {
+            cluster.connect(leader, member);
+        }
+    }
+    cluster.tick(30);
+    let level = cluster.life(leader).published.feature_level;
+    assert!(level >= FeatureLevel::MEMBERS);
+    cluster
+}
+
+fn add(member: NodeId, is_learner: bool) -> MemberChange {
+    let peer_urls = vec![format!("http://peer-{member}")];
+    MemberChange {
+        is_strict: false,
+        member_id: member.0,
+        change: Some(Change::Add(AddMember { peer_urls, is_learner, ..AddMember::default() })),
+    }
+}
+
+fn remove(member: NodeId) -> MemberChange {
+    MemberChange {
+        is_strict: false,
+        member_id: member.0,
+        change: Some(Change::Remove(RemoveMember {})),
+    }
+}
+
+fn promote(member: NodeId) -> MemberChange {
+    MemberChange {
+        is_strict: false,
+        member_id: member.0,
+        change: Some(Change::Promote(PromoteMember {})),
+    }
+}
+
+impl Cluster {
+    fn change(&mut self, at: NodeId, change: &MemberChange) -> RequestId {
+        self.propose(at, Proposal::new(RequestKind::MemberChange, change))
+    }
+
+    /// Changes the members, and returns the answer.
+    fn changed(&mut self, change: &MemberChange) -> Result<(), MemberRefusal> {
+        let leader = self.elect();
+        let request = self.change(leader, change);
+        self.tick(30);
+        match self.reply(request) {
+            Some(Reply::MembersChanged(changed)) => *changed,
+            other => panic!("{change:?}: {other:?}"),
+        }
+    }
+
+    /// Starts a member that was not there at the beginning.
+    fn join(&mut self, member: NodeId) {
+        self.slots.insert(member, Slot { disk: MemoryDisk::new(member.0), life: None });
+        self.start(member);
+        self.tick(60);
+    }
+
+    fn grant(&mut self) {
+        let grant = LeaseGrantRequest { id: LEASE.0, ttl: TTL };
+        self.propose(self.leader().unwrap(), Proposal::new(RequestKind::LeaseGrant, &grant));
+        self.settle();
+    }
+
+    fn renews(&mut self) {
+        let (request, query) = (self.request(), LeaseQuery::Renew);
+        self.round(self.leader().unwrap(), vec![Input::Lease { request, lease: LEASE, query }]);
+        self.settle();
+        assert_eq!(self.reply(request), Some(&Reply::LeaseRenewed { ttl: TTL }));
+    }
+
+    fn has_lease(&self) -> bool {
+        self.life(self.leader().unwrap()).published.view.lease(LEASE).is_some()
+    }
+
+    fn is_voter(&self, member: NodeId) -> bool {
+        self.life(self.leader().unwrap()).replica.membership().is_voter(member)
+    }
+
+    fn writes(&mut self, key: &str) {
+        let leader = self.elect();
+        let request = self.put(leader, key, "value");
+        self.tick(3);
+        assert!(put_at(self.reply(request)).is_some(), "{key}: {:?}", self.reply(request));
+    }
+}
+
+#[test]
+fn a_new_member_votes_when_it_keeps_up() {
+    let mut cluster = changeable(3, 1);
+    let follower = cluster.follower();
+    let request = cluster.change(follower, &add(id(4), false));
+    cluster.tick(10);
+    assert_eq!(cluster.reply(request), Some(&Reply::MembersChanged(Ok(()))));
+    assert_eq!(cluster.life(follower).published.members.len(), 4);
+    assert!(!cluster.is_voter(id(4)), "nobody waits for a member that was never there");
+    cluster.crash(follower, || true);
+    cluster.writes("while one is away");
+    cluster.start(follower);
+    cluster.join(id(4));
+    assert!(cluster.is_voter(id(4)));
+    assert_eq!(cluster.contents(id(4)), cluster.contents(follower));
+    // Three of four are a quorum, and two are none.
+    cluster.crash(follower, || true);
+    cluster.elect();
+    cluster.writes("with the new one");
+}
+
+#[test]
+fn a_new_member_gets_a_checkpoint_where_the_log_was_cut() {
+    let mut cluster = changeable(3, 2);
+    for n in 0..200 {
+        cluster.writes(&format!("key{n}"));
+    }
+    assert_eq!(cluster.changed(&add(id(7), true)), Ok(()));
+    cluster.join(id(7));
+    let leader = cluster.leader().unwrap();
+    assert_eq!(cluster.contents(id(7)), cluster.contents(leader));
+    assert!(!cluster.is_voter(id(7)), "a learner stays one until it is promoted");
+    assert_eq!(cluster.changed(&promote(id(7))), Ok(()));
+    assert!(cluster.is_voter(id(7)));
+}
+
+#[test]
+fn a_removed_leader_hands_over_and_may_end() {
+    let mut cluster = changeable(3, 3);
+    let leader = cluster.leader().unwrap();
+    let request = cluster.change(leader, &remove(leader));
+    cluster.tick(60);
+    assert_eq!(cluster.reply(request), Some(&Reply::MembersChanged(Ok(()))));
+    assert!(cluster.life(leader).replica.is_removed());
+    let next = cluster.leader().unwrap();
+    assert_ne!(next, leader);
+    assert!(!cluster.life(next).replica.is_removed());
+    cluster.crash(leader, || true);
+    cluster.writes("by two");
+    assert_eq!(cluster.changed(&add(leader, false)), Err(MemberRefusal::IdInUse));
+    // It learns the same from its disk.
+    cluster.start(leader);
+    cluster.tick(60);
+    assert!(cluster.life(leader).replica.is_removed());
+    assert_eq!(cluster.leader(), Some(next), "and disturbs nobody");
+}
+
+#[test]
+fn a_member_may_be_switched_off_when_its_removal_is_answered() {
+    let mut cluster = changeable(2, 4);
+    let other = cluster.follower();
+    assert_eq!(cluster.changed(&remove(other)), Ok(()));
+    cluster.crash(other, || true);
+    cluster.writes("alone");
+    let last = cluster.leader().unwrap();
+    assert_eq!(cluster.changed(&remove(last)), Err(MemberRefusal::NotEnoughStarted));
+    assert_eq!(cluster.changed(&add(id(3), false)), Ok(()));
+    assert_eq!(cluster.changed(&remove(last)), Err(MemberRefusal::NoQuorum), "n3 never came");
+}
+
+#[test]
+fn members_outlive_checkpoints_and_restarts() {
+    let mut cluster = changeable(3, 5);
+    let gone = cluster.follower();
+    assert_eq!(cluster.changed(&add(id(9), false)), Ok(()));
+    cluster.join(id(9));
+    assert_eq!(cluster.changed(&remove(gone)), Ok(()));
+    cluster.crash(gone, || true);
+    for n in 0..200 {
+        cluster.writes(&format!("key{n}"));
+    }
+    for _ in 0..2 {
+        for member in cluster.alive() {
+            cluster.crash(member, || true);
+        }
+        for member in [id(1), id(2), id(3), id(9)] {
+            if member != gone {
+                cluster.start(member);
+            }
+        }
+        cluster.elect();
+        assert!(cluster.is_voter(id(9)) && !cluster.is_voter(gone));
+        cluster.writes("after a restart");
+        assert_eq!(cluster.changed(&add(gone, true)), Err(MemberRefusal::IdInUse));
+    }
+}
+
+#[test]
+fn who_never_came_does_not_vote_after_a_restart_from_a_checkpoint() {
+    let mut cluster = changeable(3, 7);
+    assert_eq!(cluster.changed(&add(id(4), false)), Ok(()));
+    // Until the entry that made it a learner is gone from all logs.
+    for n in 0..400 {
+        cluster.writes(&format!("key{n}"));
+    }
+    for member in cluster.alive() {
+        cluster.crash(member, || true);
+    }
+    // Two of three voters are a quorum, two of four would be none.
+    cluster.start(id(1));
+    cluster.start(id(2));
+    cluster.writes("by two of three");
+}
+
+#[test]
+fn changes_that_could_not_be_completed_change_nothing() {
+    let mut cluster = changeable(3, 6);
+    let [one, dead] = [cluster.leader().unwrap(), cluster.follower()];
+    let urls = |of: NodeId| UpdateMember { peer_urls: vec![format!("http://peer-{of}")] };
+    let update = |id: NodeId, of| MemberChange {
+        is_strict: false,
+        member_id: id.0,
+        change: Some(Change::Update(urls(of))),
+    };
+    assert_eq!(cluster.changed(&add(one, false)), Err(MemberRefusal::IdInUse));
+    assert_eq!(cluster.changed(&remove(id(99))), Err(MemberRefusal::NotFound));
+    assert_eq!(cluster.changed(&promote(one)), Err(MemberRefusal::NotLearner));
+    assert_eq!(cluster.changed(&update(one, dead)), Err(MemberRefusal::UrlInUse));
+    assert_eq!(cluster.changed(&update(one, id(50))), Ok(()));
+    assert_eq!(cluster.changed(&add(id(4), true)), Ok(()));
+    assert_eq!(cluster.changed(&promote(id(4))), Err(MemberRefusal::Behind), "it never started");
+    cluster.crash(dead, || true);
+    cluster.tick(40);
+    let alive = cluster.alive();
+    let other = alive.into_iter().find(|id| *id != one && *id != dead).unwrap();
+    assert_eq!(cluster.changed(&remove(other)), Err(MemberRefusal::NoQuorum));
+    assert_eq!(cluster.life(one).published.members.len(), 4);
+    assert_eq!(cluster.changed(&remove(dead)), Ok(()));
+    cluster.writes("by two");
+}
+
+#[test]
+fn renewals_do_not_wait_for_a_member_that_never_came() {
+    let mut cluster = changeable(1, 8);
+    cluster.grant();
+    assert_eq!(cluster.changed(&add(id(2), false)), Ok(()));
+    cluster.renews();
+}
+
+#[test]
+fn renewals_do_not_wait_for_a_member_that_was_removed_meanwhile() {
+    let mut cluster = changeable(2, 8);
+    cluster.grant();
+    cluster.loses = |message| matches!(message, PeerMessage::Renew(_));
+    let (request, query) = (cluster.request(), LeaseQuery::Renew);
+    cluster.round(cluster.leader().unwrap(), vec![Input::Lease { request, lease: LEASE, query }]);
+    assert_eq!(cluster.changed(&remove(cluster.follower())), Ok(()));
+    assert_eq!(cluster.reply(request), Some(&Reply::LeaseRenewed { ttl: TTL }));
+}
+
+/// Has two members note a renewal, of which one is removed and the other dies. Returns the cluster shortly before the
+/// lease's time is over.
+fn without_those_that_noted(loses: fn(&PeerMessage) -> bool) -> Cluster {
+    let mut cluster = changeable(3, 9);
+    let [leader, witness] = [cluster.leader().unwrap(), cluster.follower()];
+    cluster.grant();
+    assert_eq!(cluster.changed(&add(id(4), true)), Ok(()));
+    cluster.join(id(4));
+    cluster.tick(100);
+    let others = cluster.alive().into_iter().filter(|member| *member != witness);
+    cluster.cut = others.map(|member| (leader, member)).collect();
+    cluster.renews();
+    cluster.cut.clear();
+    cluster.loses = loses;
+    assert_eq!(cluster.changed(&promote(id(4))), Ok(()));
+    assert_eq!(cluster.changed(&remove(witness)), Ok(()));
+    cluster.crash(witness, || true);
+    cluster.crash(leader, || true);
+    cluster.loses = |_| false;
+    cluster.tick(335);
+    cluster
+}
+
+#[test]
+fn a_renewal_outlives_all_members_that_noted_it() {
+    let never_told = without_those_that_noted(|sent| matches!(sent, PeerMessage::LeaseAges(_)));
+    assert!(never_told.has_lease(), "never early");
+    let mut cluster = without_those_that_noted(|_| false);
+    assert!(cluster.has_lease(), "never early");
+    cluster.tick(50);
+    assert!(!cluster.has_lease(), "it does not begin anew");
+}
+
+#[test]
+fn leases_do_not_begin_anew_when_the_leader_is_removed() {
+    let mut cluster = changeable(3, 10);
+    cluster.grant();
+    cluster.tick(200);
+    assert_eq!(cluster.changed(&remove(cluster.leader().unwrap())), Ok(()));
+    cluster.tick(165);
+    assert!(cluster.has_lease());
+    cluster.tick(15);
+    assert!(!cluster.has_lease());
+}
+
+#[test]
+fn leases_do_not_begin_anew_when_the_leader_is_lost_just_as_voters_change() {
+    let mut cluster = changeable(4, 10);
+    let [leader, removed] = [cluster.leader().unwrap(), cluster.follower()];
+    cluster.grant();
+    cluster.tick(200);
+    cluster.loses = |message| matches!(message, PeerMessage::LeaseAges(_));
+    assert_eq!(cluster.changed(&remove(removed)), Ok(()));
+    cluster.crash(removed, || true);
+    cluster.crash(leader, || true);
+    cluster.loses = |_| false;
+    cluster.elect();
+    cluster.tick(165);
+    assert!(cluster.has_lease());
+    cluster.tick(15);
+    assert!(!cluster.has_lease());
+}
+
+#[test]
+fn of_two_removals_at_once_the_second_is_judged_after_the_first() {
+    let mut cluster = changeable(4, 11);
+    let leader = cluster.leader().unwrap();
+    cluster.crash(cluster.follower(), || true);
+    cluster.tick(40);
+    let others: Vec<NodeId> = cluster.alive().into_iter().filter(|id| *id != leader).collect();
+    let [first, second] = [0, 1].map(|n| cluster.change(leader, &remove(others[n])));
+    cluster.tick(30);
+    assert_eq!(cluster.reply(first), Some(&Reply::MembersChanged(Ok(()))));
+    assert_eq!(cluster.reply(second), Some(&Reply::MembersChanged(Err(MemberRefusal::InProgress))));
+    assert_eq!(cluster.changed(&remove(others[1])), Err(MemberRefusal::NoQuorum));
+}
+
+#[test]
+fn only_a_member_that_is_not_heard_is_replaced() {
+    let mut cluster = changeable(3, 12);
+    let old = cluster.follower();
+    let peer_urls = vec![format!("http://peer-{old}")];
+    let change =
+        Some(Change::Add(AddMember { peer_urls, replaces: old.0, ..AddMember::default() }));
+    let replace = MemberChange { member_id: 4, is_strict: false, change };
+    assert_eq!(cluster.changed(&replace), Err(MemberRefusal::Alive));
+    cluster.crash(old, || true);
+    cluster.tick(40);
+    assert_eq!(cluster.changed(&replace), Ok(()));
+    cluster.join(id(4));
+    assert!(cluster.is_voter(id(4)));
+    let known = &cluster.life(id(4)).published.known_members;
+    assert_eq!(known.check_peer(old, u64::MAX), Err(NoPeer::Gone));
+    assert_eq!(known.check_peer(id(5), known.version), Err(NoPeer::Unknown));
+    assert_eq!(known.check_peer(id(5), known.version + 1), Ok(()));
+}
+
+#[test]
+fn the_list_of_members_has_an_end() {
+    let mut cluster = changeable(1, 13);
+    for n in 2..=MEMBERS_MAX as u64 {
+        assert_eq!(cluster.changed(&add(id(n), true)), Ok(()));
+    }
+    assert_eq!(cluster.changed(&add(id(99), true)), Err(MemberRefusal::TooManyMembers));
+}
+
+#[test]
+fn a_crash_while_a_new_cluster_is_forced_leaves_the_old_or_the_new_one() {
+    for operations in 0.. {
+        let mut cluster = changeable(3, 14);
+        (0..100).for_each(|n| cluster.writes(&format!("key{n}")));
+        // Its disk does not say yet that the last write is committed.
+        let left = cluster.follower();
+        let (contents, first) = (cluster.contents(left), cluster.config(left).members);
+        let own = first.iter().find(|member| member.id == left).unwrap().clone();
+        cluster.alive().into_iter().for_each(|member| cluster.crash(member, || true));
+        let (disk, identity) =
+            (cluster.slots[&left].disk.clone(), wal::Identity { cluster: CLUSTER, member: left.0 });
+        let options = wal::Options { segment_bytes: 16 << 10, ..wal::Options::default() };
+        disk.schedule_fault(operations, wal::Fault::PowerLoss);
+        let is_done = force_new_cluster(&disk, (identity, options), (first, &own), 2).is_ok();
+        disk.cancel_fault();
+        cluster.crash(left, || operations % 2 == 0);
+        cluster.start(left);
+        if cluster.life(left).published.members.len() > 1 {
+            assert!(!is_done);
+            cluster.start(id(left.0 % 3 + 1));
+        }
+        cluster.elect();
+        cluster.tick(3);
+        assert_eq!(cluster.contents(left), contents, "after {operations} operations");
+        cluster.writes("afterwards");
+        if is_done {
+            return;
+        }
+    }
+}
+
+#[test]
+fn a_member_whose_connection_has_closed_is_not_counted_on() {
+    let mut cluster = changeable(3, 15);
+    let [leader, dead] = [cluster.leader().unwrap(), cluster.follower()];
+    cluster.crash(dead, || true);
+    cluster.round(leader, vec![Input::Disconnected(dead)]);
+    assert_eq!(cluster.changed(&remove(cluster.follower())), Err(MemberRefusal::NoQuorum));
+}
+
+#[test]
+fn one_of_the_first_members_that_never_came_can_be_removed() {
+    let mut cluster = Cluster::new(3, 16);
+    cluster.crash(id(3), || true);
+    cluster.connect(id(1), id(2));
+    cluster.tick(200);
+    assert_eq!(cluster.life(id(1)).published.feature_level, FeatureLevel::LATEST);
+    assert_eq!(cluster.changed(&remove(id(3))), Ok(()));
+}
+
+#[test]
+fn a_copy_of_the_time_when_the_founder_was_alone_is_kept_out() {
+    let mut cluster = changeable(1, 17);
+    let copy = cluster.slots[&id(1)].disk.copy();
+    let is_refused = |cluster: &Cluster| {
+        let founder = &cluster.life(id(1)).published;
+        cluster.life(id(2)).published.is_older_copy(founder.known_members.version, founder.is_alone)
+    };
+    assert_eq!(cluster.changed(&add(id(2), false)), Ok(()));
+    cluster.join(id(2));
+    assert!(!is_refused(&cluster));
+    cluster.slots.insert(id(1), Slot { disk: copy, life: None });
+    cluster.start(id(1));
+    assert!(is_refused(&cluster));
+}

@@ -1,0 +1,515 @@
+//! Members in this process: what they answer, what they refuse, how they stop and come back.
+
+// Tests may unwrap, and so may what only they use.
+
+use proto::etcdserverpb as pb;
+use proto::etcdserverpb::kv_client::KvClient;
+use proto::etcdserverpb::maintenance_client::MaintenanceClient;
+use std::collections::BTreeMap;
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+use tokio::sync::oneshot;
+use tonic::{Code, Request};
+
+use crate::places::{Places, Started, free_port, get, put, run};
+
+/// One request over HTTP/1: status line and body.
+fn page(port: u16, method: &str, path: &str) -> (String, String) {
+    let mut socket = TcpStream::connect(("127.0.0.1", port)).unwrap();
+    socket.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+    write!(socket, "{method} {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n").unwrap();
+    let mut answer = String::new();
+    socket.read_to_string(&mut answer).unwrap();
+    let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+    (head.lines().next().unwrap().to_owned(), body.to_owned())
+}
+
+#[test]
+fn what_was_written_is_there_after_a_restart() {
+    let places = Places::new(1);
+    let member = places.start(0);
+    run(async {
+        let mut kv = places.kv(0).await;
+        for n in 2..12 {
+            let answer = kv.put(put("k", n.to_string())).await.unwrap().into_inner();
+            assert_eq!(answer.header.unwrap().revision, n);
+        }
+    });
+    member.stop();
+    let member = places.start(0);
+    run(async {
+        let answer = places.kv(0).await.range(get("k")).await.unwrap().into_inner();
+        assert_eq!(answer.kvs[0].value, "11");
+        let header = answer.header.unwrap();
+        let config = places.config(0, &[]);
+        assert_eq!(header.revision, 11);
+        assert_eq!(
+            (header.cluster_id, header.member_id),
+            (config.cluster.id.0, config.cluster.own.0)
+        );
+    });
+    member.stop();
+}
+
+#[test]
+fn nonsense_gets_etcds_codes_and_texts() {
+    let places = Places::new(1);
+    let member = places.start(0);
+    run(async {
+        let mut kv = places.kv(0).await;
+        let refused = |status: tonic::Status| (status.code(), status.message().to_owned());
+        let large = kv.put(put("k", vec![0; 1_600_000])).await.unwrap_err();
+        assert_eq!(
+            refused(large),
+            (Code::InvalidArgument, "etcdserver: request is too large".to_owned())
+        );
+        let larger = refused(kv.put(put("k", vec![0; 2_200_000])).await.unwrap_err());
+        assert_eq!(larger.0, Code::ResourceExhausted);
+        assert_eq!(larger.1, "grpc: received message larger than max (2200008 vs. 2097152)");
+        let empty = kv.put(put("", "v")).await.unwrap_err();
+        assert_eq!(
+            refused(empty),
+            (Code::InvalidArgument, "etcdserver: key is not provided".to_owned())
+        );
+        let mut wants_leader = Request::new(get("k"));
+        wants_leader.metadata_mut().insert("hasleader", "true".parse().unwrap());
+        kv.range(wants_leader).await.expect("there is one");
+        let mut zipped =
+            places.kv(0).await.send_compressed(tonic::codec::CompressionEncoding::Gzip);
+        zipped.range(get("k")).await.expect("it is read like any other");
+        let channel = places.channel(0).await;
+        let mut auth = pb::auth_client::AuthClient::new(channel);
+        let status = auth.auth_enable(pb::AuthEnableRequest::default()).await.unwrap_err();
+        assert_eq!(status.code(), Code::Unimplemented);
+        assert_eq!(status.message(), "raft-kv does not serve etcdserverpb.Auth/AuthEnable yet");
+        kv.put(put("k", "it still serves")).await.unwrap();
+    });
+    member.stop();
+}
+
+#[test]
+fn a_long_answer_arrives_whole_and_in_parts() {
+    let places = Places::new(1);
+    let member = places.start(0);
+    run(async {
+        let mut kv = places.kv(0).await;
+        for n in 0..60 {
+            kv.put(put(&format!("k{n:02}"), vec![n; 200_000])).await.unwrap();
+        }
+        let all = pb::RangeRequest { range_end: vec![0].into(), ..get("k") };
+        let whole = kv.range(all.clone()).await.unwrap().into_inner();
+        assert_eq!((whole.kvs.len(), whole.count), (60, 60));
+        let mut parts = kv.range_stream(all).await.unwrap().into_inner();
+        let mut kvs = Vec::new();
+        let mut last = None;
+        while let Some(part) = parts.message().await.unwrap() {
+            let mut part = part.range_response.unwrap();
+            kvs.append(&mut part.kvs);
+            last = Some(part);
+        }
+        let last = last.unwrap();
+        assert!(kvs == whole.kvs);
+        assert_eq!((last.count, last.header), (60, whole.header));
+    });
+    member.stop();
+}
+
+#[test]
+fn health_and_version_are_pages() {
+    let places = Places::new(1);
+    let member = places.start(0);
+    run(async { drop(places.channel(0).await) });
+    let get = |path: &str| page(places.clients[0], "GET", path);
+    let ok = |body: &str| ("HTTP/1.1 200 OK".to_owned(), body.to_owned());
+    // The port is open before it is served; the first answer waits for that.
+    assert_eq!(get("/health"), ok(r#"{"health":"true","reason":""}"#));
+    let api = r#"{"etcdserver":"3.7.0","etcdcluster":"3.7.0","storage":"3.7.0","raft-kv":""#;
+    assert_eq!(get("/version"), ok(&format!("{api}{}\"}}", env!("CARGO_PKG_VERSION"))));
+    let id = places.config(0, &[]).cluster.own;
+    assert!(get("/status").1.starts_with(&format!(r#"{{"member":"{id}","role":"Leader","#)));
+    assert_eq!(get("/livez"), ok("ok\n"));
+    assert_eq!(get("/livez?verbose"), ok("[+]serializable_read ok\nok\n"));
+    assert_eq!(get("/readyz/linearizable_read"), ok("ok\n"));
+    let some = get("/readyz?verbose&exclude=linearizable_read&exclude=nothing").1;
+    assert_eq!(some, "[+]data_corruption ok\n[+]serializable_read ok\n[+]non_learner ok\nok\n");
+    for path in ["/", "/nothing", "/livez/nothing", "/healthy"] {
+        assert_eq!(get(path).0, "HTTP/1.1 404 Not Found", "{path}");
+    }
+    let posted = page(places.clients[0], "POST", "/health");
+    assert_eq!(posted.0, "HTTP/1.1 405 Method Not Allowed");
+    member.stop();
+}
+
+#[test]
+fn three_members_take_writes_anywhere_and_transfer_leadership() {
+    let places = Places::new(3);
+    let mut members: Vec<Option<Started>> = (0..3).map(|n| Some(places.start(n))).collect();
+    run(async {
+        for n in 0..3 {
+            places.kv(n).await.put(put(&format!("k{n}"), "v")).await.unwrap();
+        }
+        for n in 0..3 {
+            let all = pb::RangeRequest { range_end: vec![0].into(), ..get("k") };
+            assert_eq!(places.kv(n).await.range(all).await.unwrap().into_inner().count, 3);
+        }
+        let mut status = MaintenanceClient::new(places.channel(0).await);
+        let before = status.status(pb::StatusRequest {}).await.unwrap().into_inner().leader;
+        let leader = (0..3).find(|n| places.config(*n, &[]).cluster.own.0 == before).unwrap();
+        members[leader].take().unwrap().stop();
+        let other = (leader + 1) % 3;
+        let stopped = Instant::now();
+        places.kv(other).await.put(put("after", "v")).await.unwrap();
+        // It was asked to take over: nobody waited for an election timeout.
+        assert!(stopped.elapsed() < Duration::from_millis(350), "{:?}", stopped.elapsed());
+        let mut status = MaintenanceClient::new(places.channel(other).await);
+        let after = status.status(pb::StatusRequest {}).await.unwrap().into_inner();
+        assert_ne!(after.leader, before);
+        assert!(after.errors.is_empty());
+        members[leader] = Some(places.start(leader));
+        let value = places.kv(leader).await.range(get("after")).await.unwrap().into_inner();
+        assert_eq!(value.count, 1, "it caught up before it served");
+    });
+    // All at once: nobody is left to take over.
+    let stops: Vec<_> =
+        members.into_iter().flatten().map(|m| std::thread::spawn(|| m.stop())).collect();
+    stops.into_iter().for_each(|stop| stop.join().unwrap());
+}
+
+#[test]
+fn a_member_hashes_its_keys_and_has_nothing_to_defragment() {
+    let places = Places::new(1);
+    let member = places.start(0);
+    run(async {
+        let mut kv = places.kv(0).await;
+        let mut maintenance = MaintenanceClient::new(places.channel(0).await);
+        let mut hashes = Vec::new();
+        for value in ["1", "2"] {
+            let revision =
+                kv.put(put("k", value)).await.unwrap().into_inner().header.unwrap().revision;
+            let found =
+                maintenance.hash_kv(pb::HashKvRequest::default()).await.unwrap().into_inner();
+            assert_eq!((found.compact_revision, found.hash_revision), (-1, revision));
+            let hash = maintenance.hash(pb::HashRequest {}).await.unwrap().into_inner();
+            assert_eq!((hash.header.unwrap().revision, hash.hash), (revision, found.hash));
+            hashes.push((revision, found.hash));
+        }
+        for &(revision, hash) in &hashes {
+            let found = maintenance.hash_kv(pb::HashKvRequest { revision }).await.unwrap();
+            assert_eq!(found.into_inner().hash, hash);
+        }
+        assert_ne!(hashes[0].1, hashes[1].1);
+        kv.put(put("long", "v".repeat(1 << 20))).await.unwrap();
+        let status = maintenance.status(pb::StatusRequest {}).await.unwrap().into_inner();
+        assert!((1 << 20..2 << 20).contains(&status.db_size), "{status:?}");
+        assert_eq!(status.db_size_in_use, status.db_size);
+        let defragmented = maintenance.defragment(pb::DefragmentRequest {}).await.unwrap();
+        assert_eq!(defragmented.into_inner().header, None);
+        let refused = maintenance.snapshot(pb::SnapshotRequest {}).await.unwrap_err();
+        assert_eq!(refused.code(), Code::Unimplemented);
+    });
+    member.stop();
+}
+
+#[test]
+fn members_connect_when_only_one_of_them_can_be_reached() {
+    for is_larger in [false, true] {
+        let places = Places::new(2);
+        let id = |member| places.config(member, &[]).cluster.own;
+        let unreachable = usize::from((id(1) > id(0)) == is_larger);
+        let elsewhere = format!("--listen-peer-urls=http://127.0.0.1:{}", free_port());
+        let members: Vec<Started> = (0..2)
+            .map(|n| places.start_with(n, &[&*elsewhere][..usize::from(n == unreachable)]))
+            .collect();
+        run(async {
+            for n in 0..2 {
+                places.kv(n).await.put(put("k", "v")).await.unwrap();
+            }
+        });
+        let stops: Vec<_> = members.into_iter().map(|m| std::thread::spawn(|| m.stop())).collect();
+        stops.into_iter().for_each(|stop| stop.join().unwrap());
+    }
+}
+
+#[test]
+fn the_largest_request_reaches_all_members() {
+    let places = Places::new(3);
+    let flags = ["--max-request-bytes=18446744073709551615", "--election-timeout=2000"];
+    assert!(places.config(0, &flags).warnings[0].contains("counts as"));
+    let members: Vec<Started> = (0..3).map(|n| places.start_with(n, &flags)).collect();
+    run(async {
+        let largest = places.config(0, &flags).request_bytes_max - 100;
+        for n in 0..3 {
+            places.kv(n).await.put(put(&format!("k{n}"), vec![n as u8; largest])).await.unwrap();
+        }
+        let last = places.kv(0).await.range(get("k2")).await.unwrap().into_inner();
+        assert_eq!(last.kvs[0].value.len(), largest);
+    });
+    let stops: Vec<_> = members.into_iter().map(|m| std::thread::spawn(|| m.stop())).collect();
+    stops.into_iter().for_each(|stop| stop.join().unwrap());
+}
+
+#[test]
+fn without_a_quorum_requests_end_in_time_and_local_reads_go_on() {
+    let places = Places::new(3);
+    let mut members: Vec<Started> = (0..3).map(|n| places.start(n)).collect();
+    run(async {
+        for n in (0..3).rev() {
+            places.kv(n).await.put(put("k", "v")).await.unwrap();
+        }
+    });
+    let last = members.remove(0);
+    let stops: Vec<_> = members.into_iter().map(|m| std::thread::spawn(|| m.stop())).collect();
+    stops.into_iter().for_each(|stop| stop.join().unwrap());
+    run(async {
+        let mut kv = places.kv(0).await;
+        let unavailable = loop {
+            let mut wants_leader = Request::new(get("k"));
+            wants_leader.metadata_mut().insert("hasleader", "true".parse().unwrap());
+            wants_leader.set_timeout(Duration::from_millis(100));
+            match kv.range(wants_leader).await {
+                Err(status) if status.code() == Code::Unavailable => break status,
+                // The client's own clock, or the member's.
+                Err(status) => {
+                    assert!(matches!(status.code(), Code::Cancelled | Code::DeadlineExceeded))
+                }
+                Ok(_) => {}
+            }
+        };
+        assert_eq!(unavailable.message(), "etcdserver: no leader");
+        let mut late = Request::new(get("k"));
+        late.set_timeout(Duration::from_millis(50));
+        let start = Instant::now();
+        kv.range(late).await.expect_err("nobody can confirm it");
+        assert!(start.elapsed() < Duration::from_secs(1));
+        let local = pb::RangeRequest { serializable: true, ..get("k") };
+        assert_eq!(kv.range(local).await.unwrap().into_inner().kvs[0].value, "v");
+        let status = kv.put(put("k", "w")).await.unwrap_err();
+        assert_eq!(status.code(), Code::Unavailable, "after 5 s and two elections");
+    });
+    last.stop();
+}
+
+#[test]
+fn a_member_that_lost_its_data_takes_no_part() {
+    let places = Places::new(2);
+    let members: Vec<Started> = (0..2).map(|n| places.start(n)).collect();
+    run(async {
+        for n in 0..2 {
+            places.kv(n).await.put(put("k", "v")).await.unwrap();
+        }
+        let id = |n: usize| places.config(n, &[]).cluster.own.0;
+        let (smaller, larger) = if id(0) < id(1) { (0, 1) } else { (1, 0) };
+        let hello = proto::peer::Hello {
+            cluster_id: places.config(0, &[]).cluster.id.0,
+            from: id(larger),
+            to: id(smaller),
+            protocol_version: replica::PROTOCOL_VERSION,
+            incarnation_start: 1,
+            incarnation_id: 7,
+            history: 0,
+            ..Default::default()
+        };
+        let status = shake_hands(places.peers[smaller], replica::encode_hello(hello)).await;
+        assert_eq!(status.code(), Code::FailedPrecondition);
+        assert!(status.message().contains("already been bootstrapped"), "{}", status.message());
+    });
+    let stops: Vec<_> = members.into_iter().map(|m| std::thread::spawn(|| m.stop())).collect();
+    stops.into_iter().for_each(|stop| stop.join().unwrap());
+}
+
+#[test]
+fn garbage_on_either_port_stops_nobody() {
+    let places = Places::new(1);
+    let member = places.start(0);
+    run(async { drop(places.kv(0).await.put(put("k", "v")).await.unwrap()) });
+    let nonsense: Vec<u8> =
+        (0..200_000_u32).map(|n| (n.wrapping_mul(2_654_435_761) >> 24) as u8).collect();
+    let preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+    for port in [places.clients[0], places.peers[0]] {
+        for bytes in [&nonsense[..], b"GET / HTTP/1.1\r\n\r\n", b"\0", preface] {
+            let mut socket = TcpStream::connect(("127.0.0.1", port)).unwrap();
+            let _ = socket.write_all(bytes);
+            let _ = socket.write_all(&nonsense);
+        }
+    }
+    run(async {
+        for (hello, words) in strangers(&places) {
+            let status = shake_hands(places.peers[0], replica::encode_hello(hello)).await;
+            assert_eq!(status.code(), Code::FailedPrecondition);
+            assert!(status.message().contains(words), "{}", status.message());
+        }
+        let silent = replica::encode_batch(Vec::new());
+        let status = shake_hands(places.peers[0], silent).await;
+        assert_eq!(status.code(), Code::InvalidArgument);
+        assert_eq!(places.kv(0).await.range(get("k")).await.unwrap().into_inner().count, 1);
+    });
+    member.stop();
+}
+
+/// Opens a stream on a member's peer port with this frame, and returns the refusal.
+async fn shake_hands(port: u16, frame: bytes::Bytes) -> tonic::Status {
+    let socket = tokio::net::TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+    let (mut calls, connection) = h2::client::handshake(socket).await.unwrap();
+    tokio::spawn(connection);
+    let url = format!("http://127.0.0.1:{port}/raftkv.peer.v1.Peer/Connect");
+    let request = http::Request::post(url).body(()).unwrap();
+    let (response, mut out) = calls.send_request(request, false).unwrap();
+    out.send_data(frame, false).unwrap();
+    let response = response.await.unwrap();
+    tonic::Status::from_header_map(response.headers()).expect("it is refused at once")
+}
+
+/// Greetings of those who are no peers, and what the refusal must say.
+fn strangers(places: &Places) -> Vec<(proto::peer::Hello, &'static str)> {
+    let config = places.config(0, &[]);
+    let own = proto::peer::Hello {
+        cluster_id: config.cluster.id.0,
+        from: 77,
+        to: config.cluster.own.0,
+        protocol_version: replica::PROTOCOL_VERSION,
+        incarnation_start: 1,
+        incarnation_id: 7,
+        history: 0,
+        ..Default::default()
+    };
+    vec![
+        (proto::peer::Hello { cluster_id: 5, ..own }, "for cluster 5"),
+        (proto::peer::Hello { to: 0xabc, ..own }, "for member abc"),
+        (own, "4d is no member"),
+    ]
+}
+
+/// All files below, with their bytes.
+fn contents(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let entries = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    entries.map(|path| (path.clone(), std::fs::read(path).unwrap())).collect()
+}
+
+#[test]
+fn a_start_that_is_refused_changes_nothing() {
+    let places = Places::new(1);
+    places.start(0).stop();
+    let before = contents(&places.data_dir(0));
+    let refusal = |more: &[&str]| {
+        server::start(places.config(0, more), || false).map(|_| ()).unwrap_err().to_string()
+    };
+    let taken = TcpListener::bind(("127.0.0.1", places.clients[0])).unwrap();
+    let line = refusal(&[]);
+    assert!(line.contains("cannot listen on") && line.contains("--listen-client-urls"), "{line}");
+    drop(taken);
+    let nowhere = places.root.path().join("nowhere");
+    let line = refusal(&[
+        "--initial-cluster-state=existing",
+        &format!("--data-dir={}", nowhere.display()),
+    ]);
+    assert!(line.contains("has no other member to ask"), "{line}");
+    assert!(!nowhere.exists());
+    assert!(contents(&places.data_dir(0)) == before);
+    // With data, `existing` is an ordinary start.
+    let config = places.config(0, &["--initial-cluster-state=existing"]);
+    server::start(config, || false).unwrap().unwrap().stop();
+}
+
+#[test]
+fn who_a_member_is_stays_what_its_directory_says() {
+    let places = Places::new(1);
+    places.start(0).stop();
+    let (client, peer) = (free_port(), free_port());
+    let moved = [
+        "--name=other".to_owned(),
+        "--initial-cluster-token=other".to_owned(),
+        format!("--initial-cluster=a=http://127.0.0.1:{peer},b=http://127.0.0.1:{client}"),
+        format!("--initial-advertise-peer-urls=http://127.0.0.1:{peer}"),
+        format!("--listen-peer-urls=http://127.0.0.1:{peer}"),
+    ];
+    let moved: Vec<&str> = moved.iter().map(String::as_str).collect();
+    let (before, after) = (places.config(0, &[]), places.config(0, &moved));
+    assert_eq!((before.cluster.id, before.cluster.own), (after.cluster.id, after.cluster.own));
+    assert!(before.warnings.is_empty(), "{:?}", before.warnings);
+    assert!(after.warnings[0].contains("count at the first start only"), "{:?}", after.warnings);
+    let member = places.start_with(0, &moved);
+    run(async {
+        let answer = places.kv(0).await.put(put("k", "v")).await.unwrap().into_inner();
+        assert_eq!(answer.header.unwrap().member_id, before.cluster.own.0);
+    });
+    member.stop();
+    // A directory that was made before there was such a file is asked whether the flags are right.
+    std::fs::remove_file(places.data_dir(0).join("MEMBERS")).unwrap();
+    let other = places.config(0, &["--initial-cluster-token=other"]);
+    let refused = server::start(other, || false).map(|_| ()).unwrap_err();
+    assert!(refused.to_string().contains("belongs to cluster"), "{refused}");
+    places.start(0).stop();
+    assert!(places.data_dir(0).join("MEMBERS").exists());
+}
+
+#[test]
+fn a_directory_that_is_not_a_members_is_left_alone() {
+    let places = Places::new(1);
+    let folder = places.data_dir(0);
+    let refusal = || {
+        let refused = server::start(places.config(0, &[]), || false).map(|_| ()).unwrap_err();
+        assert_eq!(std::fs::read_dir(&folder).unwrap().count(), 1, "nothing was added");
+        refused.to_string()
+    };
+    std::fs::create_dir_all(&folder).unwrap();
+    std::fs::write(folder.join("PG_VERSION"), "17").unwrap();
+    let line = refusal();
+    assert!(line.contains("it is not empty, and no member's"), "{line}");
+    std::fs::remove_file(folder.join("PG_VERSION")).unwrap();
+    std::fs::create_dir_all(folder.join("member/wal")).unwrap();
+    let line = refusal();
+    assert!(line.contains("an etcd member") && line.contains("etcdctl make-mirror"), "{line}");
+}
+
+#[test]
+fn a_unix_socket_serves_clients() {
+    let places = Places::new(1);
+    let path = places.root.path().join("client.sock");
+    // A process that was killed leaves its socket.
+    drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
+    let url = format!("unix://{}", path.display());
+    let urls = format!("{url},http://127.0.0.1:{}", places.clients[0]);
+    let member = places.start_with(0, &[&format!("--listen-client-urls={urls}")]);
+    run(async {
+        drop(places.channel(0).await);
+        let channel =
+            tonic::transport::Endpoint::from_shared(url).unwrap().connect().await.unwrap();
+        let answer = KvClient::new(channel).put(put("k", "v")).await.unwrap().into_inner();
+        assert_eq!(answer.header.unwrap().revision, 2);
+    });
+    member.stop();
+    assert!(!path.exists());
+}
+
+#[test]
+fn stopping_takes_no_time_when_nothing_is_under_way() {
+    let places = Places::new(1);
+    let mut quickest = Duration::MAX;
+    for _ in 0..3 {
+        let member = places.start(0);
+        let elapsed = std::thread::scope(|scope| {
+            let (connected, is_connected) = std::sync::mpsc::channel();
+            let (end, ended) = oneshot::channel::<()>();
+            // A client that goes on living, with nothing to ask.
+            let places = &places;
+            scope.spawn(move || {
+                run(async {
+                    let mut kv = places.kv(0).await;
+                    kv.put(put("k", "v")).await.unwrap();
+                    connected.send(()).unwrap();
+                    let _ = ended.await;
+                });
+            });
+            is_connected.recv().unwrap();
+            let start = Instant::now();
+            member.stop();
+            let elapsed = start.elapsed();
+            drop(end);
+            elapsed
+        });
+        quickest = quickest.min(elapsed);
+    }
+    assert!(quickest < Duration::from_secs(1), "{quickest:?}");
+}

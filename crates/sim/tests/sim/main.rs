@@ -1,0 +1,6 @@
+//! Tests of the simulator and its linearizability checker.
+
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
+
+mod linearizability;
+mod runs;
