@@ -59,7 +59,11 @@ impl Cluster {
         }
         let may_fail = *faulty || disk.has_limited_capacity() || disk.is_damaged();
         let may_fail = may_fail || *next_checkpoint_fails;
+        let had_silent_fault = disk.had_silent_fault();
         let done = process.work_at_checkpoints(next_checkpoint_fails);
+        // A write of this very work may be lost. The member then removes the corrupt file, which
+        // leaves no corruption on the disk.
+        let may_fail = may_fail || disk.had_silent_fault() && !had_silent_fault;
         let failed = done.as_ref().err().map(ToString::to_string);
         assert!(
             failed.is_none() || may_fail,
