@@ -51,6 +51,8 @@ pub(super) struct Checkpoints {
     digests: StateDigests,
     /// The last offer that was taken, and since when this member has waited for a checkpoint.
     offer: (Index, u64),
+    /// The last applied entry when that wait began.
+    waits_after: Index,
     /// When offers are taken again: after a checkpoint was given up, or was installed. Then the leader needs a moment
     /// to see that entries help from there on.
     offers_from: u64,
@@ -270,6 +272,10 @@ impl Replica {
     /// Lets time pass: offers checkpoints to peers that need one, and asks another source for a chunk that does
     /// not come.
     pub(super) fn tick_checkpoints(&mut self, outbox: &mut Outbox) {
+        let applied = self.state.applied().index;
+        if std::mem::replace(&mut self.checkpoints.waits_after, applied) != applied {
+            self.checkpoints.offer.1 = self.now;
+        }
         if self.now.is_multiple_of(self.limits.election_ticks_max / 4 + 1)
             && let Some(&newest) = self.checkpoints.recent.back()
         {
@@ -323,6 +329,7 @@ impl Replica {
         let (index, since) = self.checkpoints.offer;
         self.checkpoints.catch_up.is_receiving()
             && index > self.state.applied().index
+            && self.checkpoints.waits_after == self.state.applied().index
             && self.now > since + self.limits.election_ticks_max
     }
 

@@ -98,6 +98,20 @@ fn clients_are_told_so_however_often_the_member_begins_again() {
     assert_eq!(cluster.reply(request), Some(&Reply::CatchingUp));
 }
 
+/// A new leader may still have the entries that the previous one had replaced by a checkpoint.
+#[test]
+fn stalled_checkpoint_transfer_refuses_no_request_while_entries_arrive() {
+    let (mut cluster, leader) = Cluster::led(3, 6);
+    let follower = cluster.follower();
+    cluster.hung = Some(Vec::new());
+    cluster.round(follower, vec![Input::Peer(leader, PeerMessage::Offer(Index(10_000)))]);
+    for tick in 0..60 {
+        let request = cluster.put(follower, "key", "value");
+        cluster.tick(1);
+        assert!(put_at(cluster.reply(request)).is_some(), "{tick}: {:?}", cluster.reply(request));
+    }
+}
+
 #[test]
 fn a_member_that_is_down_is_not_asked_for_chunks() {
     let (mut cluster, leader, away) = with_one_far_behind();

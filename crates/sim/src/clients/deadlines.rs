@@ -52,12 +52,11 @@ impl Cluster {
                 return;
             }
             Reply::CatchingUp => {
+                // The status before this turn counts: a later input of the same turn may bring the
+                // missing entries or the checkpoint.
                 let is_behind =
-                    self.status(id).is_some_and(|it| it.applied < self.oracle.committed());
-                assert!(
-                    is_behind || self.installs_now(id),
-                    "n{id} has all, and says it catches up"
-                );
+                    self.oracle.seen(id).is_some_and(|it| it.applied < self.oracle.committed());
+                assert!(is_behind, "n{id} has all, and says it catches up");
                 return;
             }
             _ => return,
