@@ -36,14 +36,16 @@
 mod api;
 pub mod config;
 mod connections;
+mod dispatch;
 mod grpc;
+mod http;
 mod http2;
-mod http_pages;
 mod limits;
+mod logging;
 pub mod null_server;
+mod os;
 mod peers;
 mod process;
-mod random;
 mod threads;
 
 pub use api::API_VERSION;

@@ -4,7 +4,7 @@ use super::service::ApiService;
 use crate::config::urls::Url;
 use crate::grpc::{Method, status};
 use crate::limits::{MEMBER_CHANGE_PAUSE, PEER_URLS_BYTES_MAX};
-use crate::random::random_u64;
+use crate::os::random::random_u64;
 use crate::threads::pending_requests;
 use proto::etcdserverpb as pb;
 use proto::log::member_change::Change;

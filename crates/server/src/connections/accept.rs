@@ -1,17 +1,12 @@
 //! Ports: how connections are accepted, and refused when there are too many.
 
-use crate::connections::socket::Socket;
-use crate::limits::{
-    ACCEPT_BACKOFF, CLIENT_HELD_BYTES_MAX, REJECT_TIMEOUT, TCP_KEEPALIVE_IDLE,
-    TCP_KEEPALIVE_INTERVAL, TCP_KEEPALIVE_RETRIES,
-};
-use crate::process::open_files::{ConnectionKind, ConnectionPermit, FileBudget};
-use crate::process::warnings::WarnInterval;
+use crate::connections::socket::{DetachedSocket, Socket};
+use crate::limits::{ACCEPT_BACKOFF, CLIENT_HELD_BYTES_MAX, REJECT_TIMEOUT};
+use crate::logging::warnings::WarnInterval;
+use crate::os::open_files::{ConnectionKind, ConnectionPermit, FileBudget};
 use coalescing_socket::Coalescing;
-use socket2::{SockRef, TcpKeepalive};
 use std::io;
 use std::net::SocketAddr;
-use std::os::fd::AsFd;
 use std::time::Instant;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
@@ -24,33 +19,8 @@ const GOAWAY: &[u8] = b"\0\0\0\x04\0\0\0\0\0\
 const UNAVAILABLE: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\ncontent-type: text/plain\r\n\
     content-length: 21\r\nconnection: close\r\n\r\ntoo many connections\n";
 
-/// Opens a port. Connections wait until they are accepted, as many as the system allows; each is closed once
-/// TCP finds its other end dead.
-///
-/// # Errors
-/// When the port is in use or forbidden.
-pub fn listen(address: SocketAddr) -> io::Result<std::net::TcpListener> {
-    let listener = std::net::TcpListener::bind(address)?;
-    // The library asks for 128. When more come at once, as all clients do after a restart, the others
-    // try again after a second, and again. The system knows its maximum.
-    SockRef::from(&listener).listen(i32::MAX)?;
-    // Connections have what their listener has.
-    keep_alive(&listener)?;
-    listener.set_nonblocking(true)?;
-    Ok(listener)
-}
-
-/// Turns TCP's keepalive on, which finds dead connections.
-///
-/// # Errors
-/// When the system refuses.
-pub fn keep_alive(socket: &impl AsFd) -> io::Result<()> {
-    let keepalive = TcpKeepalive::new()
-        .with_time(TCP_KEEPALIVE_IDLE)
-        .with_interval(TCP_KEEPALIVE_INTERVAL)
-        .with_retries(TCP_KEEPALIVE_RETRIES);
-    SockRef::from(socket).set_tcp_keepalive(&keepalive)
-}
+/// A connection on its way to its network thread.
+pub type AcceptedSocket = (DetachedSocket, ConnectionPermit);
 
 /// Accepts the next connection. Returns it with its remote address.
 pub async fn connection(listener: &TcpListener) -> (Socket, SocketAddr) {
@@ -162,19 +132,6 @@ async fn reject(socket: Socket) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn connections_are_kept_alive_as_their_listener_says() {
-        let listener = listen("127.0.0.1:0".parse().unwrap()).unwrap();
-        listener.set_nonblocking(false).unwrap();
-        let _client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-        let (accepted, _) = listener.accept().unwrap();
-        let accepted = SockRef::from(&accepted);
-        assert!(accepted.keepalive().unwrap());
-        assert_eq!(accepted.tcp_keepalive_time().unwrap(), TCP_KEEPALIVE_IDLE);
-        assert_eq!(accepted.tcp_keepalive_interval().unwrap(), TCP_KEEPALIVE_INTERVAL);
-        assert_eq!(accepted.tcp_keepalive_retries().unwrap(), TCP_KEEPALIVE_RETRIES);
-    }
 
     #[test]
     fn only_the_limit_of_open_files_is_blamed_on_it() {

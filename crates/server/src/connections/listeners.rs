@@ -3,11 +3,11 @@
 
 use crate::config::Config;
 use crate::config::urls::Url;
-use crate::connections::accept;
-use crate::connections::clients::AcceptedSocket;
+use crate::connections::accept::AcceptedSocket;
 use crate::connections::socket::Socket;
 use crate::limits::ACCEPT_BACKOFF;
-use crate::process::open_files::{ConnectionKind, FileBudget};
+use crate::os;
+use crate::os::open_files::{ConnectionKind, FileBudget};
 use crate::process::start_error::StartError;
 use std::io;
 use std::net::TcpListener;
@@ -62,7 +62,7 @@ fn bind<'a, T>(
 }
 
 fn tcp(url: &Url) -> io::Result<TcpListener> {
-    accept::listen(url.listen_address().map_err(io::Error::other)?)
+    os::tcp::listen(url.listen_address().map_err(io::Error::other)?)
 }
 
 /// A unix socket for clients. Its file is removed with it.

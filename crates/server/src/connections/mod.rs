@@ -2,7 +2,6 @@
 
 pub mod accept;
 pub mod budget;
-pub mod clients;
 pub mod listeners;
 pub mod resolver;
 pub mod socket;

@@ -6,12 +6,12 @@ use crate::limits::{
     PEER_CALLS_MAX, PEER_FRAME_BYTES, PEER_HANDSHAKE_TIMEOUT, PEER_HELD_BYTES_MAX,
     PEER_PING_INTERVAL, PEER_PING_TIMEOUT, PEER_UNSENT_BYTES_MAX, PEER_WINDOW_BYTES,
 };
+use crate::os::tcp;
 use bytes::Bytes;
 use coalescing_socket::Coalescing;
 use futures_util::TryFutureExt;
 use h2::PingPong;
 use replica::WRITE_BYTES_MAX;
-use socket2::SockRef;
 use std::time::Duration;
 
 /// Why a stream ended that the peer closed.
@@ -25,7 +25,7 @@ type PeerSocket = Coalescing<Socket>;
 
 fn peer_socket(socket: Socket) -> PeerSocket {
     // Without it urgent messages are slower behind long ones; nothing else depends on it.
-    let _ = SockRef::from(&socket).set_tcp_notsent_lowat(PEER_UNSENT_BYTES_MAX);
+    let _ = tcp::limit_unsent_bytes(&socket, PEER_UNSENT_BYTES_MAX);
     Coalescing::new(socket, PEER_HELD_BYTES_MAX)
 }
 

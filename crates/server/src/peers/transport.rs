@@ -3,7 +3,7 @@
 use crate::config::Config;
 use crate::config::cluster::peer_urls;
 use crate::config::urls::Url;
-use crate::connections::accept::{self, LimitedListener};
+use crate::connections::accept::LimitedListener;
 use crate::connections::resolver;
 use crate::connections::socket::Socket;
 use crate::grpc;
@@ -12,12 +12,13 @@ use crate::limits::{
     DIAL_BACKOFF_MAX, DIAL_BACKOFF_MIN, DRAIN_TIMEOUT, JOIN_TIMEOUT, PEER_CONNECT_TIMEOUT,
     PEER_HANDSHAKE_TIMEOUT, PEERS_MAX, SECOND_DIALLER_DELAY,
 };
+use crate::logging::warnings::warn_rate_limited;
+use crate::os::tcp;
 use crate::peers::connection::{self, CLOSED, SILENT, keep_alive, root_cause, within};
 use crate::peers::frames::Frames;
 use crate::peers::handshake::{CONNECT, Handshake, PeerIdentity};
 use crate::peers::incoming::{InboundMessages, NodeGone};
 use crate::peers::outgoing::{Origin, Outgoing, StreamSender};
-use crate::process::warnings::warn_rate_limited;
 use crate::threads::inbox::NodeInbox;
 use bytes::Bytes;
 use futures_util::TryFutureExt;
@@ -358,7 +359,7 @@ impl Inner {
         let socket = TcpStream::connect(address).map_err(root_cause);
         let socket = within(PEER_CONNECT_TIMEOUT, socket).await?;
         socket.set_nodelay(true).map_err(|error| error.to_string())?;
-        accept::keep_alive(&socket).map_err(|error| error.to_string())?;
+        tcp::keep_alive(&socket).map_err(|error| error.to_string())?;
         let (calls, mut connection) = connection::open(Socket::Tcp(socket)).await?;
         let mut keep_alive = keep_alive(connection.ping_pong());
         let mut connection = pin!(connection);

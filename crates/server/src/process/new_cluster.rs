@@ -1,10 +1,10 @@
 //! A new cluster of one member, out of its data directory: `--force-new-cluster`, and `raft-kv recover`.
 
 use crate::config::cluster::{Cluster, label};
+use crate::os::random::random_u64;
 use crate::peers::calls::progress_of;
 use crate::process::data_dir;
 use crate::process::start_error::StartError;
-use crate::random::random_u64;
 use futures_util::future::join_all;
 use replica::diagnose;
 use std::path::Path;

@@ -3,10 +3,11 @@
 use crate::API_VERSION;
 use crate::config::Config;
 use crate::config::flags::{self, Invocation};
-use crate::process::exit::{EXIT_FAILURE, EXIT_USAGE, IS_STOPPING, abort_on_panic, fatal, refuse};
+use crate::logging;
+use crate::os::exit::{EXIT_FAILURE, EXIT_USAGE, IS_STOPPING, abort_on_panic, fatal, refuse};
+use crate::os::{open_files, service_manager};
 use crate::process::start_error::StartError;
 use crate::process::startup::start;
-use crate::process::{logging, open_files, service_manager};
 use std::io::Write as _;
 use std::process::ExitCode;
 use std::sync::Arc;

@@ -6,11 +6,12 @@ use crate::config::cluster::label;
 use crate::config::identity::Id;
 use crate::config::urls::Url;
 use crate::connections::accept::LimitedListener;
-use crate::connections::clients;
 use crate::connections::listeners::ClientSocket;
+use crate::dispatch;
+use crate::http::http1;
 use crate::limits::{DRAIN_TIMEOUT, JOIN_WARNING_INTERVAL};
+use crate::os::open_files::{ConnectionKind, FileBudget};
 use crate::peers::Outgoing;
-use crate::process::open_files::{ConnectionKind, FileBudget};
 use crate::process::start_error::StartError;
 use crate::threads::checkpoints::CheckpointThread;
 use crate::threads::disk::{DiskHandle, Work};
@@ -194,7 +195,7 @@ impl Running {
                     watching::install(number, watching, published, member.config.request_bytes_max);
                     let runtime = tokio::runtime::Handle::current();
                     let own_tasks = runtime.metrics().num_alive_tasks();
-                    clients::serve(member, accepted, stopped).await;
+                    dispatch::serve(member, accepted, stopped).await;
                     drain(&runtime, own_tasks).await;
                 });
             })?);
@@ -203,14 +204,14 @@ impl Running {
         self.control.block_on(async {
             for listener in clients {
                 let listener = LimitedListener::new(listener, ConnectionKind::Clients, files)?;
-                tasks.push(accept_later(service, clients::accept(listener, senders.clone())));
+                tasks.push(accept_later(service, dispatch::accept(listener, senders.clone())));
             }
             for socket in sockets {
                 tasks.push(accept_later(service, socket.accept(files.clone(), senders.clone())));
             }
             for listener in pages {
                 let listener = LimitedListener::new(listener, ConnectionKind::Pages, files)?;
-                let pages = clients::serve_pages(listener, Arc::clone(service), stopped.clone());
+                let pages = http1::serve_port(listener, Arc::clone(service), stopped.clone());
                 tasks.push(accept_later(service, pages));
             }
             Ok::<_, io::Error>(())

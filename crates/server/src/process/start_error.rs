@@ -2,8 +2,8 @@
 
 use crate::config::ConfigError;
 use crate::config::identity::Id;
+use crate::os::open_files::TooFewFiles;
 use crate::process::data_dir::Contents;
-use crate::process::open_files::TooFewFiles;
 use replica::StorageError;
 use std::fmt;
 use std::io;

@@ -5,22 +5,22 @@ use crate::config::identity::Id;
 use crate::config::{Config, ConfigError};
 use crate::connections::accept::LimitedListener;
 use crate::connections::budget::SharedResources;
-use crate::connections::clients;
 use crate::connections::listeners::Listeners;
 use crate::connections::resolver;
+use crate::http::http1;
 use crate::limits::{
     ADMITTED_BYTES_MAX, APPEND_BYTES_MAX, CHECKPOINT_BYTES, INFLIGHT_BYTES_MAX, OWN_NAMES_TIMEOUT,
     PROGRESS_INTERVAL, TAIL_BYTES_MAX, TICKS_PER_HEARTBEAT,
 };
+use crate::os::exit::{fatal, start_again};
+use crate::os::open_files::{ConnectionKind, FileBudget};
+use crate::os::random::random_u64;
+use crate::os::service_manager::Watchdog;
 use crate::peers::{Handshake, Outgoing, Transport, founding};
 use crate::process::data_dir::{self, Contents};
-use crate::process::exit::{fatal, start_again};
-use crate::process::open_files::{ConnectionKind, FileBudget};
 use crate::process::running::{Loss, Running};
-use crate::process::service_manager::Watchdog;
 use crate::process::start_error::StartError;
 use crate::process::{join, members, new_cluster};
-use crate::random::random_u64;
 use crate::threads::checkpoints::CheckpointThread;
 use crate::threads::disk;
 use crate::threads::inbox::{NodeInbox, NodeMessage};
@@ -281,7 +281,7 @@ fn serve_early(
         tokio::spawn(members::follow(Arc::clone(member)));
         let serve = |listener| {
             let listener = LimitedListener::new(listener, ConnectionKind::Pages, files)?;
-            Ok(tokio::spawn(clients::serve_pages(listener, Arc::clone(member), stopped.clone())))
+            Ok(tokio::spawn(http1::serve_port(listener, Arc::clone(member), stopped.clone())))
         };
         listeners.into_iter().map(serve).collect()
     })

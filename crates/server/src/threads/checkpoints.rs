@@ -1,6 +1,6 @@
 //! The thread that writes checkpoints, beside the log and never before it.
 
-use crate::process::exit::start_again;
+use crate::os::exit::start_again;
 use crate::threads::checkpoint_pacer::Pacer;
 use crate::threads::inbox::NodeInbox;
 use replica::{

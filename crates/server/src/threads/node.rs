@@ -7,8 +7,8 @@
 //! the same turn.
 
 use crate::config::cluster::label;
+use crate::os::service_manager::Watchdog;
 use crate::peers::Outgoing;
-use crate::process::service_manager::Watchdog;
 use crate::threads::disk::{DiskHandle, Work};
 use crate::threads::inbox::NodeMessage;
 use crate::threads::pending_requests::{Replies, ReplyRouter};

@@ -2,6 +2,7 @@
 //! has in memory what it took.
 
 use crate::limits::{SCRUB_REST_MAX, SCRUB_RETRY_INTERVAL};
+use crate::os::priority;
 use crate::threads::inbox::NodeInbox;
 use replica::{Input, NodeEvent, Scrubber};
 use std::io;
@@ -20,7 +21,7 @@ pub fn start<D: Disk>(
 ) -> io::Result<()> {
     let thread = std::thread::Builder::new().name("scrub".to_owned());
     thread.spawn(move || {
-        yield_to_others();
+        priority::lower_for_this_thread();
         run(scrubber, interval, &inbox);
     })?;
     Ok(())
@@ -72,12 +73,4 @@ fn rest_until(until: Instant, inbox: &NodeInbox) {
     {
         std::thread::sleep(rest.min(SCRUB_REST_MAX));
     }
-}
-
-/// Lets other threads have most of the processor while they want it: the work of this one is long, and no client waits
-/// for it.
-fn yield_to_others() {
-    // Linux has a priority for each thread. Elsewhere this would be the priority of the process.
-    #[cfg(target_os = "linux")]
-    let _ = rustix::process::setpriority_process(None, 10);
 }

@@ -1,6 +1,6 @@
 //! Ends of the process with an error, each with a line that says why.
 
-use crate::process::logging;
+use crate::logging;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, ExitCode};
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,35 +1,23 @@
-//! Clients' connections: each is accepted once, served by one thread for its life, and speaks HTTP/2 or
-//! HTTP/1.
+//! The dispatcher: assigns each client connection to a network thread, detects its protocol, and
+//! passes its requests to gRPC or to the HTTP pages.
 
 use crate::api::{self, ApiService};
 use crate::config::Config;
-use crate::connections::accept::LimitedListener;
+use crate::connections::accept::{AcceptedSocket, LimitedListener};
 use crate::connections::budget::ConnectionBudget;
-use crate::connections::socket::{DetachedSocket, Socket};
-use crate::http_pages;
+use crate::connections::socket::Socket;
+use crate::http::{http1, pages};
 use crate::http2::{self, ConnectionLimits};
 use crate::limits::{CLIENT_HANDSHAKE_TIMEOUT, CLIENT_HELD_BYTES_MAX};
-use crate::process::open_files::ConnectionPermit;
 use bytes::Bytes;
 use coalescing_socket::Coalescing;
 use h2::RecvStream;
 use h2::server::SendResponse;
 use http::{HeaderMap, HeaderValue, Request, header};
-use http_body_util::Full;
-use hyper::body::Incoming;
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
-use std::convert::Infallible;
-use std::pin::pin;
 use std::sync::Arc;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 use tokio::sync::watch;
 use tracing::debug;
-
-/// A connection on its way to its network thread.
-pub type AcceptedSocket = (DetachedSocket, ConnectionPermit);
 
 /// Accepts connections for ever, and hands them to the network threads in turn.
 pub async fn accept(listener: LimitedListener, threads: Vec<UnboundedSender<AcceptedSocket>>) {
@@ -67,22 +55,6 @@ pub async fn serve(
     }
 }
 
-/// Serves HTTP pages, and nothing else, on a port of its own.
-pub async fn serve_pages(
-    listener: LimitedListener,
-    service: Arc<ApiService>,
-    stop: watch::Receiver<bool>,
-) {
-    loop {
-        let (socket, _, permit) = listener.next().await;
-        let served = serve_http1(Arc::clone(&service), socket, stop.clone());
-        tokio::spawn(async move {
-            served.await;
-            drop(permit);
-        });
-    }
-}
-
 async fn connection(service: Arc<ApiService>, socket: Socket, stop: watch::Receiver<bool>) {
     let mut socket = Coalescing::new(socket, CLIENT_HELD_BYTES_MAX);
     match tokio::time::timeout(CLIENT_HANDSHAKE_TIMEOUT, socket.announces_http2()).await {
@@ -96,7 +68,7 @@ async fn connection(service: Arc<ApiService>, socket: Socket, stop: watch::Recei
             http2::serve(socket, connection_limits(&service.config), stop, &budget, serve_request)
                 .await;
         }
-        Ok(Ok(false)) => serve_http1(service, socket, stop).await,
+        Ok(Ok(false)) => http1::serve(service, socket, stop).await,
         Ok(Err(error)) => debug!(%error, "a client's connection ended at once"),
         Err(_) => debug!("a client connected and sent nothing"),
     }
@@ -139,7 +111,7 @@ fn serve_request(
     }
     let service = Arc::clone(service);
     tokio::spawn(async move {
-        let (head, page) = http_pages::answer(&service, &request).await.into_parts();
+        let (head, page) = pages::answer(&service, &request).await.into_parts();
         if let Ok(mut stream) = respond.send_response(http::Response::from_parts(head, ()), false) {
             let _ = stream.send_data(page, true);
         }
@@ -152,39 +124,4 @@ fn is_call(headers: &HeaderMap) -> bool {
     let kind = headers.get(header::CONTENT_TYPE).map(HeaderValue::as_bytes);
     let rest = kind.and_then(|kind| kind.strip_prefix(b"application/grpc"));
     rest.is_some_and(|rest| matches!(rest.first(), None | Some(b'+' | b';')))
-}
-
-/// Serves HTTP pages until the connection ends, or until the member stops: then a request under way is
-/// finished and no other accepted.
-async fn serve_http1(
-    service: Arc<ApiService>,
-    socket: impl AsyncRead + AsyncWrite + Unpin + 'static,
-    mut stop: watch::Receiver<bool>,
-) {
-    let service = service_fn(move |request: Request<Incoming>| {
-        let service = Arc::clone(&service);
-        async move {
-            let page = http_pages::answer(&service, &request).await;
-            Ok::<_, Infallible>(page.map(Full::new))
-        }
-    });
-    let mut builder = http1::Builder::new();
-    builder.timer(TokioTimer::new()).header_read_timeout(CLIENT_HANDSHAKE_TIMEOUT);
-    // A client may close its half of the connection after its request, and is answered all the same.
-    builder.half_close(true);
-    let mut connection = pin!(builder.serve_connection(TokioIo::new(socket), service));
-    let ended = tokio::select! {
-        ended = connection.as_mut() => Some(ended),
-        () = async { let _ = stop.wait_for(|stop| *stop).await; } => None,
-    };
-    let ended = match ended {
-        Some(ended) => ended,
-        None => {
-            connection.as_mut().graceful_shutdown();
-            connection.await
-        }
-    };
-    if let Err(error) = ended {
-        debug!(%error, "a client's connection ended");
-    }
 }

@@ -2,7 +2,7 @@
 
 use crate::config::{LogConfig, LogOutput};
 use crate::limits::LOG_FLUSH_TIMEOUT;
-use crate::process::log_queue::LogQueue;
+use crate::logging::queue::LogQueue;
 use std::fs::OpenOptions;
 use std::io::{self, IsTerminal, Write};
 use std::sync::mpsc::channel;

@@ -1,0 +1,4 @@
+//! Plain HTTP: the health, version and status pages, and HTTP/1 connections.
+
+pub mod http1;
+pub mod pages;

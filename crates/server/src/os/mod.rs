@@ -1,0 +1,8 @@
+//! Operating system facilities. Code that differs between platforms belongs here.
+
+pub mod exit;
+pub mod open_files;
+pub mod priority;
+pub mod random;
+pub mod service_manager;
+pub mod tcp;

@@ -1,0 +1,61 @@
+//! TCP socket options.
+
+use crate::limits::{TCP_KEEPALIVE_IDLE, TCP_KEEPALIVE_INTERVAL, TCP_KEEPALIVE_RETRIES};
+use socket2::{SockRef, TcpKeepalive};
+use std::io;
+use std::net::SocketAddr;
+use std::os::fd::AsFd;
+
+/// Opens a port. Connections wait until they are accepted, as many as the system allows; each is closed once
+/// TCP finds its other end dead.
+///
+/// # Errors
+/// When the port is in use or forbidden.
+pub fn listen(address: SocketAddr) -> io::Result<std::net::TcpListener> {
+    let listener = std::net::TcpListener::bind(address)?;
+    // The library asks for 128. When more come at once, as all clients do after a restart, the others
+    // try again after a second, and again. The system knows its maximum.
+    SockRef::from(&listener).listen(i32::MAX)?;
+    // Connections have what their listener has.
+    keep_alive(&listener)?;
+    listener.set_nonblocking(true)?;
+    Ok(listener)
+}
+
+/// Turns TCP's keepalive on, which finds dead connections.
+///
+/// # Errors
+/// When the system refuses.
+pub fn keep_alive(socket: &impl AsFd) -> io::Result<()> {
+    let keepalive = TcpKeepalive::new()
+        .with_time(TCP_KEEPALIVE_IDLE)
+        .with_interval(TCP_KEEPALIVE_INTERVAL)
+        .with_retries(TCP_KEEPALIVE_RETRIES);
+    SockRef::from(socket).set_tcp_keepalive(&keepalive)
+}
+
+/// Limits the bytes that the kernel buffers for a socket before it has sent them.
+///
+/// # Errors
+/// When the system does not support the option.
+pub fn limit_unsent_bytes(socket: &impl AsFd, bytes_max: u32) -> io::Result<()> {
+    SockRef::from(socket).set_tcp_notsent_lowat(bytes_max)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn connections_are_kept_alive_as_their_listener_says() {
+        let listener = listen("127.0.0.1:0".parse().unwrap()).unwrap();
+        listener.set_nonblocking(false).unwrap();
+        let _client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let (accepted, _) = listener.accept().unwrap();
+        let accepted = SockRef::from(&accepted);
+        assert!(accepted.keepalive().unwrap());
+        assert_eq!(accepted.tcp_keepalive_time().unwrap(), TCP_KEEPALIVE_IDLE);
+        assert_eq!(accepted.tcp_keepalive_interval().unwrap(), TCP_KEEPALIVE_INTERVAL);
+        assert_eq!(accepted.tcp_keepalive_retries().unwrap(), TCP_KEEPALIVE_RETRIES);
+    }
+}
