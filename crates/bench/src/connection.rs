@@ -4,14 +4,18 @@
 //! less on each than they do.
 
 use std::collections::HashMap;
+use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
 use prost::Message;
+use raft_kv_client::Options;
+use raft_kv_client::transport::{Endpoint, Stream};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 
 use crate::error::{Context, Error, Result};
 
+/// Generous, because a member under load may be slow to accept a burst of connections.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// Bytes before the payload of a frame: length, kind, flags, call.
 const HEAD_BYTES: usize = 9;
@@ -47,7 +51,7 @@ pub type CallId = u32;
 /// It keeps to the server's flow control only if its user does: no more than some 10 KiB of requests wait for their answers.
 /// A call can receive 2 GiB.
 pub struct Connection {
-    socket: TcpStream,
+    socket: Stream,
     authority: String,
     next_call: CallId,
     /// Frames that wait for the next exchange.
@@ -69,8 +73,7 @@ struct Call {
 
 impl Connection {
     pub async fn open(endpoint: &str) -> Result<Connection> {
-        let socket = TcpStream::connect(endpoint).await.context(endpoint)?;
-        socket.set_nodelay(true).context(endpoint)?;
+        let socket = open_stream(endpoint).await?;
         let mut connection = Connection {
             socket,
             authority: endpoint.to_owned(),
@@ -221,6 +224,12 @@ impl Call {
         let taken = self.partial.len() - rest.len();
         self.partial.drain(..taken);
     }
+}
+
+/// Opens a byte stream to a member's client endpoint.
+pub async fn open_stream(endpoint: &str) -> Result<Stream> {
+    let options = Options::default().connect_timeout(CONNECT_TIMEOUT);
+    Endpoint::new(endpoint, &options).context(endpoint)?.open_stream().await.context(endpoint)
 }
 
 /// Encodes the headers of a call, without compression and without entries in the server's table.

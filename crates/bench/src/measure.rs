@@ -1,10 +1,11 @@
 //! Measures one load at one cluster.
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::time::Duration;
 
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
 use crate::cluster::{Cluster, Testbed};
+use crate::connection::open_stream;
 use crate::error::{Context, Result};
 use crate::findings::Measurement;
 use crate::generator::{self, End};
@@ -12,6 +13,7 @@ use crate::proc;
 use crate::row::{Row, Target};
 use crate::sample::Sample;
 use crate::settings::Windows;
+use crate::site::block_on;
 use crate::system::System;
 
 /// Measures one load at one cluster, while the processes `others` are idle.
@@ -68,10 +70,13 @@ fn etcd_syncs(cluster: &Cluster) -> Option<f64> {
 
 /// Fetches a page over HTTP/1.0, by hand: nothing else here needs such a client.
 fn page(endpoint: &str, path: &str) -> Result<String> {
-    let mut socket = TcpStream::connect(endpoint).context(endpoint)?;
-    socket.set_read_timeout(Some(Duration::from_secs(5))).context(endpoint)?;
-    write!(socket, "GET {path} HTTP/1.0\r\nHost: {endpoint}\r\n\r\n").context(endpoint)?;
-    let mut text = String::new();
-    socket.read_to_string(&mut text).context(endpoint)?;
-    Ok(text)
+    let fetch = async {
+        let mut stream = open_stream(endpoint).await?;
+        let request = format!("GET {path} HTTP/1.0\r\nHost: {endpoint}\r\n\r\n");
+        stream.write_all(request.as_bytes()).await.context(endpoint)?;
+        let mut text = String::new();
+        stream.read_to_string(&mut text).await.context(endpoint)?;
+        Ok(text)
+    };
+    block_on(async { tokio::time::timeout(Duration::from_secs(5), fetch).await.context(endpoint)? })
 }

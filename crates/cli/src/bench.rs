@@ -38,7 +38,7 @@ pub(crate) async fn run(session: &Session, bench: Bench) -> Result<(), Failure> 
     }
     let endpoints = targets(session, &bench).await?;
     let local = tokio::task::LocalSet::new();
-    let connections = local.run_until(connect(&endpoints, &bench)).await?;
+    let connections = local.run_until(connect(session, &endpoints, &bench)).await?;
     if !bench.quiet && !matches!(bench.load, Load::Get | Load::Range | Load::Count) {
         let (first, prefix) = (requests::first_key(&bench), &bench.key_prefix);
         let keys = format!("writes up to {} keys from {first} on", bench.key_space);
@@ -141,12 +141,17 @@ async fn targets(session: &Session, bench: &Bench) -> Result<Vec<String>, Failur
     Err(Failure::error("none of the endpoints leads"))
 }
 
-async fn connect(endpoints: &[String], bench: &Bench) -> Result<Vec<Rc<Connection>>, Failure> {
+async fn connect(
+    session: &Session,
+    endpoints: &[String],
+    bench: &Bench,
+) -> Result<Vec<Rc<Connection>>, Failure> {
     let at_least = u32::try_from(endpoints.len()).unwrap_or(u32::MAX);
     let wanted = bench.connections.unwrap_or_else(|| bench.clients.div_ceil(16).max(at_least));
     let mut connections = Vec::new();
     for endpoint in endpoints.iter().cycle().take(wanted.min(bench.clients) as usize) {
-        let connection = Connection::new(endpoint).map_err(Failure::arguments)?;
+        let connection =
+            Connection::new(session.endpoint(endpoint)?).map_err(Failure::arguments)?;
         connection.start().await.map_err(|error| Failure::error(format!("{endpoint}: {error}")))?;
         connections.push(connection);
     }

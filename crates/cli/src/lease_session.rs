@@ -4,8 +4,9 @@ use std::future::Future;
 use std::time::Duration;
 
 use raft_kv_client::Lease;
+use raft_kv_client::transport::Endpoint;
 use tokio::time::sleep;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use crate::failure::Failure;
@@ -23,7 +24,7 @@ pub(crate) struct LeaseSession {
 impl LeaseSession {
     /// Grants a lease of so many seconds, and begins to renew it.
     pub(crate) async fn begin(session: &Session, ttl: i64) -> Result<LeaseSession, Failure> {
-        let endpoints = session.lasting_endpoints()?;
+        let endpoints = session.parsed_endpoints()?;
         Ok(LeaseSession { lease: session.client()?.keep_lease(ttl).await?, endpoints })
     }
 

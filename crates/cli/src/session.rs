@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use raft_kv_client::transport::Endpoint;
 use raft_kv_client::{Client, Options};
-use tonic::transport::Endpoint;
 
 use crate::answer::{Format, Style};
 use crate::arguments::{Global, parse_duration};
@@ -72,18 +72,14 @@ impl Session {
         Ok(Client::with_options([endpoint], self.options.clone())?)
     }
 
-    /// Returns the endpoints for calls that last. Their connections are pinged, so that one that broke is noticed.
-    pub(crate) fn lasting_endpoints(&self) -> Result<Vec<Endpoint>, Failure> {
-        let Options { connect_timeout, keep_alive_interval, .. } = self.options;
-        let endpoint = |name: &String| {
-            let address = name.split_once("://").map_or(&name[..], |(_, address)| address);
-            Endpoint::from_shared(format!("http://{address}"))
-                .map(|endpoint| endpoint.tcp_nodelay(true).connect_timeout(connect_timeout))
-                .map(|endpoint| endpoint.http2_keep_alive_interval(keep_alive_interval))
-                .map(|endpoint| endpoint.keep_alive_timeout(keep_alive_interval))
-                .map_err(|_| Failure::arguments(format!("endpoint {name:?}: not a host and port")))
-        };
-        self.endpoints.iter().map(endpoint).collect()
+    /// Parses one endpoint, for a connection that bypasses the client's failover.
+    pub(crate) fn endpoint(&self, name: &str) -> Result<Endpoint, Failure> {
+        Ok(Endpoint::new(name, &self.options)?)
+    }
+
+    /// Parses all endpoints, for long-lived calls that do their own failover.
+    pub(crate) fn parsed_endpoints(&self) -> Result<Vec<Endpoint>, Failure> {
+        self.endpoints.iter().map(|name| self.endpoint(name)).collect()
     }
 
     /// Writes a result to standard output.

@@ -27,7 +27,7 @@ pub(crate) async fn watch(session: &Session, watch: Watch) -> Result<(), Failure
     }
     let (never, progress) = watch::channel(());
     let command = watch.command.clone();
-    let stream = WatchStream::new(session.lasting_endpoints()?, create_request(watch)?);
+    let stream = WatchStream::new(session.parsed_endpoints()?, create_request(watch)?);
     let result = follow(stream, session.style(), &command, progress).await;
     drop(never);
     result
@@ -53,9 +53,8 @@ async fn interactive(session: &Session) -> Result<(), Failure> {
             Ok(WatchLine::Watch(watch)) => {
                 let (command, style, asked) =
                     (watch.command.clone(), session.style(), asked.clone());
-                let stream = create_request(watch).and_then(|request| {
-                    Ok(WatchStream::new(session.lasting_endpoints()?, request))
-                });
+                let stream = create_request(watch)
+                    .and_then(|request| Ok(WatchStream::new(session.parsed_endpoints()?, request)));
                 match stream {
                     Ok(stream) => drop(tokio::spawn(async move {
                         // That a watch was cancelled is said, and the others go on.

@@ -5,9 +5,9 @@ use std::time::Duration;
 use proto::etcdserverpb::watch_client::WatchClient;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse};
+use raft_kv_client::transport::Endpoint;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio_stream::wrappers::UnboundedReceiverStream;
-use tonic::transport::Endpoint;
 use tonic::{Code, Request, Status, Streaming};
 
 use crate::failure::Failure;
@@ -77,7 +77,7 @@ impl WatchStream {
 
     async fn connect(&self) -> Result<Open, Status> {
         let channel = self.endpoints[self.at].connect().await;
-        let channel = channel.map_err(|error| Status::unavailable(error.to_string()))?;
+        let channel = channel.map_err(|error| Status::unavailable(error.message()))?;
         let mut client = WatchClient::new(channel).max_decoding_message_size(usize::MAX);
         let (requests, sent) = unbounded_channel();
         let create = RequestUnion::CreateRequest(self.request.clone());

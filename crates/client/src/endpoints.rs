@@ -15,15 +15,12 @@ use tonic::{Code, Request, Response, Status};
 
 use crate::Options;
 use crate::error::{Error, had_no_effect, never_sent, root_cause};
+use crate::transport::Endpoint;
 
 /// Pause after every endpoint was tried once.
 const ROUND_PAUSE: Duration = Duration::from_millis(25);
 /// An endpoint counts as silent after this fraction of the request timeout without an answer.
 const SILENCE_PART: u32 = 5;
-/// Bytes that a server may send before they are read, on all streams together: as many as HTTP/2 allows.
-const CONNECTION_WINDOW: u32 = (1 << 31) - 1;
-/// The longest time in which a connection must answer a ping. A lease of ten seconds outlives the silence before it, and this.
-const PING_TIMEOUT: Duration = Duration::from_secs(2);
 const NO_ANSWER: &str = "no answer";
 
 /// Whether a request may be sent twice without changing the outcome.
@@ -35,14 +32,14 @@ pub(crate) enum Repeat {
 
 /// The endpoints of one cluster. The one that answered last is asked first.
 pub(crate) struct Endpoints {
-    list: Vec<Endpoint>,
+    list: Vec<Connection>,
     current: AtomicUsize,
     options: Options,
     /// Answer times are measured from here.
     start: Instant,
 }
 
-struct Endpoint {
+struct Connection {
     name: String,
     channel: Channel,
     /// Microseconds from [`Endpoints::start`] to the last answer; 0 if there was none.
@@ -66,11 +63,11 @@ impl Endpoints {
         if names.is_empty() {
             return Err(nothing());
         }
-        let endpoint = |name: String| {
-            let channel = channel(&name, &options)?;
-            Ok(Endpoint { name, channel, answered: AtomicU64::new(0) })
+        let connection = |name: String| {
+            let channel = Endpoint::new(&name, &options)?.connect_lazy();
+            Ok(Connection { name, channel, answered: AtomicU64::new(0) })
         };
-        let list = names.into_iter().map(endpoint).collect::<Result<Vec<_>, _>>()?;
+        let list = names.into_iter().map(connection).collect::<Result<Vec<_>, _>>()?;
         Ok(Endpoints { list, current: AtomicUsize::new(0), options, start: Instant::now() })
     }
 
@@ -351,28 +348,4 @@ fn is_local(status: &Status) -> bool {
 /// notices first, it is the same event.
 fn is_timeout(status: &Status) -> bool {
     matches!(status.code(), Code::DeadlineExceeded | Code::Cancelled)
-}
-
-fn channel(name: &str, options: &Options) -> Result<Channel, Error> {
-    let wrong = |reason: String| Error::Endpoint { endpoint: name.to_owned(), reason };
-    let address = match name.split_once("://") {
-        None => name,
-        Some((scheme, address)) if scheme.eq_ignore_ascii_case("http") => address,
-        Some((scheme, _)) => {
-            return Err(wrong(format!("scheme {scheme:?} is not supported, only http")));
-        }
-    };
-    let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{address}"));
-    let endpoint = endpoint.map_err(|_| wrong("not a host and port".into()))?;
-    if endpoint.uri().port().is_none() {
-        return Err(wrong("the port is missing".into()));
-    }
-    let endpoint = endpoint
-        .tcp_nodelay(true)
-        .connect_timeout(options.connect_timeout)
-        .http2_keep_alive_interval(options.keep_alive_interval)
-        .keep_alive_timeout(options.keep_alive_interval.min(PING_TIMEOUT))
-        // A watch that nobody reads takes its stream's window, and must not take that of all others.
-        .initial_connection_window_size(CONNECTION_WINDOW);
-    Ok(endpoint.connect_lazy())
 }

@@ -173,11 +173,18 @@ fn is_answer_too_large(status: &Status) -> bool {
 
 /// The text of the innermost cause ("Connection refused"), without the errors that wrap it.
 pub(crate) fn root_cause(status: &Status) -> String {
-    let mut text = status.message().to_owned();
-    let mut cause = std::error::Error::source(status);
-    while let Some(error) = cause {
-        text = error.to_string();
-        cause = error.source();
+    match std::error::Error::source(status) {
+        Some(source) => innermost_cause(source).to_string(),
+        None => status.message().to_owned(),
     }
-    text
+}
+
+/// Returns the last error in a chain of sources.
+pub(crate) fn innermost_cause<'a>(
+    mut error: &'a (dyn std::error::Error + 'static),
+) -> &'a (dyn std::error::Error + 'static) {
+    while let Some(source) = error.source() {
+        error = source;
+    }
+    error
 }

@@ -11,6 +11,7 @@ mod options;
 mod request;
 mod to_bytes;
 mod to_endpoints;
+pub mod transport;
 mod txn;
 mod watch;
 

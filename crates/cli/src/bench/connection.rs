@@ -7,12 +7,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use coalescing_socket::Coalescing;
 use h2::client::SendRequest;
-use tokio::net::TcpStream;
+use raft_kv_client::transport::Endpoint;
 use tokio::sync::Notify;
 
 use super::grpc::{self, Method, RequestTemplates};
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause between attempts to connect.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
 /// Flow-control window: enough for a burst of long ranges.
@@ -23,7 +22,7 @@ const HELD_BYTES_MAX: usize = 64 << 10;
 
 /// A connection that several clients share. All of them run on one thread.
 pub(super) struct Connection {
-    address: String,
+    endpoint: Endpoint,
     templates: RequestTemplates,
     /// The open link, or why there is none. Never borrowed across an await.
     link: RefCell<Result<Link, String>>,
@@ -43,17 +42,12 @@ struct Link {
 }
 
 impl Connection {
-    pub(super) fn new(endpoint: &str) -> Result<Rc<Connection>, String> {
-        let address = match endpoint.split_once("://") {
-            Some((scheme, address)) if scheme.eq_ignore_ascii_case("http") => address,
-            _ => endpoint,
-        };
-        let address = address.trim_end_matches('/');
-        let templates = RequestTemplates::new(address);
+    pub(super) fn new(endpoint: Endpoint) -> Result<Rc<Connection>, String> {
+        let templates = RequestTemplates::new(endpoint.authority());
         let templates =
-            templates.map_err(|_| format!("endpoint {endpoint:?}: not a host and port"))?;
+            templates.map_err(|error| format!("endpoint {:?}: {error}", endpoint.name()))?;
         Ok(Rc::new(Connection {
-            address: address.to_owned(),
+            endpoint,
             templates,
             link: RefCell::new(Err("not connected".into())),
             opened: Cell::new(0),
@@ -99,8 +93,7 @@ impl Connection {
 
     async fn keep_open(self: Rc<Self>) {
         loop {
-            let attempt = tokio::time::timeout(CONNECT_TIMEOUT, self.open()).await;
-            let attempt = attempt.unwrap_or_else(|_| Err("connecting takes too long".into()));
+            let attempt = self.open().await;
             let is_open = attempt.is_ok();
             *self.link.borrow_mut() = attempt;
             self.changed.notify_waiters();
@@ -113,8 +106,7 @@ impl Connection {
     }
 
     async fn open(self: &Rc<Self>) -> Result<Link, String> {
-        let socket = TcpStream::connect(&self.address).await.map_err(|error| error.to_string())?;
-        socket.set_nodelay(true).map_err(|error| error.to_string())?;
+        let socket = self.endpoint.open_stream().await.map_err(|error| error.to_string())?;
         let (sender, driver) = h2::client::Builder::new()
             .initial_window_size(WINDOW_BYTES)
             .initial_connection_window_size(WINDOW_BYTES)
@@ -150,6 +142,10 @@ mod tests {
     use tokio::net::TcpListener;
     use tokio::task::{LocalSet, spawn_local};
 
+    fn connection_to(name: &str) -> Rc<Connection> {
+        Connection::new(Endpoint::new(name, &Default::default()).unwrap()).unwrap()
+    }
+
     /// Serves one link: answers a number of calls with an empty message, and then breaks it.
     async fn serve(listener: &TcpListener, calls: usize) {
         let (socket, _) = listener.accept().await.unwrap();
@@ -172,7 +168,7 @@ mod tests {
         LocalSet::new().block_on(&runtime, async {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let endpoint = listener.local_addr().unwrap().to_string();
-            let connection = Connection::new(&endpoint).unwrap();
+            let connection = connection_to(&endpoint);
             let server = spawn_local(async move {
                 serve(&listener, 2).await;
                 serve(&listener, 1).await;
@@ -192,8 +188,8 @@ mod tests {
     fn a_failure_to_connect_reaches_all_waiting_calls() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         LocalSet::new().block_on(&runtime, async {
-            // Port 1 is nobody's.
-            let connection = Connection::new("http://127.0.0.1:1").unwrap();
+            let closed = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
+            let connection = connection_to(&format!("http://{closed}"));
             assert!(connection.start().await.is_err());
             let call = || connection.call(Method::Put, Bytes::new());
             let (one, other) = tokio::join!(call(), call());

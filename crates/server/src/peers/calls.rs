@@ -3,13 +3,15 @@
 use crate::config::cluster::peer_urls;
 use crate::config::urls::Url;
 use crate::limits::PEER_CONNECT_TIMEOUT;
-use crate::peers::connection::{root_cause, within};
+use crate::peers::connection::within;
 use futures_util::future::select_ok;
 use proto::members::members_client::MembersClient;
 use proto::members::{ProgressRequest, ProgressResponse};
+use raft_kv_client::Options;
+use raft_kv_client::transport::Endpoint;
 use replica::Member;
 use std::time::Duration;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 
 /// Connects to a member, and asks how far it has come: one that has only bound its port never answers.
 ///
@@ -20,8 +22,10 @@ pub async fn connect(
     timeout: Duration,
 ) -> Result<(MembersClient<Channel>, ProgressResponse), String> {
     within(timeout, async {
-        let endpoint = Endpoint::from_shared(url.to_string()).map_err(root_cause)?;
-        let mut client = MembersClient::new(endpoint.connect().await.map_err(root_cause)?);
+        let endpoint =
+            Endpoint::new(&url.to_string(), &Options::default().connect_timeout(timeout));
+        let channel = endpoint.map_err(|error| error.to_string())?.connect().await;
+        let mut client = MembersClient::new(channel.map_err(|error| error.message().to_owned())?);
         let progress = client.progress(ProgressRequest {}).await;
         Ok((client, progress.map_err(|status| status.message().to_owned())?.into_inner()))
     })

@@ -1,0 +1,246 @@
+//! Connections to a single endpoint, without failover or retries.
+//!
+//! Most programs need only [`Client`](crate::Client). Use this module to call an RPC that the
+//! client does not wrap, or to run another HTTP/2 implementation over the same kind of connection.
+
+use std::future::Future;
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+use tonic::codegen::Service;
+use tonic::transport::{Channel, Uri};
+
+use crate::error::innermost_cause;
+use crate::{Error, Options};
+
+/// The largest connection window that HTTP/2 allows, in bytes. With a smaller one, a watch that is
+/// not being read could use up the window and block every other stream.
+const CONNECTION_WINDOW: u32 = (1 << 31) - 1;
+/// Upper bound on the wait for a ping response. With the default keep-alive interval, a dead
+/// connection is then detected before a 10 s lease expires.
+const PING_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The address of one member, and the options for connecting to it.
+#[derive(Clone, Debug)]
+pub struct Endpoint {
+    name: String,
+    uri: Uri,
+    options: Options,
+}
+
+impl Endpoint {
+    /// Parses `host:port` or `http://host:port`. Does not resolve the host or connect.
+    ///
+    /// # Errors
+    /// [`Error::Endpoint`] if `name` has another scheme, or is not a host and a port.
+    pub fn new(name: &str, options: &Options) -> Result<Endpoint, Error> {
+        let invalid = |reason: String| Error::Endpoint { endpoint: name.to_owned(), reason };
+        let address = match name.split_once("://") {
+            None => name,
+            Some((scheme, address)) if scheme.eq_ignore_ascii_case("http") => address,
+            Some((scheme, _)) => {
+                return Err(invalid(format!("scheme {scheme:?} is not supported, only http")));
+            }
+        };
+        let uri = Uri::try_from(format!("http://{address}"));
+        let uri = uri.map_err(|_| invalid("expected host:port or http://host:port".into()))?;
+        if uri.port().is_none() {
+            return Err(invalid("the port is missing; expected host:port".into()));
+        }
+        Ok(Endpoint { name: name.to_owned(), uri, options: options.clone() })
+    }
+
+    /// Returns the endpoint as it was passed to [`Endpoint::new`].
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Returns `host:port`, for the `:authority` header of a request.
+    pub fn authority(&self) -> &str {
+        self.uri.authority().expect("the URI has a port").as_str()
+    }
+
+    /// Opens a byte stream within [`Options::connect_timeout`]. Channels connect through this
+    /// method too.
+    ///
+    /// # Errors
+    /// If the host cannot be resolved, or none of its addresses accepts the connection in time.
+    pub async fn open_stream(&self) -> io::Result<Stream> {
+        // Unlike `TcpStream::connect`, this tries a host's other addresses when one hangs.
+        let mut tcp = HttpConnector::new();
+        tcp.set_nodelay(true);
+        tcp.set_connect_timeout(Some(self.options.connect_timeout));
+        match tcp.call(self.uri.clone()).await {
+            Ok(socket) => Ok(Stream(socket.into_inner())),
+            Err(error) => {
+                let cause = innermost_cause(&error);
+                let kind = cause.downcast_ref().map_or(io::ErrorKind::Other, io::Error::kind);
+                Err(io::Error::new(kind, cause.to_string()))
+            }
+        }
+    }
+
+    /// Connects now, and returns a gRPC channel that reconnects when needed.
+    ///
+    /// # Errors
+    /// [`Error::Unreachable`] with the cause, if the connection cannot be opened.
+    pub async fn connect(&self) -> Result<Channel, Error> {
+        let channel = self.channel_settings().connect_with_connector(Connector(self.clone())).await;
+        channel.map_err(|error| Error::Unreachable { message: innermost_cause(&error).to_string() })
+    }
+
+    /// Returns a gRPC channel that connects on first use, and reconnects when needed.
+    ///
+    /// # Panics
+    /// If called outside a tokio runtime.
+    pub fn connect_lazy(&self) -> Channel {
+        self.channel_settings().connect_with_connector_lazy(Connector(self.clone()))
+    }
+
+    // The connect timeout is not set here. tonic would report it without a `ConnectError`, and only
+    // that type proves that a write was never sent.
+    fn channel_settings(&self) -> tonic::transport::Endpoint {
+        let interval = self.options.keep_alive_interval;
+        tonic::transport::Endpoint::from(self.uri.clone())
+            .http2_keep_alive_interval(interval)
+            .keep_alive_timeout(interval.min(PING_TIMEOUT))
+            .initial_connection_window_size(CONNECTION_WINDOW)
+    }
+}
+
+/// Adapts [`Endpoint::open_stream`] to tonic's connector interface.
+struct Connector(Endpoint);
+
+impl Service<Uri> for Connector {
+    type Response = TokioIo<Stream>;
+    type Error = io::Error;
+    type Future = Pin<Box<dyn Future<Output = io::Result<TokioIo<Stream>>> + Send>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, _: Uri) -> Self::Future {
+        let endpoint = self.0.clone();
+        Box::pin(async move { endpoint.open_stream().await.map(TokioIo::new) })
+    }
+}
+
+/// An open, unbuffered connection to an [`Endpoint`].
+#[derive(Debug)]
+pub struct Stream(TcpStream);
+
+impl AsyncRead for Stream {
+    #[inline]
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_read(context, buffer)
+    }
+}
+
+impl AsyncWrite for Stream {
+    #[inline]
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.0).poll_write(context, bytes)
+    }
+
+    #[inline]
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.0).poll_write_vectored(context, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.0.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_shutdown(context)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Client;
+    use tokio::net::TcpSocket;
+
+    fn parse(name: &str) -> Result<Endpoint, Error> {
+        Endpoint::new(name, &Options::default())
+    }
+
+    /// Reserves a loopback port that does not listen yet.
+    fn bound_socket() -> (TcpSocket, String) {
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let address = socket.local_addr().unwrap().to_string();
+        (socket, address)
+    }
+
+    #[test]
+    fn authority_omits_scheme_and_trailing_slash() {
+        for name in ["db:2379", "http://db:2379", "HTTP://db:2379/"] {
+            let endpoint = parse(name).unwrap();
+            assert_eq!((endpoint.name(), endpoint.authority()), (name, "db:2379"));
+        }
+        assert_eq!(parse("[::1]:2379").unwrap().authority(), "[::1]:2379");
+    }
+
+    #[test]
+    fn parsing_rejects_other_schemes_and_missing_ports() {
+        let reason = |name| parse(name).unwrap_err().message().to_owned();
+        assert!(reason("https://db:2379").starts_with("scheme \"https\" is not supported"));
+        assert!(reason("db").starts_with("the port is missing"));
+        assert!(reason("db:70000").starts_with("the port is missing"));
+        assert!(reason("d b:1").starts_with("expected host:port"));
+    }
+
+    #[tokio::test]
+    async fn refused_connection_reports_its_cause() {
+        let (socket, address) = bound_socket();
+        // A closed port refuses at once; some systems let a bound one time out.
+        drop(socket);
+        let endpoint = parse(&address).unwrap();
+        let error = endpoint.open_stream().await.unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused);
+        assert_eq!(endpoint.connect().await.unwrap_err().message(), error.to_string());
+    }
+
+    /// Linux drops new connection attempts while a listener's backlog is full.
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn write_is_reported_as_unsent_when_connecting_times_out() {
+        let (socket, address) = bound_socket();
+        let _listener = socket.listen(1).unwrap();
+        let options = Options::default()
+            .connect_timeout(Duration::from_millis(50))
+            .request_timeout(Duration::from_secs(60));
+        let endpoint = Endpoint::new(&address, &options).unwrap();
+        let mut backlog = Vec::new();
+        while let Ok(stream) = endpoint.open_stream().await {
+            backlog.push(stream);
+        }
+        let error = Client::with_options(&address, options).unwrap().put("k", "v").await;
+        assert!(matches!(error, Err(Error::Unreachable { .. })), "{error:?}");
+    }
+}
