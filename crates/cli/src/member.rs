@@ -59,7 +59,7 @@ pub(crate) async fn move_leader(session: &Session, member: &str) -> Result<(), F
         if header.is_some_and(|header| header.member_id == leader) {
             asked.move_leader(target).await?;
             return session.print(match session.format {
-                Format::Json => "{}\n".to_owned(),
+                Format::Json => json::to_line(&json::Object::default()),
                 _ => format!("Leadership transferred from {leader:x} to {target:x}\n"),
             });
         }
@@ -102,7 +102,7 @@ fn print_change(
 ) -> Result<(), Failure> {
     let cluster = list.header.unwrap_or_default().cluster_id;
     session.print(match session.format {
-        Format::Json => json::members(list, added, session.hex) + "\n",
+        Format::Json => json::to_line(&json::members(list, added, session.hex)),
         _ => format!("Member {id:16x} {done} cluster {cluster:16x}\n"),
     })
 }

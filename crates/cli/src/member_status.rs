@@ -33,7 +33,8 @@ pub(crate) async fn show(session: &Session) -> Result<(), Failure> {
         Format::Simple => table.rows.iter().map(|row| row.join(", ") + "\n").collect(),
         Format::Table => table.draw(),
         Format::Json => {
-            json::array(status.members.iter().map(|member| as_json(member, status.leader))) + "\n"
+            let members = status.members.iter().map(|member| as_json(member, status.leader));
+            json::to_line(&members.collect::<Vec<_>>())
         }
         Format::Fields => return Err(Failure::feature("fields not supported as output format")),
     })
@@ -103,24 +104,22 @@ fn progress(member: &MemberStatus) -> String {
     format!("behind by {entries} entries; {pace}{}", end.unwrap_or_default())
 }
 
-fn as_json(member: &MemberStatus, leader: u64) -> String {
+fn as_json(member: &MemberStatus, leader: u64) -> Object {
     let lag = |lag: Lag| {
         Object::default()
-            .raw("entries", lag.entries)
-            .raw("entriesPerSecond", lag.entries_per_second)
-            .raw("bytes", lag.bytes)
-            .raw("bytesPerSecond", lag.bytes_per_second)
-            .some("milliseconds", lag.milliseconds.map(|time| time.to_string()))
-            .end()
+            .field("entries", lag.entries)
+            .field("entriesPerSecond", lag.entries_per_second)
+            .field("bytes", lag.bytes)
+            .field("bytesPerSecond", lag.bytes_per_second)
+            .optional("milliseconds", lag.milliseconds)
     };
     Object::default()
-        .raw("ID", format_args!("\"{:x}\"", member.id))
-        .raw("name", json::string(&member.name))
-        .raw("state", json::string(&state(member)))
-        .raw("isLeader", member.id == leader)
-        .raw("neverSeen", member.is_unseen)
-        .some("lag", member.lag.map(lag))
-        .end()
+        .field("ID", format!("{:x}", member.id))
+        .field("name", &member.name)
+        .field("state", state(member))
+        .field("isLeader", member.id == leader)
+        .field("neverSeen", member.is_unseen)
+        .optional("lag", member.lag.map(lag))
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Writes the results as JSON. Units are in the names.
 
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use crate::findings::{
     AtKeys, CatchUpRound, Commits, FailoverRound, Findings, Latencies, Measurement, Overwrites,
@@ -15,8 +15,8 @@ pub fn findings(findings: &Findings) -> Value {
     json!({
         "full": findings.full,
         "incomplete": findings.incomplete,
-        "machine": machine.map(|(name, value)| (*name, value.clone())).collect::<Object<_>>().0,
-        "idle_cores": idle.collect::<Object<_>>().0,
+        "machine": machine.map(|(name, value)| (*name, value.clone())).collect::<Value>(),
+        "idle_cores": idle.collect::<Value>(),
         "rows": findings.rows.iter().map(|(row, found)| of_row(row, found)).collect::<Vec<_>>(),
         "disk_syncs": findings.syncs.iter().map(syncs).collect::<Vec<_>>(),
         "bare_log": findings.commits.iter().map(commits).collect::<Vec<_>>(),
@@ -28,7 +28,7 @@ pub fn findings(findings: &Findings) -> Value {
         }).collect::<Vec<_>>(),
         "failover": findings.failover.iter().map(|(system, rounds)| {
             (system.name(), rounds.iter().map(round).collect::<Vec<_>>())
-        }).collect::<Object<_>>().0,
+        }).collect::<Value>(),
         "restart": findings.restarts.iter().map(|(system, found)| {
             (system.name(), json!({
                 "keys": found.keys,
@@ -36,23 +36,13 @@ pub fn findings(findings: &Findings) -> Value {
                 "running_bytes": found.running_bytes,
                 "peak_bytes": found.peak_bytes,
             }))
-        }).collect::<Object<_>>().0,
+        }).collect::<Value>(),
         "overwrites": systems(&findings.overwrites, overwrites),
         "scenarios": findings.scenarios.iter().map(|one| {
             let systems = systems(&one.found, scenario);
             json!({ "name": one.name, "title": one.title, "systems": systems })
         }).collect::<Vec<_>>(),
     })
-}
-
-/// Collects pairs of names and values into a JSON object.
-struct Object<T>(Value, std::marker::PhantomData<T>);
-
-impl<T: Into<Value>> FromIterator<(&'static str, T)> for Object<T> {
-    fn from_iter<I: IntoIterator<Item = (&'static str, T)>>(pairs: I) -> Object<T> {
-        let pairs = pairs.into_iter().map(|(name, value)| (name.to_owned(), value.into()));
-        Object(Value::Object(pairs.collect::<Map<_, _>>()), std::marker::PhantomData)
-    }
 }
 
 fn of_row(row: &Row, found: &PerSystem<Measurement>) -> Value {
@@ -82,7 +72,7 @@ fn systems<T>(found: &PerSystem<T>, show: fn(&T) -> Value) -> Value {
     let shown = found.iter().map(|(system, one): &(System, _)| {
         (system.name(), one.as_ref().map_or_else(|why| json!({ "failed": why }), show))
     });
-    shown.collect::<Object<_>>().0
+    shown.collect::<Value>()
 }
 
 fn overwrites(found: &Overwrites) -> Value {
@@ -118,7 +108,7 @@ fn scenario(found: &ScenarioResult) -> Value {
     let figures = found.figures.iter().map(|figure| {
         (figure.name, json!({ "value": figure.value, "text": (figure.show)(figure.value) }))
     });
-    json!({ "figures": figures.collect::<Object<_>>().0, "noisy": found.usage.is_noisy() })
+    json!({ "figures": figures.collect::<Value>(), "noisy": found.usage.is_noisy() })
 }
 
 fn measured(one: &Measurement) -> Value {
@@ -149,7 +139,7 @@ fn measured(one: &Measurement) -> Value {
 
 fn at_keys(one: &AtKeys) -> Value {
     let loads = one.loads.iter().map(|(kind, found)| (kind.name(), measured(found)));
-    json!({ "bytes_per_key": one.bytes_per_key, "loads": loads.collect::<Object<_>>().0 })
+    json!({ "bytes_per_key": one.bytes_per_key, "loads": loads.collect::<Value>() })
 }
 
 fn syncs(syncs: &Syncs) -> Value {

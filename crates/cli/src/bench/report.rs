@@ -7,7 +7,7 @@ use hdrhistogram::Histogram;
 use super::load::Run;
 use super::statistics::{Statistics, whole_micros};
 use crate::arguments::Load;
-use crate::json::{Object, string};
+use crate::json::{Object, to_line};
 
 /// A finished run with its results.
 pub(super) struct Report<'a> {
@@ -79,35 +79,26 @@ impl Report<'_> {
 
     pub(super) fn json(&self) -> String {
         let (bench, statistics) = (&self.run.bench, self.statistics);
-        let targets: Vec<String> = self.targets.iter().map(|target| string(target)).collect();
-        let errors = statistics.errors.iter().fold(Object::default(), |object, (error, count)| {
-            object.raw(string(error).trim_matches('"'), count)
-        });
-        let mut object = Object::default()
-            .raw("load", string(self.load()))
-            .raw("endpoints", format_args!("[{}]", targets.join(",")))
-            .raw("clients", bench.clients)
-            .raw("connections", self.connections)
-            .raw("key_size", bench.key_size)
-            .raw("value_size", bench.value_size);
-        if bench.load == Load::Range {
-            object = object.raw("limit", bench.limit);
-        }
-        if let Some(rate) = bench.rate {
-            object = object.raw("rate", rate).raw("late_us", quantiles(&statistics.late));
-        }
-        object
-            .raw("requests", statistics.latencies.len())
-            .raw("seconds", format_args!("{:.3}", self.seconds()))
-            .raw("requests_per_second", format_args!("{:.1}", self.rate()))
-            .raw("latency_us", quantiles(&statistics.latencies))
-            .raw("longest_gap_us", self.longest_gap())
-            .raw("reads", statistics.reads)
-            .raw("reads_found", statistics.found)
-            .raw("own_cpu_us_per_request", format_args!("{:.2}", self.cpu_micros()))
-            .raw("errors", errors.end())
-            .end()
-            + "\n"
+        let object = Object::default()
+            .field("load", self.load())
+            .field("endpoints", self.targets)
+            .field("clients", bench.clients)
+            .field("connections", self.connections)
+            .field("key_size", bench.key_size)
+            .field("value_size", bench.value_size)
+            .optional("limit", (bench.load == Load::Range).then_some(bench.limit))
+            .optional("rate", bench.rate)
+            .optional("late_us", bench.rate.map(|_| quantiles(&statistics.late)))
+            .field("requests", statistics.latencies.len())
+            .decimal("seconds", self.seconds(), 3)
+            .decimal("requests_per_second", self.rate(), 1)
+            .field("latency_us", quantiles(&statistics.latencies))
+            .field("longest_gap_us", self.longest_gap())
+            .field("reads", statistics.reads)
+            .field("reads_found", statistics.found)
+            .decimal("own_cpu_us_per_request", self.cpu_micros(), 2)
+            .field("errors", &statistics.errors);
+        to_line(&object)
     }
 }
 
@@ -123,12 +114,11 @@ fn percentiles(histogram: &Histogram<u64>) -> [(&'static str, u64); 5] {
     ]
 }
 
-/// Writes the percentiles as JSON.
-fn quantiles(histogram: &Histogram<u64>) -> String {
-    let object = percentiles(histogram)
+/// Returns the percentiles as a JSON object.
+fn quantiles(histogram: &Histogram<u64>) -> Object {
+    percentiles(histogram)
         .iter()
-        .fold(Object::default(), |object, (name, value)| object.raw(name, value));
-    object.end()
+        .fold(Object::default(), |object, (name, value)| object.field(name, value))
 }
 
 /// Formats microseconds in a readable unit.
