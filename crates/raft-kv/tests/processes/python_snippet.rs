@@ -1,4 +1,4 @@
-//! Runs lines of the README as they are written.
+//! Runs the Python snippet of docs/clients.md as it is written.
 
 use std::path::Path;
 use std::process::Command;
@@ -6,18 +6,18 @@ use std::process::Command;
 use crate::support::cluster::{Cluster, Kind};
 use crate::support::{print_note, run_alone};
 
-const README: &str = include_str!("../../../../README.md");
+const PAGE: &str = include_str!("../../../../docs/clients.md");
 
-/// The part of the README between two texts.
+/// The part of the page between two texts.
 fn between(start: &str, end: &str) -> &'static str {
-    let (_, rest) = README.split_once(start).unwrap();
+    let (_, rest) = PAGE.split_once(start).unwrap();
     rest.split_once(end).unwrap().0
 }
 
-/// Finds or installs a Python with the packages that the README names; `None` where that is
+/// Finds or installs a Python with the packages that the page names; `None` where that is
 /// impossible.
 fn python() -> Option<std::path::PathBuf> {
-    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("readme-python");
+    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("snippet-python");
     let python = folder.join("bin/python");
     let succeeds =
         |command: &mut Command| command.output().is_ok_and(|output| output.status.success());
@@ -33,7 +33,7 @@ fn python() -> Option<std::path::PathBuf> {
 fn python_lines_write_and_read() {
     let Some(python) = python() else {
         return print_note(
-            "SKIP the README's Python lines: no Python here, or its client cannot be installed",
+            "SKIP the Python snippet: no Python here, or its client cannot be installed",
         );
     };
     run_alone(async {
