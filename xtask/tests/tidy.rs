@@ -1,6 +1,7 @@
 //! The rules. Each test is one, and says what to do.
 
 use xtask::doc_comments::vague_openings;
+use xtask::links::{broken_links, missing_pages};
 use xtask::{Finding, Source, long_functions, retired_words, root, sources, texts, words};
 
 fn none(found: Vec<Finding>, rule: &str) {
@@ -66,6 +67,17 @@ fn what_must_be_deterministic_has_lints_for_it() {
         found.extend(missing.map(|name| format!("crates/{krate}/clippy.toml allows {name}")));
     }
     none(found, "the same inputs give the same outputs: time and random numbers are passed in");
+}
+
+#[test]
+fn markdown_links_lead_to_existing_files_and_headings() {
+    let pages = texts().into_iter().filter(|text| text.path.ends_with(".md"));
+    none(pages.flat_map(|page| broken_links(&page)).collect(), "fix the link");
+}
+
+#[test]
+fn pages_named_in_sources_exist() {
+    none(texts().iter().flat_map(missing_pages).collect(), "name the page's current path");
 }
 
 #[test]
