@@ -6,14 +6,19 @@ use crate::config::Config;
 use crate::connections::accept::{AcceptedSocket, LimitedListener};
 use crate::connections::budget::ConnectionBudget;
 use crate::connections::socket::Socket;
+use crate::grpc;
 use crate::http::{http1, pages};
 use crate::http2::{self, ConnectionLimits};
-use crate::limits::{CLIENT_HANDSHAKE_TIMEOUT, CLIENT_HELD_BYTES_MAX};
+use crate::limits::{
+    CLIENT_HANDSHAKE_TIMEOUT, CLIENT_HELD_BYTES_MAX, PEER_URLS_BYTES_MAX, REQUEST_SLACK_BYTES,
+};
+use crate::peers::OtherCalls;
 use bytes::Bytes;
 use coalescing_socket::Coalescing;
 use h2::RecvStream;
 use h2::server::SendResponse;
 use http::{HeaderMap, HeaderValue, Request, header};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 use tokio::sync::watch;
@@ -55,18 +60,35 @@ pub async fn serve(
     }
 }
 
+/// Returns the server for the API calls that arrive on the peer port.
+pub fn peer_port_calls(service: &Arc<ApiService>) -> OtherCalls {
+    let server = grpc::Server {
+        service: Arc::clone(service),
+        route: api::route_on_peer_port,
+        message_bytes_max: 2 * PEER_URLS_BYTES_MAX,
+        budget: ConnectionBudget::new(Arc::clone(&service.shared)),
+    };
+    Box::new(move |address, request, respond| server.serve(address, request, respond))
+}
+
 async fn connection(service: Arc<ApiService>, socket: Socket, stop: watch::Receiver<bool>) {
+    let address = socket.remote_address();
     let mut socket = Coalescing::new(socket, CLIENT_HELD_BYTES_MAX);
     match tokio::time::timeout(CLIENT_HANDSHAKE_TIMEOUT, socket.announces_http2()).await {
         Ok(Ok(true)) => {
             if !is_to_be_answered(&service, &mut socket, stop.clone()).await {
                 return;
             }
-            let budget = ConnectionBudget::new(Arc::clone(&service.shared));
+            let limits = connection_limits(&service.config);
+            let server = grpc::Server {
+                route: api::route,
+                message_bytes_max: service.config.request_bytes_max + REQUEST_SLACK_BYTES,
+                budget: ConnectionBudget::new(Arc::clone(&service.shared)),
+                service,
+            };
             let serve_request =
-                |request, respond| serve_request(&service, &budget, request, respond);
-            http2::serve(socket, connection_limits(&service.config), stop, &budget, serve_request)
-                .await;
+                |request, respond| serve_request(&server, address, request, respond);
+            http2::serve(socket, limits, stop, &server.budget, serve_request).await;
         }
         Ok(Ok(false)) => http1::serve(service, socket, stop).await,
         Ok(Err(error)) => debug!(%error, "a client's connection ended at once"),
@@ -101,15 +123,15 @@ fn connection_limits(config: &Config) -> ConnectionLimits {
 
 /// Serves one request: a call of gRPC, or a page.
 fn serve_request(
-    service: &Arc<ApiService>,
-    budget: &Arc<ConnectionBudget>,
+    server: &grpc::Server<ApiService>,
+    address: Option<SocketAddr>,
     request: Request<RecvStream>,
     mut respond: SendResponse<Bytes>,
 ) {
     if is_call(request.headers()) {
-        return api::serve(service, budget, request, respond);
+        return server.serve(address, request, respond);
     }
-    let service = Arc::clone(service);
+    let service = Arc::clone(&server.service);
     tokio::spawn(async move {
         let (head, page) = pages::answer(&service, &request).await.into_parts();
         if let Ok(mut stream) = respond.send_response(http::Response::from_parts(head, ()), false) {

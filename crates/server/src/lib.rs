@@ -34,6 +34,7 @@
 //! **Never**: decides anything that consensus or the store should.
 
 mod api;
+mod call;
 pub mod config;
 mod connections;
 mod dispatch;

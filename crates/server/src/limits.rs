@@ -192,8 +192,8 @@ pub const WAITING_READ_BYTES: usize = 512;
 /// Compressed streams that one gzip message may consist of. Nobody sends more than one, and an empty one costs
 /// microseconds for 20 bytes: 2 MiB of them took half a second.
 pub const GZIP_MEMBERS_MAX: usize = 16;
-/// The longest message that a network thread compresses or decompresses itself: a millisecond's work.
-pub const INLINE_GZIP_BYTES_MAX: usize = 32 << 10;
+/// The longest message that a network thread converts (compresses or decompresses) itself: a millisecond's work.
+pub const INLINE_CONVERSION_BYTES_MAX: usize = 32 << 10;
 /// The longest message from which fields of a wrong wire type are taken out. Each field is decoded once for
 /// each message around it, and nobody sends longer ones.
 pub const REPAIRED_BYTES_MAX: usize = 64 << 10;

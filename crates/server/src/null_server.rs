@@ -3,9 +3,10 @@
 //! Sockets, HTTP/2, framing and messages are a member's own; answers are constants. One thread serves all,
 //! like a member's network thread.
 
+use crate::call::{Caller, Method, decode, status};
 use crate::connections::accept;
 use crate::connections::budget::{ConnectionBudget, SharedResources};
-use crate::grpc::{self, Method, status};
+use crate::grpc;
 use crate::http2::{self, ConnectionLimits};
 use crate::limits::CLIENT_HELD_BYTES_MAX;
 use crate::threads::readers::Readers;
@@ -18,6 +19,7 @@ use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
+use tonic::Status;
 
 /// Bytes of a key in an answer.
 const KEY_BYTES: usize = 8;
@@ -47,19 +49,19 @@ pub fn serve(listener: TcpListener) -> io::Result<()> {
         let shared = SharedResources::new(Readers::start()?);
         let service = Arc::new(Null);
         loop {
-            let (socket, _) = accept::connection(&listener).await;
-            let budget = ConnectionBudget::new(Arc::clone(&shared));
-            let (stop, service) = (stop.clone(), Arc::clone(&service));
+            let (socket, address) = accept::connection(&listener).await;
+            let server = grpc::Server {
+                service: Arc::clone(&service),
+                route,
+                message_bytes_max: RECEIVE_BYTES_MAX,
+                budget: ConnectionBudget::new(Arc::clone(&shared)),
+            };
+            let stop = stop.clone();
             tokio::spawn(async move {
-                let serve_request = |request, respond| {
-                    let call = (request, respond);
-                    grpc::serve(&service, &budget, call, RECEIVE_BYTES_MAX, |head| {
-                        let path = head.uri.path();
-                        method(path).ok_or_else(|| status::unimplemented(path))
-                    });
-                };
+                let serve_request =
+                    |request, respond| server.serve(Some(address), request, respond);
                 let socket = Coalescing::new(socket, CLIENT_HELD_BYTES_MAX);
-                http2::serve(socket, LIMITS, stop, &budget, serve_request).await;
+                http2::serve(socket, LIMITS, stop, &server.budget, serve_request).await;
             });
         }
     })
@@ -68,21 +70,21 @@ pub fn serve(listener: TcpListener) -> io::Result<()> {
 /// The service, without any state.
 struct Null;
 
-fn method(path: &str) -> Option<Method<Null>> {
-    Some(match path {
-        "/etcdserverpb.KV/Put" => Method::Unary(|_, message, call| {
+fn route(_: &Null, _: &Caller, path: &str) -> Result<Method<Null>, Status> {
+    Ok(match path {
+        "/etcdserverpb.KV/Put" => Method::Unary(|_, _, message, call| {
             let put = |_: pb::PutRequest| pb::PutResponse { header: header(), prev_kv: None };
-            call.answer(grpc::decode(message).map(put));
+            call.answer(decode(message).map(put));
         }),
-        "/etcdserverpb.KV/Range" => Method::Unary(|_, message, call| {
-            call.answer(grpc::decode(message).map(|range| found(&range)));
+        "/etcdserverpb.KV/Range" => Method::Unary(|_, _, message, call| {
+            call.answer(decode(message).map(|range| found(&range)));
         }),
-        "/etcdserverpb.KV/Txn" => Method::Unary(|_, message, call| {
+        "/etcdserverpb.KV/Txn" => Method::Unary(|_, _, message, call| {
             let (header, responses) = (header(), Vec::new());
             let txn = |_: pb::TxnRequest| pb::TxnResponse { header, succeeded: true, responses };
-            call.answer(grpc::decode(message).map(txn));
+            call.answer(decode(message).map(txn));
         }),
-        _ => return None,
+        _ => return Err(status::unimplemented(path)),
     })
 }
 

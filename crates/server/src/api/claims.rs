@@ -6,7 +6,7 @@
 use super::reads::{self, Read};
 use super::service::ApiService;
 use super::writes::unexpected;
-use crate::grpc::status;
+use crate::call::status;
 use crate::limits::WATCH_WORK_MAX;
 use crate::threads::readers::Busy;
 use crate::threads::watching::WatchStream;

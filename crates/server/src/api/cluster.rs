@@ -1,8 +1,8 @@
 //! The service `etcdserverpb.Cluster`: the members of the cluster.
 
 use super::service::ApiService;
+use crate::call::{Method, status};
 use crate::config::urls::Url;
-use crate::grpc::{Method, status};
 use crate::limits::{MEMBER_CHANGE_PAUSE, PEER_URLS_BYTES_MAX};
 use crate::os::random::random_u64;
 use crate::threads::pending_requests;
@@ -18,19 +18,19 @@ use tonic::Status;
 /// Finds a method of `etcdserverpb.Cluster`.
 pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
     Some(match name {
-        "MemberList" => Method::Unary(|service, message, call| {
+        "MemberList" => Method::Unary(|service, _, message, call| {
             call.answer_in_task(message, |request| Arc::clone(service).member_list(request));
         }),
-        "MemberAdd" => Method::Unary(|service, message, call| {
+        "MemberAdd" => Method::Unary(|service, _, message, call| {
             call.answer_in_task(message, |request| Arc::clone(service).member_add(request));
         }),
-        "MemberRemove" => Method::Unary(|service, message, call| {
+        "MemberRemove" => Method::Unary(|service, _, message, call| {
             call.answer_in_task(message, |request| Arc::clone(service).member_remove(request));
         }),
-        "MemberUpdate" => Method::Unary(|service, message, call| {
+        "MemberUpdate" => Method::Unary(|service, _, message, call| {
             call.answer_in_task(message, |request| Arc::clone(service).member_update(request));
         }),
-        "MemberPromote" => Method::Unary(|service, message, call| {
+        "MemberPromote" => Method::Unary(|service, _, message, call| {
             call.answer_in_task(message, |request| Arc::clone(service).member_promote(request));
         }),
         _ => return None,

@@ -1,8 +1,8 @@
 //! The service `v3electionpb.Election`: elections that this member takes part in for its clients.
 
 use super::claims::{as_unknown, delete, end_of, prefix_of};
-use super::service::{ApiService, needs_leader};
-use crate::grpc::{self, Method, Requests, Responses};
+use super::service::ApiService;
+use crate::call::{Method, Requests, Responses, decode};
 use bytes::Bytes;
 use futures_util::TryFutureExt;
 use proto::etcdserverpb::request_op::Request;
@@ -17,34 +17,34 @@ use tonic::Status;
 /// Finds a method of `v3electionpb.Election`.
 pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
     Some(match name {
-        "Campaign" => Method::Unary(|service, message, call| {
+        "Campaign" => Method::Unary(|service, _, message, call| {
             let service = Arc::clone(service);
             call.answer_in_task(message, |request| async {
                 let campaign = Arc::clone(&service).campaign(request);
                 service.serve_lasting(false, campaign).await.map_err(as_unknown)
             });
         }),
-        "Proclaim" => Method::Unary(|service, message, call| {
+        "Proclaim" => Method::Unary(|service, _, message, call| {
             let service = Arc::clone(service);
             call.answer_in_task(message, |request| async move {
                 service.proclaim(request).await.map_err(as_unknown)
             });
         }),
-        "Resign" => Method::Unary(|service, message, call| {
+        "Resign" => Method::Unary(|service, _, message, call| {
             let service = Arc::clone(service);
             call.answer_in_task(message, |request| async move {
                 service.resign(request).await.map_err(as_unknown)
             });
         }),
-        "Leader" => Method::Unary(|service, message, call| {
+        "Leader" => Method::Unary(|service, _, message, call| {
             let service = Arc::clone(service);
             call.answer_in_task(message, |request| async move {
                 service.leader(request).await.map_err(as_unknown)
             });
         }),
-        "Observe" => Method::Streaming(|service, metadata, requests, responses| {
+        "Observe" => Method::Streaming(|service, caller, requests, responses| {
             let observe = Arc::clone(&service).observe(requests, responses.lasting());
-            Box::pin(service.serve_lasting(needs_leader(metadata), observe.map_err(as_unknown)))
+            Box::pin(service.serve_lasting(caller.requires_leader(), observe.map_err(as_unknown)))
         }),
         _ => return None,
     })
@@ -125,7 +125,7 @@ impl ApiService {
         requests: Requests,
         mut responses: Responses,
     ) -> Result<(), Status> {
-        let request: pb::LeaderRequest = grpc::decode(requests.only(None).await?)?;
+        let request: pb::LeaderRequest = decode(requests.only().await?)?;
         loop {
             let (header, leader) = self.current_leader(&request.name).await?;
             let Some(leader) = leader else {

@@ -1,7 +1,7 @@
 //! gRPC's health service. Only the server as a whole has a state.
 
 use super::service::ApiService;
-use crate::grpc::{self, Method, Requests, Responses};
+use crate::call::{Method, Requests, Responses, decode};
 use crate::limits::HEALTH_POLL_INTERVAL;
 use proto::health as pb;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use tonic::Status;
 /// Finds a method of `grpc.health.v1.Health`.
 pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
     Some(match name {
-        "Check" => Method::Unary(|service, message, call| {
+        "Check" => Method::Unary(|service, _, message, call| {
             call.answer_in_task(message, |request| Arc::clone(service).health_check(request));
         }),
         "Watch" => Method::Streaming(|service, _, requests, responses| {
@@ -50,7 +50,7 @@ impl ApiService {
         mut responses: Responses,
     ) -> Result<(), Status> {
         use pb::health_check_response::ServingStatus;
-        let request: pb::HealthCheckRequest = grpc::decode(requests.only(None).await?)?;
+        let request: pb::HealthCheckRequest = decode(requests.only().await?)?;
         let mut sent = None;
         loop {
             let mut now = self.serving();

@@ -5,8 +5,7 @@ use super::range_pages::RangePages;
 use super::reads::{self, Read};
 use super::service::ApiService;
 use super::writes::{Answer, unexpected};
-use crate::grpc::status;
-use crate::grpc::{self, Call, Method, Requests, Responses};
+use crate::call::{Call, Caller, Method, Requests, Responses, decode, decode_sound, status};
 use crate::limits::{
     RANGE_PAGE_KEYS, RANGE_STREAM_FIRST_KEYS, RANGE_STREAM_PART_BYTES, TXN_STEPS_DECODED_MAX,
     WAITING_READ_BYTES,
@@ -37,7 +36,7 @@ pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
 }
 
 impl ApiService {
-    fn range(self: &Arc<Self>, message: Bytes, call: Call) {
+    fn range(self: &Arc<Self>, _: &Caller, message: Bytes, call: Call) {
         let bytes = message.len();
         match checked_range(message) {
             Ok((range, Consistency::Serializable)) => self.read(call, Read::Range(range), bytes),
@@ -48,8 +47,8 @@ impl ApiService {
         }
     }
 
-    fn put(self: &Arc<Self>, mut message: Bytes, call: Call) {
-        let put = grpc::decode_sound(&mut message).map(|put| Command::Put(replica::put(put)));
+    fn put(self: &Arc<Self>, _: &Caller, mut message: Bytes, call: Call) {
+        let put = decode_sound(&mut message).map(|put| Command::Put(replica::put(put)));
         let checked = put.and_then(|put| self.check(&put));
         let proposal = checked.and_then(|()| self.proposal(RequestKind::Put, &message));
         self.propose(call, proposal, |service, outcome, revision| match outcome {
@@ -61,8 +60,8 @@ impl ApiService {
         });
     }
 
-    fn delete_range(self: &Arc<Self>, mut message: Bytes, call: Call) {
-        let delete = grpc::decode_sound(&mut message).map(replica::delete_range);
+    fn delete_range(self: &Arc<Self>, _: &Caller, mut message: Bytes, call: Call) {
+        let delete = decode_sound(&mut message).map(replica::delete_range);
         let checked = delete.and_then(|delete| {
             let cost = self.published.load().view.delete_cost(&delete);
             self.check(&Command::DeleteRange(delete)).map(|()| cost)
@@ -81,7 +80,7 @@ impl ApiService {
         });
     }
 
-    fn txn(self: &Arc<Self>, mut message: Bytes, call: Call) {
+    fn txn(self: &Arc<Self>, _: &Caller, mut message: Bytes, call: Call) {
         let (txn, consistency) = match self.checked_txn(&mut message) {
             Ok(checked) => checked,
             Err(status) => return call.refuse(&status),
@@ -107,7 +106,7 @@ impl ApiService {
         if steps(message) > TXN_STEPS_DECODED_MAX {
             return Err(status::refused(&Refusal::TooManyOps));
         }
-        let request: pb::TxnRequest = grpc::decode_sound(message)?;
+        let request: pb::TxnRequest = decode_sound(message)?;
         let consistency = if is_serializable(&request) {
             Consistency::Serializable
         } else {
@@ -119,8 +118,8 @@ impl ApiService {
         Ok((txn, consistency))
     }
 
-    fn compact(self: &Arc<Self>, mut message: Bytes, call: Call) {
-        let request = grpc::decode_sound(&mut message);
+    fn compact(self: &Arc<Self>, _: &Caller, mut message: Bytes, call: Call) {
+        let request = decode_sound(&mut message);
         let proposal = request.and_then(|request: pb::CompactionRequest| {
             let proposal = self.proposal(RequestKind::Compact, &message)?;
             Ok(if request.physical { proposal.physical() } else { proposal })
@@ -139,7 +138,7 @@ impl ApiService {
         requests: Requests,
         mut responses: Responses,
     ) -> Result<(), Status> {
-        let message = requests.only(None).await?;
+        let message = requests.only().await?;
         let (mut pages, _permit) = self.streamed_range(message).await?;
         let mut keys_max = RANGE_STREAM_FIRST_KEYS;
         let bytes_max = self.config.request_bytes_max.min(RANGE_STREAM_PART_BYTES);
@@ -156,7 +155,7 @@ impl ApiService {
         &self,
         message: Bytes,
     ) -> Result<(RangePages, Option<SemaphorePermit<'_>>), Status> {
-        let request: pb::RangeRequest = grpc::decode(message.clone())?;
+        let request: pb::RangeRequest = decode(message.clone())?;
         let ascending = matches!((request.sort_order, request.sort_target), (0, _) | (1, 0));
         let filtered = request.min_mod_revision != 0
             || request.max_mod_revision != 0
@@ -214,7 +213,7 @@ enum Consistency {
 }
 
 fn checked_range(message: Bytes) -> Result<(Range, Consistency), Status> {
-    let request: pb::RangeRequest = grpc::decode(message)?;
+    let request: pb::RangeRequest = decode(message)?;
     let consistency =
         if request.serializable { Consistency::Serializable } else { Consistency::Linearizable };
     let range = replica::range(request);

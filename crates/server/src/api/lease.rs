@@ -1,9 +1,11 @@
 //! The service `etcdserverpb.Lease`: keys that are deleted when nobody renews their lease any more.
 
 use super::reads::{self, Read};
-use super::service::{ApiService, needs_leader};
+use super::service::ApiService;
 use super::writes::unexpected;
-use crate::grpc::{self, Call, LongFrame, Method, Requests, Responses, status};
+use crate::call::{
+    Call, Caller, LongMessage, Method, Requests, Responses, decode, decode_sound, status,
+};
 use crate::limits::{LEASE_REQUESTS_MAX, WAITING_READ_BYTES};
 use crate::threads::pending_requests::submit_and_wait;
 use crate::threads::readers::{Busy, Length};
@@ -28,12 +30,11 @@ pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
     Some(match name {
         "LeaseGrant" => Method::Unary(ApiService::lease_grant),
         "LeaseRevoke" => Method::Unary(ApiService::lease_revoke),
-        "LeaseKeepAlive" => Method::Streaming(|service, metadata, requests, responses| {
-            let needs_leader = needs_leader(metadata);
+        "LeaseKeepAlive" => Method::Streaming(|service, caller, requests, responses| {
             let keep_alive = Arc::clone(&service).keep_alive(requests, responses.lasting());
-            Box::pin(service.serve_lasting(needs_leader, keep_alive))
+            Box::pin(service.serve_lasting(caller.requires_leader(), keep_alive))
         }),
-        "LeaseTimeToLive" => Method::Unary(|service, message, call| {
+        "LeaseTimeToLive" => Method::Unary(|service, _, message, call| {
             call.answer_in_task(message, |request| Arc::clone(service).time_to_live(request));
         }),
         "LeaseLeases" => Method::Unary(ApiService::leases),
@@ -42,8 +43,8 @@ pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
 }
 
 impl ApiService {
-    fn lease_grant(self: &Arc<Self>, message: Bytes, call: Call) {
-        let proposal = grpc::decode(message).and_then(|request: pb::LeaseGrantRequest| {
+    fn lease_grant(self: &Arc<Self>, _: &Caller, message: Bytes, call: Call) {
+        let proposal = decode(message).and_then(|request: pb::LeaseGrantRequest| {
             self.check_leases()?;
             let id = if request.id == 0 { self.lease_ids.next() } else { request.id };
             let ttl = request.ttl.max(self.config.lease_ttl_min());
@@ -62,9 +63,9 @@ impl ApiService {
         });
     }
 
-    fn lease_revoke(self: &Arc<Self>, message: Bytes, call: Call) {
+    fn lease_revoke(self: &Arc<Self>, _: &Caller, message: Bytes, call: Call) {
         let (mut keys, mut message) = (0, message);
-        let request = grpc::decode_sound(&mut message);
+        let request = decode_sound(&mut message);
         let proposal = request.and_then(|request: pb::LeaseRevokeRequest| {
             self.check_leases()?;
             let lease = self.published.load().view.lease(LeaseId(request.id));
@@ -121,7 +122,7 @@ impl ApiService {
     }
 
     async fn renew(&self, message: Bytes) -> Result<pb::LeaseKeepAliveResponse, Status> {
-        let pb::LeaseKeepAliveRequest { id } = grpc::decode(message)?;
+        let pb::LeaseKeepAliveRequest { id } = decode(message)?;
         // As etcd does, which names the revision before the renewal.
         let header = Some(self.header_of(&self.published.load()));
         loop {
@@ -179,23 +180,23 @@ impl ApiService {
     }
 
     /// Lists the leases of the published state.
-    fn leases(self: &Arc<Self>, message: Bytes, call: Call) {
-        if let Err(status) = grpc::decode::<pb::LeaseLeasesRequest>(message) {
+    fn leases(self: &Arc<Self>, _: &Caller, message: Bytes, call: Call) {
+        if let Err(status) = decode::<pb::LeaseLeasesRequest>(message) {
             return call.refuse(&status);
         }
         let published = self.published.load();
         let (header, view) = (self.header_of(&published), published.view.clone());
         let expected = LISTED_BYTES * view.lease_count();
         call.answer_from_reader(0, expected, Length::Medium, move |charge, _| {
-            let mut frame = LongFrame::new(charge);
-            frame.add(&pb::LeaseLeasesResponse { header: Some(header), leases: Vec::new() })?;
+            let mut response = LongMessage::new(charge);
+            response.add(&pb::LeaseLeasesResponse { header: Some(header), leases: Vec::new() })?;
             let mut leases = view.leases().map(|lease| pb::LeaseStatus { id: lease.id.0 });
             loop {
                 let part: Vec<_> = leases.by_ref().take(LIST_PART).collect();
                 if part.is_empty() {
-                    return Ok(frame.finish());
+                    return Ok(response.finish());
                 }
-                frame.add(&pb::LeaseLeasesResponse { header: None, leases: part })?;
+                response.add(&pb::LeaseLeasesResponse { header: None, leases: part })?;
             }
         });
     }

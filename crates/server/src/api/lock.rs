@@ -3,7 +3,7 @@
 use super::claims::as_unknown;
 use super::service::ApiService;
 use super::writes::unexpected;
-use crate::grpc::Method;
+use crate::call::Method;
 use bytes::Bytes;
 use proto::etcdserverpb::DeleteRangeRequest;
 use proto::v3lockpb as pb;
@@ -15,14 +15,14 @@ use tonic::Status;
 /// Finds a method of `v3lockpb.Lock`.
 pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
     Some(match name {
-        "Lock" => Method::Unary(|service, message, call| {
+        "Lock" => Method::Unary(|service, _, message, call| {
             let service = Arc::clone(service);
             call.answer_in_task(message, |request| async {
                 let lock = Arc::clone(&service).lock(request);
                 service.serve_lasting(false, lock).await.map_err(as_unknown)
             });
         }),
-        "Unlock" => Method::Unary(|service, message, call| {
+        "Unlock" => Method::Unary(|service, _, message, call| {
             let service = Arc::clone(service);
             call.answer_in_task(message, |request| async move {
                 service.unlock(request).await.map_err(as_unknown)

@@ -2,7 +2,7 @@
 
 use super::reads::check_wanted;
 use super::service::{API_VERSION, ApiService};
-use crate::grpc::{self, Call, LongFrame, Method, status};
+use crate::call::{Call, Caller, LongMessage, Method, decode, status};
 use crate::threads::pending_requests;
 use crate::threads::readers::Length;
 use bytes::Bytes;
@@ -17,20 +17,20 @@ use tonic::Status;
 /// Finds a method of `etcdserverpb.Maintenance`.
 pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
     Some(match name {
-        "Status" => Method::Unary(|service, message, call| {
+        "Status" => Method::Unary(|service, _, message, call| {
             call.answer_in_task(message, |request| Arc::clone(service).status(request));
         }),
-        "Alarm" => Method::Unary(|service, message, call| {
+        "Alarm" => Method::Unary(|service, _, message, call| {
             call.answer_in_task(message, |request| Arc::clone(service).alarm(request));
         }),
-        "MoveLeader" => Method::Unary(|service, message, call| {
+        "MoveLeader" => Method::Unary(|service, _, message, call| {
             call.answer_in_task(message, |request| Arc::clone(service).move_leader(request));
         }),
         "HashKV" => Method::Unary(ApiService::hash_kv),
         "Hash" => Method::Unary(ApiService::hash),
         // Memory that a compaction frees is used again at once.
-        "Defragment" => Method::Unary(|_, message, call| {
-            let request = grpc::decode::<pb::DefragmentRequest>(message);
+        "Defragment" => Method::Unary(|_, _, message, call| {
+            let request = decode::<pb::DefragmentRequest>(message);
             call.answer(request.map(|_| pb::DefragmentResponse { header: None }));
         }),
         _ => return None,
@@ -95,16 +95,16 @@ impl ApiService {
             reply => Err(status::failed(&reply, status::Access::Read)),
         }
     }
-    fn hash_kv(self: &Arc<Self>, message: Bytes, call: Call) {
-        match grpc::decode(message) {
+    fn hash_kv(self: &Arc<Self>, _: &Caller, message: Bytes, call: Call) {
+        match decode(message) {
             Ok(pb::HashKvRequest { revision }) => self.answer_hash(call, revision, |hash| hash),
             Err(status) => call.refuse(&status),
         }
     }
 
     /// Answers with the hash of all that `HashKV` covers: there is no database file to hash.
-    fn hash(self: &Arc<Self>, message: Bytes, call: Call) {
-        match grpc::decode(message) {
+    fn hash(self: &Arc<Self>, _: &Caller, message: Bytes, call: Call) {
+        match decode(message) {
             Ok(pb::HashRequest {}) => self.answer_hash(call, 0, |found| {
                 let pb::HashKvResponse { header, hash, .. } = found;
                 pb::HashResponse { header, hash }
@@ -124,9 +124,9 @@ impl ApiService {
         let published = self.published.load();
         let (header, view) = (self.header_of(&published), published.view.clone());
         call.answer_from_reader(0, 0, Length::Long, move |charge, is_wanted| {
-            let mut frame = LongFrame::new(charge);
-            frame.add(&answer(hash_of(header, &view, revision, is_wanted)?))?;
-            Ok(frame.finish())
+            let mut response = LongMessage::new(charge);
+            response.add(&answer(hash_of(header, &view, revision, is_wanted)?))?;
+            Ok(response.finish())
         });
     }
 }

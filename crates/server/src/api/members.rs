@@ -2,9 +2,9 @@
 
 use super::cluster::{checked_urls, new_id};
 use super::service::ApiService;
+use crate::call::Method;
 use crate::config::cluster::label;
 use crate::config::identity::Id;
-use crate::grpc::Method;
 use crate::limits::PEER_URLS_BYTES_MAX;
 use proto::log::member_change::Change;
 use proto::log::{AddMember, MemberChange};
@@ -17,13 +17,13 @@ use tonic::Status;
 /// Finds a method of `raftkv.members.v1.Members`.
 pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
     Some(match name {
-        "Join" => Method::Unary(|service, message, call| {
+        "Join" => Method::Unary(|service, _, message, call| {
             call.answer_in_task(message, |request| Arc::clone(service).join(request));
         }),
-        "Status" => Method::Unary(|service, message, call| {
+        "Status" => Method::Unary(|service, _, message, call| {
             call.answer_in_task(message, |request| Arc::clone(service).member_status(request));
         }),
-        "Progress" => Method::Unary(|service, message, call| {
+        "Progress" => Method::Unary(|service, _, message, call| {
             call.answer_in_task(message, |request| Arc::clone(service).progress(request));
         }),
         _ => return None,

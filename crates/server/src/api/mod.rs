@@ -1,4 +1,6 @@
 //! The API for clients: etcd's v3 API. Each service has a file, with a table of its methods.
+//!
+//! Handlers use only [`crate::call`], so they work over any transport.
 
 mod claims;
 mod cluster;
@@ -16,9 +18,11 @@ mod range_pages;
 mod reads;
 mod router;
 mod service;
+#[cfg(test)]
+mod tests;
 mod watch;
 mod writes;
 
 pub use lease_ids::LeaseIds;
-pub use router::{for_peers, serve};
+pub use router::{route, route_on_peer_port};
 pub use service::{API_VERSION, ApiService};

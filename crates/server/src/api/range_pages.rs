@@ -1,6 +1,6 @@
 //! Ranges that are read page by page from one view, so that only a part of them is in memory.
 
-use crate::grpc::status;
+use crate::call::status;
 use crate::limits::RANGE_PAGE_KEYS;
 use bytes::{BufMut, Bytes, BytesMut};
 use proto::etcdserverpb as pb;

@@ -4,15 +4,13 @@
 use super::outcome;
 use super::range_pages::{RangePages, is_plain};
 use super::service::ApiService;
+use crate::call::{Call, Encoded, LongMessage, status};
 use crate::connections::budget::Charge;
-use crate::grpc::status;
-use crate::grpc::{Call, LongFrame};
 use crate::limits::{
     EXPECTED_ANSWER_BYTES_MAX, MEDIUM_READ_KEYS_MAX, NESTED_READ_KEYS_MAX, NESTED_READ_OPS_MAX,
     RANGE_PAGE_KEYS, SHORT_READ_KEYS_MAX,
 };
 use crate::threads::readers::Length;
-use bytes::Bytes;
 use proto::etcdserverpb as pb;
 use std::sync::Arc;
 use store::{Compare, CompareTarget, Cost, Op, Range, RangeResult, Refusal, SortTarget, Txn, View};
@@ -147,14 +145,14 @@ fn long_range(
     range: Range,
     charge: Charge,
     is_wanted: &dyn Fn() -> bool,
-) -> Result<Bytes, Status> {
-    let mut frame = LongFrame::new(charge);
+) -> Result<Encoded, Status> {
+    let mut response = LongMessage::new(charge);
     let mut pages = RangePages::new(header, view, range)?;
     while let Some(part) = pages.next(RANGE_PAGE_KEYS, usize::MAX) {
-        frame.add(&part)?;
+        response.add(&part)?;
         check_wanted(is_wanted)?;
     }
-    Ok(frame.finish())
+    Ok(response.finish())
 }
 
 /// Fails when no client waits for the read any more.
@@ -169,20 +167,20 @@ fn long_txn(
     txn: Txn,
     charge: Charge,
     is_wanted: &dyn Fn() -> bool,
-) -> Result<Bytes, Status> {
+) -> Result<Encoded, Status> {
     let read = |txn: &Txn| view.txn(txn).map_err(|refusal| status::refused(&refusal));
     let Txn { compare, success, failure } = txn;
     let succeeded = read(&Txn { compare, ..Txn::default() })?.succeeded;
-    let mut frame = LongFrame::new(charge);
+    let mut response = LongMessage::new(charge);
     let header = Some(header);
-    frame.add(&pb::TxnResponse { header, succeeded, responses: Vec::new() })?;
+    response.add(&pb::TxnResponse { header, succeeded, responses: Vec::new() })?;
     for op in if succeeded { success } else { failure } {
         check_wanted(is_wanted)?;
         let found = read(&Txn { success: vec![op], ..Txn::default() })?;
         let responses = outcome::txn(None, found).responses;
-        frame.add(&pb::TxnResponse { header: None, succeeded: false, responses })?;
+        response.add(&pb::TxnResponse { header: None, succeeded: false, responses })?;
     }
-    Ok(frame.finish())
+    Ok(response.finish())
 }
 
 #[cfg(test)]
@@ -190,6 +188,7 @@ mod tests {
     use super::*;
     use crate::connections::budget::{ConnectionBudget, SharedResources};
     use crate::threads::readers::Readers;
+    use bytes::Bytes;
     use prost::Message;
     use store::{Command, Compare, CompareResult, Put, SortOrder, SortTarget, Store};
 
@@ -238,7 +237,7 @@ mod tests {
                     assert!(long.is_err());
                     continue;
                 };
-                let long = pb::RangeResponse::decode(&long.unwrap()[5..]).unwrap();
+                let long = pb::RangeResponse::decode(long.unwrap().protobuf()).unwrap();
                 assert_eq!(long, outcome::range(Some(header), whole), "{range:?} of {keys}");
             }
         }
@@ -298,7 +297,7 @@ mod tests {
             assert!(!is_short_txn(&view, &txn));
             let whole = outcome::txn(Some(header), view.txn(&txn).unwrap());
             let long = long_txn(header, &view, txn, charge(), &|| true).unwrap();
-            assert_eq!(pb::TxnResponse::decode(&long[5..]).unwrap(), whole);
+            assert_eq!(pb::TxnResponse::decode(long.protobuf()).unwrap(), whole);
         }
     }
 }

@@ -1,14 +1,13 @@
 //! The state that all methods of the API share.
 
 use super::lease_ids::LeaseIds;
+use crate::call::status;
 use crate::config::Config;
 use crate::config::identity::Id;
 use crate::connections::budget::SharedResources;
-use crate::grpc::status;
 use crate::limits::WAITING_READ_BYTES;
 use crate::threads::pending_requests;
 use arc_swap::ArcSwap;
-use http::HeaderMap;
 use proto::etcdserverpb::ResponseHeader;
 use proto::members::StatusResponse;
 use replica::{Input, Members, ReadState, Reply};
@@ -110,9 +109,4 @@ impl ApiService {
             reply => Err(status::failed(&reply, status::Access::Read)),
         }
     }
-}
-
-/// Returns whether a call with this metadata is refused when no leader is known.
-pub(super) fn needs_leader(metadata: &HeaderMap) -> bool {
-    metadata.get("hasleader").is_some_and(|value| value == "true")
 }

@@ -3,8 +3,8 @@
 //! What a stream is told, and when, the crate [`watchers`] decides; here it gets its requests, its clock and its
 //! connection.
 
-use super::service::{ApiService, needs_leader};
-use crate::grpc::{self, MessageBatch, Method, Requests, Responses};
+use super::service::ApiService;
+use crate::call::{MessageBatch, Method, Requests, Responses, decode};
 use crate::limits::{LEADERLESS_ELECTIONS, WATCH_BURST, WATCH_REQUESTS_MAX, WATCH_WORK_MAX};
 use crate::threads::watching::WatchStream;
 use bytes::Bytes;
@@ -22,10 +22,9 @@ use watchers::{Next, Now};
 /// Finds a method of `etcdserverpb.Watch`.
 pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
     Some(match name {
-        "Watch" => Method::Streaming(|service, metadata, requests, responses| {
-            let needs_leader = needs_leader(metadata);
+        "Watch" => Method::Streaming(|service, caller, requests, responses| {
             let watch = Arc::clone(&service).watch(requests, responses);
-            Box::pin(service.serve_lasting(needs_leader, watch))
+            Box::pin(service.serve_lasting(caller.requires_leader(), watch))
         }),
         _ => return None,
     })
@@ -143,7 +142,7 @@ impl WatchCall {
     fn take_requests(&mut self, first: Bytes, batch: &mut MessageBatch) -> Result<(), Status> {
         let (mut request, mut taken) = (first, 0);
         loop {
-            if let Some(answer) = self.handle(grpc::decode(request)?) {
+            if let Some(answer) = self.handle(decode(request)?) {
                 batch.push(&answer, &[]);
             }
             taken += 1;

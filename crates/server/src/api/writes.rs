@@ -1,7 +1,7 @@
 //! Writes: each is replicated and applied before its call is answered.
 
 use super::service::ApiService;
-use crate::grpc::{self, Call, status};
+use crate::call::{Call, status, within};
 use crate::limits::{COSTLY_WRITE_KEYS_MAX, COSTLY_WRITE_KEYS_MIN, REQUEST_ENVELOPE_BYTES};
 use crate::threads::pending_requests::{self, DeadlinePassed};
 use prost::Message;
@@ -104,9 +104,9 @@ impl ApiService {
             let _ = replied.send(reply);
         };
         pending_requests::submit(bytes, None, |request| Input::Propose { request, proposal }, next);
-        match grpc::within(call.deadline, async { Ok(reply.await) }).await {
+        match within(call.deadline, async { Ok(reply.await) }).await {
             Ok(Ok(reply)) => self.answer_write(call, reply, answer),
-            // This thread ends, and the client sees its stream reset.
+            // The thread is exiting. Dropping the call reports that the outcome is unknown.
             Ok(Err(_)) => {}
             Err(status) => call.refuse(&status),
         }

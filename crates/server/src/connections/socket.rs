@@ -1,6 +1,7 @@
 //! The connections of a member, whatever carries their bytes.
 
 use std::io::{self, IoSlice};
+use std::net::SocketAddr;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -26,6 +27,14 @@ pub enum DetachedSocket {
 }
 
 impl Socket {
+    /// Returns the remote address; `None` for a Unix socket, or if the connection has already closed.
+    pub fn remote_address(&self) -> Option<SocketAddr> {
+        match self {
+            Socket::Tcp(stream) => stream.peer_addr().ok(),
+            Socket::Unix(_) => None,
+        }
+    }
+
     /// Takes the connection from its runtime.
     ///
     /// # Errors

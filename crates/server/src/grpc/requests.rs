@@ -1,124 +1,84 @@
-//! The messages of a call's client, as they arrive.
+//! The receiving half of a gRPC call: splits the request body into messages and decompresses them.
 
+use crate::call::{PREFIX_BYTES, RequestSource, status};
 use crate::connections::budget::{ArrivingCharge, ConnectionBudget};
-use crate::grpc::call::Call;
-use crate::grpc::deadline::within;
+use crate::grpc::frame::{COMPRESSED, PLAIN, prefix, too_large};
 use crate::grpc::gzip::{self, TooLong};
-use crate::grpc::message::{COMPRESSED, PLAIN, PREFIX_BYTES, prefix, too_large};
-use crate::grpc::status;
-use crate::limits::{INLINE_GZIP_BYTES_MAX, REQUEST_ARRIVAL_TIMEOUT};
+use crate::limits::INLINE_CONVERSION_BYTES_MAX;
 use crate::threads::readers::{Busy, Length};
 use bytes::{Bytes, BytesMut};
 use h2::RecvStream;
 use http::{HeaderMap, HeaderValue};
-use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use tokio::sync::oneshot::Receiver;
-use tokio::time::{Instant, sleep};
 use tonic::Status;
 
-/// Reads messages from the body of a request. Messages that nobody asks for are not read: they wait in the
-/// stream's window, and then at the client.
-pub struct Requests {
+/// Reads messages from an HTTP/2 stream. Errors have the codes and texts of grpc-go.
+pub struct GrpcSource {
     body: RecvStream,
     encoding: Encoding,
     /// The longest message, compressed or not.
     bytes_max: usize,
     buffer: Buffer,
     budget: Arc<ConnectionBudget>,
-    /// Counts what is in the buffer, while more is waited for.
-    charge: Option<ArrivingCharge>,
     /// The next message, while a reader thread decompresses it.
     decompressed: Option<Receiver<Result<Bytes, Status>>>,
 }
 
-impl Requests {
-    /// Reads the messages of a call with this body and these headers. Decides, too, whether the answers are
-    /// compressed.
-    pub fn new(
-        body: RecvStream,
-        headers: &HeaderMap,
-        bytes_max: usize,
-        call: &mut Call,
-    ) -> Requests {
-        let encoding = Encoding::of(headers);
-        call.response.compresses = matches!(encoding, Encoding::Gzip) && gzip::is_read(headers);
-        Requests {
-            body,
-            encoding,
-            bytes_max,
-            buffer: Buffer::default(),
-            budget: Arc::clone(&call.budget),
-            charge: None,
-            decompressed: None,
-        }
-    }
-
-    /// Waits for the next message; `None` when the client sends no more. Loses nothing when it is dropped.
-    ///
-    /// # Errors
-    /// With the codes and texts of grpc-go. The call should end with it.
-    pub async fn next(&mut self) -> Result<Option<Bytes>, Status> {
-        self.charge = None;
-        self.charge = Some(self.charge_buffer()?);
-        // An idle stream costs no timer.
-        let mut timeout = None;
-        let next = poll_fn(|context| match self.poll_next(context) {
-            Poll::Pending if !self.buffer.is_empty() => {
-                let timeout =
-                    timeout.get_or_insert_with(|| Box::pin(sleep(REQUEST_ARRIVAL_TIMEOUT)));
-                timeout.as_mut().poll(context).map(|()| Err(status::deadline()))
-            }
-            next => next,
-        });
-        let next = next.await;
-        self.charge = None;
-        next
-    }
-
-    fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Bytes>, Status>> {
+impl RequestSource for GrpcSource {
+    fn poll_next(
+        &mut self,
+        charge: &mut ArrivingCharge,
+        context: &mut Context<'_>,
+    ) -> Poll<Result<Option<Bytes>, Status>> {
         loop {
             if let Some(message) = ready!(self.poll_buffered(context))? {
                 return Poll::Ready(Ok(Some(message)));
             }
             match ready!(self.poll_part(context))? {
-                Some(part) => self.push(part)?,
+                Some(part) => self.push(part, Some(charge))?,
                 None if self.buffer.is_empty() => return Poll::Ready(Ok(None)),
                 None => return Poll::Ready(Err(Status::internal("unexpected EOF"))),
             }
         }
     }
 
-    /// Waits for the one message of a call, and for the client's end, if both come in time.
-    ///
-    /// # Errors
-    /// With the codes and texts of grpc-go.
-    pub async fn only(mut self, deadline: Option<Instant>) -> Result<Bytes, Status> {
-        let latest = Instant::now() + REQUEST_ARRIVAL_TIMEOUT;
-        let deadline = deadline.map_or(latest, |deadline| deadline.min(latest));
-        self.charge = Some(self.charge_buffer()?);
-        within(Some(deadline), poll_fn(|context| self.poll_only(context))).await
-    }
-
-    /// Does as [`Requests::only`], for one poll and without a bound in time.
-    ///
-    /// # Errors
-    /// With the codes and texts of grpc-go.
-    pub fn poll_only(&mut self, context: &mut Context<'_>) -> Poll<Result<Bytes, Status>> {
+    fn poll_only(
+        &mut self,
+        mut charge: Option<&mut ArrivingCharge>,
+        context: &mut Context<'_>,
+    ) -> Poll<Result<Bytes, Status>> {
         while self.decompressed.is_none()
             && let Some(part) = ready!(self.poll_part(context))?
         {
             // One message is read; bytes after it are ignored.
             if !self.is_complete()? {
-                self.push(part)?;
+                self.push(part, charge.as_deref_mut())?;
                 self.is_complete()?;
             }
         }
         let error = if self.buffer.len() < PREFIX_BYTES { "EOF" } else { "unexpected EOF" };
         let message = ready!(self.poll_buffered(context))?;
         Poll::Ready(message.ok_or_else(|| Status::unknown(error)))
+    }
+
+    fn buffered_bytes(&self) -> usize {
+        self.buffer.len()
+    }
+}
+
+impl GrpcSource {
+    /// Creates the source of messages of at most `bytes_max` bytes each.
+    pub fn new(
+        body: RecvStream,
+        encoding: Encoding,
+        bytes_max: usize,
+        budget: &Arc<ConnectionBudget>,
+    ) -> GrpcSource {
+        let (buffer, budget) = (Buffer::default(), Arc::clone(budget));
+        GrpcSource { body, encoding, bytes_max, buffer, budget, decompressed: None }
     }
 
     /// Waits for the next part of the body; `None` at its end. The part no longer counts against HTTP/2's
@@ -128,22 +88,17 @@ impl Requests {
             return Poll::Ready(Err(gzip::unknown(name)));
         }
         let Some(part) = ready!(self.body.poll_data(context)) else { return Poll::Ready(Ok(None)) };
-        // The client gave up, or its connection broke: nobody reads the answer.
-        let part = part.map_err(|error| Status::cancelled(error.to_string()))?;
+        let part = part.map_err(|_| status::client_gone())?;
         let _ = self.body.flow_control().release_capacity(part.len());
         Poll::Ready(Ok(Some(part)))
     }
 
-    fn push(&mut self, part: Bytes) -> Result<(), Status> {
-        if self.charge.as_mut().is_some_and(|charge| !charge.add(part.len())) {
+    fn push(&mut self, part: Bytes, charge: Option<&mut ArrivingCharge>) -> Result<(), Status> {
+        if charge.is_some_and(|charge| !charge.add(part.len())) {
             return Err(status::busy());
         }
         self.buffer.push(part);
         Ok(())
-    }
-
-    fn charge_buffer(&self) -> Result<ArrivingCharge, Status> {
-        self.budget.charge_arriving(self.buffer.len()).ok_or_else(status::busy)
     }
 
     /// Whether all of a message is there. Says what is wrong with it as soon as its prefix is there.
@@ -182,9 +137,9 @@ impl Requests {
     /// Decompresses a short message; gives a long one to a reader thread, and returns nothing.
     fn decompress(&mut self, compressed: Bytes) -> Result<Option<Bytes>, Status> {
         let bytes_max = self.bytes_max;
-        if compressed.len() <= INLINE_GZIP_BYTES_MAX {
-            match gzip::decompress(&compressed, bytes_max.min(INLINE_GZIP_BYTES_MAX)) {
-                Err(TooLong) if bytes_max > INLINE_GZIP_BYTES_MAX => {}
+        if compressed.len() <= INLINE_CONVERSION_BYTES_MAX {
+            match gzip::decompress(&compressed, bytes_max.min(INLINE_CONVERSION_BYTES_MAX)) {
+                Err(TooLong) if bytes_max > INLINE_CONVERSION_BYTES_MAX => {}
                 message => {
                     return message.unwrap_or_else(|TooLong| gzip::too_large(bytes_max)).map(Some);
                 }
@@ -245,20 +200,26 @@ impl Buffer {
 }
 
 /// How a client's messages may be compressed.
-enum Encoding {
+pub enum Encoding {
     Plain,
     Gzip,
     Unknown(HeaderValue),
 }
 
 impl Encoding {
-    fn of(headers: &HeaderMap) -> Encoding {
+    /// Reads the encoding from the headers of a request.
+    pub fn of(headers: &HeaderMap) -> Encoding {
         match headers.get(gzip::ENCODING) {
             None => Encoding::Plain,
             Some(name) if name.is_empty() || name == "identity" => Encoding::Plain,
             Some(name) if name == gzip::NAME => Encoding::Gzip,
             Some(name) => Encoding::Unknown(name.clone()),
         }
+    }
+
+    /// Returns whether responses are compressed: only if the requests are, and the client accepts it.
+    pub fn compresses_responses(&self, headers: &HeaderMap) -> bool {
+        matches!(self, Encoding::Gzip) && gzip::is_read(headers)
     }
 
     /// Checks the flag of a message that is not a plain one's.

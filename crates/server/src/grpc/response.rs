@@ -1,31 +1,30 @@
-//! The sending half of a call: a head, messages, and a status at the end.
+//! The sending half of a gRPC call: headers, messages, and a status in the trailers.
 
-use crate::grpc::gzip;
+use crate::call::{Closed, Converter, PREFIX_BYTES, ResponseSink};
 use crate::grpc::trailers::{head, refuse, success, trailers};
+use crate::grpc::{frame, gzip};
 use crate::http2::send::{poll_room, poll_send};
 use bytes::Bytes;
-use h2::SendStream;
 use h2::server::SendResponse;
-use std::task::{Context, Poll, ready};
+use h2::{Reason, SendStream};
+use std::task::{Context, Poll};
 use tonic::Status;
 
-/// The answer to a call. Dropped before its end, the client sees its stream reset. Messages to a client that
-/// is gone go nowhere.
-pub struct Response {
+/// Sends a response on an HTTP/2 stream.
+pub struct GrpcSink {
     respond: SendResponse<Bytes>,
-    /// Exists once the head was sent, which the first message does.
+    /// Set when the headers are sent, which happens with the first message.
     stream: Option<SendStream<Bytes>>,
     /// Whether messages are sent compressed.
-    pub compresses: bool,
+    compresses: bool,
 }
 
-impl Response {
-    /// Creates a response of which nothing was sent.
-    pub fn new(respond: SendResponse<Bytes>) -> Response {
-        Response { respond, stream: None, compresses: false }
+impl GrpcSink {
+    pub(super) fn new(respond: SendResponse<Bytes>, compresses: bool) -> GrpcSink {
+        GrpcSink { respond, stream: None, compresses }
     }
 
-    fn stream(&mut self) -> Result<&mut SendStream<Bytes>, h2::Error> {
+    fn stream(&mut self) -> Result<&mut SendStream<Bytes>, Closed> {
         let stream = match self.stream.take() {
             Some(stream) => stream,
             None => {
@@ -33,58 +32,55 @@ impl Response {
                 if self.compresses {
                     head.headers_mut().insert(gzip::ENCODING, gzip::NAME);
                 }
-                self.respond.send_response(head, false)?
+                self.respond.send_response(head, false).map_err(|_| Closed)?
             }
         };
         Ok(self.stream.insert(stream))
     }
+}
 
-    /// Sends a framed message, whatever the client has room for: HTTP/2 keeps the rest.
-    pub fn send(&mut self, frame: Bytes) {
+impl ResponseSink for GrpcSink {
+    fn converter(&self) -> Option<Converter> {
+        self.compresses.then_some(&frame::compressed)
+    }
+
+    fn send(&mut self, bytes: Bytes) {
         if let Ok(stream) = self.stream() {
-            let _ = stream.send_data(frame, false);
+            let _ = stream.send_data(bytes, false);
         }
     }
 
-    /// Sends what is left of `bytes` as the client takes it. Ready when nothing is left.
-    ///
-    /// # Errors
-    /// When the stream or the connection has ended.
-    pub fn poll_send(
+    fn poll_send(
         &mut self,
         bytes: &mut Bytes,
         context: &mut Context<'_>,
-    ) -> Poll<Result<(), h2::Error>> {
-        poll_send(self.stream()?, bytes, context)
+    ) -> Poll<Result<(), Closed>> {
+        poll_send(self.stream()?, bytes, context).map_err(|_| Closed)
     }
 
-    /// Waits until the client has room for so many bytes.
-    ///
-    /// # Errors
-    /// When the stream or the connection has ended.
-    pub fn poll_room(
-        &mut self,
-        bytes: usize,
-        context: &mut Context<'_>,
-    ) -> Poll<Result<(), h2::Error>> {
-        poll_room(self.stream()?, bytes, context)
+    fn poll_room(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Closed>> {
+        poll_room(self.stream()?, PREFIX_BYTES, context).map_err(|_| Closed)
     }
 
-    /// Ends the response with a status. Without a message before, head and status are one.
-    pub fn end(mut self, result: Result<(), &Status>) {
-        let Some(mut stream) = self.stream.take() else {
+    fn poll_cancelled(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        // An error means that the connection has closed.
+        match &mut self.stream {
+            Some(stream) => stream.poll_reset(context).map(drop),
+            None => self.respond.poll_reset(context).map(drop),
+        }
+    }
+
+    fn end(&mut self, result: Result<(), &Status>) {
+        let Some(stream) = &mut self.stream else {
+            // Without a message, headers and trailers are one frame.
             return refuse(&mut self.respond, result.err().unwrap_or(&Status::ok("")));
         };
         let _ = stream.send_trailers(result.map_or_else(trailers, |()| success()));
     }
 
-    /// Ready when the client has cancelled the call, or its connection has ended.
-    pub fn poll_cancelled(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        // An error is an end as well.
-        let _ = ready!(match &mut self.stream {
-            Some(stream) => stream.poll_reset(context),
-            None => self.respond.poll_reset(context),
-        });
-        Poll::Ready(())
+    fn abort(&mut self) {
+        // Trailers would wait behind the unread data; a reset frees it. Clients report this reason
+        // as `Internal`, whereas they retry writes after CANCEL and REFUSED_STREAM.
+        self.respond.send_reset(Reason::INTERNAL_ERROR);
     }
 }

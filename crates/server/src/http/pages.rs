@@ -38,7 +38,7 @@ impl Check {
             Check::SerializableRead => read(service),
             Check::LinearizableRead => {
                 if service.accepting.initialized() && !service.ready.initialized() {
-                    return Err(crate::grpc::status::catching_up());
+                    return Err(crate::call::status::catching_up());
                 }
                 service.read_barrier().await?;
                 read(service)
@@ -51,7 +51,7 @@ impl Check {
 fn read(service: &ApiService) -> Result<(), Status> {
     let range = Range { key: Bytes::from_static(b"a"), limit: 1, ..Range::default() };
     let published = service.published.load_full();
-    published.view.range(&range).map(drop).map_err(|refusal| crate::grpc::status::refused(&refusal))
+    published.view.range(&range).map(drop).map_err(|refusal| crate::call::status::refused(&refusal))
 }
 
 /// The query of a URL, after `?`.

@@ -1,10 +1,10 @@
 //! A client's connection over HTTP/2: takes its requests while there is room for their answers, and notices
 //! when the client is dead or stalled.
 
+use crate::call::{metadata_bytes, status};
 use crate::connections::budget::ConnectionBudget;
 use crate::connections::socket::Socket;
 use crate::grpc;
-use crate::grpc::status;
 use crate::http2::header_filter::HeaderFilter;
 use crate::limits::{
     ADVERTISED_METADATA_BYTES, CLIENT_HANDSHAKE_TIMEOUT, CONNECTION_ARRIVING_BYTES_MAX,
@@ -129,13 +129,8 @@ fn refusal(request: &Request<RecvStream>, budget: &Arc<ConnectionBudget>) -> Opt
     // Compressed, fields may take half of their bytes, or much less if they repeat what came before:
     // then they hold little.
     let is_long = budget.longest_header_bytes() > METADATA_BYTES_MAX / 2;
-    (is_long && metadata_bytes(request) > METADATA_BYTES_MAX)
+    (is_long && metadata_bytes(request.headers()) > METADATA_BYTES_MAX)
         .then(|| status::metadata_too_large(METADATA_BYTES_MAX))
-}
-
-/// Counts the bytes of a request's metadata.
-fn metadata_bytes(request: &Request<RecvStream>) -> usize {
-    request.headers().iter().map(|(name, value)| name.as_str().len() + value.len()).sum()
 }
 
 /// Drops cancelled requests, and refuses those with much metadata, among the requests that wait for room.
@@ -148,7 +143,7 @@ fn refuse_large_waiting(waiting: &mut VecDeque<ReceivedRequest>, arrived: usize)
         at = 0;
     }
     while let Some((request, respond)) = waiting.get_mut(at) {
-        if metadata_bytes(request) > WAITING_METADATA_BYTES_MAX {
+        if metadata_bytes(request.headers()) > WAITING_METADATA_BYTES_MAX {
             grpc::refuse(respond, &status::busy());
             waiting.remove(at);
         } else {
@@ -266,12 +261,12 @@ impl KeepAlive {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::call::{Call, Caller, Method};
     use crate::connections::budget::SharedResources;
-    use crate::grpc::Call;
     use crate::limits::CLIENT_HELD_BYTES_MAX;
     use crate::threads::readers::Readers;
     use tokio::net::TcpStream;
-    use tokio::sync::mpsc::unbounded_channel;
+    use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
     const LIMITS: ConnectionLimits = ConnectionLimits {
         streams_max: 10,
@@ -293,10 +288,14 @@ mod tests {
             let (_stop, stopped) = watch::channel(false);
             let served = Arc::clone(&budget);
             tokio::spawn(async move {
-                let serve_request = |request: Request<RecvStream>, respond| {
-                    let (head, _) = request.into_parts();
-                    drop(taken.send(Call::new(respond, &head, &served)));
+                let route = |_: &UnboundedSender<Call>, _: &Caller, _: &str| {
+                    Ok(Method::<UnboundedSender<Call>>::Unary(|taken, _, _, call| {
+                        drop(taken.send(call))
+                    }))
                 };
+                let (service, budget) = (Arc::new(taken), Arc::clone(&served));
+                let server = grpc::Server { service, route, message_bytes_max: 0, budget };
+                let serve_request = |request, respond| server.serve(None, request, respond);
                 serve(
                     Coalescing::new(Socket::Tcp(socket), CLIENT_HELD_BYTES_MAX),
                     LIMITS,
@@ -309,13 +308,14 @@ mod tests {
             let (mut requests, connection) = h2::client::handshake(client).await.unwrap();
             tokio::spawn(connection);
             let request = Request::post("http://member/").body(()).unwrap();
-            let (answer, _) = requests.send_request(request, true).unwrap();
-            let call: Call = calls.recv().await.unwrap().unwrap();
+            let (answer, mut body) = requests.send_request(request, false).unwrap();
+            body.send_data(Bytes::from_static(&[0; 5]), true).unwrap();
+            let call: Call = calls.recv().await.unwrap();
             // Another answer is taken in between.
             drop(budget.charge(0));
             tokio::time::sleep(Duration::from_millis(100)).await;
             let is_cancelled = budget.charge(1 << 30);
-            call.when_room(|call| call.refuse(&Status::cancelled("answered")));
+            call.when_room(|call| call.refuse(&Status::not_found("answered")));
             // All that is under way between the two ends arrives. Were this too short, the answer would come
             // whatever the server does.
             tokio::time::sleep(Duration::from_millis(100)).await;

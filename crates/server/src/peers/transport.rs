@@ -47,7 +47,8 @@ use tracing::{debug, info, warn};
 const JOIN: &str = "/raftkv.members.v1.Members/Join";
 
 /// Serves the calls on the peer port that open no stream between members.
-pub type OtherCalls = Box<dyn Fn(Request<RecvStream>, SendResponse<Bytes>) + Send + Sync>;
+pub type OtherCalls =
+    Box<dyn Fn(Option<SocketAddr>, Request<RecvStream>, SendResponse<Bytes>) + Send + Sync>;
 
 /// The transport of one member. It lives on the node's thread.
 #[derive(Clone)]
@@ -119,6 +120,7 @@ impl Transport {
 impl Inner {
     /// Serves one connection to the peer port, until it ends.
     async fn serve(self: Arc<Self>, socket: Socket) -> Result<Infallible, String> {
+        let address = socket.remote_address();
         let mut connection = connection::accept(socket).await?;
         let mut keep_alive = keep_alive(connection.ping_pong());
         let is_peer = Arc::new(AtomicBool::new(false));
@@ -147,7 +149,7 @@ impl Inner {
                 if request.uri().path() == JOIN {
                     handshake_deadline.as_mut().reset(began + JOIN_TIMEOUT);
                 }
-                (self.other_calls)(request, respond);
+                (self.other_calls)(address, request, respond);
             }
         }
     }

@@ -31,7 +31,7 @@ use tracing::{info, warn};
 
 /// A running member, until [`Running::stop`].
 pub struct Running {
-    pub(super) service: Arc<ApiService>,
+    pub(crate) service: Arc<ApiService>,
     pub(super) outgoing: Arc<Outgoing>,
     pub(super) inbox: NodeInbox,
     /// Tells the network threads to end, once their calls are done.

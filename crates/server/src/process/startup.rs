@@ -1,12 +1,13 @@
 //! The start of a member: it binds its ports, opens its data, and starts its threads.
 
-use crate::api::{self, ApiService, LeaseIds};
+use crate::api::{ApiService, LeaseIds};
 use crate::config::identity::Id;
 use crate::config::{Config, ConfigError};
 use crate::connections::accept::LimitedListener;
 use crate::connections::budget::SharedResources;
 use crate::connections::listeners::Listeners;
 use crate::connections::resolver;
+use crate::dispatch;
 use crate::http::http1;
 use crate::limits::{
     ADMITTED_BYTES_MAX, APPEND_BYTES_MAX, CHECKPOINT_BYTES, INFLIGHT_BYTES_MAX, OWN_NAMES_TIMEOUT,
@@ -118,7 +119,12 @@ fn new_transport(
         published: Arc::clone(&service.published),
         is_removed: service.is_removed.clone(),
     };
-    Transport::new(handshake, Arc::clone(outgoing), inbox.clone(), api::for_peers(service))
+    Transport::new(
+        handshake,
+        Arc::clone(outgoing),
+        inbox.clone(),
+        dispatch::peer_port_calls(service),
+    )
 }
 
 /// Creates the state that the API's methods share.

@@ -128,6 +128,19 @@ pub fn stopped() -> Status {
     Status::unavailable("etcdserver: server stopped")
 }
 
+/// The error of a call that the member dropped without a response. A write may have been applied.
+///
+/// The code is `Unavailable` because etcd's Go client then retries reads but not writes. It retries
+/// writes too on `Canceled` and `DeadlineExceeded`.
+pub fn dropped() -> Status {
+    Status::unavailable("raft-kv: the member dropped the request; a write may have been applied")
+}
+
+/// The error that stops a handler whose client is gone. Not `Canceled`; see [`dropped`].
+pub fn client_gone() -> Status {
+    Status::unavailable("raft-kv: the client cancelled the call, disconnected or stopped reading")
+}
+
 /// The error when a request is larger than `--max-request-bytes`.
 pub fn too_large() -> Status {
     Status::invalid_argument("etcdserver: request is too large")

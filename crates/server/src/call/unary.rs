@@ -1,34 +1,28 @@
 //! Calls with one message each way.
 
+use crate::call::deadline::within;
+use crate::call::message::{Encoded, decode};
+use crate::call::sink::{Converter, Response, Transport};
+use crate::call::status;
 use crate::connections::budget::{Charge, ConnectionBudget};
-use crate::grpc::deadline::{timeout, within};
-use crate::grpc::message::{PLAIN, compressed, decode, encoded};
-use crate::grpc::response::Response;
-use crate::grpc::responses::Responses;
-use crate::grpc::status;
-use crate::grpc::trailers::{refuse, reject};
 use crate::limits::{
-    ANSWER_BYTES_MAX, INLINE_ANSWER_BYTES_MAX, INLINE_GZIP_BYTES_MAX, MEDIUM_ANSWER_BYTES_MAX,
-    SMALL_ANSWER_BYTES,
+    ANSWER_BYTES_MAX, INLINE_ANSWER_BYTES_MAX, INLINE_CONVERSION_BYTES_MAX,
+    MEDIUM_ANSWER_BYTES_MAX, SMALL_ANSWER_BYTES,
 };
 use crate::threads::readers::{Busy, Length};
 use bytes::Bytes;
-use h2::server::SendResponse;
-use http::request::Parts;
-use http::{Method, StatusCode};
 use prost::Message;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
-use std::time::Duration;
 use tokio::sync::oneshot::{Receiver, channel};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use tonic::Status;
 
-/// A call that waits for its answer. Dropped without one, the client sees its stream reset. An answer to a
-/// client that is gone goes nowhere.
+/// A call that has not been answered yet. If it is dropped, the client gets [`status::dropped`]. A
+/// response to a client that is gone is discarded.
 pub struct Call {
     pub(super) response: Response,
     pub(super) budget: Arc<ConnectionBudget>,
@@ -37,33 +31,13 @@ pub struct Call {
 }
 
 impl Call {
-    /// Creates the call of a request. One that is not gRPC's is refused, as by etcd, and nothing is
-    /// returned.
+    /// Creates a call whose response goes to `transport` and is charged to `budget`.
     pub fn new(
-        mut respond: SendResponse<Bytes>,
-        head: &Parts,
+        transport: Transport,
         budget: &Arc<ConnectionBudget>,
-    ) -> Option<Call> {
-        let deadline = match timeout(&head.headers) {
-            _ if head.method != Method::POST => {
-                let text = "Received a HEADERS frame with :method";
-                let text = format!("{text} \"{}\" which should be POST", head.method);
-                reject(&mut respond, StatusCode::METHOD_NOT_ALLOWED, &Status::internal(text));
-                return None;
-            }
-            Err(why) => {
-                let status = Status::internal(format!("malformed grpc-timeout: {why}"));
-                reject(&mut respond, StatusCode::BAD_REQUEST, &status);
-                return None;
-            }
-            // The deadline has passed before anything can be done.
-            Ok(Some(timeout)) if timeout < Duration::from_micros(1) => {
-                refuse(&mut respond, &status::deadline());
-                return None;
-            }
-            Ok(timeout) => timeout.and_then(|timeout| Instant::now().checked_add(timeout)),
-        };
-        Some(Call { response: Response::new(respond), budget: Arc::clone(budget), deadline })
+        deadline: Option<Instant>,
+    ) -> Call {
+        Call { response: Response::new(transport), budget: Arc::clone(budget), deadline }
     }
 
     /// Calls `next` once the client has taken enough earlier answers. A call whose client has given up by
@@ -86,7 +60,7 @@ impl Call {
 
     /// Returns whether the client has cancelled the call.
     fn is_cancelled(&mut self) -> bool {
-        self.response.poll_cancelled(&mut Context::from_waker(Waker::noop())).is_ready()
+        self.response.sink().poll_cancelled(&mut Context::from_waker(Waker::noop())).is_ready()
     }
 
     /// Answers with a message, or with an error.
@@ -122,16 +96,16 @@ impl Call {
         }
         if len > INLINE_ANSWER_BYTES_MAX {
             let charge = self.budget.charge(len);
-            let encode = move |_: &dyn Fn() -> bool| Ok(charge.hold(encoded(&message, len)));
+            let encode = move |_: &dyn Fn() -> bool| Ok(Encoded::new(&message, len, charge));
             let length = if len > MEDIUM_ANSWER_BYTES_MAX { Length::Long } else { Length::Medium };
             let answer = self.budget.shared.readers.run_anyway(length, encode);
-            return self.send_later(answer);
+            return self.send_later(answer, Call::send);
         }
         let charge = self.budget.charge(len);
-        self.send(charge.hold(encoded(&message, len)));
+        self.send(Encoded::new(&message, len, charge));
     }
 
-    /// Answers with a framed message that a reader thread makes, unless the client gives up before. `bytes`
+    /// Answers with a message that a reader thread makes, unless the client gives up before. `bytes`
     /// is what the request holds while it waits for a thread; the answer is expected to have `expected`
     /// bytes, which are charged from now on.
     pub fn answer_from_reader(
@@ -139,7 +113,7 @@ impl Call {
         bytes: usize,
         expected: usize,
         length: Length,
-        work: impl FnOnce(Charge, &dyn Fn() -> bool) -> Result<Bytes, Status> + Send + 'static,
+        work: impl FnOnce(Charge, &dyn Fn() -> bool) -> Result<Encoded, Status> + Send + 'static,
     ) {
         let charge = self.budget.charge(expected);
         match self
@@ -148,19 +122,23 @@ impl Call {
             .readers
             .run(bytes, length, move |is_wanted| work(charge, is_wanted))
         {
-            Ok(answer) => self.send_later(answer),
+            Ok(answer) => self.send_later(answer, Call::send),
             Err(Busy) => self.refuse(&status::busy()),
         }
     }
 
-    /// Sends the message that a reader thread makes. If the client gives up before, the thread is told that
-    /// nobody wants it.
-    fn send_later(mut self, answer: Receiver<Result<Bytes, Status>>) {
+    /// Passes a reader thread's result to `send`. If the client cancels first, the thread's work is
+    /// cancelled too.
+    fn send_later<T: Send + 'static>(
+        mut self,
+        answer: Receiver<Result<T, Status>>,
+        send: fn(Call, T),
+    ) {
         tokio::spawn(async move {
             let answer =
                 async { answer.await.expect("a reader thread answers, or the process ends") };
             match self.unless_cancelled(answer).await {
-                Some(Ok(frame)) => self.send(frame),
+                Some(Ok(message)) => send(self, message),
                 Some(Err(status)) => self.refuse(&status),
                 None => {}
             }
@@ -173,7 +151,7 @@ impl Call {
         result: impl Future<Output = Result<T, Status>>,
     ) -> Option<Result<T, Status>> {
         let mut result = pin!(within(self.deadline, result));
-        poll_fn(|context| match self.response.poll_cancelled(context) {
+        poll_fn(|context| match self.response.sink().poll_cancelled(context) {
             Poll::Ready(()) => Poll::Ready(None),
             Poll::Pending => result.as_mut().poll(context).map(Some),
         })
@@ -198,7 +176,7 @@ impl Call {
                 budget.when_room(move || {
                     let _ = ready.send(());
                 });
-                has_room.await.map_err(|_| Status::cancelled("the connection has ended"))?;
+                has_room.await.map_err(|_| status::client_gone())?;
                 let permit = Arc::clone(&permits).acquire_many_owned(count).await;
                 // Other calls of this connection may have been answered meanwhile. A call that waits for
                 // room must not hold permits.
@@ -210,26 +188,30 @@ impl Call {
         .await
     }
 
-    /// Sends a framed message and success. Compresses the message before, if the client wants that.
-    fn send(mut self, frame: Bytes) {
-        if self.response.compresses && frame[0] == PLAIN {
-            return self.send_compressed(frame);
+    /// Sends a message and success. Converts the message first, if the transport requires that.
+    fn send(mut self, message: Encoded) {
+        match self.response.sink().converter() {
+            None => self.finish(message.0),
+            Some(converter) => self.send_converted(message, converter),
         }
-        self.response.send(frame);
-        self.response.end(Ok(()));
     }
 
-    fn send_compressed(self, frame: Bytes) {
-        if frame.len() <= INLINE_GZIP_BYTES_MAX {
-            let frame = compressed(&frame, &self.budget);
-            return self.send(frame);
+    fn send_converted(self, message: Encoded, converter: Converter) {
+        let len = message.0.len();
+        if len <= INLINE_CONVERSION_BYTES_MAX {
+            let bytes = message.convert(converter, &self.budget);
+            return self.finish(bytes);
         }
         let budget = Arc::clone(&self.budget);
-        let length =
-            if frame.len() <= MEDIUM_ANSWER_BYTES_MAX { Length::Medium } else { Length::Long };
-        let compress = move |_: &dyn Fn() -> bool| Ok(compressed(&frame, &budget));
-        let answer = self.budget.shared.readers.run_anyway(length, compress);
-        self.send_later(answer);
+        let length = if len <= MEDIUM_ANSWER_BYTES_MAX { Length::Medium } else { Length::Long };
+        let convert = move |_: &dyn Fn() -> bool| Ok(message.convert(converter, &budget));
+        let bytes = self.budget.shared.readers.run_anyway(length, convert);
+        self.send_later(bytes, Call::finish);
+    }
+
+    fn finish(mut self, bytes: Bytes) {
+        self.response.sink().send(bytes);
+        self.response.end(Ok(()));
     }
 
     /// Answers with an error.
@@ -254,10 +236,5 @@ impl Call {
                 self.answer(answer);
             }
         });
-    }
-
-    /// Turns the call into one with any number of answers.
-    pub fn into_responses(self) -> Responses {
-        Responses::new(self.response, &self.budget)
     }
 }

@@ -1,23 +1,7 @@
-//! Deadlines of calls.
+//! The `grpc-timeout` header.
 
-use crate::grpc::status;
 use http::HeaderMap;
 use std::time::Duration;
-use tokio::time::Instant;
-use tonic::Status;
-
-/// Waits for a result until the client's deadline.
-pub async fn within<T>(
-    deadline: Option<Instant>,
-    result: impl Future<Output = Result<T, Status>>,
-) -> Result<T, Status> {
-    match deadline {
-        None => result.await,
-        Some(deadline) => tokio::time::timeout_at(deadline, result)
-            .await
-            .unwrap_or_else(|_| Err(status::deadline())),
-    }
-}
 
 /// Reads the timeout of a call, if it has one.
 ///

@@ -1,13 +1,13 @@
 //! The messages that a call answers with, one after the other.
 
+use crate::call::message::Encoded;
+use crate::call::message_batch::MessageBatch;
+use crate::call::sink::{Closed, Converter, Response, ResponseSink};
+use crate::call::status;
 use crate::connections::budget::ConnectionBudget;
-use crate::grpc::message::{PREFIX_BYTES, compressed, encoded};
-use crate::grpc::message_batch::MessageBatch;
-use crate::grpc::response::Response;
-use crate::grpc::status;
 use crate::limits::{
     ALL_UNSENT_BYTES_MAX, ANSWER_BYTES_MAX, ANSWER_PIECE_BYTES, BATCH_BYTES,
-    CONNECTION_UNSENT_BYTES_MIN, INLINE_GZIP_BYTES_MAX, ROOM_INTERVAL, STREAM_STALL_TIMEOUT,
+    CONNECTION_UNSENT_BYTES_MIN, INLINE_CONVERSION_BYTES_MAX, ROOM_INTERVAL, STREAM_STALL_TIMEOUT,
 };
 use crate::threads::readers::Length;
 use bytes::Bytes;
@@ -16,25 +16,28 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
+use std::time::Duration;
 use tokio::sync::oneshot::channel;
 use tonic::Status;
 
 /// Sends messages as fast as the client takes them. For a client that reads nothing, the member holds one
 /// message, and as much as the client's windows let through; then the call waits.
 ///
-/// Only the future that serves the call may use it, and no other task: HTTP/2 wakes one.
+/// Only the future that serves the call may use it, and no other task: the transport wakes only one.
 pub struct Responses {
     response: SharedResponse,
     budget: Arc<ConnectionBudget>,
-    compresses: bool,
+    converter: Option<Converter>,
     /// Whether the client may take as long as it likes, while others do not need the room.
     is_lasting: bool,
+    /// Time in which the client must take each piece of a message. Tests shorten it.
+    pub stall_timeout: Duration,
 }
 
 /// The response of a streaming call, shared by its future, which sends, and the task that runs the future,
 /// which notices when the client is gone.
 #[derive(Clone)]
-pub struct SharedResponse {
+pub(super) struct SharedResponse {
     /// Taken for one poll, by the one task that runs the call. None once the client was given up.
     response: Arc<Mutex<Option<Response>>>,
 }
@@ -46,7 +49,9 @@ impl SharedResponse {
 
     /// Ready when nobody waits for the call any more.
     pub fn poll_cancelled(&self, context: &mut Context<'_>) -> Poll<()> {
-        self.lock().as_mut().map_or(Poll::Ready(()), |response| response.poll_cancelled(context))
+        self.lock()
+            .as_mut()
+            .map_or(Poll::Ready(()), |response| response.sink().poll_cancelled(context))
     }
 
     /// Ends the call with its status.
@@ -56,29 +61,37 @@ impl SharedResponse {
         }
     }
 
+    fn abort(&self) {
+        if let Some(response) = self.lock().take() {
+            response.abort();
+        }
+    }
+
     /// Waits for an action on the response.
     async fn act(
         &self,
-        mut act: impl FnMut(&mut Response, &mut Context<'_>) -> Poll<Result<(), h2::Error>>,
+        mut act: impl FnMut(&mut dyn ResponseSink, &mut Context<'_>) -> Poll<Result<(), Closed>>,
     ) -> Result<(), Status> {
         let done = |context: &mut Context<'_>| match self.lock().as_mut() {
-            Some(response) => act(response, context).map_err(|_| gone()),
-            None => Poll::Ready(Err(gone())),
+            Some(response) => act(response.sink(), context).map_err(|Closed| status::client_gone()),
+            None => Poll::Ready(Err(status::client_gone())),
         };
         poll_fn(done).await
     }
 }
 
-fn gone() -> Status {
-    Status::cancelled("the client takes no more answers")
-}
-
 impl Responses {
     /// Creates the sender of a call's messages.
-    pub fn new(response: Response, budget: &Arc<ConnectionBudget>) -> Responses {
-        let compresses = response.compresses;
+    pub(super) fn new(mut response: Response, budget: Arc<ConnectionBudget>) -> Responses {
+        let converter = response.sink().converter();
         let response = SharedResponse { response: Arc::new(Mutex::new(Some(response))) };
-        Responses { response, budget: Arc::clone(budget), compresses, is_lasting: false }
+        Responses {
+            response,
+            budget,
+            converter,
+            is_lasting: false,
+            stall_timeout: STREAM_STALL_TIMEOUT,
+        }
     }
 
     /// Lets the client take as long as it likes for what it is sent, as long as there is room for answers to others.
@@ -87,7 +100,7 @@ impl Responses {
     }
 
     /// Returns another handle to the response.
-    pub fn response(&self) -> SharedResponse {
+    pub(super) fn response(&self) -> SharedResponse {
         self.response.clone()
     }
 
@@ -116,22 +129,22 @@ impl Responses {
         self.budget.when_room(move || {
             let _ = ready.send(());
         });
-        has_room.await.map_err(|_| gone())?;
-        self.act(|response, context| response.poll_room(PREFIX_BYTES, context)).await
+        has_room.await.map_err(|_| status::client_gone())?;
+        self.act(|sink, context| sink.poll_room(context)).await
     }
 
     /// Waits for an action on the response. A client that takes nothing for too long is given up.
     async fn act(
         &self,
-        act: impl FnMut(&mut Response, &mut Context<'_>) -> Poll<Result<(), h2::Error>>,
+        act: impl FnMut(&mut dyn ResponseSink, &mut Context<'_>) -> Poll<Result<(), Closed>>,
     ) -> Result<(), Status> {
         let mut done = pin!(self.response.act(act));
         loop {
-            match tokio::time::timeout(STREAM_STALL_TIMEOUT, done.as_mut()).await {
+            match tokio::time::timeout(self.stall_timeout, done.as_mut()).await {
                 Ok(result) => return result,
                 Err(_) if !self.is_lasting => {
-                    self.response.lock().take();
-                    return Err(gone());
+                    self.response.abort();
+                    return Err(status::client_gone());
                 }
                 // Half of the room is for answers that are read.
                 Err(_) if self.budget.shared.has_room_for(ALL_UNSENT_BYTES_MAX / 2) => {}
@@ -141,7 +154,7 @@ impl Responses {
         }
     }
 
-    /// Sends a message. Returns when HTTP/2 has taken all of it.
+    /// Sends a message. Returns when the transport has taken all of it.
     ///
     /// # Errors
     /// When the client is gone, or takes nothing for too long; when the message is longer than an answer may be.
@@ -151,28 +164,29 @@ impl Responses {
             return Err(status::answer_too_large(ANSWER_BYTES_MAX));
         }
         self.room().await?;
-        let mut frame = self.budget.charge(len).hold(encoded(message, len));
-        if self.compresses {
-            frame = self.compress(frame).await;
-        }
-        self.send_frame(frame).await
+        let message = Encoded::new(message, len, self.budget.charge(len));
+        let bytes = match self.converter {
+            None => message.0,
+            Some(converter) => self.convert(message, converter).await,
+        };
+        self.send_bytes(bytes).await
     }
 
-    async fn send_frame(&mut self, mut frame: Bytes) -> Result<(), Status> {
-        while !frame.is_empty() {
-            let mut piece = frame.split_to(frame.len().min(ANSWER_PIECE_BYTES));
-            self.act(|response, context| response.poll_send(&mut piece, context)).await?;
+    async fn send_bytes(&mut self, mut bytes: Bytes) -> Result<(), Status> {
+        while !bytes.is_empty() {
+            let mut piece = bytes.split_to(bytes.len().min(ANSWER_PIECE_BYTES));
+            self.act(|sink, context| sink.poll_send(&mut piece, context)).await?;
         }
         Ok(())
     }
 
     /// Returns an empty batch of messages for this call.
     pub fn batch(&self) -> MessageBatch {
-        // Each is compressed by itself.
-        MessageBatch::new(self.compresses)
+        // A converter takes one message at a time.
+        MessageBatch::new(self.converter.is_some())
     }
 
-    /// Sends a batch. Does not wait for room before, as [`Responses::send`] does. Returns when HTTP/2 has taken all of it.
+    /// Sends a batch. Does not wait for room before, as [`Responses::send`] does. Returns when the transport has taken all of it.
     ///
     /// # Errors
     /// When the client is gone, or takes nothing for too long.
@@ -181,21 +195,22 @@ impl Responses {
         let park = |chunk: Bytes| (self.budget.park(chunk.len()), chunk);
         let chunks: Vec<_> = batch.into_chunks(&self.budget).into_iter().map(park).collect();
         for (_parked, mut chunk) in chunks {
-            if self.compresses {
-                chunk = self.compress(chunk).await;
+            if let Some(converter) = self.converter {
+                chunk = self.convert(Encoded(chunk), converter).await;
             }
-            self.send_frame(chunk).await?;
+            self.send_bytes(chunk).await?;
         }
         Ok(())
     }
 
-    async fn compress(&self, frame: Bytes) -> Bytes {
-        if frame.len() <= INLINE_GZIP_BYTES_MAX {
-            return compressed(&frame, &self.budget);
+    /// Returns the bytes that the transport sends for a message.
+    async fn convert(&self, message: Encoded, converter: Converter) -> Bytes {
+        if message.0.len() <= INLINE_CONVERSION_BYTES_MAX {
+            return message.convert(converter, &self.budget);
         }
         let budget = Arc::clone(&self.budget);
-        let compress = move |_: &dyn Fn() -> bool| compressed(&frame, &budget);
-        let frame = self.budget.shared.readers.run_anyway(Length::Medium, compress);
-        frame.await.expect("a reader thread answers, or the process ends")
+        let convert = move |_: &dyn Fn() -> bool| message.convert(converter, &budget);
+        let bytes = self.budget.shared.readers.run_anyway(Length::Medium, convert);
+        bytes.await.expect("a reader thread answers, or the process ends")
     }
 }

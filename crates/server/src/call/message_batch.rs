@@ -1,13 +1,13 @@
 //! Messages of a streaming call that leave together.
 
+use crate::call::message::{PREFIX_BYTES, put_prefix};
 use crate::connections::budget::ConnectionBudget;
-use crate::grpc::message::{PLAIN, PREFIX_BYTES};
 use crate::limits::{BATCH_BYTES, SHARED_FIELDS_BYTES_MIN};
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use prost::Message;
 use std::sync::Arc;
 
-/// Framed messages, one after the other. Short ones are copied into one buffer; long parts are shared with whoever has
+/// Encoded messages, one after the other. Short ones are copied into one buffer; long parts are shared with whoever has
 /// them, too.
 pub struct MessageBatch {
     chunks: Vec<Bytes>,
@@ -29,8 +29,7 @@ impl MessageBatch {
         if self.is_for_one && !self.last.is_empty() {
             self.chunks.push(self.last.split().freeze());
         }
-        self.last.put_u8(PLAIN);
-        self.last.put_u32(u32::try_from(len).expect("no message is longer than an answer may be"));
+        put_prefix(&mut self.last, len);
         head.encode(&mut self.last).expect("a buffer grows");
         for field in fields {
             if field.len() < SHARED_FIELDS_BYTES_MIN || self.is_for_one {

@@ -1,0 +1,143 @@
+//! The handlers of a running member, called through the in-memory transport.
+
+use super::{ApiService, route};
+use crate::call::Caller;
+use crate::call::memory::MemoryClient;
+use crate::config::Config;
+use crate::config::flags::{self, Invocation};
+use crate::connections::budget::ConnectionBudget;
+use crate::threads::watching::{self, WatchingThreads};
+use bytes::Bytes;
+use prost::Message;
+use proto::etcdserverpb as pb;
+use proto::etcdserverpb::watch_request::RequestUnion;
+use std::sync::Arc;
+use std::time::Duration;
+use tonic::{Code, Status};
+
+struct Member(Arc<ApiService>);
+
+impl Member {
+    fn open_as(&self, caller: Caller, method: &str) -> MemoryClient {
+        let method = route(&self.0, &caller, &format!("/etcdserverpb.{method}")).unwrap();
+        let budget = ConnectionBudget::new(Arc::clone(&self.0.shared));
+        MemoryClient::start(method, &self.0, caller, &budget)
+    }
+
+    fn open(&self, method: &str) -> MemoryClient {
+        self.open_as(Caller::default(), method)
+    }
+
+    async fn call<A: Message + Default>(
+        &self,
+        method: &str,
+        request: impl Message,
+    ) -> Result<A, Status> {
+        let mut client = self.open(method);
+        client.send(&request);
+        let response = client.next().await;
+        client.finish().await.map(|()| response.expect("success comes with a response"))
+    }
+
+    async fn put(&self, key: &str, value: Bytes) -> Result<pb::PutResponse, Status> {
+        let key = key.to_owned().into();
+        self.call("KV/Put", pb::PutRequest { key, value, ..Default::default() }).await
+    }
+}
+
+/// Runs a test against a cluster of one member, on the member's main thread.
+fn with_member(test: impl AsyncFnOnce(Member)) {
+    let data = tempfile::tempdir().unwrap();
+    let words = [
+        format!("--data-dir={}", data.path().join("member").display()),
+        "--listen-client-urls=http://127.0.0.1:0".to_owned(),
+        "--advertise-client-urls=http://127.0.0.1:2379".to_owned(),
+        "--listen-peer-urls=http://127.0.0.1:0".to_owned(),
+    ];
+    let Ok(Invocation::Run(given)) = flags::read(words, []) else { panic!("invalid flags") };
+    let running = crate::start(Config::new(&given).unwrap(), || false).unwrap().unwrap();
+    let service = Arc::clone(&running.service);
+    running.run_until(async {
+        // The node does not wake this thread for new changes, so watchers here see only history.
+        let (published, bytes_max) =
+            (Arc::clone(&service.published), service.config.request_bytes_max);
+        watching::install(0, WatchingThreads::new(1), published, bytes_max);
+        let test = tokio::time::timeout(Duration::from_secs(60), test(Member(service)));
+        test.await.expect("the test finishes in time");
+    });
+}
+
+fn all_keys() -> pb::RangeRequest {
+    pb::RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() }
+}
+
+#[test]
+fn unary_handlers_work_without_grpc() {
+    with_member(async |member| {
+        // One response is converted inline, the other on a reader thread.
+        for (key, bytes) in [("short", 10), ("long", 200_000)] {
+            let value = Bytes::from(vec![7; bytes]);
+            let revision = member.put(key, value.clone()).await.unwrap().header.unwrap().revision;
+            let get = pb::RangeRequest { key: key.into(), ..Default::default() };
+            let found: pb::RangeResponse = member.call("KV/Range", get).await.unwrap();
+            assert_eq!((found.kvs[0].mod_revision, &found.kvs[0].value), (revision, &value));
+        }
+        // A sort by value is read and encoded part by part on a reader thread.
+        let sort_target = pb::range_request::SortTarget::Value.into();
+        let sorted = pb::RangeRequest { sort_target, ..all_keys() };
+        let found: pb::RangeResponse = member.call("KV/Range", sorted).await.unwrap();
+        assert_eq!(found.kvs.iter().map(|kv| &kv.key).collect::<Vec<_>>(), ["short", "long"]);
+        let error = member.put("", Bytes::new()).await.unwrap_err();
+        assert_eq!(error.code(), Code::InvalidArgument);
+        assert_eq!(error.message(), "etcdserver: key is not provided");
+    });
+}
+
+#[test]
+fn streaming_handlers_work_without_grpc() {
+    with_member(async |member| {
+        for key in ["a", "b"] {
+            member.put(key, vec![7; 50_000].into()).await.unwrap();
+        }
+        let mut range = member.open("KV/RangeStream");
+        range.send(&all_keys());
+        let mut kvs = Vec::new();
+        while let Some(part) = range.next::<pb::RangeStreamResponse>().await {
+            kvs.extend(part.range_response.unwrap().kvs);
+        }
+        range.finish().await.unwrap();
+        assert_eq!(kvs.len(), 2);
+
+        let mut watch = member.open("Watch/Watch");
+        let pb::RangeRequest { key, range_end, .. } = all_keys();
+        let create =
+            pb::WatchCreateRequest { key, range_end, start_revision: 1, ..Default::default() };
+        watch.send(&pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) });
+        assert!(watch.next::<pb::WatchResponse>().await.unwrap().created);
+        let mut changed = Vec::new();
+        while changed.len() < kvs.len() {
+            let response: pb::WatchResponse = watch.next().await.unwrap();
+            changed.extend(response.events.into_iter().filter_map(|event| event.kv));
+        }
+        assert!(changed == kvs);
+
+        let mut keep_alive = member.open("Lease/LeaseKeepAlive");
+        (1..=3).for_each(|id| keep_alive.send(&pb::LeaseKeepAliveRequest { id }));
+        for id in 1..=3 {
+            let response: pb::LeaseKeepAliveResponse = keep_alive.next().await.unwrap();
+            assert_eq!((response.id, response.ttl), (id, 0), "there is no such lease");
+        }
+        keep_alive.finish().await.unwrap();
+    });
+}
+
+#[test]
+fn watch_ends_without_leader_if_caller_metadata_requires_one() {
+    with_member(async |member| {
+        let mut caller = Caller::default();
+        caller.metadata.insert("hasleader", "true".parse().unwrap());
+        let watch = member.open_as(caller, "Watch/Watch");
+        member.0.leaderless.send_replace(true);
+        assert_eq!(watch.finish().await.unwrap_err().message(), "etcdserver: no leader");
+    });
+}

@@ -1,0 +1,34 @@
+//! Calls as handlers see them, independent of the transport.
+//!
+//! A handler ([`Method`]) gets the [`Caller`], the request as protobuf bytes, and the means to
+//! respond: a [`Call`] if it is unary, [`Requests`] and [`Responses`] if it streams. Deadlines,
+//! size limits and memory budgets are enforced here, so they hold for every transport.
+//!
+//! A transport implements [`RequestSource`] and [`ResponseSink`], adds a variant to [`Transport`],
+//! and passes each request to [`Method::start`].
+//!
+//! A short unary call is not a task, but a value that is passed on until it is answered.
+
+mod caller;
+mod deadline;
+#[cfg(test)]
+pub mod memory;
+mod message;
+mod message_batch;
+mod method;
+mod requests;
+mod responses;
+mod sink;
+pub mod status;
+mod unary;
+mod wire_types;
+
+pub use caller::{Caller, metadata_bytes};
+pub use deadline::within;
+pub use message::{Encoded, LongMessage, PREFIX_BYTES, decode, decode_sound};
+pub use message_batch::MessageBatch;
+pub use method::Method;
+pub use requests::{RequestSource, Requests};
+pub use responses::Responses;
+pub use sink::{Closed, Converter, ResponseSink, Transport};
+pub use unary::Call;

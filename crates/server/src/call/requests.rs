@@ -1,0 +1,95 @@
+//! The receiving half of a call: the interface that transports implement, and the limits on
+//! messages that have arrived in part.
+
+use crate::call::deadline::within;
+use crate::call::status;
+use crate::connections::budget::{ArrivingCharge, ConnectionBudget};
+use crate::limits::REQUEST_ARRIVAL_TIMEOUT;
+use bytes::Bytes;
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use tokio::time::{Instant, sleep};
+use tonic::Status;
+
+/// A transport's side of one request: yields the client's messages as protobuf bytes.
+///
+/// A source reads only when it is polled, so unread messages wait at the client. It adds the bytes
+/// that it reads to `charge`, and fails with [`status::busy`] if they exceed the budget.
+pub trait RequestSource: Send + 'static {
+    /// Polls for the next message of a stream; `None` when the client has finished sending.
+    fn poll_next(
+        &mut self,
+        charge: &mut ArrivingCharge,
+        context: &mut Context<'_>,
+    ) -> Poll<Result<Option<Bytes>, Status>>;
+
+    /// Polls for the message of a call that has only one, and for the end of the request. There is
+    /// no charge on the first poll of a unary call, which usually finds the whole request.
+    fn poll_only(
+        &mut self,
+        charge: Option<&mut ArrivingCharge>,
+        context: &mut Context<'_>,
+    ) -> Poll<Result<Bytes, Status>>;
+
+    /// Returns the number of bytes that were read but not yet returned as a message.
+    fn buffered_bytes(&self) -> usize;
+}
+
+/// The client's messages in a streaming call.
+pub struct Requests {
+    source: Box<dyn RequestSource>,
+    budget: Arc<ConnectionBudget>,
+    /// Covers the source's buffer while a message is incomplete, even if the wait is interrupted.
+    charge: Option<ArrivingCharge>,
+}
+
+impl Requests {
+    pub(super) fn new(source: impl RequestSource, budget: &Arc<ConnectionBudget>) -> Requests {
+        Requests { source: Box::new(source), budget: Arc::clone(budget), charge: None }
+    }
+
+    /// Waits for the next message; `None` when the client has finished sending. Cancel-safe.
+    ///
+    /// # Errors
+    /// When the message is malformed, too large or too slow. The call should end with that status.
+    pub async fn next(&mut self) -> Result<Option<Bytes>, Status> {
+        self.charge = None;
+        let source = &mut *self.source;
+        let charge = self.budget.charge_arriving(source.buffered_bytes());
+        let charge = self.charge.insert(charge.ok_or_else(status::busy)?);
+        // An idle stream costs no timer.
+        let mut timeout = None;
+        let next = poll_fn(|context| match source.poll_next(charge, context) {
+            Poll::Pending if source.buffered_bytes() > 0 => {
+                let timeout =
+                    timeout.get_or_insert_with(|| Box::pin(sleep(REQUEST_ARRIVAL_TIMEOUT)));
+                timeout.as_mut().poll(context).map(|()| Err(status::deadline()))
+            }
+            next => next,
+        });
+        let next = next.await;
+        self.charge = None;
+        next
+    }
+
+    /// Waits for the message of a call whose client sends only one.
+    ///
+    /// # Errors
+    /// As for [`Requests::next`], and when there is no message.
+    pub async fn only(mut self) -> Result<Bytes, Status> {
+        only_message(&mut *self.source, &self.budget, None).await
+    }
+}
+
+/// Waits for a call's only message, until `deadline` and at most [`REQUEST_ARRIVAL_TIMEOUT`].
+pub(super) async fn only_message(
+    source: &mut dyn RequestSource,
+    budget: &Arc<ConnectionBudget>,
+    deadline: Option<Instant>,
+) -> Result<Bytes, Status> {
+    let latest = Instant::now() + REQUEST_ARRIVAL_TIMEOUT;
+    let deadline = deadline.map_or(latest, |deadline| deadline.min(latest));
+    let mut charge = budget.charge_arriving(source.buffered_bytes()).ok_or_else(status::busy)?;
+    within(Some(deadline), poll_fn(|context| source.poll_only(Some(&mut charge), context))).await
+}
