@@ -91,8 +91,8 @@ async fn connection(service: Arc<ApiService>, socket: Socket, stop: watch::Recei
             http2::serve(socket, limits, stop, &server.budget, serve_request).await;
         }
         Ok(Ok(false)) => http1::serve(service, socket, stop).await,
-        Ok(Err(error)) => debug!(%error, "a client's connection ended at once"),
-        Err(_) => debug!("a client connected and sent nothing"),
+        Ok(Err(error)) => debug!(%error, "client connection closed before its first request"),
+        Err(_) => debug!("closing a client connection that sent nothing"),
     }
 }
 

@@ -20,7 +20,7 @@ const VALUE_BYTES: usize = 1 << 20;
 /// Number of keys. They are overwritten, and compacted once per round.
 const KEYS: u8 = 16;
 
-const RECEIVED: &str = "goes on from a checkpoint of another member";
+const RECEIVED: &str = "installed a checkpoint from a peer";
 
 /// Overwrites a few keys with long values, and compacts if it is to, until the first segment of the member's log is gone.
 async fn overwrite_until_log_is_cut(member: &Member, compacts: bool) {
@@ -64,7 +64,7 @@ async fn assert_equal_hashes(cluster: &Cluster) {
 /// Returns the index of the entry after which a member went on when it last started.
 fn started_at(member: &Member) -> u64 {
     let log = member.log();
-    let line = log.lines().rfind(|line| line.contains("starts with its log")).unwrap();
+    let line = log.lines().rfind(|line| line.contains("starting from the existing log")).unwrap();
     let applied = line.split("applied=").nth(1).unwrap();
     applied.split(' ').next().unwrap().parse().unwrap()
 }

@@ -46,10 +46,10 @@ async fn outlives(cluster: &mut Cluster, lose: impl FnOnce(&Path)) {
     cluster.members[LOST].start();
     // The whole one says who is kept out and why, the other that it is; both wait.
     cluster.members[LAGGING].says("already been bootstrapped with another log", before[1]).await;
-    cluster.members[LAGGING].says("waits for a leader", before[1]).await;
+    cluster.members[LAGGING].says("waiting for a leader", before[1]).await;
     for (at, before) in [LOST, LAGGING].into_iter().zip(before) {
         assert!(cluster.members[at].is_running());
-        assert!(!cluster.members[at].log()[before..].contains("this member leads"));
+        assert!(!cluster.members[at].log()[before..].contains("this member became the leader"));
     }
     cluster.members[WHOLE].start();
     for at in [WHOLE, LAGGING] {

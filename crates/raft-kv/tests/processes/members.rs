@@ -194,7 +194,7 @@ fn a_wiped_member_replaces_itself_and_a_new_machine_a_broken_one() {
         wiped.kill();
         std::fs::remove_dir_all(wiped.data_dir()).unwrap();
         wiped.flags.push("--initial-cluster-state=existing".to_owned());
-        is_refused(wiped, "If it is lost, start with --join").await;
+        is_refused(wiped, "If the data is lost, start with --join").await;
         wiped.flags.push(join);
         for flag in ["--replace=m3", "--name=other"] {
             wiped.flags.push(flag.to_owned());
@@ -295,7 +295,7 @@ fn a_new_cluster_is_forced_once_and_only_when_no_member_runs() {
         cluster.wait_until_serving().await;
         cluster.members[0].terminate();
         cluster.members[0].flags.push("--force-new-cluster".to_owned());
-        is_refused(&mut cluster.members[0], "runs, and nothing was changed").await;
+        is_refused(&mut cluster.members[0], "is still running; nothing was changed").await;
         for members in 1..=2 {
             cluster.members.iter_mut().for_each(Member::kill);
             cluster.members[0].start();
@@ -317,7 +317,7 @@ fn a_copy_of_a_member_does_not_join_as_another_one() {
         std::fs::rename(original, new.data_dir()).unwrap();
         new.start();
         assert!(!new.ends().await.success());
-        assert!(new.log().contains("a new member joins with an empty one"));
+        assert!(new.log().contains("to join as a new member, use an empty --data-dir"));
     });
 }
 

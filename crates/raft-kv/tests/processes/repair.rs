@@ -114,7 +114,7 @@ fn running_members_find_damage_and_repair_it() {
             assert!(start.elapsed() < START_LIMIT, "{}", cluster.members[0].log());
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
-        assert!(cluster.members[0].log().contains("written anew, from memory"));
+        assert!(cluster.members[0].log().contains("rewriting its data from memory"));
         cluster.members[0].kill();
         cluster.members[0].start();
         wait_until_member_serves(&mut cluster.members[0]).await;
@@ -153,7 +153,7 @@ fn a_damaged_member_says_what_no_majority_can_give_it_and_waits() {
         [damaged, behind].into_iter().for_each(|member| cluster.members[member].start());
         // It has no checkpoint, and so asks for all.
         let line = format!(
-            " to {last} were lost to damage, and may have been acknowledged (0000000000000001.wal at offset 3145728, \
+            " to {last} were lost to corruption and may have been acknowledged (0000000000000001.wal at offset 3145728, \
              index {first}"
         );
         cluster.members[damaged].says(&line, 0).await;
@@ -219,7 +219,7 @@ fn a_member_whose_memory_changes_is_outvoted_and_serves_the_right_value_again() 
         let member = &mut cluster.members[faulty];
         member.says("this member's data differ from those of a majority", 0).await;
         member.says(".data, with keys from \"a\" to \"key/9\"", 0).await;
-        member.says("What is missing comes from the other members", 0).await;
+        member.says("restoring the missing data from the other members", 0).await;
         wait_until_member_serves(member).await;
         assert_eq!(read().await, VALUE);
         let expected = hash(&endpoints[leader], revision).await;

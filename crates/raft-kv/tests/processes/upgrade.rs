@@ -20,7 +20,7 @@ use crate::support::{peer, print_note, run_alone};
 /// The build that the upgrade begins with: the last one whose cluster has no feature level.
 const EARLIER_COMMIT: &str = "e7554dcbd698";
 
-const RISEN: &str = "the log may hold entries of a higher feature level";
+const RISEN: &str = "cluster feature level raised";
 
 /// State that the writer and the test share.
 #[derive(Default)]

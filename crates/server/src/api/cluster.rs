@@ -115,7 +115,8 @@ impl ApiService {
         while self.published.load().feature_level < FeatureLevel::MEMBERS {
             if began.elapsed() >= self.config.election {
                 return Err(Status::failed_precondition(
-                    "etcdserver: not capable: members can change once all of them have run this release at the same time",
+                    "etcdserver: not capable: membership changes need every member to be upgraded \
+                     and running at the same time",
                 ));
             }
             tokio::time::sleep(MEMBER_CHANGE_PAUSE).await;
@@ -151,7 +152,7 @@ impl ApiService {
 
 /// Draws the id of a new member.
 pub(super) fn new_id() -> Result<u64, Status> {
-    random_u64().map_err(|error| Status::internal(format!("no random number: {error}")))
+    random_u64().map_err(|error| Status::internal(format!("cannot generate a member ID: {error}")))
 }
 
 /// Checks that members can reach each other at these URLs, and returns them sorted.

@@ -71,7 +71,7 @@ impl ApiService {
         request: pb::AlarmRequest,
     ) -> Result<pb::AlarmResponse, Status> {
         if request.action() == pb::alarm_request::AlarmAction::Activate {
-            return Err(Status::unimplemented("raft-kv has no alarms to raise yet"));
+            return Err(Status::unimplemented("raft-kv does not support raising alarms yet"));
         }
         let revision = self.published.load().view.revision();
         Ok(pb::AlarmResponse { header: Some(self.header(revision)), alarms: Vec::new() })

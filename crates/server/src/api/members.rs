@@ -42,7 +42,9 @@ impl ApiService {
     async fn join(self: Arc<Self>, mut request: JoinRequest) -> Result<JoinResponse, Status> {
         request.peer_urls = checked_urls(&request.peer_urls)?;
         if request.name.len() > PEER_URLS_BYTES_MAX {
-            return Err(Status::invalid_argument("the name is too long"));
+            return Err(Status::invalid_argument(
+                "the member name is too long: use a shorter --name",
+            ));
         }
         // Who has a log may be needed to elect a leader.
         if request.member_id == 0 {
@@ -75,7 +77,9 @@ impl ApiService {
 fn place(state: &ReadState, request: JoinRequest) -> Result<Place, String> {
     let JoinRequest { name, peer_urls, adds, replaces, member_id, feature_level } = request;
     if feature_level < state.feature_level.0 {
-        return Err("its log needs a newer release than this one: start that".to_owned());
+        return Err(
+            "the cluster's feature level needs a newer release: upgrade this member".to_owned()
+        );
     }
     if member_id != 0 {
         return Ok(Place::Listed(NodeId(member_id)));
@@ -92,7 +96,8 @@ fn place(state: &ReadState, request: JoinRequest) -> Result<Place, String> {
         };
         if !is_meant {
             return Err(format!(
-                "member {} has these peer URLs: give others, or take its place with --replace {}",
+                "member {} already has these peer URLs: use different ones, or replace it with \
+                 --replace {}",
                 label(members, same.id),
                 Id::from(same.id)
             ));
@@ -106,8 +111,8 @@ fn place(state: &ReadState, request: JoinRequest) -> Result<Place, String> {
         Some(same) if adds => Some(same),
         Some(same) => {
             return Err(format!(
-                "member {} has already been bootstrapped, and its data is not here: check --data-dir. If it is lost, \
-                 start with --join, as a new member in the same place",
+                "member {} has already been bootstrapped, but this data directory is empty: check \
+                 --data-dir. If the data is lost, start with --join to replace the member",
                 label(members, same.id)
             ));
         }
@@ -121,7 +126,8 @@ fn place(state: &ReadState, request: JoinRequest) -> Result<Place, String> {
     };
     if members.all.iter().any(|member| member.name == name && Some(member) != replaced) {
         return Err(format!(
-            "there is a member {name} already: give another --name, or take its place with --replace {name}"
+            "a member named {name} already exists: use a different --name, or replace it with \
+             --replace {name}"
         ));
     }
     let (replaces, is_learner) =
@@ -136,6 +142,6 @@ fn named<'a>(members: &'a Members, name: &str) -> Result<&'a Member, String> {
     match members.all.iter().filter(is_meant).collect::<Vec<_>>()[..] {
         [member] => Ok(member),
         [] => Err(format!("--replace {name}: there is no such member; see `raft-kv member list`")),
-        _ => Err(format!("--replace {name}: several members have that name; give the id")),
+        _ => Err(format!("--replace {name}: several members have that name; use the member ID")),
     }
 }

@@ -33,7 +33,9 @@ pub fn route_on_peer_port(
     path: &str,
 ) -> Result<Method<ApiService>, Status> {
     let name = path.strip_prefix("/raftkv.members.v1.Members/");
-    name.and_then(members::method).ok_or_else(|| Status::unimplemented("members make no such call"))
+    name.and_then(members::method).ok_or_else(|| {
+        Status::unimplemented("the peer port does not serve this method; use a client URL")
+    })
 }
 
 /// Finds a method by its path, `/package.Service/Method`. Each service knows its own.

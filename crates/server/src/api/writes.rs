@@ -153,5 +153,5 @@ impl ApiService {
 
 /// The error when the store has answered something else than what was asked.
 pub(super) fn unexpected<T>(_: &T) -> Status {
-    Status::internal("an answer of another kind than what was asked")
+    Status::internal("internal error: the result does not match the request type")
 }

@@ -63,7 +63,7 @@ pub fn failed(reply: &Reply, kind: Access) -> Status {
         | Reply::LeaseRenewed { .. }
         | Reply::LeaseTimeToLive { .. }
         | Reply::Transferred(_) => {
-            Status::internal("an answer of another kind than what was asked")
+            Status::internal("internal error: the result does not match the request type")
         }
     }
 }
@@ -93,8 +93,8 @@ fn members_refused(refusal: MemberRefusal) -> Status {
             Status::failed_precondition(format!("a cluster has at most {MEMBERS_MAX} members"))
         }
         MemberRefusal::Alive => Status::failed_precondition(
-            "the member whose place this one would take is running: stop it, or join beside it, with \
-             --initial-advertise-peer-urls of its own and without --replace",
+            "the member to be replaced is still running: stop it, or join as an additional \
+             member, with different --initial-advertise-peer-urls and without --replace",
         ),
     }
 }

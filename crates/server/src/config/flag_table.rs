@@ -88,90 +88,152 @@ impl Flag {
     }
 }
 
-const NO_TLS: &str = "TLS is not served yet";
-const NO_DISCOVERY: &str = "discovery is not served: list the members in --initial-cluster";
+const NO_TLS: &str = "TLS is not supported yet";
+const NO_DISCOVERY: &str = "discovery is not supported: list the members in --initial-cluster";
 
 /// All flags, in the order of the help text.
 pub static FLAGS: &[Flag] = &[
-    served("name", "default", "this member's name, as it stands in --initial-cluster"),
-    served("data-dir", "", "where this member keeps its data [${name}.raft-kv]"),
-    served("listen-peer-urls", "http://localhost:2380", "where to listen for other members"),
-    served("listen-client-urls", "http://localhost:2379", "where to listen for clients"),
-    served("listen-client-http-urls", "", "more addresses that serve HTTP (health, version)"),
-    served("listen-metrics-urls", "", "more addresses that serve health, before clients are"),
+    served("name", "default", "name of this member, as listed in --initial-cluster"),
+    served("data-dir", "", "path of the data directory [${name}.raft-kv]"),
+    served("listen-peer-urls", "http://localhost:2380", "URLs to listen on for peer traffic"),
+    served("listen-client-urls", "http://localhost:2379", "URLs to listen on for client traffic"),
+    served(
+        "listen-client-http-urls",
+        "",
+        "additional URLs that serve only the HTTP endpoints (health, version)",
+    ),
+    served(
+        "listen-metrics-urls",
+        "",
+        "additional URLs that serve the HTTP endpoints, even before the member is ready",
+    ),
     served(
         "initial-advertise-peer-urls",
         "http://localhost:2380",
-        "where other members reach this one",
+        "URLs at which peers reach this member",
     ),
-    served("advertise-client-urls", "http://localhost:2379", "where clients reach this member"),
+    served(
+        "advertise-client-urls",
+        "http://localhost:2379",
+        "URLs at which clients reach this member",
+    ),
     served(
         "initial-cluster",
         "",
-        "all members, `name=url,name=url,...` [this one alone]; counts at the first start",
+        "initial members as `name=url,name=url,...`; used at the first start [only this member]",
     ),
-    served("initial-cluster-state", "new", "new, or `existing` after `member add`")
-        .of(ValueType::OneOf(&["new", "existing"])),
-    served("initial-cluster-token", "etcd-cluster", "keeps clusters with equal URLs apart"),
+    served(
+        "initial-cluster-state",
+        "new",
+        "`new` for a new cluster, or `existing` after `member add`",
+    )
+    .of(ValueType::OneOf(&["new", "existing"])),
+    served(
+        "initial-cluster-token",
+        "etcd-cluster",
+        "token that gives clusters with the same peer URLs different IDs",
+    ),
     served(
         "join",
         "",
-        "members of a running cluster, `host:port,...`: join it, if there is no data yet",
+        "join a running cluster through these members, `host:port,...`, if the data directory is \
+         empty",
     ),
-    served("replace", "", "with --join: name or id of a broken member, whose place this one takes"),
+    served("replace", "", "with --join: name or ID of a failed member to replace"),
     served(
         "force-new-cluster",
         "false",
-        "keep the data, drop all other members; see `raft-kv recover`",
+        "keep the data and remove all other members from the cluster; see `raft-kv recover`",
     )
     .of(ValueType::Switch),
     served(
         "strict-reconfig-check",
         "true",
-        "refuse to add a voter unless a majority would be running without it",
+        "reject adding a voter unless the running members would still form a quorum",
     )
     .of(ValueType::Switch),
-    served("max-learners", "1", "learners that `member add` allows; those of --join do not count")
-        .of(ValueType::Integer),
-    served("heartbeat-interval", "100", "milliseconds between a leader's heartbeats")
+    served(
+        "max-learners",
+        "1",
+        "maximum number of learners for `member add`; members added by --join do not count",
+    )
+    .of(ValueType::Integer),
+    served(
+        "heartbeat-interval",
+        "100",
+        "interval between the leader's heartbeats, in milliseconds",
+    )
+    .of(ValueType::Unsigned),
+    served(
+        "election-timeout",
+        "1000",
+        "time without a leader before an election starts, in milliseconds",
+    )
+    .of(ValueType::Unsigned),
+    served(
+        "pre-vote",
+        "true",
+        "run a pre-vote before each election, so that a rejoining member cannot disrupt the \
+         leader",
+    )
+    .of(ValueType::Switch),
+    served("max-request-bytes", "1572864", "maximum size of a write request, in bytes")
         .of(ValueType::Unsigned),
-    served("election-timeout", "1000", "milliseconds without a leader before an election")
-        .of(ValueType::Unsigned),
-    served("pre-vote", "true", "ask before a campaign whether it could be won")
-        .of(ValueType::Switch),
-    served("max-request-bytes", "1572864", "the largest request").of(ValueType::Unsigned),
-    served("max-txn-ops", "128", "the most operations in one list of a transaction")
-        .of(ValueType::Unsigned),
+    served(
+        "max-txn-ops",
+        "128",
+        "maximum number of compares, or of operations in one branch, in a transaction",
+    )
+    .of(ValueType::Unsigned),
     served(
         "max-concurrent-streams",
         "4294967295",
-        "the most requests at once per connection; at most 8192",
+        "maximum number of concurrent requests per connection; capped at 8192",
     )
     .of(ValueType::Unsigned),
-    served("grpc-keepalive-interval", "2h", "ping a connection that was silent for so long")
+    served("grpc-keepalive-interval", "2h", "idle time after which a client connection is pinged")
         .of(ValueType::Duration),
-    served("grpc-keepalive-timeout", "20s", "close it when no answer comes for so long")
-        .of(ValueType::Duration),
-    served("quota-backend-bytes", "0", "reported to clients, not enforced yet")
-        .of(ValueType::Integer),
+    served(
+        "grpc-keepalive-timeout",
+        "20s",
+        "time to wait for the response to a ping before closing the connection",
+    )
+    .of(ValueType::Duration),
+    served(
+        "quota-backend-bytes",
+        "0",
+        "storage quota in bytes; reported to clients but not enforced yet",
+    )
+    .of(ValueType::Integer),
     served(
         "corrupt-check-time",
         "0s",
-        "read everything on the disk once in so long, and repair what is damaged [0s: a day]",
+        "interval of the disk scrub, which finds and repairs corruption; 0s means 24h",
     )
     .of(ValueType::Duration),
     served(
         "watch-progress-notify-interval",
         "10m",
-        "tell quiet watchers that ask for it how far they are, once in so long",
+        "interval of progress notifications for idle watchers that request them",
     )
     .of(ValueType::Duration),
-    served("log-level", "info", "debug, info, warn or error"),
-    served("log-format", "text", "text (or console), or json"),
-    served("log-outputs", "default", "comma-separated: stderr (default), stdout, a file's path"),
-    served("network-threads", "0", "threads that serve clients [0: half the cores, at most 8]")
-        .of(ValueType::Unsigned),
-    refused("config-file", "a configuration file is not read yet: use flags or ETCD_* variables"),
+    served("log-level", "info", "minimum log level: debug, info, warn or error"),
+    served("log-format", "text", "log format: text (or console), or json"),
+    served(
+        "log-outputs",
+        "default",
+        "comma-separated log outputs: stderr (default), stdout or a file path",
+    ),
+    served(
+        "network-threads",
+        "0",
+        "number of threads that serve clients; 0 means half the cores, at most 8",
+    )
+    .of(ValueType::Unsigned),
+    refused(
+        "config-file",
+        "configuration files are not supported yet: use flags or ETCD_* variables",
+    ),
     refused("cert-file", NO_TLS),
     refused("key-file", NO_TLS),
     refused("trusted-ca-file", NO_TLS),

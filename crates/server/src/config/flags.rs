@@ -86,13 +86,13 @@ impl fmt::Display for FlagError {
                 write!(f, "unknown flag --{name}; did you mean --{nearest}?")
             }
             FlagError::Unknown { name, nearest: None } => {
-                write!(f, "unknown flag --{name}; `raft-kv server --help` lists all")
+                write!(f, "unknown flag --{name}; `raft-kv server --help` lists the flags")
             }
             FlagError::Stray { word, after_switch: Some(name) } => {
-                write!(f, "{word:?} after --{name} is no flag; write --{name}={word}")
+                write!(f, "{word:?} after --{name} is not a flag; write --{name}={word}")
             }
             FlagError::Stray { word, after_switch: None } => {
-                write!(f, "{word:?} is no flag; flags start with --")
+                write!(f, "{word:?} is not a flag; flags start with --")
             }
             FlagError::NoValue(name) => write!(f, "--{name} needs a value"),
             FlagError::Mismatch { name, value, expected } => {
@@ -178,7 +178,7 @@ fn read_environment(
         }
         let name = tail.to_ascii_lowercase().replace('_', "-");
         let Some(flag) = find(&name) else {
-            given.warnings.push(format!("{variable} names no flag and is ignored"));
+            given.warnings.push(format!("{variable} matches no flag and is ignored"));
             continue;
         };
         if given.values.insert(flag.name, value).is_some() {
@@ -202,7 +202,7 @@ fn validate(given: &mut Flags) -> Result<(), FlagError> {
             Use::Served => {}
             _ if value == flag.default => {}
             Use::Ignored => {
-                given.warnings.push(format!("--{name} has no effect here (yet) and is ignored"));
+                given.warnings.push(format!("--{name} is not supported and is ignored"));
             }
             Use::Refused(reason) => {
                 return Err(FlagError::Unserved { name: flag.name, reason });
@@ -232,7 +232,7 @@ fn find(name: &str) -> Option<&'static Flag> {
 /// Returns a warning, if this is a flag of an older etcd: manifests still carry them.
 fn retired(name: &str) -> Option<String> {
     (name.starts_with("experimental-") || RETIRED.contains(&name))
-        .then(|| format!("--{name} is a flag of an older etcd and is ignored"))
+        .then(|| format!("--{name} is a flag of an older etcd release and is ignored"))
 }
 
 /// Returns the flag with the most similar name, if it is similar at all.
@@ -278,7 +278,8 @@ pub fn help() -> String {
         text.push('\n');
     }
     text.push_str(
-        "\nOther flags of etcd are accepted with a warning, except those of TLS and discovery.\n\n\
+        "\nOther etcd flags are ignored with a warning.\n\
+         --config-file and the flags that turn on TLS or discovery are rejected.\n\n\
          Example, the first of three members on one machine:\n  \
          raft-kv server --name n1 --data-dir /tmp/n1 \\\n    \
          --listen-client-urls http://127.0.0.1:2379 \
@@ -329,7 +330,7 @@ mod tests {
     #[test]
     fn an_unknown_variable_is_only_a_warning() {
         let given = run(&[], &[("ETCD_NMAE", "b")]).unwrap();
-        assert_eq!(given.warnings, ["ETCD_NMAE names no flag and is ignored"]);
+        assert_eq!(given.warnings, ["ETCD_NMAE matches no flag and is ignored"]);
     }
 
     #[test]
@@ -342,7 +343,7 @@ mod tests {
         );
         assert_eq!(
             say(&["--frobnicate"]),
-            "unknown flag --frobnicate; `raft-kv server --help` lists all"
+            "unknown flag --frobnicate; `raft-kv server --help` lists the flags"
         );
     }
 
@@ -353,10 +354,10 @@ mod tests {
         let say = |arguments: &[&str]| run(arguments, &[]).unwrap_err().to_string();
         assert_eq!(
             say(&["--pre-vote", "false"]),
-            "\"false\" after --pre-vote is no flag; write --pre-vote=false"
+            "\"false\" after --pre-vote is not a flag; write --pre-vote=false"
         );
         assert_eq!(say(&["--pre-vote=no"]), "--pre-vote \"no\": expected true or false");
-        assert_eq!(say(&["server"]), "\"server\" is no flag; flags start with --");
+        assert_eq!(say(&["server"]), "\"server\" is not a flag; flags start with --");
         assert_eq!(say(&["--name"]), "--name needs a value");
     }
 
@@ -380,10 +381,11 @@ mod tests {
     #[test]
     fn what_may_not_be_ignored_is_refused() {
         let say = |arguments: &[&str]| run(arguments, &[]).unwrap_err().to_string();
-        assert_eq!(say(&["--cert-file=/c"]), "--cert-file: TLS is not served yet");
+        assert_eq!(say(&["--cert-file=/c"]), "--cert-file: TLS is not supported yet");
         assert_eq!(
             say(&["--config-file", "/c"]),
-            "--config-file: a configuration file is not read yet: use flags or ETCD_* variables"
+            "--config-file: configuration files are not supported yet: use flags or ETCD_* \
+             variables"
         );
         assert!(run(&["--client-cert-auth=false", "--cert-file="], &[]).is_ok());
         assert!(run(&["--client-cert-auth"], &[]).is_err());

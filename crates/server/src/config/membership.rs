@@ -53,7 +53,7 @@ fn join(given: &Flags, name: &str) -> Result<Option<Join>, ConfigError> {
     let replaces = given.value("replace").to_owned();
     if !adds && !replaces.is_empty() {
         return Err(ConfigError::Conflict(
-            "--replace needs --join, with a member to ask".to_owned(),
+            "--replace needs --join with the address of a running member".to_owned(),
         ));
     }
     let mut own = advertised(given)?;
@@ -116,7 +116,11 @@ pub fn read_membership(
         warnings.extend(other_urls(&stored, name, &advertised(given)?)?);
     }
     if !moved.is_empty() {
-        warnings.push("looks for members where --initial-cluster has them, too".to_owned());
+        warnings.push(
+            "--initial-cluster has different peer URLs than the data directory; dialling both. To \
+             change them permanently, run `raft-kv member update`"
+                .to_owned(),
+        );
     }
     Ok(Membership { cluster: stored, moved, ..Membership::default() })
 }
@@ -129,7 +133,8 @@ fn stored_cluster(data_dir: &Path, warnings: &mut Vec<String>) -> Option<Cluster
     }
     data_dir::read_members(data_dir).unwrap_or_else(|error| {
         warnings.push(format!(
-            "data directory {}: {error}; goes by --initial-cluster instead, or asks those of --join",
+            "data directory {}: {error}; taking the membership from --initial-cluster or --join \
+             instead",
             data_dir.display()
         ));
         None
@@ -146,8 +151,9 @@ fn difference(stored: &Cluster, flags: Option<Cluster>) -> Result<Option<String>
         Some(flags) if (flags.id, flags.own) == (stored.id, stored.own) => Ok(None),
         Some(flags) if flags.id == stored.id => Err(mixed_up(stored, flags.own)),
         _ => Ok(Some(format!(
-            "--initial-cluster, --initial-cluster-token and --initial-advertise-peer-urls count at the \
-             first start only: this is member {} of cluster {}, as its data directory says",
+            "--initial-cluster, --initial-cluster-token and --initial-advertise-peer-urls apply \
+             to the first start only and are ignored: the data directory belongs to member {} of \
+             cluster {}",
             stored.own, stored.id
         ))),
     }
@@ -178,20 +184,21 @@ fn other_urls(
     let Some(own) = stored.known.get(stored.own.into()).filter(has_moved) else { return Ok(None) };
     if !own.name.is_empty() && own.name != name {
         return Err(ConfigError::Conflict(format!(
-            "the data directory is that of member {}, whose name and peer URLs are others: a new member joins with \
-             an empty one",
+            "the data directory belongs to member {}, which has a different name and peer URLs; \
+             to join as a new member, use an empty --data-dir",
             label(&stored.known, own.id)
         )));
     }
     let urls = own.peer_urls.join(",");
     Ok(Some(format!(
-        "the others look for this member at {urls}; `raft-kv member update` changes that"
+        "--initial-advertise-peer-urls is ignored: peers dial this member at {urls}. To change \
+         that, run `raft-kv member update`"
     )))
 }
 
 fn mixed_up(stored: &Cluster, other: Id) -> ConfigError {
     ConfigError::Conflict(format!(
-        "the data directory is that of member {}, and the flags are those of member {}: check \
+        "the data directory belongs to member {}, but the flags describe member {}: check \
          --data-dir and --name",
         label(&stored.known, stored.own.into()),
         label(&stored.known, other.into())

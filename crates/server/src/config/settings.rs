@@ -122,7 +122,8 @@ impl Config {
         let request_bytes_max = request_bytes_max(given, &mut warnings)?;
         if given.given("quota-backend-bytes").is_some() {
             warnings.push(
-                "--quota-backend-bytes is not enforced yet: clients are told of it, and may store more"
+                "--quota-backend-bytes is reported to clients but not enforced yet; the store can \
+                 grow beyond it"
                     .to_owned(),
             );
         }
@@ -181,7 +182,11 @@ impl Config {
 fn member_name(given: &Flags) -> Result<String, ConfigError> {
     let name = given.value("name");
     if name.is_empty() || name.contains(char::is_control) {
-        return Err(invalid(given, "name", "a name is not empty and has no control characters"));
+        return Err(invalid(
+            given,
+            "name",
+            "a name must not be empty or contain control characters",
+        ));
     }
     Ok(name.to_owned())
 }
@@ -190,7 +195,7 @@ fn request_bytes_max(given: &Flags, warnings: &mut Vec<String>) -> Result<usize,
     let bytes = number(given, "max-request-bytes", 0, u64::MAX)?;
     if bytes > REQUEST_BYTES_MAX {
         warnings.push(format!(
-            "--max-request-bytes counts as {REQUEST_BYTES_MAX}: members take no larger requests"
+            "--max-request-bytes is above the supported maximum; using {REQUEST_BYTES_MAX}"
         ));
     }
     Ok(bytes.min(REQUEST_BYTES_MAX) as usize)
@@ -250,7 +255,7 @@ fn advertise_client_urls(given: &Flags) -> Result<Vec<Url>, ConfigError> {
     if explicit && given.given("advertise-client-urls").is_none() {
         return Err(ConfigError::Conflict(
             "--advertise-client-urls is required when --listen-client-urls is set: \
-             say where clients reach this member"
+             set it to the URLs at which clients reach this member"
                 .to_owned(),
         ));
     }
@@ -403,8 +408,8 @@ mod tests {
             ("--initial-cluster=a", "is not name=http://host:port"),
             ("--initial-cluster=", "is not in --initial-cluster"),
             ("--initial-cluster-state=old", "expected new or existing"),
-            ("--listen-peer-urls=https://127.0.0.1:1", "TLS is not served yet"),
-            ("--listen-peer-urls=unix://a.sock", "unix sockets are served to clients only"),
+            ("--listen-peer-urls=https://127.0.0.1:1", "TLS is not supported yet"),
+            ("--listen-peer-urls=unix://a.sock", "unix sockets are supported for clients only"),
             ("--listen-peer-urls=http://db:1", "must be an IP address or localhost"),
             ("--max-request-bytes=1M", "expected a number"),
             ("--max-concurrent-streams=4294967296", "expected a number from 0 to 4294967295"),

@@ -52,10 +52,10 @@ impl fmt::Display for UrlError {
         match self {
             UrlError::NoScheme(text) => write!(f, "URL {text:?} lacks a scheme: http://{text}?"),
             UrlError::Tls(text) => {
-                write!(f, "URL {text:?}: TLS is not served yet, use http:// or unix://")
+                write!(f, "URL {text:?}: TLS is not supported yet, use http:// or unix://")
             }
             UrlError::Unix(text) => {
-                write!(f, "URL {text:?}: unix sockets are served to clients only, use http://")
+                write!(f, "URL {text:?}: unix sockets are supported for clients only, use http://")
             }
             UrlError::Scheme(text) => {
                 write!(f, "URL {text:?}: the scheme must be http, https, unix or unixs")
@@ -253,10 +253,13 @@ mod tests {
         assert!(unix.check_for_peers().is_err() && unix.check_for_clients().is_ok());
         for tls in [tls, of("unixs://a.sock")] {
             assert!(
-                tls.check_for_peers().unwrap_err().to_string().contains("TLS is not served yet")
+                tls.check_for_peers().unwrap_err().to_string().contains("TLS is not supported yet")
             );
             assert!(
-                tls.check_for_clients().unwrap_err().to_string().contains("TLS is not served yet")
+                tls.check_for_clients()
+                    .unwrap_err()
+                    .to_string()
+                    .contains("TLS is not supported yet")
             );
         }
     }

@@ -35,7 +35,7 @@ pub async fn connection(listener: &TcpListener) -> (Socket, SocketAddr) {
             // One bad connection, or no more file descriptors: neither ends the member.
             Err(error) => {
                 if let Some(times) = FAILURES.count(Instant::now()) {
-                    warn!(%error, times, "cannot accept connections");
+                    warn!(%error, count = times, "cannot accept connections; retrying");
                 }
                 tokio::time::sleep(ACCEPT_BACKOFF).await;
             }
@@ -81,10 +81,9 @@ impl LimitedListener {
     fn refuse(&self, socket: Socket, from: SocketAddr) {
         if let Some(times) = self.refusals.count(Instant::now()) {
             warn!(
-                of = ?self.kind,
+                listener = ?self.kind,
                 max = self.files.limit(self.kind).max,
-                %from,
-                times,
+                %from, count = times,
                 "{}",
                 refusal(self.kind)
             );
@@ -93,7 +92,7 @@ impl LimitedListener {
             tokio::spawn(async move {
                 let rejected = tokio::time::timeout(REJECT_TIMEOUT, reject(socket)).await;
                 if !matches!(rejected, Ok(Ok(()))) {
-                    debug!(%from, "a refused connection was not told the reason");
+                    debug!(%from, "cannot send the reason to a refused connection");
                 }
                 drop(permit);
             });
@@ -105,15 +104,16 @@ impl LimitedListener {
 fn refusal(kind: ConnectionKind) -> &'static str {
     match kind {
         ConnectionKind::Clients => {
-            "refused connections: there are as many as the limit of open files allows beside the \
-             member's own; raise it (ulimit -n, or LimitNOFILE of the service)"
+            "refused connections: the open file limit allows no more clients; raise it (ulimit \
+             -n, or LimitNOFILE of the service)"
         }
         ConnectionKind::Pages => {
-            "refused connections: there are as many as this port takes; it is for health checks"
+            "refused connections: the HTTP port is at its connection limit; use it only for \
+             health checks"
         }
         ConnectionKind::Peers => {
-            "refused connections: there are as many as the peer port takes; see who connects there \
-             beside the members"
+            "refused connections: the peer port is at its connection limit; check for connections \
+             from hosts that are not members"
         }
     }
 }

@@ -98,7 +98,8 @@ impl ClientSocket {
                     }
                 }
                 Err(error) => {
-                    warn!(%error, path = %self.path.display(), "cannot accept connections");
+                    let path = self.path.display();
+                    warn!(%error, %path, "cannot accept connections; retrying");
                     tokio::time::sleep(ACCEPT_BACKOFF).await;
                 }
             }

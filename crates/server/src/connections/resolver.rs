@@ -16,7 +16,7 @@ pub async fn look_up(url: &Url) -> Result<Vec<SocketAddr>, String> {
     let addresses = match timeout(LOOKUP_TIMEOUT, lookup_host((url.host(), url.port()))).await {
         Ok(Ok(addresses)) => addresses,
         Ok(Err(error)) => return Err(format!("cannot resolve {:?}: {error}", url.host())),
-        Err(_) => return Err(format!("cannot resolve {:?}: no answer", url.host())),
+        Err(_) => return Err(format!("cannot resolve {:?}: the lookup timed out", url.host())),
     };
     let addresses: Vec<SocketAddr> = addresses.collect();
     if addresses.is_empty() {
@@ -52,14 +52,14 @@ async fn look_up_all(urls: &[Url], deadline: Instant) -> Result<Vec<Vec<SocketAd
             match look_up(url).await {
                 Ok(addresses) => break addresses,
                 Err(why) if Instant::now() + LOOKUP_RETRY_INTERVAL > deadline => return Err(why),
-                Err(why) if !is_said => warn!("{why}; looking it up again"),
+                Err(why) if !is_said => warn!("{why}; retrying"),
                 Err(_) => {}
             }
             is_said = true;
             sleep(LOOKUP_RETRY_INTERVAL).await;
         });
         if is_said {
-            info!("resolved {:?}", url.host());
+            info!(host = url.host(), "resolved a host name");
         }
     }
     Ok(all)

@@ -64,6 +64,6 @@ pub async fn serve(
         }
     };
     if let Err(error) = ended {
-        debug!(%error, "a client's connection ended");
+        debug!(%error, "client connection failed");
     }
 }

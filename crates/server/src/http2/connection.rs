@@ -56,8 +56,8 @@ pub async fn serve(
     let handshake = builder(&limits).handshake(HeaderFilter::new(socket, budget));
     let mut connection = match tokio::time::timeout(CLIENT_HANDSHAKE_TIMEOUT, handshake).await {
         Ok(Ok(connection)) => connection,
-        Ok(Err(error)) => return debug!(%error, "a client's connection ended at once"),
-        Err(_) => return debug!("a client did not finish its handshake"),
+        Ok(Err(error)) => return debug!(%error, "HTTP/2 handshake with a client failed"),
+        Err(_) => return debug!("HTTP/2 handshake with a client timed out"),
     };
     let mut stopping = pin!(async move { drop(stop.wait_for(|stop| *stop).await) });
     let mut is_shutting_down = false;
@@ -164,7 +164,7 @@ fn poll_all(
         match connection.poll_accept(context) {
             Poll::Ready(Some(Ok(request))) => waiting.push_back(request),
             Poll::Ready(Some(Err(error))) => {
-                debug!(%error, "a client's connection ended");
+                debug!(%error, "client connection failed");
                 return Poll::Ready(false);
             }
             Poll::Ready(None) => return Poll::Ready(false),
@@ -201,7 +201,7 @@ impl Stall {
             ready!(due.as_mut().poll(context));
             self.due = None;
             if budget.has_answers() && self.taken.load(Ordering::Relaxed) == self.before {
-                debug!("a client took none of its answers; its connection is closed");
+                debug!("closing a client connection that reads no responses");
                 return Poll::Ready(());
             }
         }
@@ -246,7 +246,7 @@ impl KeepAlive {
         }
         while self.due.as_mut().poll(context).is_ready() {
             if self.waiting {
-                debug!("a ping was not answered; the connection is closed");
+                debug!("closing a connection after a ping timeout");
                 return Poll::Ready(());
             }
             // It fails only if the connection does, which shows by itself.

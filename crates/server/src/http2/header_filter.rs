@@ -88,7 +88,7 @@ impl<S: AsyncRead + Unpin> HeaderFilter<S> {
         if !self.held.is_empty() {
             self.charge = self.connection.charge_arriving(self.held.len());
             if self.charge.is_none() || self.held.len() > HEADER_BLOCK_BYTES_MAX {
-                return Poll::Ready(Err(io::Error::other("the fields of a request are too long")));
+                return Poll::Ready(Err(io::Error::other("request headers are too large")));
             }
         }
         Poll::Ready(Ok(true))

@@ -56,7 +56,7 @@ pub fn start(config: &LogConfig) -> Result<(), String> {
                 LogQueue::start(path.display().to_string(), file)
             }
         };
-        queues.push(queue.map_err(|error| format!("cannot start a thread for the log: {error}"))?);
+        queues.push(queue.map_err(|error| format!("cannot start the logging thread: {error}"))?);
     }
     let colours = config.outputs.iter().all(|output| match output {
         LogOutput::Stderr => io::stderr().is_terminal(),

@@ -101,7 +101,8 @@ impl Inner {
                 warn!(
                     output = name,
                     lines = dropped,
-                    "log lines were dropped: the output took none"
+                    "log lines were dropped because the output is blocked; check the process or \
+                     disk that receives them"
                 );
             }
         }

@@ -25,7 +25,7 @@ pub fn abort_on_panic() {
         tracing::error!(
             thread = thread.name().unwrap_or("?"),
             place,
-            "invariant violated, this member ends: {message}"
+            "invariant violated; aborting. Please report this bug: {message}"
         );
         logging::flush();
         std::process::abort();
@@ -42,7 +42,7 @@ pub fn fatal(line: &str) -> ! {
 /// Ends the process with a log line, and begins it anew with the same arguments and the same id: what is damaged
 /// on the disk is repaired at a start.
 pub fn start_again(line: &str) -> ! {
-    tracing::error!("{line}. The member starts again");
+    tracing::error!("{line}. Restarting the member");
     logging::flush();
     if IS_STOPPING.load(Ordering::Relaxed) {
         std::process::exit(i32::from(EXIT_FAILURE));
@@ -56,7 +56,7 @@ pub fn start_again(line: &str) -> ! {
     }
     // Files and sockets close with it, and so does the lock of the data directory.
     let error = program.args(arguments).exec();
-    fatal(&format!("cannot start again: {error}"));
+    fatal(&format!("cannot restart the member: {error}. Start it manually"));
 }
 
 /// Prints a line on standard error, and returns the exit code.

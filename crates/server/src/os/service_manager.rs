@@ -15,7 +15,12 @@ pub fn notify(state: &str) {
     let name = name.as_bytes();
     if let Err(error) = Manager::at(name).and_then(|manager| manager.send(state)) {
         let name = String::from_utf8_lossy(name);
-        warn!(%error, "cannot tell the service manager {state} at NOTIFY_SOCKET {name:?}");
+        warn!(
+            %error,
+            state,
+            socket = %name,
+            "cannot notify the service manager; check NOTIFY_SOCKET"
+        );
     }
 }
 

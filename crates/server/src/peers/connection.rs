@@ -15,9 +15,9 @@ use replica::WRITE_BYTES_MAX;
 use std::time::Duration;
 
 /// Why a stream ended that the peer closed.
-pub const CLOSED: &str = "it closed the stream";
+pub const CLOSED: &str = "the peer closed the stream";
 /// Why a stream ended whose peer is silent.
-pub const SILENT: &str = "it does not answer a ping";
+pub const SILENT: &str = "keepalive ping timed out";
 
 /// The socket of a connection between members. It holds little back: what has left the queue of a peer cannot be
 /// passed by anything more urgent.
@@ -75,7 +75,7 @@ pub async fn within<T>(
 ) -> Result<T, String> {
     tokio::time::timeout(timeout, result)
         .await
-        .unwrap_or_else(|_| Err("it does not answer".to_owned()))
+        .unwrap_or_else(|_| Err("timed out waiting for a response".to_owned()))
 }
 
 /// Returns the text of the innermost error: what the system said.

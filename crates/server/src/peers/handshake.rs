@@ -125,11 +125,11 @@ impl Handshake {
         }
         let mut frames = Frames::new(response.into_body());
         let Some(Received::Hello(hello)) = frames.next_complete().await? else {
-            return Err("it sent no handshake".to_owned());
+            return Err("the peer sent no handshake".to_owned());
         };
         if hello.from != peer.0 {
             return Err(format!(
-                "another member answers there: {}",
+                "a different member, {}, listens at that address; check the peer URLs",
                 self.label(NodeId(hello.from))
             ));
         }
@@ -143,8 +143,9 @@ impl Handshake {
         let cluster = self.config.cluster.id;
         if cluster_id != cluster.0 {
             return Err(format!(
-                "the stream is for cluster {cluster_id:x}, and member {:x} is of cluster {}; \
-                 compare --initial-cluster and --initial-cluster-token",
+                "cluster ID mismatch: the stream is for cluster {cluster_id:x}, but member {:x} \
+                 belongs to cluster {}; compare --initial-cluster and --initial-cluster-token on \
+                 both members",
                 self.config.cluster.own.0, cluster
             ));
         }
@@ -158,22 +159,24 @@ impl Handshake {
         }
         if to != self.config.cluster.own.0 {
             return Err(format!(
-                "the stream is for member {to:x}, and this is {:x}",
+                "member ID mismatch: the stream is for member {to:x}, but reached member {:x}; \
+                 check the peer URLs",
                 self.config.cluster.own.0
             ));
         }
         if from == to || is_member == Err(NoPeer::Unknown) {
-            return Err(format!("{from:x} is no member of cluster {cluster}"));
+            return Err(format!("{from:x} is not a member of cluster {cluster}"));
         }
         negotiate(hello)?;
         published.logs.check(id, incarnation, history).map_err(|foreign| foreign.to_string())?;
         if published.is_older_copy(hello.members_version, hello.is_alone) {
             return Err(format!(
-                "member {from:x} runs on a copy of the time when it was alone, as a cluster of its own: stop it, and \
-                 start it with an empty directory and --join"
+                "member {from:x} is running as a separate cluster, on a stale copy of its data \
+                 from when it was the only member: stop it, then start it with an empty --data-dir \
+                 and --join"
             ));
         }
-        is_member.map_err(|_| format!("{from:x} is no member of cluster {cluster} any more"))
+        is_member.map_err(|_| format!("{from:x} is no longer a member of cluster {cluster}"))
     }
 }
 

@@ -110,7 +110,7 @@ impl Transport {
             let inner = Arc::clone(&self.inner);
             tokio::spawn(async move {
                 let Err(why) = inner.serve(socket).await;
-                debug!(%from, why, "a connection on the peer port ended");
+                debug!(%from, reason = why, "connection on the peer port closed");
                 drop(permit);
             });
         }
@@ -132,7 +132,7 @@ impl Inner {
                 if !is_peer.load(Ordering::Relaxed)
                     && handshake_deadline.as_mut().poll(context).is_ready()
                 {
-                    return Poll::Ready(Err("no member sent a handshake".to_owned()));
+                    return Poll::Ready(Err("timed out waiting for a peer handshake".to_owned()));
                 }
                 match keep_alive.poll_timed_out(context) {
                     Poll::Ready(()) => Poll::Ready(Err(SILENT.to_owned())),
@@ -236,7 +236,8 @@ impl Inner {
         // The peer drops the stream silently when there is another one already.
         if !is_confirmed && self.outgoing.stream_of(from).is_none() {
             warn_rate_limited(format!(
-                "peer {} opened a stream and closed it during the handshake; its log says why",
+                "peer {} opened a stream and closed it during the handshake; see its log for the \
+                 reason",
                 self.handshake.label(from)
             ));
         }
@@ -272,7 +273,9 @@ impl Inner {
                     Ok(())
                 }
                 Ok(Some(Received::Bytes)) => inbound.note_contact(),
-                Ok(Some(Received::Hello(_))) => break "it sent a second handshake".to_owned(),
+                Ok(Some(Received::Hello(_))) => {
+                    break "the peer sent a second handshake".to_owned();
+                }
                 Ok(None) => break CLOSED.to_owned(),
                 Err(why) => break why,
             };
@@ -288,7 +291,7 @@ impl Inner {
             return;
         }
         if !self.is_gone(peer) {
-            warn!(peer = self.handshake.label(peer), why, "lost the connection to a peer");
+            warn!(peer = self.handshake.label(peer), reason = why, "lost the connection to a peer");
         }
         let _ = self.inbox.send(NodeEvent::Inputs(vec![Input::Disconnected(peer)]).into());
     }

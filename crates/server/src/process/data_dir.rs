@@ -79,7 +79,7 @@ pub fn owner(path: &Path) -> io::Result<Identity> {
 pub fn read_members(path: &Path) -> io::Result<Option<Cluster>> {
     match fs::read(path.join(MEMBERS)) {
         Ok(bytes) => decode(&String::from_utf8_lossy(&bytes)).map(Some).ok_or_else(|| {
-            io::Error::new(io::ErrorKind::InvalidData, format!("{MEMBERS} is damaged"))
+            io::Error::new(io::ErrorKind::InvalidData, format!("{MEMBERS} is corrupt"))
         }),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error),

@@ -37,7 +37,9 @@ pub async fn ask_members(Join { urls, request }: &Join) -> Result<Cluster, Strin
         }
         let why = failures.join("; ");
         if began.elapsed() >= JOIN_TIMEOUT {
-            return Err(format!("{why}. Name a member that runs; a majority of them is needed"));
+            return Err(format!(
+                "{why}. Check that these members are running and that the cluster has a quorum"
+            ));
         }
         warn_rate_limited(format!("cannot join the cluster yet: {why}"));
         tokio::time::sleep(DIAL_BACKOFF_MAX).await;
@@ -48,7 +50,7 @@ async fn ask(url: &Url, request: &JoinRequest) -> Result<Cluster, Status> {
     let (mut client, _) =
         calls::connect(url, 2 * PEER_HANDSHAKE_TIMEOUT).await.map_err(Status::unavailable)?;
     let answer = tokio::time::timeout(JOIN_TIMEOUT, client.join(request.clone())).await;
-    let answer = answer.map_err(|_| Status::unavailable("it does not answer"))??;
+    let answer = answer.map_err(|_| Status::unavailable("timed out waiting for a response"))??;
     let JoinResponse { cluster_id, member_id, first, version, members, leaving, removed } =
         answer.into_inner();
     let known = Members {
@@ -59,5 +61,8 @@ async fn ask(url: &Url, request: &JoinRequest) -> Result<Cluster, Status> {
     };
     let first = first.iter().map(Member::from).collect();
     let cluster = Cluster { id: Id(cluster_id), own: Id(member_id), first, known };
-    cluster.is_valid().then_some(cluster).ok_or_else(|| Status::unknown("it names no such member"))
+    cluster
+        .is_valid()
+        .then_some(cluster)
+        .ok_or_else(|| Status::unknown("the response does not list this member"))
 }

@@ -30,7 +30,10 @@ async fn keep(service: &ApiService, cluster: Cluster) {
     // The disk may hang, and this thread accepts the connections of clients.
     let written = tokio::task::spawn_blocking(move || data_dir::write_members(&path, &cluster));
     if let Ok(Err(error)) = written.await {
-        warn!("cannot write the list of members: {error}. The log has it, too");
+        warn!(
+            %error,
+            "cannot write the MEMBERS file; the membership is still in the log. Check the disk"
+        );
     }
 }
 
@@ -38,12 +41,12 @@ fn log_changes(before: &Members, now: &Members) {
     for member in now.all.iter() {
         let what = match before.get(member.id) {
             None => "a member was added",
-            Some(before) if before.peer_urls != member.peer_urls => "a member has moved",
+            Some(before) if before.peer_urls != member.peer_urls => "a member's peer URLs changed",
             Some(_) => continue,
         };
         info!(member = label(now, member.id), urls = member.peer_urls.join(","), "{what}");
     }
     for member in before.present().filter(|member| now.is_gone(member.id)) {
-        info!(member = label(before, member.id), "a member was removed, and is safe to stop");
+        info!(member = label(before, member.id), "a member was removed and is safe to stop");
     }
 }

@@ -23,8 +23,11 @@ const FORCED: &str = "FORCED";
 /// When a member of the cluster runs, or the directory cannot be used.
 pub fn force_new_cluster(data_dir: &Path, cluster: &mut Cluster) -> Result<Revision, StartError> {
     let at = |error| StartError::DataDir { path: data_dir.to_owned(), error };
-    let was_removed =
-        || at(io::Error::other("its member was removed; take that of one that was not"));
+    let was_removed = || {
+        at(io::Error::other(
+            "its member was removed from the cluster; use the data directory of a current member",
+        ))
+    };
     let own = cluster.known.get(cluster.own.into()).ok_or_else(was_removed)?;
     check_nobody_runs(cluster)?;
     let (disk, draw) = (FileDisk::open(data_dir).map_err(at)?, random_u64()?);
@@ -55,16 +58,17 @@ pub fn follow_flag(
         let _ = fs::remove_file(mark);
     } else if mark.exists() {
         warn!(
-            "--force-new-cluster had its effect at an earlier start: leave it away. `raft-kv recover` does it again"
+            "ignoring --force-new-cluster, which was applied at an earlier start: remove the \
+             flag. To force a new cluster again, run `raft-kv recover`"
         );
     } else if is_damaged(data_dir).map_err(at)? {
         return Err(at(io::Error::other(
-            "its log is damaged; `raft-kv recover` says what is left",
+            "its log is corrupt; run `raft-kv recover` to see what can be recovered",
         )));
     } else {
         let revision = force_new_cluster(data_dir, cluster)?.0;
         fs::write(mark, "").and_then(|()| fs::File::open(data_dir)?.sync_all()).map_err(at)?;
-        warn!(revision, "this is the only member of a new cluster now");
+        warn!(revision, "forced a new cluster with this member as its only member");
     }
     Ok(())
 }
@@ -92,7 +96,8 @@ fn keep_copy(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir(to)?;
     copy_files(from, to).map_err(|error| {
         let _ = fs::remove_dir_all(to);
-        let why = "its damaged files are copied first, which takes as much room again";
+        let why = "cannot back up its corrupt files, which needs free space equal to the \
+                   size of the directory";
         io::Error::new(error.kind(), format!("{why}: {error}. Nothing was changed"))
     })
 }

@@ -66,7 +66,7 @@ fn serve(config: Config) -> Result<(), StartError> {
                 let _ = stopped.wait_for(|stopped| *stopped).await;
             });
         }
-        None => tracing::info!("stopped before it had joined the cluster"),
+        None => tracing::info!("member stopped before joining the cluster"),
     }
     Ok(())
 }
@@ -90,9 +90,9 @@ fn watch_signals(
                     _ = interrupt.recv() => "SIGINT",
                 };
                 if stopping.swap(true, Ordering::Relaxed) {
-                    fatal(&format!("{name} for the second time: the process ends at once"));
+                    fatal(&format!("received {name} during shutdown; exiting immediately"));
                 }
-                tracing::info!("{name}: the member transfers leadership and stops");
+                tracing::info!(signal = %name, "shutting down gracefully");
                 service_manager::notify("STOPPING=1");
                 IS_STOPPING.store(true, Ordering::Relaxed);
                 let _ = stop.send(true);

@@ -79,7 +79,8 @@ async fn report_missing_members(member: Arc<ApiService>) {
         if !is_reported {
             warn!(
                 never_joined = missing.join(", "),
-                "members have never joined: as long as that is so, those that did must stay a majority"
+                "some members have never joined; start them. Until then, a quorum must come from \
+                 the members that have joined"
             );
             is_reported = true;
         }
@@ -143,18 +144,25 @@ impl Running {
         if status.leader.is_some() {
             let _ = self.service.accepting.set(());
             match self.service.missing_bytes.load(Ordering::Relaxed) {
-                0 => info!(applied, last, "catches up with the log; clients are not served yet"),
+                0 => info!(
+                    applied,
+                    last, "catching up with the leader's log; clients are not served yet"
+                ),
                 missing_bytes => {
-                    info!(missing_bytes, "catches up by a checkpoint; clients are not served yet")
+                    info!(
+                        missing_bytes,
+                        "catching up from a checkpoint; clients are not served yet"
+                    )
                 }
             }
             return;
         }
         if let Some(lost) = LostEntries::between(status.last.index, loss.held) {
-            let damage = loss.damage.as_deref().unwrap_or("see the lines of an earlier start");
+            let damage = loss.damage.as_deref().unwrap_or("see the log of an earlier start");
             warn!(
-                "{lost} were lost to damage, and may have been acknowledged ({damage}): this member waits for a \
-                 majority that has them. Start the other members; if they are gone for good, see `raft-kv recover`"
+                "{lost} were lost to corruption and may have been acknowledged ({damage}); \
+                 waiting for a quorum that has them. Start the other members; if they are \
+                 permanently lost, run `raft-kv recover`"
             );
         }
         let members = &self.service.published.load().known_members;
@@ -167,8 +175,8 @@ impl Running {
             peers,
             missing = missing.join(", "),
             never_joined = never_joined(&self.service).join(", "),
-            "waits for a leader; clients are not served yet. A majority of the members is needed; \
-             lines above say why members are missing"
+            "waiting for a leader; clients are not served yet. Start a majority of the members; \
+             earlier lines show why peers are unreachable"
         );
     }
 
@@ -248,7 +256,8 @@ impl Running {
             tokio::select! {
                 () = end => {}
                 _ = is_removed.wait_for(|is_removed| *is_removed) => {
-                    info!("this member was removed from its cluster, and stops. Its data directory may be deleted");
+                    info!("this member was removed from its cluster; shutting down. Its data \
+                         directory can be deleted");
                 }
             }
         });
@@ -287,7 +296,7 @@ impl Running {
         // This one gives the directory free for another process.
         self.disk_work.send(Work::Stop);
         wait_for(&|| self.disk.is_finished());
-        info!("stopped");
+        info!("member stopped");
         // It holds the store. To free that value by value takes seconds per gigabyte, and the process ends now.
         std::mem::forget(self.service);
     }
@@ -308,14 +317,14 @@ impl Running {
         while Instant::now() < deadline && self.outgoing.connected() > 0 {
             match tokio::time::timeout(Duration::from_millis(20), asked.as_mut()).await {
                 Ok(Reply::Transferred(to)) => {
-                    info!(to = format_args!("{:x}", to.0), "handed leadership over");
+                    info!(to = format_args!("{:x}", to.0), "transferred leadership");
                     return;
                 }
                 Ok(_) => break,
                 Err(_) => {}
             }
         }
-        warn!("no other member took leadership over");
+        warn!("leadership transfer failed; the remaining members must elect a leader");
     }
 }
 

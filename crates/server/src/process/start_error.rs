@@ -82,48 +82,53 @@ impl fmt::Display for StartError {
             }
             StartError::DamagedAlone { path, error } => write!(
                 f,
-                "data directory {}: {error}; nothing was changed. There is no other member to get it from: \
-                 put the directory back from a copy, or see `raft-kv doctor`",
+                "data directory {}: {error}; nothing was changed. There is no other member to \
+                 repair it from: restore the directory from a copy, or run `raft-kv doctor`",
                 path.display()
             ),
             StartError::NothingThere(path) => write!(
                 f,
-                "--initial-cluster-state is existing, but there is no data in {}, and --initial-cluster has no \
-                 other member to ask: check these and --data-dir",
+                "--initial-cluster-state is existing, but there is no data in {}, and \
+                 --initial-cluster lists no other member to join through: check these flags and \
+                 --data-dir",
                 path.display()
             ),
             StartError::Join(why) => write!(f, "cannot join the cluster: {why}"),
             StartError::Founded(peer) => write!(
                 f,
-                "this member has already been bootstrapped: member {peer} of its cluster runs, and its own data is not \
-                 here. Check --data-dir; if it is lost, start with --join"
+                "this member has already been bootstrapped: member {peer} of its cluster is \
+                 running, but this data directory is empty. Check --data-dir; if the data is lost, \
+                 start with --join"
             ),
             StartError::Removed(path) => write!(
                 f,
-                "this member was removed from its cluster. To come back as a new one, delete {} and start with --join",
+                "this member was removed from its cluster. To rejoin as a new member, delete {} \
+                 and start with --join",
                 path.display()
             ),
             StartError::StillRuns(member) => write!(
                 f,
-                "member {member} runs, and nothing was changed. If a majority is lost for good, stop all members \
-                 first; if not, no new cluster is needed"
+                "cannot force a new cluster: member {member} is still running; nothing was \
+                 changed. If the quorum is permanently lost, stop all members first; otherwise no \
+                 new cluster is needed"
             ),
             StartError::NotOurs { path, found: Contents::Foreign(name) } => write!(
                 f,
-                "data directory {}: it is not empty, and no member's; it has {name:?}: check \
+                "data directory {} is not empty and holds no Raft-KV data (found {name:?}): check \
                  --data-dir",
                 path.display()
             ),
             StartError::NotOurs { path, .. } => write!(
                 f,
-                "data directory {}: it is that of an etcd member, whose files are not read here. Give \
-                 another --data-dir, and copy the keys from the running etcd: etcdctl make-mirror",
+                "data directory {} belongs to an etcd member, and Raft-KV cannot read etcd's \
+                 files: use a different --data-dir. Do not migrate with `etcdctl make-mirror`: it \
+                 lowers the revision and drops leases, so watchers silently miss changes",
                 path.display()
             ),
             StartError::OpenFiles(TooFewFiles { limit, needed }) => write!(
                 f,
-                "cannot serve with {limit} open files, this member needs at least {needed}: raise \
-                 the limit (ulimit -n, or LimitNOFILE of the service)"
+                "the limit on open files is {limit}, but this member needs at least {needed}: \
+                 raise the limit (ulimit -n, or LimitNOFILE of the service)"
             ),
             StartError::System(error) => write!(f, "cannot start: {error}"),
         }

@@ -236,8 +236,10 @@ fn find_cluster(
     if has_log {
         new_cluster::follow_flag(config.forces_new_cluster, &path, &mut config.cluster)?;
     } else if config.forces_new_cluster {
-        let error =
-            io::Error::other("--force-new-cluster needs a member's data, and there is none");
+        let error = io::Error::other(
+            "--force-new-cluster needs existing member data, but the directory has none: \
+             check --data-dir",
+        );
         return Err(at(error));
     }
     Ok(true)
@@ -269,7 +271,7 @@ fn note_start(config: &Config, restored: &raft::Restored, is_new: bool) {
         term = restored.hard_state.term.0,
         incarnation = restored.incarnation.start,
         "{}",
-        if is_new { "starts with an empty log" } else { "starts with its log" }
+        if is_new { "starting with an empty log" } else { "starting from the existing log" }
     );
 }
 
@@ -323,9 +325,10 @@ fn open_data(config: &Config) -> Result<(Started<FileDisk>, Loss), StartError> {
                 return Err(StartError::DamagedAlone { path: path(), error });
             }
             warn!(
-                "data directory {}: {error}. What is missing comes from the other members: this one takes no part \
-                 in elections until it has all of it",
-                config.data_dir.display()
+                data = %config.data_dir.display(),
+                %error,
+                "data directory is corrupt; restoring the missing data from the other members. \
+                 This member takes no part in elections until it has caught up"
             );
             damage = Some(error.to_string());
             Storage::start_over(disk, identity, options, draw)
@@ -349,7 +352,7 @@ fn log_progress() -> impl FnMut(usize, usize) {
     move |read, files| {
         if read == files || Instant::now() >= due {
             due = Instant::now() + PROGRESS_INTERVAL;
-            info!("reads its checkpoint: {read} of {files} data files");
+            info!(files_read = read, files, "loading the checkpoint");
         }
     }
 }
@@ -362,7 +365,7 @@ fn replica_config(config: &Config) -> Result<replica::Config, StartError> {
     let tick = tick(config);
     let ticks = |time: Duration| (time.as_micros() / tick.as_micros().max(1)) as u32;
     let seed = random_u64()?;
-    info!(seed, "rng seed");
+    info!(seed, "seeded Raft's random number generator");
     Ok(replica::Config {
         raft: raft::Config {
             id: config.cluster.own.into(),
@@ -390,9 +393,12 @@ fn replica_config(config: &Config) -> Result<replica::Config, StartError> {
 
 fn disk_failed(error: io::Error) {
     if error.kind() == io::ErrorKind::InvalidData {
-        start_again(&format!("the log is damaged: {error}"));
+        start_again(&format!("the log is corrupt: {error}"));
     }
-    fatal(&format!("the disk failed, this member ends: {error}"));
+    fatal(&format!(
+        "exiting after a disk failure: {error}. Check the disk and its free space, then restart \
+         the member"
+    ));
 }
 
 /// Starts the node's thread, with the replica and the streams to its peers. Clients' calls run on others,

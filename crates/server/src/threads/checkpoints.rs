@@ -75,7 +75,10 @@ fn run<D: Disk>(
             // The next chunk is asked for after this.
             CheckpointWork::Take(chunk) => pacer.admit_chunk(chunk.bytes.len()),
             CheckpointWork::Repair(_, damage) => {
-                warn!("damaged: {damage}. What it holds is written anew, from memory");
+                warn!(
+                    error = %damage,
+                    "found a corrupt file; rewriting its data from memory. Check the disk"
+                );
             }
             _ => {}
         }
@@ -86,8 +89,9 @@ fn run<D: Disk>(
         }
         let event = done.unwrap_or_else(|error| {
             warn!(
-                "cannot write a checkpoint: {error}. The log has all that it would hold; the next one is \
-                 tried when as much again was written"
+                %error,
+                "cannot write a checkpoint; no data is lost, but the log grows until a later \
+                 checkpoint succeeds. Check the disk and its free space"
             );
             Some(CheckpointEvent::GivenUp)
         });
@@ -103,9 +107,12 @@ fn run<D: Disk>(
 
 fn note_receive(index: u64, is_retry: bool) {
     if is_retry {
-        warn!(index, "no member has sent the rest of a checkpoint: tries again");
+        warn!(
+            index,
+            "checkpoint transfer stalled because no peer sent the remaining data; retrying"
+        );
     } else {
-        info!(index, "receives a checkpoint of another member");
+        info!(index, "receiving a checkpoint from a peer");
     }
 }
 
@@ -113,10 +120,16 @@ fn note(event: &CheckpointEvent, began: Instant) {
     let milliseconds = began.elapsed().as_millis() as u64;
     match event {
         CheckpointEvent::Written(Written { at, bytes, bytes_in_all, .. }, _) => {
-            info!(index = at.index.0, bytes, bytes_in_all, milliseconds, "wrote a checkpoint");
+            info!(
+                index = at.index.0,
+                bytes,
+                total_bytes = bytes_in_all,
+                milliseconds,
+                "wrote a checkpoint"
+            );
         }
         CheckpointEvent::Received(restored) => {
-            info!(index = restored.at().index.0, "goes on from a checkpoint of another member");
+            info!(index = restored.at().index.0, "installed a checkpoint from a peer");
         }
         CheckpointEvent::Wants { .. } | CheckpointEvent::Diverged(_) | CheckpointEvent::GivenUp => {
         }
@@ -139,15 +152,16 @@ fn on_divergence(Divergence { checkpoint, verdict, files, keys }: &Divergence) {
     };
     match verdict {
         Verdict::MemoryChanged => {
-            start_again("data have changed in memory: test this machine's memory");
+            start_again("detected data corruption in memory: test this machine's memory");
         }
         Verdict::Outvoted => start_again(&format!(
             "after entry {checkpoint} this member's data differ from those of a majority{keys}: test this \
              machine's memory"
         )),
         Verdict::Undecided => error!(
-            "after entry {checkpoint} this member's data differ from another member's{keys}. As long as no \
-             majority agrees nobody can tell which are right, and nothing is changed"
+            "after entry {checkpoint} this member's data differ from another member's{keys}. No \
+             majority agrees on either version, so nothing was repaired: make sure that all \
+             members are running, and test the memory of their machines"
         ),
     }
 }

@@ -118,17 +118,14 @@ impl NodePorts {
     /// Tells of what is new about the cluster in a state that was just published.
     fn note_cluster(&self, before: &ReadState, now: &ReadState) {
         if now.feature_level > before.feature_level {
-            info!(
-                level = now.feature_level.0,
-                "the log may hold entries of a higher feature level"
-            );
+            info!(level = now.feature_level.0, "cluster feature level raised");
         }
         let (known, was_known) = (&now.known_members, &before.known_members);
         if known.version != was_known.version || !Arc::ptr_eq(&known.all, &was_known.all) {
             self.members.send_replace(known.clone());
         }
         if now.membership.is_voter(now.status.id) && !before.membership.is_voter(now.status.id) {
-            info!("this member is a voter");
+            info!("this member became a voter");
         }
     }
 }
@@ -188,19 +185,20 @@ impl Ports for NodePorts {
                 peer = self.label(peer),
                 %admitted,
                 %presented,
-                "this peer's log is not the one that the cluster admitted: its disk was lost or is \
-                 an older copy. Its messages are ignored; start it with an empty directory and --join"
+                "ignoring a peer whose log is not the one that the cluster admitted: its data was \
+                 lost or is a stale copy. Restart it with an empty --data-dir and --join"
             ),
             Notice::LostEntries { peer, acknowledged, lacks } => error!(
                 peer = self.label(peer),
                 acknowledged = acknowledged.0,
-                lacks = lacks.0,
-                "this peer's disk lost entries that it had acknowledged. They are sent again: check that disk"
+                missing = lacks.0,
+                "a peer lost entries that it had acknowledged; resending them. Check that peer's \
+                 disk"
             ),
             Notice::NeedsCheckpoint { peer, base } => info!(
                 peer = self.label(peer),
                 %base,
-                "this peer needs entries that are gone from the log: it is offered a checkpoint"
+                "a peer needs entries that were discarded from the log; offering it a checkpoint"
             ),
         }
     }
@@ -221,10 +219,10 @@ fn note_leader(
     *known = now;
     let term = status.term.0;
     match status.leader {
-        Some(leader) if leader == status.id => info!(term, "this member leads"),
-        Some(leader) => info!(term, leader = ports.label(leader), "follows a leader"),
-        None if before.is_some() => info!(term, "lost its leader"),
-        None if status.role == RoleName::Follower => info!(term, "waits for a leader"),
-        None => info!(term, "campaigns"),
+        Some(leader) if leader == status.id => info!(term, "this member became the leader"),
+        Some(leader) => info!(term, leader = ports.label(leader), "following a leader"),
+        None if before.is_some() => info!(term, "lost the leader"),
+        None if status.role == RoleName::Follower => info!(term, "waiting for a leader"),
+        None => info!(term, "starting an election"),
     }
 }

@@ -33,7 +33,7 @@ fn run<D: Disk>(mut scrubber: Scrubber<D>, interval: Duration, inbox: &NodeInbox
         let began = Instant::now();
         match read_all(&mut scrubber, interval, rest_until) {
             Ok(bytes) => {
-                info!(bytes, "read everything on the disk: nothing is damaged");
+                info!(bytes, "disk scrub found no corruption");
                 rest_until(began + interval);
             }
             Err(error) if wal::is_damage(&error) => {
@@ -42,7 +42,7 @@ fn run<D: Disk>(mut scrubber: Scrubber<D>, interval: Duration, inbox: &NodeInbox
                 rest_until(Instant::now() + interval.min(SCRUB_RETRY_INTERVAL));
             }
             Err(error) => {
-                warn!("cannot read everything on the disk: {error}");
+                warn!(%error, "disk scrub failed; retrying at the next interval. Check the disk");
                 rest_until(began + interval);
             }
         }

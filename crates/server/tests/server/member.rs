@@ -236,7 +236,7 @@ fn members_connect_when_only_one_of_them_can_be_reached() {
 fn the_largest_request_reaches_all_members() {
     let places = Places::new(3);
     let flags = ["--max-request-bytes=18446744073709551615", "--election-timeout=2000"];
-    assert!(places.config(0, &flags).warnings[0].contains("counts as"));
+    assert!(places.config(0, &flags).warnings[0].contains("above the supported maximum"));
     let members: Vec<Started> = (0..3).map(|n| places.start_with(n, &flags)).collect();
     run(async {
         let largest = places.config(0, &flags).request_bytes_max - 100;
@@ -377,7 +377,7 @@ fn strangers(places: &Places) -> Vec<(proto::peer::Hello, &'static str)> {
     vec![
         (proto::peer::Hello { cluster_id: 5, ..own }, "for cluster 5"),
         (proto::peer::Hello { to: 0xabc, ..own }, "for member abc"),
-        (own, "4d is no member"),
+        (own, "4d is not a member"),
     ]
 }
 
@@ -404,7 +404,7 @@ fn a_start_that_is_refused_changes_nothing() {
         "--initial-cluster-state=existing",
         &format!("--data-dir={}", nowhere.display()),
     ]);
-    assert!(line.contains("has no other member to ask"), "{line}");
+    assert!(line.contains("lists no other member to join through"), "{line}");
     assert!(!nowhere.exists());
     assert!(contents(&places.data_dir(0)) == before);
     // With data, `existing` is an ordinary start.
@@ -428,7 +428,7 @@ fn who_a_member_is_stays_what_its_directory_says() {
     let (before, after) = (places.config(0, &[]), places.config(0, &moved));
     assert_eq!((before.cluster.id, before.cluster.own), (after.cluster.id, after.cluster.own));
     assert!(before.warnings.is_empty(), "{:?}", before.warnings);
-    assert!(after.warnings[0].contains("count at the first start only"), "{:?}", after.warnings);
+    assert!(after.warnings[0].contains("apply to the first start only"), "{:?}", after.warnings);
     let member = places.start_with(0, &moved);
     run(async {
         let answer = places.kv(0).await.put(put("k", "v")).await.unwrap().into_inner();
@@ -456,11 +456,12 @@ fn a_directory_that_is_not_a_members_is_left_alone() {
     std::fs::create_dir_all(&folder).unwrap();
     std::fs::write(folder.join("PG_VERSION"), "17").unwrap();
     let line = refusal();
-    assert!(line.contains("it is not empty, and no member's"), "{line}");
+    assert!(line.contains("is not empty and holds no Raft-KV data"), "{line}");
     std::fs::remove_file(folder.join("PG_VERSION")).unwrap();
     std::fs::create_dir_all(folder.join("member/wal")).unwrap();
     let line = refusal();
-    assert!(line.contains("an etcd member") && line.contains("etcdctl make-mirror"), "{line}");
+    assert!(line.contains("belongs to an etcd member"), "{line}");
+    assert!(line.contains("Do not migrate with `etcdctl make-mirror`"), "{line}");
 }
 
 #[test]
