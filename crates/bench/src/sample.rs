@@ -246,13 +246,13 @@ mod tests {
     fn this_machine_can_be_sampled() {
         let us = [std::process::id()];
         let before = Sample::take(&us, &[], None).unwrap();
-        let mut sum = 0_u64;
-        while before.at.elapsed().as_millis() < 60 {
-            sum = sum.wrapping_mul(31).wrapping_add(7);
-        }
-        let usage = Sample::take(&us, &[], None).unwrap().since(&before);
-        assert!(std::hint::black_box(sum) != 1);
-        assert!(usage.cpu_micros > 5_000.0, "{usage:?}");
+        let usage = loop {
+            let usage = Sample::take(&us, &[], None).unwrap().since(&before);
+            if usage.cpu_micros > 5_000.0 {
+                break usage;
+            }
+            assert!(before.at.elapsed().as_secs() < 60, "CPU time does not grow: {usage:?}");
+        };
         assert!(usage.resident_bytes > 1e5, "{usage:?}");
     }
 }

@@ -429,11 +429,10 @@ mod tests {
         assert!(again == 7 || now < 10, "it waits for {now} ticks, and {again} were sent again");
     }
 
-    /// A leader is lost to which very many clients' writes were given, and as many came since. To put
-    /// them back one by one took 13 s, in which the member did nothing else.
+    /// Requeueing the proposals of a lost leader one by one takes quadratic time: 13 s for this
+    /// input. The test measures the thread's CPU time, which other load does not increase.
     #[test]
-    #[allow(clippy::disallowed_types, reason = "its time is the test")]
-    fn very_many_wait_again_at_once_and_in_order() {
+    fn requeueing_many_proposals_is_cheap_and_keeps_their_order() {
         const MANY: u64 = 80_000;
         let (leader, term) = (NodeId(2), Term(1));
         let mut proposals = Proposals::new(NodeId(1), 9);
@@ -450,13 +449,12 @@ mod tests {
         proposals.lead(None, term, 1000);
         (MANY..2 * MANY).for_each(|number| push(&mut proposals, number));
         proposals.cancel(&BTreeSet::from([RequestId(7)]));
-        let began = std::time::Instant::now();
+        let cpu_seconds =
+            || rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime).tv_sec;
+        let before = cpu_seconds();
         proposals.reached(Term(2));
-        let took = began.elapsed();
-        assert!(
-            took < std::time::Duration::from_secs(3),
-            "{took:?}, and it should be milliseconds"
-        );
+        let used = cpu_seconds() - before;
+        assert!(used < 3, "requeueing used {used} s of CPU time instead of milliseconds");
         let requests = proposals.waiting.iter().map(|waiting| waiting.request.0);
         assert!(requests.eq((0..2 * MANY).filter(|number| *number != 7)));
         proposals.assert_invariants(Term(2));

@@ -3,6 +3,32 @@
 //! The algorithm is SplitMix64 (Steele, Lea and Flood: Fast Splittable Pseudorandom Number
 //! Generators, 2014). Recorded seeds depend on it: the numbers of a seed must never change.
 
+/// Returns the seed of a randomized test, and prints it: `RAFT_KV_SEED`, or 1 if that is not set.
+///
+/// The default is fixed so that the result of `cargo test` depends only on the sources.
+pub fn test_seed() -> u64 {
+    let seed = count_from_env("RAFT_KV_SEED", 1);
+    println!("RAFT_KV_SEED={seed}");
+    seed
+}
+
+/// Returns `count` consecutive seeds, beginning with [`test_seed`].
+pub fn test_seeds(count: u64) -> impl Iterator<Item = u64> {
+    let first = test_seed();
+    (0..count).map(move |n| first.wrapping_add(n))
+}
+
+/// Returns the number in the environment variable `name`, or `default` if it is not set.
+///
+/// # Panics
+/// If the variable is not an unsigned number.
+pub fn count_from_env(name: &str, default: u64) -> u64 {
+    match std::env::var(name) {
+        Ok(text) => text.parse().unwrap_or_else(|_| panic!("{name}={text} is not a number")),
+        Err(_) => default,
+    }
+}
+
 /// A sequence of random numbers that its seed determines.
 #[derive(Clone, Debug)]
 pub struct SplitMix64(u64);

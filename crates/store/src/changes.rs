@@ -165,7 +165,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(300))]
+        #![proptest_config(crate::seeded_cases(300))]
         #[test]
         fn changes_are_found_by_address_with_what_was_before(
             steps in prop::collection::vec((command(), 0u8..12, any::<prop::sample::Index>()), 1..80),

@@ -132,6 +132,7 @@ mod tests {
     use super::*;
 
     proptest! {
+        #![proptest_config(crate::seeded_cases(256))]
         #[test]
         fn leases_are_a_sorted_map(
             steps in prop::collection::vec((any::<bool>(), -20i64..20), 0..200),

@@ -82,3 +82,10 @@ pub use record::Address;
 pub use span::Span;
 pub use store::{SWEEP_BYTES, Store};
 pub use view::View;
+
+/// Configures a property test to run `cases` cases, drawn from the seed of the test run.
+#[cfg(test)]
+fn seeded_cases(cases: u32) -> proptest::test_runner::Config {
+    let rng_seed = proptest::test_runner::RngSeed::Fixed(splitmix64::test_seed());
+    proptest::test_runner::Config { cases, rng_seed, ..Default::default() }
+}

@@ -303,7 +303,7 @@ pub(crate) mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(500))]
+        #![proptest_config(crate::seeded_cases(500))]
         /// Runs with the tiny nodes, blocks and strides of unit tests, which `tests/store/model.rs` does
         /// not have.
         #[test]

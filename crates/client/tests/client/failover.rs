@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use proto::etcdserverpb::kv_server::{Kv, KvServer};
 use proto::etcdserverpb::*;
@@ -13,6 +13,8 @@ use tokio::net::TcpListener;
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::{Request, Response, Status};
 
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+
 #[derive(Clone, Copy)]
 enum Behavior {
     Healthy,
@@ -21,6 +23,8 @@ enum Behavior {
     AnswerTooLarge,
     Refusing,
     Silent,
+    /// Responds after the timeout of [`client`], but before the default timeout of 5 s.
+    Late,
 }
 
 #[derive(Clone)]
@@ -41,6 +45,10 @@ impl FakeServer {
             )),
             Behavior::Refusing => Err(Status::invalid_argument("etcdserver: key is not provided")),
             Behavior::Silent => std::future::pending().await,
+            Behavior::Late => {
+                tokio::time::sleep(2 * REQUEST_TIMEOUT).await;
+                Ok(Response::new(A::default()))
+            }
         }
     }
 }
@@ -139,8 +147,8 @@ async fn calming() -> String {
 }
 
 fn client(endpoints: [&str; 2]) -> Client {
-    let millis = Duration::from_millis;
-    let options = Options::default().connect_timeout(millis(300)).request_timeout(millis(600));
+    let options =
+        Options::default().connect_timeout(REQUEST_TIMEOUT / 2).request_timeout(REQUEST_TIMEOUT);
     Client::with_options(endpoints, options).unwrap()
 }
 
@@ -180,10 +188,9 @@ async fn a_read_moves_on_from_an_unavailable_endpoint() {
 }
 
 #[tokio::test]
-async fn silence_ends_at_the_deadline() {
-    let (silent, asked) = server(Behavior::Silent).await;
-    let start = Instant::now();
-    let client = client([&silent, &silent]);
+async fn requests_end_at_the_configured_deadline() {
+    let (late, asked) = server(Behavior::Late).await;
+    let client = client([&late, &late]);
     let error = client.put("k", "v").await.unwrap_err();
     assert!(
         matches!(error, Error::OutcomeUnknown { code: Code::DeadlineExceeded, .. }),
@@ -193,7 +200,6 @@ async fn silence_ends_at_the_deadline() {
     assert!(matches!(error, Error::Unavailable { code: Code::DeadlineExceeded, .. }), "{error:?}");
     // The write once, the read at each endpoint, which are the same server here.
     assert_eq!(count(&asked), 1 + 2);
-    assert!(start.elapsed() < Duration::from_secs(5));
 }
 
 #[tokio::test]

@@ -2,10 +2,10 @@
 //! leadership is transferred, members change, with reads and writes all the while. The oracle of `cluster` checks
 //! every step. Each run ends without faults, and must then make progress.
 //!
-//! `RAFT_SEED=n cargo test -p raft --test raft schedules::` repeats one run.
+//! `RAFT_SEEDS` is the number of runs, and `RAFT_KV_SEED` is the seed of the first one.
 
 use raft::{Index, NodeId, RoleName};
-use splitmix64::SplitMix64;
+use splitmix64::{SplitMix64, count_from_env, test_seeds};
 
 use crate::cluster::Cluster;
 
@@ -29,14 +29,10 @@ struct Faults {
 
 #[test]
 fn every_schedule_is_safe_and_progress_resumes_without_faults() {
-    let seeds = match std::env::var("RAFT_SEED") {
-        Ok(seed) => vec![seed.parse().expect("RAFT_SEED is a number")],
-        Err(_) => (0..count()).collect(),
-    };
     let mut total = [0; 4];
-    for seed in seeds {
+    for seed in test_seeds(count_from_env("RAFT_SEEDS", 1000)) {
         let Ok(progress) = std::panic::catch_unwind(|| run(seed)) else {
-            panic!("RAFT_SEED={seed} cargo test -p raft --test raft schedules::");
+            panic!("repeat with: RAFT_KV_SEED={seed} RAFT_SEEDS=1 cargo test -p raft schedules::");
         };
         total.iter_mut().zip(progress).for_each(|(total, progress)| *total += progress);
     }
@@ -44,10 +40,6 @@ fn every_schedule_is_safe_and_progress_resumes_without_faults() {
     eprint!("{applied} entries applied, {reads} reads confirmed, {checkpoints} checkpoints, ");
     eprintln!("{changes} memberships");
     assert!(applied > 0 && reads > 0, "the runs do something");
-}
-
-fn count() -> u64 {
-    std::env::var("RAFT_SEEDS").ok().and_then(|n| n.parse().ok()).unwrap_or(1000)
 }
 
 fn run(seed: u64) -> [u64; 4] {

@@ -248,10 +248,7 @@ fn appends_of_an_earlier_term_are_dropped() {
 
 #[test]
 fn random_traffic_keeps_its_order_and_its_bytes() {
-    let seed: u64 =
-        std::env::var("PEER_QUEUE_SEED").map_or(1, |seed| seed.parse().expect("a seed"));
-    println!("PEER_QUEUE_SEED={seed}");
-    let mut draw = seed;
+    let mut draw = splitmix64::test_seed();
     let mut below = |bound: u64| {
         draw = draw.wrapping_mul(6364136223846793005).wrapping_add(1442695040888963407);
         (draw >> 33) % bound

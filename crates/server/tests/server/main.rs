@@ -4,4 +4,5 @@
 
 mod member;
 mod places;
+mod ports;
 mod watch;

@@ -1,7 +1,5 @@
 //! Members in this process: what they answer, what they refuse, how they stop and come back.
 
-// Tests may unwrap, and so may what only they use.
-
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::kv_client::KvClient;
 use proto::etcdserverpb::maintenance_client::MaintenanceClient;
@@ -9,16 +7,16 @@ use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
-use tokio::sync::oneshot;
+use std::time::Duration;
 use tonic::{Code, Request};
 
-use crate::places::{Places, Started, free_port, get, put, run};
+use crate::places::{Places, Started, get, put, run};
+use crate::ports::free_port;
 
 /// One request over HTTP/1: status line and body.
 fn page(port: u16, method: &str, path: &str) -> (String, String) {
     let mut socket = TcpStream::connect(("127.0.0.1", port)).unwrap();
-    socket.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+    socket.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
     write!(socket, "{method} {path} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n").unwrap();
     let mut answer = String::new();
     socket.read_to_string(&mut answer).unwrap();
@@ -159,10 +157,14 @@ fn three_members_take_writes_anywhere_and_transfer_leadership() {
         let leader = (0..3).find(|n| places.config(*n, &[]).cluster.own.0 == before).unwrap();
         members[leader].take().unwrap().stop();
         let other = (leader + 1) % 3;
-        let stopped = Instant::now();
+        // The leader hands over before it exits, so a successor exists without an election timeout.
+        let mut leaders = Vec::new();
+        for n in [other, (leader + 2) % 3] {
+            let mut status = MaintenanceClient::new(places.channel(n).await);
+            leaders.push(status.status(pb::StatusRequest {}).await.unwrap().into_inner().leader);
+        }
+        assert!(leaders.iter().any(|id| ![0, before].contains(id)), "no successor: {leaders:x?}");
         places.kv(other).await.put(put("after", "v")).await.unwrap();
-        // It was asked to take over: nobody waited for an election timeout.
-        assert!(stopped.elapsed() < Duration::from_millis(350), "{:?}", stopped.elapsed());
         let mut status = MaintenanceClient::new(places.channel(other).await);
         let after = status.status(pb::StatusRequest {}).await.unwrap().into_inner();
         assert_ne!(after.leader, before);
@@ -280,9 +282,9 @@ fn without_a_quorum_requests_end_in_time_and_local_reads_go_on() {
         assert_eq!(unavailable.message(), "etcdserver: no leader");
         let mut late = Request::new(get("k"));
         late.set_timeout(Duration::from_millis(50));
-        let start = Instant::now();
-        kv.range(late).await.expect_err("nobody can confirm it");
-        assert!(start.elapsed() < Duration::from_secs(1));
+        // The client's deadline ends the call. The member's own timeout would be `Unavailable`.
+        let status = kv.range(late).await.expect_err("no quorum confirms the read");
+        assert!(matches!(status.code(), Code::Cancelled | Code::DeadlineExceeded), "{status}");
         let local = pb::RangeRequest { serializable: true, ..get("k") };
         assert_eq!(kv.range(local).await.unwrap().into_inner().kvs[0].value, "v");
         let status = kv.put(put("k", "w")).await.unwrap_err();
@@ -484,33 +486,41 @@ fn a_unix_socket_serves_clients() {
     assert!(!path.exists());
 }
 
+/// Reads one HTTP/2 frame, and returns its type and payload. Returns `None` at the end of the stream.
+fn read_frame(socket: &mut TcpStream) -> Option<(u8, Vec<u8>)> {
+    let mut head = [0; 9];
+    socket.read_exact(&mut head).ok()?;
+    let mut payload = vec![0; u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize];
+    socket.read_exact(&mut payload).unwrap();
+    Some((head[3], payload))
+}
+
+/// A connection that stayed open would delay the stop until the drain timeout.
 #[test]
-fn stopping_takes_no_time_when_nothing_is_under_way() {
+fn stop_shuts_idle_connections_down_gracefully() {
+    const PING: u8 = 6;
+    const GOAWAY: u8 = 7;
     let places = Places::new(1);
-    let mut quickest = Duration::MAX;
-    for _ in 0..3 {
-        let member = places.start(0);
-        let elapsed = std::thread::scope(|scope| {
-            let (connected, is_connected) = std::sync::mpsc::channel();
-            let (end, ended) = oneshot::channel::<()>();
-            // A client that goes on living, with nothing to ask.
-            let places = &places;
-            scope.spawn(move || {
-                run(async {
-                    let mut kv = places.kv(0).await;
-                    kv.put(put("k", "v")).await.unwrap();
-                    connected.send(()).unwrap();
-                    let _ = ended.await;
-                });
-            });
-            is_connected.recv().unwrap();
-            let start = Instant::now();
-            member.stop();
-            let elapsed = start.elapsed();
-            drop(end);
-            elapsed
-        });
-        quickest = quickest.min(elapsed);
+    let member = places.start(0);
+    run(async { drop(places.kv(0).await.put(put("k", "v")).await.unwrap()) });
+    let mut socket = TcpStream::connect(("127.0.0.1", places.clients[0])).unwrap();
+    socket.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+    socket.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").unwrap();
+    // The acknowledgement of the client's SETTINGS completes the handshake.
+    while read_frame(&mut socket).unwrap() != (4, Vec::new()) {}
+
+    let stopping = std::thread::spawn(|| member.stop());
+    let mut last_goaway = None;
+    while let Some((kind, payload)) = read_frame(&mut socket) {
+        match kind {
+            PING => {
+                socket.write_all(&[&[0, 0, 8, PING, 1, 0, 0, 0, 0], &*payload].concat()).unwrap()
+            }
+            GOAWAY => last_goaway = Some(payload),
+            _ => {}
+        }
     }
-    assert!(quickest < Duration::from_secs(1), "{quickest:?}");
+    // Last stream 0 and NO_ERROR: the final frame of a graceful shutdown (RFC 9113, section 6.8).
+    assert_eq!(last_goaway, Some(vec![0; 8]));
+    stopping.join().unwrap();
 }

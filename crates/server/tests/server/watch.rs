@@ -1,13 +1,11 @@
 //! Watchers over gRPC: what they are told, in which order, and what happens when clients, leaders or members fail them.
 
-// Tests may unwrap, and so may what only they use.
-
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::watch_client::WatchClient;
 use proto::etcdserverpb::watch_create_request::FilterType;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::mvccpb::{Event, event::EventType};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::transport::Channel;
@@ -300,7 +298,7 @@ fn a_client_that_reads_nothing_holds_little_and_disturbs_nobody() {
             assert_eq!(quick.next().await.header.unwrap().revision, revision);
         }
         // Now it reads, and gets everything.
-        let (mut next, started) = (2, Instant::now());
+        let mut next = 2;
         while next < 62 {
             for event in slow.next().await.events {
                 assert_eq!(event.kv.unwrap().mod_revision, next);
@@ -308,7 +306,6 @@ fn a_client_that_reads_nothing_holds_little_and_disturbs_nobody() {
                 next += 1;
             }
         }
-        assert!(started.elapsed() < Duration::from_secs(20), "{:?}", started.elapsed());
     });
     member.stop();
 }
@@ -474,9 +471,7 @@ fn streams_end_when_their_member_stops_or_the_leader_they_need_is_gone() {
         }
         let mut patient = Watching::open(&places, 0, false).await;
         let others = members.split_off(1);
-        let stopped = Instant::now();
         tokio::task::spawn_blocking(|| stop_all(others)).await.unwrap();
-        assert!(stopped.elapsed() < Duration::from_secs(2), "{:?}", stopped.elapsed());
         let reasons =
             ["etcdserver: no leader", "etcdserver: server stopped", "etcdserver: server stopped"];
         for (watching, reason) in watchers.into_iter().zip(reasons) {

@@ -1,12 +1,9 @@
 //! A few runs of clusters, as a test; `cargo run --profile quick -p sim -- --minutes 4` runs many more.
 //!
-//! `SIM_RUNS=1000 cargo test -p sim --test sim runs::` runs more of them here, `SIM_SEED=7` the one.
+//! `SIM_RUNS` is the number of runs, and `RAFT_KV_SEED` is the seed of the first one.
 
 use sim::{Failure, Overrides, Report};
-
-fn number(name: &str) -> Option<u64> {
-    std::env::var(name).ok().map(|text| text.parse().expect("a number"))
-}
+use splitmix64::{count_from_env, test_seeds};
 
 fn run(seed: u64) -> Report {
     sim::run(seed, &Overrides::default(), false)
@@ -23,17 +20,14 @@ fn message(seed: u64, failure: &Failure) -> String {
 #[test]
 fn runs_break_no_rule() {
     sim::catch_panics();
-    let seeds = match number("SIM_SEED") {
-        Some(seed) => seed..seed + 1,
-        None => 0..number("SIM_RUNS").unwrap_or(250),
-    };
+    let runs = count_from_env("SIM_RUNS", 250);
     let (mut operations, mut deaths) = (0, 0);
-    for seed in seeds.clone() {
+    for seed in test_seeds(runs) {
         let report = run(seed);
         operations += report.totals.operations;
         deaths += report.totals.deaths;
     }
-    println!("seeds {seeds:?}: {operations} operations, {deaths} deaths");
+    println!("{runs} runs: {operations} operations, {deaths} deaths");
     assert!(operations > 0, "something was done");
 }
 

@@ -75,7 +75,7 @@ fn is_same(checkpoint: &Checkpoint, restored: &Store) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(1000))]
+    #![proptest_config(crate::seeded_cases(1000))]
     #[test]
     fn checkpoint_follows_from_the_commands_and_restores_the_store(
         steps in prop::collection::vec(step(), 1..200),

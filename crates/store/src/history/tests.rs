@@ -94,7 +94,7 @@ fn well_packed(history: &History, dumb: &Dumb) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(500))]
+    #![proptest_config(crate::seeded_cases(500))]
     #[test]
     fn history_holds_what_is_wanted_and_old_clones_stay(
         steps in prop::collection::vec((0u8..10, 0u8..3, 0usize..40), 1..120),

@@ -161,7 +161,7 @@ fn key() -> impl Strategy<Value = Vec<u8>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(500))]
+    #![proptest_config(crate::seeded_cases(500))]
     #[test]
     fn tree_is_a_map_and_old_roots_stay(
         steps in prop::collection::vec((key(), 0u8..10, any::<prop::sample::Index>()), 1..200),

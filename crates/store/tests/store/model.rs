@@ -4,6 +4,7 @@
 
 use bytes::Bytes;
 use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
 use store::*;
 
 fn key() -> impl Strategy<Value = Bytes> {
@@ -298,7 +299,12 @@ fn run(program: &[Step], cost_limits: CostLimits) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 2500, max_shrink_iters: 20_000, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: 2500,
+        max_shrink_iters: 20_000,
+        rng_seed: RngSeed::Fixed(splitmix64::test_seed()),
+        ..ProptestConfig::default()
+    })]
     #[test]
     fn store_does_what_the_model_does(program in prop::collection::vec(step(), 1..40)) {
         run(&program, CostLimits::default());

@@ -5,12 +5,12 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use splitmix64::SplitMix64;
+use splitmix64::{SplitMix64, test_seed};
 use wal::{
     Batch, Entry, EntryId, Fault, HardState, Identity, Incarnation, MemoryDisk, Options, Wal,
 };
 
-use crate::support::{earlier_segment, random_from_environment};
+use crate::support::earlier_segment;
 
 const IDENTITY: Identity = Identity { cluster: 1, member: 2 };
 /// Room for three small batches besides the header block.
@@ -303,7 +303,7 @@ fn recovery_finds_acknowledged_entries_in_reused_segments() {
 
 /// Runs a script, which ends with entry `last`, with a loss of power at each of its operations.
 fn crash_everywhere(script: fn() -> Vec<Step>, last: usize) {
-    let mut random = random_from_environment();
+    let mut random = SplitMix64::new(test_seed());
     let whole = MemoryDisk::default();
     let (end, _) = run(&whole, script()).unwrap();
     assert_eq!(end.entries.len(), last, "the script runs to its end");

@@ -1,12 +1,10 @@
 //! The log on real files.
 
 use bytes::Bytes;
-use splitmix64::SplitMix64;
+use splitmix64::{SplitMix64, test_seed};
 use std::io::ErrorKind;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use wal::{Batch, Entry, EntryId, FileDisk, HardState, Identity, Options, Reader, Wal, WalError};
-
-use crate::support::random_from_environment;
 
 const IDENTITY: Identity = Identity { cluster: 7, member: 8 };
 
@@ -119,7 +117,7 @@ fn read_along(
 /// past the page cache, this is also a test of that: readers go through it.
 #[test]
 fn readers_find_no_damage_while_the_log_is_written_and_replaced() {
-    let mut random = random_from_environment();
+    let mut random = SplitMix64::new(test_seed());
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let disk = FileDisk::open(directory.path()).unwrap();
     let mut wal = Wal::create(disk, IDENTITY, options()).unwrap();

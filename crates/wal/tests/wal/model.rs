@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
 use wal::{Batch, Entry, EntryId, HardState, Identity, MemoryDisk, Options, Wal};
 
 const IDENTITY: Identity = Identity { cluster: 1, member: 2 };
@@ -151,7 +152,12 @@ impl Pair {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 300, failure_persistence: None, ..Default::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: 300,
+        failure_persistence: None,
+        rng_seed: RngSeed::Fixed(splitmix64::test_seed()),
+        ..Default::default()
+    })]
 
     #[test]
     fn log_does_what_a_vector_does(

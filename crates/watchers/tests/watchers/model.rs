@@ -1,14 +1,14 @@
 //! Watchers beside a model that knows every change: each gets exactly those of its range from its start on, in order,
 //! whatever its client, the store and the thread do meanwhile.
 //!
-//! `WATCHERS_SEED` repeats one run, `WATCHERS_RUNS` says how many there are.
+//! `WATCHERS_RUNS` is the number of runs, and `RAFT_KV_SEED` is the seed of the first one.
 
 use bytes::Bytes;
 use prost::Message;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::mvccpb::{self, event::EventType};
-use splitmix64::SplitMix64;
+use splitmix64::{SplitMix64, count_from_env, test_seeds};
 use std::collections::BTreeMap;
 use store::{Change, Command, Compact, DeleteRange, KeyValue, Model, Op, Put, Range, Store, Txn};
 use watchers::{Hub, Limits, Next, Now, StreamId};
@@ -353,25 +353,17 @@ fn is(found: &mvccpb::KeyValue, expected: &KeyValue) -> bool {
         && found.lease == expected.lease.0
 }
 
-fn number(name: &str) -> Option<u64> {
-    std::env::var(name).ok().map(|text| text.parse().expect("a number"))
-}
-
 #[test]
 fn watchers_get_what_the_model_says() {
     let (mut cancelled, mut events) = (0, 0);
-    let seeds = match number("WATCHERS_SEED") {
-        Some(seed) => seed..seed + 1,
-        None => 0..number("WATCHERS_RUNS").unwrap_or(1000),
-    };
-    let count = seeds.end - seeds.start;
-    for seed in seeds {
+    let count = count_from_env("WATCHERS_RUNS", 1000);
+    for seed in test_seeds(count) {
         let result = std::panic::catch_unwind(|| {
             let mut world = World::new(seed);
             world.run();
             (world.cancelled, world.events)
         });
-        let Ok(done) = result else { panic!("repeat it with WATCHERS_SEED={seed}") };
+        let Ok(done) = result else { panic!("repeat with RAFT_KV_SEED={seed} WATCHERS_RUNS=1") };
         (cancelled, events) = (cancelled + done.0, events + done.1);
     }
     println!("{events} events, {cancelled} watchers cancelled in {count} runs");

@@ -57,8 +57,6 @@ pub struct Cluster {
 pub struct Answer {
     pub at: NodeId,
     pub reply: Reply,
-    /// The revision that readers there saw at that moment.
-    pub revision: i64,
 }
 
 pub struct Slot {
@@ -68,7 +66,6 @@ pub struct Slot {
 
 /// The parts of a member that a crash ends.
 pub struct Life {
-    pub boot_id: u64,
     pub replica: Replica,
     pub writer: DiskWriter<MemoryDisk>,
     pub reader: DiskReader<MemoryDisk>,
@@ -213,7 +210,7 @@ impl Cluster {
         let published = outbox.published.expect("readers see something from the start");
         let (reader, writer) = (DiskReader::new(&storage), DiskWriter::new(storage));
         let time = Duration::ZERO;
-        slot.life = Some(Life { boot_id, replica, writer, reader, checkpoints, published, time });
+        slot.life = Some(Life { replica, writer, reader, checkpoints, published, time });
         let fetched = self.fetch(member, outbox.fetches);
         self.round(member, fetched);
     }
@@ -285,7 +282,7 @@ impl Cluster {
             if let Reply::Applied { revision: applied, .. } = &reply {
                 assert!(applied.0 <= revision, "what is answered can be read");
             }
-            let answer = Answer { at: member, reply, revision };
+            let answer = Answer { at: member, reply };
             assert!(self.replies.insert(request, answer).is_none(), "{request:?} answered twice");
         }
         for (to, message) in outbox.peers {

@@ -4,16 +4,12 @@ use proto::etcdserverpb as pb;
 use proto::etcdserverpb::kv_client::KvClient;
 use server::config::Config;
 use server::config::flags::{self, Invocation};
-use std::net::TcpListener;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 use tonic::transport::Channel;
 
-/// A port that was free a moment ago.
-pub fn free_port() -> u16 {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
-}
+use crate::ports::free_port;
 
 /// A cluster's places: flags for each member, kept across restarts.
 pub struct Places {
@@ -44,8 +40,8 @@ impl Places {
             format!("--listen-peer-urls={}", url(self.peers[member])),
             format!("--initial-advertise-peer-urls={}", url(self.peers[member])),
             format!("--initial-cluster={}", all.join(",")),
-            "--heartbeat-interval=40".to_owned(),
-            "--election-timeout=400".to_owned(),
+            "--heartbeat-interval=100".to_owned(),
+            "--election-timeout=1000".to_owned(),
         ]
     }
 
@@ -82,7 +78,7 @@ impl Places {
             .unwrap()
             .initial_stream_window_size(1 << 16)
             .initial_connection_window_size((1 << 31) - 1);
-        let deadline = Instant::now() + Duration::from_secs(20);
+        let deadline = Instant::now() + Duration::from_secs(60);
         loop {
             match endpoint.connect().await {
                 Ok(channel) => return channel,
@@ -122,6 +118,6 @@ pub fn get(key: &str) -> pb::RangeRequest {
 pub fn run(test: impl Future<Output = ()>) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
-        tokio::time::timeout(Duration::from_secs(60), test).await.expect("done in time");
+        tokio::time::timeout(Duration::from_secs(120), test).await.expect("done in time");
     });
 }

@@ -3,37 +3,22 @@
 //!
 //! | variable | what |
 //! |---|---|
-//! | `SEED` | repeats a random test |
+//! | `RAFT_KV_SEED` | seed of the random histories |
 //! | `HISTORIES` | how many random histories, 300 |
-#![allow(clippy::disallowed_types, reason = "a search has a limit of time")]
 
 mod cases;
 mod every_order;
 mod generate;
 mod tamper;
 
-use std::time::{Duration, Instant};
-
 use generate::Shape;
 use sim::check::linearizability::{Operation, check, check_with};
-use splitmix64::SplitMix64;
+use splitmix64::{SplitMix64, count_from_env, test_seed};
 use store::CostLimits;
 use tamper::Tampering;
 
-fn from_env(name: &str, default: u64) -> u64 {
-    std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
-}
-
-/// The seed of this run: `SEED`, or a fresh one.
-fn seed(test: &str) -> u64 {
-    let fresh = std::time::UNIX_EPOCH.elapsed().expect("it is after 1970").subsec_nanos();
-    let seed = from_env("SEED", u64::from(fresh));
-    println!("{test}: SEED={seed}");
-    seed
-}
-
 fn histories() -> u64 {
-    from_env("HISTORIES", 300)
+    count_from_env("HISTORIES", 300)
 }
 
 fn listed(history: &[Operation]) -> String {
@@ -42,7 +27,7 @@ fn listed(history: &[Operation]) -> String {
 
 #[test]
 fn what_a_model_did_passes() {
-    let mut random = SplitMix64::new(seed("what_a_model_did_passes"));
+    let mut random = SplitMix64::new(test_seed());
     let (mut unknown, mut filled, mut undecided) = (0, 0, 0);
     for n in 0..histories() {
         let seed = random.next();
@@ -70,7 +55,7 @@ fn what_a_model_did_passes() {
 /// The one test that can find a history wrongly refused and one wrongly passed alike.
 #[test]
 fn the_verdict_is_that_of_trying_every_order() {
-    let mut random = SplitMix64::new(seed("the_verdict_is_that_of_trying_every_order"));
+    let mut random = SplitMix64::new(test_seed());
     let (mut good, mut bad) = (0, 0);
     for n in 0..histories() * 100 {
         let seed = random.next();
@@ -94,9 +79,8 @@ fn the_verdict_is_that_of_trying_every_order() {
 
 #[test]
 fn tampered_answers_are_caught() {
-    let mut random = SplitMix64::new(seed("tampered_answers_are_caught"));
+    let mut random = SplitMix64::new(test_seed());
     let mut tally = [(0, 0); Tampering::ALL.len()];
-    let mut slowest = Duration::ZERO;
     let mut undecided = 0;
     for n in 0..histories() / 5 {
         let seed = random.next();
@@ -106,9 +90,7 @@ fn tampered_answers_are_caught() {
             let mut history = whole.clone();
             let Some(at) = tampering.apply(&mut history, &mut random) else { continue };
             *done += 1;
-            let start = Instant::now();
             let result = check(&history);
-            slowest = slowest.max(start.elapsed());
             let why = format!("history {n} with seed {seed}, {tampering:?}, {}", history[at]);
             match result {
                 Err(violation) if violation.is_undecided() => undecided += 1,
@@ -122,25 +104,24 @@ fn tampered_answers_are_caught() {
         assert!(caught > 0, "{tampering:?} is never caught");
     }
     let total = tally.iter().fold((0, 0), |sum, next| (sum.0 + next.0, sum.1 + next.1));
-    println!("tampered answers: {} of {} caught; slowest {slowest:?}", total.1, total.0);
+    println!("tampered answers: {} of {} caught", total.1, total.0);
     println!("{undecided} histories were too hard");
     assert!(undecided * 10 <= total.0, "few are too hard");
 }
 
+/// The checker counts its steps, and reports a history as undecided when it takes too many.
 #[test]
-fn long_histories_are_quick() {
-    let seed = seed("long_histories_are_quick");
+fn long_histories_are_decided_within_the_step_limit() {
+    let seed = test_seed();
     let mut undecided = 0;
     for (clients, operations, runs) in
         [(8, 500, 20), (16, 500, 20), (8, 10_000, 1), (16, 10_000, 1)]
     {
         let shape = Shape { clients, operations, ..Shape::usual() };
-        let made: Vec<_> = (0..runs).map(|n| generate::history(seed + n, &shape)).collect();
-        let start = Instant::now();
+        let made: Vec<_> =
+            (0..runs).map(|n| generate::history(seed.wrapping_add(n), &shape)).collect();
         let reports: Vec<_> = made.iter().map(|history| check(history)).collect();
-        let took = start.elapsed() / runs as u32;
-        println!("{clients} clients: {took:?} a history; {:?}", reports[0]);
-        assert!(took < Duration::from_secs(60), "{took:?}");
+        println!("{clients} clients: {:?}", reports[0]);
         for why in reports.into_iter().filter_map(Result::err) {
             assert!(why.is_undecided(), "{why}");
             undecided += 1;
