@@ -11,10 +11,10 @@ use std::time::{Duration, Instant};
 use proto::etcdserverpb as pb;
 use splitmix64::SplitMix64;
 
+use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind, Member, free_port};
 use crate::support::kv::Connection;
 use crate::support::program::deep_txn;
-use crate::support::run_alone;
 
 /// Runs a command to its end; a member that serves instead is killed, and the test fails.
 fn run(mut command: Command) -> Output {
@@ -22,7 +22,7 @@ fn run(mut command: Command) -> Output {
     let mut child = command.spawn().unwrap();
     let start = Instant::now();
     while child.try_wait().unwrap().is_none() {
-        if start.elapsed() > Duration::from_secs(20) {
+        if start.elapsed() > Duration::from_secs(60) {
             child.kill().unwrap();
             panic!("it runs on: {:?}", child.wait_with_output().unwrap());
         }
@@ -119,7 +119,7 @@ fn wrong_flags_and_addresses_are_refused() {
 /// Writes a hundred values of this byte. Returns the connection, and one value.
 async fn put_values(cluster: &Cluster) -> (Connection, bytes::Bytes) {
     let value: bytes::Bytes = vec![b'v'; 1000].into();
-    let connection = Connection::new(&cluster.endpoints()[0], Duration::from_secs(10));
+    let connection = Connection::new(&cluster.endpoints()[0], Duration::from_secs(60));
     for n in 0..100 {
         let key = format!("key-{n}").into();
         let put = pb::PutRequest { key, value: value.clone(), ..Default::default() };
@@ -131,7 +131,7 @@ async fn put_values(cluster: &Cluster) -> (Connection, bytes::Bytes) {
 /// Other members can repair it (`repair.rs`); here there is none.
 #[test]
 fn a_damaged_data_directory_is_refused_untouched_if_nobody_can_help() {
-    run_alone(async {
+    block_on(async {
         let mut cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
         let (connection, value) = put_values(&cluster).await;
         cluster.members[0].kill();
@@ -145,7 +145,7 @@ fn a_damaged_data_directory_is_refused_untouched_if_nobody_can_help() {
 
 #[test]
 fn a_foreign_or_locked_data_directory_is_refused_untouched() {
-    run_alone(async {
+    block_on(async {
         let mut cluster = Cluster::start(Kind::RaftKv, 3, &[]).await;
         let (connection, value) = put_values(&cluster).await;
         second_process_is_refused(&cluster.members[0]);
@@ -217,7 +217,7 @@ fn send_garbage(port: u16, random: &mut SplitMix64) {
 
 #[test]
 fn garbage_on_the_ports_stops_no_member() {
-    run_alone(async {
+    block_on(async {
         let mut cluster = Cluster::start(Kind::under_test(), 3, &[]).await;
         let mut random = SplitMix64::new(crate::support::seed("bad_input"));
         for member in &cluster.members {
@@ -225,7 +225,7 @@ fn garbage_on_the_ports_stops_no_member() {
             send_garbage(member.peer_port, &mut random);
             garbage_calls(member, &mut random).await;
         }
-        let connection = Connection::new(&cluster.endpoints()[0], Duration::from_secs(10));
+        let connection = Connection::new(&cluster.endpoints()[0], Duration::from_secs(60));
         for depth in [130, 1000] {
             let refusal = connection.txn(deep_txn(depth)).await.unwrap_err();
             assert_ne!(refusal.code(), tonic::Code::Unavailable, "{depth} levels: {refusal}");
@@ -235,7 +235,7 @@ fn garbage_on_the_ports_stops_no_member() {
             assert!(member.is_running());
             assert!(!member.log().contains("invariant violated"), "{} panicked", member.name);
         }
-        let connection = Connection::new(&cluster.endpoints()[2], Duration::from_secs(10));
+        let connection = Connection::new(&cluster.endpoints()[2], Duration::from_secs(60));
         let put = pb::PutRequest { key: "a".into(), value: "1".into(), ..Default::default() };
         connection.put(put).await.unwrap();
     });

@@ -71,9 +71,6 @@ fn started_at(member: &Member) -> u64 {
 
 #[test]
 fn members_go_on_from_checkpoints() {
-    if Kind::under_test() != Kind::RaftKv {
-        return;
-    }
     run_alone(async {
         let mut cluster = Cluster::start(Kind::RaftKv, 3, &[]).await;
         let leader = cluster.leader().await;
@@ -106,9 +103,6 @@ fn page(member: &Member, path: &str) -> String {
 
 #[test]
 fn a_member_that_starts_far_behind_tells_who_asks_and_attracts_nobody() {
-    if Kind::under_test() != Kind::RaftKv {
-        return;
-    }
     run_alone(async {
         let mut cluster = Cluster::start(Kind::RaftKv, 3, &[]).await;
         let leader = cluster.leader().await;

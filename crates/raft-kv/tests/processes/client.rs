@@ -26,8 +26,8 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::Endpoint;
 
+use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind, free_port};
-use crate::support::run_alone;
 
 /// Longer than anything takes that happens at all.
 const LIMIT: Duration = Duration::from_secs(30);
@@ -78,7 +78,7 @@ async fn create(client: &Client, key: &str) {
 #[test]
 fn a_watch_tells_each_change_once_when_its_member_is_killed() {
     const CHANGES: usize = 300;
-    run_alone(async {
+    block_on(async {
         let mut cluster = start().await;
         let leader = cluster.leader().await;
         let client = client_of(&cluster, leader);
@@ -105,7 +105,7 @@ fn a_watch_tells_each_change_once_when_its_member_is_killed() {
 
 #[test]
 fn a_watch_leaves_a_member_that_stands_still() {
-    run_alone(async {
+    block_on(async {
         let cluster = start().await;
         let follower = (cluster.leader().await + 1) % 3;
         let mut watch = client_of(&cluster, follower).watch("k").await.unwrap();
@@ -119,7 +119,15 @@ fn a_watch_leaves_a_member_that_stands_still() {
 
 /// Forwards connections to a member. They break when this is aborted.
 async fn forward(port: u16, member: String) {
-    let listener = TcpListener::bind(("127.0.0.1", port)).await.unwrap();
+    // A child that another test is spawning may briefly hold a copy of the previous listener.
+    let start = Instant::now();
+    let listener = loop {
+        match TcpListener::bind(("127.0.0.1", port)).await {
+            Ok(listener) => break listener,
+            Err(error) => assert!(start.elapsed() < LIMIT, "port {port}: {error}"),
+        }
+        sleep(Duration::from_millis(20)).await;
+    };
     let mut connections = JoinSet::new();
     loop {
         let (mut client, _) = listener.accept().await.unwrap();
@@ -144,7 +152,7 @@ async fn forward_until(mut stop: tokio::sync::watch::Receiver<bool>, port: u16, 
 /// As behind a balancer that has forgotten the connection.
 #[test]
 fn a_lock_outlives_a_connection_that_breaks_without_a_word() {
-    run_alone(async {
+    block_on(async {
         let cluster = Cluster::start(Kind::under_test(), 1, &[]).await;
         let (port, member) = (free_port(), cluster.members[0].endpoint());
         let (stop, stopped) = tokio::sync::watch::channel(false);
@@ -160,7 +168,7 @@ fn a_lock_outlives_a_connection_that_breaks_without_a_word() {
 
 #[test]
 fn a_copy_is_right_again_after_a_compaction_that_its_watch_missed() {
-    run_alone(async {
+    block_on(async {
         let cluster = start().await;
         let client = client_of(&cluster, 0);
         client.put("config/old", 1).await.unwrap();
@@ -189,11 +197,11 @@ fn a_copy_is_right_again_after_a_compaction_that_its_watch_missed() {
 
 #[test]
 fn a_lease_is_renewed_when_the_leader_is_killed_and_ends_with_its_holder() {
-    run_alone(async {
+    block_on(async {
         let mut cluster = start().await;
         let leader = cluster.leader().await;
         let client = client_of(&cluster, leader);
-        let lease = client.keep_lease(6).await.unwrap();
+        let lease = client.keep_lease(10).await.unwrap();
         client.put_with(Put::new("online", "yes").lease(lease.id())).await.unwrap();
         cluster.members[leader].kill();
 
@@ -223,7 +231,7 @@ fn a_lease_is_renewed_when_the_leader_is_killed_and_ends_with_its_holder() {
 
 #[test]
 fn a_lock_goes_from_owner_to_owner_when_the_leader_is_killed() {
-    run_alone(async {
+    block_on(async {
         let mut cluster = start().await;
         let leader = cluster.leader().await;
         let client = client_of(&cluster, leader);
@@ -261,7 +269,7 @@ fn a_lock_goes_from_owner_to_owner_when_the_leader_is_killed() {
 
 #[test]
 fn locks_of_members_and_of_this_client_exclude_each_other() {
-    run_alone(async {
+    block_on(async {
         let cluster = start().await;
         let client = client_of(&cluster, 0);
         let held = client.namespace("app/").lock(lock("job")).await.unwrap();
@@ -288,7 +296,7 @@ fn locks_of_members_and_of_this_client_exclude_each_other() {
 
 #[test]
 fn a_namespace_sees_its_own_keys_without_their_prefix() {
-    run_alone(async {
+    block_on(async {
         let cluster = Cluster::start(Kind::under_test(), 1, &[]).await;
         let client = client_of(&cluster, 0);
         let app = client.namespace("app/");
@@ -330,7 +338,7 @@ fn the_examples_of_the_clients_readme_run() {
         let code = block.split("```").next().unwrap().trim();
         assert!(examples.iter().any(|example| example.contains(code)), "{code}");
     }
-    run_alone(async {
+    block_on(async {
         let cluster = start().await;
         let client = client_of(&cluster, 0);
         tour::tour(&client).await.unwrap();

@@ -8,8 +8,8 @@ use std::process::{Child, Command, Stdio};
 use std::sync::mpsc;
 use std::time::Duration;
 
+use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind, wait_until_member_serves};
-use crate::support::peer;
 
 /// Timeout for what a program does between two requests to kill members, on a machine that is busy.
 const STEP_LIMIT: Duration = Duration::from_secs(90);
@@ -91,13 +91,9 @@ async fn kill_in_turn(cluster: &mut Cluster) {
 fn survives_killed_members(language: &str, build: &str, run: &str) {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/clients").join(language);
     let built = Command::new("sh").args(["-c", build]).current_dir(&folder).output().unwrap();
-    if !built.status.success() {
-        let output = [built.stdout, built.stderr].concat();
-        let why = format!("`{build}` fails: {}", String::from_utf8_lossy(&output));
-        return peer::skip(&format!("the client for {language}"), &why);
-    }
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    runtime.block_on(async {
+    let output = [built.stdout, built.stderr].concat();
+    assert!(built.status.success(), "`{build}` failed: {}", String::from_utf8_lossy(&output));
+    block_on(async {
         let mut cluster = Cluster::start(Kind::under_test(), 3, &[]).await;
         let endpoints = cluster.endpoints().join(",");
         Program::start(&folder, run, &endpoints).serve(&mut cluster).await;
@@ -105,27 +101,32 @@ fn survives_killed_members(language: &str, build: &str, run: &str) {
 }
 
 #[test]
+#[ignore = "needs Go and a package registry"]
 fn clientv3_for_go() {
     survives_killed_members("go", "go build -buildvcs=false -o target/example .", "target/example");
 }
 
 #[test]
+#[ignore = "needs Node.js, npm and a package registry"]
 fn etcd3_for_node() {
     survives_killed_members("node", "npm ci", "node main.js");
 }
 
 #[test]
+#[ignore = "needs protoc and a package registry"]
 fn etcd_client_for_rust() {
     survives_killed_members("rust", "cargo build --locked", "cargo run --locked --quiet --");
 }
 
 #[test]
+#[ignore = "needs Python and a package registry"]
 fn etcd_sdk_for_python() {
     let build = "python3 -m venv target && target/bin/pip install --requirement requirements.txt";
     survives_killed_members("python", build, "target/bin/python main.py");
 }
 
 #[test]
+#[ignore = "needs a JDK, Maven and a package registry"]
 fn jetcd_for_java() {
     let build = "mvn --batch-mode --quiet compile dependency:copy-dependencies";
     survives_killed_members("java", build, "java -cp 'target/classes:target/dependency/*' Example");

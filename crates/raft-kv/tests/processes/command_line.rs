@@ -3,15 +3,15 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
-use std::os::unix::process::ExitStatusExt;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
-use crate::support::cluster::{Cluster, Kind};
-use crate::support::run_alone;
+use crate::support::block_on;
+use crate::support::cluster::{Cluster, Kind, START_LIMIT};
 
 fn raft_kv(words: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_raft-kv"));
@@ -27,8 +27,12 @@ fn raft_kv(words: &str) -> Command {
 
 /// Creates a pipe without a reader.
 fn closed() -> Stdio {
-    let (reader, writer) = std::io::pipe().unwrap();
+    let (reader, mut writer) = std::io::pipe().unwrap();
     drop(reader);
+    // A child that another test is spawning holds a copy of the reader until its `exec`.
+    while writer.write(b"x").is_ok() {
+        std::thread::sleep(Duration::from_millis(1));
+    }
     writer.into()
 }
 
@@ -49,7 +53,7 @@ fn ends_with_its_reader(words: &str) {
 
 #[test]
 fn readers_may_go_whenever_they_like() {
-    run_alone(async {
+    block_on(async {
         let cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
         let member = &cluster.members[0];
         let at = format!("--endpoints={}", member.endpoint());
@@ -79,7 +83,7 @@ fn errors_that_nobody_reads_are_still_errors() {
 
 #[test]
 fn variables_of_etcdctl_are_honoured_or_named() {
-    run_alone(async {
+    block_on(async {
         let cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
         // As etcdctl takes endpoints.
         let endpoints = format!("HTTP://{},", cluster.members[0].endpoint());
@@ -113,9 +117,8 @@ fn variables_of_etcdctl_are_honoured_or_named() {
 fn an_endpoint_that_fails_is_named() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let silent = silent.local_addr().unwrap();
-    let flags = "--dial-timeout=100ms --command-timeout=300ms";
-    let output =
-        raft_kv(&format!("get a {flags} --endpoints=127.0.0.1:1,127.0.0.1:2")).output().unwrap();
+    let flags = "--dial-timeout=1s --command-timeout=2s";
+    let output = raft_kv("get a --endpoints=127.0.0.1:1,127.0.0.1:2").output().unwrap();
     let error = stderr(&output);
     assert!(
         error.contains("127.0.0.1:1: Connection refused") && error.contains("127.0.0.1:2: "),
@@ -127,7 +130,7 @@ fn an_endpoint_that_fails_is_named() {
 
 #[test]
 fn a_load_leaves_other_keys_alone_and_says_what_it_writes() {
-    run_alone(async {
+    block_on(async {
         let cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
         let at = format!("--endpoints={}", cluster.members[0].endpoint());
         let load = raft_kv(&format!("bench put --total 100 --warm-up 0s {at}")).output().unwrap();
@@ -141,7 +144,7 @@ fn a_load_leaves_other_keys_alone_and_says_what_it_writes() {
 
 #[test]
 fn a_load_that_is_interrupted_reports_what_it_has_measured() {
-    run_alone(async {
+    block_on(async {
         let cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
         let at = format!("--endpoints={}", cluster.members[0].endpoint());
         let mut load = raft_kv(&format!("bench get --duration 1h --warm-up 0s -w json {at}"));
@@ -157,7 +160,7 @@ fn a_load_that_is_interrupted_reports_what_it_has_measured() {
 
 #[test]
 fn a_load_that_nobody_answers_ends_and_counts_what_piled_up() {
-    run_alone(async {
+    block_on(async {
         let mut cluster = Cluster::start(Kind::RaftKv, 3, &[]).await;
         cluster.members[1..].iter_mut().for_each(|member| member.kill());
         let at = format!("--endpoints={}", cluster.members[0].endpoint());
@@ -169,7 +172,7 @@ fn a_load_that_nobody_answers_ends_and_counts_what_piled_up() {
 
 #[test]
 fn inspect_tells_a_wrong_directory_from_a_damaged_log() {
-    run_alone(async {
+    block_on(async {
         let mut cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
         let member = &mut cluster.members[0];
         member.terminate();
@@ -199,13 +202,15 @@ fn inspect_tells_a_wrong_directory_from_a_damaged_log() {
 
 #[test]
 fn a_watch_goes_on_while_another_ones_command_runs() {
-    run_alone(async {
+    block_on(async {
         let cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
         let at = format!("--endpoints={}", cluster.members[0].endpoint());
         for key in ["a", "b"] {
             assert!(raft_kv(&format!("put {key} 1 {at}")).status().unwrap().success());
         }
         let mut watch = raft_kv(&format!("watch -i {at}"));
+        // In a process group of its own, so that the test can kill the `sleep` too.
+        watch.process_group(0);
         let mut watch = watch.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         let (mut input, output) = (watch.stdin.take().unwrap(), watch.stdout.take().unwrap());
         let (sender, lines) = std::sync::mpsc::channel();
@@ -213,11 +218,11 @@ fn a_watch_goes_on_while_another_ones_command_runs() {
             BufReader::new(output).lines().try_for_each(|line| sender.send(line.unwrap()))
         });
         let mut said = Vec::new();
-        for line in ["watch a --rev 1 -- sleep 20", "watch b --rev 1"] {
+        for line in ["watch a --rev 1 -- sleep 1000", "watch b --rev 1"] {
             writeln!(input, "{line}").unwrap();
-            said.extend((0..3).map_while(|_| lines.recv_timeout(Duration::from_secs(10)).ok()));
+            said.extend((0..3).map_while(|_| lines.recv_timeout(START_LIMIT).ok()));
         }
-        watch.kill().unwrap();
+        kill_process_group(Pid::from_child(&watch), Signal::KILL).unwrap();
         watch.wait().unwrap();
         assert_eq!(said, ["PUT", "a", "1", "PUT", "b", "1"]);
     });

@@ -4,7 +4,7 @@
 //! | variable | what |
 //! |---|---|
 //! | `RAFT_KV_CONFORMANCE_REQUESTS` | requests to send, 3000 |
-//! | `RAFT_KV_SEED` | repeats a run |
+//! | `RAFT_KV_SEED` | seed of the random programs |
 //! | `RAFT_KV_MEMBERS=etcd` | etcd in the place of our members, to test the test |
 
 use std::collections::BTreeSet;
@@ -19,24 +19,21 @@ use splitmix64::SplitMix64;
 use crate::support::cluster::{Cluster, Kind};
 use crate::support::comparison::{Answered, difference};
 use crate::support::kv::Connection;
-use crate::support::peer;
 use crate::support::program::{Program, Step};
 use crate::support::sides::Sides;
-use crate::support::{count_from_env, print_note, repeat, run_alone, seed};
+use crate::support::{block_on, count_from_env, print_note, repeat, seed};
 
 /// Number of requests in one program. Each program continues with the data that the last one left.
 const PROGRAM_LEN: u64 = 500;
 const LIMIT: Duration = Duration::from_secs(20);
 
 #[test]
+#[ignore = "needs Go, to build etcd"]
 fn answers_are_etcds() {
-    run_alone(conformance());
+    block_on(conformance());
 }
 
 async fn conformance() {
-    if peer::program().is_none() {
-        return peer::skip("conformance", "no Go here to build a real etcd");
-    }
     let seed = seed("conformance");
     let requests = count_from_env("RAFT_KV_CONFORMANCE_REQUESTS", 3000);
     let ours = Cluster::start(Kind::under_test(), 3, &[]).await;
@@ -80,14 +77,12 @@ async fn conformance() {
 /// Equal histories have equal hashes at all members and at etcd, whatever was compacted and wherever it was
 /// removed already.
 #[test]
+#[ignore = "needs Go, to build etcd"]
 fn hashes_are_etcds() {
-    run_alone(hashes());
+    block_on(hashes());
 }
 
 async fn hashes() {
-    if peer::program().is_none() {
-        return peer::skip("hashes", "no Go here to build a real etcd");
-    }
     let seed = seed("conformance");
     let requests = count_from_env("RAFT_KV_CONFORMANCE_REQUESTS", 3000);
     let ours = Cluster::start(Kind::under_test(), 3, &[]).await;
@@ -148,11 +143,9 @@ async fn watched(flags: &[&str], first: &pb::WatchCreateRequest) -> ([Cluster; 2
 
 /// The moments differ, the deletions must not.
 #[test]
+#[ignore = "needs Go, to build etcd"]
 fn expired_leases_are_watched_as_with_etcd() {
-    if peer::program().is_none() {
-        return peer::skip("expired leases", "no Go here to build a real etcd");
-    }
-    run_alone(async {
+    block_on(async {
         let (key, range_end) = ("\0".into(), "\0".into());
         let all = pb::WatchCreateRequest { key, range_end, prev_kv: true, ..Default::default() };
         let (_clusters, mut sides) = watched(&[], &all).await;
@@ -194,11 +187,9 @@ async fn renew_all(endpoint: &str, renewals: &[Step]) -> Vec<Answered> {
 
 /// A lease that is not there does not end the stream.
 #[test]
+#[ignore = "needs Go, to build etcd"]
 fn renewals_are_answered_in_order() {
-    if peer::program().is_none() {
-        return peer::skip("renewals", "no Go here to build a real etcd");
-    }
-    run_alone(async {
+    block_on(async {
         let ([ours, theirs], mut sides) = watched(&[], &pb::WatchCreateRequest::default()).await;
         for (id, ttl) in [(7, 600), (8, 60_000)] {
             let grant = Step::Grant(pb::LeaseGrantRequest { ttl, id });
@@ -220,11 +211,9 @@ fn renewals_are_answered_in_order() {
 /// A key was put and deleted at the compacted revision. From there on etcd tells of the deletion, and of the put if it has not
 /// removed that yet.
 #[test]
+#[ignore = "needs Go, to build etcd"]
 fn compacted_revision_is_watched_as_with_etcd() {
-    if peer::program().is_none() {
-        return peer::skip("compacted revision", "no Go here to build a real etcd");
-    }
-    run_alone(async {
+    block_on(async {
         let (_clusters, mut sides) = watched(&[], &pb::WatchCreateRequest::default()).await;
         let program = &mut Program::new(0);
         let nested = |op| {
@@ -259,11 +248,9 @@ fn long_put(key: u64, random: &mut SplitMix64) -> Op {
 
 /// A watcher that is not behind gets each revision by itself, so its fragments must be etcd's, too.
 #[test]
+#[ignore = "needs Go, to build etcd"]
 fn fragments_are_etcds() {
-    if peer::program().is_none() {
-        return peer::skip("fragments", "no Go here to build a real etcd");
-    }
-    run_alone(async {
+    block_on(async {
         let (key, range_end) = ("long".into(), "lonh".into());
         let all = pb::DeleteRangeRequest { key, range_end, prev_kv: false };
         let create = pb::WatchCreateRequest {
@@ -294,11 +281,9 @@ fn fragments_are_etcds() {
 }
 
 #[test]
+#[ignore = "needs Go, to build etcd"]
 fn progress_is_told_to_whom_etcd_tells_it() {
-    if peer::program().is_none() {
-        return peer::skip("progress", "no Go here to build a real etcd");
-    }
-    run_alone(async {
+    block_on(async {
         let first = pb::WatchCreateRequest { key: "a".into(), ..Default::default() };
         let flags = ["--watch-progress-notify-interval=100ms"];
         let (_clusters, mut sides) = watched(&flags, &first).await;
@@ -323,7 +308,7 @@ fn delete_all() -> Step {
 /// Nested ranges write nothing, so the limit on the cost of a write must not bound their answer.
 #[test]
 fn ranges_in_a_nested_transaction_may_answer_more_than_a_write() {
-    run_alone(async {
+    block_on(async {
         let cluster = Cluster::start(Kind::under_test(), 1, &[]).await;
         let connection = Connection::new(&cluster.endpoints()[0], LIMIT);
         let value = vec![b'v'; 300_000];
@@ -353,10 +338,7 @@ fn shown(step: &Step) -> String {
 /// 3.7.3; our members must refuse it and go on.
 #[test]
 fn a_delete_to_the_end_conflicts_with_a_put() {
-    run_alone(async {
-        if Kind::under_test() == Kind::Etcd {
-            return print_note("SKIP a_delete_to_the_end_conflicts_with_a_put: it would kill etcd");
-        }
+    block_on(async {
         let cluster = Cluster::start(Kind::RaftKv, 3, &[]).await;
         for endpoint in cluster.endpoints() {
             let connection = Connection::new(&endpoint, LIMIT);

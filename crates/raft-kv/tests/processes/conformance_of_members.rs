@@ -9,8 +9,8 @@ use proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Response, Status};
 
+use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind, START_LIMIT};
-use crate::support::{peer, run_alone};
 
 /// The id of no member.
 const UNKNOWN: u64 = 7;
@@ -130,11 +130,9 @@ async fn answers_of(kind: Kind) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs Go, to build etcd"]
 fn cluster_and_maintenance_answer_as_those_of_etcd() {
-    if peer::program().is_none() {
-        return peer::skip("conformance of members", "no Go here to build an etcd to compare with");
-    }
-    run_alone(async {
+    block_on(async {
         let (ours, theirs) = (answers_of(Kind::under_test()).await, answers_of(Kind::Etcd).await);
         let differences: Vec<_> =
             ours.iter().zip(&theirs).filter(|(ours, theirs)| ours != theirs).collect();

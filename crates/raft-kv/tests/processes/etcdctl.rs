@@ -1,8 +1,7 @@
 //! Gives the same commands to etcdctl at our members and at etcd, and to our own command line. The
 //! output must be the same, except for identities, sizes, versions and times.
 //!
-//! etcdctl 3.7 comes with `tests/peer`. etcdctl 3.4 is Debian's `etcd-client`; where
-//! it is not installed its test skips, and says so.
+//! etcdctl 3.7 comes with `tests/peer`. etcdctl 3.4 is Debian's `etcd-client`.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::PathBuf;
@@ -11,7 +10,7 @@ use std::sync::mpsc::channel;
 use std::time::Duration;
 
 use crate::support::cluster::{Cluster, Kind};
-use crate::support::{peer, run_alone};
+use crate::support::{block_on, peer};
 
 /// A command: arguments, separated by blanks (`_` in an argument is a blank, `LEASE` is the lease that was granted last), and
 /// standard input.
@@ -306,15 +305,17 @@ fn mask_word<'a>(word: &'a str, is_status: bool, before: &str) -> &'a str {
     }
 }
 
-fn etcdctl() -> Option<Program> {
-    peer::program().map(|path| Program { path: path.to_owned(), first: &["etcdctl"] })
+fn etcdctl() -> Program {
+    Program { path: peer::program().to_owned(), first: &["etcdctl"] }
 }
 
-/// Debian's etcdctl, if it is on the path.
-fn etcdctl_of_debian() -> Option<Program> {
-    let version = Command::new("etcdctl").arg("version").env("ETCDCTL_API", "3").output().ok()?;
-    let is_old = String::from_utf8_lossy(&version.stdout).contains("etcdctl version: 3.4");
-    is_old.then(|| Program { path: "etcdctl".into(), first: &[] })
+/// Returns Debian's etcdctl 3.4, which must be on the path.
+fn etcdctl_of_debian() -> Program {
+    let version = Command::new("etcdctl").arg("version").env("ETCDCTL_API", "3").output();
+    let version = version.expect("this test needs `etcdctl` on the PATH");
+    let version = String::from_utf8_lossy(&version.stdout);
+    assert!(version.contains("etcdctl version: 3.4"), "this test needs etcdctl 3.4: {version}");
+    Program { path: "etcdctl".into(), first: &[] }
 }
 
 /// Returns the id of a member that does not lead.
@@ -357,40 +358,29 @@ async fn compare(ours: (&Program, Kind), theirs: (&Program, Kind), is_own_cli: b
 }
 
 #[test]
+#[ignore = "needs Go, to build etcd"]
 fn etcdctl_3_7_prints_what_it_prints_with_etcd() {
-    let Some(etcdctl) = etcdctl() else {
-        return peer::skip("etcdctl 3.7", "no Go here to build it");
-    };
-    run_alone(async {
+    let etcdctl = etcdctl();
+    block_on(async {
         compare((&etcdctl, Kind::under_test()), (&etcdctl, Kind::Etcd), false).await
     });
 }
 
 #[test]
+#[ignore = "needs Go, and etcdctl 3.4 from Debian's etcd-client"]
 fn etcdctl_3_4_prints_what_it_prints_with_etcd() {
-    let Some(etcdctl) = etcdctl_of_debian() else {
-        return peer::skip("etcdctl 3.4", "Debian's package etcd-client is not installed");
-    };
-    if peer::program().is_none() {
-        return peer::skip("etcdctl 3.4", "no Go here to build an etcd to compare with");
-    }
-    run_alone(async {
+    let etcdctl = etcdctl_of_debian();
+    block_on(async {
         compare((&etcdctl, Kind::under_test()), (&etcdctl, Kind::Etcd), false).await
     });
 }
 
 #[test]
+#[ignore = "needs Go, to build etcd"]
 fn our_command_line_prints_what_etcdctl_prints() {
-    let Some(etcdctl) = etcdctl() else {
-        return peer::skip("our command line", "no Go here to build etcdctl");
-    };
-    if Kind::under_test() == Kind::Etcd {
-        return crate::support::print_note(
-            "SKIP our command line: etcd stands in the place of our members",
-        );
-    }
+    let etcdctl = etcdctl();
     let ours = Program { path: env!("CARGO_BIN_EXE_raft-kv").into(), first: &[] };
-    run_alone(async { compare((&ours, Kind::RaftKv), (&etcdctl, Kind::Etcd), true).await });
+    block_on(async { compare((&ours, Kind::RaftKv), (&etcdctl, Kind::Etcd), true).await });
 }
 
 #[test]

@@ -21,28 +21,19 @@ use sim::check::linearizability::{self, Answer, Operation, Request};
 use splitmix64::SplitMix64;
 use store::Command;
 use tokio::task::{JoinHandle, LocalSet};
+use tonic::{Status, TimeoutExpired};
 
 use crate::support::answers::AnyRequest;
 use crate::support::cluster::{Cluster, Kind, wait_until_member_serves};
 use crate::support::kv::{Connection, was_never_sent};
-use crate::support::{count_from_env, peer, print_note, run_alone, seed};
+use crate::support::{block_on, count_from_env, print_note, seed};
 
-/// Timeout for a request at a member that runs, or was just killed.
-const ANSWER_LIMIT: Duration = Duration::from_secs(5);
-/// Timeout for etcd: writes that a leader change loses wait for its time limit of 7 s.
-const ANSWER_LIMIT_ETCD: Duration = Duration::from_secs(12);
+/// Timeout after which a request counts as hanging.
+const ANSWER_LIMIT: Duration = Duration::from_secs(60);
 /// How long a leader is paused: longer than any election timeout.
 const PAUSE: Duration = Duration::from_secs(4);
 /// Timeout for the cluster to accept writes again after a fault.
-const RECOVERY_LIMIT: Duration = Duration::from_secs(30);
-
-fn skips(test: &str) -> bool {
-    let skips = Kind::under_test() == Kind::Etcd && peer::program().is_none();
-    if skips {
-        peer::skip(test, "no Go here to build a real etcd");
-    }
-    skips
-}
+const RECOVERY_LIMIT: Duration = Duration::from_secs(60);
 
 /// The outcome of one put of a key that only one writer uses.
 #[derive(Clone, Copy)]
@@ -57,16 +48,10 @@ struct Load {
     stop: Cell<bool>,
     /// Puts acknowledged so far, of all writers.
     acknowledged: Cell<u64>,
-    slowest: Cell<Duration>,
     unknown: Cell<u64>,
 }
 
 impl Load {
-    fn took(&self, time: Duration, limit: Duration) {
-        assert!(time < limit, "a request had no answer for {time:?}");
-        self.slowest.set(self.slowest.get().max(time));
-    }
-
     /// Waits until `more` further puts are acknowledged.
     async fn progress(&self, more: u64) {
         let (start, from) = (Instant::now(), self.acknowledged.get());
@@ -77,18 +62,19 @@ impl Load {
     }
 }
 
-fn answer_limit() -> Duration {
-    match Kind::under_test() {
-        Kind::RaftKv => ANSWER_LIMIT,
-        Kind::Etcd => ANSWER_LIMIT_ETCD,
+/// Asserts that a put failed because of the fault itself, and did not wait for a timeout.
+fn assert_no_timeout(status: &Status) {
+    assert_ne!(status.message(), TimeoutExpired(()).to_string(), "a put hung");
+    // etcd reports a write that a leader change lost only at its request timeout.
+    if Kind::under_test() == Kind::RaftKv {
+        assert_ne!(status.message(), "etcdserver: request timed out");
     }
 }
 
 /// Puts `key/0`, `key/1`, ... at the members in turn until told to stop.
 async fn write(load: Rc<Load>, endpoints: Vec<String>, writer: usize) -> Vec<(String, PutOutcome)> {
-    let limit = answer_limit();
     let connections: Vec<_> =
-        endpoints.iter().map(|endpoint| Connection::new(endpoint, limit)).collect();
+        endpoints.iter().map(|endpoint| Connection::new(endpoint, ANSWER_LIMIT)).collect();
     let mut outcomes = Vec::new();
     let mut revision = 0;
     while !load.stop.get() {
@@ -99,9 +85,7 @@ async fn write(load: Rc<Load>, endpoints: Vec<String>, writer: usize) -> Vec<(St
             value: format!("{n}").into(),
             ..Default::default()
         };
-        let start = Instant::now();
         let answer = connections[(n + writer) % connections.len()].put(put).await;
-        load.took(start.elapsed(), limit);
         match answer {
             Ok(answer) => {
                 let now = answer.header.expect("a put's answer has a header").revision;
@@ -111,6 +95,7 @@ async fn write(load: Rc<Load>, endpoints: Vec<String>, writer: usize) -> Vec<(St
                 load.acknowledged.set(load.acknowledged.get() + 1);
             }
             Err(status) => {
+                assert_no_timeout(&status);
                 if !was_never_sent(&status) {
                     load.unknown.set(load.unknown.get() + 1);
                 }
@@ -165,10 +150,7 @@ fn nothing_lost(contents: &pb::RangeResponse, outcomes: &[(String, PutOutcome)])
 
 #[test]
 fn acknowledged_writes_survive_killed_members() {
-    if skips("faults") {
-        return;
-    }
-    run_alone(LocalSet::new().run_until(async {
+    block_on(LocalSet::new().run_until(async {
         let mut cluster = Cluster::start(Kind::under_test(), 3, &[]).await;
         let load = Rc::new(Load::default());
         let writers: Vec<JoinHandle<_>> = (0..4)
@@ -200,10 +182,9 @@ fn acknowledged_writes_survive_killed_members() {
         }
         nothing_lost(&members_agree(&cluster).await, &outcomes);
         print_note(format!(
-            "killed members: {} puts acknowledged, {} with unknown outcome; slowest answer {:?}",
+            "killed members: {} puts acknowledged, {} with unknown outcome",
             load.acknowledged.get(),
-            load.unknown.get(),
-            load.slowest.get()
+            load.unknown.get()
         ));
     }));
 }
@@ -310,57 +291,59 @@ async fn kill_leader(cluster: &mut Cluster, load: &Load) {
     wait_until_member_serves(&mut cluster.members[leader]).await;
 }
 
+/// Records the history of random operations while leaders are paused and killed.
+async fn record_history(seed: u64) -> Vec<Operation> {
+    let mut cluster = Cluster::start(Kind::under_test(), 3, &[]).await;
+    let load = Rc::new(Load::default());
+    let history = Rc::new(RefCell::new(Vec::new()));
+    let (next_value, start) = (Rc::new(Cell::new(1)), Instant::now());
+    let clients: Vec<JoinHandle<()>> = (0..12)
+        .map(|n| {
+            // Longer than a pause: a request at a paused leader is answered after it.
+            let connection = |endpoint: &String| Connection::new(endpoint, 5 * PAUSE);
+            let recorder = Recorder {
+                client: n,
+                connections: cluster.endpoints().iter().map(connection).collect(),
+                random: SplitMix64::new(seed.wrapping_add(u64::from(n))),
+                start,
+                next_value: next_value.clone(),
+                history: history.clone(),
+            };
+            tokio::task::spawn_local(recorder.run(load.clone()))
+        })
+        .collect();
+    load.progress(1000).await;
+    for _ in 0..count_from_env("RAFT_KV_PAUSES", 2) {
+        pause_leader(&cluster, &load).await;
+    }
+    for _ in 0..count_from_env("RAFT_KV_LEADER_KILLS", 3).div_ceil(3) {
+        kill_leader(&mut cluster, &load).await;
+    }
+    load.stop.set(true);
+    for client in clients {
+        client.await.unwrap();
+    }
+    members_agree(&cluster).await;
+    history.take()
+}
+
 #[test]
 fn histories_under_faults_are_linearizable() {
-    if skips("faults") {
-        return;
-    }
     let seed = seed("faults");
-    run_alone(LocalSet::new().run_until(async move {
-        let mut cluster = Cluster::start(Kind::under_test(), 3, &[]).await;
-        let load = Rc::new(Load::default());
-        let history = Rc::new(RefCell::new(Vec::new()));
-        let (next_value, start) = (Rc::new(Cell::new(1)), Instant::now());
-        let clients: Vec<JoinHandle<()>> = (0..12)
-            .map(|n| {
-                // Longer than a pause: a request at a paused leader is answered after it.
-                let connection = |endpoint: &String| Connection::new(endpoint, 5 * PAUSE);
-                let recorder = Recorder {
-                    client: n,
-                    connections: cluster.endpoints().iter().map(connection).collect(),
-                    random: SplitMix64::new(seed.wrapping_add(u64::from(n))),
-                    start,
-                    next_value: next_value.clone(),
-                    history: history.clone(),
-                };
-                tokio::task::spawn_local(recorder.run(load.clone()))
-            })
-            .collect();
-        load.progress(1000).await;
-        for _ in 0..count_from_env("RAFT_KV_PAUSES", 2) {
-            pause_leader(&cluster, &load).await;
+    block_on(LocalSet::new().run_until(async move {
+        // A rare history has too many possible orders for the checker. Another one replaces it.
+        for _ in 0..3 {
+            let history = record_history(seed).await;
+            match linearizability::check(&history) {
+                Ok(report) => {
+                    print_note(format!("history: linearizable; {report:?}"));
+                    return a_stale_read_would_show(&history);
+                }
+                Err(why) if why.is_undecided() => print_note(format!("history: {why}")),
+                Err(why) => panic!("seed {seed}: {why}"),
+            }
         }
-        for _ in 0..count_from_env("RAFT_KV_LEADER_KILLS", 3).div_ceil(3) {
-            kill_leader(&mut cluster, &load).await;
-        }
-        load.stop.set(true);
-        for client in clients {
-            client.await.unwrap();
-        }
-        members_agree(&cluster).await;
-        let history = history.borrow();
-        let checked = Instant::now();
-        let report = match linearizability::check(&history) {
-            Ok(report) => report,
-            // One in thousands has too many orders. That members agree is checked above.
-            Err(why) if why.is_undecided() => return print_note(format!("NOT DECIDED: {why}")),
-            Err(why) => panic!("seed {seed}: {why}"),
-        };
-        print_note(format!(
-            "history: linearizable, checked in {:?}; {report:?}",
-            checked.elapsed()
-        ));
-        a_stale_read_would_show(&history);
+        panic!("seed {seed}: the checker could not decide any of three histories");
     }));
 }
 

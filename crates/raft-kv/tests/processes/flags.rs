@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use Verdict::{Refused, RefusedHere, Taken, TakenHere};
 
 use crate::support::cluster::free_port;
-use crate::support::{peer, run_alone};
+use crate::support::peer;
 
 /// The programs that accept a value, and why they differ.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -235,23 +235,14 @@ fn differences(program: &Path, command: &str, expected: fn(Verdict) -> bool) -> 
 
 #[test]
 fn values_are_taken_as_the_table_says() {
-    run_alone(async {
-        let program = Path::new(env!("CARGO_BIN_EXE_raft-kv"));
-        let differences = differences(program, "server", Verdict::here);
-        assert!(differences.is_empty(), "not so here: {differences:#?}");
-    });
+    let program = Path::new(env!("CARGO_BIN_EXE_raft-kv"));
+    let differences = differences(program, "server", Verdict::here);
+    assert!(differences.is_empty(), "not so here: {differences:#?}");
 }
 
 #[test]
+#[ignore = "needs Go, to build etcd"]
 fn etcd_takes_what_the_table_says() {
-    run_alone(async {
-        let Some(program) = peer::program() else {
-            return peer::skip(
-                "etcd_takes_what_the_table_says",
-                "there is no Go to build etcd with",
-            );
-        };
-        let differences = differences(program, "etcd", Verdict::at_etcd);
-        assert!(differences.is_empty(), "not so at etcd: {differences:#?}");
-    });
+    let differences = differences(peer::program(), "etcd", Verdict::at_etcd);
+    assert!(differences.is_empty(), "not so at etcd: {differences:#?}");
 }

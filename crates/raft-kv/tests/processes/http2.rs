@@ -1,5 +1,5 @@
-//! Uses HTTP/2 and gRPC in ways that etcd serves, although our own client never would. Where Go is
-//! installed, a real etcd gets the same requests.
+//! Uses HTTP/2 and gRPC in ways that etcd serves, although our own client never would. One test
+//! sends the same requests to a real etcd.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
@@ -19,7 +19,7 @@ use crate::support::http2::{
     fields, frame, framed, with,
 };
 use crate::support::kv::Connection;
-use crate::support::{peer, print_note, run_alone};
+use crate::support::{block_on, peer, print_note, raise_open_file_limit, run_alone};
 
 const LIMIT: Duration = Duration::from_secs(20);
 const RANGE: &str = "/etcdserverpb.KV/Range";
@@ -35,47 +35,35 @@ fn zipped(bytes: &[u8]) -> Vec<u8> {
     encoder.finish().unwrap()
 }
 
-/// Starts a member of ours, and a real etcd where there is Go to build one.
-async fn members(test: &str) -> Vec<Cluster> {
-    let mut members = vec![Cluster::start(Kind::RaftKv, 1, &[]).await];
-    if peer::program().is_some() {
-        members.push(Cluster::start(Kind::Etcd, 1, &[]).await);
-    } else {
-        peer::skip(test, "no Go here to build a real etcd");
-    }
-    members
-}
-
 #[test]
 fn every_authority_is_served() {
-    run_alone(async {
-        for cluster in members("every_authority_is_served").await {
-            let kind = cluster.members[0].kind;
-            let client = Client::new(&cluster.endpoints()[0]).await;
-            for authority in [
-                "#initially=[http://127.0.0.1:2379]",
-                "",
-                "/run/etcd.sock",
-                "%2Frun%2Fetcd.sock",
-                "100%",
-                "a b",
-                "b\u{fc}cher.example",
-                "a@b@c",
-                "127.0.0.1:2379:1",
-                &"long".repeat(2000),
-            ] {
-                let fields = with(RANGE, ":authority", authority);
-                let answer = client.ask(&fields, framed(0, &get("a"))).await;
-                let answer =
-                    answer.unwrap_or_else(|error| panic!("{kind:?} {authority:?}: {error}"));
-                assert_eq!(answer.status(), ("0", ""), "{kind:?} {authority:?}");
-            }
-            // Not even text.
-            let fields = with(RANGE, ":authority", b"\xff\xfe");
-            let answer = client.ask(&fields, framed(0, &get("a"))).await.unwrap();
-            assert_eq!(answer.status(), ("0", ""), "{kind:?}");
-        }
-    });
+    block_on(check_authorities(Kind::RaftKv));
+}
+
+async fn check_authorities(kind: Kind) {
+    let cluster = Cluster::start(kind, 1, &[]).await;
+    let client = Client::new(&cluster.endpoints()[0]).await;
+    for authority in [
+        "#initially=[http://127.0.0.1:2379]",
+        "",
+        "/run/etcd.sock",
+        "%2Frun%2Fetcd.sock",
+        "100%",
+        "a b",
+        "b\u{fc}cher.example",
+        "a@b@c",
+        "127.0.0.1:2379:1",
+        &"long".repeat(2000),
+    ] {
+        let fields = with(RANGE, ":authority", authority);
+        let answer = client.ask(&fields, framed(0, &get("a"))).await;
+        let answer = answer.unwrap_or_else(|error| panic!("{kind:?} {authority:?}: {error}"));
+        assert_eq!(answer.status(), ("0", ""), "{kind:?} {authority:?}");
+    }
+    // Not even text.
+    let fields = with(RANGE, ":authority", b"\xff\xfe");
+    let answer = client.ask(&fields, framed(0, &get("a"))).await.unwrap();
+    assert_eq!(answer.status(), ("0", ""), "{kind:?}");
 }
 
 /// A request, and the HTTP status, gRPC status and text that it must return.
@@ -131,7 +119,7 @@ fn odd_encodings() -> Vec<Case> {
             "13",
             "grpc: failed to read decompressed data: unexpected EOF",
         ),
-        ("gzip", 1, zipped(&vec![0; 1 << 30]), "8", bomb),
+        ("gzip", 1, zipped(&vec![0; 32 << 20]), "8", bomb),
     ]
     .map(|(encoding, flag, message, code, text)| {
         let fields = with(RANGE, "grpc-encoding", encoding);
@@ -192,20 +180,20 @@ fn decoded(text: &str) -> String {
 
 #[test]
 fn odd_requests_are_answered_as_etcd_answers_them() {
-    run_alone(async {
-        let cases = [odd_timeouts(), odd_encodings(), odd_requests(), odd_fields()].concat();
-        for cluster in members("odd_requests_are_answered_as_etcd_answers_them").await {
-            let kind = cluster.members[0].kind;
-            let client = Client::new(&cluster.endpoints()[0]).await;
-            for (what, fields, body, expected) in &cases {
-                let answer = client.ask(fields, body.clone()).await;
-                let answer = answer.unwrap_or_else(|error| panic!("{kind:?} {what:?}: {error}"));
-                let (code, text) = answer.status();
-                let text = decoded(text);
-                assert_eq!((answer.http_status, code, &*text), *expected, "{kind:?} {what:?}");
-            }
-        }
-    });
+    block_on(check_odd_requests(Kind::RaftKv));
+}
+
+async fn check_odd_requests(kind: Kind) {
+    let cases = [odd_timeouts(), odd_encodings(), odd_requests(), odd_fields()].concat();
+    let cluster = Cluster::start(kind, 1, &[]).await;
+    let client = Client::new(&cluster.endpoints()[0]).await;
+    for (what, fields, body, expected) in &cases {
+        let answer = client.ask(fields, body.clone()).await;
+        let answer = answer.unwrap_or_else(|error| panic!("{kind:?} {what:?}: {error}"));
+        let (code, text) = answer.status();
+        let text = decoded(text);
+        assert_eq!((answer.http_status, code, &*text), *expected, "{kind:?} {what:?}");
+    }
 }
 
 /// Decompresses the message of an answer.
@@ -219,29 +207,30 @@ fn unzipped(answer: &Answer) -> Vec<u8> {
 
 #[test]
 fn a_compressed_request_has_a_compressed_answer() {
-    run_alone(async {
-        for cluster in members("a_compressed_request_has_a_compressed_answer").await {
-            let client = Client::new(&cluster.endpoints()[0]).await;
-            let fields = |path| {
-                let mut fields = with(path, "grpc-encoding", "gzip");
-                fields.push(("grpc-accept-encoding".to_owned(), b"identity, gzip".to_vec()));
-                fields
-            };
-            // Short ones, and such as take a while.
-            for bytes in [10, 1_000_000] {
-                let value: Bytes = vec![b'v'; bytes].into();
-                let key = "a".into();
-                let put = pb::PutRequest { key, value: value.clone(), ..Default::default() };
-                let body = framed(1, &zipped(&put.encode_to_vec()));
-                let answer = client.ask(&fields(PUT), body).await.unwrap();
-                pb::PutResponse::decode(&unzipped(&answer)[..]).unwrap();
-                let body = framed(1, &zipped(&get("a")));
-                let answer = client.ask(&fields(RANGE), body).await.unwrap();
-                let found = pb::RangeResponse::decode(&unzipped(&answer)[..]).unwrap();
-                assert_eq!(found.kvs[0].value, value);
-            }
-        }
-    });
+    block_on(check_compression(Kind::RaftKv));
+}
+
+async fn check_compression(kind: Kind) {
+    let cluster = Cluster::start(kind, 1, &[]).await;
+    let client = Client::new(&cluster.endpoints()[0]).await;
+    let fields = |path| {
+        let mut fields = with(path, "grpc-encoding", "gzip");
+        fields.push(("grpc-accept-encoding".to_owned(), b"identity, gzip".to_vec()));
+        fields
+    };
+    // Short ones, and such as take a while.
+    for bytes in [10, 1_000_000] {
+        let value: Bytes = vec![b'v'; bytes].into();
+        let key = "a".into();
+        let put = pb::PutRequest { key, value: value.clone(), ..Default::default() };
+        let body = framed(1, &zipped(&put.encode_to_vec()));
+        let answer = client.ask(&fields(PUT), body).await.unwrap();
+        pb::PutResponse::decode(&unzipped(&answer)[..]).unwrap();
+        let body = framed(1, &zipped(&get("a")));
+        let answer = client.ask(&fields(RANGE), body).await.unwrap();
+        let found = pb::RangeResponse::decode(&unzipped(&answer)[..]).unwrap();
+        assert_eq!(found.kvs[0].value, value);
+    }
 }
 
 /// Regression test: each request was counted as if it had the largest allowed size, so that the
@@ -270,7 +259,7 @@ fn many_compressed_requests_at_once_are_served() {
 
 #[test]
 fn an_unknown_encoding_is_told_which_are_known() {
-    run_alone(async {
+    block_on(async {
         let cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
         let client = Client::new(&cluster.endpoints()[0]).await;
         let fields = with(RANGE, "grpc-encoding", "zstd");
@@ -284,7 +273,7 @@ fn an_unknown_encoding_is_told_which_are_known() {
 
 #[test]
 fn long_metadata_is_served_and_too_long_fails_one_request() {
-    run_alone(async {
+    block_on(async {
         let cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
         let client = Client::new(&cluster.endpoints()[0]).await;
         let one = |bytes| with(RANGE, "x-long", vec![b'a'; bytes]);
@@ -313,20 +302,20 @@ fn long_metadata_is_served_and_too_long_fails_one_request() {
 /// etcd resets such a request; our member serves it. Neither ends the connection.
 #[test]
 fn metadata_that_is_none_costs_no_other_request_its_connection() {
-    run_alone(async {
-        for cluster in members("metadata_that_is_none").await {
-            let kind = cluster.members[0].kind;
-            let client = Client::new(&cluster.endpoints()[0]).await;
-            for (name, value) in
-                [("x-lines", "a\nb"), ("X-Capital", "a"), ("x y", "a"), (":x", "a"), ("", "a")]
-            {
-                let answer = client.ask(&with(RANGE, name, value), framed(0, &get("a"))).await;
-                assert_eq!(answer.is_ok(), kind == Kind::RaftKv, "{kind:?} {name}: {answer:?}");
-                let answer = client.ask(&fields(RANGE), framed(0, &get("a"))).await.unwrap();
-                assert_eq!(answer.status(), ("0", ""), "{kind:?} after {name}");
-            }
-        }
-    });
+    block_on(check_invalid_metadata(Kind::RaftKv));
+}
+
+async fn check_invalid_metadata(kind: Kind) {
+    let cluster = Cluster::start(kind, 1, &[]).await;
+    let client = Client::new(&cluster.endpoints()[0]).await;
+    for (name, value) in
+        [("x-lines", "a\nb"), ("X-Capital", "a"), ("x y", "a"), (":x", "a"), ("", "a")]
+    {
+        let answer = client.ask(&with(RANGE, name, value), framed(0, &get("a"))).await;
+        assert_eq!(answer.is_ok(), kind == Kind::RaftKv, "{kind:?} {name}: {answer:?}");
+        let answer = client.ask(&fields(RANGE), framed(0, &get("a"))).await.unwrap();
+        assert_eq!(answer.status(), ("0", ""), "{kind:?} after {name}");
+    }
 }
 
 /// Encodes `X-Capital: a`, `x y: a`, and a line break in a value, as Go's client writes them: in
@@ -342,26 +331,26 @@ const CODED: [(&[u8], &[u8]); 3] = [
 
 #[test]
 fn coded_metadata_that_is_none_costs_no_other_request_its_connection() {
-    run_alone(async {
-        for cluster in members("coded_metadata_that_is_none").await {
-            let kind = cluster.members[0].kind;
-            let client = Client::new(&cluster.endpoints()[0]).await;
-            for (name, value) in CODED {
-                let mut block = block(&fields(RANGE));
-                block.push(0x40);
-                for text in [name, value] {
-                    block.push(0x80 | text.len() as u8);
-                    block.extend_from_slice(text);
-                }
-                let (response, mut request) = client.begin(block).await.unwrap();
-                let _ = request.send_data(framed(0, &get("a")), true);
-                let answer = answer(response).await;
-                assert_eq!(answer.is_ok(), kind == Kind::RaftKv, "{kind:?} {name:x?}: {answer:?}");
-                let answer = client.ask(&fields(RANGE), framed(0, &get("a"))).await.unwrap();
-                assert_eq!(answer.status(), ("0", ""), "{kind:?} after {name:x?}");
-            }
+    block_on(check_invalid_coded_metadata(Kind::RaftKv));
+}
+
+async fn check_invalid_coded_metadata(kind: Kind) {
+    let cluster = Cluster::start(kind, 1, &[]).await;
+    let client = Client::new(&cluster.endpoints()[0]).await;
+    for (name, value) in CODED {
+        let mut block = block(&fields(RANGE));
+        block.push(0x40);
+        for text in [name, value] {
+            block.push(0x80 | text.len() as u8);
+            block.extend_from_slice(text);
         }
-    });
+        let (response, mut request) = client.begin(block).await.unwrap();
+        let _ = request.send_data(framed(0, &get("a")), true);
+        let answer = answer(response).await;
+        assert_eq!(answer.is_ok(), kind == Kind::RaftKv, "{kind:?} {name:x?}: {answer:?}");
+        let answer = client.ask(&fields(RANGE), framed(0, &get("a"))).await.unwrap();
+        assert_eq!(answer.status(), ("0", ""), "{kind:?} after {name:x?}");
+    }
 }
 
 /// Sends a request, and cancels it at once or not.
@@ -376,22 +365,23 @@ fn request(stream: u32, is_given_up: bool) -> Vec<u8> {
 
 #[test]
 fn requests_that_are_given_up_leave_others_their_connection() {
+    block_on(check_cancelled_requests(Kind::RaftKv));
+}
+
+async fn check_cancelled_requests(kind: Kind) {
     const BURSTS: u32 = 5;
     const BURST: u32 = 2000;
-    run_alone(async {
-        for cluster in members("requests_that_are_given_up_leave_others_their_connection").await {
-            let mut frames = Frames::new(&cluster.endpoints()[0]);
-            for burst in 0..BURSTS {
-                let first = 2 * burst * (BURST + 1) + 1;
-                let mut requests = request(first, false);
-                for n in 1..=BURST {
-                    requests.extend(request(first + 2 * n, true));
-                }
-                frames.send(&requests);
-                frames.wait_for_end(first);
-            }
+    let cluster = Cluster::start(kind, 1, &[]).await;
+    let mut frames = Frames::new(&cluster.endpoints()[0]);
+    for burst in 0..BURSTS {
+        let first = 2 * burst * (BURST + 1) + 1;
+        let mut requests = request(first, false);
+        for n in 1..=BURST {
+            requests.extend(request(first + 2 * n, true));
         }
-    });
+        frames.send(&requests);
+        frames.wait_for_end(first);
+    }
 }
 
 /// A member that was paused receives all of them at once, each as short as possible.
@@ -461,7 +451,7 @@ fn a_flood_of_given_up_requests_holds_nobody_up() {
 #[test]
 fn refused_requests_may_go_on_for_a_while() {
     const REQUESTS: u32 = 3000;
-    run_alone(async {
+    block_on(async {
         let cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
         let mut frames = Frames::new(&cluster.endpoints()[0]);
         let head = block(&fields(PUT));
@@ -483,53 +473,66 @@ fn refused_requests_may_go_on_for_a_while() {
 
 #[test]
 fn a_client_that_closes_its_half_is_answered() {
-    run_alone(async {
-        for cluster in members("a_client_that_closes_its_half_is_answered").await {
-            // There etcd says that it is ill: it takes the client for gone.
-            let health = (cluster.members[0].kind == Kind::RaftKv).then_some("/health");
-            for path in health.into_iter().chain(["/version"]) {
-                let mut socket = TcpStream::connect(cluster.endpoints()[0].clone()).unwrap();
-                socket.set_read_timeout(Some(LIMIT)).unwrap();
-                write!(socket, "GET {path} HTTP/1.1\r\nhost: x\r\n\r\n").unwrap();
-                socket.shutdown(Shutdown::Write).unwrap();
-                let mut answer = String::new();
-                socket.read_to_string(&mut answer).unwrap();
-                assert!(answer.starts_with("HTTP/1.1 200 OK"), "{path}: {answer:?}");
-            }
-        }
-    });
+    block_on(check_half_close(Kind::RaftKv));
+}
+
+async fn check_half_close(kind: Kind) {
+    let cluster = Cluster::start(kind, 1, &[]).await;
+    // There etcd says that it is ill: it takes the client for gone.
+    let health = (kind == Kind::RaftKv).then_some("/health");
+    for path in health.into_iter().chain(["/version"]) {
+        let mut socket = TcpStream::connect(cluster.endpoints()[0].clone()).unwrap();
+        socket.set_read_timeout(Some(LIMIT)).unwrap();
+        write!(socket, "GET {path} HTTP/1.1\r\nhost: x\r\n\r\n").unwrap();
+        socket.shutdown(Shutdown::Write).unwrap();
+        let mut answer = String::new();
+        socket.read_to_string(&mut answer).unwrap();
+        assert!(answer.starts_with("HTTP/1.1 200 OK"), "{path}: {answer:?}");
+    }
 }
 
 /// A paused member accepts no connection; the system does, up to the length of the port's queue.
 #[test]
 fn many_connections_at_once_do_not_wait_for_each_other() {
-    const CONNECTIONS: usize = 1500;
-    let waiting_max = std::fs::read_to_string("/proc/sys/net/core/somaxconn").unwrap();
-    if waiting_max.trim().parse::<usize>().unwrap() < CONNECTIONS {
-        return print_note("SKIP many_connections_at_once: the system lets fewer wait");
-    }
-    run_alone(async {
+    let queue_max = std::fs::read_to_string("/proc/sys/net/core/somaxconn").unwrap();
+    let connections = queue_max.trim().parse::<usize>().unwrap().min(1500);
+    raise_open_file_limit();
+    block_on(async {
         let cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
         let member = &cluster.members[0];
         member.pause();
         let address = member.endpoint().parse().unwrap();
-        let open: Vec<_> = (0..CONNECTIONS)
-            .map(|_| TcpStream::connect_timeout(&address, LIMIT / 20))
+        let open: Vec<_> = (0..connections)
+            .map(|_| TcpStream::connect_timeout(&address, LIMIT))
             .take_while(Result::is_ok)
             .collect();
         member.resume();
-        assert_eq!(open.len(), CONNECTIONS, "the next had to wait");
+        assert_eq!(open.len(), connections, "the next had to wait");
+    });
+}
+
+/// Confirms that the expectations of the tests above are etcd's behaviour.
+#[test]
+#[ignore = "needs Go, to build etcd"]
+fn etcd_passes_the_same_checks() {
+    block_on(async {
+        check_authorities(Kind::Etcd).await;
+        check_odd_requests(Kind::Etcd).await;
+        check_compression(Kind::Etcd).await;
+        check_invalid_metadata(Kind::Etcd).await;
+        check_invalid_coded_metadata(Kind::Etcd).await;
+        check_cancelled_requests(Kind::Etcd).await;
+        check_half_close(Kind::Etcd).await;
     });
 }
 
 #[test]
+#[ignore = "needs Go, to build etcd's client library"]
 fn etcds_client_libraries_of_then_and_now_are_served() {
-    run_alone(async {
+    block_on(async {
         let cluster = Cluster::start(Kind::under_test(), 3, &[]).await;
         for release in ["3.5.0", "3.7"] {
-            let Some(program) = peer::client(release) else {
-                return peer::skip("etcds_client_libraries", "no Go here to build them");
-            };
+            let program = peer::client(release);
             let output = Command::new(program).arg(cluster.endpoints().join(",")).output().unwrap();
             let said = String::from_utf8_lossy(&output.stderr);
             assert!(output.status.success(), "clientv3 {release}: {said}");

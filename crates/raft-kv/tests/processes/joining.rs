@@ -1,7 +1,7 @@
 //! Members connect to each other: one connection for each pair, which stays.
 
 use crate::support::cluster::{Cluster, Kind, Member, free_port, wait_until_member_serves};
-use crate::support::{count_from_env, print_note, run_alone};
+use crate::support::{block_on, count_from_env, print_note};
 
 /// Counts how often each member logged this text.
 fn count(cluster: &Cluster, words: &str) -> usize {
@@ -11,7 +11,7 @@ fn count(cluster: &Cluster, words: &str) -> usize {
 
 #[test]
 fn members_that_start_at_once_settle_on_one_connection_a_pair() {
-    run_alone(async {
+    block_on(async {
         let rounds = count_from_env("RAFT_KV_STARTS", 5);
         let mut most = 0;
         for _ in 0..rounds {
@@ -36,15 +36,14 @@ fn members_that_start_at_once_settle_on_one_connection_a_pair() {
 
 #[test]
 fn a_member_says_by_name_whom_it_misses() {
-    run_alone(async {
+    block_on(async {
         let mut cluster = Cluster::new(Kind::RaftKv, 3, &[]);
         cluster.members[0].start();
         cluster.members[1].start();
         wait_until_member_serves(&mut cluster.members[0]).await;
         wait_until_member_serves(&mut cluster.members[1]).await;
         for member in &cluster.members[..2] {
-            let log = member.log();
-            assert!(log.contains("cannot reach peer m3 ("), "{}: {log}", member.name);
+            member.says("cannot reach peer m3 (", 0).await;
         }
     });
 }
@@ -53,7 +52,7 @@ fn a_member_says_by_name_whom_it_misses() {
 /// could not find them again.
 #[test]
 fn members_that_all_moved_find_each_other_by_their_flags() {
-    run_alone(async {
+    block_on(async {
         let mut cluster = Cluster::start(Kind::RaftKv, 3, &[]).await;
         for member in &mut cluster.members {
             member.terminate();

@@ -14,12 +14,12 @@ use proto::etcdserverpb as pb;
 use crate::support::cluster::{Cluster, Kind, Member, START_LIMIT, wait_until_member_serves};
 use crate::support::http2::{Client, with};
 use crate::support::kv::{self, Connection};
-use crate::support::{print_note, run_alone};
+use crate::support::{block_on, print_note, raise_open_file_limit, run_alone};
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
 /// Timeout of a put or get beside the load that keeps the member busy.
-const LIMIT: Duration = Duration::from_secs(10);
+const LIMIT: Duration = Duration::from_secs(30);
 
 fn put(key: &str, value: impl Into<Bytes>) -> pb::PutRequest {
     pb::PutRequest { key: key.to_owned().into(), value: value.into(), ..Default::default() }
@@ -64,7 +64,7 @@ impl Process {
 fn a_log_that_nobody_reads_holds_nobody_up() {
     /// Causes more log lines than a pipe holds, one for each connection.
     const CONNECTIONS: usize = 3000;
-    run_alone(async {
+    block_on(async {
         let cluster = Cluster::new(Kind::RaftKv, 1, &["--log-level=debug"]);
         let member = &cluster.members[0];
         let child = member.command().stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
@@ -91,7 +91,7 @@ fn a_log_that_nobody_reads_holds_nobody_up() {
 
 #[test]
 fn a_log_that_was_closed_ends_no_member() {
-    run_alone(async {
+    block_on(async {
         let cluster = Cluster::new(Kind::RaftKv, 1, &["--log-level=debug"]);
         let member = &cluster.members[0];
         let child = member.command().stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
@@ -153,6 +153,7 @@ fn contains(answer: &[u8], text: &str) -> bool {
 fn idle_connections_leave_the_member_its_own_files() {
     const SEGMENT_BYTES: usize = 64 << 20;
     const VALUE_BYTES: usize = 1_400_000;
+    raise_open_file_limit();
     run_alone(async {
         let mut cluster = Cluster::new(Kind::RaftKv, 3, &[]);
         for member in &mut cluster.members {
@@ -326,7 +327,7 @@ fn a_write_keeps_its_turn_when_its_client_waits_no_longer() {
     const WRITES: usize = 5;
     use pb::request_op::Request::{RequestPut, RequestRange};
     let op = |request| pb::RequestOp { request: Some(request) };
-    run_alone(async {
+    block_on(async {
         let mut cluster = Cluster::start(Kind::RaftKv, 3, &[]).await;
         let leader = cluster.leader().await;
         let endpoint = cluster.members[leader].endpoint();

@@ -8,9 +8,9 @@ use proto::etcdserverpb::RangeRequest;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind};
 use crate::support::kv::Connection;
-use crate::support::run_alone;
 use crate::support::terminal::wait;
 
 /// Longer than anything takes that does not wait for somebody.
@@ -41,7 +41,7 @@ async fn until_locked(command: &mut Child) -> String {
 /// Whoever ends a service sends SIGTERM to the process that it has started.
 #[test]
 fn a_command_that_has_a_lock_is_told_to_end() {
-    run_alone(async {
+    block_on(async {
         let cluster = Cluster::start(Kind::under_test(), 1, &[]).await;
         let endpoints = cluster.endpoints();
         let mut owner = lock_command(&endpoints);
@@ -59,16 +59,15 @@ fn a_command_that_has_a_lock_is_told_to_end() {
             sleep(WHILE / 10).await;
         };
         assert_eq!(status.code(), Some(128 + Signal::TERM.as_raw()));
-        let mut next = lock_command(&endpoints);
-        timeout(LIMIT / 4, until_locked(&mut next)).await.expect("the lock is free");
-        drop(next.stdin.take());
-        assert!(next.wait().unwrap().success());
+        // The command released the lock before it exited, and did not leave that to its lease.
+        let queue = RangeRequest { key: "a/".into(), range_end: "a0".into(), ..Default::default() };
+        assert_eq!(Connection::new(&endpoints[0], LIMIT).range(queue).await.unwrap().count, 0);
     });
 }
 
 #[test]
 fn who_cannot_say_that_it_leads_does_not() {
-    run_alone(async {
+    block_on(async {
         let cluster = Cluster::start(Kind::under_test(), 1, &[]).await;
         let endpoint = &cluster.endpoints()[0];
         let mut elect = Command::new(env!("CARGO_BIN_EXE_raft-kv"));
@@ -85,7 +84,7 @@ fn who_cannot_say_that_it_leads_does_not() {
 /// member has given that client the lock.
 #[test]
 fn a_lock_is_kept_when_the_member_that_was_asked_first_awakes() {
-    run_alone(async {
+    block_on(async {
         let cluster = Cluster::start(Kind::under_test(), 3, &[]).await;
         let (leader, endpoints) = (cluster.leader().await, cluster.endpoints());
         let (first, second) = ((leader + 1) % 3, (leader + 2) % 3);
@@ -126,7 +125,7 @@ fn a_lock_is_kept_when_the_member_that_was_asked_first_awakes() {
 /// A terminal that is closed sends SIGHUP, which `nohup` has its program ignore.
 #[test]
 fn a_leader_resigns_when_its_terminal_is_closed_unless_it_ignores_that() {
-    run_alone(async {
+    block_on(async {
         let cluster = Cluster::start(Kind::under_test(), 1, &[]).await;
         let endpoint = &cluster.endpoints()[0];
         let keys = Connection::new(endpoint, LIMIT);

@@ -26,7 +26,7 @@ use tonic::{Code, Request, Response, Status};
 
 use crate::support::cluster::{Cluster, Kind};
 use crate::support::kv::{Connection, status};
-use crate::support::{peer, run_alone};
+use crate::support::{block_on, run_alone};
 
 /// Longer than anything takes that does not wait for somebody.
 const LIMIT: Duration = Duration::from_secs(20);
@@ -200,11 +200,9 @@ async fn transcript(kind: Kind) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs Go, to build etcd"]
 fn locks_and_elections_are_etcds() {
-    if peer::program().is_none() {
-        return peer::skip("locks", "no Go here to build a real etcd");
-    }
-    run_alone(async {
+    block_on(async {
         let ours = timeout(3 * LIMIT, transcript(Kind::under_test())).await.unwrap();
         let theirs = timeout(3 * LIMIT, transcript(Kind::Etcd)).await.unwrap();
         for (ours, theirs) in ours.iter().zip(&theirs) {
@@ -217,7 +215,7 @@ fn locks_and_elections_are_etcds() {
 /// etcd tells it that it leads, beside the next candidate.
 #[test]
 fn a_candidate_whose_lease_ended_while_it_waited_does_not_lead() {
-    run_alone(async {
+    block_on(async {
         let cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
         let mut clients = Clients::with_leases(&cluster.endpoints()[0]).await;
         let campaign = |lease| CampaignRequest { name: "e".into(), lease, value: "v".into() };
@@ -235,7 +233,7 @@ fn a_candidate_whose_lease_ended_while_it_waited_does_not_lead() {
 
 #[test]
 fn who_gives_up_while_its_claim_is_written_leaves_the_queue() {
-    run_alone(async {
+    block_on(async {
         let cluster = Cluster::start(Kind::RaftKv, 3, &[]).await;
         let leader = cluster.leader().await;
         let mut clients = Clients::with_leases(&cluster.endpoints()[leader]).await;
@@ -255,7 +253,7 @@ fn who_gives_up_while_its_claim_is_written_leaves_the_queue() {
 
 #[test]
 fn an_owner_that_asks_again_and_gives_up_at_any_moment_keeps_its_lock() {
-    run_alone(async {
+    block_on(async {
         let cluster = Cluster::start(Kind::RaftKv, 3, &[]).await;
         let mut clients = Clients::with_leases(&cluster.endpoints()[0]).await;
         let locked = clients.lock.lock(request("a", 17)).await.unwrap().into_inner();
@@ -280,7 +278,7 @@ fn an_owner_that_asks_again_and_gives_up_at_any_moment_keeps_its_lock() {
 
 #[test]
 fn a_call_gets_its_lock_though_an_earlier_one_with_its_lease_gives_up() {
-    run_alone(async {
+    block_on(async {
         let cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
         let mut clients = Clients::with_leases(&cluster.endpoints()[0]).await;
         let key = clients.lock.lock(request("a", 17)).await.unwrap().into_inner().key;
@@ -301,7 +299,7 @@ fn a_call_gets_its_lock_though_an_earlier_one_with_its_lease_gives_up() {
 
 #[test]
 fn an_observer_that_needs_a_leader_is_told_when_there_is_none() {
-    run_alone(async {
+    block_on(async {
         let mut cluster = Cluster::start(Kind::under_test(), 3, &[]).await;
         let mut election = Clients::new(&cluster.endpoints()[0]).election;
         election
@@ -337,7 +335,7 @@ async fn write_guarded(keys: &Connection, lock: &[u8], revision: i64, value: &st
 /// got the lock tells them apart.
 #[test]
 fn who_lost_a_lock_writes_nothing_that_is_guarded_by_its_revision() {
-    run_alone(async {
+    block_on(async {
         let cluster = Cluster::start(Kind::under_test(), 3, &[]).await;
         let clients: Vec<Clients> =
             cluster.endpoints().iter().map(|endpoint| Clients::new(endpoint)).collect();

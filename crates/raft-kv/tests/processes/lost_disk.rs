@@ -3,13 +3,12 @@
 //! the rules are in `docs/internals/raft.md`, "Admissions".
 
 use std::path::Path;
-use std::time::Duration;
 
 use proto::etcdserverpb as pb;
 
-use crate::support::cluster::{Cluster, Kind, wait_until_member_serves};
+use crate::support::block_on;
+use crate::support::cluster::{Cluster, Kind, START_LIMIT, wait_until_member_serves};
 use crate::support::kv::Connection;
-use crate::support::run_alone;
 
 /// The members by their roles: one loses its disk, one lags with an intact disk, one has
 /// everything.
@@ -18,13 +17,13 @@ const LAGGING: usize = 1;
 const WHOLE: usize = 2;
 
 async fn put(cluster: &Cluster, at: usize, value: &str) {
-    let connection = Connection::new(&cluster.endpoints()[at], Duration::from_secs(10));
+    let connection = Connection::new(&cluster.endpoints()[at], START_LIMIT);
     let (key, value) = ("key".into(), value.to_owned().into());
     connection.put(pb::PutRequest { key, value, ..Default::default() }).await.unwrap();
 }
 
 async fn get(cluster: &Cluster, at: usize) -> String {
-    let connection = Connection::new(&cluster.endpoints()[at], Duration::from_secs(10));
+    let connection = Connection::new(&cluster.endpoints()[at], START_LIMIT);
     let request = pb::RangeRequest { key: "key".into(), ..Default::default() };
     let answer = connection.range(request).await.unwrap();
     String::from_utf8(answer.kvs[0].value.to_vec()).unwrap()
@@ -63,10 +62,7 @@ async fn outlives(cluster: &mut Cluster, lose: impl FnOnce(&Path)) {
 
 #[test]
 fn a_disk_that_was_lost_elects_nobody() {
-    if Kind::under_test() != Kind::RaftKv {
-        return;
-    }
-    run_alone(async {
+    block_on(async {
         let mut cluster = Cluster::start(Kind::RaftKv, 3, &[]).await;
         outlives(&mut cluster, |data| std::fs::remove_dir_all(data).unwrap()).await;
     });
@@ -74,10 +70,7 @@ fn a_disk_that_was_lost_elects_nobody() {
 
 #[test]
 fn an_older_copy_of_a_disk_elects_nobody() {
-    if Kind::under_test() != Kind::RaftKv {
-        return;
-    }
-    run_alone(async {
+    block_on(async {
         let mut cluster = Cluster::start(Kind::RaftKv, 3, &[]).await;
         // A copy of a member that stopped, as backups are made; then it starts and stops again.
         cluster.members[LOST].terminate();

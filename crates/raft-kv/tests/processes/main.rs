@@ -1,4 +1,7 @@
 //! Tests of the `raft-kv` program, with real member processes on loopback.
+//!
+//! A test that needs more than Rust is ignored, names what it needs, and fails without it.
+//! `RAFT_KV_SEED` sets the random choices of a test; the timing remains the machine's.
 
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 

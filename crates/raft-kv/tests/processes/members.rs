@@ -8,10 +8,10 @@ use std::time::Instant;
 
 use raft_kv_client::{Client, Get};
 
+use crate::support::block_on;
 use crate::support::cluster::{
     Cluster, Kind, Member, START_LIMIT, free_port, wait_until_member_serves,
 };
-use crate::support::run_alone;
 
 /// Runs a command of the program. Returns its output, or its errors if it fails.
 fn run(cluster: &Cluster, words: &str) -> Result<String, String> {
@@ -99,7 +99,7 @@ impl Writer {
 
 #[test]
 fn one_member_becomes_five_at_once_and_all_start_again_without_their_flags() {
-    run_alone(async {
+    block_on(async {
         let mut cluster = with_key(1).await;
         (0..4).for_each(|_| cluster.add().start());
         for n in 1..5 {
@@ -121,7 +121,7 @@ fn one_member_becomes_five_at_once_and_all_start_again_without_their_flags() {
 
 #[test]
 fn all_members_are_replaced_and_restarted_under_load() {
-    run_alone(async {
+    block_on(async {
         let mut cluster = with_key(3).await;
         (0..3).for_each(|_| _ = cluster.add());
         let writer = Writer::start(cluster.endpoints());
@@ -144,7 +144,7 @@ fn all_members_are_replaced_and_restarted_under_load() {
 
 #[test]
 fn a_member_that_is_killed_again_and_again_while_it_joins_is_added_once() {
-    run_alone(async {
+    block_on(async {
         let mut cluster = with_key(1).await;
         let joining = cluster.add();
         for millis in (0..200).step_by(10) {
@@ -165,7 +165,7 @@ fn a_member_that_is_killed_again_and_again_while_it_joins_is_added_once() {
 
 #[test]
 fn a_learner_is_added_started_and_promoted_as_with_etcd() {
-    run_alone(async {
+    block_on(async {
         let mut cluster = with_key(1).await;
         let urls = [cluster.members[0].peer_url(), cluster.add().peer_url()];
         let new = &mut cluster.members[1];
@@ -187,7 +187,7 @@ fn a_learner_is_added_started_and_promoted_as_with_etcd() {
 
 #[test]
 fn a_wiped_member_replaces_itself_and_a_new_machine_a_broken_one() {
-    run_alone(async {
+    block_on(async {
         let mut cluster = with_key(3).await;
         let join = format!("--join={}", cluster.members[1].peer_url());
         let wiped = &mut cluster.members[0];
@@ -219,7 +219,7 @@ fn a_wiped_member_replaces_itself_and_a_new_machine_a_broken_one() {
 
 #[test]
 fn a_member_that_was_away_and_has_moved_is_found_by_members_that_it_never_knew() {
-    run_alone(async {
+    block_on(async {
         let mut cluster = with_key(3).await;
         cluster.members[0].kill();
         for old in 1..3 {
@@ -238,7 +238,7 @@ fn a_member_that_was_away_and_has_moved_is_found_by_members_that_it_never_knew()
 
 #[test]
 fn the_survivor_that_has_most_becomes_a_cluster_that_old_members_cannot_join() {
-    run_alone(async {
+    block_on(async {
         let mut cluster = Cluster::start(Kind::RaftKv, 3, &[]).await;
         cluster.members[0].kill();
         succeeds(&cluster, "put key kept");
@@ -272,7 +272,7 @@ fn the_survivor_that_has_most_becomes_a_cluster_that_old_members_cannot_join() {
 
 #[test]
 fn of_two_survivors_that_have_as_much_the_outvoted_one_is_not_taken() {
-    run_alone(async {
+    block_on(async {
         let mut cluster = with_key(1).await;
         cluster.members[0].kill();
         let (whole, outvoted) = (cluster.members[0].data_dir(), cluster.add().data_dir());
@@ -289,7 +289,7 @@ fn of_two_survivors_that_have_as_much_the_outvoted_one_is_not_taken() {
 
 #[test]
 fn a_new_cluster_is_forced_once_and_only_when_no_member_runs() {
-    run_alone(async {
+    block_on(async {
         let mut cluster = with_key(3).await;
         succeeds(&cluster, "member add m4 --learner --peer-urls=http://127.0.0.1:1");
         cluster.wait_until_serving().await;
@@ -310,7 +310,7 @@ fn a_new_cluster_is_forced_once_and_only_when_no_member_runs() {
 
 #[test]
 fn a_copy_of_a_member_does_not_join_as_another_one() {
-    run_alone(async {
+    block_on(async {
         let mut cluster = with_key(1).await;
         cluster.members[0].kill();
         let (original, new) = (cluster.members[0].data_dir(), cluster.add());
@@ -323,7 +323,7 @@ fn a_copy_of_a_member_does_not_join_as_another_one() {
 
 #[test]
 fn a_new_cluster_has_all_that_stands_before_the_damage() {
-    run_alone(async {
+    block_on(async {
         let mut cluster = with_key(1).await;
         for key in ["rotten", "later", "last"] {
             succeeds(&cluster, &format!("put {key} value"));

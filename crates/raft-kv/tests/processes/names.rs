@@ -1,17 +1,16 @@
 //! Members whose addresses are host names: the resolver is slow, knows a name late, or has several
 //! addresses for it.
 //!
-//! The test serves its own DNS, in network namespaces (see `support::network`). Where those are not
-//! permitted the tests skip, and say so.
+//! The test serves its own DNS, in network namespaces (see `support::network`).
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, UdpSocket};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind, Member};
 use crate::support::network::Network;
-use crate::support::{peer, print_note, run_alone};
 
 const MEMBERS: usize = 3;
 
@@ -91,11 +90,10 @@ fn rename(member: &mut Member, flag: &str, hosts: &[String]) {
 }
 
 /// Starts a cluster with names in the flags, and waits until it serves.
-async fn start(test: &str, network: &Network, zone: Zone, renamed: &[&str]) -> Cluster {
+async fn start(network: &Network, zone: Zone, renamed: &[&str]) -> Cluster {
     let hosts = network.hosts();
     zone.serve_at(&network.client());
     let mut cluster = Cluster::at(Kind::under_test(), &hosts, &[]);
-    let start = Instant::now();
     for (n, member) in cluster.members.iter_mut().enumerate() {
         renamed.iter().for_each(|flag| rename(member, flag, &hosts));
         let folder = member.folder.clone();
@@ -103,7 +101,6 @@ async fn start(test: &str, network: &Network, zone: Zone, renamed: &[&str]) -> C
         member.start();
     }
     cluster.wait_until_serving().await;
-    print_note(format!("{test}: served after {:?}", start.elapsed()));
     cluster
 }
 
@@ -112,46 +109,41 @@ fn addresses(network: &Network) -> BTreeMap<String, Vec<Ipv4Addr>> {
     hosts.map(|(n, host)| (name(n), vec![host.parse().unwrap()])).collect()
 }
 
-fn run(test: &str, act: impl AsyncFnOnce(Network)) {
-    run_alone(async {
-        match Network::enter(MEMBERS) {
-            Ok(network) => act(network).await,
-            Err(why) => peer::skip(test, &why),
-        }
-    });
+fn run(act: impl AsyncFnOnce(Network)) {
+    block_on(act(Network::enter(MEMBERS).expect("this test needs network namespaces")));
 }
 
 const BOTH: &[&str] = &["--initial-cluster=", "--initial-advertise-peer-urls="];
 
 #[test]
+#[ignore = "needs root, network namespaces and `ip`"]
 fn a_slow_resolver_keeps_no_cluster_from_forming() {
-    let test = "a_slow_resolver_keeps_no_cluster_from_forming";
-    run(test, async |network| {
+    run(async |network| {
         let delay = Duration::from_millis(1300);
         let zone = Zone { addresses: addresses(&network), delay, known_from: None };
-        start(test, &network, zone, BOTH).await;
+        start(&network, zone, BOTH).await;
     });
 }
 
 #[test]
+#[ignore = "needs root, network namespaces and `ip`"]
 fn a_name_that_is_known_late_is_waited_for() {
-    let test = "a_name_that_is_known_late_is_waited_for";
-    run(test, async |network| {
+    run(async |network| {
         let known_from = Some(Instant::now() + Duration::from_secs(4));
         let zone = Zone { addresses: addresses(&network), known_from, ..Zone::default() };
         // What is advertised has to be compared with addresses, and cannot be at first.
-        start(test, &network, zone, &["--initial-advertise-peer-urls="]).await;
+        start(&network, zone, &["--initial-advertise-peer-urls="]).await;
     });
 }
 
 #[test]
+#[ignore = "needs root, network namespaces and `ip`"]
 fn all_addresses_of_a_name_are_tried() {
-    let test = "all_addresses_of_a_name_are_tried";
-    run(test, async |network| {
+    run(async |network| {
         let mut addresses = addresses(&network);
         let silent = network.add_silent_address().unwrap().parse().unwrap();
         addresses.values_mut().for_each(|addresses| addresses.insert(0, silent));
         let zone = Zone { addresses, ..Zone::default() };
-        start(test, &network, zone, BOTH).await;
+        start(&network, zone, BOTH).await;
     });
 }

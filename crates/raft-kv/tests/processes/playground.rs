@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::support::cluster::free_port;
+use crate::support::ports::is_listening;
 use crate::support::terminal::{self, Terminal};
 
 /// Creates a data directory with ports of its own for each member, so that tests may run side by
@@ -45,7 +46,7 @@ fn no_member_is_left(data_dir: &Path) {
     let members = std::fs::read_to_string(data_dir.join("members")).unwrap();
     let start = Instant::now();
     for port in members.split_whitespace().filter_map(|word| word.parse::<u16>().ok()) {
-        while TcpListener::bind(("127.0.0.1", port)).is_err() {
+        while is_listening(port) {
             assert!(start.elapsed() < Duration::from_secs(30), "a member still has port {port}");
             std::thread::sleep(Duration::from_millis(20));
         }

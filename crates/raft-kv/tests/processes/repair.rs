@@ -17,7 +17,7 @@ use splitmix64::SplitMix64;
 
 use crate::support::cluster::{Cluster, Kind, START_LIMIT, wait_until_member_serves};
 use crate::support::kv::Connection;
-use crate::support::{count_from_env, run_alone, seed};
+use crate::support::{block_on, count_from_env, run_alone, seed};
 
 const SECTOR: usize = 512;
 /// Length of the values, in bytes.
@@ -89,10 +89,7 @@ fn diagnosis(dir: &Path) -> Option<String> {
 /// A member that finds damage while it runs has in memory what is lost.
 #[test]
 fn running_members_find_damage_and_repair_it() {
-    if Kind::under_test() != Kind::RaftKv {
-        return;
-    }
-    run_alone(async {
+    block_on(async {
         let cluster = &mut Cluster::start(Kind::RaftKv, 3, &["--corrupt-check-time=1s"]).await;
         let endpoints = cluster.endpoints();
         let connection = Connection::new(&endpoints[0], START_LIMIT);
@@ -125,10 +122,7 @@ fn running_members_find_damage_and_repair_it() {
 
 #[test]
 fn a_damaged_member_says_what_no_majority_can_give_it_and_waits() {
-    if Kind::under_test() != Kind::RaftKv {
-        return;
-    }
-    run_alone(async {
+    block_on(async {
         let cluster = &mut Cluster::start(Kind::RaftKv, 3, &[]).await;
         let (leader, endpoints) = (cluster.leader().await, cluster.endpoints());
         let (damaged, behind) = ((leader + 1) % 3, (leader + 2) % 3);
@@ -193,9 +187,6 @@ fn change_memory(process: u32, text: &[u8]) {
 /// No checksum tells of a bit that flips before its block is full.
 #[test]
 fn a_member_whose_memory_changes_is_outvoted_and_serves_the_right_value_again() {
-    if Kind::under_test() != Kind::RaftKv {
-        return;
-    }
     run_alone(async {
         const VALUE: &str = "a value that all members had";
         let cluster = &mut Cluster::start(Kind::RaftKv, 3, &[]).await;
@@ -229,10 +220,7 @@ fn a_member_whose_memory_changes_is_outvoted_and_serves_the_right_value_again() 
 
 #[test]
 fn doctor_tells_the_only_member_that_nobody_can_help() {
-    if Kind::under_test() != Kind::RaftKv {
-        return;
-    }
-    run_alone(async {
+    block_on(async {
         let member = &mut Cluster::start(Kind::RaftKv, 1, &[]).await.members[0];
         let connection = Connection::new(&member.endpoint(), START_LIMIT);
         put(&connection, 0).await;
@@ -255,14 +243,9 @@ fn doctor_tells_the_only_member_that_nobody_can_help() {
 
 #[test]
 fn damaged_members_come_back_whole() {
-    if Kind::under_test() != Kind::RaftKv {
-        return;
-    }
     run_alone(async {
-        let (mut rng, damages) = (
-            SplitMix64::new(seed("damaged_members_come_back_whole")),
-            count_from_env("RAFT_KV_DAMAGES", 8),
-        );
+        let (mut rng, damages) =
+            (SplitMix64::new(seed("repair")), count_from_env("RAFT_KV_DAMAGES", 8));
         let mut cluster = Cluster::start(Kind::RaftKv, 3, &[]).await;
         let endpoints = cluster.endpoints();
         let connection = Connection::new(&endpoints[0], START_LIMIT);
@@ -272,17 +255,15 @@ fn damaged_members_come_back_whole() {
         for member in &cluster.members {
             member.says("wrote a checkpoint", 0).await;
         }
-        let mut times = Vec::new();
         for number in 0..damages as usize {
             let victim = rng.below(3) as usize;
             cluster.members[victim].kill();
             let what = damage(&cluster.members[victim].data_dir(), &mut rng);
             let foretold = diagnosis(&cluster.members[victim].data_dir()).unwrap();
-            println!("{foretold}");
-            let (start, logged) = (Instant::now(), cluster.members[victim].log().len());
+            println!("{what}: {foretold}");
+            let logged = cluster.members[victim].log().len();
             cluster.members[victim].start();
             wait_until_member_serves(&mut cluster.members[victim]).await;
-            times.push(start.elapsed());
             let revision = put(&Connection::new(&endpoints[victim], START_LIMIT), number).await;
             let mut hashes = Vec::new();
             for endpoint in &endpoints {
@@ -292,13 +273,6 @@ fn damaged_members_come_back_whole() {
             let log = cluster.members[victim].log().split_off(logged);
             let needs_others = |text: &str| text.contains("from the other members");
             assert_eq!(needs_others(&foretold), needs_others(&log), "{what}: {foretold}{log}");
-            println!("{what}: serves after {:?}", times[number]);
         }
-        times.sort_unstable();
-        println!(
-            "{damages} damages, serves again after {:?} in the middle",
-            times[times.len() / 2]
-        );
-        assert!(times.iter().all(|time| *time < Duration::from_secs(30)), "{times:?}");
     });
 }

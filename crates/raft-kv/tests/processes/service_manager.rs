@@ -6,9 +6,9 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::{Duration, Instant};
 
+use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind, Member, START_LIMIT};
 use crate::support::kv::answers;
-use crate::support::run_alone;
 
 /// Returns the next message, skipping keep-alives unless they are asked for.
 fn next(socket: &UnixDatagram, with_watchdog: bool) -> Option<String> {
@@ -58,7 +58,7 @@ fn the_service_manager_is_told_at_a_path() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("notify");
     let socket = UnixDatagram::bind(&path).unwrap();
-    run_alone(follow(path.to_str().unwrap(), socket));
+    block_on(follow(path.to_str().unwrap(), socket));
 }
 
 #[test]
@@ -66,12 +66,12 @@ fn the_service_manager_is_told_at_an_abstract_name() {
     let name = format!("raft-kv-test-{}", std::process::id());
     let address = SocketAddr::from_abstract_name(&name).unwrap();
     let socket = UnixDatagram::bind_addr(&address).unwrap();
-    run_alone(follow(&format!("@{name}"), socket));
+    block_on(follow(&format!("@{name}"), socket));
 }
 
 #[test]
 fn a_member_that_stops_accepts_nobody() {
-    run_alone(async {
+    block_on(async {
         let flags = ["--heartbeat-interval=200", "--election-timeout=2000"];
         let mut cluster = Cluster::start(Kind::under_test(), 3, &flags).await;
         let leader = cluster.leader().await;

@@ -1,8 +1,7 @@
 //! Slow links between members: large values take seconds, but the leader stays and other requests
 //! are served.
 //!
-//! The links are virtual, between network namespaces. Where those are not permitted, or `ip` or
-//! `tc` is missing, the test skips, and says so.
+//! The links are virtual, between network namespaces.
 
 use std::time::{Duration, Instant};
 
@@ -11,7 +10,7 @@ use proto::etcdserverpb as pb;
 use crate::support::cluster::{Cluster, Kind};
 use crate::support::kv::{Connection, status};
 use crate::support::network::Network;
-use crate::support::{peer, print_note, run_alone};
+use crate::support::{print_note, run_alone};
 
 /// Bytes per second from each member to each other one.
 const LINK_BYTES: u64 = 1_000_000;
@@ -20,16 +19,11 @@ const VALUE_BYTES: usize = 1_400_000;
 const DURATION: Duration = Duration::from_secs(20);
 
 #[test]
+#[ignore = "needs root, network namespaces, `ip` and `tc`"]
 fn large_values_over_slow_links_cost_no_leader_and_no_put() {
-    let test = "large_values_over_slow_links_cost_no_leader_and_no_put";
     run_alone(async {
-        let network = match Network::enter(3) {
-            Ok(network) => network,
-            Err(why) => return peer::skip(test, &why),
-        };
-        if let Err(why) = network.limit(LINK_BYTES) {
-            return peer::skip(test, &why);
-        }
+        let network = Network::enter(3).expect("this test needs network namespaces");
+        network.limit(LINK_BYTES).expect("this test needs `tc`");
         let mut cluster = Cluster::at(Kind::under_test(), &network.hosts(), &[]);
         for (n, member) in cluster.members.iter_mut().enumerate() {
             member.wrapper = network.wrapper(n);

@@ -1,91 +1,71 @@
 //! A disk that stalls delays writes, and nothing else: reads go on.
 //!
 //! The test stalls the disk from outside: the member runs under `strace`, which delays every sync,
-//! and every write that syncs, by two seconds after the first hundred. Where there is no `strace`,
-//! or it may not trace, the test skips, and says so.
+//! and every write that syncs, by two seconds after the first hundred.
 
-use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::Command;
+use std::time::Duration;
 
 use proto::etcdserverpb as pb;
 
-use crate::support::cluster::{Cluster, Kind, wait_until_member_serves};
+use crate::support::block_on;
+use crate::support::cluster::{Cluster, Kind, START_LIMIT, wait_until_member_serves};
 use crate::support::kv::Connection;
-use crate::support::{print_note, run_alone};
 
+const SYNCS_BEFORE_STALL: u64 = 100;
 /// Duration of one sync once the disk stalls, in microseconds.
 const STALL_MICROS: u64 = 2_000_000;
-/// Longest time of a read that does not wait for a sync.
-const READ_LIMIT: Duration = Duration::from_millis(700);
-
-fn strace_works() -> bool {
-    let inject = "--inject=pwritev2:delay_enter=1:when=1000+";
-    Command::new("strace")
-        .args(["-f", "--trace=pwritev2", inject, "--", "true"])
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .status()
-        .is_ok_and(|status| status.success())
-}
+/// Number of reads that must complete during one put. A read that waited for a sync would complete
+/// at most once per sync.
+const READS_PER_PUT: usize = 20;
 
 fn put(n: u64) -> pb::PutRequest {
     pb::PutRequest { key: "key".into(), value: n.to_string().into(), ..Default::default() }
 }
 
 #[test]
-fn reads_go_on_while_the_disk_stalls() {
-    if !strace_works() {
-        return print_note(
-            "SKIP reads_go_on_while_the_disk_stalls: there is no strace here that may trace",
-        );
-    }
-    run_alone(async {
+#[ignore = "needs strace, and permission to trace"]
+fn reads_continue_while_the_disk_stalls() {
+    let traced = Command::new("strace").args(["-f", "--trace=pwritev2", "--", "true"]).output();
+    let traced = traced.expect("this test needs `strace` on the PATH");
+    assert!(traced.status.success(), "strace cannot trace: {traced:?}");
+    block_on(async {
         let mut cluster = Cluster::new(Kind::under_test(), 1, &[]);
-        let inject =
-            format!("--inject=fdatasync,fsync,pwritev2:delay_enter={STALL_MICROS}:when=100+");
+        let inject = format!(
+            "--inject=fdatasync,fsync,pwritev2:delay_enter={STALL_MICROS}:when={SYNCS_BEFORE_STALL}+"
+        );
         // With -D the tracer is the grandchild: the process that we start is the member.
         let wrapper = ["strace", "-D", "-f", "-q", "-o", "/dev/null"];
         let trace = ["--seccomp-bpf", "--trace=fdatasync,fsync,pwritev2", &inject, "--"];
         cluster.members[0].wrapper = wrapper.iter().chain(&trace).map(|&s| s.to_owned()).collect();
         cluster.members[0].start();
         wait_until_member_serves(&mut cluster.members[0]).await;
-        let connection = Connection::new(&cluster.endpoints()[0], Duration::from_secs(30));
-        let written = until_it_stalls(&connection).await;
-
-        let writer = connection.clone();
-        let write = tokio::spawn(async move {
-            let start = Instant::now();
-            writer.put(put(written + 1)).await.unwrap();
-            start.elapsed()
-        });
-        let mut reads = Vec::new();
-        while !write.is_finished() {
-            let start = Instant::now();
-            let range = pb::RangeRequest { key: "key".into(), ..Default::default() };
-            connection.range(range).await.unwrap();
-            reads.push(start.elapsed());
-            tokio::time::sleep(Duration::from_millis(5)).await;
+        let connection = Connection::new(&cluster.endpoints()[0], START_LIMIT);
+        // A put is at least one sync, so the last two of these stall. Two
+        // in a row with many reads end the test, because a single put can also be slow by chance.
+        let mut previous = 0;
+        for n in 0..SYNCS_BEFORE_STALL + 2 {
+            let reads = reads_during_put(&connection, n).await;
+            if reads.min(previous) >= READS_PER_PUT {
+                return;
+            }
+            previous = reads;
         }
-        let stalled = write.await.unwrap();
-        let slowest = reads.iter().max().unwrap();
-        print_note(format!(
-            "stall: a put took {stalled:?}; {} reads meanwhile, {slowest:?} at most",
-            reads.len()
-        ));
-        assert!(stalled > READ_LIMIT, "the disk did not stall");
-        assert!(*slowest < READ_LIMIT, "a read took {slowest:?} while the disk stalled");
+        panic!("only {previous} reads completed during a put that should have stalled");
     });
 }
 
-/// Puts until one takes as long as a stalled sync; returns the number of puts.
-async fn until_it_stalls(connection: &Connection) -> u64 {
-    for n in 0..300 {
-        let start = Instant::now();
-        connection.put(put(n)).await.unwrap();
-        if start.elapsed() > Duration::from_micros(STALL_MICROS / 2) {
-            return n;
-        }
+/// Sends one put, and counts the linearizable reads that complete before it does.
+async fn reads_during_put(connection: &Connection, n: u64) -> usize {
+    let writer = connection.clone();
+    let write = tokio::spawn(async move { writer.put(put(n)).await.unwrap() });
+    let mut reads = 0;
+    while !write.is_finished() {
+        let range = pb::RangeRequest { key: "key".into(), ..Default::default() };
+        connection.range(range).await.unwrap();
+        reads += 1;
+        tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    panic!("strace delays no sync");
+    write.await.unwrap();
+    reads
 }

@@ -15,7 +15,7 @@ use tokio::task::LocalSet;
 
 use crate::support::cluster::{Cluster, Kind, Member, START_LIMIT, wait_until_member_serves};
 use crate::support::kv::Connection;
-use crate::support::{peer, print_note, run_alone};
+use crate::support::{print_note, run_alone};
 
 /// The build that the upgrade begins with: the last one whose cluster has no feature level.
 const EARLIER_COMMIT: &str = "e7554dcbd698";
@@ -41,14 +41,11 @@ impl Load {
 }
 
 #[test]
+#[ignore = "needs an earlier build in RAFT_KV_EARLIER"]
 fn members_are_upgraded_one_by_one_and_lose_nothing() {
     let Some(earlier) = std::env::var_os("RAFT_KV_EARLIER").map(PathBuf::from) else {
-        let reason = format!("RAFT_KV_EARLIER names no build of commit {EARLIER_COMMIT}");
-        return peer::skip("members_are_upgraded_one_by_one_and_lose_nothing", &reason);
+        panic!("set RAFT_KV_EARLIER to a build of commit {EARLIER_COMMIT}");
     };
-    if earlier.as_os_str().is_empty() {
-        return print_note("SKIP: whoever set RAFT_KV_EARLIER has no earlier build, and says so");
-    }
     assert!(earlier.is_file(), "there is no program at {}", earlier.display());
     run_alone(async {
         let mut cluster = Cluster::new(Kind::RaftKv, 3, &[]);

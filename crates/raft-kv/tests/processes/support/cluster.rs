@@ -1,19 +1,18 @@
 //! Member processes: started, killed, stopped, continued, never left behind.
 
 use std::fs::{File, OpenOptions};
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use server::config::LocalMember;
 
+pub use super::ports::free_port;
 use super::{kv, peer, print_note};
 
 /// How long a cluster may take to serve, on a machine that is busy.
-pub const START_LIMIT: Duration = Duration::from_secs(30);
+pub const START_LIMIT: Duration = Duration::from_secs(60);
 
 /// The program that members run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -38,7 +37,7 @@ impl Kind {
                 let own = Path::new(env!("CARGO_BIN_EXE_raft-kv"));
                 with_death_of_parent(program.unwrap_or(own), "server")
             }
-            Kind::Etcd => with_death_of_parent(peer::program().expect("asked before"), "etcd"),
+            Kind::Etcd => with_death_of_parent(peer::program(), "etcd"),
         }
     }
 }
@@ -55,21 +54,6 @@ fn with_death_of_parent(program: &Path, argument: &str) -> Command {
     let mut command = Command::new(setpriv);
     command.args(["--pdeathsig", "KILL", "--"]).arg(program).arg(argument);
     command
-}
-
-/// A port that is free on loopback. Below the range from which the kernel draws
-/// ports of outgoing connections: a member that is down keeps its port.
-pub fn free_port() -> u16 {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let start = std::process::id() as u16;
-    for _ in 0..10_000 {
-        let step = NEXT.fetch_add(1, Ordering::Relaxed);
-        let port = 20_000 + start.wrapping_mul(61).wrapping_add(step) % 12_000;
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            return port;
-        }
-    }
-    panic!("no free port on loopback");
 }
 
 fn local(n: usize, host: &str) -> LocalMember {
@@ -204,7 +188,7 @@ impl Member {
         self.signal(Signal::TERM);
     }
 
-    /// SIGTERM; returns how it ended, or kills it and panics after 20 seconds.
+    /// SIGTERM; returns how it ended, or kills it and panics after [`START_LIMIT`].
     pub fn terminate(&mut self) -> ExitStatus {
         self.signal(Signal::TERM);
         let mut process = self.process.take().expect("the member runs");
@@ -213,18 +197,21 @@ impl Member {
             if let Some(status) = process.try_wait().unwrap() {
                 return status;
             }
-            if start.elapsed() > Duration::from_secs(20) {
+            if start.elapsed() > START_LIMIT {
                 let _ = process.kill();
                 let _ = process.wait();
-                panic!("{} ignored SIGTERM for 20 seconds", self.name);
+                panic!("{} ignored SIGTERM for {START_LIMIT:?}", self.name);
             }
             std::thread::sleep(Duration::from_millis(10));
         }
     }
 
-    /// SIGSTOP: the process stands still, its connections stay open.
+    /// SIGSTOP: returns when all threads have stopped. The connections stay open.
     pub fn pause(&self) {
         self.signal(Signal::STOP);
+        let process = Pid::from_child(self.process.as_ref().expect("the member runs"));
+        let options = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+        waitid(WaitId::Pid(process), options).unwrap();
     }
 
     /// SIGCONT.

@@ -13,6 +13,9 @@ use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status, Streaming};
 
+/// Timeout of a request that checks whether a member responds.
+const PROBE_LIMIT: Duration = Duration::from_secs(10);
+
 /// A codec that passes the bytes of messages through.
 struct Raw;
 
@@ -60,7 +63,7 @@ impl Connection {
     /// Connects to `host:port`. A request without an answer ends after `limit`.
     pub fn new(endpoint: &str, limit: Duration) -> Connection {
         let endpoint = Endpoint::from_shared(format!("http://{endpoint}")).unwrap();
-        Connection(endpoint.timeout(limit).connect_timeout(Duration::from_secs(1)).connect_lazy())
+        Connection(endpoint.timeout(limit).connect_timeout(limit).connect_lazy())
     }
 
     /// Sends a message to `path` (`/package.Service/Method`).
@@ -118,15 +121,15 @@ impl Connection {
     }
 }
 
-/// The status that a member reports, if it answers within a second.
+/// The status that a member reports, unless it is down or paused.
 pub async fn status(endpoint: &str) -> Option<pb::StatusResponse> {
-    let connection = Connection::new(endpoint, Duration::from_secs(1));
+    let connection = Connection::new(endpoint, PROBE_LIMIT);
     connection.typed("/etcdserverpb.Maintenance/Status", &pb::StatusRequest::default()).await.ok()
 }
 
 /// Whether the member answers a linearizable read.
 pub async fn answers(endpoint: &str) -> bool {
-    let connection = Connection::new(endpoint, Duration::from_secs(2));
+    let connection = Connection::new(endpoint, PROBE_LIMIT);
     let request = pb::RangeRequest { key: "health".into(), ..Default::default() };
     connection.range(request).await.is_ok()
 }

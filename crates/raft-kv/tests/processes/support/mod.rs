@@ -7,6 +7,8 @@ pub mod http2;
 pub mod kv;
 pub mod network;
 pub mod peer;
+#[path = "../../../../server/tests/server/ports.rs"]
+pub mod ports;
 pub mod program;
 pub mod sides;
 pub mod terminal;
@@ -15,39 +17,45 @@ pub mod watches;
 use std::io::Write;
 use std::sync::{Mutex, PoisonError};
 
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+pub use splitmix64::count_from_env;
+
 /// Writes a line that is visible even when the test passes: the test harness holds back only what
 /// the print macros write.
 pub fn print_note(line: impl std::fmt::Display) {
     let _ = writeln!(std::io::stderr(), "{line}");
 }
 
-/// Reads a count from the environment, or returns `default`.
-pub fn count_from_env(name: &str, default: u64) -> u64 {
-    match std::env::var(name) {
-        Ok(text) => text.parse().unwrap_or_else(|_| panic!("{name}={text} is not a number")),
-        Err(_) => default,
-    }
-}
-
-/// Chooses the seed of this run: `RAFT_KV_SEED`, or a fresh one. Prints how to repeat the run.
-pub fn seed(test: &str) -> u64 {
-    let fresh = std::time::UNIX_EPOCH.elapsed().expect("the clock is after 1970").subsec_nanos();
-    let seed = count_from_env("RAFT_KV_SEED", u64::from(fresh));
-    print_note(format!("{test}: seed {seed} (repeat with {})", repeat(test, seed)));
+/// Returns the seed of this run, and prints how to repeat the tests of `module` with it.
+pub fn seed(module: &str) -> u64 {
+    let seed = splitmix64::test_seed();
+    println!("repeat with: {}", repeat(module, seed));
     seed
 }
 
-/// The command that repeats a run of `test`.
-pub fn repeat(test: &str, seed: u64) -> String {
+/// Returns the command that repeats the tests of `module`.
+pub fn repeat(module: &str, seed: u64) -> String {
     format!(
-        "RAFT_KV_SEED={seed} cargo test --package raft-kv --test processes {test}:: -- --nocapture"
+        "RAFT_KV_SEED={seed} cargo test --workspace --test processes {module}:: -- --include-ignored"
     )
 }
 
-/// Runs a test with its own processes while no other of this program runs.
+/// Raises this process's soft limit of open files, often 1024, to the hard limit.
+pub fn raise_open_file_limit() {
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).unwrap();
+}
+
+/// Runs a test on the current thread, concurrently with other tests.
+pub fn block_on(test: impl Future<Output = ()>) {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    runtime.block_on(test);
+}
+
+/// Runs a test that saturates the CPU or the disk. Such tests exclude each other; tests that use
+/// [`block_on`] continue.
 pub fn run_alone(test: impl Future<Output = ()>) {
     static TURN: Mutex<()> = Mutex::new(());
     let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    runtime.block_on(test);
+    block_on(test);
 }

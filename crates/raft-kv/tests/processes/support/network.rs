@@ -6,10 +6,11 @@ use std::fs::File;
 use std::os::fd::AsFd;
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
-/// Prefix of all names of namespaces; the test's process id follows.
+/// Prefix of all names of namespaces; the process id and the network's number follow.
 const PREFIX: &str = "raft-kv-test";
 /// The number of the test's own namespace; members count from 0.
 const CLIENT: usize = 99;
@@ -18,6 +19,8 @@ const SILENT: &str = "10.77.0.250";
 
 /// Namespaces with links between them; removed when the value is dropped.
 pub struct Network {
+    /// Distinguishes the networks of tests that run at the same time.
+    number: usize,
     size: usize,
 }
 
@@ -28,21 +31,30 @@ impl Network {
     /// # Errors
     /// When the network cannot be created here.
     pub fn enter(size: usize) -> Result<Network, String> {
+        static CREATED: AtomicUsize = AtomicUsize::new(0);
         remove_stale();
         // From here on whatever exists is removed again, also when something fails.
-        let network = Network { size };
+        let network = Network { number: CREATED.fetch_add(1, Ordering::Relaxed), size };
         for n in network.places() {
-            ip(&["netns", "add", &name(n)])?;
-            ip(&["-n", &name(n), "link", "set", "lo", "up"])?;
-            ip(&["-n", &name(n), "address", "add", &format!("{}/32", host(n)), "dev", "lo"])?;
+            ip(&["netns", "add", &network.name(n)])?;
+            ip(&["-n", &network.name(n), "link", "set", "lo", "up"])?;
+            ip(&[
+                "-n",
+                &network.name(n),
+                "address",
+                "add",
+                &format!("{}/32", host(n)),
+                "dev",
+                "lo",
+            ])?;
         }
         let places: Vec<usize> = network.places().collect();
         for (at, &a) in places.iter().enumerate() {
             for &b in &places[at + 1..] {
-                link(a, b)?;
+                network.link(a, b)?;
             }
         }
-        let client = File::open(Path::new("/run/netns").join(name(CLIENT)))
+        let client = File::open(Path::new("/run/netns").join(network.name(CLIENT)))
             .map_err(|error| error.to_string())?;
         move_into_link_name_space(client.as_fd(), Some(LinkNameSpaceType::Network))
             .map_err(|error| error.to_string())?;
@@ -65,14 +77,14 @@ impl Network {
     /// When `ip` fails.
     pub fn add_silent_address(&self) -> Result<String, String> {
         for n in 0..self.size {
-            ip(&["-n", &name(n), "route", "add", SILENT, "dev", &interface(CLIENT)])?;
+            ip(&["-n", &self.name(n), "route", "add", SILENT, "dev", &interface(CLIENT)])?;
         }
         Ok(SILENT.to_owned())
     }
 
     /// A program and its arguments that run a member's command line in its namespace.
     pub fn wrapper(&self, member: usize) -> Vec<String> {
-        ["ip", "netns", "exec", &name(member)].map(str::to_owned).to_vec()
+        ["ip", "netns", "exec", &self.name(member)].map(str::to_owned).to_vec()
     }
 
     /// Limits the bytes per second from each member to each other one.
@@ -84,11 +96,30 @@ impl Network {
             for b in (0..self.size).filter(|b| *b != a) {
                 let rate = format!("{}bit", 8 * bytes_per_second);
                 let filter = ["tbf", "rate", &rate, "burst", "32kb", "limit", "64kb"];
-                let place = ["-n", &name(a), "qdisc", "replace", "dev", &interface(b), "root"];
+                let place = ["-n", &self.name(a), "qdisc", "replace", "dev", &interface(b), "root"];
                 run("tc", &[&place[..], &filter[..]].concat())?;
             }
         }
         Ok(())
+    }
+
+    /// Joins two namespaces by a pair of interfaces, with a route at either end.
+    fn link(&self, a: usize, b: usize) -> Result<(), String> {
+        let (in_a, in_b) = (interface(b), interface(a));
+        let pair =
+            ["link", "add", &in_a, "type", "veth", "peer", "name", &in_b, "netns", &self.name(b)];
+        ip(&[&["-n", &self.name(a)], &pair[..]].concat())?;
+        for (here, there) in [(a, b), (b, a)] {
+            let (place, interface) = (self.name(here), interface(there));
+            ip(&["-n", &place, "link", "set", &interface, "up"])?;
+            let route = ["route", "add", &host(there), "dev", &interface, "src", &host(here)];
+            ip(&[&["-n", &place], &route[..]].concat())?;
+        }
+        Ok(())
+    }
+
+    fn name(&self, n: usize) -> String {
+        format!("{PREFIX}-{}-{}-{n}", std::process::id(), self.number)
     }
 
     fn places(&self) -> impl Iterator<Item = usize> + use<> {
@@ -99,27 +130,9 @@ impl Network {
 impl Drop for Network {
     fn drop(&mut self) {
         for n in self.places() {
-            let _ = ip(&["netns", "delete", &name(n)]);
+            let _ = ip(&["netns", "delete", &self.name(n)]);
         }
     }
-}
-
-/// Joins two namespaces by a pair of interfaces, with a route at either end.
-fn link(a: usize, b: usize) -> Result<(), String> {
-    let (in_a, in_b) = (interface(b), interface(a));
-    let pair = ["link", "add", &in_a, "type", "veth", "peer", "name", &in_b, "netns", &name(b)];
-    ip(&[&["-n", &name(a)], &pair[..]].concat())?;
-    for (here, there) in [(a, b), (b, a)] {
-        let (place, interface) = (name(here), interface(there));
-        ip(&["-n", &place, "link", "set", &interface, "up"])?;
-        let route = ["route", "add", &host(there), "dev", &interface, "src", &host(here)];
-        ip(&[&["-n", &place], &route[..]].concat())?;
-    }
-    Ok(())
-}
-
-fn name(n: usize) -> String {
-    format!("{PREFIX}-{}-{n}", std::process::id())
 }
 
 /// The interface towards a place.
