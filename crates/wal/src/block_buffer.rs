@@ -71,6 +71,7 @@ impl DerefMut for BlockBuffer {
 }
 
 /// Returns whether these bytes may go to that offset past the page cache: all in whole blocks.
+#[cfg(any(target_os = "linux", test))]
 pub(crate) fn is_aligned(bytes: &[u8], offset: u64) -> bool {
     let block = BLOCK as u64;
     bytes.as_ptr().addr().is_multiple_of(BLOCK)

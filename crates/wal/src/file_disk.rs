@@ -1,30 +1,29 @@
 //! The real disk: files in a directory.
 //!
-//! What is in whole blocks goes past the page cache, and a write that must be durable is one system
-//! call, if the file system can do so. If not it is `pwrite` into the page cache and `fdatasync`.
-//! Reading goes through the page cache either way: the kernel writes out what it has of a block
-//! before a write goes past it, and forgets it.
+//! The portable path works on any Unix: it writes into the page cache and then syncs. All syncs go
+//! through the standard library, which issues `F_FULLFSYNC` on Apple systems. A plain `fsync`, as
+//! in `rustix`, would leave the data in the drive's volatile cache there.
+//!
+//! On Linux, whole blocks bypass the page cache and a durable write is one system call, if the file
+//! system supports that. Reads always go through the page cache: the kernel flushes and drops its
+//! copy of a block before a direct write to it.
+
+#[cfg(target_os = "linux")]
+mod linux;
 
 use std::fs::{File, OpenOptions, TryLockError};
-use std::io;
-use std::io::{IoSlice, Read};
+use std::io::{self, Read};
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-use rustix::fs::{Advice, FallocateFlags, OFlags, fadvise, fallocate};
-use rustix::io::{Errno, ReadWriteFlags, pwritev2};
-
-use crate::block_buffer::{BlockBuffer, is_aligned};
+#[cfg(target_os = "linux")]
+use crate::block_buffer::is_aligned;
 use crate::disk::{Disk, DiskFile, Rest};
-use crate::sector::BLOCK;
 
 /// Name of the file that carries the lock. It stays empty.
 const LOCK_NAME: &str = "LOCK";
-
-/// Flag that opens a file so that writes go past the page cache.
-const DIRECT: i32 = OFlags::DIRECT.bits() as i32;
 
 /// Bytes that are read at once. For more the system would queue megabytes at the disk, ahead of the log's next write.
 const READ_AT_ONCE: usize = 256 << 10;
@@ -45,10 +44,31 @@ struct Directory {
     /// The open directory, to sync its entries.
     handle: File,
     read_only: bool,
-    /// Whether writes may go past the page cache here, and be durable in one call.
-    is_direct: bool,
+    calls: Calls,
     /// Held by the thread that frees a removed file: one at a time does.
     freeing: Mutex<()>,
+}
+
+/// The system calls that the files of a directory use.
+#[derive(Clone, Copy, Debug)]
+enum Calls {
+    /// Only those of every Unix.
+    Portable,
+    /// Linux's as well. `is_direct` is whether the file system supports direct writes.
+    #[cfg(target_os = "linux")]
+    Linux { is_direct: bool },
+}
+
+impl Calls {
+    #[cfg(target_os = "linux")]
+    fn fastest(path: &Path, read_only: bool) -> Calls {
+        Calls::Linux { is_direct: !read_only && linux::supports_direct_writes(path) }
+    }
+
+    #[cfg(not(target_os = "linux"))]
+    fn fastest(_path: &Path, _read_only: bool) -> Calls {
+        Calls::Portable
+    }
 }
 
 impl FileDisk {
@@ -56,17 +76,23 @@ impl FileDisk {
     pub fn create(path: impl Into<PathBuf>) -> io::Result<FileDisk> {
         let path = path.into();
         create_directories(&path)?;
-        FileDisk::new(path, false)
+        FileDisk::open(path)
     }
 
     /// Opens an existing directory.
     pub fn open(path: impl Into<PathBuf>) -> io::Result<FileDisk> {
-        FileDisk::new(path.into(), false)
+        FileDisk::new(path.into(), false, Calls::fastest)
+    }
+
+    /// Opens an existing directory with the system calls that are used outside Linux, so that tests
+    /// on Linux can cover them.
+    pub fn open_portable(path: impl Into<PathBuf>) -> io::Result<FileDisk> {
+        FileDisk::new(path.into(), false, |_, _| Calls::Portable)
     }
 
     /// Opens an existing directory to look at it; every change is refused by the system.
     pub fn open_read_only(path: impl Into<PathBuf>) -> io::Result<FileDisk> {
-        FileDisk::new(path.into(), true)
+        FileDisk::new(path.into(), true, Calls::fastest)
     }
 
     /// Returns the directory.
@@ -74,23 +100,32 @@ impl FileDisk {
         &self.directory.path
     }
 
-    fn new(path: PathBuf, read_only: bool) -> io::Result<FileDisk> {
+    fn new(
+        path: PathBuf,
+        read_only: bool,
+        calls: fn(&Path, bool) -> Calls,
+    ) -> io::Result<FileDisk> {
         let handle = File::open(&path)?;
         if !handle.metadata()?.is_dir() {
             return Err(io::Error::from(io::ErrorKind::NotADirectory));
         }
-        let is_direct = !read_only && takes_direct_writes(&path);
-        let directory = Directory { path, handle, read_only, is_direct, freeing: Mutex::new(()) };
+        let calls = calls(&path, read_only);
+        let directory = Directory { path, handle, read_only, calls, freeing: Mutex::new(()) };
         Ok(FileDisk { directory: Arc::new(directory) })
     }
 
-    /// Returns a file that is there now, with a second way to write to it.
-    fn handle(&self, file: File, name: &str) -> io::Result<DiskFileHandle> {
-        let mut direct = OpenOptions::new();
-        direct.write(true).custom_flags(DIRECT);
+    /// Opens a file with these options, and a second time for direct writes if they are supported.
+    fn open_file(&self, name: &str, options: &OpenOptions) -> io::Result<DiskFileHandle> {
         let path = self.file_path(name);
-        let direct = self.directory.is_direct.then(|| direct.open(path)).transpose()?;
-        Ok(DiskFileHandle { file, direct })
+        let file = options.open(&path)?;
+        let calls = match self.directory.calls {
+            Calls::Portable => FileCalls::Portable,
+            #[cfg(target_os = "linux")]
+            Calls::Linux { is_direct } => FileCalls::Linux {
+                direct: is_direct.then(|| linux::open_direct(&path)).transpose()?,
+            },
+        };
+        Ok(DiskFileHandle { file, calls })
     }
 
     fn file_path(&self, name: &str) -> PathBuf {
@@ -150,22 +185,11 @@ impl Disk for FileDisk {
 
     fn create(&self, name: &str) -> io::Result<DiskFileHandle> {
         let mut options = OpenOptions::new();
-        let file = options
-            .mode(0o600)
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .open(self.file_path(name))?;
-        self.handle(file, name)
+        self.open_file(name, options.mode(0o600).read(true).write(true).create(true).truncate(true))
     }
 
     fn open(&self, name: &str) -> io::Result<DiskFileHandle> {
-        let file = OpenOptions::new()
-            .read(true)
-            .write(!self.directory.read_only)
-            .open(self.file_path(name))?;
-        self.handle(file, name)
+        self.open_file(name, OpenOptions::new().read(true).write(!self.directory.read_only))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -231,15 +255,18 @@ fn free(file: File, rest: Rest<'_>) -> io::Result<()> {
 #[derive(Debug)]
 pub struct DiskFileHandle {
     file: File,
-    /// The same file, to write to past the page cache, where that works.
-    direct: Option<File>,
+    calls: FileCalls,
 }
 
-impl DiskFileHandle {
-    /// Returns the way past the page cache, if there is one and these bytes can go it.
-    fn direct_for(&self, bytes: &[u8], offset: u64) -> Option<&File> {
-        self.direct.as_ref().filter(|_| is_aligned(bytes, offset))
-    }
+/// The [`Calls`] of one open file.
+#[derive(Debug)]
+enum FileCalls {
+    Portable,
+    /// `direct` is the same file, opened for direct writes if the file system supports them.
+    #[cfg(target_os = "linux")]
+    Linux {
+        direct: Option<File>,
+    },
 }
 
 impl DiskFile for DiskFileHandle {
@@ -253,21 +280,29 @@ impl DiskFile for DiskFileHandle {
     }
 
     fn forget_cached(&self) {
-        // It is advice: what cannot be forgotten is read from memory once more.
-        let _ = fadvise(&self.file, 0, None, Advice::DontNeed);
+        match self.calls {
+            #[cfg(target_os = "linux")]
+            FileCalls::Linux { .. } => linux::forget_cached(&self.file),
+            FileCalls::Portable => {}
+        }
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        self.direct_for(bytes, offset).unwrap_or(&self.file).write_all_at(bytes, offset)
+        match &self.calls {
+            #[cfg(target_os = "linux")]
+            FileCalls::Linux { direct: Some(direct) } if is_aligned(bytes, offset) => {
+                direct.write_all_at(bytes, offset)
+            }
+            _ => self.file.write_all_at(bytes, offset),
+        }
     }
 
     fn allocate(&self, len: u64) -> io::Result<()> {
-        match fallocate(&self.file, FallocateFlags::empty(), 0, len) {
-            Ok(()) => Ok(()),
-            // Some file systems cannot reserve room. Nothing is lost but contiguity: the caller
-            // fills the file with zeros and syncs it before use.
-            Err(Errno::OPNOTSUPP | Errno::NOSYS) => self.file.set_len(len),
-            Err(error) => Err(error.into()),
+        match self.calls {
+            #[cfg(target_os = "linux")]
+            FileCalls::Linux { .. } => linux::allocate(&self.file, len),
+            // The file is sparse, so a full disk fails a later write instead of this call.
+            FileCalls::Portable => self.file.set_len(len),
         }
     }
 
@@ -276,47 +311,24 @@ impl DiskFile for DiskFileHandle {
     }
 
     fn write_durably(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        match self.direct_for(bytes, offset) {
-            Some(direct) => write_through(direct, bytes, offset),
-            None => {
-                self.write_at(bytes, offset)?;
+        match &self.calls {
+            #[cfg(target_os = "linux")]
+            FileCalls::Linux { direct: Some(direct) } if is_aligned(bytes, offset) => {
+                linux::write_through(direct, bytes, offset)
+            }
+            _ => {
+                self.file.write_all_at(bytes, offset)?;
                 self.sync()
             }
         }
     }
 }
 
-/// Writes all of `bytes`, each part of which is on the disk when the system says that it is
-/// written.
-fn write_through(direct: &File, mut bytes: &[u8], mut offset: u64) -> io::Result<()> {
-    while !bytes.is_empty() {
-        match pwritev2(direct, &[IoSlice::new(bytes)], offset, ReadWriteFlags::DSYNC) {
-            Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
-            Ok(written) => {
-                bytes = &bytes[written..];
-                offset += written as u64;
-            }
-            // A signal came first: nothing was written.
-            Err(Errno::INTR) => {}
-            Err(error) => return Err(error.into()),
-        }
-    }
-    Ok(())
-}
-
-/// Tries on a file without a name whether writes in this directory may go past the page cache, and be
-/// durable in one call. Some file systems refuse to open for that, some refuse the write, some (as do
-/// some sandboxes) the call, and some cannot make a file without a name: there writes go through the
-/// cache.
-fn takes_direct_writes(directory: &Path) -> bool {
-    let flags = DIRECT | OFlags::TMPFILE.bits() as i32;
-    let file = OpenOptions::new().write(true).mode(0o600).custom_flags(flags).open(directory);
-    file.is_ok_and(|file| write_through(&file, &BlockBuffer::zeroed(BLOCK), 0).is_ok())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::block_buffer::BlockBuffer;
+    use crate::sector::BLOCK;
 
     /// Writes blocks of the given byte in both ways, and reads them back after each.
     fn write_and_read(file: &DiskFileHandle) {
@@ -339,11 +351,13 @@ mod tests {
     }
 
     #[test]
+    #[cfg(target_os = "linux")]
     fn direct_writes_are_read_through_the_cache() {
         let directory = tempfile::tempdir().unwrap();
         let disk = FileDisk::open(directory.path()).unwrap();
         let file = disk.create("file").unwrap();
-        assert_eq!(file.direct.is_some(), disk.directory.is_direct);
+        let is_direct = matches!(file.calls, FileCalls::Linux { direct: Some(_) });
+        assert_eq!(is_direct, linux::supports_direct_writes(directory.path()));
         write_and_read(&file);
         write_and_read(&disk.open("file").unwrap());
         let names = disk.names().unwrap();
@@ -374,12 +388,26 @@ mod tests {
     }
 
     #[test]
+    fn portable_writes_are_read_back_and_allocated_space_is_zero() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = FileDisk::open_portable(directory.path()).unwrap().create("file").unwrap();
+        assert!(matches!(file.calls, FileCalls::Portable));
+        file.allocate(4 * BLOCK as u64).unwrap();
+        write_and_read(&file);
+        let mut unwritten = [1; BLOCK];
+        file.read_at(&mut unwritten, 3 * BLOCK as u64).unwrap();
+        assert_eq!(unwritten, [0; BLOCK]);
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
     fn writes_go_through_the_cache_without_direct_io() {
         let directory = tempfile::tempdir().unwrap();
         let disk = FileDisk::open(directory.path()).unwrap();
-        let file = DiskFileHandle { direct: None, ..disk.create("file").unwrap() };
+        let calls = FileCalls::Linux { direct: None };
+        let file = DiskFileHandle { calls, ..disk.create("file").unwrap() };
         write_and_read(&file);
         // A file system of the kernel has no files without names.
-        assert!(!takes_direct_writes(Path::new("/proc")));
+        assert!(!linux::supports_direct_writes(Path::new("/proc")));
     }
 }
