@@ -153,7 +153,7 @@ pub fn read_checked_file(file: &impl DiskFile, buffer: &mut Vec<u8>) -> io::Resu
         hasher.bytes(chunk);
     }
     if hasher.finish() != table.id.digest {
-        return Err(damaged(0, "the content is not what was written"));
+        return Err(damaged(0, "the content does not match the file's digest"));
     }
     Ok(table.id)
 }
@@ -186,7 +186,7 @@ impl Table {
     fn read(file: &impl DiskFile) -> io::Result<Table> {
         let len = usize::try_from(file.len()?).map_err(|_| damaged(0, "the file is too long"))?;
         if len < BLOCK || !len.is_multiple_of(BLOCK) {
-            return Err(damaged(len, "the file was cut short"));
+            return Err(damaged(len, "the file is truncated"));
         }
         let table_len =
             |content: usize| (4 * content.div_ceil(CHUNK) + TRAILER).next_multiple_of(BLOCK);
@@ -200,11 +200,13 @@ impl Table {
         let last = checksums.len() - 4;
         if magic != MAGIC || !fits || crc32c::crc32c(&checksums[..last]) != word32(&checksums, last)
         {
-            return Err(damaged(len - TRAILER, "the table of checksums is damaged"));
+            return Err(damaged(len - TRAILER, "the checksum table is corrupt"));
         }
         // The trailer and the table's checksum stand where they stand in every version.
         if version != VERSION {
-            let why = format!("a newer release wrote the file, in format version {version}");
+            let why = format!(
+                "the file has format version {version}; start the newer release that wrote it"
+            );
             return Err(io::Error::new(io::ErrorKind::Unsupported, why));
         }
         Ok(Table { id: ContentId { digest, len: content as u64 }, checksums })
@@ -213,7 +215,11 @@ impl Table {
     /// Checks the `nth` chunk of the content.
     fn check(&self, nth: usize, chunk: &[u8]) -> io::Result<()> {
         let is_intact = crc32c::crc32c(chunk) == word32(&self.checksums, 4 * nth);
-        if is_intact { Ok(()) } else { Err(damaged(nth * CHUNK, "the content is damaged")) }
+        if is_intact {
+            Ok(())
+        } else {
+            Err(damaged(nth * CHUNK, "the content is corrupt (checksum mismatch)"))
+        }
     }
 }
 

@@ -155,7 +155,8 @@ impl<F> EntryIndex<F> {
         match &self.failed {
             None => Ok(()),
             Some(error) => Err(io::Error::other(format!(
-                "the log failed before and accepts nothing more: {error}"
+                "the log is unusable after an earlier disk error: {error}; fix the disk, then \
+                 restart the member"
             ))),
         }
     }
@@ -301,7 +302,7 @@ impl<F: DiskFile> BatchSectors<'_, F> {
         let start = self.offset + (from * SECTOR) as u64;
         let mut bytes = vec![0; count * SECTOR];
         self.file.read_at(&mut bytes, start).map_err(|error| match is_damage(&error) {
-            true => self.damage(from, &format!("the disk cannot read it: {error}")),
+            true => self.damage(from, &format!("read failed: {error}")),
             false => error,
         })?;
         // The first batch of a segment counts the sectors of the header block before it.
@@ -311,7 +312,7 @@ impl<F: DiskFile> BatchSectors<'_, F> {
             let expected = Sector::Intact { batch: self.batch, position };
             let offset = start + (number * SECTOR) as u64;
             if Sector::classify(sector, offset, self.salt) != expected {
-                return Err(self.damage(from + number, "a damaged sector"));
+                return Err(self.damage(from + number, "corrupt sector"));
             }
         }
         Ok(bytes)
@@ -336,10 +337,13 @@ impl<F: DiskFile> BatchReader<'_, F> {
     fn read(&self, first: u64, last: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
         let front_bytes = HEAD + ROW * self.location.count as usize;
         let front = self.sectors.read(0, front_bytes.div_ceil(CONTENT))?;
-        let (head, rows) = batch_decoder::front(&front)
-            .ok_or_else(|| self.sectors.damage(0, "head and table differ"))?;
+        let (head, rows) = batch_decoder::front(&front).ok_or_else(|| {
+            self.sectors.damage(0, "the batch head does not match its entry table")
+        })?;
         if head.first_index != self.location.first || head.count != self.location.count {
-            return Err(self.sectors.damage(0, "another batch stands there"));
+            return Err(self
+                .sectors
+                .damage(0, "found a batch with different entries than expected"));
         }
         let skipped = (first - self.location.first) as usize;
         let before: usize = rows[..skipped].iter().map(|row| row.len as usize).sum();
@@ -350,7 +354,9 @@ impl<F: DiskFile> BatchReader<'_, F> {
         let from_sector = at / CONTENT;
         let sectors = self.sectors.read(from_sector, (at + len).div_ceil(CONTENT) - from_sector)?;
         batch_decoder::payloads(&sectors, at - from_sector * CONTENT, wanted, first).map_err(
-            |index| self.sectors.damage(from_sector, &format!("wrong checksum of entry {index}")),
+            |index| {
+                self.sectors.damage(from_sector, &format!("checksum mismatch in entry {index}"))
+            },
         )
     }
 }

@@ -81,8 +81,8 @@ pub enum WalError {
 }
 
 /// Advice about a log that nobody can repair.
-const REPLACE: &str =
-    "nothing was changed; keep this directory, and start the member with an empty one and --join";
+const REPLACE: &str = "nothing was changed; keep this directory, and start the member with an \
+                       empty --data-dir and --join";
 
 impl WalError {
     /// Returns whether entries of the log cannot be read any more, while its META can: who gets the entries
@@ -108,30 +108,34 @@ impl fmt::Display for WalError {
                 f,
                 "the data directory already holds a log; open it, or choose an empty directory"
             ),
-            WalError::Missing => write!(f, "the data directory holds no log"),
+            WalError::Missing => write!(f, "the data directory holds no log; check the path"),
             WalError::Version { file, version, known } => write!(
                 f,
-                "{file} has format version {version}, this release reads none above {known}; start \
-                 the newer release that wrote it"
+                "{file} has format version {version}, but this release reads versions up to \
+                 {known}; start the newer release that wrote it"
             ),
             WalError::MetaLost { detail } => write!(
                 f,
-                "META.0 to META.3: {detail}; without term and vote this member could vote twice; \
-                 {REPLACE}"
+                "cannot read META.0 to META.3: {detail}; without its term and vote this member \
+                 could vote twice; {REPLACE}"
             ),
             WalError::Foreign { file, detail } => write!(
                 f,
-                "{file}: {detail}; files were renamed or copied into this data directory; put \
-                 them back where they were"
+                "{file} {detail}; files were renamed or copied into this data directory; restore \
+                 the original files under their original names"
             ),
             WalError::SegmentMissing { file, after } => {
-                write!(f, "{file} is missing, entries after index {after} are lost")
+                write!(
+                    f,
+                    "{file} is missing; entries after index {after} are lost on this \
+                     disk"
+                )
             }
             WalError::Damaged { file, offset, first, last, synced, detail } => {
                 let what = if *synced {
-                    "a batch that had been synced is damaged"
+                    "a synced batch is corrupt"
                 } else {
-                    "the last batch is damaged and may have been acknowledged"
+                    "the last batch is corrupt and may have been acknowledged"
                 };
                 write!(f, "{file} at offset {offset}, index {first}")?;
                 match last {

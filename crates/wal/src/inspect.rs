@@ -183,7 +183,7 @@ fn of_copy(number: usize, copy: &Copy) -> Finding {
         Copy::Missing => return finding("damage", [file, ("why", text("missing"))]),
         Copy::Damaged => return finding("damage", [file, ("why", text("cannot be read"))]),
         Copy::Version(version) => {
-            let why = format!("of a newer release, version {version}");
+            let why = format!("written by a newer release, in format version {version}");
             return finding("damage", [file, ("why", text(why))]);
         }
         Copy::Whole(meta) => meta,
@@ -228,7 +228,10 @@ fn report_segment<D: Disk>(
     let mut facts = vec![("file", text(&name)), ("bytes", Fact::Number(len))];
     let Some(wal_id) = meta.map(|meta| meta.wal_id).or(header.map(|header| header.salt.wal_id))
     else {
-        facts.push(("why", text("neither META nor a header says of which log it is")));
+        facts.push((
+            "why",
+            text("the log id is unknown, because META and the segment header are unreadable"),
+        ));
         return report(finding("damage", facts));
     };
     match header {
@@ -280,14 +283,14 @@ fn report_batches(
                 let scan = TailScan::of(bytes, salt, slot, expected);
                 if !scan.rotted.is_empty() {
                     let count = scan.rotted.len();
-                    let why = format!("damage in {count} sectors where nothing was written");
+                    let why = format!("corruption in {count} unused sectors");
                     report(finding("note", [("file", text(name)), ("text", text(why))]))?;
                 }
                 if scan.is_blank() {
                     return report(finding("space", [("bytes", number(bytes.len() - slot))]));
                 }
                 let at = scan.bad.unwrap_or(slot);
-                let why = format!("damaged or torn, batch {expected} expected: {error:?}");
+                let why = format!("batch {expected} is corrupt or torn: {error:?}");
                 let facts = [("file", text(name)), ("at", number(at)), ("why", text(why))];
                 report(finding("damage", facts))?;
                 match resume(bytes, salt, slot) {

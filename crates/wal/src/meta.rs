@@ -231,7 +231,7 @@ pub fn check_meta<D: Disk>(disk: &D) -> io::Result<()> {
             _ => read()?,
         });
         if !matches!(copies[number], Copy::Whole(_)) {
-            let why = format!("{name}: it is missing or damaged");
+            let why = format!("{name} is missing or corrupt");
             return Err(io::Error::new(io::ErrorKind::InvalidData, why));
         }
     }
@@ -264,8 +264,8 @@ pub(crate) fn newest(copies: &[Copy]) -> Result<Meta, WalError> {
                 return Err(WalError::Foreign {
                     file: Meta::name(number),
                     detail: format!(
-                        "belongs to member {:x} of cluster {:x}, log {:x}, unlike the copies \
-                         before it",
+                        "belongs to member {:x} of cluster {:x}, log {:x}, unlike the preceding \
+                         copies of META",
                         meta.identity.member, meta.identity.cluster, meta.wal_id
                     ),
                 });
@@ -277,7 +277,7 @@ pub(crate) fn newest(copies: &[Copy]) -> Result<Meta, WalError> {
     newest.ok_or_else(|| {
         let missing = copies.iter().filter(|copy| **copy == Copy::Missing).count();
         let damaged = copies.len() - missing;
-        WalError::MetaLost { detail: format!("{damaged} of 4 copies damaged, {missing} missing") }
+        WalError::MetaLost { detail: format!("{damaged} of 4 copies corrupt, {missing} missing") }
     })
 }
 

@@ -233,7 +233,7 @@ impl<'a, D: Disk> Recovery<'a, D> {
                 first: self.chain.last.index + 1,
                 last: None,
                 synced: true,
-                detail: format!("the disk cannot read it: {error}"),
+                detail: format!("read failed: {error}"),
             }),
             read => io_context(|| format!("reading {name}"), read),
         }
@@ -295,7 +295,7 @@ impl<'a, D: Disk> Recovery<'a, D> {
                 last: gap.then_some(head.previous_last.index.max(first)),
                 synced: true,
                 detail: format!(
-                    "batch {} does not follow batch {} before it",
+                    "batch {} is not the successor of batch {}",
                     head.batch, self.chain.batch
                 ),
             });
@@ -320,7 +320,8 @@ impl<'a, D: Disk> Recovery<'a, D> {
             || (copy.term == self.hard_state.term && self.hard_state.vote == 0 && copy.vote != 0);
         if newer {
             self.warnings.push(format!(
-                "{}: batch {} knows term {}, vote {:x}, which META lost; adopted",
+                "{}: batch {} records term {} and vote {:x}, which META lacks; restored them from \
+                 the batch",
                 segment::name(salt.segment),
                 head.batch,
                 copy.term,
@@ -350,7 +351,8 @@ impl<'a, D: Disk> Recovery<'a, D> {
         }
         if scan.own.is_empty() && scan.later.is_none() && self.continues(later)? {
             self.warnings.push(format!(
-                "{name} at offset {}: garbage after the segment's last batch; harmless",
+                "{name} at offset {}: ignoring garbage after the segment's last batch; no entries \
+                 are affected",
                 scan.bad.unwrap_or(slot)
             ));
             return Ok(());
@@ -372,11 +374,11 @@ impl<'a, D: Disk> Recovery<'a, D> {
             last: known.map(|head| head.last_index()),
             synced: synced || (scan.bad.is_none() && error != BatchError::Blank),
             detail: match (error, scan.bad) {
-                (_, Some(_)) => "a sector is neither intact nor empty".into(),
+                (_, Some(_)) => "a sector fails its integrity check".into(),
                 (BatchError::Inconsistent, None) => {
-                    "its intact sectors contradict each other".into()
+                    "its sectors have valid checksums but inconsistent contents".into()
                 }
-                _ => "sectors of it are empty, and later batches exist".into(),
+                _ => "some of its sectors are blank".into(),
             },
         })
     }
@@ -384,12 +386,14 @@ impl<'a, D: Disk> Recovery<'a, D> {
     /// Has sectors cleared that hold nothing which anybody needs.
     fn clear_unused(&mut self, name: &str, scan: TailScan) {
         let what = [
-            (&scan.rotted, "damage where nothing was written"),
+            (&scan.rotted, "corruption in unused space"),
             (&scan.remains, "remains of a torn batch"),
         ];
         for (sectors, what) in what {
             if let Some(first) = sectors.first() {
-                self.warnings.push(format!("{name} at offset {first}: {what}; cleared"));
+                self.warnings.push(format!(
+                    "{name} at offset {first}: cleared {what}; no entries are affected"
+                ));
             }
         }
         self.clear = scan.rotted;
@@ -400,11 +404,11 @@ impl<'a, D: Disk> Recovery<'a, D> {
     fn discard_torn_batch(&mut self, name: &str, slot: usize, known: Option<Head>, scan: TailScan) {
         let what = known.map_or_else(
             || format!("after index {}", self.chain.last.index),
-            |head| format!("of index {} to {}", head.first_index, head.last_index()),
+            |head| format!("with entries {} to {}", head.first_index, head.last_index()),
         );
         self.warnings.push(format!(
-            "{name} at offset {slot}: cut a torn batch {what}: a crash interrupted its write, \
-             nobody was told that it is kept"
+            "{name} at offset {slot}: discarded a torn batch {what}; a crash interrupted the \
+             write before it was acknowledged"
         ));
         self.clear = scan.own;
         self.clear.extend(scan.rotted);
@@ -439,11 +443,12 @@ impl<'a, D: Disk> Recovery<'a, D> {
             let Salt { wal_id, segment, .. } = header.salt;
             if wal_id != self.meta.wal_id {
                 let ours = self.meta.wal_id;
-                let detail = format!("belongs to log {wal_id:x}, this directory holds {ours:x}");
+                let detail =
+                    format!("belongs to log {wal_id:x}, but this directory holds log {ours:x}");
                 return Err(WalError::Foreign { file, detail });
             }
             if segment != number && !self.meta.may_reuse(number, segment) {
-                let detail = format!("is segment {} by its header", segment::name(segment));
+                let detail = format!("has the header of segment {}", segment::name(segment));
                 return Err(WalError::Foreign { file, detail });
             }
             made_with = Some(header.len);
@@ -456,7 +461,7 @@ impl<'a, D: Disk> Recovery<'a, D> {
                 first: self.chain.last.index + 1,
                 last: None,
                 synced: true,
-                detail: format!("the file was made with {made_with} bytes and has {len}"),
+                detail: format!("the file has {len} bytes, but was created with {made_with}"),
             }),
         }
     }

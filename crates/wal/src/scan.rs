@@ -63,7 +63,7 @@ impl<D: Disk> Scan<D> {
     fn read(&self, file: &D::File) -> io::Result<u64> {
         let salt = Salt::of_written(self.log.wal_id(), self.segment);
         let sectors = BatchSectors { file, salt, offset: self.offset, batch: self.batch };
-        let unreadable = || sectors.damage(0, "no batch begins there");
+        let unreadable = || sectors.damage(0, "no valid batch starts at this offset");
         let head = Head::of_first(&sectors.read(0, 1)?).ok_or_else(unreadable)?;
         let bytes = sectors.read(0, head.sectors as usize)?;
         if head.batch != self.batch || batch_decoder::check(&bytes, &head).is_none() {

@@ -108,7 +108,7 @@ impl<D: Disk> Wal<D> {
         self.reader.with(EntryIndex::check)?;
         let now = self.meta.incarnation;
         if incarnation.start <= now.start {
-            let why = format!("incarnation {incarnation} does not start after {now}");
+            let why = format!("cannot begin incarnation {incarnation}: it is not newer than {now}");
             return Err(io::Error::new(io::ErrorKind::InvalidInput, why));
         }
         self.meta.incarnation = incarnation;
@@ -172,7 +172,8 @@ impl<D: Disk> Wal<D> {
         self.reader.with(EntryIndex::check)?;
         let now = self.meta.base.last;
         if base.index < now.index {
-            let why = format!("a log that begins after {now} cannot begin anew after {base}");
+            let why =
+                format!("cannot reset the log to entry {base}: it already starts after {now}");
             return Err(io::Error::new(io::ErrorKind::InvalidInput, why));
         }
         let done = self.begin_anew(base);
@@ -226,15 +227,18 @@ impl<D: Disk> Wal<D> {
             && hard_state.term < self.meta.hard_state.term
         {
             let now = self.meta.hard_state.term;
-            return refuse(format!("term {} after term {now}", hard_state.term));
+            return refuse(format!("cannot lower the term to {} from {now}", hard_state.term));
         }
         let mut expected = None;
         for entry in &batch.entries {
             if expected.is_some_and(|expected| entry.id.index != expected) {
-                return refuse(format!("index {} is out of order", entry.id.index));
+                return refuse(format!("cannot append entry {}: out of order", entry.id.index));
             }
             if u32::try_from(entry.payload.len()).is_err() {
-                return refuse(format!("the payload of index {} is too long", entry.id.index));
+                return refuse(format!(
+                    "cannot append entry {}: payload too large",
+                    entry.id.index
+                ));
             }
             expected = entry.id.index.checked_add(1);
         }
@@ -243,12 +247,14 @@ impl<D: Disk> Wal<D> {
             let lowest = self.reader.with(EntryIndex::first_index);
             if first.id.index > last + 1 || first.id.index < lowest {
                 let index = first.id.index;
-                return refuse(format!("index {index} does not join a log of {lowest} to {last}"));
+                return refuse(format!(
+                    "cannot append entry {index} to a log of entries {lowest} to {last}"
+                ));
             }
         }
         match BatchEncoder::new(&batch.entries) {
             Some(encoder) => Ok(encoder),
-            None => refuse("the batch is too large".into()),
+            None => refuse("cannot append the batch: too large".into()),
         }
     }
 

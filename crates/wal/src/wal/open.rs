@@ -44,8 +44,8 @@ impl<D: Disk> Wal<D> {
         if Wal::exists(&disk)? {
             return Err(WalError::Exists);
         }
-        let wal_id = io_context(|| "drawing a number for the log".into(), disk.unique_number())?;
-        let id = io_context(|| "drawing a number for its first life".into(), disk.unique_number())?;
+        let wal_id = io_context(|| "generating a random log id".into(), disk.unique_number())?;
+        let id = io_context(|| "generating a random incarnation id".into(), disk.unique_number())?;
         let chain = Chain::start(wal_id, base);
         let meta = Meta {
             identity,
@@ -216,12 +216,17 @@ impl<D: Disk> Wal<D> {
     ) -> Result<Wal<D>, WalError> {
         let number = meta.first_segment;
         let len = segment_len(&options, 0);
-        let file =
-            io_context(|| "making the first segment".into(), segment::make(&disk, number, len))?;
+        let file = io_context(
+            || "creating the first log segment".into(),
+            segment::make(&disk, number, len),
+        )?;
         let file = Arc::new(file);
         let first = || ActiveSegment::new((number, 0), file.clone(), len, 0);
         let mut wal = Wal::empty(disk, lock, options, meta, meta_files, first(), syncs + 2);
-        io_context(|| "beginning the first segment".into(), wal.begin_segment(first()))?;
+        io_context(
+            || "recording the first log segment in META".into(),
+            wal.begin_segment(first()),
+        )?;
         wal.invariants = Invariants::begin(wal.numbers());
         Ok(wal)
     }
@@ -284,7 +289,7 @@ pub(crate) fn recover<'a, D: Disk>(
     };
     let base = later.base.last;
     recovery.skipped_damage =
-        Some(format!("{error}; all up to entry {base} is kept elsewhere, and goes"));
+        Some(format!("{error}; discarding the log up to entry {base}, which a checkpoint covers"));
     Ok((later, recovery))
 }
 
@@ -353,7 +358,7 @@ fn finish_recovery<D: Disk>(
         if !newest.is_empty() {
             let again =
                 last.file.read_at(&mut newest, at).and_then(|()| last.file.write_at(&newest, at));
-            io_context(|| format!("writing the newest batch of {name} again"), again)?;
+            io_context(|| format!("rewriting the newest batch of {name}"), again)?;
         }
         for offset in &recovery.clear {
             let done = last.file.write_at(&[0; SECTOR], *offset as u64);
@@ -399,11 +404,11 @@ fn copy_warnings(copies: &[meta::Copy], meta: &Meta) -> Vec<String> {
     for (number, copy) in copies.iter().enumerate() {
         let what = match copy {
             meta::Copy::Whole(whole) if whole == meta => continue,
-            meta::Copy::Whole(_) => "was older than the others",
+            meta::Copy::Whole(_) => "was out of date",
             meta::Copy::Missing => "was missing",
-            _ => "was damaged",
+            _ => "was corrupt",
         };
-        warnings.push(format!("{} {what}; written anew", Meta::name(number)));
+        warnings.push(format!("{} {what}; restored it from another copy", Meta::name(number)));
     }
     warnings
 }

@@ -112,7 +112,7 @@ fn damage_in_the_middle_names_file_offset_and_indexes() {
     disk.put(&name, bytes);
     let line = refused(&disk).to_string();
     assert!(line.starts_with("0000000000000001.wal at offset "), "{line}");
-    assert!(line.contains("index 1 to 2: a batch that had been synced is damaged"), "{line}");
+    assert!(line.contains("index 1 to 2: a synced batch is corrupt"), "{line}");
 }
 
 #[test]
@@ -124,7 +124,7 @@ fn garbage_at_the_end_is_not_taken_for_a_torn_batch() {
     bytes[4608..5120].fill(0xa5);
     disk.put(&name, bytes);
     let line = refused(&disk).to_string();
-    assert!(line.contains("the last batch is damaged and may have been acknowledged"), "{line}");
+    assert!(line.contains("the last batch is corrupt and may have been acknowledged"), "{line}");
 }
 
 #[test]
@@ -205,7 +205,7 @@ fn log_does_without_damaged_segments_that_are_kept_elsewhere() {
             let whole = damaged.copy();
             let (_, found) = Wal::open(whole.clone(), options(kept)).unwrap();
             assert_eq!((found.base.index, last(&found)), (base, Some(7)), "{name}, {kept}");
-            assert!(found.warnings[0].contains("kept elsewhere"), "{:?}", found.warnings);
+            assert!(found.warnings[0].contains("a checkpoint covers"), "{:?}", found.warnings);
             assert_eq!(contents_from(&whole, base + 1), Vec::<String>::new());
             for at in 0..whole.operations() {
                 let disk = damaged.copy();
