@@ -1,8 +1,9 @@
-//! The log on real files.
+//! The log on real files, with native and with portable system calls.
 
 use bytes::Bytes;
 use splitmix64::{SplitMix64, test_seed};
 use std::io::ErrorKind;
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use wal::{Batch, Entry, EntryId, FileDisk, HardState, Identity, Options, Reader, Wal, WalError};
 
@@ -21,52 +22,65 @@ fn batch(entries: Vec<Entry>) -> Batch {
     Batch { entries, ..Batch::default() }
 }
 
+/// Runs a test twice, each time in a new directory: with this platform's system calls, and with the
+/// portable ones.
+fn with_each_disk(test: impl Fn(FileDisk)) {
+    let native = |path: &Path| FileDisk::create(path.join("a/b"));
+    let portable = |path: &Path| FileDisk::open_portable(path);
+    for (name, open) in [("native", native as fn(&Path) -> _), ("portable", portable)] {
+        println!("with the {name} system calls");
+        // Not in /tmp, which is often a file system without direct writes.
+        let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        test(open(directory.path()).unwrap());
+    }
+}
+
 #[test]
 fn appended_entries_are_found_again() {
-    let directory = tempfile::tempdir().unwrap();
-    let disk = FileDisk::create(directory.path().join("a/b")).unwrap();
-    let hard_state = HardState { term: 2, vote: 8 };
-    {
-        let mut wal = Wal::create(disk.clone(), IDENTITY, options()).unwrap();
-        wal.append(&batch(vec![entry(1, 1, "one"), entry(1, 2, "two")])).unwrap();
-        let replacing = vec![entry(2, 2, "zwei"), entry(2, 3, "drei")];
-        let hard_state = Some(hard_state);
-        wal.append(&Batch { hard_state, entries: replacing, commit: 2 }).unwrap();
-        assert_eq!(wal.read(1, 9, usize::MAX).unwrap().len(), 3);
-    }
-    let (wal, recovered) = Wal::open(disk, options()).unwrap();
-    assert_eq!(recovered.identity, IDENTITY);
-    assert_eq!(recovered.hard_state, hard_state);
-    assert_eq!(recovered.commit, 2);
-    assert_eq!(recovered.warnings, Vec::<String>::new());
-    let ids: Vec<String> = recovered.entry_ids.iter().map(EntryId::to_string).collect();
-    assert_eq!(ids, ["1@1", "2@2", "3@2"]);
-    let entries = wal.read(2, 3, usize::MAX).unwrap();
-    assert_eq!(entries, [entry(2, 2, "zwei"), entry(2, 3, "drei")]);
-    let reader = wal.reader();
-    let read = std::thread::spawn(move || reader.read(1, 1, 0).unwrap()).join().unwrap();
-    assert_eq!(read, [entry(1, 1, "one")]);
+    with_each_disk(|disk| {
+        let hard_state = HardState { term: 2, vote: 8 };
+        {
+            let mut wal = Wal::create(disk.clone(), IDENTITY, options()).unwrap();
+            wal.append(&batch(vec![entry(1, 1, "one"), entry(1, 2, "two")])).unwrap();
+            let replacing = vec![entry(2, 2, "zwei"), entry(2, 3, "drei")];
+            let hard_state = Some(hard_state);
+            wal.append(&Batch { hard_state, entries: replacing, commit: 2 }).unwrap();
+            assert_eq!(wal.read(1, 9, usize::MAX).unwrap().len(), 3);
+        }
+        let (wal, recovered) = Wal::open(disk, options()).unwrap();
+        assert_eq!(recovered.identity, IDENTITY);
+        assert_eq!(recovered.hard_state, hard_state);
+        assert_eq!(recovered.commit, 2);
+        assert_eq!(recovered.warnings, Vec::<String>::new());
+        let ids: Vec<String> = recovered.entry_ids.iter().map(EntryId::to_string).collect();
+        assert_eq!(ids, ["1@1", "2@2", "3@2"]);
+        let entries = wal.read(2, 3, usize::MAX).unwrap();
+        assert_eq!(entries, [entry(2, 2, "zwei"), entry(2, 3, "drei")]);
+        let reader = wal.reader();
+        let read = std::thread::spawn(move || reader.read(1, 1, 0).unwrap()).join().unwrap();
+        assert_eq!(read, [entry(1, 1, "one")]);
+    });
 }
 
 #[test]
 fn lock_refuses_second_process() {
-    let directory = tempfile::tempdir().unwrap();
-    let disk = FileDisk::open(directory.path()).unwrap();
-    let wal = Wal::create(disk.clone(), IDENTITY, options()).unwrap();
-    let again = FileDisk::open(directory.path()).unwrap();
-    assert!(matches!(Wal::open(again.clone(), options()), Err(WalError::Locked)));
-    assert!(matches!(Wal::create(again.clone(), IDENTITY, options()), Err(WalError::Locked)));
-    drop(wal);
-    assert!(Wal::open(again, options()).is_ok());
+    with_each_disk(|disk| {
+        let wal = Wal::create(disk.clone(), IDENTITY, options()).unwrap();
+        let again = FileDisk::open(disk.path()).unwrap();
+        assert!(matches!(Wal::open(again.clone(), options()), Err(WalError::Locked)));
+        assert!(matches!(Wal::create(again.clone(), IDENTITY, options()), Err(WalError::Locked)));
+        drop(wal);
+        assert!(Wal::open(again, options()).is_ok());
+    });
 }
 
 #[test]
 fn create_refuses_existing_log() {
-    let directory = tempfile::tempdir().unwrap();
-    let disk = FileDisk::open(directory.path()).unwrap();
-    assert!(matches!(Wal::open(disk.clone(), options()), Err(WalError::Missing)));
-    drop(Wal::create(disk.clone(), IDENTITY, options()).unwrap());
-    assert!(matches!(Wal::create(disk, IDENTITY, options()), Err(WalError::Exists)));
+    with_each_disk(|disk| {
+        assert!(matches!(Wal::open(disk.clone(), options()), Err(WalError::Missing)));
+        drop(Wal::create(disk.clone(), IDENTITY, options()).unwrap());
+        assert!(matches!(Wal::create(disk, IDENTITY, options()), Err(WalError::Exists)));
+    });
 }
 
 /// Returns a payload that says whose it is, of a length that its place decides.
@@ -117,44 +131,44 @@ fn read_along(
 /// past the page cache, this is also a test of that: readers go through it.
 #[test]
 fn readers_find_no_damage_while_the_log_is_written_and_replaced() {
-    let mut random = SplitMix64::new(test_seed());
-    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-    let disk = FileDisk::open(directory.path()).unwrap();
-    let mut wal = Wal::create(disk, IDENTITY, options()).unwrap();
-    let reader = wal.reader();
-    let (mut end, mut released) = (0, 0);
-    let (last, done) = (AtomicU64::new(0), AtomicBool::new(false));
-    std::thread::scope(|scope| {
-        let ends = SetOnDrop(&done);
-        let readers = [random.next(), random.next()].map(|seed| {
-            scope.spawn({
-                let (reader, last, done) = (&reader, &last, &done);
-                move || read_along(reader, last, done, SplitMix64::new(seed))
-            })
-        });
-        for term in 1..=400 {
-            let back = if random.below(3) == 0 { random.below(9) } else { 0 };
-            let from = end - back.min(end - released) + 1;
-            end = from + random.below(5);
-            wal.append(&batch((from..=end).map(|index| named(term, index)).collect())).unwrap();
-            last.store(end, Ordering::Relaxed);
-            // Mostly the files of released segments are the next ones, while some are still read.
-            if term % 3 == 0 {
-                released = released.max(end - 10.min(end));
-                wal.release(released).unwrap();
-            }
-            if term % 90 == 0 {
-                end = end - 5.min(end - released) + random.below(10);
-                released = end;
-                wal.restart_after(EntryId { term, index: end }).unwrap();
+    with_each_disk(|disk| {
+        let mut random = SplitMix64::new(test_seed());
+        let mut wal = Wal::create(disk, IDENTITY, options()).unwrap();
+        let reader = wal.reader();
+        let (mut end, mut released) = (0, 0);
+        let (last, done) = (AtomicU64::new(0), AtomicBool::new(false));
+        std::thread::scope(|scope| {
+            let ends = SetOnDrop(&done);
+            let readers = [random.next(), random.next()].map(|seed| {
+                scope.spawn({
+                    let (reader, last, done) = (&reader, &last, &done);
+                    move || read_along(reader, last, done, SplitMix64::new(seed))
+                })
+            });
+            for term in 1..=400 {
+                let back = if random.below(3) == 0 { random.below(9) } else { 0 };
+                let from = end - back.min(end - released) + 1;
+                end = from + random.below(5);
+                wal.append(&batch((from..=end).map(|index| named(term, index)).collect())).unwrap();
                 last.store(end, Ordering::Relaxed);
+                // Mostly the files of released segments are the next ones, while some are still read.
+                if term % 3 == 0 {
+                    released = released.max(end - 10.min(end));
+                    wal.release(released).unwrap();
+                }
+                if term % 90 == 0 {
+                    end = end - 5.min(end - released) + random.below(10);
+                    released = end;
+                    wal.restart_after(EntryId { term, index: end }).unwrap();
+                    last.store(end, Ordering::Relaxed);
+                }
             }
-        }
-        drop(ends);
-        for reader in readers {
-            let (reads, overtaken) = reader.join().unwrap();
-            println!("{reads} reads, {overtaken} overtaken by an append");
-            assert!(reads > 0);
-        }
+            drop(ends);
+            for reader in readers {
+                let (reads, overtaken) = reader.join().unwrap();
+                println!("{reads} reads, {overtaken} overtaken by an append");
+                assert!(reads > 0);
+            }
+        });
     });
 }
