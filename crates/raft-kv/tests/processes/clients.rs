@@ -1,6 +1,8 @@
 //! Clients of etcd that are not ours, while members die: each program in `tests/clients` has a watch, a lease, a lock and an
 //! election, and asks for every member to be killed under each of them.
 
+mod python_snippet;
+
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Seek, Write};
 use std::path::Path;

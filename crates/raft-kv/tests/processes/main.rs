@@ -24,7 +24,6 @@ mod lost_disk;
 mod members;
 mod names;
 mod playground;
-mod python_snippet;
 mod repair;
 mod service_manager;
 mod slow_link;

@@ -1,12 +1,12 @@
 //! Runs the Python snippet of docs/clients.md as it is written.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind};
-use crate::support::{print_note, run_alone};
 
-const PAGE: &str = include_str!("../../../../docs/clients.md");
+const PAGE: &str = include_str!("../../../../../docs/clients.md");
 
 /// The part of the page between two texts.
 fn between(start: &str, end: &str) -> &'static str {
@@ -14,9 +14,8 @@ fn between(start: &str, end: &str) -> &'static str {
     rest.split_once(end).unwrap().0
 }
 
-/// Finds or installs a Python with the packages that the page names; `None` where that is
-/// impossible.
-fn python() -> Option<std::path::PathBuf> {
+/// Finds or installs a Python with the packages that the page names.
+fn python() -> PathBuf {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("snippet-python");
     let python = folder.join("bin/python");
     let succeeds =
@@ -26,17 +25,15 @@ fn python() -> Option<std::path::PathBuf> {
     let is_there = succeeds(Command::new(&python).args(["-c", "import pyetcd"]))
         || succeeds(Command::new("python3").args(["-m", "venv"]).arg(&folder))
             && succeeds(Command::new("sh").args(["-c", &install]));
-    is_there.then_some(python)
+    assert!(is_there, "this test needs `python3 -m venv`, and `{install}` must succeed");
+    python
 }
 
 #[test]
+#[ignore = "needs Python and a package registry"]
 fn python_lines_write_and_read() {
-    let Some(python) = python() else {
-        return print_note(
-            "SKIP the Python snippet: no Python here, or its client cannot be installed",
-        );
-    };
-    run_alone(async {
+    let python = python();
+    block_on(async {
         let cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
         let port = cluster.members[0].client_port.to_string();
         let lines = between("```python\n", "```").replace("2379", &port);

@@ -1,0 +1,4 @@
+//! Checks on the sources, the documents and the published packages.
+
+mod package;
+mod tidy;
