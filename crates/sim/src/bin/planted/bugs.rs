@@ -1,4 +1,10 @@
-//! The patches, and which of them are wanted.
+//! The patch files, and their selection by name.
+//!
+//! A patch file is a description of the bug followed by the output of `git diff`. The simulator
+//! must catch the bug, unless a line of the description names another check:
+//!
+//! - `Script: NAME` for a script in `crates/raft/tests/scripts`;
+//! - `Test: CRATE MODULE::NAME` for one of a crate's integration tests.
 
 use crate::Result;
 use std::collections::BTreeSet;
@@ -8,69 +14,91 @@ use std::path::{Path, PathBuf};
 /// A bug to plant.
 #[derive(Debug)]
 pub(crate) struct Bug {
-    /// The file's name without its ending.
+    /// The file name without `.patch`.
     pub(crate) name: String,
-    /// The paragraph before the patch, on one line.
-    pub(crate) text: String,
     pub(crate) patch: PathBuf,
-    /// Paths of the files that the patch changes, below the root.
-    pub(crate) files: BTreeSet<String>,
+    /// The first file that the patch changes, relative to the workspace root.
+    pub(crate) file: String,
+    /// The test that must catch the bug, or `None` if the simulator must.
+    pub(crate) test: Option<Test>,
+}
+
+/// An integration test.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Test {
+    /// The crate, which is also the name of its integration test program.
+    pub(crate) krate: String,
+    pub(crate) name: String,
+    /// The only script to run, if the test is the script runner.
+    pub(crate) script: Option<String>,
 }
 
 impl Bug {
-    pub(crate) fn read(patch: &Path) -> Result<Bug> {
+    fn read(patch: &Path) -> Result<Bug> {
         let bug = fs::read_to_string(patch)
             .map_err(|error| error.to_string())
             .and_then(|text| Bug::parse(patch, &text));
         bug.map_err(|why| format!("{}: {why}", patch.display()))
     }
 
-    pub(crate) fn parse(patch: &Path, text: &str) -> Result<Bug> {
+    fn parse(patch: &Path, text: &str) -> Result<Bug> {
         let name = patch.file_stem().ok_or("has no name")?.to_string_lossy().into_owned();
-        let (before, diff) = text.split_once("diff --git ").ok_or("holds no patch")?;
-        let text = before.split_whitespace().collect::<Vec<_>>().join(" ");
-        if text.is_empty() {
-            return Err("says nothing about the bug before the patch".into());
+        let (header, diff) = text.split_once("diff --git ").ok_or("contains no diff")?;
+        if header.trim().is_empty() {
+            return Err("has no description before the diff".into());
         }
-        let files: BTreeSet<String> = diff
-            .lines()
-            .filter_map(|line| line.strip_prefix("+++ b/"))
-            .map(str::to_string)
-            .collect();
-        if files.is_empty() {
-            return Err("changes no file".into());
-        }
-        Ok(Bug { name, text, patch: patch.to_path_buf(), files })
-    }
-
-    /// Returns the first sentence about the bug, without the number before it, if there is one.
-    pub(crate) fn what(&self) -> &str {
-        let numbered =
-            self.text.strip_prefix("Planted bug ").and_then(|text| text.split_once(": "));
-        let text = numbered.map_or(&*self.text, |(_, text)| text);
-        text.split_once(". ").map_or(text, |(first, _)| first).trim_end_matches('.')
+        let file = diff.lines().find_map(|line| line.strip_prefix("+++ b/"));
+        let file = file.ok_or("changes no file")?.to_owned();
+        let test = header.lines().find_map(Test::parse).transpose()?;
+        Ok(Bug { name, patch: patch.to_path_buf(), file, test })
     }
 }
 
-/// Returns the bugs of these names, in the order of their numbers.
+impl Test {
+    /// Parses a `Script:` or `Test:` line. Returns `None` for any other line.
+    fn parse(line: &str) -> Option<Result<Test>> {
+        let (krate, name, script) = match line.split_whitespace().collect::<Vec<_>>()[..] {
+            ["Script:", script] => ("raft", "scripts::scripts", Some(script.to_owned())),
+            ["Test:", krate, name] => (krate, name, None),
+            ["Script:" | "Test:", ..] => {
+                return Some(Err("expected `Script: NAME` or `Test: CRATE MODULE::NAME`".into()));
+            }
+            _ => return None,
+        };
+        Some(Ok(Test { krate: krate.to_owned(), name: name.to_owned(), script }))
+    }
+}
+
+impl std::fmt::Display for Test {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match &self.script {
+            Some(script) => write!(f, "script {script}"),
+            None => write!(f, "test {} {}", self.krate, self.name),
+        }
+    }
+}
+
+/// Returns the selected bugs, grouped by check and file because that keeps the rebuilds small.
 pub(crate) fn chosen(root: &Path, names: &[String]) -> Result<Vec<Bug>> {
     let folder = root.join("crates/sim/planted");
-    let entries =
-        fs::read_dir(&folder).map_err(|error| format!("{}: {error}", folder.display()))?;
-    let mut patches: Vec<PathBuf> = entries
-        .filter_map(|entry| entry.ok().map(|entry| entry.path()))
-        .filter(|path| path.extension().is_some_and(|ending| ending == "patch"))
-        .collect();
-    patches.sort();
-    let bugs = patches.iter().map(|patch| Bug::read(patch)).collect::<Result<Vec<Bug>>>()?;
+    let in_folder = |error: std::io::Error| format!("{}: {error}", folder.display());
+    let mut bugs = Vec::new();
+    for entry in fs::read_dir(&folder).map_err(in_folder)? {
+        let path = entry.map_err(in_folder)?.path();
+        if path.extension().is_some_and(|ending| ending == "patch") {
+            bugs.push(Bug::read(&path)?);
+        }
+    }
     let all: Vec<&str> = bugs.iter().map(|bug| &*bug.name).collect();
     let wanted = select(&all, names)?;
-    Ok(bugs.into_iter().filter(|bug| wanted.contains(&bug.name)).collect())
+    bugs.retain(|bug| wanted.contains(&bug.name));
+    bugs.sort_by_key(|bug| (bug.test.is_none(), bug.file.clone(), bug.name.clone()));
+    Ok(bugs)
 }
 
-/// Returns the names that begin with one of these, or contain it if none does; all if there are
-/// none.
-pub(crate) fn select(all: &[&str], names: &[String]) -> Result<BTreeSet<String>> {
+/// Selects, for each of `names`, the entries of `all` that start with it, or else those that
+/// contain it. Selects everything if `names` is empty.
+fn select(all: &[&str], names: &[String]) -> Result<BTreeSet<String>> {
     if names.is_empty() {
         return Ok(all.iter().map(ToString::to_string).collect());
     }
@@ -84,7 +112,7 @@ pub(crate) fn select(all: &[&str], names: &[String]) -> Result<BTreeSet<String>>
             these = found(&|one| one.contains(name.as_str()));
         }
         if these.is_empty() {
-            return Err(format!("no planted bug is called {name}"));
+            return Err(format!("no patch in crates/sim/planted matches `{name}`"));
         }
         wanted.extend(these);
     }
@@ -95,44 +123,47 @@ pub(crate) fn select(all: &[&str], names: &[String]) -> Result<BTreeSet<String>>
 mod tests {
     use super::*;
     use crate::root;
-    use crate::working_copy::CRATES;
 
-    #[test]
-    fn a_patch_says_what_the_bug_is_and_what_it_changes() {
-        let text = "Planted bug 7, first half: commits\ntoo much. It breaks things.\n\n\
-                    diff --git a/x/a.rs b/x/a.rs\n--- a/x/a.rs\n+++ b/x/a.rs\n@@ -1 +1 @@\n-a\n+b\n";
-        let bug = Bug::parse(Path::new("07-commits.patch"), text).unwrap();
-        assert_eq!((&*bug.name, bug.what()), ("07-commits", "commits too much"));
-        assert_eq!(bug.files, BTreeSet::from(["x/a.rs".to_string()]));
-        let text = text.replace("Planted bug 7, first half: commits", "It commits: ");
-        let bug = Bug::parse(Path::new("07-commits.patch"), &text).unwrap();
-        assert_eq!(bug.what(), "It commits: too much");
-        let silent = text.split_once("diff").unwrap().1;
-        assert!(Bug::parse(Path::new("07.patch"), &format!("diff{silent}")).is_err());
-        assert!(Bug::parse(Path::new("07.patch"), "Planted bug 7: no patch").is_err());
+    fn parse(header: &str) -> Result<Bug> {
+        let diff =
+            "diff --git a/x/a.rs b/x/a.rs\n--- a/x/a.rs\n+++ b/x/a.rs\n@@ -1 +1 @@\n-a\n+b\n";
+        Bug::parse(Path::new("raft-commits.patch"), &format!("{header}\n\n{diff}"))
     }
 
     #[test]
-    fn all_patches_can_be_read() {
+    fn header_selects_the_check() {
+        let bug = parse("Commits too much.").unwrap();
+        assert_eq!((&*bug.name, &*bug.file, bug.test), ("raft-commits", "x/a.rs", None));
+        let check = |header| parse(header).unwrap().test.unwrap().to_string();
+        assert_eq!(check("Commits too much.\n\nScript: figure_8"), "script figure_8");
+        assert_eq!(check("Commits too much.\n\nTest: wal damage::torn"), "test wal damage::torn");
+    }
+
+    #[test]
+    fn malformed_patch_is_rejected() {
+        assert!(parse("").is_err());
+        assert!(parse("Commits too much.\n\nTest: wal").is_err());
+        assert!(Bug::parse(Path::new("raft-commits.patch"), "No diff.").is_err());
+    }
+
+    #[test]
+    fn checked_in_patches_parse_and_change_product_code() {
         let bugs = chosen(&root().unwrap(), &[]).unwrap();
-        assert!(bugs.len() > 30);
-        for bug in bugs {
-            assert!(bug.what().len() < 160, "{} says in short what it is", bug.name);
-            let ours = |file: &String| CRATES.iter().any(|c| file.contains(&format!("/{c}/src/")));
-            assert!(bug.files.iter().all(ours), "{} stays in the crates that are tested", bug.name);
+        assert!(bugs.len() >= 60);
+        for Bug { name, file, .. } in bugs {
+            assert!(file.contains("/src/") && !file.starts_with("crates/sim/"), "{name}: {file}");
         }
     }
 
     #[test]
-    fn names_choose_by_their_beginning_and_else_by_a_part() {
-        let all = ["01-vote", "12a-match", "12b-old", "21-vote"];
+    fn names_select_by_prefix_then_by_substring() {
+        let all = ["lease-expires", "raft-vote", "wal-vote", "watch-lease"];
         let chosen = |name: &str| -> Vec<String> {
             select(&all, &[name.to_string()]).unwrap_or_default().into_iter().collect()
         };
-        assert_eq!(chosen("12"), ["12a-match", "12b-old"]);
-        assert_eq!(chosen("vote"), ["01-vote", "21-vote"]);
-        assert_eq!(chosen("2"), ["21-vote"]);
-        assert!(chosen("99").is_empty());
+        assert_eq!(chosen("lease"), ["lease-expires"]);
+        assert_eq!(chosen("vote"), ["raft-vote", "wal-vote"]);
+        assert!(select(&all, &["store".into()]).is_err());
         assert_eq!(select(&all, &[]).unwrap().len(), 4);
     }
 }

@@ -1,61 +1,47 @@
-//! Plants bugs, one after the other, and says what finds them.
+//! `planted`: plants known bugs one at a time, and verifies that each one is caught.
 //!
-//! A check that cannot fail is none. `crates/sim/planted` holds one patch for each of the mistakes
-//! that a cluster like this one is known to suffer from; `planted` applies each to a copy of the
-//! sources as they were committed last, and lets the simulation and the tests of the crates
-//! concerned look for it. A bug that neither finds makes it fail. The shipped sources know nothing
-//! of all this.
-//!
-//! A patch begins with a paragraph that says what the bug is and what it breaks. Everything is kept
-//! in `target/planted`: the copy (`tree`), what was built of it, and what was printed (`logs`).
+//! `crates/sim/planted` holds one patch for each safety or liveness rule; [`bugs`] describes their
+//! format. Each patch is applied to a copy of the last commit, so the checkout is never modified.
+//! The copy (`tree`), its build and the output of every check (`logs`) are in `target/planted`.
 
 #![allow(
     clippy::disallowed_types,
     clippy::disallowed_methods,
-    reason = "runs programs on all cores, for a limited time"
+    reason = "runs other programs with a time limit"
 )]
 
 mod bugs;
-mod findings;
 mod process;
+mod verdict;
 mod working_copy;
 
-use crate::bugs::chosen;
-use crate::findings::{Finding, Verdict, table};
+use crate::bugs::Bug;
+use crate::process::succeed;
+use crate::verdict::{Row, table};
 use crate::working_copy::WorkingCopy;
 use clap::Parser;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
+use std::time::Instant;
 
-/// Plants bugs in a copy of the sources, and says what finds them.
+/// Plants known bugs in a copy of the last commit, and fails unless each one is caught.
 #[derive(Parser)]
 struct Arguments {
-    /// Bugs to plant, by the beginning of their names or a part of them; all if none is given
+    /// Bugs to plant, by a prefix or part of their name [default: all].
     names: Vec<String>,
-    /// Simulated runs in which a bug must show itself
+    /// Maximum number of simulator runs for each bug, starting at seed 1.
     #[arg(long, default_value_t = 2000)]
-    seeds: u64,
-    /// Leave out the tests
-    #[arg(long, conflicts_with = "only_tests")]
-    only_sim: bool,
-    /// Leave out the simulation
-    #[arg(long)]
-    only_tests: bool,
-    /// Minutes after which the simulation of one bug is stopped
-    #[arg(long, default_value_t = 30)]
-    minutes_max: u64,
-    /// Check only that every patch applies to the working tree
+    runs: u64,
+    /// Only check that the patches apply to the checkout.
     #[arg(long)]
     check: bool,
 }
 
-/// A result whose error is a failure of the tools, not of what they look at.
+/// A result whose error is a message for the user.
 type Result<T> = std::result::Result<T, String>;
 
 fn main() -> ExitCode {
-    let arguments = Arguments::parse();
-    let done = if arguments.check { check(&arguments) } else { find_planted_bugs(&arguments) };
-    match done {
+    match run(&Arguments::parse()) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(why) => {
@@ -65,47 +51,42 @@ fn main() -> ExitCode {
     }
 }
 
-/// Returns whether all patches apply.
-fn check(arguments: &Arguments) -> Result<bool> {
+fn run(arguments: &Arguments) -> Result<bool> {
     let root = root()?;
-    let mut sound = true;
-    for bug in chosen(&root, &arguments.names)? {
-        let mut git = Command::new("git");
-        let ran = git.current_dir(&root).args(["apply", "--check"]).arg(&bug.patch).output();
-        let ran = ran.map_err(|error| format!("git: {error}"))?;
-        if !ran.status.success() {
-            eprint!("{}: {}", bug.name, String::from_utf8_lossy(&ran.stderr));
-            sound = false;
-        }
-    }
-    Ok(sound)
+    let bugs = bugs::chosen(&root, &arguments.names)?;
+    if arguments.check { Ok(all_apply(&root, &bugs)) } else { all_caught(&root, &bugs, arguments) }
 }
 
-/// Plants bug after bug. True if all were found.
-fn find_planted_bugs(arguments: &Arguments) -> Result<bool> {
-    let root = root()?;
-    let bugs = chosen(&root, &arguments.names)?;
-    let working_copy = WorkingCopy::prepare(&root)?;
-    working_copy.examine_unpatched(arguments)?;
+fn all_apply(root: &Path, bugs: &[Bug]) -> bool {
+    let mut applying = 0;
+    for bug in bugs {
+        let mut git = Command::new("git");
+        match succeed(git.current_dir(root).args(["apply", "--check"]).arg(&bug.patch)) {
+            Ok(()) => applying += 1,
+            Err(why) => eprintln!("{} does not apply: {why}", bug.name),
+        }
+    }
+    println!("{applying} of {} patches apply", bugs.len());
+    applying == bugs.len()
+}
+
+fn all_caught(root: &Path, bugs: &[Bug], arguments: &Arguments) -> Result<bool> {
+    let start = Instant::now();
+    let working_copy = WorkingCopy::prepare(root)?;
+    eprintln!("building and checking the unpatched sources");
+    working_copy.check_unpatched(bugs)?;
     let mut rows = Vec::new();
     for (number, bug) in bugs.iter().enumerate() {
-        let verdict = match working_copy.plant(bug) {
-            Ok(()) => working_copy.examine(&bug.name, arguments),
-            Err(why) => Verdict { simulation: Finding::Error(why), tests: Finding::NotRun },
-        };
-        working_copy.restore(bug)?;
-        eprintln!(
-            "{}/{} {}: simulation: {}; tests: {}",
-            number + 1,
-            bugs.len(),
-            bug.name,
-            verdict.simulation.text(),
-            verdict.tests.text()
-        );
-        rows.push((bug, verdict));
+        let start = Instant::now();
+        let verdict = working_copy.examine(bug, arguments.runs)?;
+        let row = Row { bug: bug.name.clone(), verdict, elapsed: start.elapsed() };
+        eprintln!("{}/{} {row}", number + 1, bugs.len());
+        rows.push(row);
     }
-    print!("{}", table(&rows));
-    Ok(rows.iter().all(|(_, verdict)| verdict.is_found()))
+    let caught = rows.iter().filter(|row| row.verdict.is_ok()).count();
+    println!("{}", table(&rows));
+    println!("{caught} of {} bugs caught in {} s", bugs.len(), start.elapsed().as_secs());
+    Ok(caught == bugs.len())
 }
 
 /// Returns the root of the workspace.

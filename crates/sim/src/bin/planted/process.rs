@@ -1,4 +1,4 @@
-//! Programs that are run, some of them for a limited time.
+//! Runs child processes, with or without a time limit.
 
 use crate::Result;
 use std::os::unix::process::CommandExt;
@@ -7,7 +7,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
-/// Runs a tool that has nothing to say but why it fails.
+/// Runs a command. If it fails, the error contains its standard error.
 pub(crate) fn succeed(command: &mut Command) -> Result<()> {
     let tool = command.get_program().to_string_lossy().into_owned();
     let ran = command.output().map_err(|error| format!("{tool}: {error}"))?;
@@ -20,12 +20,12 @@ pub(crate) fn succeed(command: &mut Command) -> Result<()> {
 /// The result of a process.
 pub(crate) struct Ran {
     pub(crate) succeeded: bool,
-    /// Whether the process took too long, and was killed.
+    /// Whether the process was killed because it exceeded its time limit.
     pub(crate) killed: bool,
     pub(crate) output: String,
 }
 
-/// Runs something that may hang, with everything that it starts, and keeps what it prints in a file.
+/// Runs a command and writes its output to `log`. Kills its process group after `limit`.
 pub(crate) fn run(command: &mut Command, log: &Path, limit: Duration) -> Result<Ran> {
     let tool = command.get_program().to_string_lossy().into_owned();
     let wrong = |error: io::Error| format!("{tool}: {error}");

@@ -1,145 +1,154 @@
-//! A copy of the sources in which bugs are planted, built and looked for.
+//! A copy of the last commit in which bugs are planted, built and checked.
 
-use crate::bugs::Bug;
-use crate::findings::{Finding, Verdict, failed_seed, simulation_finding, tests_finding};
-use crate::process::{Ran, run, succeed};
-use crate::{Arguments, Result};
+use crate::Result;
+use crate::bugs::{Bug, Test};
+use crate::process::{run, succeed};
+use crate::verdict::{self, Caught, Verdict};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 use std::{fs, io};
 
-/// A copy of the sources to plant bugs in, and what is built of it.
+/// Time limit for one build or check. Only a bug that causes an endless loop should reach it.
+const TIME_MAX: Duration = Duration::from_secs(600);
+
+/// Settings of the cargo profile `planted`. Most bugs are caught within a few runs, so a fast
+/// rebuild matters more than a fast simulator.
+const PROFILE: [(&str, &str); 6] = [
+    ("INHERITS", "release"),
+    ("OPT_LEVEL", "1"),
+    ("LTO", "off"),
+    ("CODEGEN_UNITS", "256"),
+    ("INCREMENTAL", "true"),
+    ("DEBUG", "false"),
+];
+
+/// The directory `target/planted`.
 pub(crate) struct WorkingCopy {
-    /// The sources of the last commit.
-    pub(crate) fresh: PathBuf,
-    /// The same sources, with a bug planted now and then. A file is written only if it changes, so
-    /// that cargo builds no more than it must.
-    pub(crate) tree: PathBuf,
-    pub(crate) target: PathBuf,
-    /// The simulator of what was committed last.
-    pub(crate) unpatched: PathBuf,
-    pub(crate) logs: PathBuf,
+    folder: PathBuf,
+    /// The sources. They persist between invocations, so that cargo rebuilds only what changed.
+    tree: PathBuf,
 }
 
 impl WorkingCopy {
+    /// Brings the copy up to date with the last commit.
     pub(crate) fn prepare(root: &Path) -> Result<WorkingCopy> {
         let folder = root.join("target/planted");
-        let [fresh, tree, target, unpatched, logs] =
-            ["fresh", "tree", "target", "sim", "logs"].map(|name| folder.join(name));
-        if fresh.exists() {
-            fs::remove_dir_all(&fresh).map_err(|error| error.to_string())?;
+        let in_folder = |error: io::Error| format!("{}: {error}", folder.display());
+        let [archive, head, tree, logs] =
+            ["head.tar", "head", "tree", "logs"].map(|name| folder.join(name));
+        if head.exists() {
+            fs::remove_dir_all(&head).map_err(in_folder)?;
         }
-        for path in [&fresh, &tree, &logs] {
-            fs::create_dir_all(path).map_err(|error| format!("{}: {error}", path.display()))?;
+        for path in [&head, &tree, &logs] {
+            fs::create_dir_all(path).map_err(in_folder)?;
         }
-        let archive = folder.join("head.tar");
         let mut git = Command::new("git");
-        git.current_dir(root).args(["archive", "HEAD", "--output"]).arg(&archive);
-        succeed(&mut git)?;
-        succeed(Command::new("tar").arg("-xmf").arg(&archive).arg("-C").arg(&fresh))?;
-        make_equal(&fresh, &tree).map_err(|error| format!("{}: {error}", tree.display()))?;
-        Ok(WorkingCopy { fresh, tree, target, unpatched, logs })
+        succeed(git.current_dir(root).args(["archive", "HEAD", "--output"]).arg(&archive))?;
+        succeed(Command::new("tar").arg("-xmf").arg(&archive).arg("-C").arg(&head))?;
+        make_equal(&head, &tree).map_err(in_folder)?;
+        Ok(WorkingCopy { folder, tree })
     }
 
-    /// Runs the checks without any planted bug: they must find nothing.
-    pub(crate) fn examine_unpatched(&self, arguments: &Arguments) -> Result<()> {
-        if !arguments.only_tests {
-            self.build_simulation(&self.logs.join("none.sim"))?;
-            fs::copy(self.simulator(), &self.unpatched).map_err(|error| error.to_string())?;
-        }
-        if !arguments.only_sim {
-            let finding = self.test("none")?;
-            if finding != Finding::Nothing {
-                return Err(format!("without any planted bug: {}", finding.text()));
+    /// Checks that the tests that `bugs` name pass without a patch, and saves an unpatched simulator
+    /// if any bug needs it.
+    pub(crate) fn check_unpatched(&self, bugs: &[Bug]) -> Result<()> {
+        let log = self.log("unpatched");
+        let unpatched = |why: String| format!("without any patch, {why}; see {}", log.display());
+        for test in bugs.iter().filter_map(|bug| bug.test.as_ref()) {
+            if !self.passes(test, &log).map_err(|why| unpatched(format!("{test}: {why}")))? {
+                return Err(unpatched(format!("{test} fails")));
             }
         }
-        Ok(())
-    }
-
-    pub(crate) fn plant(&self, bug: &Bug) -> Result<()> {
-        let mut git = Command::new("git");
-        // The copy lies inside of a repository that it is no part of.
-        if let Some(above) = self.tree.parent() {
-            git.env("GIT_CEILING_DIRECTORIES", above);
-        }
-        succeed(git.current_dir(&self.tree).arg("apply").arg(&bug.patch))
-    }
-
-    pub(crate) fn restore(&self, bug: &Bug) -> Result<()> {
-        for file in &bug.files {
-            fs::copy(self.fresh.join(file), self.tree.join(file))
-                .map_err(|error| format!("{file}: {error}"))?;
+        if bugs.iter().any(|bug| bug.test.is_none()) {
+            let simulator = self.build_simulator(&log).map_err(unpatched)?;
+            fs::copy(&simulator, self.unpatched_simulator())
+                .map_err(|error| format!("cannot copy {}: {error}", simulator.display()))?;
         }
         Ok(())
     }
 
-    /// Runs the simulation and the tests, both at the same time.
-    pub(crate) fn examine(&self, name: &str, arguments: &Arguments) -> Verdict {
-        let look = |wanted: bool, look: &dyn Fn() -> Result<Finding>| match wanted {
-            true => look().unwrap_or_else(Finding::Error),
-            false => Finding::NotRun,
+    /// Applies a patch, runs its check, and reverts the patch.
+    ///
+    /// # Errors
+    /// If the patch cannot be reverted, which would falsify all later results.
+    pub(crate) fn examine(&self, bug: &Bug, runs: u64) -> Result<Verdict> {
+        if let Err(why) = succeed(self.git_apply().arg(&bug.patch)) {
+            return Ok(Err(format!("the patch does not apply: {why}")));
+        }
+        let log = self.log(&bug.name);
+        let verdict = match &bug.test {
+            Some(test) => self.passes(test, &log).and_then(|passes| match passes {
+                true => Err(format!("{test} passes")),
+                false => Ok(Caught { by: test.to_string(), seed: None }),
+            }),
+            None => self.simulate(runs, &log),
         };
-        std::thread::scope(|scope| {
-            let simulation =
-                scope.spawn(|| look(!arguments.only_tests, &|| self.simulate(name, arguments)));
-            let tests = look(!arguments.only_sim, &|| self.test(name));
-            let simulation = simulation.join();
-            let simulation =
-                simulation.unwrap_or_else(|_| Finding::Error("the thread panicked".into()));
-            Verdict { simulation, tests }
-        })
+        succeed(self.git_apply().arg("--reverse").arg(&bug.patch))?;
+        Ok(verdict.map_err(|why| format!("{why}; see {}", log.display())))
     }
 
-    pub(crate) fn simulate(&self, name: &str, arguments: &Arguments) -> Result<Finding> {
-        let log = self.logs.join(format!("{name}.sim"));
-        self.build_simulation(&log)?;
-        let limit = Duration::from_secs(60 * arguments.minutes_max);
-        let mut sim = Command::new(self.simulator());
-        sim.current_dir(&self.tree).args(["--runs", &arguments.seeds.to_string()]);
-        let ran = run(&mut sim, &log, limit)?;
-        let Some(seed) = failed_seed(&ran.output) else { return Ok(simulation_finding(&ran)) };
-        // What fails without the bug, too, says nothing about it.
-        let mut sim = Command::new(&self.unpatched);
-        sim.current_dir(&self.tree).args(["--seed", seed]);
-        match run(&mut sim, &log.with_extension("sim-unpatched"), limit)?.succeeded {
-            true => Ok(simulation_finding(&ran)),
-            false => Err(format!("seed {seed} fails without the bug, too")),
+    fn simulate(&self, runs: u64, log: &Path) -> Verdict {
+        let mut simulator = Command::new(self.build_simulator(log)?);
+        simulator.args(["--seed", "1", "--runs", &runs.to_string()]);
+        let caught = verdict::of_simulator(&run(&mut simulator, log, TIME_MAX)?)?;
+        if let Some(seed) = caught.seed {
+            let mut unpatched = Command::new(self.unpatched_simulator());
+            unpatched.args(["--seed", &seed.to_string()]);
+            if !run(&mut unpatched, &self.log("unpatched"), TIME_MAX)?.succeeded {
+                return Err(format!("seed {seed} also fails without the patch"));
+            }
+        }
+        Ok(caught)
+    }
+
+    /// Builds the simulator and returns its path.
+    fn build_simulator(&self, log: &Path) -> Result<PathBuf> {
+        let mut build = self.cargo("build", "sim");
+        match run(build.args(["--bin", "sim"]), log, TIME_MAX)?.succeeded {
+            true => Ok(self.folder.join("target/planted/sim")),
+            false => Err("the simulator does not compile".into()),
         }
     }
 
-    pub(crate) fn build_simulation(&self, log: &Path) -> Result<()> {
-        let mut build = self.cargo("build");
-        build.args(["--profile", "quick", "--package", "sim", "--bin", "sim"]);
-        build_succeeds(&run(&mut build, log, BUILD_TIME_MAX)?, log)
+    fn passes(&self, test: &Test, log: &Path) -> Result<bool> {
+        let mut cargo = self.cargo("test", &test.krate);
+        cargo.args(["--test", &test.krate, "--", "--exact", &test.name]);
+        cargo.envs(test.script.iter().map(|script| ("SCRIPT", script)));
+        // This variable would make a script accept any output.
+        cargo.env_remove("UPDATE_GOLDENFILES").env("RUST_BACKTRACE", "0");
+        verdict::test_passed(&run(&mut cargo, log, TIME_MAX)?)
     }
 
-    pub(crate) fn simulator(&self) -> PathBuf {
-        self.target.join("quick/sim")
-    }
-
-    pub(crate) fn test(&self, name: &str) -> Result<Finding> {
-        let log = self.logs.join(format!("{name}.tests"));
-        let packages = CRATES.iter().flat_map(|krate| ["--package", krate]);
-        let mut build = self.cargo("test");
-        build.args(packages.clone()).arg("--no-run");
-        build_succeeds(&run(&mut build, &log, BUILD_TIME_MAX)?, &log)?;
-        let mut test = self.cargo("test");
-        test.args(packages).arg("--no-fail-fast").env("RUST_BACKTRACE", "0");
-        Ok(tests_finding(&run(&mut test, &log, TESTS_TIME_MAX)?))
-    }
-
-    pub(crate) fn cargo(&self, command: &str) -> Command {
+    fn cargo(&self, command: &str, package: &str) -> Command {
         let mut cargo = Command::new("cargo");
-        cargo.arg(command).current_dir(&self.tree);
-        cargo.env("CARGO_TARGET_DIR", &self.target).env("CARGO_TERM_COLOR", "never");
+        cargo.current_dir(&self.tree).args([command, "--profile", "planted", "--package", package]);
+        cargo.envs(PROFILE.map(|(key, value)| (format!("CARGO_PROFILE_PLANTED_{key}"), value)));
+        // This variable would override the profile, and CI systems often set it to 0.
+        cargo.env_remove("CARGO_INCREMENTAL");
+        cargo.env("CARGO_TARGET_DIR", self.folder.join("target")).env("CARGO_TERM_COLOR", "never");
         cargo
+    }
+
+    fn git_apply(&self) -> Command {
+        let mut git = Command::new("git");
+        // The copy is inside the checkout's repository, which git must not discover.
+        git.current_dir(&self.tree).env("GIT_CEILING_DIRECTORIES", &self.folder).arg("apply");
+        git
+    }
+
+    fn unpatched_simulator(&self) -> PathBuf {
+        self.folder.join("unpatched-sim")
+    }
+
+    fn log(&self, name: &str) -> PathBuf {
+        self.folder.join("logs").join(format!("{name}.log"))
     }
 }
 
-/// Makes the files below `to` those below `from`, and writes only those that differ.
-pub(crate) fn make_equal(from: &Path, to: &Path) -> io::Result<()> {
+/// Makes the directory `to` a copy of `from`, writing only the files that differ.
+fn make_equal(from: &Path, to: &Path) -> io::Result<()> {
     let entries = |folder: &Path| -> io::Result<BTreeMap<_, _>> {
         fs::read_dir(folder)?.map(|entry| entry.map(|e| (e.file_name(), e.path()))).collect()
     };
@@ -161,17 +170,4 @@ pub(crate) fn make_equal(from: &Path, to: &Path) -> io::Result<()> {
         }
     }
     Ok(())
-}
-
-/// The crates in which bugs are planted, and whose tests look for them.
-pub(crate) const CRATES: [&str; 5] = ["raft", "wal", "store", "replica", "watchers"];
-
-/// Tests take half a minute; those that take so long hang.
-pub(crate) const TESTS_TIME_MAX: Duration = Duration::from_secs(600);
-
-pub(crate) const BUILD_TIME_MAX: Duration = Duration::from_secs(3600);
-
-pub(crate) fn build_succeeds(ran: &Ran, log: &Path) -> Result<()> {
-    let why = if ran.killed { "takes too long to build" } else { "does not build" };
-    if ran.succeeded { Ok(()) } else { Err(format!("{why}, see {}", log.display())) }
 }
