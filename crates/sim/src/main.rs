@@ -1,81 +1,89 @@
 //! `sim`: runs whole clusters, from seeds. `docs/internals/testing.md` explains its output.
 
-#![allow(clippy::disallowed_types, reason = "says how long it all took")]
+#![allow(clippy::disallowed_types, reason = "draws a fresh seed and measures the elapsed time")]
 
 use clap::Parser;
 use sim::{Fault, FoundFailure, Mark, Overrides, Plan, SECOND, Scenario, Summary};
+use std::hash::{BuildHasher as _, RandomState};
 use std::process::ExitCode;
 use std::time::Duration;
 
-/// Runs whole clusters in simulated time, with faults, and checks everything they do.
+/// The command that starts this program, for the `repeat:` lines.
+const COMMAND: &str = "cargo run --profile quick -p sim --";
+
+/// Runs whole clusters in simulated time, injects faults, and checks safety and liveness rules.
 ///
-/// Without a seed the seeds are those of the commit: other ones with each commit.
+/// At a given commit, the same seed always produces the same run.
 #[derive(Parser)]
 struct Flags {
-    /// The seed of the first run; those of further runs follow it.
+    /// Seed of the first run; each further run uses the next number [default: a random seed].
     #[arg(long)]
     seed: Option<u64>,
-    /// Number of runs [default: one, if a seed is given, or as many as fit the minutes].
+    /// Number of runs [default: 1 with only --seed, otherwise as many as fit in --minutes].
     #[arg(long)]
     runs: Option<u64>,
-    /// Minutes after which no run begins.
+    /// Start no new run after this many minutes [default: 1 without --seed and --runs].
     #[arg(long)]
     minutes: Option<f64>,
-    /// Runs all seeds that ever failed.
+    /// Run the seeds in seeds.txt, each of which failed in the past.
     #[arg(long, conflicts_with_all = ["seed", "runs", "minutes"])]
     regression_seeds: bool,
-    /// Threads [default: all cores].
+    /// Number of threads [default: one per core].
     #[arg(long)]
     threads: Option<usize>,
-    /// Prints everything that happens in the run.
+    /// Print every event of the run.
     #[arg(long, requires = "seed")]
     trace: bool,
-    /// Shrinks a run that fails: looks for a smaller one that fails, too.
+    /// Search for a smaller version of a failing run that also fails.
     #[arg(long, requires = "seed")]
     shrink: bool,
-    /// Faults that do not happen, by name, separated by commas.
+    /// Comma-separated names of faults to disable.
     #[arg(long, value_delimiter = ',')]
     without: Vec<Fault>,
-    /// Largest number of clients.
+    /// Maximum number of clients.
     #[arg(long)]
     clients: Option<u32>,
-    /// Simulated milliseconds after which no fault happens any more.
+    /// Stop injecting faults after this many simulated milliseconds.
     #[arg(long)]
     fault_ms: Option<u64>,
-    /// Longer runs with more faults, and more clients that act in bursts.
+    /// Use longer runs, more faults, and more clients that send requests in bursts.
     #[arg(long)]
     heavy: bool,
-    /// Fails if a rare state was not reached in any run.
+    /// Fail if any rare state (mark) was reached by no run.
     #[arg(long)]
     require_marks: bool,
 }
 
 fn main() -> ExitCode {
     let flags = Flags::parse();
-    let commit = commit();
     sim::catch_panics();
-    match flags.seed {
-        Some(seed) => println!("commit {commit} seed {seed}"),
-        None => println!("commit {commit} seeds of the commit"),
-    }
     let overrides = Overrides {
         without: flags.without.iter().copied().collect(),
         clients: flags.clients,
         fault_time: flags.fault_ms.map(|ms| ms * 1000),
         is_heavy: flags.heavy,
     };
-    match flags.seed {
-        _ if flags.regression_seeds => run_regression_seeds(),
-        Some(seed) if flags.shrink => shrink(seed, &overrides),
-        Some(seed) if flags.runs.unwrap_or(1) == 1 && flags.minutes.is_none() => {
-            one(seed, &overrides, flags.trace)
-        }
-        _ => many(&flags, overrides, &commit),
+    if flags.regression_seeds {
+        println!("commit {}, seeds of seeds.txt", commit());
+        return run_regression_seeds();
+    }
+    let seed = flags.seed.unwrap_or_else(fresh_seed);
+    println!("commit {} seed {seed}", commit());
+    if flags.shrink {
+        shrink(seed, &overrides)
+    } else if flags.seed.is_some() && flags.runs.unwrap_or(1) == 1 && flags.minutes.is_none() {
+        one(seed, &overrides, flags.trace)
+    } else {
+        many(&flags, seed, &overrides)
     }
 }
 
-/// Returns the commit this was built from, as far as the current directory tells; `+` if there are
-/// changes.
+/// Returns a random 48-bit seed. The standard library keys `RandomState` from the operating system.
+fn fresh_seed() -> u64 {
+    RandomState::new().hash_one(()) >> 16
+}
+
+/// Returns the commit of the current directory, followed by `+` if there are uncommitted changes.
 fn commit() -> String {
     let git = |arguments: &[&str]| {
         let output = std::process::Command::new("git").args(arguments).output().ok()?;
@@ -122,7 +130,6 @@ fn shrink(seed: u64, overrides: &Overrides) -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// Seeds that failed once must not fail again.
 fn run_regression_seeds() -> ExitCode {
     for kept in sim::regression_seeds() {
         match sim::run(kept.seed, &Overrides::default(), false) {
@@ -137,16 +144,11 @@ fn run_regression_seeds() -> ExitCode {
     ExitCode::SUCCESS
 }
 
-fn many(flags: &Flags, overrides: Overrides, commit: &str) -> ExitCode {
+fn many(flags: &Flags, first_seed: u64, overrides: &Overrides) -> ExitCode {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let base = flags.seed;
-    let commit = commit.to_owned();
     let minutes = flags.minutes.unwrap_or(if flags.runs.is_some() { 1e6 } else { 1.0 });
     let plan = Plan {
-        seed: Box::new(move |number| match base {
-            Some(base) => base.wrapping_add(number),
-            None => seed_of_commit(&commit, number),
-        }),
+        first_seed,
         runs: flags.runs.unwrap_or(u64::MAX),
         time: Duration::from_secs_f64(minutes * 60.0),
         threads: flags.threads.unwrap_or(cores),
@@ -156,32 +158,30 @@ fn many(flags: &Flags, overrides: Overrides, commit: &str) -> ExitCode {
     let (summary, found) =
         sim::run_many(&plan, |summary, elapsed| println!("{}", line(summary, elapsed)));
     if let Some(found) = found {
-        report_found(&found, &overrides);
+        report_found(&found, overrides);
         return ExitCode::FAILURE;
     }
     report(&summary, start.elapsed());
-    // It gives up once in some ten thousand runs. If it did so often, it would check nothing.
-    if summary.undecided > 2 + summary.runs / 1000 {
-        println!("FAILED after {} runs: {} histories undecided", summary.runs, summary.undecided);
+    let Summary { runs, undecided, .. } = summary;
+    let require_marks = if flags.require_marks { " --require-marks" } else { "" };
+    println!("\nrepeat: {COMMAND} --seed {first_seed} --runs {runs}{overrides}{require_marks}");
+    // About one history in ten thousand is undecided. If many were, the checker would prove little.
+    if undecided > 2 + runs / 1000 {
+        println!("FAILED after {runs} runs: {undecided} histories undecided");
         return ExitCode::FAILURE;
     }
     let missing = summary.totals.marks.missing();
     if flags.require_marks && !missing.is_empty() {
-        println!("FAILED after {} runs: never reached: {missing:?}", summary.runs);
+        println!("FAILED after {runs} runs: marks never reached: {missing:?}");
         return ExitCode::FAILURE;
     }
     ExitCode::SUCCESS
 }
 
-/// Returns the n-th seed of a commit.
-fn seed_of_commit(commit: &str, number: u64) -> u64 {
-    sim::Digest::default().bytes(commit.as_bytes()).word(number).0 >> 16
-}
-
 fn line(summary: &Summary, elapsed: Duration) -> String {
     let seconds = elapsed.as_secs_f64().max(0.001);
     format!(
-        "{seconds:6.1} s: {} runs, {:.0} a second; {:.1} simulated hours; {} operations, {} deaths",
+        "{seconds:6.1} s: {} runs, {:.0} per second; {:.1} simulated hours; {} operations, {} deaths",
         summary.runs,
         summary.runs as f64 / seconds,
         summary.totals.simulated as f64 / SECOND as f64 / 3600.0,
@@ -192,13 +192,13 @@ fn line(summary: &Summary, elapsed: Duration) -> String {
 
 fn report(summary: &Summary, elapsed: Duration) {
     println!("{}", line(summary, elapsed));
-    println!("{} runs repeated, each the same byte for byte", summary.repeated);
-    println!("{} histories on which the checker gave up", summary.undecided);
-    println!("\nfaults:");
+    println!("{} runs were executed twice, with identical results", summary.repeated);
+    println!("{} histories left undecided by the linearizability checker", summary.undecided);
+    println!("\nfaults injected:");
     for (fault, name) in Fault::ALL {
         println!("{:>12} {name}", summary.totals.faults.of(fault));
     }
-    println!("\nruns that reached:");
+    println!("\nruns that reached each mark:");
     for mark in Mark::ALL {
         println!("{:>12} {mark:?}", summary.totals.marks.of(mark));
     }
@@ -208,12 +208,12 @@ fn report_found(found: &FoundFailure, overrides: &Overrides) {
     let FoundFailure { seed, after, failure } = found;
     let times = if *after == 1 { "run" } else { "runs" };
     println!("FAILED seed={seed} after {after} {times}: {}", first_line(&failure.what));
-    println!("at step {}, {} us, noticed at {}", failure.step, failure.at, failure.place);
+    println!("at step {}, {} us, detected at {}", failure.step, failure.at, failure.place);
     for more in failure.what.lines().skip(1) {
         println!("{more}");
     }
-    println!("repeat: cargo run --profile quick -p sim -- --seed {seed}{overrides}");
-    println!("(--trace prints what happened, --shrink looks for a smaller run)");
+    println!("repeat: {COMMAND} --seed {seed}{overrides}");
+    println!("(add --trace to print every event, or --shrink to search for a smaller failing run)");
 }
 
 fn first_line(text: &str) -> &str {

@@ -19,8 +19,8 @@ const TWICE_ONE_IN: u64 = 50;
 
 /// The seeds to run, and limits.
 pub struct Plan {
-    /// The n-th seed.
-    pub seed: Box<dyn Fn(u64) -> u64 + Send + Sync>,
+    /// The seed of the first run. Each further run uses the next number.
+    pub first_seed: u64,
     /// The most runs.
     pub runs: u64,
     /// The time after which no run begins.
@@ -102,7 +102,7 @@ fn work(shared: &Shared<'_>) {
         if number >= shared.plan.runs {
             return;
         }
-        let seed = (shared.plan.seed)(number);
+        let seed = shared.plan.first_seed.wrapping_add(number);
         let twice = number % TWICE_ONE_IN == TWICE_ONE_IN - 1;
         let result = run_checked(seed, &shared.plan.overrides, twice);
         let (summary, found) = &mut *shared.lock();
