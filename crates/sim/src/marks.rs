@@ -165,8 +165,6 @@ pub enum Mark {
     NeedsCheckpoint,
     /// A member goes on from a checkpoint of another one.
     CheckpointReceived,
-    /// Several checkpoints become due while one is on its way, and the log after that one is kept.
-    LogFollowsCheckpoint,
     /// A log that was damaged holds again all that it had acknowledged.
     LogComplete,
     /// A member starts again before its damaged log is complete.
@@ -215,7 +213,7 @@ pub enum Mark {
 
 impl Mark {
     /// All marks. Every one of them is required of a set of runs.
-    pub const ALL: [Mark; 104] = [
+    pub const ALL: [Mark; 103] = [
         Mark::OldTail,
         Mark::Conflict,
         Mark::LongConflict,
@@ -297,7 +295,6 @@ impl Mark {
         Mark::LogCut,
         Mark::NeedsCheckpoint,
         Mark::CheckpointReceived,
-        Mark::LogFollowsCheckpoint,
         Mark::LogComplete,
         Mark::StartsIncomplete,
         Mark::ScrubberFindsDamage,

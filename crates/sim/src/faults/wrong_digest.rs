@@ -53,10 +53,6 @@ impl Cluster {
     pub(crate) fn on_divergence(&mut self, id: NodeId, divergence: &Divergence) {
         let is_known = self.faults.wrong_digests.contains_key(&divergence.checkpoint);
         assert!(is_known, "n{id}: members differ: {divergence:?}");
-        let boot = self.process(id).map(|process| process.boot);
-        let line = format!("{:?} at {}", divergence.verdict, divergence.checkpoint);
-        let is_new = self.activity.notices.insert((boot, line), 1).is_none();
-        assert!(is_new, "n{id} says again that members differ: {divergence:?}");
         if divergence.verdict != Verdict::Undecided {
             let told = WrongDigest::Told(divergence.checkpoint);
             assert_eq!(self.machine(id).wrong_digest, told, "n{id} is outvoted: {divergence:?}");

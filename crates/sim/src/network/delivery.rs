@@ -13,10 +13,6 @@ impl Cluster {
     /// Queues a message for a peer, as the server does; what the queue drops is given back.
     pub(crate) fn send(&mut self, from: NodeId, to: NodeId, message: PeerMessage) {
         let now = self.events.now();
-        self.activity.work.messages += 1;
-        if let Some(traffic) = &mut self.activity.traffic {
-            traffic.note_sent((from, to), &message);
-        }
         match &message {
             PeerMessage::Raft(message) => {
                 self.oracle.check_claim(&self.nodes.machines, message);

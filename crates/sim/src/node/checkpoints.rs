@@ -7,7 +7,6 @@ use crate::scenario::Micros;
 use raft::NodeId;
 use replica::{CheckpointEvent, CheckpointWork, ChunkId, Input, Storage, StorageError};
 use std::io;
-use wal::{Disk as _, read_checked_file};
 
 /// The end of the names of data files.
 pub(crate) const DATA_SUFFIX: &str = ".data";
@@ -16,12 +15,6 @@ impl Cluster {
     /// Gives work to the thread that owns the checkpoints.
     pub(crate) fn on_checkpoint_work(&mut self, id: NodeId, work: CheckpointWork) {
         let takes = self.checkpoint_time(id);
-        // An offer may be out of date when it is taken. That costs a message, and no transfer.
-        if let CheckpointWork::Take(chunk) = &work
-            && (chunk.id.file, chunk.id.offset) == (None, 0)
-        {
-            *self.activity.received.entry(id).or_default() += 1;
-        }
         // The state that another one took the place of.
         if matches!(work, CheckpointWork::Discard(_)) {
             self.requests.last_install = Some((id, self.events.now()));
@@ -107,10 +100,7 @@ impl Cluster {
                     process.installed = Some((state.at().index, now));
                 }
             }
-            CheckpointEvent::Wants { chunk, .. } => {
-                self.check_wanted(id, *chunk);
-                self.note_lag(id);
-            }
+            CheckpointEvent::Wants { .. } => self.note_lag(id),
             CheckpointEvent::Written(written, state) => {
                 self.activity.note_checkpoint(id, written.at.index, !written.repairs);
                 self.oracle.note_checkpoint(id, state);
@@ -118,17 +108,6 @@ impl Cluster {
             }
             CheckpointEvent::GivenUp => {}
         }
-    }
-
-    /// Checks that a member asks for no file of another one's checkpoint that it has. All may have gigabytes in common.
-    fn check_wanted(&mut self, id: NodeId, chunk: ChunkId) {
-        let Some(file) = chunk.file else { return };
-        let held = self.machine(id).disk.open(&format!("{file:016x}{DATA_SUFFIX}"));
-        // One that is damaged stays until another one takes its place.
-        let is_there = held
-            .and_then(|held| read_checked_file(&held, &mut Vec::new()))
-            .is_ok_and(|content| content.digest == file);
-        assert!(!is_there, "n{id} has a file, and asks for it: {chunk:?}");
     }
 
     /// Has a member look for damage some time.

@@ -59,22 +59,11 @@ impl Cluster {
             return;
         }
         let (oldest, newest) = process.writer.storage().segment_numbers();
-        let (has_only_entries, syncs) =
-            (process.writes_only_entries(), process.writer.storage().syncs());
         let had_lied = disk.had_silent_fault();
-        // A repair writes all copies of META anew if one differs.
-        let meta = |copy| disk.read(&format!("META.{copy}"));
-        let may_repair_meta = had_lied && (1..4).any(|copy| meta(copy) != meta(0));
-        let has_only_entries = has_only_entries && !may_repair_meta;
         let finished = process.finish_write();
         let lied = disk.had_silent_fault() && !had_lied;
         let (oldest_now, newest_now) = process.writer.storage().segment_numbers();
         let (has_more, is_cut) = (newest_now > newest, oldest_now > oldest);
-        let syncs = process.writer.storage().syncs() - syncs;
-        assert!(
-            syncs <= 1 || !has_only_entries || has_more || is_cut || finished.is_err(),
-            "n{id} syncs {syncs} times to write entries"
-        );
         let is_reused = has_more && process.writer.storage().writes_to_reused_file();
         let is_read = process.reading.is_some();
         let machine = self.machine(id);

@@ -91,15 +91,6 @@ impl Process {
         !self.queue.is_empty() || self.writer.is_busy()
     }
 
-    /// Returns whether the write under way has nothing but entries, and promises.
-    pub fn writes_only_entries(&self) -> bool {
-        self.current.iter().all(|Write { persist, .. }| {
-            persist.hard_state.is_none()
-                && persist.restart_after.is_none()
-                && !persist.completes_log
-        })
-    }
-
     /// Finishes the write under way.
     ///
     /// # Errors

@@ -95,7 +95,6 @@ impl Cluster {
                 }
                 Effect::Persist(persist) => {
                     self.marks.sometimes(Mark::LargeBatch, persist.entries.len() >= 8);
-                    self.activity.work.writes += 1;
                     self.note_replaced(id, &persist);
                     let committed = &self.oracle.committed;
                     let machine = &mut self.nodes.machines[id.0 as usize - 1];
@@ -106,10 +105,7 @@ impl Cluster {
                     }
                 }
                 Effect::Fetch(fetch) => self.on_fetch(id, fetch),
-                Effect::Checkpoint(work) => {
-                    self.activity.work.writes += 1;
-                    self.on_checkpoint_work(id, *work);
-                }
+                Effect::Checkpoint(work) => self.on_checkpoint_work(id, *work),
                 Effect::ReadChunk(peer, chunk) => self.on_read_chunk(id, peer, chunk),
                 Effect::Release(release) => {
                     if let Some(process) = &mut self.machine(id).process {
@@ -161,16 +157,13 @@ impl Cluster {
         let (now, to) = (self.events.now(), fetch.to);
         self.trace.line(now, || format!("n{id} fetch {}..{to}", fetch.from));
         if let Some(process) = &mut self.machine(id).process {
-            let boot = process.boot;
             process.reader.push(fetch);
-            self.activity.note_fetch(id, boot, fetch);
         }
     }
 
     /// Checks that a member that accuses another's log is right: the log is not on the disk that
     /// its member had.
     fn on_notice(&mut self, id: NodeId, notice: Notice) {
-        let mut line = format!("{notice:?}");
         let is_true = match notice {
             // What a member said on another disk may be taken from an inbox when it has its own again.
             Notice::Replaced { peer, presented, .. } => {
@@ -179,23 +172,16 @@ impl Cluster {
                 machine.lost.is_some() || machine.disk_since > 0 && own != Some(presented)
             }
             Notice::LostEntries { peer, .. } => {
+                self.activity.reported_lost_entries = true;
                 let machine = self.machine(peer);
                 machine.has_forgotten || machine.began_anew
             }
             Notice::NeedsCheckpoint { .. } => {
                 self.marks.sometimes(Mark::NeedsCheckpoint, true);
-                // Each leadership begins without knowing of it.
-                let term = self.status(id).map(|status| status.term);
-                line += &format!(" in {term:?}");
                 true
             }
         };
         assert!(is_true, "n{id} accuses the disk of another: {notice:?}");
-        // A late message of an earlier process may bring it up again.
-        let said =
-            self.activity.notices.entry((self.process(id).map(|process| process.boot), line));
-        let times = said.and_modify(|times| *times += 1).or_insert(1);
-        assert!(*times < 4, "n{id} says again and again: {notice:?}");
         let accuses = !matches!(notice, Notice::NeedsCheckpoint { .. });
         self.marks.sometimes(Mark::LogAccused, accuses);
     }

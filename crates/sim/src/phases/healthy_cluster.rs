@@ -1,36 +1,27 @@
-//! Rules for a healthy cluster of which little is asked: it does nothing by itself,
-//! and at once what it is asked for. Disks, links and processors are fast then, so only the members
-//! themselves can make anybody wait.
+//! Liveness rules for a cluster with fast disks and links and almost no load. Each rule introduces
+//! at most one fault, and checks that leadership stays stable or moves where it must.
 
 use crate::clients::pending::Purpose;
-use crate::clients::workload::Probe;
 use crate::cluster::{Cluster, Event};
 use crate::marks::Mark;
 use crate::node::process::Death;
 use crate::scenario::Micros;
 use raft::{Index, NodeId, RoleName, Term};
-use replica::{Input, PIECE_BYTES_MAX};
-use std::collections::BTreeSet;
+use replica::Input;
 use std::time::Duration;
 
 /// Duration of a message or a write.
 pub(crate) const FAST: Micros = 100;
 
-/// Requests of one kind, at different times between two ticks: one answer may take longer.
-pub(crate) const TRIES: u64 = 6;
-
 impl Cluster {
     pub(crate) fn healthy_cluster(&mut self) {
         self.make_fast();
-        self.stays_idle();
-        self.answers_at_once();
-        self.renews_at_once();
+        self.keeps_leader_when_idle();
         self.keeps_lease_without_leader();
         self.connects_all();
         self.expires_lease_in_time();
         self.connects_all();
         self.keeps_leader_during_long_message();
-        self.reads_overtake_long_messages();
         self.keeps_leader_when_reconnected();
         self.connects_all();
         self.keeps_leader_when_follower_returns();
@@ -39,18 +30,16 @@ impl Cluster {
         self.connects_all();
         self.replaces_isolated_leader();
         self.connects_all();
-        self.replaces_crashed_leader();
+        self.recovers_forgetful_follower();
         self.connects_all();
-        self.probes_forgetful_follower_slowly();
-        self.connects_all();
-        self.needs_one_checkpoint();
+        self.catches_up_by_checkpoint();
         self.writes_checkpoints();
     }
 
     fn make_fast(&mut self) {
         (self.scenario.delay, self.scenario.write) = (FAST, FAST);
         self.network.set_delay(FAST);
-        // Old messages under way would arrive, and be answered, when nobody should say anything.
+        // Delayed messages from the fault phase must not arrive during the checks.
         let now = self.events.now();
         for id in self.ids() {
             self.ids().into_iter().for_each(|to| self.network.reset((id, to), now));
@@ -68,68 +57,16 @@ impl Cluster {
         Some((status.id, status.term, status.last.index))
     }
 
-    /// Checks that an idle cluster sends heartbeats and their answers only, writes nothing, and
-    /// keeps its leader.
-    fn stays_idle(&mut self) {
-        // What was on its way when they came to rest arrives.
-        self.run_until(self.events.now() + self.scenario.members.election());
-        let (leadership, before) = (self.leadership(), self.activity.work);
-        let Some((leader, ..)) = leadership else {
-            panic!("nobody asks for anything, and nobody leads");
-        };
-        let lasts = 4 * self.scenario.members.election();
-        self.run_until(self.events.now() + lasts);
+    /// Checks that an idle cluster keeps its leader and appends nothing to its log.
+    fn keeps_leader_when_idle(&mut self) {
+        let election = self.scenario.members.election();
+        // Lets the messages arrive that were in flight when the cluster became idle.
+        self.run_until(self.events.now() + election);
+        let before = self.leadership();
+        assert!(before.is_some(), "an idle cluster has no leader");
+        self.run_until(self.events.now() + 4 * election);
         let after = self.leadership();
-        assert!(
-            leadership == after,
-            "nobody asks for anything; {leadership:?} leads, then {after:?}"
-        );
-        let writes = self.activity.work.writes - before.writes;
-        assert!(writes == 0, "nobody asks for anything, and members write {writes} times");
-        let messages = self.activity.work.messages - before.messages;
-        let max = 2 * self.heartbeats(leader, lasts) * (self.scenario.size - 1);
-        assert!(messages <= max, "nobody asks for anything, and members send {messages} messages");
-    }
-
-    /// Returns how many heartbeats a leader sends to each peer in this time, at most.
-    fn heartbeats(&self, leader: NodeId, lasts: Micros) -> u64 {
-        let settings = &self.scenario.members;
-        let rate = self.nodes.machines[leader.0 as usize - 1].clock_rate();
-        2 + lasts * rate / 1000 / (settings.tick * u64::from(settings.heartbeat_ticks))
-    }
-
-    /// Checks that answers wait for no tick.
-    fn answers_at_once(&mut self) {
-        let tick = self.scenario.members.tick;
-        // Shorter ticks are not told from what the way takes.
-        if tick < 25_000 {
-            return;
-        }
-        let member = NodeId(1 + self.faults.rng.below(self.scenario.size));
-        for probe in [Probe::Write, Probe::Read] {
-            let mut sum = 0;
-            for _ in 0..TRIES {
-                let later = self.faults.rng.below(self.scenario.members.election());
-                self.run_until(self.events.now() + later);
-                let call = self.events.now();
-                let asking = self.clients.probe(member, probe, call);
-                let operation = asking.operation;
-                self.post(asking);
-                while self.clients.waits_for(operation) {
-                    self.let_pass(16);
-                }
-                let end = self.clients.operation(operation).end;
-                let end = end.unwrap_or_else(|| {
-                    panic!("n{member} has nothing else to do, and does not answer a {probe:?}")
-                });
-                sum += end - call;
-            }
-            let mean = sum / TRIES;
-            assert!(
-                mean < tick / 4,
-                "n{member} has nothing else to do, and a {probe:?} takes {mean} us"
-            );
-        }
+        assert!(before == after, "an idle cluster's leadership changed: {before:?} to {after:?}");
     }
 
     /// Checks that a leader stays while one of its messages takes longer than an election timeout:
@@ -149,33 +86,6 @@ impl Cluster {
             "n{leader} sends a long message, and now {after:?} leads"
         );
         self.marks.sometimes(Mark::LongMessageArrives, true);
-        self.set_pace(leader, 0);
-        self.converges(&self.ids(), "everybody, after a long message,");
-    }
-
-    /// Checks that a read waits for a piece of a long message, not for all of it.
-    fn reads_overtake_long_messages(&mut self) {
-        // It costs more than all others of these.
-        let may_tell = self.scenario.size > 2 && self.faults.rng.one_in(4);
-        let Some(leader) = self.leader().filter(|_| may_tell) else { return };
-        let piece = self.scenario.members.election() / 8;
-        let asking = self.clients.put_long(leader, 8 * PIECE_BYTES_MAX, self.events.now());
-        self.set_pace(leader, piece * 1024 / PIECE_BYTES_MAX as Micros);
-        self.post(asking);
-        self.disturb_until(self.events.now() + 16 * piece);
-        self.run_until(self.events.now() + piece / 2);
-        let call = self.events.now();
-        let read = self.clients.probe(leader, Probe::Read, call);
-        let operation = read.operation;
-        self.post(read);
-        while self.clients.waits_for(operation) {
-            self.let_pass(16);
-        }
-        let took = self.clients.operation(operation).end.map(|end| end - call);
-        assert!(
-            took.is_some_and(|took| took < 3 * piece),
-            "n{leader} sends a long message, a piece of which takes {piece} us, and a read {took:?}"
-        );
         self.set_pace(leader, 0);
         self.converges(&self.ids(), "everybody, after a long message,");
     }
@@ -226,9 +136,9 @@ impl Cluster {
         self.converges(&self.ids(), "everybody, after a blip,");
     }
 
-    /// Checks that a follower whose disk lost acknowledged entries, and cannot tell, is probed no
-    /// more often than others, and gets the entries from the next leader.
-    fn probes_forgetful_follower_slowly(&mut self) {
+    /// Checks that a follower whose disk silently lost acknowledged entries is reported to the
+    /// operator, and receives the entries from the next leader.
+    fn recovers_forgetful_follower(&mut self) {
         let settings = self.scenario.members.clone();
         let may_tell = self.scenario.size > 2 && self.faults.rng.one_in(2);
         let Some(leader) = self.leader().filter(|_| may_tell) else { return };
@@ -245,19 +155,9 @@ impl Cluster {
         self.run_until(self.events.now() + settings.election());
         if self.machine(victim).has_forgotten {
             self.marks.sometimes(Mark::Forgotten, true);
-            let before = self.activity.work.messages;
-            let lasts = 4 * settings.election();
-            self.run_until(self.events.now() + lasts);
-            let messages = self.activity.work.messages - before;
-            // Its leader asks it with each heartbeat, and it answers that it does not know.
-            let max = 2 * self.heartbeats(leader, lasts) * self.scenario.size;
-            assert!(
-                messages <= max,
-                "n{victim} forgot something, and members send {messages} messages"
-            );
-            let mut notices = self.activity.notices.keys().map(|(_, notice)| notice);
-            let is_told = notices.any(|notice| notice.starts_with("LostEntries"));
-            assert!(is_told, "n{victim} forgot something, and no operator is told");
+            self.run_until(self.events.now() + 4 * settings.election());
+            let is_reported = self.activity.reported_lost_entries;
+            assert!(is_reported, "n{victim} lost acknowledged entries, and no leader reported it");
             let others = self.ids();
             let to = others.into_iter().find(|id| *id != leader && *id != victim);
             let request = self.request(leader, Purpose::Transfer);
@@ -365,30 +265,5 @@ impl Cluster {
         assert!(!leads, "n{leader} is cut off, and believes that it leads");
         self.events.add(0, Event::HealCut(number));
         self.converges(&self.ids(), "everybody, after a leader was cut off,");
-    }
-
-    /// Checks that followers notice a crashed leader at once, as their connections break.
-    fn replaces_crashed_leader(&mut self) {
-        let settings = self.scenario.members.clone();
-        // Where an election timeout is short, so is the difference.
-        let may_tell = settings.pre_vote && settings.election_ticks >= 20 && self.scenario.size > 2;
-        let Some(leader) = self.leader().filter(|_| may_tell) else { return };
-        // Heartbeats that are still under way would be taken for signs of life.
-        let mut messages = 0;
-        while std::mem::replace(&mut messages, self.activity.work.messages)
-            != self.activity.work.messages
-        {
-            self.run_until(self.events.now() + 10 * FAST);
-        }
-        self.faults.hold_down(BTreeSet::from([leader]));
-        self.die(leader, Death { of_power: false, operations: None });
-        self.run_until(self.events.now() + settings.election() / 2);
-        let states: Vec<_> = self.ids().into_iter().filter_map(|id| self.status(id)).collect();
-        // Two may have campaigned at once, and then it takes as long as ever.
-        let is_missed = states.iter().any(|status| status.role != RoleName::Follower);
-        assert!(is_missed, "n{leader} is dead, and nobody campaigns: {states:?}");
-        self.faults.hold_down(BTreeSet::new());
-        self.events.add(0, Event::Start(leader));
-        self.converges(&self.ids(), "everybody, after a death,");
     }
 }

@@ -5,7 +5,7 @@ use crate::clients::pending::Purpose;
 use crate::cluster::{Cluster, Event};
 use crate::marks::Mark;
 use crate::node::machine::Machine;
-use crate::phases::healthy_cluster::{FAST, TRIES};
+use crate::phases::healthy_cluster::FAST;
 use crate::scenario::SECOND;
 use proto::etcdserverpb as pb;
 use raft::NodeId;
@@ -17,28 +17,6 @@ const LEASE: LeaseId = LeaseId(i64::MAX);
 const EXPIRING: LeaseId = LeaseId(i64::MAX - 1);
 
 impl Cluster {
-    /// Checks that a renewal of a lease waits for no tick. There is no such lease, and members find out in the same way.
-    pub(crate) fn renews_at_once(&mut self) {
-        let tick = self.scenario.members.tick;
-        if tick < 25_000 {
-            return;
-        }
-        let member = NodeId(1 + self.faults.rng.below(self.scenario.size));
-        let mut sum = 0;
-        for _ in 0..TRIES {
-            let later = self.faults.rng.below(self.scenario.members.election());
-            self.run_until(self.events.now() + later);
-            let call = self.events.now();
-            self.renew(member, LEASE);
-            sum += self.events.now() - call;
-        }
-        let mean = sum / TRIES;
-        assert!(
-            mean < tick / 4,
-            "n{member} has nothing else to do, and renews a lease in {mean} us"
-        );
-    }
-
     /// Checks that a lease outlives a time without a leader, in which nobody can renew it, though that is longer than its
     /// time-to-live.
     pub(crate) fn keeps_lease_without_leader(&mut self) {

@@ -1,6 +1,5 @@
 //! A cluster without faults: it serves everybody, hands leadership over, and comes to rest.
 
-use crate::activity::Traffic;
 use crate::check::linearizability;
 use crate::check::linearizability::Operation;
 use crate::clients::pending::Purpose;
@@ -27,9 +26,6 @@ impl Cluster {
         }
         let last_for = (4 * self.scenario.load.think).min(40 * self.scenario.members.election());
         let has_blips = self.faults.rng.one_in(2);
-        // Where the log is cut at each entry, a peer that is a little behind needs a checkpoint.
-        let keeps_little = self.scenario.members.checkpoint_bytes < 20_000;
-        self.activity.traffic = (!has_blips && !keeps_little).then(Traffic::default);
         for _ in 0..4 {
             let way = self.faults.rng.below(4 * self.scenario.delay);
             self.run_until(self.events.now() + way);
@@ -38,7 +34,7 @@ impl Cluster {
             }
             self.run_until(self.events.now() + last_for / 4 + self.scenario.members.election());
         }
-        (self.is_healthy, self.activity.traffic) = (false, None);
+        self.is_healthy = false;
         let leads = self.leader().and_then(|leader| self.status(leader));
         let by = |status: Option<Status>| status.map(|status| (status.id, status.term));
         let stays = by(led) == by(leads);
