@@ -4,7 +4,8 @@
 //! must catch the bug, unless a line of the description names another check:
 //!
 //! - `Script: NAME` for a script in `crates/raft/tests/scripts`;
-//! - `Test: CRATE MODULE::NAME` for one of a crate's integration tests.
+//! - `Test: CRATE MODULE::NAME` for a test. It is a unit test if its path contains `tests::`, and
+//!   otherwise in the crate's integration test program.
 
 use crate::Result;
 use std::collections::BTreeSet;
@@ -23,7 +24,7 @@ pub(crate) struct Bug {
     pub(crate) test: Option<Test>,
 }
 
-/// An integration test.
+/// A unit test, an integration test or a script.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Test {
     /// The crate, which is also the name of its integration test program.

@@ -114,7 +114,11 @@ impl WorkingCopy {
 
     fn passes(&self, test: &Test, log: &Path) -> Result<bool> {
         let mut cargo = self.cargo("test", &test.krate);
-        cargo.args(["--test", &test.krate, "--", "--exact", &test.name]);
+        match test.name.contains("tests::") {
+            true => cargo.arg("--lib"),
+            false => cargo.args(["--test", &test.krate]),
+        };
+        cargo.args(["--", "--exact", &test.name]);
         cargo.envs(test.script.iter().map(|script| ("SCRIPT", script)));
         // This variable would make a script accept any output.
         cargo.env_remove("UPDATE_GOLDENFILES").env("RUST_BACKTRACE", "0");
