@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use raft_kv_client::{Client, Error, Lock, LockGuard, Put, Txn};
 
-/// Works for as long as this process leads; others wait, and take over when it is gone.
+/// Works while this process is the leader. Other processes wait, and take over if it fails.
 pub async fn lead(client: &Client, name: &str) -> Result<(), Error> {
     let leadership = client.lock(Lock::new("scheduler").value(name)).await?;
     tokio::select! {
@@ -20,7 +20,7 @@ pub async fn lead(client: &Client, name: &str) -> Result<(), Error> {
 
 async fn work(client: &Client, leadership: &LockGuard) -> Result<(), Error> {
     for run in 1..=3 {
-        // However late this arrives, it happens only if nobody else leads by then.
+        // Even if this request is delayed, it applies only while the lock is still held.
         let note = Txn::new().when(leadership.held()).then(Put::new("scheduler-runs", run));
         if !client.txn(note).await?.succeeded {
             return Err(Error::LockLost);

@@ -11,7 +11,7 @@ use tokio::sync::watch::Sender;
 
 type Config = BTreeMap<Bytes, Bytes>;
 
-/// Keeps a copy of all keys below `config/`, whatever happens to the cluster.
+/// Keeps a copy of all keys below `config/`, across failovers and compactions.
 pub async fn mirror(client: &Client, copy: &Sender<Config>) -> Result<(), Error> {
     loop {
         let state = client.get(Get::prefix("config/")).await?;
@@ -20,7 +20,7 @@ pub async fn mirror(client: &Client, copy: &Sender<Config>) -> Result<(), Error>
         loop {
             let changes = match watch.changes().await {
                 Ok(changes) => changes,
-                // No endpoint answered for so long that the history is gone: read the state anew.
+                // The watch fell behind a compaction, so read the state again.
                 Err(Error::Compacted { .. }) => break,
                 Err(error) => return Err(error),
             };

@@ -25,11 +25,11 @@ use crate::{
     WatchStream, lock,
 };
 
-/// A client of one cluster. Clones share its connections.
+/// A client for one cluster. Cloning is cheap, and clones share their connections.
 ///
-/// A request goes to the endpoint that answered last. Reads move on to the next endpoint when one
-/// is unavailable or silent, and are repeated until they succeed or time is up. Writes move on only
-/// while they have certainly not happened, and are not sent to an endpoint that has been silent.
+/// A request goes to the endpoint that responded last. A read fails over to the next endpoint when
+/// one is unavailable or unresponsive, and is retried until it succeeds or times out. A write fails
+/// over only if it certainly was not applied, and is not sent to an unresponsive endpoint.
 #[derive(Clone)]
 pub struct Client {
     pub(crate) endpoints: Arc<Endpoints>,
@@ -37,27 +37,29 @@ pub struct Client {
 }
 
 impl Client {
-    /// Creates a client of the cluster at `endpoints` (`host:port` or `http://host:port`): one,
-    /// several separated by commas, or a list. Connects when first used; must be called inside a
-    /// tokio runtime, on which the connections live.
+    /// Creates a client for the cluster at `endpoints`: one `host:port` or `http://host:port`, a
+    /// comma-separated string of them, or a list.
+    ///
+    /// Connects on first use. Must be called inside a tokio runtime, which drives the connections.
     pub fn new(endpoints: impl ToEndpoints) -> Result<Client, Error> {
         Client::with_options(endpoints, Options::default())
     }
 
-    /// Creates a client like [`Client::new`], with other timeouts than the default ones.
+    /// Creates a client like [`Client::new`], with custom timeouts.
     pub fn with_options(endpoints: impl ToEndpoints, options: Options) -> Result<Client, Error> {
         let endpoints = Endpoints::new(endpoints.to_endpoints(), options)?;
         Ok(Client { endpoints: Arc::new(endpoints), namespace: Namespace::default() })
     }
 
-    /// Returns a client for which only the keys that begin with `prefix` exist: it puts the prefix before every key that it is
-    /// given, in transactions, watches and locks, too, and takes it off those that it returns.
+    /// Returns a client that sees only the keys that begin with `prefix`. It adds the prefix to
+    /// every key in a request, including transactions, watches and locks, and strips it from the
+    /// keys in responses.
     pub fn namespace(&self, prefix: impl ToBytes) -> Client {
         let namespace = self.namespace.below(&prefix.into_bytes());
         Client { endpoints: self.endpoints.clone(), namespace }
     }
 
-    /// Lists the endpoints as they were given.
+    /// Returns the endpoints as they were passed to the constructor.
     pub fn endpoints(&self) -> impl Iterator<Item = &str> {
         self.endpoints.names()
     }
@@ -116,28 +118,30 @@ impl Client {
         Ok(answer)
     }
 
-    /// Watches one key, or what a [`Watch`] describes: all changes after this call returned, unless it names a revision.
+    /// Watches one key, or the range that a [`Watch`] describes. Unless a start revision is set,
+    /// the stream delivers every change made after this call returns.
     ///
-    /// Each watch takes a stream of the connection, of which a member allows 8192 at once, other requests included: a
-    /// program that needs more watches makes more clients.
+    /// Each watch uses one HTTP/2 stream. A member allows 8192 concurrent streams per connection,
+    /// including other requests; create more clients if you need more watches.
     pub async fn watch(&self, watch: impl Into<Watch>) -> Result<WatchStream, Error> {
         WatchStream::new(self.clone(), watch.into()).await
     }
 
-    /// Takes a lock, or wins an election, and waits for as long as others have it: see [`Lock`].
+    /// Acquires a lock, or wins an election, waiting while another client holds it. See [`Lock`].
     ///
-    /// Fails with [`Error::LockLost`] if the lease expires before its turn comes. Dropping the future gives up its place in
-    /// the queue, in the background: if the program ends at once, the place goes when its time-to-live is up.
+    /// Fails with [`Error::LockLost`] if the lease expires while waiting. Dropping the future
+    /// leaves the queue in the background; if the program exits first, the queue entry expires with
+    /// its lease.
     pub async fn lock(&self, lock: impl Into<Lock>) -> Result<LockGuard, Error> {
         LockGuard::acquire(self, lock.into()).await
     }
 
-    /// Reads who has a lock or has won an election: the key of its owner, and the value that the owner gave it.
+    /// Returns the key and value of a lock's holder or an election's leader, if there is one.
     pub async fn lock_owner(&self, name: impl ToBytes) -> Result<Option<KeyValue>, Error> {
         lock::owner(self, &name.into_bytes()).await
     }
 
-    /// Compacts the history before `revision`; if `physical`, answers once the space is free.
+    /// Compacts the history before `revision`. If `physical`, waits until the space is freed.
     pub async fn compact(
         &self,
         revision: i64,
@@ -148,13 +152,13 @@ impl Client {
         self.endpoints.call(Repeat::Unsafe, request, rpc).await
     }
 
-    /// Grants a lease of so many seconds; the server raises a time that is too short. Keys that are put with it are deleted
-    /// when nobody renews it for that time.
+    /// Grants a lease with a time to live (TTL) of `ttl` seconds; the server raises a TTL below its
+    /// minimum. If the lease is not renewed within its TTL, it expires and its keys are deleted.
     pub async fn grant_lease(&self, ttl: i64) -> Result<LeaseGrantResponse, Error> {
         let request = LeaseGrantRequest { ttl, id: 0 };
         let rpc =
             |channel, request| async move { LeaseClient::new(channel).lease_grant(request).await };
-        // If it is granted twice, the lease that nobody knows of expires.
+        // A retry may grant a second lease, but the unused one simply expires.
         self.endpoints.call(Repeat::Safe, request, rpc).await
     }
 
@@ -163,7 +167,7 @@ impl Client {
         Lease::grant(self, ttl, OnDrop::Expire).await
     }
 
-    /// Revokes a lease: it is gone, and so are its keys.
+    /// Revokes a lease and deletes its keys.
     pub async fn revoke_lease(&self, id: i64) -> Result<LeaseRevokeResponse, Error> {
         self.revoke(Repeat::Unsafe, id).await
     }
@@ -182,7 +186,8 @@ impl Client {
         self.endpoints.call(repeat, LeaseRevokeRequest { id }, rpc).await
     }
 
-    /// Renews a lease: it lives for its whole time again. That is 0 seconds if it does not exist any more.
+    /// Renews a lease once, resetting it to its full TTL. The response has a TTL of 0 if the lease
+    /// no longer exists.
     pub async fn renew_lease(&self, id: i64) -> Result<LeaseKeepAliveResponse, Error> {
         let rpc = |channel, request: Request<LeaseKeepAliveRequest>| async move {
             let requests = request.map(tokio_stream::once);
@@ -194,7 +199,8 @@ impl Client {
         self.endpoints.call(Repeat::Safe, LeaseKeepAliveRequest { id }, rpc).await
     }
 
-    /// Reads how many seconds a lease has left (-1 if it does not exist), and, if asked for, which keys it has.
+    /// Returns a lease's remaining TTL in seconds (-1 if it does not exist) and, if `keys` is set,
+    /// its attached keys.
     pub async fn lease_time_to_live(
         &self,
         id: i64,
@@ -210,7 +216,7 @@ impl Client {
         Ok(answer)
     }
 
-    /// Lists the leases that the member that answers knows.
+    /// Lists the leases known to the responding member.
     pub async fn leases(&self) -> Result<LeaseLeasesResponse, Error> {
         let rpc = |channel, request| async move {
             let client = LeaseClient::new(channel).max_decoding_message_size(usize::MAX);
@@ -219,16 +225,16 @@ impl Client {
         self.endpoints.call(Repeat::Safe, LeaseLeasesRequest {}, rpc).await
     }
 
-    /// Reads the status of the member that answers. To ask a certain member, make a client with its
-    /// endpoint alone.
+    /// Returns the status of the responding member. To query a specific member, create a client
+    /// with only its endpoint.
     pub async fn status(&self) -> Result<StatusResponse, Error> {
         let rpc =
             |channel, request| async move { MaintenanceClient::new(channel).status(request).await };
         self.endpoints.call(Repeat::Safe, StatusRequest {}, rpc).await
     }
 
-    /// Reads a hash of all keys and their history up to a revision (0: the current one) from the member that
-    /// answers. Members that were compacted alike have the same.
+    /// Returns the responding member's hash of all keys and their history up to `revision` (0 for
+    /// the current one). Hashes are comparable between members with the same compaction revision.
     pub async fn hash_kv(&self, revision: i64) -> Result<HashKvResponse, Error> {
         let rpc = |channel, request| async move {
             MaintenanceClient::new(channel).hash_kv(request).await
@@ -236,8 +242,8 @@ impl Client {
         self.endpoints.call(Repeat::Safe, HashKvRequest { revision }, rpc).await
     }
 
-    /// Has the member that answers give back the space that compactions freed. An etcd serves nobody
-    /// meanwhile; a member of Raft-KV has nothing to do.
+    /// Defragments the responding member. etcd blocks requests while it does so; on Raft-KV this
+    /// has no effect.
     pub async fn defragment(&self) -> Result<(), Error> {
         let rpc = |channel, request| async move {
             MaintenanceClient::new(channel).defragment(request).await
@@ -253,7 +259,7 @@ impl Client {
         Ok(answer.alarms)
     }
 
-    /// Asks for gRPC's health check: whether the member that answers is serving.
+    /// Runs the gRPC health check, and returns whether the responding member is serving.
     pub async fn serving(&self) -> Result<bool, Error> {
         let rpc = |channel, request| async move { HealthClient::new(channel).check(request).await };
         let answer = self.endpoints.call(Repeat::Safe, HealthCheckRequest::default(), rpc).await?;

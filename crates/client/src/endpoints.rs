@@ -59,7 +59,10 @@ struct Deadlines {
 impl Endpoints {
     /// Creates the endpoints without connecting to any.
     pub(crate) fn new(names: Vec<String>, options: Options) -> Result<Endpoints, Error> {
-        let nothing = || Error::Endpoint { endpoint: String::new(), reason: "none given".into() };
+        let nothing = || Error::Endpoint {
+            endpoint: String::new(),
+            reason: "at least one endpoint is required".into(),
+        };
         if names.is_empty() {
             return Err(nothing());
         }

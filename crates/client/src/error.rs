@@ -5,51 +5,53 @@ use tonic::Status;
 /// A gRPC status code.
 pub use tonic::Code;
 
-/// Why a request has no answer, by what the caller may conclude from it.
+/// The error of a request. The variant tells whether a write may have been applied.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum Error {
-    /// An endpoint is not an address that this client can use. No request was sent.
+    /// An endpoint is malformed or has an unsupported scheme. No request was sent.
     Endpoint {
         /// The endpoint as it was given.
         endpoint: String,
         /// The reason why the endpoint cannot be used.
         reason: String,
     },
-    /// No endpoint could be connected to, or none answers: the request never left, nothing happened.
+    /// No endpoint accepted a connection or responded. The request was not sent; safe to retry.
     Unreachable {
         /// The failure of each endpoint.
         message: String,
     },
-    /// The server answered with an error, and nothing has changed.
+    /// The server rejected the request. Nothing was applied.
     Refused {
         /// The gRPC status code.
         code: Code,
-        /// The server's text, unchanged.
+        /// The server's error message, unchanged.
         message: String,
     },
-    /// A read got no answer in time, or the cluster cannot serve the request now. Nothing has
-    /// changed; repeating it is safe.
+    /// A read timed out, or the cluster cannot serve the request now. Nothing was applied; safe to
+    /// retry.
     Unavailable {
         /// The gRPC status code.
         code: Code,
-        /// The server's text, or the deadline.
+        /// The server's error message, or a description of the timeout or connection failure.
         message: String,
     },
-    /// A write may or may not have happened. It was not sent again: only the caller can tell
-    /// whether that is safe.
+    /// A write may or may not have been applied. The client did not retry it, because only the
+    /// caller knows whether that is safe.
     OutcomeUnknown {
         /// The gRPC status code.
         code: Code,
-        /// The server's text, or the deadline.
+        /// The server's error message, or a description of the timeout or connection failure.
         message: String,
     },
-    /// A watch needs changes that were compacted. Read the state anew, and watch from the revision after that read's.
+    /// A watch needs history that has been compacted. Read the current state again, and watch from
+    /// the revision after that read.
     Compacted {
-        /// The first revision whose changes can still be watched.
+        /// The oldest revision that can still be watched.
         revision: i64,
     },
-    /// A lock, or the place in its queue, is lost: the lease expired, or somebody deleted the key.
+    /// A lock, or the entry in its queue, was lost because its lease expired or its key was
+    /// deleted.
     LockLost,
 }
 
@@ -58,7 +60,7 @@ const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted"
 const LOCK_LOST: &str = "the lock is lost";
 
 impl Error {
-    /// The gRPC code that comes closest.
+    /// Returns the closest gRPC status code.
     pub fn code(&self) -> Code {
         match self {
             Error::Endpoint { .. } => Code::InvalidArgument,
@@ -71,7 +73,7 @@ impl Error {
         }
     }
 
-    /// The text alone, without its consequence for the caller.
+    /// Returns the error message without the context that `Display` adds.
     pub fn message(&self) -> &str {
         match self {
             Error::Endpoint { reason, .. } => reason,
@@ -135,10 +137,10 @@ impl fmt::Display for Error {
                 f.write_str(message)
             }
             Error::OutcomeUnknown { message, .. } => {
-                write!(f, "{message} (the write may have happened)")
+                write!(f, "{message} (the write may have been applied)")
             }
             Error::Compacted { revision } => {
-                write!(f, "{COMPACTED}; the first one left is {revision}")
+                write!(f, "{COMPACTED}; the oldest available revision is {revision}")
             }
             Error::LockLost => f.write_str(LOCK_LOST),
         }

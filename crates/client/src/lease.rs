@@ -11,9 +11,11 @@ const RENEWALS: u32 = 3;
 /// Pause before a renewal that failed is tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// A lease that is renewed in the background for as long as this value lives. Keys that are put with its id go with it.
+/// A lease that is renewed in the background until this value is dropped. Keys attached to it are
+/// deleted when it expires or is revoked.
 ///
-/// Dropping it stops the renewals: the lease expires when its time is up. [`Lease::revoke`] ends it at once.
+/// Dropping it stops the renewals, so the lease expires after its TTL. [`Lease::revoke`] revokes it
+/// immediately.
 pub struct Lease {
     client: Client,
     id: i64,
@@ -49,24 +51,26 @@ impl Lease {
         Ok(Lease { client: client.clone(), id, lives_until: receiver, renewals })
     }
 
-    /// Returns the id, for [`Put::lease`](crate::Put::lease).
+    /// Returns the lease ID, for [`Put::lease`](crate::Put::lease).
     pub fn id(&self) -> i64 {
         self.id
     }
 
-    /// Waits until the lease is lost, or may be: when the server says so, or when its time is up, by the local clock, since the
-    /// last renewal that was answered had been sent.
+    /// Waits until the lease may have expired: the server reports that it is gone, or a full TTL
+    /// has passed on the local clock since the last acknowledged renewal was sent.
     pub async fn lost(&self) {
         let mut lives_until = self.lives_until.clone();
         while lives_until.changed().await.is_ok() {}
     }
 
-    /// Returns whether the lease is lost, or may be. Reads the clock, and so is right even after the whole program stood still.
+    /// Returns whether the lease may have expired. It reads the clock, so the result is correct
+    /// even after the process was paused.
     pub fn is_lost(&self) -> bool {
         self.lives_until.has_changed().is_err() || *self.lives_until.borrow() <= Instant::now()
     }
 
-    /// Revokes the lease: its keys are deleted. If this fails they go when its time is up.
+    /// Revokes the lease and deletes its keys. If this fails, the lease still expires after its
+    /// TTL.
     pub async fn revoke(self) -> Result<(), Error> {
         self.renewals.abort();
         self.client.end_lease(self.id).await

@@ -26,7 +26,7 @@ pub use to_endpoints::ToEndpoints;
 pub use txn::{Compare, Comparison, Op, Txn};
 pub use watch::{Changes, Event, Watch, WatchStream};
 
-/// The type of keys and values in answers: bytes that are cheap to clone.
+/// The type of keys and values in responses: a byte string that is cheap to clone.
 pub use bytes::Bytes;
-/// Requests and answers as they are on the wire.
+/// The protobuf request and response types.
 pub use proto::{etcdserverpb as api, members as members_api, mvccpb::KeyValue};

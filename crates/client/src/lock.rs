@@ -17,10 +17,11 @@ const TTL: i64 = 10;
 /// Pause before a request is sent again.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// A lock to take: its name, and what others can read of its owner. An election is the same: its winner has the lock.
+/// The name and options of a lock. An election is a lock whose holder is the leader.
 ///
-/// Its queue is that of etcd's own locks and elections: `etcdctl lock` and `elect`, the `concurrency` package of etcd's client for
-/// Go, and the Lock and Election services of members exclude each other and this one.
+/// It uses the same key layout as etcd's locks and elections, so it is mutually exclusive with
+/// `etcdctl lock`, `etcdctl elect`, the Go client's `concurrency` package, and the Lock and
+/// Election services.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Lock {
     name: Bytes,
@@ -29,19 +30,21 @@ pub struct Lock {
 }
 
 impl Lock {
-    /// Describes the lock of this name. Its keys begin with the name and a slash, so the lock `a` also waits for
-    /// the owner of `a/b`.
+    /// Describes the lock called `name`. Its keys begin with the name and a slash, so the lock `a`
+    /// also waits for the holder of `a/b`.
     pub fn new(name: impl ToBytes) -> Lock {
         Lock { name: name.into_bytes(), value: Bytes::new(), ttl: TTL }
     }
 
-    /// Gives the lock's key a value, for others to read with [`Client::lock_owner`]: who leads, say.
+    /// Sets a value, such as the leader's address, that other clients can read with
+    /// [`Client::lock_owner`].
     pub fn value(mut self, value: impl ToBytes) -> Lock {
         self.value = value.into_bytes();
         self
     }
 
-    /// Sets how many seconds others wait for an owner that is not heard any more; 10 if this is not called.
+    /// Sets the TTL of the lock's lease: how long other clients wait for a holder that has stopped
+    /// renewing it. Default: 10 seconds.
     pub fn ttl(mut self, seconds: i64) -> Lock {
         self.ttl = seconds;
         self
@@ -54,11 +57,13 @@ impl<K: ToBytes> From<K> for Lock {
     }
 }
 
-/// A lock that is held. Dropping it gives it up in the background, [`LockGuard::unlock`] says whether that worked.
+/// A held lock. Dropping the guard releases the lock in the background; [`LockGuard::unlock`] also
+/// reports whether the release succeeded.
 ///
-/// **A lock alone does not protect what it is for**: its owner may stand still, lose the lock, and go on without knowing. In the store,
-/// put [`LockGuard::held`] into the transactions that it protects; elsewhere, send [`LockGuard::revision`] along, and
-/// have the other side refuse an older one than it has seen.
+/// **A lock alone does not protect a resource**, because its holder can be paused, lose the lock,
+/// and continue without noticing. For writes to the store, add [`LockGuard::held`] to the
+/// transaction. For other systems, send [`LockGuard::revision`] as a fencing token, and have the
+/// receiver reject tokens older than the newest that it has seen.
 pub struct LockGuard {
     client: Client,
     lease: Lease,
@@ -86,22 +91,24 @@ impl LockGuard {
         Ok(LockGuard { client: client.clone(), lease, key, revision })
     }
 
-    /// Returns the key that stands for this owner.
+    /// Returns this holder's key.
     pub fn key(&self) -> &Bytes {
         &self.key
     }
 
-    /// Returns the revision at which the key was created. It grows from owner to owner: a fencing token.
+    /// Returns the revision at which the key was created. It increases with each holder, so it can
+    /// be used as a fencing token.
     pub fn revision(&self) -> i64 {
         self.revision
     }
 
-    /// Returns the condition that the lock is still held, for transactions that must not happen otherwise.
+    /// Returns a transaction condition that is true only while this lock is held.
     pub fn held(&self) -> Compare {
         created_at(&self.key, self.revision)
     }
 
-    /// Waits until the lock is lost, or may be: its lease as in [`Lease::lost`], or its key because somebody deleted it.
+    /// Waits until the lock may be lost: its lease may have expired (see [`Lease::lost`]), or its
+    /// key was deleted.
     pub async fn lost(&self) {
         let deleted = async {
             if until_deleted(&self.client, &self.key, self.revision).await.is_err() {
@@ -122,7 +129,7 @@ impl LockGuard {
         if answer.succeeded { Ok(()) } else { Err(Error::LockLost) }
     }
 
-    /// Gives up the lock. If this fails others get it when the time-to-live is up.
+    /// Releases the lock. If this fails, the lock is released when its lease expires.
     pub async fn unlock(self) -> Result<(), Error> {
         self.lease.revoke().await
     }

@@ -10,7 +10,8 @@ use crate::endpoints::Repeat;
 use crate::{Client, Error};
 
 impl Client {
-    /// Lists the members of the cluster; unless `linearizable`, as the asked member knows them.
+    /// Lists the members of the cluster. Unless `linearizable` is set, the list is the responding
+    /// member's local view and may be stale.
     pub async fn member_list(&self, linearizable: bool) -> Result<pb::MemberListResponse, Error> {
         let rpc = |channel, request| async move {
             ClusterClient::new(channel).member_list(request).await
@@ -18,7 +19,8 @@ impl Client {
         self.endpoints.call(Repeat::Safe, pb::MemberListRequest { linearizable }, rpc).await
     }
 
-    /// Adds a member that is yet to be started. A learner gets all data, and does not vote.
+    /// Adds a member, which must be started afterwards. A learner replicates data but does not
+    /// vote.
     pub async fn member_add(
         &self,
         peer_urls: Vec<String>,
@@ -31,7 +33,7 @@ impl Client {
             .await
     }
 
-    /// Removes a member. It may be switched off when this returns.
+    /// Removes a member. It is safe to stop once this call succeeds.
     pub async fn member_remove(&self, id: u64) -> Result<pb::MemberRemoveResponse, Error> {
         let rpc = |channel, request| async move {
             ClusterClient::new(channel).member_remove(request).await
@@ -39,7 +41,7 @@ impl Client {
         self.endpoints.call(Repeat::Unsafe, pb::MemberRemoveRequest { id }, rpc).await
     }
 
-    /// Sets the URLs at which the other members reach one.
+    /// Changes a member's peer URLs.
     pub async fn member_update(
         &self,
         id: u64,
@@ -51,7 +53,7 @@ impl Client {
         self.endpoints.call(Repeat::Unsafe, pb::MemberUpdateRequest { id, peer_urls }, rpc).await
     }
 
-    /// Makes a voter of a learner that has caught up.
+    /// Promotes a learner that has caught up to a voter.
     pub async fn member_promote(&self, id: u64) -> Result<pb::MemberPromoteResponse, Error> {
         let rpc = |channel, request| async move {
             ClusterClient::new(channel).member_promote(request).await
@@ -59,14 +61,15 @@ impl Client {
         self.endpoints.call(Repeat::Unsafe, pb::MemberPromoteRequest { id }, rpc).await
     }
 
-    /// Reads the state of each member, and how far it is behind. Only Raft-KV serves that.
+    /// Returns each member's state and replication lag. etcd does not implement this call.
     pub async fn member_status(&self) -> Result<StatusResponse, Error> {
         let rpc =
             |channel, request| async move { MembersClient::new(channel).status(request).await };
         self.endpoints.call(Repeat::Safe, StatusRequest {}, rpc).await
     }
 
-    /// Transfers leadership to a voter. The member that answers must be the leader.
+    /// Transfers leadership to a voter. The request must reach the leader, so use a client that has
+    /// only the leader's endpoint.
     pub async fn move_leader(&self, target_id: u64) -> Result<pb::MoveLeaderResponse, Error> {
         let rpc = |channel, request| async move {
             MaintenanceClient::new(channel).move_leader(request).await

@@ -1,16 +1,18 @@
 use std::time::Duration;
 
-/// Timeouts of a client.
+/// Timeouts for a [`Client`](crate::Client).
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Options {
-    /// Timeout for connecting to one endpoint, and for any endpoint to become reachable before a
-    /// request is given up unsent; 2 s.
+    /// Timeout for connecting to one endpoint. A request also fails unsent if no endpoint is
+    /// reachable for this long. Default: 2 s.
     pub connect_timeout: Duration,
-    /// Timeout for the answer to a request, all attempts included; 5 s.
+    /// Timeout for a request, including all retries. Default: 5 s.
     pub request_timeout: Duration,
-    /// Silence after which the connection of a request or a watch is pinged; 6 s. It counts as broken if it stays silent for as long
-    /// again, or for 2 s if that is shorter. An etcd closes connections that are pinged more often than every 5 s.
+    /// Idle time after which a connection with an open request or watch is pinged. Default: 6 s.
+    ///
+    /// The connection is closed if the ping gets no response within this interval or 2 s, whichever
+    /// is shorter. etcd closes connections that ping more often than every 5 s.
     pub keep_alive_interval: Duration,
 }
 

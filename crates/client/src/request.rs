@@ -29,18 +29,18 @@ impl Get {
         Get { request: RangeRequest { key, range_end, ..RangeRequest::default() } }
     }
 
-    /// Reads the keys that begin with `prefix`; with the empty prefix, all.
+    /// Reads the keys that begin with `prefix`. An empty prefix matches all keys.
     pub fn prefix(prefix: impl ToBytes) -> Get {
         let (start, end) = prefix_range(prefix.into_bytes());
         Get::range(start, end)
     }
 
-    /// Reads the keys from `start` on.
+    /// Reads all keys greater than or equal to `start`.
     pub fn from_key(start: impl ToBytes) -> Get {
         Get::range(start_or_first(start.into_bytes()), NO_END)
     }
 
-    /// Returns at most `keys_max` keys; 0 for all.
+    /// Returns at most `keys_max` keys; 0 means no limit.
     pub fn limit(mut self, keys_max: i64) -> Get {
         self.request.limit = keys_max;
         self
@@ -64,14 +64,14 @@ impl Get {
         self
     }
 
-    /// Reads the asked member's own state, which may be stale but is there even if the member
-    /// cannot reach the others.
+    /// Reads the responding member's local state. The result may be stale, but the read needs no
+    /// quorum.
     pub fn serializable(mut self) -> Get {
         self.request.serializable = true;
         self
     }
 
-    /// Leaves out the values.
+    /// Returns keys without their values.
     pub fn keys_only(mut self) -> Get {
         self.request.keys_only = true;
         self
@@ -90,7 +90,7 @@ impl Get {
         self
     }
 
-    /// Returns only keys last changed at revisions `min` to `max`; 0 for no bound.
+    /// Returns only keys last modified at revisions `min` to `max`; 0 for no bound.
     pub fn modified_between(mut self, min: i64, max: i64) -> Get {
         self.request.min_mod_revision = min;
         self.request.max_mod_revision = max;
@@ -129,13 +129,13 @@ impl Put {
         self
     }
 
-    /// Keeps the value that the key has.
+    /// Keeps the key's current value.
     pub fn ignore_value(mut self) -> Put {
         self.request.ignore_value = true;
         self
     }
 
-    /// Keeps the lease that the key has.
+    /// Keeps the key's current lease.
     pub fn ignore_lease(mut self) -> Put {
         self.request.ignore_lease = true;
         self
@@ -162,13 +162,13 @@ impl Delete {
         Delete { request: DeleteRangeRequest { key, range_end, prev_kv: false } }
     }
 
-    /// Deletes the keys that begin with `prefix`; with the empty prefix, all.
+    /// Deletes the keys that begin with `prefix`. An empty prefix matches all keys.
     pub fn prefix(prefix: impl ToBytes) -> Delete {
         let (start, end) = prefix_range(prefix.into_bytes());
         Delete::range(start, end)
     }
 
-    /// Deletes the keys from `start` on.
+    /// Deletes all keys greater than or equal to `start`.
     pub fn from_key(start: impl ToBytes) -> Delete {
         Delete::range(start_or_first(start.into_bytes()), NO_END)
     }
@@ -191,7 +191,7 @@ pub(crate) fn start_or_first(start: Bytes) -> Bytes {
     if start.is_empty() { Bytes::from_static(b"\0") } else { start }
 }
 
-/// Computes the range of all keys that begin with `prefix`: the first key, and the end as requests name it.
+/// Returns the `key` and `range_end` of a request for all keys that begin with `prefix`.
 pub fn prefix_range(prefix: Bytes) -> (Bytes, Bytes) {
     if prefix.is_empty() {
         return (start_or_first(prefix), Bytes::from_static(NO_END));

@@ -2,16 +2,16 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 
-/// A type that can be given as a key or a value: text, bytes, or a whole number, which becomes
+/// A type that can be used as a key or a value: a string, bytes, or an integer, which is stored as
 /// decimal digits.
 ///
-/// Borrowed data is copied; `Bytes`, `String` and `Vec<u8>` that are given away are not.
+/// Borrowed data is copied. Owned `Bytes`, `String` and `Vec<u8>` are not.
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` is no key or value: it is neither text, nor bytes, nor a whole number",
-    label = "give text (`&str`, `String`), bytes (`&[u8]`, `Vec<u8>`, `Bytes`) or a whole number"
+    message = "`{Self}` cannot be used as a key or a value",
+    label = "expected a string (`&str`, `String`), bytes (`&[u8]`, `Vec<u8>`, `Bytes`) or an integer"
 )]
 pub trait ToBytes {
-    /// Copies the bytes that are stored.
+    /// Returns a copy of the bytes to store.
     fn to_bytes(&self) -> Bytes;
 
     /// Returns the same bytes, without a copy where possible.

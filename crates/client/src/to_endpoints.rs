@@ -1,7 +1,7 @@
-/// A type that can be given as the endpoints of a cluster: `"host:port"`, several of them separated
-/// by commas, or a list.
+/// A type that can be used as a cluster's endpoints: `"host:port"`, a comma-separated string of
+/// them, or a list.
 pub trait ToEndpoints {
-    /// Returns each endpoint by itself.
+    /// Returns the individual endpoints.
     fn to_endpoints(&self) -> Vec<String>;
 }
 

@@ -41,45 +41,45 @@ impl Watch {
         Watch::of(Get::range(start, end))
     }
 
-    /// Watches the keys that begin with `prefix`; with the empty prefix, all.
+    /// Watches the keys that begin with `prefix`. An empty prefix matches all keys.
     pub fn prefix(prefix: impl ToBytes) -> Watch {
         Watch::of(Get::prefix(prefix))
     }
 
-    /// Watches the keys from `start` on.
+    /// Watches all keys greater than or equal to `start`.
     pub fn from_key(start: impl ToBytes) -> Watch {
         Watch::of(Get::from_key(start))
     }
 
-    /// Begins with the changes of this revision, and not with those that come next.
+    /// Starts at `revision` (inclusive) instead of at the next change.
     pub fn start_revision(mut self, revision: i64) -> Watch {
         self.request.start_revision = revision;
         self
     }
 
-    /// Begins behind what a read returned: together they miss nothing.
+    /// Starts at the revision after `read`, so that no change is missed between the two.
     pub fn after(self, read: &RangeResponse) -> Watch {
         self.start_revision(read.header.map_or(0, |header| header.revision) + 1)
     }
 
-    /// Returns with each change the key-value pair that was there before.
+    /// Includes the previous key-value pair in each event.
     pub fn prev_kv(mut self) -> Watch {
         self.request.prev_kv = true;
         self
     }
 
-    /// Leaves out deletions.
+    /// Filters out deletions.
     pub fn only_puts(self) -> Watch {
         self.without(FilterType::Nodelete)
     }
 
-    /// Leaves out puts.
+    /// Filters out puts.
     pub fn only_deletes(self) -> Watch {
         self.without(FilterType::Noput)
     }
 
-    /// Tells from time to time, with [`Changes`] that have no events, up to which revision there are none. The server
-    /// decides how often: in etcd, and here, its flag `--watch-progress-notify-interval`.
+    /// Delivers periodic progress notifications, as [`Changes`] without events. The server's
+    /// `--watch-progress-notify-interval` sets their frequency.
     pub fn progress_notify(mut self) -> Watch {
         self.tells_progress = true;
         self
@@ -113,16 +113,16 @@ pub enum Event {
     Put {
         /// The key with its new value.
         kv: KeyValue,
-        /// The pair that was replaced, if there was one and [`Watch::prev_kv`] asked for it.
+        /// The previous key-value pair, if there was one and [`Watch::prev_kv`] was set.
         prev_kv: Option<KeyValue>,
     },
-    /// A key was deleted, or went with its lease.
+    /// A key was deleted, explicitly or because its lease expired or was revoked.
     Delete {
         /// The key.
         key: Bytes,
         /// The revision of the deletion.
         revision: i64,
-        /// The pair that was deleted, if [`Watch::prev_kv`] asked for it.
+        /// The deleted key-value pair, if [`Watch::prev_kv`] was set.
         prev_kv: Option<KeyValue>,
     },
 }
@@ -155,22 +155,25 @@ impl Event {
     }
 }
 
-/// All changes of the watched keys since the last ones, up to a revision.
+/// A batch of changes to the watched keys.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Changes {
-    /// The revision up to which everything has been told. A watch from the next one on misses nothing, and repeats nothing.
+    /// The revision up to which all changes have been delivered. A watch that starts at the next
+    /// revision neither misses nor repeats an event.
     pub revision: i64,
-    /// The changes in their order; those of one revision are never split. Empty only with [`Watch::progress_notify`].
+    /// The events in revision order. The events of one revision are never split across batches.
+    /// Empty only with [`Watch::progress_notify`].
     pub events: Vec<Event>,
 }
 
-/// The changes that a [`Watch`] sees, each once and in order, whatever endpoints and leaders do.
+/// A stream of the changes that a [`Watch`] selects, delivered exactly once and in order, across
+/// endpoint failures and leader changes.
 ///
-/// When an endpoint fails, the watch goes on at another one, from the revision after the last one that was told. It
-/// tries until it succeeds, and ends only with an error that trying again does not mend.
+/// When an endpoint fails, the watch resumes at another one, after the last delivered revision. It
+/// retries indefinitely, and ends only on a permanent error.
 ///
-/// Nothing is read ahead of its consumer but what fits the stream's window in HTTP/2, 2 MiB. Dropping the stream ends the watch
-/// on the server.
+/// The stream buffers at most one HTTP/2 stream window (2 MiB) ahead of its consumer. Dropping it
+/// cancels the watch on the server.
 pub struct WatchStream {
     client: Client,
     /// Creates the watch anew, from the next revision that is needed.
@@ -210,14 +213,18 @@ impl WatchStream {
         Ok(WatchStream { client, request, tells_progress, state: State::Open(endpoint, open) })
     }
 
-    /// Waits for the next changes. An error is the end of the watch. Cancelling this loses nothing.
+    /// Waits for the next batch of changes. An error ends the watch. This method is cancel safe.
     pub async fn changes(&mut self) -> Result<Changes, Error> {
-        let ended = || Error::Refused { code: Code::Cancelled, message: "the watch ended".into() };
+        let ended = || Error::Refused {
+            code: Code::Cancelled,
+            message: "the watch has already ended".into(),
+        };
         let next = poll_fn(|context| Pin::new(&mut *self).poll_next(context)).await;
         next.unwrap_or_else(|| Err(ended()))
     }
 
-    /// Returns the revision up to which everything has been told; to begin with, the one before the first that is watched.
+    /// Returns the revision up to which all changes have been delivered. Initially this is the
+    /// revision before the start revision.
     pub fn revision(&self) -> i64 {
         self.request.start_revision - 1
     }
@@ -310,7 +317,8 @@ async fn create(channel: Channel, request: WatchCreateRequest) -> Result<Respons
     let mut client = WatchClient::new(channel).max_decoding_message_size(usize::MAX);
     let mut responses = client.watch(requests).await?.into_inner();
     let created = responses.message().await?;
-    let created = created.ok_or_else(|| Status::unavailable("the server ended the watch"))?;
+    let created =
+        created.ok_or_else(|| Status::unavailable("the server closed the watch stream"))?;
     if created.canceled {
         return Err(Status::invalid_argument(created.cancel_reason));
     }
