@@ -13,19 +13,21 @@ use clap::{Arg, ArgAction, Args, Parser, Subcommand, ValueEnum};
 /// Flags of every command.
 #[derive(Args, Clone, Debug)]
 pub struct Global {
-    /// Endpoints, separated by commas [default: $RAFTKV_ENDPOINTS, $ETCDCTL_ENDPOINTS or 127.0.0.1:2379]
+    /// Comma-separated endpoints, as `host:port` [default: $RAFTKV_ENDPOINTS, $ETCDCTL_ENDPOINTS or
+    /// 127.0.0.1:2379]
     #[arg(long, global = true, value_delimiter = ',', help_heading = "Global options")]
     pub(crate) endpoints: Vec<String>,
 
-    /// How long to wait for a connection [default: $ETCDCTL_DIAL_TIMEOUT or 2s]
+    /// Timeout for connecting [default: $ETCDCTL_DIAL_TIMEOUT or 2s]
     #[arg(long, global = true, value_parser = parse_duration, value_name = "DURATION", help_heading = "Global options")]
     pub(crate) dial_timeout: Option<Duration>,
 
-    /// How long to wait for an answer [default: $ETCDCTL_COMMAND_TIMEOUT or 5s]
+    /// Timeout for a request, including retries [default: $ETCDCTL_COMMAND_TIMEOUT or 5s]
     #[arg(long, global = true, value_parser = parse_duration, value_name = "DURATION", help_heading = "Global options")]
     pub(crate) command_timeout: Option<Duration>,
 
-    /// Output format: simple, json, fields, or table where there are rows [default: $ETCDCTL_WRITE_OUT or simple]
+    /// Output format: simple, json, fields, or table for commands that print rows [default:
+    /// $ETCDCTL_WRITE_OUT or simple]
     #[arg(
         long,
         short = 'w',
@@ -35,7 +37,8 @@ pub struct Global {
     )]
     pub(crate) write_out: Option<String>,
 
-    /// Print byte strings (simple) and ids (fields, json) in hexadecimal [default: $ETCDCTL_HEX or false]
+    /// Print keys and values (simple) and IDs (fields, json) in hexadecimal [default: $ETCDCTL_HEX
+    /// or false]
     #[arg(long, global = true, help_heading = "Global options", num_args = 0..=1, require_equals = true,
         default_missing_value = "true", hide_possible_values = true,
         value_parser = BoolishValueParser::new(), value_name = "BOOL")]
@@ -81,39 +84,39 @@ pub enum Command {
     Get(Get),
     /// Delete a key or a range of keys
     Del(Del),
-    /// Run a transaction that is read from standard input
+    /// Run a transaction read from standard input
     Txn(Txn),
-    /// Discard the history before a revision
+    /// Compact the history: discard old versions before a revision
     Compaction(Compaction),
-    /// Print the changes of a key or a range of keys as they come
+    /// Watch a key or a range of keys, and print each change
     Watch(Watch),
-    /// Grant, renew, show and revoke leases: keys that are put with one go with it
+    /// Grant, renew, show and revoke leases
     #[command(subcommand)]
     Lease(Lease),
-    /// Take a lock, and keep it until interrupted or while a command runs
+    /// Acquire a lock, and hold it until interrupted or while a command runs
     Lock(Lock),
-    /// Stand for election and lead until interrupted, or show who leads
+    /// Campaign in an election and lead until interrupted, or observe its leader
     Elect(Elect),
-    /// Show health, status or a hash of the data of each endpoint
+    /// Show the health, status or data hash of each endpoint
     #[command(subcommand)]
     Endpoint(Endpoint),
-    /// Have each endpoint give back the space that compactions freed; only etcd has anything to do
+    /// Defragment each endpoint; has no effect on Raft-KV, which does not need it
     Defrag(Endpoints),
-    /// List, add and remove members, and see how far they are behind
+    /// List, add and remove members, and show their replication lag
     #[command(subcommand)]
     Member(MemberCommand),
     /// Transfer leadership to another voter
     MoveLeader {
-        /// Id in hexadecimal, or name
+        /// Member ID in hexadecimal, or member name
         member: String,
     },
-    /// Measure throughput and latency; ctrl-C ends early, with the report
+    /// Measure throughput and latency; Ctrl-C stops early and prints the report
     Bench(Bench),
     /// Print the version of this program and of the API
     Version,
     /// Print a completion script: `source <(raft-kv completion bash)`
     Completion {
-        /// The shell
+        /// Shell to generate the script for
         shell: clap_complete::Shell,
     },
 }
@@ -141,24 +144,24 @@ pub(crate) enum WatchLine {
     override_usage = "raft-kv put [OPTIONS] <KEY> [VALUE]",
     after_help = "Examples:
   raft-kv put color green
-  raft-kv put color < file             the value from standard input
-  raft-kv put -- -key -value           for what begins with a dash
-  raft-kv put --prev-kv color blue     and show what was there"
+  raft-kv put color < file             read the value from standard input
+  raft-kv put -- -key -value           a key and a value that begin with a dash
+  raft-kv put --prev-kv color blue     also print the previous value"
 )]
 pub struct Put {
-    /// The key, and its value; without a value it is read from standard input
+    /// Key and value; if the value is omitted, it is read from standard input
     #[arg(value_name = "KEY")]
     pub(crate) args: Vec<OsString>,
-    /// Lease to attach the key to, in hexadecimal
+    /// ID of the lease to attach the key to, in hexadecimal
     #[arg(long, default_value = "0")]
     pub(crate) lease: String,
-    /// Show the key-value pair that was replaced
+    /// Print the previous key-value pair
     #[arg(long)]
     pub(crate) prev_kv: bool,
-    /// Keep the value that the key has
+    /// Keep the key's current value
     #[arg(long)]
     pub(crate) ignore_value: bool,
-    /// Keep the lease that the key has
+    /// Keep the key's current lease
     #[arg(long)]
     pub(crate) ignore_lease: bool,
 }
@@ -170,16 +173,16 @@ pub struct Put {
     after_help = "Examples:
   raft-kv get color
   raft-kv get --prefix config/ --limit 10
-  raft-kv get a f                      keys from a on and before f
-  raft-kv get color --rev 42           as it was
+  raft-kv get a f                      keys from a up to, but excluding, f
+  raft-kv get color --rev 42           the value at revision 42
   raft-kv get --prefix '' --count-only -w fields
   raft-kv get color --print-value-only"
 )]
 pub struct Get {
-    /// The key, or the first one and an end that is not included
+    /// Key, or the start and the exclusive end of a range
     #[arg(value_name = "KEY")]
     pub(crate) args: Vec<OsString>,
-    /// Linearizable (l), or serializable (s): what the asked member has
+    /// Read consistency: l (linearizable) or s (serializable: served locally, may be stale)
     #[arg(long, default_value = "l")]
     pub(crate) consistency: String,
     /// Sort order: ASCEND or DESCEND
@@ -188,25 +191,25 @@ pub struct Get {
     /// Sort by CREATE, KEY, MODIFY, VALUE or VERSION
     #[arg(long, default_value = "", hide_default_value = true)]
     pub(crate) sort_by: String,
-    /// Most keys to return; 0 for all
+    /// Maximum number of keys to return; 0 for no limit
     #[arg(long, default_value_t = 0)]
     pub(crate) limit: i64,
     /// Read the keys that begin with KEY
     #[arg(long)]
     pub(crate) prefix: bool,
-    /// Read the keys from KEY on
+    /// Read all keys greater than or equal to KEY
     #[arg(long)]
     pub(crate) from_key: bool,
-    /// Read the keys as of this revision
+    /// Read at this revision; 0 for the current one
     #[arg(long, default_value_t = 0)]
     pub(crate) rev: i64,
     /// Return keys without values
     #[arg(long)]
     pub(crate) keys_only: bool,
-    /// Return only the number of keys (needs -w fields)
+    /// Return only the number of keys (requires `-w fields`)
     #[arg(long)]
     pub(crate) count_only: bool,
-    /// Print values without keys (needs -w simple)
+    /// Print values without keys (requires `-w simple`)
     #[arg(long)]
     pub(crate) print_value_only: bool,
     /// Return only keys created at or after this revision
@@ -215,10 +218,10 @@ pub struct Get {
     /// Return only keys created at or before this revision
     #[arg(long, default_value_t = 0)]
     pub(crate) max_create_rev: i64,
-    /// Return only keys last changed at or after this revision
+    /// Return only keys last modified at or after this revision
     #[arg(long, default_value_t = 0)]
     pub(crate) min_mod_rev: i64,
-    /// Return only keys last changed at or before this revision
+    /// Return only keys last modified at or before this revision
     #[arg(long, default_value_t = 0)]
     pub(crate) max_mod_rev: i64,
 }
@@ -230,22 +233,22 @@ pub struct Get {
     after_help = "Examples:
   raft-kv del color
   raft-kv del --prefix config/ --prev-kv
-  raft-kv del a f --range              keys from a on and before f"
+  raft-kv del a f --range              keys from a up to, but excluding, f"
 )]
 pub struct Del {
-    /// The key, or the first one and an end that is not included
+    /// Key, or the start and the exclusive end of a range
     #[arg(value_name = "KEY")]
     pub(crate) args: Vec<OsString>,
     /// Delete the keys that begin with KEY
     #[arg(long)]
     pub(crate) prefix: bool,
-    /// Show the key-value pairs that were deleted
+    /// Print the deleted key-value pairs
     #[arg(long)]
     pub(crate) prev_kv: bool,
-    /// Delete the keys from KEY on
+    /// Delete all keys greater than or equal to KEY
     #[arg(long)]
     pub(crate) from_key: bool,
-    /// Delete KEY to END at once, without two seconds to cancel
+    /// Delete the range from KEY to END without the 2 s delay for cancelling
     #[arg(long)]
     pub(crate) range: bool,
 }
@@ -253,7 +256,8 @@ pub struct Del {
 #[derive(Args, Clone, Debug)]
 #[command(mut_args(with_optional_value))]
 #[command(
-    after_help = "Three lists, each ended by an empty line: conditions, what to do if all hold, what to do if not.
+    after_help = "The input has three lists, each ended by an empty line: compares, operations to run if all
+compares succeed, and operations to run otherwise.
 
 Example:
   raft-kv txn <<EOF
@@ -263,14 +267,15 @@ Example:
   put color blue
   get --prefix config/
 
-  put color \"created anew\"
+  put color \"not green\"
 
   EOF
 
-Conditions compare version (ver), create (c), mod (m), value (val) or lease (in hexadecimal) by =, !=, > or <."
+A compare tests version (ver), create (c), mod (m), value (val) or lease (in hexadecimal)
+with =, !=, > or <."
 )]
 pub struct Txn {
-    /// Prompt for conditions and operations
+    /// Prompt for compares and operations
     #[arg(long, short = 'i')]
     pub(crate) interactive: bool,
     #[arg(hide = true)]
@@ -282,10 +287,10 @@ pub struct Txn {
 #[command(after_help = "Example:
   raft-kv compaction 1000")]
 pub struct Compaction {
-    /// The first revision that is kept
+    /// Oldest revision to keep
     #[arg(value_name = "REVISION")]
     pub(crate) args: Vec<String>,
-    /// Wait until the space is free
+    /// Wait until the compacted versions have been removed
     #[arg(long)]
     pub(crate) physical: bool,
 }
@@ -296,67 +301,67 @@ pub struct Compaction {
     override_usage = "raft-kv watch [OPTIONS] <KEY> [END] [-- <COMMAND>...]",
     after_help = "Examples:
   raft-kv watch color
-  raft-kv watch --prefix config/ --rev 42      and what happened since revision 42
+  raft-kv watch --prefix config/ --rev 42      start with the changes of revision 42
   raft-kv watch color -- sh -c 'echo $ETCD_WATCH_VALUE'
 
-The command runs once for each change, with ETCD_WATCH_REVISION, ETCD_WATCH_EVENT_TYPE, ETCD_WATCH_KEY and
-ETCD_WATCH_VALUE; the last three are quoted."
+The command runs once for each change, with the environment variables ETCD_WATCH_REVISION,
+ETCD_WATCH_EVENT_TYPE, ETCD_WATCH_KEY and ETCD_WATCH_VALUE; the last three are quoted."
 )]
 pub struct Watch {
-    /// The key, or the first one and an end that is not included
+    /// Key, or the start and the exclusive end of a range
     #[arg(value_name = "KEY")]
     pub(crate) args: Vec<OsString>,
     /// Watch the keys that begin with KEY
     #[arg(long)]
     pub(crate) prefix: bool,
-    /// The first revision to print; 0 for what comes next
+    /// Revision to start from; 0 for new changes only
     #[arg(long, default_value_t = 0)]
     pub(crate) rev: i64,
-    /// Print the key-value pairs that were replaced or deleted, too
+    /// Also print the previous key-value pair of each change
     #[arg(long)]
     pub(crate) prev_kv: bool,
-    /// Print now and then up to which revision everything was printed
+    /// Request periodic progress notifications
     #[arg(long)]
     pub(crate) progress_notify: bool,
-    /// Read watch commands, and `progress`, from standard input
+    /// Read `watch` and `progress` commands from standard input
     #[arg(long, short = 'i')]
     pub(crate) interactive: bool,
-    /// A command to run for each change
+    /// Command to run for each change
     #[arg(last = true, value_name = "COMMAND")]
     pub(crate) command: Vec<OsString>,
 }
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum Lease {
-    /// Grant a lease, which expires when nobody renews it for its time-to-live
+    /// Grant a lease; it expires, and its keys are deleted, unless it is renewed within its TTL
     #[command(after_help = "Example:
-  raft-kv lease grant 60               prints the id for `raft-kv put --lease`")]
+  raft-kv lease grant 60               prints the ID for `raft-kv put --lease`")]
     Grant {
-        /// Time-to-live in seconds
+        /// Time to live, in seconds
         #[arg(value_name = "TTL")]
         args: Vec<String>,
     },
     /// Revoke a lease, and delete its keys
     Revoke {
-        /// The lease, in hexadecimal
+        /// Lease ID, in hexadecimal
         #[arg(value_name = "LEASE")]
         args: Vec<String>,
     },
-    /// Show how long a lease lives
+    /// Show the granted and remaining TTL of a lease
     Timetolive(TimeToLive),
-    /// Show all leases
+    /// List all leases
     List,
-    /// Renew a lease again and again, until it is gone
+    /// Keep renewing a lease until it expires or is revoked
     KeepAlive(KeepAlive),
 }
 
 #[derive(Args, Clone, Debug)]
 #[command(mut_args(with_optional_value))]
 pub struct TimeToLive {
-    /// The lease, in hexadecimal
+    /// Lease ID, in hexadecimal
     #[arg(value_name = "LEASE")]
     pub(crate) args: Vec<String>,
-    /// Show the keys that go with it, too
+    /// Also list the attached keys
     #[arg(long)]
     pub(crate) keys: bool,
 }
@@ -364,10 +369,10 @@ pub struct TimeToLive {
 #[derive(Args, Clone, Debug)]
 #[command(mut_args(with_optional_value))]
 pub struct KeepAlive {
-    /// The lease, in hexadecimal
+    /// Lease ID, in hexadecimal
     #[arg(value_name = "LEASE")]
     pub(crate) args: Vec<String>,
-    /// Renew it only once
+    /// Renew once and exit
     #[arg(long)]
     pub(crate) once: bool,
 }
@@ -376,17 +381,17 @@ pub struct KeepAlive {
 #[command(
     override_usage = "raft-kv lock [OPTIONS] <NAME> [COMMAND]...",
     after_help = "Examples:
-  raft-kv lock backup                          until ctrl-C
+  raft-kv lock backup                          hold the lock until Ctrl-C
   raft-kv lock backup -- sh -c 'echo $ETCD_LOCK_REV'
 
-The command gets ETCD_LOCK_KEY and ETCD_LOCK_REV. The revision grows from owner to owner: whoever is written to can refuse
-what comes with an older one."
+The command gets the environment variables ETCD_LOCK_KEY and ETCD_LOCK_REV. The revision increases
+with each holder, so use it as a fencing token: the protected resource should reject older ones."
 )]
 pub struct Lock {
-    /// The name of the lock, and a command
+    /// Lock name, optionally followed by a command to run while the lock is held
     #[arg(value_name = "NAME", trailing_var_arg = true)]
     pub(crate) args: Vec<OsString>,
-    /// Seconds after which others may have the lock if this program is not heard any more
+    /// TTL of the lock's lease, in seconds; the lock is released if it is not renewed for this long
     #[arg(long, default_value_t = 10)]
     pub(crate) ttl: i64,
 }
@@ -396,25 +401,25 @@ pub struct Lock {
 #[command(
     override_usage = "raft-kv elect [OPTIONS] <NAME> [VALUE]",
     after_help = "Examples:
-  raft-kv elect scheduler host-1               leads until ctrl-C
-  raft-kv elect -l scheduler                   shows who leads"
+  raft-kv elect scheduler host-1               campaign, then lead until Ctrl-C
+  raft-kv elect -l scheduler                   observe the leader"
 )]
 pub struct Elect {
-    /// The name of the election, and the value to lead with
+    /// Election name, and the value to publish as leader
     #[arg(value_name = "NAME")]
     pub(crate) args: Vec<OsString>,
-    /// Show who leads, whenever that changes
+    /// Print the leader whenever it changes, without campaigning
     #[arg(long, short = 'l')]
     pub(crate) listen: bool,
 }
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum Endpoint {
-    /// Show whether each endpoint can serve a linearizable read
+    /// Check that each endpoint can serve a linearizable read
     Health(Endpoints),
-    /// Show version, size, leader and log position of each endpoint
+    /// Show the version, data size, leader and log position of each endpoint
     Status(Endpoints),
-    /// Show a hash of all keys and their history of each endpoint: equal data has equal hashes
+    /// Show a hash of each endpoint's keys and history, to compare members
     Hashkv(HashKv),
 }
 
@@ -424,7 +429,7 @@ pub enum Endpoint {
   raft-kv endpoint health
   raft-kv endpoint status --cluster -w table")]
 pub struct Endpoints {
-    /// Ask all members of the cluster, not only the given endpoints
+    /// Use all members of the cluster, not only the given endpoints
     #[arg(long)]
     pub(crate) cluster: bool,
 }
@@ -435,7 +440,7 @@ pub struct Endpoints {
 pub struct HashKv {
     #[command(flatten)]
     pub(crate) endpoints: Endpoints,
-    /// The last revision to hash; 0 for the current one
+    /// Last revision to hash; 0 for the current one
     #[arg(long, default_value_t = 0)]
     pub(crate) rev: i64,
 }
@@ -445,13 +450,13 @@ pub struct HashKv {
 pub enum Load {
     /// Puts of random keys
     Put,
-    /// Gets of random keys; `bench put` with the same key flags writes them
+    /// Gets of random keys; write them first with `bench put` and the same key flags
     Get,
-    /// Puts and gets, in the ratio that --reads sets
+    /// Puts and gets, in the ratio set by `--reads`
     Mixed,
-    /// Ranges of --limit keys, from a random key on
+    /// Range reads of `--limit` keys, starting at a random key
     Range,
-    /// Counts of all keys of the key space
+    /// Counts of all keys in the key space
     Count,
     /// Transactions that compare a random key's revision and put, as Kubernetes does
     Txn,
@@ -464,18 +469,20 @@ pub enum Load {
   raft-kv bench mixed --reads 80 --rate 2000 -w json
   raft-kv bench range --limit 500      pages of the keys that `bench put` wrote
 
-Keys are written below --key-prefix and stay: `raft-kv del --prefix bench/` removes them.
+Keys are written under --key-prefix and are not removed afterwards. To remove them, run
+`raft-kv del --prefix bench/`.
 
-At a fixed rate, latency counts from when a request should have started, so that a
-stall is seen by all the requests that it held up.")]
+With --rate, latency is measured from each request's scheduled start, so a stall counts
+against every request that it delayed.")]
 pub struct Bench {
-    /// The kind of requests to send
+    /// Type of requests to send
     #[arg(value_enum)]
     pub(crate) load: Load,
-    /// Most requests in flight
+    /// Number of concurrent clients, each with at most one request in flight
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub(crate) clients: u32,
-    /// Connections that the clients share [default: a sixteenth of the clients, at least one per endpoint]
+    /// Number of connections shared by the clients [default: one per 16 clients, at least one per
+    /// endpoint]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub(crate) connections: Option<u32>,
     /// Prefix of all keys
@@ -484,7 +491,7 @@ pub struct Bench {
     /// Length of a key after its prefix, in bytes
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..=65_536))]
     pub(crate) key_size: u32,
-    /// Number of different keys
+    /// Number of distinct keys
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) key_space: u64,
     /// Use keys in order instead of at random
@@ -499,26 +506,25 @@ pub struct Bench {
     /// Stop after this time [default: 10s]
     #[arg(long, value_parser = parse_duration)]
     pub(crate) duration: Option<Duration>,
-    /// Requests per second to start, whether or not earlier ones are answered [default: as fast as
-    /// answers come]
+    /// Start requests at this fixed rate per second [default: as fast as responses arrive]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub(crate) rate: Option<u32>,
     /// Percentage of gets in a mixed load
     #[arg(long, default_value_t = 80, value_parser = clap::value_parser!(u8).range(0..=100))]
     pub(crate) reads: u8,
-    /// Keys per range in a load of ranges
+    /// Keys per request in a range load
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(i64).range(1..))]
     pub(crate) limit: i64,
-    /// Make serializable reads, which the asked member answers by itself
+    /// Use serializable reads, which a member serves from its local state
     #[arg(long)]
     pub(crate) serializable: bool,
-    /// Time before requests are counted
+    /// Time to run before measuring starts
     #[arg(long, default_value = "1s", value_parser = parse_duration)]
     pub(crate) warm_up: Duration,
-    /// Send everything to the member that leads at the start, instead of to all endpoints
+    /// Send all requests to the member that is leader at the start
     #[arg(long)]
     pub(crate) target_leader: bool,
-    /// Print no progress
+    /// Do not print progress
     #[arg(long)]
     pub(crate) quiet: bool,
 }

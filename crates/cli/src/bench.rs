@@ -41,10 +41,12 @@ pub(crate) async fn run(session: &Session, bench: Bench) -> Result<(), Failure> 
     let connections = local.run_until(connect(session, &endpoints, &bench)).await?;
     if !bench.quiet && !matches!(bench.load, Load::Get | Load::Range | Load::Count) {
         let (first, prefix) = (requests::first_key(&bench), &bench.key_prefix);
-        let keys = format!("writes up to {} keys from {first} on", bench.key_space);
+        let keys = format!("writing up to {} keys, starting at {first}", bench.key_space);
         print_error(match prefix.as_str() {
-            "" => format!("{keys}, among all others; they stay"),
-            _ => format!("{keys}; they stay until `raft-kv del --prefix {prefix}`"),
+            "" => format!(
+                "{keys}, without a prefix; they may overwrite existing keys and are not removed"
+            ),
+            _ => format!("{keys}; remove them afterwards with `raft-kv del --prefix {prefix}`"),
         });
     }
     let (run, cpu, signal) = local.run_until(drive(&connections, bench)).await?;
@@ -67,7 +69,7 @@ pub(crate) async fn run(session: &Session, bench: Bench) -> Result<(), Failure> 
         let _ = signal_hook::low_level::emulate_default_handler(signal.as_raw());
     }
     if statistics.latencies.is_empty() {
-        Err(Failure::error("no request was answered"))
+        Err(Failure::error("no request succeeded; see the errors in the report"))
     } else {
         Ok(())
     }
@@ -138,7 +140,9 @@ async fn targets(session: &Session, bench: &Bench) -> Result<Vec<String>, Failur
             return Ok(vec![endpoint.clone()]);
         }
     }
-    Err(Failure::error("none of the endpoints leads"))
+    Err(Failure::error(
+        "--target-leader: no reachable endpoint is the leader; add the leader to --endpoints",
+    ))
 }
 
 async fn connect(
@@ -152,7 +156,10 @@ async fn connect(
     for endpoint in endpoints.iter().cycle().take(wanted.min(bench.clients) as usize) {
         let connection =
             Connection::new(session.endpoint(endpoint)?).map_err(Failure::arguments)?;
-        connection.start().await.map_err(|error| Failure::error(format!("{endpoint}: {error}")))?;
+        connection
+            .start()
+            .await
+            .map_err(|error| Failure::error(format!("cannot connect to {endpoint}: {error}")))?;
         connections.push(connection);
     }
     Ok(connections)

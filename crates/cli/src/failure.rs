@@ -79,7 +79,9 @@ impl From<Error> for Failure {
     fn from(error: Error) -> Failure {
         match &error {
             Error::OutcomeUnknown { message, .. } => Failure {
-                hint: Some("The write may or may not have happened; read before you repeat it."),
+                hint: Some(
+                    "The write may or may not have been applied; check with a read before you retry.",
+                ),
                 ..Failure::error(message)
             },
             Error::Endpoint { .. } => Failure::arguments(error.to_string()),

@@ -80,7 +80,7 @@ pub(crate) fn put_request(put: Put, stdin: bool) -> Result<client::Put, Failure>
         (None, false) if stdin => {
             if std::io::stdin().is_terminal() {
                 print_error(
-                    "the value is read from the terminal; ctrl-D at the start of a line ends it",
+                    "reading the value from the terminal; press Ctrl-D at the start of a line to finish",
                 );
             }
             let mut value = Vec::new();

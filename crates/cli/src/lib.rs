@@ -70,16 +70,18 @@ fn dispatch(command: Command, global: &Global, mut program: clap::Command) -> Re
         let name = program.get_name().to_owned();
         let mut script = Vec::new();
         clap_complete::generate(shell, &mut program, name, &mut script);
-        return print(script).map_err(|error| Failure::error(format!("standard output: {error}")));
+        return print(script)
+            .map_err(|error| Failure::error(format!("cannot write to standard output: {error}")));
     }
     if let Command::Version = command {
         let text = concat!("raft-kv version: ", env!("CARGO_PKG_VERSION"), "\nAPI version: 3.7\n");
-        return print(text).map_err(|error| Failure::error(format!("standard output: {error}")));
+        return print(text)
+            .map_err(|error| Failure::error(format!("cannot write to standard output: {error}")));
     }
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|error| Failure::error(error.to_string()))?;
+        .map_err(|error| Failure::error(format!("cannot start the async runtime: {error}")))?;
     runtime.block_on(async {
         let session = Session::new(global)?;
         match command {

@@ -108,7 +108,7 @@ async fn run(
             },
             () = lease.lease.lost(), if has_lock => {
                 has_lock = false;
-                print_error("Warning: the lock is lost, and the command still runs");
+                print_error("Warning: the lock was lost while the command is still running; another client may now hold it");
             }
         }
     };

@@ -127,9 +127,11 @@ async fn id_of(client: &Client, given: &str) -> Result<u64, Failure> {
         }
         (_, [member]) => Ok(member.id),
         (_, []) => Err(Failure::arguments(format!(
-            "no member has the id or name {given:?}; see `member list`"
+            "no member has the ID or name {given:?}; see `raft-kv member list`"
         ))),
-        _ => Err(Failure::arguments(format!("several members are called {given:?}: give the id"))),
+        _ => Err(Failure::arguments(format!(
+            "several members are named {given:?}; use the ID from `raft-kv member list`"
+        ))),
     }
 }
 

@@ -56,12 +56,17 @@ pub(crate) async fn wait(session: &Session, name: &str) -> Result<(), Failure> {
         }
         match member.state() {
             MemberState::Voter | MemberState::Learner if has_caught_up(member) => return Ok(()),
-            MemberState::Gone => return Err(Failure::error(format!("{name} was removed"))),
+            MemberState::Gone => {
+                return Err(Failure::error(format!("member {name} was removed from the cluster")));
+            }
             _ if member.lag.is_some() => heard = Instant::now(),
             _ => {}
         }
     }
-    Err(Failure::error(format!("no member {name} has answered for {ABSENCE_TIMEOUT:?}")))
+    Err(Failure::error(format!(
+        "member {name} is unknown or has not responded for {ABSENCE_TIMEOUT:?}; check \
+         `raft-kv member status` and the member's log"
+    )))
 }
 
 /// Returns a line for each member that has not caught up; none if the cluster does not tell.

@@ -25,7 +25,7 @@ impl Session {
         let ignored = environment.without_effect();
         if !ignored.is_empty() {
             stdio::print_error(format_args!(
-                "Warning: without effect here: {}",
+                "Warning: ignoring unsupported environment variables: {}",
                 ignored.join(", ")
             ));
         }
@@ -84,7 +84,8 @@ impl Session {
 
     /// Writes a result to standard output.
     pub(crate) fn print(&self, text: impl AsRef<[u8]>) -> Result<(), Failure> {
-        stdio::print(text).map_err(|error| Failure::error(format!("standard output: {error}")))
+        stdio::print(text)
+            .map_err(|error| Failure::error(format!("cannot write to standard output: {error}")))
     }
 }
 
@@ -99,7 +100,9 @@ fn endpoints(flag: &[String], environment: Option<&str>) -> Result<Vec<String>, 
     let names = given.split(',').map(str::trim).filter(|name| !name.is_empty());
     let names: Vec<String> = names.map(str::to_owned).collect();
     if names.is_empty() {
-        return Err(Failure::arguments(format!("no endpoint in {given:?}")));
+        return Err(Failure::arguments(format!(
+            "the endpoint list {given:?} is empty; set --endpoints to host:port"
+        )));
     }
     Ok(names)
 }
@@ -118,6 +121,9 @@ mod tests {
         assert_eq!(found(&["d:4", ""], Some("a:1")), names(&["d:4"]));
         assert_eq!(found(&[], Some("a:1, b:2,")), names(&["a:1", "b:2"]));
         assert_eq!(found(&[], None), names(&["127.0.0.1:2379"]));
-        assert_eq!(found(&[""], Some("a:1")), Err("no endpoint in \"\"".to_owned()));
+        assert_eq!(
+            found(&[""], Some("a:1")),
+            Err("the endpoint list \"\" is empty; set --endpoints to host:port".to_owned())
+        );
     }
 }

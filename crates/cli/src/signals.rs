@@ -16,8 +16,11 @@ pub(crate) struct Signals {
 impl Signals {
     /// Catches the signals from now on.
     pub(crate) fn catch() -> Result<Signals, Failure> {
-        let catch =
-            |kind| unix::signal(kind).map_err(|error| Failure::error(format!("signals: {error}")));
+        let catch = |kind| {
+            unix::signal(kind).map_err(|error| {
+                Failure::error(format!("cannot install a signal handler: {error}"))
+            })
+        };
         let is_fatal = is_ignored(Signal::HUP) == Some(false);
         Ok(Signals {
             interrupt: catch(SignalKind::interrupt())?,

@@ -26,7 +26,7 @@ pub(crate) async fn txn(session: &Session, flags: arguments::Txn) -> Result<(), 
         false => {
             // Who sits before it and sees nothing happen must know what is waited for.
             if is_terminal {
-                print_error(format_args!("{text} an empty line ends them"));
+                print_error(format_args!("{text} (end the list with an empty line)"));
             }
             Ok(())
         }

@@ -117,7 +117,8 @@ async fn follow(
             text.extend(format!("progress notify: {revision}\n").bytes());
         }
         text.extend(Answer::Watch(&response).render(style)?);
-        stdio::print(text).map_err(|error| Failure::error(format!("standard output: {error}")))?;
+        stdio::print(text)
+            .map_err(|error| Failure::error(format!("cannot write to standard output: {error}")))?;
         for event in &response.events {
             run(command, &response, event).await?;
         }

@@ -60,7 +60,9 @@ impl WatchStream {
             self.at = (self.at + 1) % self.endpoints.len();
             if self.at == 0 && !std::mem::replace(&mut self.is_down, true) {
                 let why = error.message();
-                print_error(format_args!("Warning: no endpoint answers, trying again: {why}"));
+                print_error(format_args!(
+                    "Warning: no endpoint can serve the watch, retrying: {why}"
+                ));
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         }
@@ -72,7 +74,7 @@ impl WatchStream {
         }
         let open = self.open.as_mut().expect("it was opened above");
         let response = open.responses.message().await?;
-        response.ok_or_else(|| Status::unavailable("the server ended the watch"))
+        response.ok_or_else(|| Status::unavailable("the server closed the watch stream"))
     }
 
     async fn connect(&self) -> Result<Open, Status> {

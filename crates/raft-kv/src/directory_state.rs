@@ -7,9 +7,9 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::time::SystemTime;
 
-/// The line for somebody who has found a fault in a directory that changed.
-pub const CHANGED: &str = "its files changed while they were read, so what looks damaged may be intact: stop the \
-                           member and look again";
+/// The message for corruption that was found in a directory that changed meanwhile.
+pub const CHANGED: &str = "the files changed while they were read, so the reported corruption may not \
+                           be real; stop the member and run this command again";
 
 /// The names of the files in a directory at one moment, and when each was last written.
 #[derive(Debug, PartialEq, Eq)]

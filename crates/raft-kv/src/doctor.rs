@@ -1,4 +1,4 @@
-//! Says what a start would repair in a member's data directory, and what it would lack.
+//! Checks a member's data directory for corruption, and reports what a restart would do.
 
 use crate::directory_state::{CHANGED, DirectoryState};
 use replica::{Diagnosis, LostEntries, diagnose};
@@ -11,14 +11,14 @@ use wal::FileDisk;
 #[command(after_help = "Examples:
   raft-kv doctor /var/lib/raft-kv/m1
 
-Exits with 0 if nothing is damaged, with 1 if something is, or if a running member changes the files
-so that it cannot tell. It only reads; `raft-kv inspect` shows the contents.")]
+Exits with 0 if the data is intact. Exits with 1 if it is corrupt, or if a running member changed
+the files during the check. The command is read-only. `raft-kv inspect` shows the contents.")]
 pub struct Options {
-    /// The data directory of one member
+    /// Data directory of one member
     data_dir: PathBuf,
 }
 
-/// Prints a line for each damage, and one that says what a start makes of it.
+/// Prints one line for each corruption, and one that describes the next start.
 pub fn run(options: &Options) -> ExitCode {
     let dir = options.data_dir.display();
     let disk = match FileDisk::open_read_only(&options.data_dir) {
@@ -44,51 +44,58 @@ pub fn run(options: &Options) -> ExitCode {
 
 /// The state of a data directory, in words.
 pub struct Examination {
-    /// One line for everything that is damaged.
+    /// One line for each corruption.
     pub damages: Vec<String>,
-    /// One line that says what a start heals, and what is lost if the other members cannot help.
+    /// One line on what the next start repairs, and what is lost without the other members.
     pub outlook: String,
 }
 
 /// Adds the list of members to the diagnosis of a data directory.
 pub fn examine(dir: &Path, mut diagnosis: Diagnosis) -> Examination {
     let cluster = server::read_members(dir).unwrap_or_else(|error| {
-        diagnosis.damages.push(format!("{error}; a start goes by its flags, and writes it anew"));
+        diagnosis
+            .damages
+            .push(format!("{error}; the next start rewrites this file from its flags"));
         None
     });
     let outlook = outlook(&diagnosis, cluster.map(|cluster| cluster.is_alone()));
     Examination { damages: diagnosis.damages, outlook }
 }
 
-/// Says what a start does. Without a list of members it is not known whether this one `is_alone`.
+/// Describes the next start. `is_alone` is `None` if the directory has no member list.
 fn outlook(diagnosis: &Diagnosis, is_alone: Option<bool>) -> String {
     let Diagnosis { damages, starts_after, has, held, needs_others, refusal } = diagnosis;
     let recovers = match LostEntries::between(has.index, held.index) {
-        Some(lost) => format!("`raft-kv recover` keeps all up to entry {has}, and loses {lost}"),
-        None => format!("`raft-kv recover` keeps all up to entry {has}"),
+        Some(lost) => {
+            format!("`raft-kv recover` keeps the log up to entry {has}, and loses {lost}")
+        }
+        None => format!("`raft-kv recover` keeps the log up to entry {has}"),
     };
     match (needs_others, is_alone) {
         _ if refusal.is_some() => {
-            format!("a start is refused. The log can be read up to entry {has}")
+            format!("the member will refuse to start; the log is readable up to entry {has}")
         }
         (true, Some(true)) => format!(
-            "a start is refused: there is no other member to get it from. Put the directory back from a copy; \
-             without one, {recovers}"
+            "the member will refuse to start: there is no other member to repair it from. Restore \
+             the directory from a copy; without one, {recovers}"
         ),
         (true, None) => format!(
-            "a start goes on after entry {starts_after}, and needs what followed from the other members. Whether there \
-             are any only its flags say, for it has no list of members. It has all up to entry {has}"
+            "the member will resume after entry {starts_after} and needs later entries from the \
+             other members. The directory has no member list, so only its flags show whether \
+             there are any. Its log is intact up to entry {has}"
         ),
         (true, Some(false)) => format!(
-            "a start goes on after entry {starts_after}, and gets what followed from the other members: nothing is \
-             lost. Until then it takes no part in elections; while the others cannot elect a leader it waits, and the \
-             damaged files stay. If they are gone for good, {recovers}"
+            "the member will resume after entry {starts_after} and fetch later entries from the \
+             other members, with no data loss. Until then it takes no part in elections. If the \
+             others cannot elect a leader, it waits and keeps the corrupt files. If they are \
+             permanently lost, {recovers}"
         ),
         _ if damages.is_empty() => {
-            format!("nothing is damaged: a start goes on after entry {held}")
+            format!("no corruption found; the member will resume after entry {held}")
         }
         _ => format!(
-            "a start does without what is damaged, and lacks nothing: it goes on after entry {held}"
+            "the corrupt files are not needed; the member will resume after entry {held} with no \
+             data loss"
         ),
     }
 }

@@ -14,10 +14,10 @@ use wal::{Fact, FileDisk, Finding, Verdict};
   raft-kv inspect /var/lib/raft-kv/m1
   raft-kv inspect m1 -w json | jq 'select(.what == \"entry\")'
 
-Exits with 0 if all is sound, with 1 if something is damaged or there is no log. It only reads, and
-may be run beside a member.")]
+Exits with 0 if the data is intact, and with 1 if it is corrupt or there is no log. The command is
+read-only, and safe to run while the member is running.")]
 pub struct Options {
-    /// The data directory of one member
+    /// Data directory of one member
     data_dir: PathBuf,
 }
 
@@ -26,7 +26,9 @@ pub fn run(options: &Options, format: Option<&str>) -> ExitCode {
     let as_json = match format {
         None | Some("simple") => false,
         Some("json") => true,
-        Some(_) => return fail("the output format is simple or json"),
+        Some(other) => {
+            return fail(format_args!("unsupported output format {other:?}; use simple or json"));
+        }
     };
     let dir = &options.data_dir;
     let mut out = BufWriter::with_capacity(1 << 16, Output);
@@ -47,7 +49,7 @@ pub fn run(options: &Options, format: Option<&str>) -> ExitCode {
         }
         Ok(Verdict::Damaged) => ExitCode::FAILURE,
         Ok(Verdict::NoLog) => {
-            fail(format_args!("{} is no member's data directory{}", dir.display(), nearby(dir)))
+            fail(format_args!("{} is not a member's data directory{}", dir.display(), nearby(dir)))
         }
         Err(error) if before != DirectoryState::of(dir) => {
             fail(format_args!("{}: {error}; {CHANGED}", dir.display()))
@@ -113,7 +115,7 @@ fn nearby(dir: &Path) -> String {
     let mut found: Vec<PathBuf> = entries.map(|entry| entry.path()).filter(has_log).collect();
     found.sort();
     let names: Vec<String> = found.iter().map(|path| path.display().to_string()).collect();
-    if names.is_empty() { String::new() } else { format!("; look at {}", names.join(", ")) }
+    if names.is_empty() { String::new() } else { format!("; try {}", names.join(", ")) }
 }
 
 /// Replaces the numbers of entry kinds by names.

@@ -26,20 +26,20 @@ struct Program {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Run a member of a cluster; takes etcd's flags (`raft-kv server --help`)
+    /// Run a cluster member; accepts etcd's flags (see `raft-kv server --help`)
     #[command(disable_help_flag = true)]
     Server {
         /// etcd's flags
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         flags: Vec<OsString>,
     },
-    /// Start a cluster on this machine, with a prompt
+    /// Start a local cluster with an interactive prompt
     Playground(playground::Options),
-    /// Print the contents of a member's data directory, and mark what is damaged
+    /// Print the contents of a member's data directory, and mark corrupt parts
     Inspect(inspect::Options),
-    /// Say what a start would repair in a member's data directory, and what it would lack
+    /// Check a member's data directory for corruption, and report what a restart would do
     Doctor(doctor::Options),
-    /// Make a new cluster of what is left when a majority of the members is lost for good
+    /// Create a new cluster from a surviving member after a permanent loss of quorum
     Recover(recover::Options),
     #[command(flatten)]
     Client(cli::Command),
@@ -47,8 +47,8 @@ enum Command {
 
 const EXAMPLES: &str = "\
 Examples:
-  raft-kv playground                              three members and a prompt
-  raft-kv put greeting hello                      at 127.0.0.1:2379
+  raft-kv playground                              start three members and a prompt
+  raft-kv put greeting hello                      write a key at 127.0.0.1:2379
   raft-kv --endpoints=host:2379 get --prefix gr
   raft-kv inspect /var/lib/raft-kv/m1";
 
@@ -89,7 +89,7 @@ fn unknown_command(name: &str) -> String {
     if UNSUPPORTED_COMMANDS.contains(&name) {
         return format!("etcdctl's `{name}` is not supported yet");
     }
-    format!("no such command: {name}")
+    format!("unknown command `{name}`")
 }
 
 /// Ends the program with clap's error or help text.

@@ -33,10 +33,10 @@ const NEWS_MAX: usize = 16;
 /// The arguments of `raft-kv playground`.
 #[derive(Debug, Args)]
 pub struct Options {
-    /// Number of members [default: 3, or as many as the data directory has]
+    /// Number of members [default: 3, or the number in an existing data directory]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=9))]
     members: Option<u16>,
-    /// Directory for the members' data; a later start continues with it
+    /// Directory for the members' data and logs; reused by the next run
     #[arg(long, default_value = "raft-kv-playground")]
     data_dir: PathBuf,
 }

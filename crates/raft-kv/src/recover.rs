@@ -1,4 +1,5 @@
-//! Compares the data directories that are left of a cluster, and makes a new cluster of the one that has most.
+//! Compares the surviving data directories of a cluster, and creates a new cluster from the most
+//! up-to-date one.
 
 use replica::{Diagnosis, diagnose};
 use server::config::cluster::{Cluster, label};
@@ -9,16 +10,16 @@ use wal::FileDisk;
 /// The arguments of `raft-kv recover`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
-  raft-kv recover /var/lib/raft-kv /mnt/copy-of-m2     says which has most, and changes nothing
+  raft-kv recover /var/lib/raft-kv /mnt/copy-of-m2     compare them, and change nothing
   raft-kv recover /var/lib/raft-kv --new-cluster
 
-Stop all members first. Of directories on different machines, that with the highest term has most, and of
-those, that with the highest index.")]
+Stop all members first. If the directories are on different machines, run the command on each, and
+choose the one with the highest term; if the terms are equal, the one with the highest index.")]
 pub struct Options {
-    /// The data directories of the members that are left, or copies of them
+    /// Data directories of the surviving members, or copies of them
     #[arg(required = true)]
     data_dirs: Vec<PathBuf>,
-    /// Make the member that has most the only one of a new cluster; this cannot be undone
+    /// Make the most up-to-date member the only member of a new cluster; this cannot be undone
     #[arg(long)]
     new_cluster: bool,
 }
@@ -30,7 +31,7 @@ struct Survivor<'a> {
     diagnosis: Diagnosis,
 }
 
-/// Prints what each directory has and what may be lost; makes the new cluster if it is told to.
+/// Prints how far each log reaches and what may be lost. With `--new-cluster`, creates the cluster.
 pub fn run(options: &Options) -> ExitCode {
     match recover(options) {
         Ok(()) => ExitCode::SUCCESS,
@@ -56,7 +57,10 @@ fn recover(options: &Options) -> Result<(), String> {
         .expect("one is required");
     let path = best.path.display();
     if let Some(other) = survivors.iter().find(|other| other.cluster.id != best.cluster.id) {
-        return Err(format!("{path} and {} are of different clusters", other.path.display()));
+        return Err(format!(
+            "{path} and {} belong to different clusters; pass the directories of one cluster only",
+            other.path.display()
+        ));
     }
     survivors.iter().map(Survivor::line).for_each(print);
     for one in &survivors {
@@ -64,15 +68,16 @@ fn recover(options: &Options) -> Result<(), String> {
         if let Some(other) = survivors.iter().find(is_gone) {
             let (one, other) = (one.path.display(), other.path.display());
             return Err(format!(
-                "{other} is no member for {one}: it was removed, or a new cluster was made without it. Each may have \
-                 writes that the other lacks; leave one of them out"
+                "the member in {other} is not in the member list of {one}: it was removed, or a \
+                 new cluster was created without it. Each may have writes that the other lacks; \
+                 leave one of them out"
             ));
         }
     }
-    print(format!("{path} has most. {}", what_may_be_lost(best, &survivors)));
+    print(format!("{path} is the most up to date. {}", what_may_be_lost(best, &survivors)));
     if !options.new_cluster {
         print(
-            "Nothing was changed. With --new-cluster it becomes the only member of a new cluster."
+            "Nothing was changed. Add --new-cluster to make it the only member of a new cluster."
                 .to_owned(),
         );
         return Ok(());
@@ -80,8 +85,9 @@ fn recover(options: &Options) -> Result<(), String> {
     let revision = server::force_new_cluster(best.path, &mut best.cluster.clone())
         .map_err(|error| error.to_string())?;
     print(format!(
-        "{path} is the only member of a new cluster now, at revision {revision}. Start it as before, and others with an \
-         empty directory and --join. Restart clients that watch: revisions that were lost will be used again."
+        "{path} is now the only member of a new cluster, at revision {revision}. Start it with its \
+         usual flags, then start the other members with an empty --data-dir and --join. Restart \
+         all clients that watch, because lost revisions will be reused."
     ));
     Ok(())
 }
@@ -89,7 +95,10 @@ fn recover(options: &Options) -> Result<(), String> {
 impl Survivor<'_> {
     fn read(path: &Path) -> Result<Survivor<'_>, Box<dyn std::error::Error>> {
         let disk = FileDisk::open_read_only(path)?;
-        let cluster = server::read_members(path)?.ok_or("it has no file MEMBERS. If it is a member's, a start with its first flags writes that again")?;
+        let cluster = server::read_members(path)?.ok_or(
+            "no MEMBERS file. If this is a member's data directory, start the member with its \
+             original flags to recreate the file",
+        )?;
         Ok(Survivor { path, cluster, diagnosis: diagnose(&disk)? })
     }
 
@@ -99,7 +108,7 @@ impl Survivor<'_> {
         let damage = match self.diagnosis {
             Diagnosis { refusal: Some(_), .. } => "; it cannot start (see `raft-kv doctor`)",
             Diagnosis { needs_others: true, .. } => {
-                "; what followed is damaged (see `raft-kv doctor`)"
+                "; later entries are corrupt or missing (see `raft-kv doctor`)"
             }
             _ => "",
         };
@@ -125,10 +134,12 @@ fn what_may_be_lost(best: &Survivor<'_>, survivors: &[Survivor<'_>]) -> String {
     let missing: Vec<String> =
         voters.clone().filter(|id| !is_whole(*id)).map(|id| label(members, id)).collect();
     if 2 * missing.len() < voters.count() {
-        return "These are a majority of the voters that it knows: start them. They need no new cluster, and lose nothing.".to_owned();
+        return "These directories hold a majority of the voters in its member list, so start them \
+                normally. No new cluster is needed, and no data is lost.".to_owned();
     }
     format!(
-        "Writes after index {} are lost, if a majority without these directories acknowledged any. Missing or damaged: {}.",
+        "Writes after index {} are lost, if the other voters committed any. Missing or corrupt \
+         voters: {}.",
         best.diagnosis.has.index,
         missing.join(", ")
     )

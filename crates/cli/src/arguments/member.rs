@@ -4,46 +4,46 @@ use clap::Subcommand;
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum MemberCommand {
-    /// Show id, status, name and addresses of each member
+    /// List the ID, status, name and URLs of each member
     List {
-        /// Linearizable (l), or serializable (s): what the asked member has
+        /// Read consistency: l (linearizable) or s (serializable: served locally, may be stale)
         #[arg(long, default_value = "l")]
         consistency: String,
     },
-    /// Show who joins, learns, votes, leaves or is safe to stop; how far each is behind, and for how long
+    /// Show each member's state and replication lag, and whether a removed member is safe to stop
     Status,
-    /// Show how a member catches up, until it has; one that joins is a voter then
+    /// Print a member's progress until it has caught up; a joining member is then a voter
     Wait {
-        /// Id in hexadecimal, or name
+        /// Member ID in hexadecimal, or member name
         member: String,
     },
-    /// Add a member that is started afterwards; `raft-kv server --join` does both
+    /// Add a member before starting it; `raft-kv server --join` does both in one step
     Add {
-        /// The name that it will have
+        /// Name of the new member
         name: String,
-        /// URLs at which the other members reach it, separated by commas
+        /// Comma-separated URLs at which the other members reach this member
         #[arg(long, required = true, value_delimiter = ',')]
         peer_urls: Vec<String>,
-        /// Let it get all data, and not vote until it is promoted
+        /// Add it as a learner, which replicates data but does not vote until it is promoted
         #[arg(long)]
         learner: bool,
     },
-    /// Remove a member; it ends by itself, and is safe to stop when this is answered
+    /// Remove a member; it is safe to stop once this command succeeds, and exits by itself
     Remove {
-        /// Id in hexadecimal, or name
+        /// Member ID in hexadecimal, or member name
         member: String,
     },
-    /// Tell all members where one has moved
+    /// Change a member's peer URLs
     Update {
-        /// Id in hexadecimal, or name
+        /// Member ID in hexadecimal, or member name
         member: String,
-        /// URLs at which the other members reach it, separated by commas
+        /// Comma-separated URLs at which the other members reach this member
         #[arg(long, required = true, value_delimiter = ',')]
         peer_urls: Vec<String>,
     },
-    /// Make a voter of a learner that has caught up
+    /// Promote a learner that has caught up to a voter
     Promote {
-        /// Id in hexadecimal, or name
+        /// Member ID in hexadecimal, or member name
         member: String,
     },
 }

@@ -25,18 +25,20 @@ impl Background {
 
     /// Starts a command, and says its number.
     pub fn start(&mut self, line: &str, mut command: Command) -> Result {
-        let (output, writer) = pipe().context("cannot make a pipe")?;
+        let (output, writer) = pipe().context("cannot create a pipe")?;
         command
             // A group of its own: ctrl-C at the terminal is not for it.
             .process_group(0)
             .stdin(Stdio::null())
-            .stdout(writer.try_clone().context("cannot share a pipe")?)
+            .stdout(writer.try_clone().context("cannot duplicate a pipe")?)
             .stderr(writer);
         let child = command.env(PARENT, getpid().to_string()).spawn();
         let child = child.context("cannot run the command")?;
         self.last += 1;
         let (number, news) = (self.last, self.news.clone());
-        print_line(format_args!("[{number}] runs in the background; `kill %{number}` ends it"));
+        print_line(format_args!(
+            "[{number}] running in the background; stop it with `kill %{number}`"
+        ));
         self.running.insert(number, (line.to_owned(), child));
         std::thread::spawn(move || pass_on(output, number, &news));
         Ok(())
@@ -46,10 +48,9 @@ impl Background {
     pub fn end(&mut self, name: &str) -> Result {
         self.forget_ended();
         let number = name.strip_prefix('%').and_then(|number| number.parse().ok());
-        let (_, mut child) =
-            number.and_then(|number| self.running.remove(&number)).ok_or_else(|| {
-                Error(format!("no command {name} runs in the background{}", self.list()))
-            })?;
+        let (_, mut child) = number
+            .and_then(|number| self.running.remove(&number))
+            .ok_or_else(|| Error(format!("no background command {name}{}", self.list())))?;
         interrupt(&child);
         wait(&mut child).map(drop)
     }
@@ -85,5 +86,5 @@ fn pass_on(output: PipeReader, number: u32, news: &SyncSender<String>) {
     for line in BufReader::new(output).split(b'\n').map_while(|line| line.ok()) {
         let _ = news.send(format!("[{number}] {}", String::from_utf8_lossy(&line)));
     }
-    let _ = news.send(format!("[{number}] has ended"));
+    let _ = news.send(format!("[{number}] exited"));
 }

@@ -66,14 +66,15 @@ impl Cluster {
     /// # Errors
     /// When the directory has another number of members than `wanted`, or a port is in use.
     pub fn open(data_dir: &Path, wanted: Option<u16>) -> Result<Cluster> {
-        let binary = std::env::current_exe().context("cannot find this program's own file")?;
+        let binary = std::env::current_exe().context("cannot find the raft-kv executable")?;
         std::fs::create_dir_all(data_dir)
             .context(&format!("cannot create {}", data_dir.display()))?;
         let members = members(data_dir, wanted)?;
         for member in &members {
             for port in [member.client_port, member.peer_port] {
                 free_port(port).context(&format!(
-                    "port {port} of {} is in use; end what uses it (another playground?), or give another --data-dir",
+                    "port {port} of {} is in use; stop the process that uses it (another \
+                     playground?), or choose another --data-dir",
                     member.name
                 ))?;
             }
@@ -88,7 +89,9 @@ impl Cluster {
     pub fn add(&mut self) -> Result<String> {
         // Logs stay, so a name is not given twice.
         let is_new = |n: &u16| !log_path(&self.data_dir, &format!("m{n}")).exists();
-        let n = (1..u16::MAX).find(is_new).ok_or_else(|| Error("no name is left".to_owned()))?;
+        let n = (1..u16::MAX).find(is_new).ok_or_else(|| {
+            Error("no unused member name is left; choose another --data-dir".to_owned())
+        })?;
         self.members.push(MemberProcess { has_joined: true, ..MemberProcess::with_free_ports(n)? });
         self.note_members()?;
         self.start(self.members.len() - 1)?;
@@ -134,11 +137,17 @@ impl Cluster {
                     self.discard(n)?;
                     continue;
                 }
-                return Err(Error(format!("{name} ended ({status}): {}", last.trim())));
+                return Err(Error(format!(
+                    "{name} exited during startup ({status}): {}",
+                    last.trim()
+                )));
             }
             if Instant::now() > deadline {
                 let logs = self.data_dir.join("*.log");
-                return Err(Error(format!("no leader; see {}", logs.display())));
+                return Err(Error(format!(
+                    "not all members found a leader within {START_SECONDS_MAX} s; see {}",
+                    logs.display()
+                )));
             }
             if events.recv_timeout(Duration::from_millis(100)).is_ok() {
                 return Ok(false);
@@ -156,7 +165,7 @@ impl Cluster {
             .create(true)
             .append(true)
             .open(log_path(&self.data_dir, &member.name))
-            .context("cannot write a member's log")?;
+            .context("cannot open a member's log file")?;
         let child = without_variables(&self.binary, &["ETCD_"])
             .arg("server")
             .args(flags)
@@ -165,7 +174,7 @@ impl Cluster {
             // A group of its own: a ctrl-C at the terminal is ours, not the members'.
             .process_group(0)
             .stdin(Stdio::null())
-            .stdout(log.try_clone().context("cannot share a member's log")?)
+            .stdout(log.try_clone().context("cannot duplicate a member's log file handle")?)
             .stderr(log)
             .spawn()
             .context("cannot start a member")?;
@@ -322,12 +331,12 @@ fn members(data_dir: &Path, wanted: Option<u16>) -> Result<Vec<MemberProcess>> {
         let members: Option<Vec<MemberProcess>> = text.lines().map(MemberProcess::parse).collect();
         let members = members.filter(|members| !members.is_empty()).ok_or_else(|| {
             let path = path.display();
-            Error(format!("{path} does not list a playground's members; give another --data-dir"))
+            Error(format!("{path} does not list a playground's members; choose another --data-dir"))
         })?;
         let found = members.len();
         if wanted.is_some_and(|wanted| usize::from(wanted) != found) {
             return Err(Error(format!(
-                "{} holds a playground of {found} members; leave --members away, or give another --data-dir",
+                "{} holds a playground of {found} members; omit --members, or choose another --data-dir",
                 data_dir.display(),
             )));
         }

@@ -45,7 +45,7 @@ impl Commands<'_> {
             return Next::Read;
         };
         for (name, status) in self.cluster.take_ended() {
-            print_line(format_args!("{name} has ended ({status}); `log {name}` may say why"));
+            print_line(format_args!("{name} exited ({status}); run `log {name}` for details"));
         }
         // Keys and values need not be text.
         let mut given: Vec<OsString> = given.into_iter().map(OsString::from_vec).collect();
@@ -110,11 +110,14 @@ impl Commands<'_> {
                 let names: Vec<&str> =
                     self.cluster.members.iter().map(|m| m.name.as_str()).collect();
                 let names = names.join(", ");
-                Err(Error(format!("{} takes a member: {names}, or leader", words[0])))
+                Err(Error(format!("{} needs one member name: {names}, or leader", words[0])))
             }
-            ["add", ..] => Err(Error("add takes nothing: names and ports are chosen".to_owned())),
+            ["add", ..] => Err(Error(
+                "add takes no arguments; the name and ports are chosen automatically".to_owned(),
+            )),
             ["server" | "playground", ..] => {
-                let text = "members are started with `start NAME` here; use another terminal for other clusters";
+                let text =
+                    "use `start NAME` to start a member; run other clusters in another terminal";
                 Err(Error(text.to_owned()))
             }
             [first, ..] if !first.starts_with('-') && !crate::is_command(first) => {
@@ -133,7 +136,7 @@ impl Commands<'_> {
                 let statuses = self.cluster.client().statuses();
                 let is_leader = |port| statuses.get(port).is_some_and(|status| status.is_leader());
                 let found = members.position(|member| is_leader(&member.client_port));
-                (found, "there is no leader at the moment")
+                (found, "there is no leader; `members` shows which members are running")
             }
             _ => {
                 let found = members.position(|member| member.name == name);
@@ -172,7 +175,7 @@ impl Commands<'_> {
 
     fn start(&mut self, n: usize) -> Result {
         if self.cluster.members[n].is_running() {
-            return Err(Error(format!("{} is running already", self.cluster.members[n].name)));
+            return Err(Error(format!("{} is already running", self.cluster.members[n].name)));
         }
         self.cluster.start(n)?;
         print_line(format_args!("{} started", self.cluster.members[n].name));
@@ -182,14 +185,14 @@ impl Commands<'_> {
     fn end(&mut self, n: usize, signal: Signal) -> Result {
         let member = &mut self.cluster.members[n];
         let status = member.end(signal)?;
-        print_line(format_args!("{} ended ({status})", member.name));
+        print_line(format_args!("{} exited ({status})", member.name));
         Ok(())
     }
 
     fn set_paused(&mut self, n: usize, is_paused: bool) -> Result {
         let member = &mut self.cluster.members[n];
         if member.is_running() && member.is_paused() == is_paused {
-            let state = if is_paused { "paused already" } else { "not paused" };
+            let state = if is_paused { "already paused" } else { "not paused" };
             return Err(Error(format!("{} is {state}", member.name)));
         }
         member.set_paused(is_paused)?;

@@ -7,24 +7,24 @@ use super::cluster::Cluster;
 
 /// The text of `help`.
 pub const HELP: &str = "\
-about the members
-  members              state and progress of each member
-  kill NAME|leader     kill a member (SIGKILL); `start` brings it back
+members
+  members              show the state and progress of each member
+  kill NAME|leader     kill a member (SIGKILL); `start` restarts it
   stop NAME|leader     shut a member down (SIGTERM); a leader transfers leadership first
   start NAME           start a member that was killed or stopped
   pause NAME|leader    suspend a member (SIGSTOP) until `resume NAME`
-  add                  start a new member, and watch it catch up until it votes
-  remove NAME|leader   take a member out of the cluster, and delete its data
-  replace NAME|leader  add, then remove
-  log NAME [LINES]     last lines of a member's log
-  inspect NAME         contents of a member's data directory
-  quit                 stop all members and keep their data (also ctrl-D, or ctrl-C on an empty line)
-about the data, as `raft-kv COMMAND` does outside (try `get --help`)
+  add                  start a new member, and wait until it has caught up and is a voter
+  remove NAME|leader   remove a member from the cluster, and delete its data
+  replace NAME|leader  add a new member, then remove this one
+  log NAME [LINES]     show the last lines of a member's log
+  inspect NAME         show the contents of a member's data directory
+  quit                 stop all members and keep their data (also Ctrl-D, or Ctrl-C on an empty line)
+client commands, the same as `raft-kv COMMAND` (try `get --help`)
   put KEY VALUE, get KEY, get --prefix KEY, del KEY, txn, compaction REVISION,
   endpoint status, endpoint health, member status, bench put, ...
-  ctrl-C ends a running command
-  with ` &` at its end a command goes on in the background: `watch --prefix \"\" &` shows all changes
-  while you go on; `kill %1` ends the first such command";
+  Ctrl-C stops a running command.
+  Append ` &` to run a command in the background: `watch --prefix \"\" &` prints every change.
+  `kill %1` stops background command 1.";
 
 /// Writes a line, if anybody still reads: members must be stopped when the terminal is gone, too.
 pub fn print_line(line: impl Display) {

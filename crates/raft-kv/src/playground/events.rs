@@ -24,7 +24,7 @@ pub enum Event {
 pub fn watch_signals(events: Sender<Event>) -> Result {
     let wanted = [SIGINT, SIGTERM, SIGHUP, SIGQUIT];
     let mut signals =
-        signal_hook::iterator::Signals::new(wanted).context("cannot watch for signals")?;
+        signal_hook::iterator::Signals::new(wanted).context("cannot install signal handlers")?;
     std::thread::spawn(move || {
         for signal in signals.forever() {
             let event = if signal == SIGINT { Event::Interrupt } else { Event::Terminate };

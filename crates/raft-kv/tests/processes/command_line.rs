@@ -102,7 +102,10 @@ fn variables_of_etcdctl_are_honoured_or_named() {
 
         let user = run("get a", &[("ETCDCTL_USER", "root"), ("ETCDCTL_CACERT", "ca.pem")]);
         assert_eq!(stdout(&user), "a\n1\n");
-        assert_eq!(stderr(&user), "Warning: without effect here: ETCDCTL_CACERT, ETCDCTL_USER\n");
+        assert_eq!(
+            stderr(&user),
+            "Warning: ignoring unsupported environment variables: ETCDCTL_CACERT, ETCDCTL_USER\n"
+        );
         let wrong = run("get a", &[("ETCDCTL_COMMAND_TIMEOUT", "soon")]);
         assert!(
             stderr(&wrong).starts_with("Error: ETCDCTL_COMMAND_TIMEOUT: \"soon\""),
@@ -182,10 +185,10 @@ fn inspect_tells_a_wrong_directory_from_a_damaged_log() {
         let empty = tempfile::tempdir().unwrap();
         let wrong = inspect(empty.path(), "");
         assert!(!wrong.status.success() && wrong.stdout.is_empty(), "{wrong:?}");
-        assert!(stderr(&wrong).contains("is no member's data directory"), "{wrong:?}");
+        assert!(stderr(&wrong).contains("is not a member's data directory"), "{wrong:?}");
         let data_dir = member.data_dir();
         let above = inspect(&member.folder, "");
-        assert!(stderr(&above).contains(&format!("look at {}", data_dir.display())), "{above:?}");
+        assert!(stderr(&above).contains(&format!("try {}", data_dir.display())), "{above:?}");
 
         let sound = inspect(&data_dir, "");
         assert!(sound.status.success(), "{sound:?}");

@@ -247,7 +247,8 @@ fn the_survivor_that_has_most_becomes_a_cluster_that_old_members_cannot_join() {
         let before = run(&cluster, &format!("inspect {ahead}"));
         let told = run(&cluster, &format!("recover {behind} {ahead}")).unwrap();
         assert!(
-            told.contains(&format!("{ahead} has most")) && told.contains("start them"),
+            told.contains(&format!("{ahead} is the most up to date"))
+                && told.contains("start them"),
             "{told}"
         );
         assert!(run(&cluster, &format!("recover {ahead}")).unwrap().contains("are lost, if"));
@@ -283,7 +284,7 @@ fn of_two_survivors_that_have_as_much_the_outvoted_one_is_not_taken() {
         std::fs::write(outvoted.join("OUTVOTED"), "").unwrap();
         let (whole, outvoted) = (whole.display(), outvoted.display());
         let told = run(&cluster, &format!("recover {outvoted} {whole}")).unwrap();
-        assert!(told.contains(&format!("{whole} has most")), "{told}");
+        assert!(told.contains(&format!("{whole} is the most up to date")), "{told}");
     });
 }
 

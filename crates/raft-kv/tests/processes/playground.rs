@@ -79,13 +79,13 @@ fn lines_from_a_pipe_are_commands_with_their_input() {
     let stdout = text(&output.stdout);
     for found in [
         "raft-kv> txn\nSUCCESS\n\nOK\nraft-kv> get a\na\n1\n",
-        "no such command: nonsense;",
-        "kill takes a member: m1, or leader\n",
+        "unknown command `nonsense`;",
+        "kill needs one member name: m1, or leader\n",
         "x is not a number of lines\n",
         "etcdctl's `snapshot` is not supported yet;",
         "m1 is not paused\n",
         "a closing quotation mark is missing\n",
-        "m1 ended (signal: 9 (SIGKILL))\n",
+        "m1 exited (signal: 9 (SIGKILL))\n",
         " ended ",
     ] {
         assert!(stdout.contains(found), "no {found:?} in: {stdout}");
@@ -115,7 +115,7 @@ fn a_directory_says_how_many_members_it_has() {
         "",
     );
     let stderr = text(&refused.stderr);
-    assert!(stderr.contains("a playground of 2 members; leave --members away"), "{stderr}");
+    assert!(stderr.contains("a playground of 2 members; omit --members"), "{stderr}");
 
     std::fs::write(folder.path().join("members"), "my own list\n").unwrap();
     let refused = run(playground(folder.path()), "");
@@ -156,16 +156,16 @@ fn changes_are_seen_while_leaders_are_killed() {
     terminal.wait_for("raft-kv> ");
     // From the past on: it may begin to watch after the first put.
     terminal.type_keys("watch --prefix \"\" --rev 1 &\r");
-    terminal.wait_for("[1] runs in the background");
+    terminal.wait_for("[1] running in the background");
     for (key, line) in [("before", "kill leader\r"), ("after", "kill %1\r")] {
         terminal.type_keys(&format!("put {key} value\r"));
         terminal.wait_for(&format!("[1] {key}"));
         terminal.wait_for("[1] value");
         terminal.type_keys(line);
     }
-    terminal.wait_for("[1] has ended");
+    terminal.wait_for("[1] exited");
     terminal.type_keys("kill %1\r");
-    terminal.wait_for("no command %1 runs in the background");
+    terminal.wait_for("no background command %1");
     terminal.type_keys("quit\r");
     assert!(terminal.wait().success());
     no_member_is_left(folder.path());
@@ -181,7 +181,7 @@ fn a_background_command_ends_with_all_that_it_runs() {
         terminal.type_keys("lock a -- sh -c 'echo locked; sleep 1000' &\r");
         terminal.wait_for(&format!("[{n}] locked"));
         terminal.type_keys(if n == 1 { "kill %1\r" } else { "quit\r" });
-        terminal.wait_for(&format!("[{n}] has ended"));
+        terminal.wait_for(&format!("[{n}] exited"));
     }
     assert!(terminal.wait().success());
     no_member_is_left(folder.path());
@@ -196,7 +196,7 @@ fn background_commands_are_heard_at_a_simple_terminal() {
     let mut terminal = Terminal::run(&command);
     terminal.wait_for("raft-kv> ");
     terminal.type_keys("watch --prefix '' --rev 1 &\r");
-    terminal.wait_for("[1] runs in the background");
+    terminal.wait_for("[1] running in the background");
     terminal.type_keys("put seen too\r");
     terminal.wait_for("[1] seen");
     terminal.type_keys("quit\r");

@@ -107,7 +107,7 @@ fn running_members_find_damage_and_repair_it() {
         assert!(said.starts_with("DAMAGED 0000000000000001.wal at offset 3145728"), "{said}");
         assert!(said.contains("from the other members"), "{said}");
         let start = Instant::now();
-        while !diagnosis(&dir).is_some_and(|said| said.starts_with("nothing is damaged")) {
+        while !diagnosis(&dir).is_some_and(|said| said.starts_with("no corruption found")) {
             assert!(start.elapsed() < START_LIMIT, "{}", cluster.members[0].log());
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
@@ -234,7 +234,10 @@ fn doctor_tells_the_only_member_that_nobody_can_help() {
         std::fs::remove_file(outvoted).unwrap();
         std::fs::remove_file(member.data_dir().join("0000000000000001.wal")).unwrap();
         let said = diagnosis(&member.data_dir()).unwrap();
-        assert!(said.contains("\na start is refused: there is no other member"), "{said}");
+        assert!(
+            said.contains("\nthe member will refuse to start: there is no other member"),
+            "{said}"
+        );
         assert!(said.ends_with("and loses entries from 1 on\n"), "{said}");
         member.start();
         assert!(!member.ends().await.success());
