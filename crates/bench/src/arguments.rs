@@ -32,7 +32,9 @@ pub enum Command {
 #[command(after_help = "Examples:
   cargo run --release -p bench -- compare
   cargo run --release -p bench -- compare --only put-64 put-256 --etcd /usr/bin/etcd
-  cargo run --release -p bench -- compare --full --write-docs
+  cargo run --release -p bench -- compare --write-docs --keys 1000000 --only put-1 put-64 put-256 \\
+    get-1 get-256 range-64 txn-64 failover restart watch-one-key lease-renewals member-join \\
+    member-restart
 
 Names for --only: put, get, sget, range, count, txn, mixed, each also with its clients (put-64),
 and limits, keys, values, failover, restart, overwrites; watch-one-key, watch-own-keys, watch-idle,
@@ -78,7 +80,7 @@ pub struct Compare {
     /// First of the ports that members listen on, where they are free
     #[arg(long, default_value_t = 25_000, value_name = "PORT")]
     pub first_port: u16,
-    /// Write the plots to docs/performance and the tables into docs/performance.md
+    /// Write a summary of the results into docs/performance.md
     #[arg(long)]
     pub write_docs: bool,
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::load::LoadKind;
+use crate::number_format::count;
 use crate::proc::Device;
 use crate::row::Row;
 use crate::system::System;
@@ -138,11 +139,18 @@ pub struct Figure {
     /// Infinite if what was measured did not end in time.
     pub value: f64,
     pub show: fn(f64) -> String,
+    pub higher_is_better: bool,
 }
 
 impl Figure {
+    /// Creates a cost, such as a time or a size: lower is better.
     pub fn new(name: &'static str, value: f64, show: fn(f64) -> String) -> Figure {
-        Figure { name, value, show }
+        Figure { name, value, show, higher_is_better: false }
+    }
+
+    /// Creates a throughput: higher is better.
+    pub fn rate(name: &'static str, value: f64) -> Figure {
+        Figure { name, value, show: count, higher_is_better: true }
     }
 }
 

@@ -15,7 +15,7 @@ use crate::connection::Connection;
 use crate::error::{Context, Error, Result};
 use crate::findings::Figure;
 use crate::interrupt;
-use crate::number_format::{bytes, count, micros, short};
+use crate::number_format::{bytes, micros, short};
 use crate::prober::Prober;
 use crate::site::{Site, latency, latency_beside};
 use crate::watch_load::{Layout, WatchLoad};
@@ -57,9 +57,9 @@ pub async fn renewals(site: &Site<'_>) -> Result<Vec<Figure>> {
     let usage = site.sample()?.since(&before);
     let renewals = (renewed.get() - already) as f64;
     Ok(vec![
-        Figure::new("renewals a second", renewals / usage.seconds, count),
-        Figure::new("CPU µs for each", usage.cpu_micros / renewals, short),
-        Figure::new("bytes written for each", usage.written_bytes / renewals, bytes),
+        Figure::rate("renewals/s", renewals / usage.seconds),
+        Figure::new("CPU µs per renewal", usage.cpu_micros / renewals, short),
+        Figure::new("bytes written per renewal", usage.written_bytes / renewals, bytes),
     ])
 }
 
@@ -119,8 +119,8 @@ pub async fn expiry(site: &Site<'_>) -> Result<Vec<Figure>> {
     let gone_per_second = load.events() as f64 / (prober.seconds() - start);
     let [p99, by_before] = latency_beside(&prober.stop()?, start);
     Ok(vec![
-        Figure::new("last one gone, after its time", late, micros),
-        Figure::new("gone a second", gone_per_second, count),
+        Figure::new("delay of the last expiry", late, micros),
+        Figure::rate("expiries/s", gone_per_second),
         p99,
         by_before,
     ])
@@ -147,7 +147,7 @@ pub async fn revoke(site: &Site<'_>) -> Result<Vec<Figure>> {
     let (idle, meanwhile): (Vec<_>, Vec<_>) = probes.iter().partition(|probe| probe.second < start);
     Ok(vec![
         Figure::new("longest put", latency(meanwhile, 1.0), micros),
-        Figure::new("longest put before", latency(idle, 1.0), micros),
+        Figure::new("longest put beforehand", latency(idle, 1.0), micros),
         Figure::new("time to revoke", time, micros),
     ])
 }

@@ -43,7 +43,7 @@ impl LoadKind {
             LoadKind::SerializableGet => "Serializable gets",
             LoadKind::Range => "Ranges of 100 keys",
             LoadKind::Count => "Counts",
-            LoadKind::Txn => "Transactions: compare and put",
+            LoadKind::Txn => "Compare-and-put transactions",
             LoadKind::Mixed => "Mixed: 20 % puts, 80 % linearizable gets",
         }
     }

@@ -47,7 +47,10 @@ pub fn join(site: &mut Site<'_>) -> Result<Vec<Figure>> {
     let mut figures = under_load(&mut site.cluster, 1, |cluster, _| {
         cluster.join(testbed).map(|took| time = took)
     })?;
-    figures.insert(0, Figure::new("until it votes and serves", time.as_micros() as f64, micros));
+    figures.insert(
+        0,
+        Figure::new("time until it is a serving voter", time.as_micros() as f64, micros),
+    );
     Ok(figures)
 }
 
@@ -87,7 +90,7 @@ fn under_load(
     let puts = clients.join().map_err(|_| Error("the clients' thread panicked".to_owned()))??;
     let longest = puts.iter().map(|puts| puts.longest).max().unwrap_or_default();
     Ok(vec![
-        Figure::new("longest put, with repetitions", longest.as_micros() as f64, micros),
+        Figure::new("longest put, including retries", longest.as_micros() as f64, micros),
         Figure::new("failed puts", puts.iter().map(|puts| puts.failed as f64).sum(), count),
         Figure::new("lost puts", puts.iter().map(|puts| puts.lost as f64).sum(), count),
     ])

@@ -18,7 +18,7 @@ pub async fn measure(site: &Site<'_>) -> Result<Vec<Figure>> {
     let (young, young_p50) = half(site).await?;
     let (old, old_p50) = half(site).await?;
     Ok(vec![
-        Figure::new("bytes a member writes for a put", young.midpoint(old), bytes),
+        Figure::new("bytes written per put and member", young.midpoint(old), bytes),
         Figure::new("bytes, first half", young, bytes),
         Figure::new("bytes, second half", old, bytes),
         Figure::new("p50, first half", young_p50, micros),

@@ -6,6 +6,7 @@ mod json;
 mod markdown;
 mod plot;
 mod plots;
+mod summary;
 pub mod text;
 
 use std::path::Path;
@@ -20,7 +21,7 @@ pub fn write(findings: &Findings, out: &Path) -> Result {
         std::fs::write(&path, text).context(path.display())
     };
     file("compare.json", &format!("{:#}\n", json::findings(findings)))?;
-    file("compare.md", &markdown::findings(findings, ""))?;
+    file("compare.md", &markdown::findings(findings))?;
     for (name, plot) in plots::all(findings) {
         file(&name, &plot)?;
     }

@@ -71,31 +71,31 @@ impl Scenario {
             Scenario::OneKey => format!("{watchers} watchers of one key"),
             Scenario::OwnKeys => {
                 format!(
-                    "{watchers} watchers of a key each, {} connections",
+                    "{watchers} watchers with one key each, {} connections",
                     number(sizes.connections)
                 )
             }
             Scenario::IdleWatchers => format!("{} idle watchers", number(sizes.idle_watchers)),
             Scenario::LateWatcher => {
-                format!("a watcher {} revisions behind", number(sizes.revisions))
+                format!("A watcher {} revisions behind", number(sizes.revisions))
             }
             Scenario::StalledStream => {
-                format!("a stream that never reads {} changes of 1 MiB", sizes.large_values)
+                format!("A stalled watch stream, {} changes of 1 MiB", sizes.large_values)
             }
-            Scenario::ControlPlane => "updates beside five watchers of everything".to_owned(),
-            Scenario::Renewals => "renewals of 1,024 leases on 64 streams".to_owned(),
-            Scenario::Expiry => format!("{} leases expire together", number(sizes.leases)),
+            Scenario::ControlPlane => "Updates with five watchers of all keys".to_owned(),
+            Scenario::Renewals => "Renewing 1,024 leases on 64 streams".to_owned(),
+            Scenario::Expiry => format!("{} leases expiring together", number(sizes.leases)),
             Scenario::LargeLease => {
-                format!("a lease with {} keys is revoked", number(sizes.lease_keys))
+                format!("Revoking a lease with {} keys", number(sizes.lease_keys))
             }
             Scenario::Join => format!(
-                "a member joins {}",
+                "Joining a cluster with {} of data",
                 bytes(sizes.join_keys as f64 * f64::from(members::VALUE_BYTES))
             ),
-            Scenario::Replace => "all members are replaced, one by one".to_owned(),
-            Scenario::RollingRestart => "all members are restarted, one by one".to_owned(),
+            Scenario::Replace => "Replacing each member in turn".to_owned(),
+            Scenario::RollingRestart => "Rolling restart".to_owned(),
             Scenario::OneClient => {
-                format!("the first {} puts of a cluster, by one client", number(sizes.single_puts))
+                format!("First {} puts of a new cluster, 1 client", number(sizes.single_puts))
             }
         }
     }

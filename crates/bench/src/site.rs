@@ -69,7 +69,7 @@ pub fn latency_beside(puts: &[Probe], start: f64) -> [Figure; 2] {
     let (before, beside): (Vec<_>, Vec<_>) = puts.iter().partition(|put| put.second < start);
     let (before, beside) = (latency(before, 0.99), latency(beside, 0.99));
     [
-        Figure::new("puts' p99", beside, micros),
-        Figure::new("puts' p99, by that before", beside / before, short),
+        Figure::new("put p99", beside, micros),
+        Figure::new("put p99 relative to before", beside / before, short),
     ]
 }

@@ -12,7 +12,7 @@ use crate::findings::Figure;
 use crate::generator::End;
 use crate::interrupt;
 use crate::load::{Load, LoadKind};
-use crate::number_format::{bytes, count, micros, short};
+use crate::number_format::{bytes, micros, short};
 use crate::prober::Prober;
 use crate::putter::{self, PUT_INTERVAL, Putter};
 use crate::site::{Site, latency_beside};
@@ -57,10 +57,10 @@ pub async fn one_key(site: &Site<'_>) -> Result<Vec<Figure>> {
     let usage = site.sample()?.since(&before);
     let meanwhile = median(answers);
     Ok(vec![
-        Figure::new("last watcher told, p50", median(last), micros),
-        Figure::new("CPU µs for each event", usage.cpu_micros / watching.events() as f64, short),
-        Figure::new("puts' p50", meanwhile, micros),
-        Figure::new("puts' p50, by that without watchers", meanwhile / idle, short),
+        Figure::new("p50 until the last watcher has the event", median(last), micros),
+        Figure::new("CPU µs per event", usage.cpu_micros / watching.events() as f64, short),
+        Figure::new("put p50", meanwhile, micros),
+        Figure::new("put p50 relative to no watchers", meanwhile / idle, short),
     ])
 }
 
@@ -79,8 +79,8 @@ pub async fn own_keys(site: &Site<'_>) -> Result<Vec<Figure>> {
     watching.wait_for(warm_up + report.requests, EVENTS_LIMIT).await?;
     let cpu_micros = site.sample()?.since(&before).cpu_micros;
     Ok(vec![
-        Figure::new("puts a second", report.per_second, count),
-        Figure::new("CPU µs for a put and its event", cpu_micros / report.requests as f64, short),
+        Figure::rate("puts/s", report.per_second),
+        Figure::new("CPU µs per put and event", cpu_micros / report.requests as f64, short),
     ])
 }
 
@@ -100,9 +100,9 @@ pub async fn idle(site: &Site<'_>) -> Result<Vec<Figure>> {
     let full = site.leader_bytes()?;
     let beside = median(putter.put_steadily(site.sizes.puts).await?);
     Ok(vec![
-        Figure::new("memory for each", (full - empty) / watchers as f64, bytes),
-        Figure::new("puts' p50", beside, micros),
-        Figure::new("puts' p50, by that without watchers", beside / alone, short),
+        Figure::new("memory per watcher", (full - empty) / watchers as f64, bytes),
+        Figure::new("put p50", beside, micros),
+        Figure::new("put p50 relative to no watchers", beside / alone, short),
     ])
 }
 
@@ -128,8 +128,8 @@ pub async fn late(site: &Site<'_>) -> Result<Vec<Figure>> {
     let [p99, by_before] = latency_beside(&prober.stop()?, start);
     Ok(vec![
         Figure::new("time to catch up", median(times), micros),
-        Figure::new("events a second", events as f64 / usage.seconds, count),
-        Figure::new("CPU µs for each event", usage.cpu_micros / events as f64, short),
+        Figure::rate("events/s", events as f64 / usage.seconds),
+        Figure::new("CPU µs per event", usage.cpu_micros / events as f64, short),
         p99,
         by_before,
     ])
@@ -191,9 +191,9 @@ pub async fn control_plane(site: &Site<'_>) -> Result<Vec<Figure>> {
     let cpu_micros = site.sample()?.since(&before).cpu_micros;
     let late = micros_of(last.saturating_duration_since(ended));
     Ok(vec![
-        Figure::new("updates a second", report.per_second, count),
-        Figure::new("updates a second of CPU", report.requests as f64 / cpu_micros * 1e6, count),
-        Figure::new("last event after the last update", late, micros),
+        Figure::rate("updates/s", report.per_second),
+        Figure::rate("updates per CPU second", report.requests as f64 / cpu_micros * 1e6),
+        Figure::new("delay of the last event", late, micros),
     ])
 }
 

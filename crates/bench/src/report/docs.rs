@@ -1,8 +1,8 @@
-//! Writes the generated part of docs/performance.md, and its plots.
+//! Writes the generated part of docs/performance.md.
 
 use std::fs;
 
-use super::{markdown, plots};
+use super::summary;
 use crate::error::{Context, Error, Result};
 use crate::findings::Findings;
 use crate::programs::root;
@@ -10,27 +10,32 @@ use crate::programs::root;
 const BEGIN: &str = "<!-- written by `bench compare --write-docs`: begin -->";
 const END: &str = "<!-- written by `bench compare --write-docs`: end -->";
 
-/// Replaces the text between the marks, and the plots of an earlier run.
+/// Flags whose values are paths on the machine of the run.
+const PATH_FLAGS: [&str; 4] = ["--etcd", "--raft-kv", "--data", "--out"];
+
+/// Replaces the text between the marks with a summary of this run.
 pub fn write(findings: &Findings) -> Result {
     let document = root().join("docs/performance.md");
     let text = fs::read_to_string(&document).context(document.display())?;
-    let tables = markdown::findings(findings, "performance/");
-    let text = replaced(&text, &tables)
+    let arguments = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
+    let text = replaced(&text, &summary::render(findings, &command(arguments)))
         .ok_or_else(|| Error(format!("{} has no marks: {BEGIN}", document.display())))?;
-    let folder = root().join("docs/performance");
-    fs::create_dir_all(&folder).context(folder.display())?;
-    for entry in fs::read_dir(&folder).context(folder.display())?.flatten() {
-        if entry.path().extension().is_some_and(|ending| ending == "svg") {
-            fs::remove_file(entry.path()).context(entry.path().display())?;
+    fs::write(&document, text).context(document.display())?;
+    println!("wrote {}", document.display());
+    Ok(())
+}
+
+/// Returns the command line that repeats this run, without local paths.
+fn command(mut arguments: impl Iterator<Item = String>) -> String {
+    let mut command = "cargo run --release -p bench --".to_owned();
+    while let Some(word) = arguments.next() {
+        if PATH_FLAGS.contains(&word.as_str()) {
+            arguments.next();
+        } else if !word.split_once('=').is_some_and(|(flag, _)| PATH_FLAGS.contains(&flag)) {
+            command += &format!(" {word}");
         }
     }
-    for (name, plot) in plots::all(findings) {
-        let path = folder.join(name);
-        fs::write(&path, plot).context(path.display())?;
-    }
-    fs::write(&document, text).context(document.display())?;
-    println!("wrote {} and its plots", document.display());
-    Ok(())
+    command
 }
 
 fn replaced(text: &str, tables: &str) -> Option<String> {
@@ -50,6 +55,12 @@ mod tests {
         assert_eq!(new, format!("a\n{BEGIN}\n\nnew\n\n{END}\nb\n"));
         assert_eq!(replaced(&new, "new\n").unwrap(), new);
         assert_eq!(replaced("no marks", "new"), None);
+    }
+
+    #[test]
+    fn command_omits_local_paths() {
+        let words = "compare --etcd /e --keys=5 --out=/o --only put".split(' ').map(str::to_owned);
+        assert_eq!(command(words), "cargo run --release -p bench -- compare --keys=5 --only put");
     }
 
     #[test]

@@ -14,8 +14,8 @@ use crate::system::{BOTH, System};
 /// With fewer keys than this, a member's buffers take more memory than its keys.
 const MEMORY_KEYS_MIN: u64 = 100_000;
 
-/// Writes all results, with links to plots in `folder` (empty, or ending with a slash).
-pub fn findings(findings: &Findings, folder: &str) -> String {
+/// Writes all results, with links to the plots in the same directory.
+pub fn findings(findings: &Findings) -> String {
     let mut text = String::new();
     if let Some(why) = &findings.incomplete {
         text += &format!("**Incomplete: it ended early ({why}).**\n\n");
@@ -33,17 +33,14 @@ pub fn findings(findings: &Findings, folder: &str) -> String {
         let each = each.collect::<Vec<_>>().join(", ");
         text += &format!("\nThree idle members use, in cores: {each}.\n");
     }
-    text += &rows(findings, folder);
+    text += &rows(findings);
     text += &against_limits(findings);
-    text += &values(findings, folder);
-    text += &keys(findings, folder);
-    text + &failover(findings, folder)
-        + &restarts(findings)
-        + &overwrites(findings, folder)
-        + &scenarios(findings, folder)
+    text += &values(findings);
+    text += &keys(findings);
+    text + &failover(findings) + &restarts(findings) + &overwrites(findings) + &scenarios(findings)
 }
 
-fn table(heading: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
+pub fn table(heading: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
     let line = |cells: &[String]| format!("| {} |\n", cells.join(" | "));
     let heading: Vec<String> = heading.iter().map(|name| (*name).to_owned()).collect();
     let mut text = line(&heading);
@@ -53,10 +50,10 @@ fn table(heading: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
 }
 
 /// Links to those of the named charts that exist.
-fn charts(findings: &Findings, folder: &str, names: &[&str]) -> String {
+fn charts(findings: &Findings, names: &[&str]) -> String {
     let all = plots::all(findings);
     let there = names.iter().filter(|name| all.iter().any(|(other, _)| other == *name));
-    there.map(|name| format!("\n![{}]({folder}{name})\n", name.trim_end_matches(".svg"))).collect()
+    there.map(|name| format!("\n![{}]({name})\n", name.trim_end_matches(".svg"))).collect()
 }
 
 /// Shows our value, theirs, and the ratio.
@@ -68,7 +65,7 @@ fn triple(found: &PerSystem<Measurement>, (_, figure, show): Column) -> String {
     format!("{} · {} · **{ratio}**", shown(ours), shown(theirs))
 }
 
-fn rows(findings: &Findings, folder: &str) -> String {
+fn rows(findings: &Findings) -> String {
     let mut text = String::new();
     for kind in LoadKind::ALL {
         let of_kind: Vec<_> =
@@ -106,7 +103,7 @@ fn rows(findings: &Findings, folder: &str) -> String {
                 cells
             }),
         );
-        text += &charts(findings, folder, &[chart_of(kind)]);
+        text += &charts(findings, &[chart_of(kind)]);
     }
     text
 }
@@ -131,7 +128,7 @@ fn label(row: &Row) -> String {
     }
 }
 
-fn remarks(found: &PerSystem<Measurement>) -> String {
+pub fn remarks(found: &PerSystem<Measurement>) -> String {
     let mut remarks = Vec::new();
     if let Some(cores) = noise(found) {
         remarks.push(format!("**noisy** ({} cores)", short(cores)));
@@ -212,7 +209,7 @@ fn against_empty(row: &Row, found: &PerSystem<Measurement>) -> Vec<String> {
     vec![row.name(), count(empty), ours, theirs, short(cpu)]
 }
 
-fn values(findings: &Findings, folder: &str) -> String {
+fn values(findings: &Findings) -> String {
     if findings.values.is_empty() {
         return String::new();
     }
@@ -230,10 +227,10 @@ fn values(findings: &Findings, folder: &str) -> String {
     let heading = ["value", "MB/s", "CPU µs of a put", "p99", "bytes written", "remarks"];
     let text =
         format!("\n### By size of values\n\nPuts of 16 clients.\n\n{}", table(&heading, rows));
-    text + &charts(findings, folder, &["values.svg"])
+    text + &charts(findings, &["values.svg"])
 }
 
-fn keys(findings: &Findings, folder: &str) -> String {
+fn keys(findings: &Findings) -> String {
     if findings.keys.is_empty() {
         return String::new();
     }
@@ -268,7 +265,7 @@ fn keys(findings: &Findings, folder: &str) -> String {
          counts of 4.\n\n{}",
         table(&heading, rows)
     );
-    text + &charts(findings, folder, &["keys.svg"])
+    text + &charts(findings, &["keys.svg"])
 }
 
 /// Selects the measurements of one load from those at a number of keys.
@@ -283,7 +280,7 @@ fn at(found: &PerSystem<AtKeys>, kind: LoadKind) -> PerSystem<Measurement> {
     of_kind.collect()
 }
 
-fn failover(findings: &Findings, folder: &str) -> String {
+fn failover(findings: &Findings) -> String {
     if findings.failover.iter().all(|(_, rounds)| rounds.is_empty()) {
         return String::new();
     }
@@ -311,7 +308,7 @@ fn failover(findings: &Findings, folder: &str) -> String {
          sent after it; a put a millisecond at the members that survive.\n\n{}",
         table(&heading, rows)
     );
-    text + &charts(findings, folder, &["failover.svg"])
+    text + &charts(findings, &["failover.svg"])
 }
 
 fn restarts(findings: &Findings) -> String {
@@ -345,7 +342,7 @@ fn of_rounds(rounds: &[CatchUpRound], show: impl Fn(&CatchUpRound) -> String) ->
     rounds.iter().map(show).collect::<Vec<_>>().join(", ")
 }
 
-fn overwrites(findings: &Findings, folder: &str) -> String {
+fn overwrites(findings: &Findings) -> String {
     if findings.overwrites.is_empty() {
         return String::new();
     }
@@ -393,10 +390,10 @@ fn overwrites(findings: &Findings, folder: &str) -> String {
          has to start first. The puts of all rounds count together.\n\n{}",
         table(&heading, rows)
     );
-    text + &charts(findings, folder, &["overwrites.svg"])
+    text + &charts(findings, &["overwrites.svg"])
 }
 
-fn scenarios(findings: &Findings, folder: &str) -> String {
+fn scenarios(findings: &Findings) -> String {
     if findings.scenarios.is_empty() {
         return String::new();
     }
@@ -411,10 +408,10 @@ fn scenarios(findings: &Findings, folder: &str) -> String {
     });
     let text =
         format!("\n### Watches, leases and members\n\n{}", table(&["", "", "", "remarks"], rows));
-    text + &charts(findings, folder, &["watches.svg"])
+    text + &charts(findings, &["watches.svg"])
 }
 
-fn scenario_remarks(found: &PerSystem<ScenarioResult>) -> String {
+pub fn scenario_remarks(found: &PerSystem<ScenarioResult>) -> String {
     let remarks = found.iter().filter_map(|(system, one)| match one {
         Err(why) => Some(format!("{}: {}", system.name(), why.replace('|', "\\|"))),
         Ok(one) if one.usage.is_noisy() => {
@@ -448,7 +445,7 @@ mod tests {
         let mut all = Findings::new(false, machine);
         let row = Row { load: Load::new(LoadKind::Put, 64), target: Target::Spread };
         all.rows.push((row, found));
-        findings(&all, "plots/")
+        findings(&all)
     }
 
     #[test]

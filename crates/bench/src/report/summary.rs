@@ -1,0 +1,227 @@
+//! Summarizes a run for docs/performance.md: each figure once, grouped by which system is ahead.
+
+use super::columns::{BYTES_WRITTEN, CPU, Column, MEMORY, P50, P99, REQUESTS, figure_text};
+use super::markdown::{remarks, scenario_remarks, table};
+use crate::findings::{FailoverRound, Figure, Findings, noise, of, quantile_of};
+use crate::number_format::{bytes, count, micros, ratio, round};
+use crate::row::{Row, Target};
+use crate::system::System;
+
+/// One figure of both systems.
+struct Line {
+    label: String,
+    /// The values of Raft-KV and etcd: NaN if not measured, infinite if it timed out.
+    values: [f64; 2],
+    show: fn(f64) -> String,
+    higher_is_better: bool,
+}
+
+impl Line {
+    /// Creates a line in which the lower value is the better one.
+    fn new(label: String, show: fn(f64) -> String, value: impl Fn(System) -> Option<f64>) -> Line {
+        let values = [System::RaftKv, System::Etcd].map(|system| value(system).unwrap_or(f64::NAN));
+        Line { label, values, show, higher_is_better: false }
+    }
+
+    /// Returns the heading of the table that this line belongs in.
+    fn section(&self) -> Option<&'static str> {
+        let [ours, theirs] = self.values;
+        let is_behind = if self.higher_is_better { ours < theirs } else { ours > theirs };
+        match (ours.is_nan(), theirs.is_nan()) {
+            (true, true) => None,
+            (true, false) | (false, true) => Some(ONE_SYSTEM),
+            (false, false) => Some(if is_behind { BEHIND } else { AHEAD }),
+        }
+    }
+
+    fn cells(&self) -> Vec<String> {
+        let [ours, theirs] = self.values;
+        let ratio = if theirs.is_finite() { ratio(ours, theirs) } else { "–".to_owned() };
+        let [ours, theirs] = self.values.map(|value| figure_text(value, self.show));
+        vec![self.label.clone(), ours, theirs, ratio]
+    }
+}
+
+const AHEAD: &str = "Where Raft-KV is ahead or level";
+const BEHIND: &str = "Where etcd is ahead";
+const ONE_SYSTEM: &str = "Measured on one system only";
+
+/// Renders the summary as Markdown. `command` is the command line that repeats the run.
+pub fn render(findings: &Findings, command: &str) -> String {
+    let machine = findings.machine.0.iter().map(|(name, value)| format!("{name}: {value}"));
+    let (size, machine) =
+        (if findings.full { "full" } else { "quick" }, machine.collect::<Vec<_>>());
+    let mut text = format!("One {size} run ({}):\n\n```\n{command}\n```\n", machine.join("; "));
+    let lines = [loads, failover, restart, scenarios].iter().flat_map(|part| part(findings));
+    let lines: Vec<Line> = lines.collect();
+    for section in [AHEAD, BEHIND, ONE_SYSTEM] {
+        let rows = lines.iter().filter(|line| line.section() == Some(section));
+        let rows: Vec<_> = rows.map(Line::cells).collect();
+        if !rows.is_empty() {
+            let heading = ["measurement", "Raft-KV", "etcd", "ratio"];
+            text += &format!("\n### {section}\n\n{}", table(&heading, rows.into_iter()));
+        }
+    }
+    text + &problems(findings)
+}
+
+fn loads(findings: &Findings) -> Vec<Line> {
+    let mut lines = Vec::new();
+    for (row, found) in &findings.rows {
+        let line = |name: &str, (_, value, show): Column| {
+            let label = label(&load_title(row), name, noise(found).is_some());
+            Line::new(label, show, |system| value(of(found, system)?))
+        };
+        lines.push(Line { higher_is_better: true, ..line("requests/s", REQUESTS) });
+        lines.extend([line("p99", P99), line("CPU µs per request", CPU)]);
+        match row.name().as_str() {
+            "put-1" => {
+                lines.extend([line("p50", P50), line("bytes written per put", BYTES_WRITTEN)])
+            }
+            "put-256" => lines.push(line("memory per member, history not compacted", MEMORY)),
+            _ => {}
+        }
+    }
+    lines
+}
+
+fn load_title(row: &Row) -> String {
+    let (kind, clients) = (row.load.kind.title(), row.load.clients);
+    match (row.load.rate, row.target) {
+        (Some(rate), _) => format!("{kind}, at a fixed {}/s", count(f64::from(rate))),
+        (None, Target::Leader) => format!("{kind}, {clients} clients at the leader"),
+        (None, Target::Spread) if clients == 1 => format!("{kind}, 1 client"),
+        (None, Target::Spread) => format!("{kind}, {clients} clients"),
+    }
+}
+
+fn failover(findings: &Findings) -> Vec<Line> {
+    let rounds = |system| of_system(&findings.failover, system).filter(|rounds| !rounds.is_empty());
+    let title = format!("Failover, {} rounds", rounds(System::RaftKv).map_or(0, Vec::len));
+    let failed = |round: &FailoverRound| (round.refused + round.unanswered) as f64;
+    vec![
+        Line::new(format!("{title}: median"), micros, |system| {
+            Some(quantile_of(rounds(system)?, 0.5) * 1e6)
+        }),
+        Line::new(format!("{title}: failed or timed-out puts"), count, |system| {
+            Some(rounds(system)?.iter().map(failed).sum())
+        }),
+    ]
+}
+
+fn restart(findings: &Findings) -> Vec<Line> {
+    let Some((_, first)) = findings.restarts.first() else { return Vec::new() };
+    let title = format!("Restart with {} keys", round(first.keys));
+    let restarts = |system| of_system(&findings.restarts, system);
+    vec![
+        Line::new(format!("{title}: median time to the first read"), micros, |system| {
+            Some(restarts(system)?.median() * 1e6)
+        }),
+        Line::new(format!("{title}: memory per member beforehand"), bytes, |system| {
+            Some(restarts(system)?.running_bytes as f64)
+        }),
+    ]
+}
+
+fn scenarios(findings: &Findings) -> Vec<Line> {
+    let mut lines = Vec::new();
+    for scenario in &findings.scenarios {
+        let results = scenario.found.iter().filter_map(|(_, result)| result.as_ref().ok());
+        let is_noisy = results.clone().any(|result| result.usage.is_noisy());
+        let Some(longest) = results.max_by_key(|result| result.figures.len()) else { continue };
+        for (n, &Figure { name, show, higher_is_better, .. }) in longest.figures.iter().enumerate()
+        {
+            let value = |system| Some(of(&scenario.found, system)?.figures.get(n)?.value);
+            let line = Line::new(label(&scenario.title, name, is_noisy), show, value);
+            lines.push(Line { higher_is_better, ..line });
+        }
+    }
+    lines
+}
+
+/// Lists the measurements that were noisy, had errors or failed.
+fn problems(findings: &Findings) -> String {
+    let loads = findings.rows.iter().map(|(row, found)| (load_title(row), remarks(found)));
+    let scenarios = findings.scenarios.iter();
+    let scenarios = scenarios.map(|one| (one.title.clone(), scenario_remarks(&one.found)));
+    let all = loads.chain(scenarios).filter(|(_, remarks)| !remarks.is_empty());
+    let list: String = all.map(|(title, remarks)| format!("- {title}: {remarks}\n")).collect();
+    if list.is_empty() { list } else { format!("\n### Noise and errors\n\n{list}") }
+}
+
+fn label(title: &str, name: &str, is_noisy: bool) -> String {
+    format!("{title}: {name}{}", if is_noisy { " (noisy)" } else { "" })
+}
+
+fn of_system<T>(results: &[(System, T)], system: System) -> Option<&T> {
+    results.iter().find(|(other, _)| *other == system).map(|(_, result)| result)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::findings::{
+        LoadReport, Machine, Measurement, ResourceUsage, ScenarioFindings, ScenarioResult,
+    };
+    use crate::load::{Load, LoadKind};
+
+    fn measured(per_second: f64, p99: u64, foreign_cores: f64) -> Result<Measurement, String> {
+        let load_report =
+            LoadReport { requests: 100, per_second, latency: [1, p99, p99], ..Default::default() };
+        let usage = ResourceUsage { cpu_micros: 5000.0, foreign_cores, ..Default::default() };
+        Ok(Measurement { load_report, usage, own_syncs: None })
+    }
+
+    fn with_row(
+        ours: Result<Measurement, String>,
+        theirs: Result<Measurement, String>,
+    ) -> Findings {
+        let mut findings = Findings::new(false, Machine(vec![("cores", "2".to_owned())]));
+        let row = Row { load: Load::new(LoadKind::Put, 64), target: Target::Spread };
+        findings.rows.push((row, vec![(System::RaftKv, ours), (System::Etcd, theirs)]));
+        findings
+    }
+
+    #[test]
+    fn each_figure_is_listed_once_under_the_system_that_is_ahead() {
+        let mut findings = with_row(measured(300.0, 40, 0.0), measured(100.0, 20, 0.0));
+        let result = |rate, time| {
+            let figures = vec![Figure::rate("events/s", rate), Figure::new("time", time, micros)];
+            Ok(ScenarioResult { figures, usage: ResourceUsage::default() })
+        };
+        let found =
+            vec![(System::RaftKv, result(1.0, 5.0)), (System::Etcd, result(2.0, f64::INFINITY))];
+        findings.scenarios.push(ScenarioFindings { name: "w", title: "Watch".into(), found });
+        let expected = "\
+One quick run (cores: 2):
+
+```
+bench compare
+```
+
+### Where Raft-KV is ahead or level
+
+| measurement | Raft-KV | etcd | ratio |
+|---|---|---|---|
+| Puts, 64 clients: requests/s | 300 | 100 | 3.00× |
+| Puts, 64 clients: CPU µs per request | 50.0 | 50.0 | 1.00× |
+| Watch: time | 5.00 µs | timed out | – |
+
+### Where etcd is ahead
+
+| measurement | Raft-KV | etcd | ratio |
+|---|---|---|---|
+| Puts, 64 clients: p99 | 40.0 µs | 20.0 µs | 2.00× |
+| Watch: events/s | 1 | 2 | 0.500× |
+";
+        assert_eq!(render(&findings, "bench compare"), expected);
+    }
+
+    #[test]
+    fn failed_system_is_reported_and_counts_as_no_win() {
+        let text = render(&with_row(measured(300.0, 40, 0.4), Err("crashed".into())), "");
+        assert!(!text.contains(AHEAD) && text.contains(ONE_SYSTEM), "{text}");
+        assert!(text.contains("requests/s (noisy) | 300 | – | – |"), "{text}");
+        assert!(text.ends_with("**noisy** (0.400 cores); etcd: crashed\n"), "{text}");
+    }
+}
