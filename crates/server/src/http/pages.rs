@@ -3,6 +3,8 @@
 use crate::api::{API_VERSION, ApiService};
 use bytes::Bytes;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
+use serde::Serializer as _;
+use serde_json::Value;
 use std::fmt::Write as _;
 use std::sync::atomic::Ordering;
 use store::Range;
@@ -123,14 +125,20 @@ fn status(service: &ApiService) -> Response<Bytes> {
     } = service.published.load().status;
     let leader = leader.map_or_else(String::new, |leader| leader.to_string());
     let longest_turn = service.longest_turn.load(Ordering::Relaxed);
-    let text = format!(
-        "{{\"member\":\"{id}\",\"role\":\"{role:?}\",\"term\":{term},\"leader\":\"{leader}\",\
-         \"last\":{},\"durable\":{durable},\"commit\":{commit},\"applied\":{applied},\
-         \"pinned_bytes\":{pinned_bytes},\"longest_turn_us\":{longest_turn},\
-         \"dropped_messages\":{dropped},\"version\":\"{}\"}}\n",
-        last.index,
-        env!("CARGO_PKG_VERSION"),
-    );
+    let text = json_object(&[
+        ("member", id.to_string().into()),
+        ("role", format!("{role:?}").into()),
+        ("term", term.0.into()),
+        ("leader", leader.into()),
+        ("last", last.index.0.into()),
+        ("durable", durable.0.into()),
+        ("commit", commit.0.into()),
+        ("applied", applied.0.into()),
+        ("pinned_bytes", pinned_bytes.into()),
+        ("longest_turn_us", longest_turn.into()),
+        ("dropped_messages", dropped.into()),
+        ("version", env!("CARGO_PKG_VERSION").into()),
+    ]) + "\n";
     page(StatusCode::OK, JSON, text)
 }
 
@@ -145,11 +153,12 @@ fn select(all: &[Check], rest: &str) -> Option<Vec<Check>> {
 /// Names the version of the API as etcd does, and this program's beside it: clients ignore a name that they
 /// do not know.
 fn version() -> Response<Bytes> {
-    let text = format!(
-        "{{\"etcdserver\":\"{API_VERSION}\",\"etcdcluster\":\"{API_VERSION}\",\
-         \"storage\":\"{API_VERSION}\",\"raft-kv\":\"{}\"}}",
-        env!("CARGO_PKG_VERSION"),
-    );
+    let text = json_object(&[
+        ("etcdserver", API_VERSION.into()),
+        ("etcdcluster", API_VERSION.into()),
+        ("storage", API_VERSION.into()),
+        ("raft-kv", env!("CARGO_PKG_VERSION").into()),
+    ]);
     page(StatusCode::OK, JSON, text)
 }
 
@@ -161,14 +170,19 @@ async fn health(service: &ApiService, query: &Query<'_>) -> Response<Bytes> {
             if query.serializable { Check::SerializableRead } else { Check::LinearizableRead };
         check.run(service).await.err().map(|status| format!("RANGE ERROR:{}", status.message()))
     };
-    match reason {
-        None => page(StatusCode::OK, TEXT, "{\"health\":\"true\",\"reason\":\"\"}".to_owned()),
-        Some(reason) => page(
-            StatusCode::SERVICE_UNAVAILABLE,
-            TEXT,
-            format!("{{\"health\":\"false\",\"reason\":\"{reason}\"}}"),
-        ),
-    }
+    let status = if reason.is_none() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    let text = json_object(&[
+        ("health", reason.is_none().to_string().into()),
+        ("reason", reason.unwrap_or_default().into()),
+    ]);
+    page(status, TEXT, text)
+}
+
+/// Serializes an object with its fields in the given order; `serde_json::Map` would sort them.
+fn json_object(fields: &[(&str, Value)]) -> String {
+    let mut json = serde_json::Serializer::new(Vec::new());
+    json.collect_map(fields.iter().map(|(name, value)| (name, value))).expect("keys are strings");
+    String::from_utf8(json.into_inner()).expect("JSON is UTF-8")
 }
 
 async fn run_checks(
