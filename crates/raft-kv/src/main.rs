@@ -5,6 +5,8 @@ mod doctor;
 mod inspect;
 mod playground;
 mod recover;
+#[cfg(test)]
+mod reference;
 
 use clap::error::{ContextKind, ContextValue};
 use clap::{CommandFactory, Parser, Subcommand};

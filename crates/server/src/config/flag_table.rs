@@ -54,11 +54,15 @@ impl ValueType {
 /// A flag of etcd.
 #[derive(Debug)]
 pub struct Flag {
+    /// The name, without dashes.
     pub name: &'static str,
     /// The default in etcd's syntax; empty if there is none.
     pub default: &'static str,
+    /// The syntax of the value.
     pub kind: ValueType,
+    /// Whether the flag is served, ignored or refused.
     pub usage: Use,
+    /// The description for `--help`; empty unless the flag is served.
     pub help: &'static str,
 }
 

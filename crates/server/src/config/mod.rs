@@ -2,7 +2,7 @@
 
 pub mod cluster;
 mod error;
-mod flag_table;
+pub mod flag_table;
 pub mod flags;
 pub mod identity;
 mod local_member;

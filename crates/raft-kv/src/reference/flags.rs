@@ -1,0 +1,79 @@
+//! Renders docs/reference/flags.md from the server's flag table.
+
+use server::config::flag_table::{FLAGS, Flag, RETIRED, Use};
+
+use super::{code, split_default, table};
+
+const INTRODUCTION: &str = "\
+# Server flags
+
+`raft-kv server` accepts etcd's flags, as `--flag value` or `--flag=value`, with one dash or two.
+A boolean flag is `--flag` or `--flag=false`. Durations are written as `500ms`, `20s` or `1m30s`.
+An unknown flag is an error. The other commands are in the [CLI reference](cli.md).
+
+## Environment variables
+
+Each flag can also be set by a variable: `ETCD_`, then the flag's name in upper case with
+underscores, such as `ETCD_DATA_DIR` for `--data-dir`. Setting both the flag and its variable is an
+error. An empty variable counts as unset. An `ETCD_` variable that matches no flag causes a warning.
+";
+
+pub fn page() -> String {
+    let with = |usage| FLAGS.iter().filter(move |flag| flag.usage == usage);
+    let served = table(["flag", "default", "description"], with(Use::Served).map(row));
+    let refused = refused();
+    let ignored = names(with(Use::Ignored).map(|flag| flag.name));
+    let retired = names(RETIRED.iter().copied().chain(["experimental-*"]));
+    format!(
+        "{INTRODUCTION}
+## Supported flags
+
+{served}
+## Refused flags
+
+The member does not start if one of these is set to anything but an empty value or `false`.
+
+{refused}
+## Ignored flags
+
+These are accepted so that a command line written for etcd works, but **have no effect**. A value
+other than the default causes a warning in the log.
+
+{ignored}
+
+Flags of older etcd releases are also ignored, with a warning:
+
+{retired}
+"
+    )
+}
+
+fn row(flag: &Flag) -> [String; 3] {
+    let (default, description) = match split_default(flag.help, " [") {
+        (help, Some(note)) if flag.default.is_empty() => (note.to_owned(), help.to_owned()),
+        (help, Some(note)) => (code(flag.default), format!("{help} ({note})")),
+        (help, None) => (code(flag.default), help.to_owned()),
+    };
+    [format!("--{}", flag.name), default, description]
+}
+
+/// Renders the refused flags, with one row for each reason.
+fn refused() -> String {
+    let mut reasons = Vec::new();
+    for flag in FLAGS {
+        if let Use::Refused(reason) = flag.usage
+            && !reasons.contains(&reason)
+        {
+            reasons.push(reason);
+        }
+    }
+    let rows = reasons.into_iter().map(|reason| {
+        let flags = FLAGS.iter().filter(|flag| flag.usage == Use::Refused(reason));
+        format!("| {} | {reason} |\n", names(flags.map(|flag| flag.name)))
+    });
+    format!("| flags | reason |\n|---|---|\n{}", rows.collect::<String>())
+}
+
+fn names<'a>(names: impl Iterator<Item = &'a str>) -> String {
+    names.map(|name| format!("`--{name}`")).collect::<Vec<_>>().join(", ")
+}
