@@ -20,14 +20,16 @@
 //!
 //! Leases that expire together get a share of the time, too ([`EXPIRY_SHARE`]), however many that are on this machine.
 
-use crate::checkpoint::CheckpointWork;
-use crate::disk_queue::Release;
-use crate::input::{Input, RequestId};
-use crate::outbox::{Outbox, ReadState, Reply};
-use crate::peer_message::{ChunkId, PeerMessage};
+use crate::checkpoint::chunk::ChunkId;
+use crate::checkpoint::work::CheckpointWork;
+use crate::disk::release::Release;
+use crate::disk::storage::Persisted;
+use crate::input::Input;
+use crate::outbox::{Outbox, ReadState};
+use crate::peer::message::PeerMessage;
 use crate::replica::Replica;
-use crate::storage::Persisted;
-use crate::write_batching::{Proposes, WriteBatching};
+use crate::reply::{Reply, RequestId};
+use crate::requests::write_batching::{Proposes, WriteBatching};
 use raft::{Fetch, NodeId, Notice, Persist, RoleName};
 use std::time::Duration;
 

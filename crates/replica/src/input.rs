@@ -1,24 +1,13 @@
 //! Inputs of a member.
 
-use crate::checkpoint::CheckpointEvent;
-use crate::entry::Proposal;
-use crate::feature_level::FeatureLevel;
-use crate::peer_message::{Chunk, PeerMessage};
+use crate::checkpoint::chunk::Chunk;
+use crate::checkpoint::work::CheckpointEvent;
+use crate::peer::message::PeerMessage;
+use crate::reply::{LeaseQuery, RequestId};
+use crate::state::entry::Proposal;
+use crate::state::feature_level::FeatureLevel;
 use raft::{Entry, Fetch, NodeId, Ticket};
 use store::LeaseId;
-
-/// Names a client's request; the driver's own handle, given back in the reply.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct RequestId(pub u64);
-
-/// A request about a lease that writes nothing.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LeaseQuery {
-    /// The lease is to live for its whole time from now on.
-    Renew,
-    /// How long does it live?
-    TimeToLive,
-}
 
 /// Everything that can happen to a member.
 #[derive(Debug)]

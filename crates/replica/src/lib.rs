@@ -53,65 +53,51 @@
 //!
 //! **Never**: spawns, sleeps, reads a clock, does IO by itself, draws random numbers.
 
-mod catch_up;
 mod checkpoint;
-mod command;
-mod committed;
 mod config;
-mod diagnosis;
-mod disk_queue;
-mod entry;
+mod disk;
 mod event_loop;
-mod feature_level;
-mod fetch_throttle;
-mod forwards;
-mod frames;
 mod input;
 mod invariants;
-mod kv_hash;
 mod leases;
-mod log_identities;
-mod members;
-mod new_cluster;
 mod outbox;
-mod peer_message;
-mod peer_queue;
-mod proposals;
-mod reads;
+mod peer;
 mod replica;
-mod scrubber;
-mod state_digests;
-mod state_machine;
-mod storage;
-mod write_batching;
+mod reply;
+mod requests;
+mod state;
 
-pub use checkpoint::{
-    CheckpointEvent, CheckpointFiles, CheckpointWork, FrozenState, Pace, Progress, RestoredState,
-    Written, inspect_checkpoints,
-};
-pub use command::{
-    Malformed, compact, decode, delete_range, lease_grant, lease_revoke, put, range, txn,
+pub use checkpoint::chunk::{Chunk, ChunkId};
+pub use checkpoint::digests::{Divergence, StateDigest, Verdict};
+pub use checkpoint::files::{CheckpointFiles, inspect_checkpoints};
+pub use checkpoint::work::{
+    CheckpointEvent, CheckpointWork, Pace, Progress, RestoredState, Written,
 };
 pub use config::{Config, RoundBudget};
-pub use diagnosis::{Diagnosis, LostEntries, diagnose, diagnose_by_checksums};
-pub use disk_queue::{DiskReader, DiskWriter, Release};
-pub use entry::{Header, Origin, Proposal, RequestKind, UnknownEntry};
+pub use disk::diagnosis::{Diagnosis, LostEntries, diagnose, diagnose_by_checksums};
+pub use disk::new_cluster::force_new_cluster;
+pub use disk::queue::{DiskReader, DiskWriter};
+pub use disk::release::Release;
+pub use disk::scrubber::Scrubber;
+pub use disk::storage::{OpenedLog, Persisted, Restored, Started, Storage, StorageError};
 pub use event_loop::{EventLoop, NodeEvent, Ports, SWEEP_TURN_MAX, TURN_EVENTS_MAX, TURN_MAX};
-pub use feature_level::FeatureLevel;
-pub use frames::{
+pub use input::Input;
+pub use leases::{LeaseAge, LeaseAges, LeaseAgesRequest, Remembers, Renew, RenewalId, Renewed};
+pub use outbox::{Outbox, ReadState};
+pub use peer::frames::{
     FrameDecoder, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, Received, WRITE_BYTES_MAX, encode_batch,
     encode_hello, encode_part_head, negotiate,
 };
-pub use input::{Input, LeaseQuery, RequestId};
-pub use kv_hash::KvHash;
-pub use leases::{LeaseAge, LeaseAges, LeaseAgesRequest, Remembers, Renew, RenewalId, Renewed};
-pub use log_identities::{ForeignLog, LogIdentities};
-pub use members::{MEMBERS_MAX, Member, MemberRefusal, Members, NoPeer};
-pub use new_cluster::force_new_cluster;
-pub use outbox::{Outbox, ReadState, Reply};
-pub use peer_message::{Chunk, ChunkId, PIECE_BYTES_MAX, PeerMessage, Unreadable};
-pub use peer_queue::{NextFrame, PeerQueue, QueueLimits};
+pub use peer::log_identities::{ForeignLog, LogIdentities};
+pub use peer::message::{PIECE_BYTES_MAX, PeerMessage, Unreadable};
+pub use peer::queue::{NextFrame, PeerQueue, QueueLimits};
 pub use replica::Replica;
-pub use scrubber::Scrubber;
-pub use state_digests::{Divergence, StateDigest, Verdict};
-pub use storage::{OpenedLog, Persisted, Restored, Started, Storage, StorageError};
+pub use reply::{LeaseQuery, Reply, RequestId};
+pub use state::command::{
+    Malformed, compact, decode, delete_range, lease_grant, lease_revoke, put, range, txn,
+};
+pub use state::entry::{Header, Origin, Proposal, RequestKind, UnknownEntry};
+pub use state::feature_level::FeatureLevel;
+pub use state::frozen::FrozenState;
+pub use state::kv_hash::KvHash;
+pub use state::members::{MEMBERS_MAX, Member, MemberRefusal, Members, NoPeer};

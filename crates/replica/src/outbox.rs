@@ -1,15 +1,16 @@
 //! Outputs of a member.
 
-use crate::checkpoint::CheckpointWork;
-use crate::disk_queue::Release;
-use crate::feature_level::FeatureLevel;
-use crate::input::RequestId;
-use crate::log_identities::LogIdentities;
-use crate::members::{Member, MemberRefusal, Members};
-use crate::peer_message::{ChunkId, PeerMessage};
+use crate::checkpoint::chunk::ChunkId;
+use crate::checkpoint::work::CheckpointWork;
+use crate::disk::release::Release;
+use crate::peer::log_identities::LogIdentities;
+use crate::peer::message::PeerMessage;
+use crate::reply::{Reply, RequestId};
+use crate::state::feature_level::FeatureLevel;
+use crate::state::members::{Member, Members};
 use raft::{Fetch, Membership, NodeId, Notice, Persist, Status};
 use std::sync::Arc;
-use store::{Outcome, Revision, View};
+use store::View;
 
 /// The effects of a round. The driver first makes `published` the state that readers
 /// see, then delivers `replies`; the rest is in no need of order.
@@ -75,49 +76,4 @@ impl ReadState {
         let has_grown = !self.membership.is_joint() && self.membership.only_voter().is_none();
         is_alone && has_grown && members_version <= self.members_version
     }
-}
-
-/// The answer to a request.
-#[derive(Clone, Debug, PartialEq)]
-pub enum Reply {
-    /// The request was applied here.
-    Applied {
-        /// The result.
-        outcome: Result<Outcome, store::Refusal>,
-        /// The store's revision after it.
-        revision: Revision,
-    },
-    /// The member's own name and addresses are known to the cluster.
-    AttributesSet,
-    /// The members changed, and consensus counts them. Or nothing changed, for this reason.
-    MembersChanged(Result<(), MemberRefusal>),
-    /// The state that is published now may be read.
-    Readable,
-    /// The lease has its whole time-to-live from now on.
-    LeaseRenewed {
-        /// That time in seconds; 0 if the lease does not exist.
-        ttl: i64,
-    },
-    /// The status of a lease.
-    LeaseTimeToLive {
-        /// The milliseconds that it has left; `None` if it does not exist.
-        remaining: Option<i64>,
-    },
-    /// This member leads now.
-    Transferred(NodeId),
-    /// Leadership cannot move like that.
-    TransferRefused(raft::RequestError),
-    /// The write was proposed, the leader was lost, and nobody was elected for long: it may have happened,
-    /// or may still.
-    OutcomeUnknown,
-    /// This member receives a checkpoint, and could not answer for long. Nothing was done.
-    CatchingUp,
-    /// The request was no message of its kind. It did nothing.
-    Malformed,
-    /// There was no leader for as long as a request may wait. It did nothing.
-    NoLeader,
-    /// The request took longer than a request may take. If it was a write, it may still happen.
-    TimedOut,
-    /// Too much is waiting already. It did nothing.
-    Busy,
 }

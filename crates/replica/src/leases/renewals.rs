@@ -1,7 +1,7 @@
 //! Requests of this member's clients about leases. All that wait share one round of messages, as reads do.
 
 use super::times::RenewalId;
-use crate::input::{LeaseQuery, RequestId};
+use crate::reply::{LeaseQuery, RequestId};
 use raft::{Membership, NodeId, Term};
 use std::collections::BTreeSet;
 use store::LeaseId;

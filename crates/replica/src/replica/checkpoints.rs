@@ -1,16 +1,18 @@
 //! Checkpoints of a member: when the log is cut, and who gets a checkpoint instead of entries.
 
 use super::Replica;
-use crate::catch_up::CatchUp;
-use crate::checkpoint::{
-    CheckpointEvent, CheckpointWork, FrozenState, LogGrowth, RestoredState, Written,
-};
-use crate::disk_queue::Release;
-use crate::entry::{Proposal, RequestKind};
-use crate::feature_level::FeatureLevel;
-use crate::outbox::{Outbox, Reply};
-use crate::peer_message::{Chunk, ChunkId, PeerMessage};
-use crate::state_digests::{StateDigest, StateDigests};
+use crate::checkpoint::catch_up::CatchUp;
+use crate::checkpoint::chunk::{Chunk, ChunkId};
+use crate::checkpoint::digests::{StateDigest, StateDigests};
+use crate::checkpoint::log_growth::LogGrowth;
+use crate::checkpoint::work::{CheckpointEvent, CheckpointWork, RestoredState, Written};
+use crate::disk::release::Release;
+use crate::outbox::Outbox;
+use crate::peer::message::PeerMessage;
+use crate::reply::Reply;
+use crate::state::entry::{Proposal, RequestKind};
+use crate::state::feature_level::FeatureLevel;
+use crate::state::frozen::FrozenState;
 use raft::{Fetch, FetchFor, Index, NodeId};
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,15 +1,15 @@
 //! Leases of a member: who renews them, and when they are revoked.
 
 use super::Replica;
-use crate::entry::{Proposal, RequestKind, revoked_lease};
-use crate::feature_level::FeatureLevel;
-use crate::input::LeaseQuery;
 use crate::leases::{
     AGES_MAX, Answered, LeaseAge, LeaseAges, LeaseAgesRequest, Leases, NONE, REVOKING, Remembers,
     Renew, Renewal, RenewalId, Renewed, micros,
 };
-use crate::outbox::{Outbox, Reply};
-use crate::peer_message::PeerMessage;
+use crate::outbox::Outbox;
+use crate::peer::message::PeerMessage;
+use crate::reply::{LeaseQuery, Reply};
+use crate::state::entry::{Proposal, RequestKind, revoked_lease};
+use crate::state::feature_level::FeatureLevel;
 use bytes::Bytes;
 use proto::etcdserverpb::LeaseRevokeRequest;
 use raft::{NodeId, Status, Term};

@@ -9,12 +9,12 @@
 //! looks at each request before it proposes it, and proposes its refusal in its place.
 
 use super::Replica;
-use crate::command::parse;
-use crate::entry::{Header, RequestKind, with_request};
-use crate::feature_level::FeatureLevel;
-use crate::input::RequestId;
-use crate::members::{Member, MemberRefusal, Members};
-use crate::outbox::{Outbox, Reply};
+use crate::outbox::Outbox;
+use crate::reply::{Reply, RequestId};
+use crate::state::command::parse;
+use crate::state::entry::{Header, RequestKind, with_request};
+use crate::state::feature_level::FeatureLevel;
+use crate::state::members::{Member, MemberRefusal, Members};
 use bytes::Bytes;
 use proto::log::member_change::Change;
 use proto::log::{MemberChange, RefuseChange};

@@ -1,0 +1,207 @@
+//! A checkpoint of another member on its way here: which of its files are missing, and what becomes of
+//! what arrives.
+//!
+//! The manifest comes first. Then follow the data files that it names and that are not here, one after the
+//! other. Each is checked when it is whole, and then has its name; so what is here already is never sent
+//! again, whatever broke in between. The last step reads the whole checkpoint back.
+
+use crate::checkpoint::chunk::{Chunk, ChunkId};
+use crate::checkpoint::files::{
+    CheckpointFiles, check_file, damaged, data_name, in_file, manifest, newest_files,
+    read_unless_removed,
+};
+use crate::checkpoint::work::{CheckpointEvent, Pace};
+use proto::checkpoint::Manifest;
+use raft::Index;
+use std::collections::BTreeSet;
+use std::io;
+use store::View;
+use wal::{Disk, DiskFile, is_damage, read_checked_file, read_checked_part};
+
+/// Bytes of a chunk. One is under way at a time, and it costs some milliseconds whatever its length.
+pub(crate) const CHUNK_BYTES_MAX: usize = 1 << 20;
+/// No file of a checkpoint is longer: a data file ends with one write of a client at most, and a manifest has
+/// some bytes for each 16 KiB of the store.
+const FILE_BYTES_MAX: u64 = 128 << 20;
+/// Chunks begin at multiples of this in their file, and end there.
+const ALIGNMENT: usize = 4096;
+/// Name of the file that is arriving.
+pub(super) const ARRIVING: &str = "arriving.tmp";
+
+/// A checkpoint that is on its way here.
+pub(super) struct Incoming {
+    pub(super) checkpoint: Index,
+    pub(super) manifest: Option<Manifest>,
+    /// The data file that is arriving; the manifest, if none.
+    file: Option<u64>,
+    /// Bytes of the file that have arrived.
+    arrived: u64,
+    /// Bytes of the data files that are not here yet.
+    missing: u64,
+    /// Data files that are here and damaged. They stay until others take their places.
+    damaged: BTreeSet<u64>,
+    /// The store that the member has meanwhile.
+    own: View,
+}
+
+impl Incoming {
+    /// Returns the chunk that comes next.
+    fn next(&self) -> ChunkId {
+        ChunkId { checkpoint: self.checkpoint, file: self.file, offset: self.arrived }
+    }
+
+    fn wants(&self, is_damaged: bool) -> CheckpointEvent {
+        CheckpointEvent::Wants { chunk: self.next(), is_damaged }
+    }
+}
+
+impl<D: Disk> CheckpointFiles<D> {
+    /// Begins to receive the checkpoint after this entry. Of an earlier one that did not arrive whole only the
+    /// whole files are of use.
+    pub(super) fn receive(&mut self, checkpoint: Index, own: View) -> CheckpointEvent {
+        let (manifest, file, damaged) = (None, None, BTreeSet::new());
+        let incoming =
+            Incoming { checkpoint, manifest, file, arrived: 0, missing: 0, damaged, own };
+        self.incoming.insert(incoming).wants(false)
+    }
+
+    /// Returns the bytes that are still to come of the checkpoint that is being received; 0 if none is.
+    pub fn missing_bytes(&self) -> u64 {
+        self.incoming.as_ref().map_or(0, |it| it.missing.saturating_sub(it.arrived))
+    }
+
+    /// Takes a chunk.
+    ///
+    /// # Errors
+    /// The disk's.
+    pub(super) fn take_chunk(
+        &mut self,
+        chunk: &Chunk,
+        pace: Pace<'_>,
+    ) -> io::Result<CheckpointEvent> {
+        let Some(incoming) = &mut self.incoming else { return Ok(CheckpointEvent::GivenUp) };
+        let (offset, len) = (chunk.id.offset, chunk.bytes.len());
+        let is_wanted = incoming.next() == chunk.id;
+        let is_possible = (1..=CHUNK_BYTES_MAX).contains(&len)
+            && len.is_multiple_of(ALIGNMENT)
+            && (len == CHUNK_BYTES_MAX || offset.saturating_add(len as u64) == chunk.len)
+            && chunk.len <= FILE_BYTES_MAX;
+        if !is_wanted || !is_possible {
+            return Ok(incoming.wants(is_wanted));
+        }
+        let file = if offset == 0 { self.disk.create(ARRIVING) } else { self.disk.open(ARRIVING) }?;
+        // One sync of a whole file would hold up the logs that are on this disk.
+        file.write_durably(&chunk.bytes, offset)?;
+        incoming.arrived += len as u64;
+        if incoming.arrived < chunk.len {
+            return Ok(incoming.wants(false));
+        }
+        incoming.arrived = 0;
+        match self.take_file(&file, pace) {
+            Err(error) if is_damage(&error) => {
+                Ok(self.incoming.as_ref().map_or(CheckpointEvent::GivenUp, |it| it.wants(true)))
+            }
+            done => done,
+        }
+    }
+
+    /// Takes a file that has arrived.
+    fn take_file(&mut self, file: &D::File, pace: Pace<'_>) -> io::Result<CheckpointEvent> {
+        let Some(incoming) = &mut self.incoming else { return Ok(CheckpointEvent::GivenUp) };
+        let mut content = Vec::new();
+        let id = read_checked_file(file, &mut content)?;
+        file.forget_cached();
+        match incoming.file {
+            Some(digest) if id.digest == digest => {
+                self.disk.rename(ARRIVING, &data_name(digest))?;
+                incoming.damaged.remove(&digest);
+            }
+            Some(_) => return Err(damaged("it is another file")),
+            None => {
+                let manifest = manifest::decode_own(&content, self.cluster)?;
+                if manifest::position(&manifest).index != incoming.checkpoint {
+                    return Err(damaged("it is another checkpoint"));
+                }
+                incoming.manifest = Some(manifest);
+                // A member that is too slow for one checkpoint after the other must not keep the files of all.
+                self.remove_unneeded(pace)?;
+            }
+        }
+        self.next_file(pace)
+    }
+
+    /// Asks for the next file that is missing, or puts the checkpoint into use.
+    fn next_file(&mut self, pace: Pace<'_>) -> io::Result<CheckpointEvent> {
+        let names: BTreeSet<String> = self.disk.names()?.into_iter().collect();
+        let Some(incoming) = &mut self.incoming else { return Ok(CheckpointEvent::GivenUp) };
+        let files = incoming.manifest.iter().flat_map(|manifest| &manifest.files);
+        let is_here =
+            |digest| names.contains(&data_name(digest)) && !incoming.damaged.contains(&digest);
+        let mut missing = files.filter(|file| !is_here(file.digest));
+        incoming.missing = missing.clone().fold(0, |sum, file| file.len.saturating_add(sum));
+        if let Some(file) = missing.next() {
+            incoming.file = Some(file.digest);
+            return Ok(incoming.wants(false));
+        }
+        let Some(manifest) = incoming.manifest.clone() else { return Ok(CheckpointEvent::GivenUp) };
+        let own = incoming.own.clone();
+        // Durable before its state is made, beside the one in use: a member that has not enough memory for both
+        // starts again from this one.
+        let manifest = Manifest { is_received: true, ..manifest };
+        self.write_manifest(&manifest)?;
+        match self.restore(&manifest, Some(&own), &mut Vec::new(), &mut |_, _| {}) {
+            Ok(restored) => {
+                self.incoming = None;
+                self.keep(manifest, pace)?;
+                Ok(CheckpointEvent::Received(Box::new(restored)))
+            }
+            Err(error) => {
+                self.disk.remove(&manifest::name(manifest::position(&manifest).index))?;
+                self.disk.sync_directory()?;
+                if is_damage(&error) && self.note_damaged(&manifest)? {
+                    self.next_file(pace)
+                } else {
+                    Err(error)
+                }
+            }
+        }
+    }
+
+    /// Looks for data files that were here and are damaged. Returns whether there are any.
+    fn note_damaged(&mut self, manifest: &Manifest) -> io::Result<bool> {
+        let Some(incoming) = &mut self.incoming else { return Ok(false) };
+        let mut buffer = Vec::new();
+        for file in &manifest.files {
+            if check_file(&self.disk, &data_name(file.digest), &mut buffer).is_err() {
+                incoming.damaged.insert(file.digest);
+            }
+        }
+        Ok(!incoming.damaged.is_empty())
+    }
+}
+
+/// Reads a chunk for a peer. It is checked: a peer that gets damage would ask for it again and again.
+///
+/// # Errors
+/// When the file is gone, or damaged.
+pub(crate) fn read_chunk<D: Disk>(disk: &D, id: ChunkId) -> io::Result<Chunk> {
+    let name = match id.file {
+        Some(digest) => data_name(digest),
+        None => manifest::name(id.checkpoint),
+    };
+    let read = |file: &D::File| {
+        let bytes = read_checked_part(file, id.offset, CHUNK_BYTES_MAX)?;
+        let len = file.len()?;
+        if id.offset + bytes.len() as u64 == len {
+            file.forget_cached();
+        }
+        Ok(Chunk { id, len, bytes: bytes.into() })
+    };
+    read_unless_removed(disk, &name, read).map_err(|error| {
+        // A checkpoint may have been completed just now: so the file is looked for again.
+        let is_lost = error.kind() == io::ErrorKind::NotFound
+            && newest_files(disk, 1).is_ok_and(|files| files.contains(&name))
+            && disk.open(&name).is_err();
+        in_file(&name, &if is_lost { damaged("it is missing") } else { error })
+    })
+}

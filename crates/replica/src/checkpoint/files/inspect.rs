@@ -1,0 +1,69 @@
+//! Looking at checkpoints without changing them, damaged or not.
+
+use crate::checkpoint::files::{check_file, manifest};
+use proto::checkpoint::{DataFile, Manifest, Store};
+use std::collections::BTreeMap;
+use std::io;
+use wal::{Disk, Fact, Finding};
+
+/// Reports the checkpoints in a member's directory and their data files, and what is damaged. Returns whether
+/// all are intact.
+///
+/// # Errors
+/// When the directory or `report` fails. Damage is reported.
+pub fn inspect_checkpoints<D: Disk>(
+    disk: &D,
+    mut report: impl FnMut(Finding) -> io::Result<()>,
+) -> io::Result<bool> {
+    let mut names = disk.names()?;
+    names.sort_unstable();
+    let mut buffer = Vec::new();
+    let mut damaged = Vec::new();
+    let mut files: BTreeMap<u64, DataFile> = BTreeMap::new();
+    for name in names.iter().filter(|name| manifest::is_name(name)) {
+        match check_file(disk, name, &mut buffer).and_then(|_| manifest::decode(&buffer)) {
+            Ok(manifest) => {
+                report(of_manifest(name, &manifest))?;
+                files.extend(manifest.files.into_iter().map(|file| (file.digest, file)));
+            }
+            Err(error) => damaged.push((name.clone(), error)),
+        }
+    }
+    for file in files.into_values() {
+        let name = super::data_name(file.digest);
+        match check_file(disk, &name, &mut buffer) {
+            Ok(_) => report(of_data_file(&name, &file))?,
+            Err(error) => damaged.push((name, error)),
+        }
+    }
+    for (name, error) in &damaged {
+        let facts =
+            vec![("file", Fact::Text(name.clone())), ("why", Fact::Text(error.to_string()))];
+        report(Finding { what: "damage", facts })?;
+    }
+    Ok(damaged.is_empty())
+}
+
+fn of_manifest(name: &str, manifest: &Manifest) -> Finding {
+    let Store { revision, compacted, .. } = manifest.store.clone().unwrap_or_default();
+    let bytes = manifest.files.iter().map(|file| file.len).sum();
+    let facts = vec![
+        ("file", Fact::Text(name.to_owned())),
+        ("last", Fact::Text(manifest::position(manifest).to_string())),
+        ("revision", Fact::Number(revision as u64)),
+        ("compacted", Fact::Number(compacted.max(0) as u64)),
+        ("members", Fact::Number(manifest.members.len() as u64)),
+        ("data_files", Fact::Number(manifest.files.len() as u64)),
+        ("bytes", Fact::Number(bytes)),
+    ];
+    Finding { what: "checkpoint", facts }
+}
+
+fn of_data_file(name: &str, file: &DataFile) -> Finding {
+    let facts = vec![
+        ("file", Fact::Text(name.to_owned())),
+        ("bytes", Fact::Number(file.len)),
+        ("blocks", Fact::Number(file.blocks.len() as u64)),
+    ];
+    Finding { what: "data", facts }
+}

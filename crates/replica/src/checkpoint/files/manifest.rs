@@ -1,0 +1,139 @@
+//! The manifest of a checkpoint: the replicated state, as far as it is not in data files.
+
+use crate::checkpoint::files::damaged;
+use crate::state::feature_level::FeatureLevel;
+use crate::state::members::{Member, Members};
+use crate::state::schedule::Schedule;
+use bytes::Bytes;
+use prost::Message as _;
+use proto::checkpoint as pb;
+use raft::{
+    Admission, Incarnation, Index, LogBase, NodeId, Position, Term, decode_membership,
+    encode_membership,
+};
+use std::io;
+use std::sync::Arc;
+use store::{Checkpoint, LeaseId, Remainder};
+
+const SUFFIX: &str = ".checkpoint";
+
+/// Returns the manifest of this state, whose store is in these files.
+pub(super) fn encode(
+    cluster_id: u64,
+    (base, level, members, schedule): (LogBase, FeatureLevel, &Members, &Schedule),
+    store: pb::Store,
+    files: Vec<pb::DataFile>,
+) -> pb::Manifest {
+    let LogBase { position, admitted, history, membership } = base;
+    let admitted = admitted.into_iter().map(|(member, incarnation)| {
+        let Incarnation { start, id } = incarnation;
+        pb::AdmittedLog { member_id: member.0, start, id }
+    });
+    pb::Manifest {
+        cluster_id,
+        term: position.term.0,
+        index: position.index.0,
+        feature_level: level.0,
+        members: members.all.iter().map(Into::into).collect(),
+        leaving_members: members.leaving.iter().map(Into::into).collect(),
+        members_version: members.version,
+        removed_members: members.removed.iter().map(|id| id.0).collect(),
+        admitted: admitted.collect(),
+        history,
+        store: Some(store),
+        files,
+        is_received: false,
+        schedule: Some(schedule.encode()),
+        membership: membership.as_ref().map_or_else(Bytes::new, encode_membership),
+    }
+}
+
+/// Returns all of a store with this digest that is not in data files.
+pub(super) fn encode_store(store: &Checkpoint, digest: u64) -> pb::Store {
+    let remainder = store.remainder();
+    pb::Store {
+        revision: remainder.revision,
+        compacted: remainder.compacted,
+        deletions: remainder.deletions,
+        first_change: remainder.first_change,
+        next_block: remainder.next_block,
+        records: remainder.records,
+        record_ends: remainder.record_ends,
+        reachable: remainder.reachable,
+        digest,
+        leases: remainder.leases.iter().map(|(id, _)| id.0).collect(),
+        lease_ttls: remainder.leases.iter().map(|(_, ttl)| *ttl).collect(),
+    }
+}
+
+/// Returns the name of the manifest of the checkpoint after this entry.
+pub(super) fn name(checkpoint: Index) -> String {
+    format!("{:016x}{SUFFIX}", checkpoint.0)
+}
+
+/// Returns whether a file is a manifest, by its name.
+pub(super) fn is_name(name: &str) -> bool {
+    name.ends_with(SUFFIX)
+}
+
+/// Reads a manifest.
+pub(super) fn decode(bytes: &[u8]) -> io::Result<pb::Manifest> {
+    pb::Manifest::decode(bytes).map_err(|error| damaged(&error.to_string()))
+}
+
+/// Reads a manifest that must be of this cluster.
+pub(super) fn decode_own(bytes: &[u8], cluster_id: u64) -> io::Result<pb::Manifest> {
+    let manifest = decode(bytes)?;
+    if manifest.cluster_id == cluster_id {
+        Ok(manifest)
+    } else {
+        Err(damaged("it is another cluster's"))
+    }
+}
+
+/// Returns the position of the last entry that the state has applied.
+pub(super) fn position(manifest: &pb::Manifest) -> Position {
+    Position::new(Term(manifest.term), Index(manifest.index))
+}
+
+/// Returns what consensus must know of the entries up to the checkpoint.
+pub(super) fn base(manifest: &pb::Manifest) -> LogBase {
+    let admitted = manifest.admitted.iter().map(|log| {
+        let incarnation = Incarnation { start: log.start, id: log.id };
+        (NodeId(log.member_id), incarnation)
+    });
+    let (admitted, history) = (admitted.collect::<Admission>(), manifest.history);
+    let membership = decode_membership(&manifest.membership);
+    LogBase { position: position(manifest), admitted, history, membership }
+}
+
+pub(super) fn schedule(manifest: &pb::Manifest) -> Schedule {
+    Schedule::decode(manifest.schedule.clone().unwrap_or_default())
+}
+
+pub(super) fn level(manifest: &pb::Manifest) -> FeatureLevel {
+    FeatureLevel(manifest.feature_level)
+}
+
+pub(super) fn members(manifest: &pb::Manifest) -> Members {
+    Members {
+        version: manifest.members_version,
+        all: manifest.members.iter().map(Member::from).collect(),
+        leaving: manifest.leaving_members.iter().map(Member::from).collect(),
+        removed: Arc::new(manifest.removed_members.iter().map(|id| NodeId(*id)).collect()),
+    }
+}
+
+pub(super) fn remainder(store: &pb::Store) -> Remainder {
+    Remainder {
+        revision: store.revision,
+        compacted: store.compacted,
+        deletions: store.deletions,
+        first_change: store.first_change,
+        next_block: store.next_block,
+        records: store.records.clone(),
+        record_ends: store.record_ends.clone(),
+        reachable: store.reachable,
+        leases: store.leases.iter().map(|id| LeaseId(*id)).zip(store.lease_ttls.clone()).collect(),
+    }
+}

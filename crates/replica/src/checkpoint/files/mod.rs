@@ -1,0 +1,527 @@
+//! The files of checkpoints, beside the log.
+
+#[cfg(test)]
+mod crash_tests;
+mod incoming;
+mod inspect;
+mod manifest;
+mod write;
+
+pub(crate) use incoming::read_chunk;
+pub use inspect::inspect_checkpoints;
+
+use crate::checkpoint::digests::{Divergence, Verdict};
+use crate::checkpoint::files::incoming::{ARRIVING, Incoming};
+use crate::checkpoint::work::{CheckpointEvent, CheckpointWork, Pace, Progress, RestoredState};
+use crate::state::machine::StateMachine;
+use bytes::Bytes;
+use prost::Message as _;
+use proto::checkpoint::Manifest;
+use raft::{Index, LogBase, Position};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use store::{Restore, View};
+use wal::{CheckedWriter, ContentId, Disk, DiskFile, is_damage, read_checked_file};
+
+const DATA_SUFFIX: &str = ".data";
+/// Added to the name of a manifest that a start could not use.
+const SET_ASIDE: &str = ".damaged";
+/// Names of files that are being written.
+const UNFINISHED: [&str; 3] = ["checkpoint.tmp", "data.tmp", ARRIVING];
+/// Name of an empty file that is there from when a majority contradicts the member's state until its log has begun anew.
+const OUTVOTED: &str = "OUTVOTED";
+/// Number of checkpoints that are kept.
+pub(crate) const KEPT: usize = 2;
+
+/// Reads and writes the checkpoints in a member's directory.
+pub struct CheckpointFiles<D: Disk> {
+    disk: D,
+    /// The id of the cluster: another one's checkpoints are of no use.
+    cluster: u64,
+    /// Length from which on a data file takes no further block, in bytes: the same at all members.
+    file_bytes: u64,
+    /// The checkpoints that are kept, oldest first.
+    kept: Vec<Manifest>,
+    /// The data files of each checkpoint that a peer is receiving.
+    pinned: BTreeMap<Index, Vec<u64>>,
+    /// The checkpoint of another member that is on its way here.
+    incoming: Option<Incoming>,
+    /// Names of manifests that cannot be used.
+    useless: Vec<String>,
+    /// Names of the data files that were here at the start.
+    found_at_start: Vec<String>,
+    /// Whether the member was outvoted before this start: neither its checkpoints nor its entries may be used.
+    pub(crate) is_outvoted: bool,
+}
+
+/// The checkpoints in a member's directory, what was made of the newest that can be read, and a line for each that cannot.
+pub(crate) type Opened<D, T> = (CheckpointFiles<D>, Option<T>, Vec<String>);
+
+impl<D: Disk> CheckpointFiles<D> {
+    /// Reads the newest checkpoint that is intact, if there is one. Also returns a line for each that is not.
+    ///
+    /// # Errors
+    /// When the directory cannot be listed, or a file cannot be read for another reason than damage.
+    pub(crate) fn open(
+        disk: D,
+        cluster: u64,
+        file_bytes: u64,
+        progress: Progress<'_>,
+    ) -> io::Result<Opened<D, RestoredState>> {
+        CheckpointFiles::open_with(disk, cluster, file_bytes, |files, manifest, buffer| {
+            files.restore(manifest, None, buffer, progress)
+        })
+    }
+
+    /// Does the same without making a state. Returns of the checkpoint its place, and whether it is another member's.
+    pub(crate) fn check(disk: D, cluster: u64) -> io::Result<Opened<D, (LogBase, bool)>> {
+        CheckpointFiles::open_with(disk, cluster, 0, |files, manifest, buffer| {
+            for name in data_names(manifest) {
+                check_file(&files.disk, &name, buffer).map_err(|error| in_file(&name, &error))?;
+            }
+            Ok((manifest::base(manifest), manifest.is_received))
+        })
+    }
+
+    fn open_with<T>(
+        disk: D,
+        cluster: u64,
+        file_bytes: u64,
+        mut read_files: impl FnMut(&Self, &Manifest, &mut Vec<u8>) -> io::Result<T>,
+    ) -> io::Result<Opened<D, T>> {
+        let mut names = disk.names()?;
+        let is_outvoted = names.iter().any(|name| name == OUTVOTED);
+        let (kept, useless) = (Vec::new(), Vec::new());
+        let found_at_start = names.extract_if(.., |name| name.ends_with(DATA_SUFFIX)).collect();
+        let mut files = CheckpointFiles {
+            disk,
+            cluster,
+            file_bytes,
+            kept,
+            pinned: BTreeMap::new(),
+            incoming: None,
+            useless,
+            found_at_start,
+            is_outvoted,
+        };
+        names.retain(|name| manifest::is_name(name));
+        names.sort_unstable();
+        if is_outvoted {
+            files.useless.append(&mut names);
+        }
+        let (mut restored, mut warnings, mut buffer) = (None, Vec::new(), Vec::new());
+        for name in names.iter().rev() {
+            let read = files.read_manifest(name, &mut buffer).and_then(|manifest| {
+                if restored.is_none() {
+                    restored = Some(read_files(&files, &manifest, &mut buffer)?);
+                }
+                Ok(manifest)
+            });
+            match read {
+                Ok(manifest) => files.kept.insert(0, manifest),
+                Err(error) if is_damage(&error) || error.kind() == io::ErrorKind::NotFound => {
+                    warnings.push(format!("{name}: {error}; it is not used"));
+                    files.useless.push(name.clone());
+                }
+                Err(error) => return Err(in_file(name, &error)),
+            }
+        }
+        Ok((files, restored, warnings))
+    }
+
+    /// Sets the manifests aside that cannot be used. They and their data files stay until a checkpoint reaches as far, which may name most of
+    /// these. If each member lacks another data file, they are all that is left of the cluster.
+    pub(crate) fn set_useless_aside(&mut self) -> io::Result<()> {
+        if !self.useless.is_empty() {
+            for name in self.useless.drain(..) {
+                match self.is_outvoted {
+                    true => self.disk.remove(&name)?,
+                    false => self.disk.rename(&name, &format!("{name}{SET_ASIDE}"))?,
+                }
+            }
+            self.disk.sync_directory()?;
+        }
+        if std::mem::take(&mut self.is_outvoted) {
+            self.disk.remove(OUTVOTED)?;
+            self.disk.sync_directory()?;
+        }
+        Ok(())
+    }
+
+    /// Carries out what the member asks for.
+    ///
+    /// # Errors
+    /// The disk's, or that of `pace`. Then the checkpoints are as they were, and a later one may succeed.
+    pub fn carry_out(
+        &mut self,
+        work: CheckpointWork,
+        pace: Pace<'_>,
+    ) -> io::Result<Option<CheckpointEvent>> {
+        let newest = self.kept.last().map(manifest::position);
+        let event = match work {
+            // The files of a later one lack what has gone since.
+            CheckpointWork::Write(state, _) if Some(state.at()) <= newest => {
+                Ok(CheckpointEvent::GivenUp)
+            }
+            CheckpointWork::Repair(state, _) if Some(state.at()) < newest => {
+                Ok(CheckpointEvent::GivenUp)
+            }
+            CheckpointWork::Write(state, pinned) => {
+                self.pin(&pinned);
+                self.write(state, false, pace)
+            }
+            CheckpointWork::Repair(state, _) => self.write(state, true, pace),
+            CheckpointWork::Receive(checkpoint, own) => Ok(self.receive(checkpoint, own)),
+            CheckpointWork::Judge(divergence) => self.judge(divergence),
+            CheckpointWork::Take(chunk) => {
+                let taken = self.take_chunk(&chunk, pace);
+                if taken.is_err() {
+                    self.incoming = None;
+                    // Room for the log, as after a failed write.
+                    let _ = self.remove_unneeded(pace);
+                }
+                taken
+            }
+            CheckpointWork::Hurry | CheckpointWork::Discard(_) => return Ok(None),
+        };
+        event.map(Some)
+    }
+
+    /// Pins the data files of these checkpoints, and of no others. Under heavy overwrites they would be gone before
+    /// a peer has them, and so would those of the next one.
+    fn pin(&mut self, checkpoints: &[Index]) {
+        self.pinned.retain(|index, _| checkpoints.contains(index));
+        for kept in self.kept.iter().filter(|kept| checkpoints.contains(&Index(kept.index))) {
+            let files = kept.files.iter().map(|file| file.digest);
+            self.pinned.insert(Index(kept.index), files.collect());
+        }
+    }
+
+    /// Removes the checkpoints of a state that a majority contradicts, durably. If only memory has changed they are
+    /// sound, and may be the only copy.
+    fn judge(&mut self, mut divergence: Divergence) -> io::Result<CheckpointEvent> {
+        divergence.keys = divergence.files.first().and_then(|file| self.keys_of(*file));
+        if divergence.verdict == Verdict::Outvoted {
+            // An entry may have changed before it got its checksum: then the log makes the same state again.
+            let _ = self.disk.create(OUTVOTED).and_then(|_| self.disk.sync_directory());
+            // Earlier ones may have the same fault, and nobody may have noticed.
+            self.incoming = None;
+            self.kept.clear();
+            self.pinned.clear();
+            // Whatever the disk says, nobody may read from this state any more.
+            let _ =
+                self.remove_unneeded(&mut |_| Ok(true)).and_then(|()| self.disk.sync_directory());
+        }
+        Ok(CheckpointEvent::Diverged(divergence))
+    }
+
+    /// Returns the first and the last key in a data file, if it can be read.
+    fn keys_of(&self, file: u64) -> Option<(Bytes, Bytes)> {
+        let mut buffer = Vec::new();
+        read_checked_file(&self.disk.open(&data_name(file)).ok()?, &mut buffer).ok()?;
+        store::key_range(&buffer)
+    }
+
+    fn write_manifest(&self, manifest: &Manifest) -> io::Result<()> {
+        let [name, ..] = UNFINISHED;
+        let mut writer = CheckedWriter::new(self.disk.create(name)?);
+        writer.write(&manifest.encode_to_vec())?;
+        writer.finish()?;
+        // The names of data files first: a manifest whose files are missing is of no use.
+        self.disk.sync_directory()?;
+        self.disk.rename(name, &manifest::name(manifest::position(manifest).index))?;
+        self.disk.sync_directory()
+    }
+
+    /// Adds a checkpoint that is on disk to those that are kept. It need not be the newest: one that was frozen
+    /// before another member's arrived may be written after that. Removes all but the newest, and data files
+    /// that none of these names.
+    fn keep(&mut self, manifest: Manifest, pace: Pace<'_>) -> io::Result<()> {
+        let position = manifest::position(&manifest);
+        self.kept.retain(|kept| manifest::position(kept) != position);
+        let place = self.kept.partition_point(|kept| manifest::position(kept) < position);
+        self.kept.insert(place, manifest);
+        self.kept.drain(..self.kept.len().saturating_sub(KEPT));
+        self.remove_set_aside(position.index)?;
+        self.remove_unneeded(pace)
+    }
+
+    /// Removes the manifests that were set aside, up to the one after this entry. A later one may be all that is left of later entries.
+    fn remove_set_aside(&self, up_to: Index) -> io::Result<()> {
+        let last = manifest::name(up_to) + SET_ASIDE;
+        let names = self.set_aside()?;
+        names.iter().filter(|name| **name <= last).try_for_each(|name| self.disk.remove(name))
+    }
+
+    /// Removes all that was set aside, however far it reaches.
+    pub(crate) fn give_up_set_aside(&mut self) -> io::Result<()> {
+        self.remove_set_aside(Index(u64::MAX))?;
+        self.remove_unneeded(&mut |_| Ok(true))
+    }
+
+    /// Removes data files that no checkpoint names, and what was left unfinished.
+    fn remove_unneeded(&mut self, pace: Pace<'_>) -> io::Result<()> {
+        let arriving = self.incoming.iter().filter_map(|incoming| incoming.manifest.as_ref());
+        let names = self.disk.names()?;
+        let mut needed: BTreeSet<String> =
+            self.kept.iter().chain(arriving).flat_map(data_names).collect();
+        for name in names.iter().filter(|name| is_set_aside(name)) {
+            match self.read_any_manifest(name, &mut Vec::new()) {
+                Ok(manifest) => needed.extend(data_names(&manifest)),
+                // It may name any of them, and another member may have it intact.
+                Err(_) => needed.extend(self.found_at_start.iter().cloned()),
+            }
+        }
+        needed.extend(self.kept.iter().map(|kept| manifest::name(manifest::position(kept).index)));
+        needed.extend(self.pinned.values().flatten().map(|digest| data_name(*digest)));
+        needed.extend(self.incoming.iter().map(|_| ARRIVING.to_owned()));
+        for name in names {
+            let is_ours = manifest::is_name(&name)
+                || name.ends_with(DATA_SUFFIX)
+                || UNFINISHED.contains(&&*name);
+            if is_ours && !needed.contains(&name) {
+                // A file system that discards what is freed keeps the disk busy.
+                self.disk.remove_in_steps(&name, &mut || pace(0))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the names of the manifests that a start has set aside.
+    pub(crate) fn set_aside(&self) -> io::Result<Vec<String>> {
+        Ok(self.disk.names()?.into_iter().filter(|name| is_set_aside(name)).collect())
+    }
+
+    /// Reads a manifest, whatever its name says.
+    fn read_any_manifest(&self, name: &str, buffer: &mut Vec<u8>) -> io::Result<Manifest> {
+        read_checked_file(&self.disk.open(name)?, buffer)?;
+        manifest::decode_own(buffer, self.cluster)
+    }
+
+    fn read_manifest(&self, name: &str, buffer: &mut Vec<u8>) -> io::Result<Manifest> {
+        let manifest = self.read_any_manifest(name, buffer)?;
+        let is_named_so = manifest::name(manifest::position(&manifest).index) == name;
+        if is_named_so { Ok(manifest) } else { Err(damaged("it is another one")) }
+    }
+
+    /// Reads the data files of a checkpoint, and makes its state, which shares memory with the store `beside` it.
+    fn restore(
+        &self,
+        manifest: &Manifest,
+        beside: Option<&View>,
+        buffer: &mut Vec<u8>,
+        progress: Progress<'_>,
+    ) -> io::Result<RestoredState> {
+        let malformed = |error: store::Malformed| damaged(&error.to_string());
+        let kept = manifest.store.as_ref().ok_or_else(|| damaged("it has no store"))?;
+        let mut restore = Restore::new(&manifest::remainder(kept)).map_err(malformed)?;
+        if let Some(view) = beside {
+            restore.share_with(view);
+        }
+        for (read, file) in manifest.files.iter().enumerate() {
+            progress(read, manifest.files.len());
+            let name = data_name(file.digest);
+            let at = |error| in_file(&name, &error);
+            let opened = self.disk.open(&name).map_err(at)?;
+            let content = read_checked_file(&opened, buffer).map_err(at)?;
+            // Or the system would find memory for everything twice.
+            opened.forget_cached();
+            if content != (ContentId { digest: file.digest, len: file.len }) {
+                return Err(at(damaged("it is another file")));
+            }
+            let mut rest = &buffer[..];
+            for reachable in &file.reachable {
+                restore.take_block(&mut rest, *reachable).map_err(malformed).map_err(at)?;
+            }
+        }
+        progress(manifest.files.len(), manifest.files.len());
+        let store = restore.finish().map_err(malformed)?;
+        if store.freeze().checkpoint().digest() != kept.digest {
+            return Err(damaged("the state that it makes is another one"));
+        }
+        let base = manifest::base(manifest);
+        let (level, members) = (manifest::level(manifest), manifest::members(manifest));
+        Ok(RestoredState {
+            is_received: manifest.is_received,
+            state: StateMachine::restore(base.position, store, members, level)
+                .with_schedule(manifest::schedule(manifest)),
+            base,
+        })
+    }
+}
+
+/// Returns the names of the files of the newest `checkpoints`, as far as there are so many.
+///
+/// # Errors
+/// The disk's, or that one of their manifests is damaged.
+pub(crate) fn newest_files<D: Disk>(disk: &D, checkpoints: usize) -> io::Result<BTreeSet<String>> {
+    let mut manifests = disk.names()?;
+    manifests.retain(|name| manifest::is_name(name));
+    manifests.sort_unstable();
+    let (mut files, mut buffer) = (BTreeSet::new(), Vec::new());
+    for name in manifests.into_iter().rev().take(checkpoints) {
+        let read = read_unless_removed(disk, &name, |file| read_checked_file(file, &mut buffer));
+        let manifest = match read.and_then(|_| manifest::decode(&buffer)) {
+            // A later one has taken its place just now.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+            read => read.map_err(|error| in_file(&name, &error))?,
+        };
+        files.extend(data_names(&manifest).chain([name]));
+    }
+    Ok(files)
+}
+
+/// Returns whether none of these files is the manifest of this entry or a later one. A member that is outvoted has removed them itself.
+pub(crate) fn lacks_checkpoint_from(index: Index, names: &[String]) -> bool {
+    let oldest = manifest::name(index);
+    !names.iter().any(|name| name == OUTVOTED || manifest::is_name(name) && *name >= oldest)
+}
+
+/// Reads a file of a checkpoint from the disk, not from the system's memory, and leaves its content in `buffer`.
+///
+/// # Errors
+/// The disk's, or damage. A data file that has the content of another one is damaged.
+pub(crate) fn check_file<D: Disk>(
+    disk: &D,
+    name: &str,
+    buffer: &mut Vec<u8>,
+) -> io::Result<ContentId> {
+    let content = read_unless_removed(disk, name, |file| {
+        file.forget_cached();
+        read_checked_file(file, buffer).inspect(|_| file.forget_cached())
+    })?;
+    let is_named_so = !name.ends_with(DATA_SUFFIX) || name == data_name(content.digest);
+    if is_named_so { Ok(content) } else { Err(damaged("it is another file")) }
+}
+
+/// Reads a file that another thread may remove. It becomes shorter then: that is no damage, the file is not found.
+fn read_unless_removed<D: Disk, T>(
+    disk: &D,
+    name: &str,
+    read: impl FnOnce(&D::File) -> io::Result<T>,
+) -> io::Result<T> {
+    let read = read(&disk.open(name)?);
+    disk.open(name).and(read)
+}
+
+fn is_set_aside(name: &str) -> bool {
+    name.strip_suffix(SET_ASIDE).is_some_and(manifest::is_name)
+}
+
+fn data_names(manifest: &Manifest) -> impl Iterator<Item = String> {
+    manifest.files.iter().map(|file| data_name(file.digest))
+}
+
+fn data_name(digest: u64) -> String {
+    format!("{digest:016x}{DATA_SUFFIX}")
+}
+
+/// Adds the name of the file to an error, which says as before whether it is damage.
+pub(crate) fn in_file(name: &str, error: &io::Error) -> io::Error {
+    let kind = if is_damage(error) { io::ErrorKind::InvalidData } else { error.kind() };
+    io::Error::new(kind, format!("{name}: {error}"))
+}
+
+pub(crate) fn damaged(what: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, what)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use wal::MemoryDisk;
+
+    #[test]
+    fn a_sector_that_the_disk_gives_no_more_is_damage_in_a_file_too() {
+        let error = in_file("a file", &io::Error::from_raw_os_error(5));
+        assert!(is_damage(&error) && error.to_string().starts_with("a file: "), "{error}");
+    }
+
+    #[test]
+    fn a_file_that_is_removed_while_it_is_read_is_not_damaged() {
+        let disk = MemoryDisk::default();
+        disk.create("file").unwrap();
+        let read = |file: &_| read_checked_file(file, &mut Vec::new());
+        assert!(is_damage(&read_unless_removed(&disk, "file", read).unwrap_err()));
+        let removed = |file: &_| disk.remove("file").and_then(|()| read(file));
+        let error = read_unless_removed(&disk, "file", removed).unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::NotFound);
+    }
+
+    /// The peer that sends another checkpoint may go before that is whole.
+    #[test]
+    fn what_was_set_aside_stays_until_a_checkpoint_takes_its_place() {
+        let disk = MemoryDisk::default();
+        let open = || CheckpointFiles::open(disk.clone(), 0, 1, &mut |_, _| {}).unwrap().0;
+        let of = |index, files| Manifest { index, files, ..Manifest::default() };
+        let file = proto::checkpoint::DataFile { digest: 7, ..Default::default() };
+        open().write_manifest(&of(5, vec![file])).unwrap();
+        disk.create(&data_name(7)).unwrap();
+        let mut files = open();
+        files.set_useless_aside().unwrap();
+        files.remove_unneeded(&mut |_| Ok(false)).unwrap();
+        assert_eq!(disk.names().unwrap(), ["0000000000000005.checkpoint.damaged", &data_name(7)]);
+        let mut names_after = |index| {
+            files.write_manifest(&of(index, Vec::new())).unwrap();
+            files.keep(of(index, Vec::new()), &mut |_| Ok(false)).unwrap();
+            disk.names().unwrap()
+        };
+        // A member that waits repairs other damage with the older state that it has.
+        assert_eq!(names_after(3)[1..], ["0000000000000005.checkpoint.damaged", &data_name(7)]);
+        assert_eq!(names_after(5), [3, 5].map(|index| manifest::name(Index(index))));
+    }
+
+    #[test]
+    fn a_manifest_that_cannot_be_read_keeps_the_data_files_of_the_start() {
+        let disk = MemoryDisk::default();
+        for name in [manifest::name(Index(5)), data_name(7)] {
+            disk.create(&name).unwrap();
+        }
+        let (mut files, ..) = CheckpointFiles::open(disk.clone(), 0, 1, &mut |_, _| {}).unwrap();
+        files.set_useless_aside().unwrap();
+        // Of a checkpoint that failed: the log may need its room.
+        disk.create(&data_name(8)).unwrap();
+        files.remove_unneeded(&mut |_| Ok(false)).unwrap();
+        assert_eq!(disk.names().unwrap(), ["0000000000000005.checkpoint.damaged", &data_name(7)]);
+        files.give_up_set_aside().unwrap();
+        assert!(disk.names().unwrap().is_empty());
+    }
+
+    /// A cluster of one member has nobody to get them from.
+    #[test]
+    fn only_a_majority_takes_checkpoints_away() {
+        let (mut files, ..) =
+            CheckpointFiles::open(MemoryDisk::default(), 0, 1, &mut |_, _| {}).unwrap();
+        let manifest = Manifest { index: 5, ..Manifest::default() };
+        files.write_manifest(&manifest).unwrap();
+        files.keep(manifest, &mut |_| Ok(false)).unwrap();
+        let checkpoint = Index(9);
+        let kept = &*manifest::name(Index(5));
+        for (verdict, left) in [
+            (Verdict::Undecided, kept),
+            (Verdict::MemoryChanged, kept),
+            (Verdict::Outvoted, OUTVOTED),
+        ] {
+            let found = Divergence { checkpoint, verdict, files: Vec::new(), keys: None };
+            files.carry_out(CheckpointWork::Judge(found), &mut |_| Ok(false)).unwrap();
+            assert_eq!(files.disk.names().unwrap(), [left], "{verdict:?}");
+        }
+    }
+
+    #[test]
+    fn the_newest_checkpoints_are_kept_in_whatever_order_they_come() {
+        let (mut files, ..) =
+            CheckpointFiles::open(MemoryDisk::default(), 0, 1, &mut |_, _| {}).unwrap();
+        let steps: [(u64, &[u64]); 5] =
+            [(5, &[5]), (9, &[5, 9]), (7, &[7, 9]), (9, &[7, 9]), (6, &[7, 9])];
+        for (index, expected) in steps {
+            let manifest = Manifest { index, ..Manifest::default() };
+            files.write_manifest(&manifest).unwrap();
+            files.keep(manifest, &mut |_| Ok(false)).unwrap();
+            let kept: Vec<u64> = files.kept.iter().map(|kept| kept.index).collect();
+            assert_eq!(kept, expected, "after {index}");
+            let names = expected.iter().map(|index| manifest::name(Index(*index)));
+            assert_eq!(files.disk.names().unwrap(), names.collect::<Vec<_>>());
+        }
+    }
+}

@@ -1,0 +1,252 @@
+//! Writing a checkpoint: which data files stay, and which blocks go to new ones.
+
+use crate::checkpoint::digests::{Divergence, StateDigest, Verdict};
+use crate::checkpoint::files::{
+    CheckpointFiles, UNFINISHED, check_file, damaged, data_name, manifest,
+};
+use crate::checkpoint::work::{CheckpointEvent, Pace, Written};
+use crate::state::frozen::FrozenState;
+use proto::checkpoint::{DataFile, Manifest};
+use std::collections::BTreeSet;
+use std::io;
+use store::{Checkpoint, CheckpointBlock, SWEEP_BYTES};
+use wal::{CheckedWriter, ContentId, Disk};
+
+/// The rest of a sparse file gets a file of its own, unless it is less than this part of a full one.
+const SMALL_FILE_PART: u64 = 32;
+
+/// Blocks that are looked at in one step: the clock costs as much as a block.
+const BLOCKS_PER_STEP: usize = 64;
+
+/// The place of a block in a checkpoint that is about to be written. Blocks of different places share no file. So if a member
+/// has skipped a checkpoint, and some of its files differ from the others', the difference does not spread.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Place {
+    /// In the file in which it is.
+    Kept,
+    /// With what else is left of this file of the last checkpoint.
+    Rewritten(usize),
+    /// With what is left of all files that have become small.
+    Merged,
+    /// With the others that were not in the last checkpoint.
+    New,
+}
+
+impl<D: Disk> CheckpointFiles<D> {
+    /// Writes a checkpoint, durably, and removes what is needed no more.
+    pub(super) fn write(
+        &mut self,
+        state: FrozenState,
+        repairs: bool,
+        pace: Pace<'_>,
+    ) -> io::Result<CheckpointEvent> {
+        let written = self.try_write(state, repairs, pace);
+        if written.is_err() {
+            // Room for the log, at once. Whether this succeeds does not matter: the next checkpoint does the same.
+            self.pinned.clear();
+            let _ = self.remove_unneeded(&mut |_| Ok(true));
+        }
+        written
+    }
+
+    fn try_write(
+        &mut self,
+        state: FrozenState,
+        repairs: bool,
+        pace: Pace<'_>,
+    ) -> io::Result<CheckpointEvent> {
+        let FrozenState { base, is_beyond_log, level, members, mut store, schedule } = state;
+        while store.sweep(SWEEP_BYTES) {
+            pace(0)?;
+        }
+        let (at, store) = (base.position, store.checkpoint());
+        let mut blocks = blocks_of(&store, pace)?;
+        let digest = store.digest_of(blocks.iter().map(|(_, block)| *block));
+        let mut files = self.place(&mut blocks, repairs, pace)?;
+        let kept = files.len();
+        blocks.retain(|(place, _)| *place != Place::Kept);
+        for (_, block) in &blocks {
+            if !block.is_intact() {
+                let (verdict, checkpoint) = (Verdict::MemoryChanged, at.index);
+                return self.judge(Divergence {
+                    checkpoint,
+                    verdict,
+                    files: Vec::new(),
+                    keys: None,
+                });
+            }
+            pace(0)?;
+        }
+        blocks.sort_by_key(|(place, _)| *place);
+        for together in blocks.chunk_by(|(one, _), (other, _)| one == other) {
+            self.write_blocks(together.iter().map(|(_, block)| block), &mut files, pace)?;
+        }
+        if repairs && !files[kept..].iter().all(|file| self.is_intact(file, &mut Vec::new())) {
+            return Err(damaged("what was written anew cannot be read"));
+        }
+        let sum = |files: &[DataFile]| files.iter().map(|file| file.len).sum();
+        let (bytes, bytes_in_all) = (sum(&files[kept..]), sum(&files));
+        let digests = files.iter().map(|file| file.digest).collect();
+        let store = manifest::encode_store(&store, digest);
+        let manifest =
+            manifest::encode(self.cluster, (base, level, &members, &schedule), store, files);
+        let before = self.kept.iter().find(|kept| manifest::position(kept) == at);
+        let is_received = is_beyond_log || before.is_some_and(|before| before.is_received);
+        let manifest = Manifest { is_received, ..manifest };
+        self.write_manifest(&manifest)?;
+        self.incoming.take_if(|incoming| incoming.checkpoint <= at.index);
+        if repairs {
+            // Earlier ones may need what is damaged.
+            self.kept.retain(|kept| manifest::position(kept) > at);
+            self.pinned.clear();
+        }
+        self.keep(manifest, pace)?;
+        let oldest = self.kept.first().map_or(at, manifest::position);
+        let written = Written { at, oldest, bytes, bytes_in_all, repairs };
+        let digest = StateDigest { checkpoint: at.index, digest, files: digests };
+        Ok(CheckpointEvent::Written(written, digest))
+    }
+
+    /// Finds the places of the blocks that the last checkpoint has, and returns those of its files of which enough is needed.
+    /// They are read before if `repairs`: those that are damaged are no use.
+    fn place(
+        &self,
+        blocks: &mut [(Place, CheckpointBlock<'_>)],
+        repairs: bool,
+        pace: Pace<'_>,
+    ) -> io::Result<Vec<DataFile>> {
+        let (mut files, mut buffer) = (Vec::new(), Vec::new());
+        let before = self.kept.last().map_or(&[][..], |manifest| &manifest.files);
+        let (mut found, mut uses) = (Vec::new(), Vec::new());
+        for file in before {
+            // Most blocks follow the one before them, and a search would miss the processor's cache at each step.
+            let mut next = 0;
+            let find = |number: &u64| {
+                let number_of = |(_, block): &(Place, CheckpointBlock<'_>)| block.number();
+                let is_next = blocks.get(next).map(number_of) == Some(*number);
+                let at = if is_next {
+                    next
+                } else {
+                    blocks.binary_search_by_key(number, number_of).ok()?
+                };
+                next = at + 1;
+                Some(at)
+            };
+            let of_file: Vec<Option<usize>> = file.blocks.iter().map(find).collect();
+            let needed = of_file.iter().flatten().map(|at| blocks[*at].1.encoded_len() as u64);
+            uses.push(FileUse { len: file.len, needed: needed.sum() });
+            found.push(of_file);
+            pace(0)?;
+        }
+        let sparse = sparse_files(&uses);
+        for (nth, (file, found)) in before.iter().zip(found).enumerate() {
+            let place = if !sparse.contains(&nth) && (!repairs || self.is_intact(file, &mut buffer))
+            {
+                let reachable = found.iter().map(|at| at.map_or(0, |at| blocks[at].1.reachable()));
+                files.push(DataFile { reachable: reachable.collect(), ..file.clone() });
+                Place::Kept
+            } else if uses[nth].needed >= self.file_bytes / SMALL_FILE_PART {
+                Place::Rewritten(nth)
+            } else {
+                Place::Merged
+            };
+            found.iter().flatten().for_each(|at| blocks[*at].0 = place);
+            pace(0)?;
+        }
+        Ok(files)
+    }
+
+    fn is_intact(&self, file: &DataFile, buffer: &mut Vec<u8>) -> bool {
+        check_file(&self.disk, &data_name(file.digest), buffer).is_ok()
+    }
+
+    /// Writes blocks to new files.
+    fn write_blocks<'a>(
+        &self,
+        blocks: impl Iterator<Item = &'a CheckpointBlock<'a>>,
+        files: &mut Vec<DataFile>,
+        pace: Pace<'_>,
+    ) -> io::Result<()> {
+        let mut blocks = blocks.peekable();
+        let mut encoded = Vec::new();
+        while blocks.peek().is_some() {
+            let [_, name, _] = UNFINISHED;
+            let mut writer = CheckedWriter::new(self.disk.create(name)?);
+            let mut file = DataFile::default();
+            while writer.len() < self.file_bytes
+                && let Some(block) = blocks.next()
+            {
+                encoded.clear();
+                block.encode(&mut encoded);
+                writer.write(&encoded)?;
+                if pace(encoded.len())? {
+                    writer.hurry();
+                }
+                file.blocks.push(block.number());
+                file.reachable.push(block.reachable());
+            }
+            ContentId { digest: file.digest, len: file.len } = writer.finish()?;
+            self.disk.rename(name, &data_name(file.digest))?;
+            files.push(file);
+        }
+        Ok(())
+    }
+}
+
+/// Returns all blocks of a store, each as a new one.
+fn blocks_of<'a>(
+    store: &'a Checkpoint,
+    pace: Pace<'_>,
+) -> io::Result<Vec<(Place, CheckpointBlock<'a>)>> {
+    let mut blocks = Vec::new();
+    for block in store.blocks() {
+        blocks.push((Place::New, block));
+        if blocks.len().is_multiple_of(BLOCKS_PER_STEP) {
+            pace(0)?;
+        }
+    }
+    Ok(blocks)
+}
+
+/// The bytes of a data file, and how many of them are still needed.
+#[derive(Clone, Copy)]
+struct FileUse {
+    len: u64,
+    needed: u64,
+}
+
+/// Returns the files that are to be written anew: those of which less than a quarter is needed, and the sparsest of the others
+/// until half of all bytes are.
+///
+/// Where keys are overwritten at random the first rule suffices, and each byte is written 4/3 times; with a half in its place it
+/// would be twice. The second one bounds the room whatever is overwritten.
+fn sparse_files(files: &[FileUse]) -> BTreeSet<usize> {
+    let dead_of = |file: &FileUse| file.len.saturating_sub(file.needed);
+    let needed: u64 = files.iter().map(|file| file.needed).sum();
+    let mut dead: u64 = files.iter().map(dead_of).sum();
+    let mut sparsest: Vec<_> = files.iter().enumerate().collect();
+    sparsest.sort_by_key(|(_, file)| 1024 * file.needed / file.len.max(1));
+    let mut sparse = BTreeSet::new();
+    for (nth, file) in sparsest {
+        if 4 * file.needed < file.len || dead > needed {
+            dead -= dead_of(file);
+            sparse.insert(nth);
+        }
+    }
+    sparse
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_take_at_most_twice_what_is_needed() {
+        let sparse = |needed: [u64; 4]| {
+            Vec::from_iter(sparse_files(&needed.map(|needed| FileUse { len: 100, needed })))
+        };
+        assert_eq!(sparse([100, 25, 24, 100]), [2]);
+        assert_eq!(sparse([50, 50, 50, 50]), [0_usize; 0]);
+        assert_eq!(sparse([45, 30, 40, 35]), [1, 3]);
+    }
+}

@@ -1,0 +1,89 @@
+//! Work for the thread that owns the checkpoint files, and its results.
+
+use crate::checkpoint::chunk::{Chunk, ChunkId};
+use crate::checkpoint::digests::{Divergence, StateDigest};
+use crate::state::frozen::FrozenState;
+use crate::state::machine::StateMachine;
+use raft::{Index, LogBase, Position};
+use std::io;
+
+/// A function that is called between the small steps of long work, with the bytes that the last one has written. It may wait, or
+/// give the work up by an error. It returns whether the work is behind, and is to take more of a busy disk.
+pub type Pace<'a> = &'a mut dyn FnMut(usize) -> io::Result<bool>;
+
+/// A function that hears how many data files of a checkpoint were read, and how many it has.
+pub type Progress<'a> = &'a mut dyn FnMut(usize, usize);
+
+/// Work for the thread that owns a member's checkpoints.
+#[derive(Debug)]
+pub enum CheckpointWork {
+    /// Writes a checkpoint. The data files of the earlier ones after these entries stay: peers are receiving them.
+    Write(FrozenState, Vec<Index>),
+    /// Nothing but the news that the next checkpoint or a repair waits: the work before this is to be done without rests.
+    Hurry,
+    /// Writes one that needs nothing which is damaged on the disk: see the line.
+    Repair(FrozenState, String),
+    /// Begins to receive the checkpoint of another member after this entry. Its state will share memory with
+    /// this member's own store.
+    Receive(Index, store::View),
+    /// Takes a chunk of that.
+    Take(Chunk),
+    /// The state of this member differs from those of others. If it is the wrong one, its checkpoints go, so that
+    /// it starts again without them.
+    Judge(Divergence),
+    /// Frees the memory of a state that another one has replaced. It may take seconds.
+    Discard(Box<StateMachine>),
+}
+
+/// The result of work at a member's checkpoints.
+#[derive(Debug)]
+pub enum CheckpointEvent {
+    /// There is a new checkpoint, of this state.
+    Written(Written, StateDigest),
+    /// This chunk comes next of the checkpoint that is being received. `is_damaged` if the last one, or the file
+    /// that it completed, was not what was asked for.
+    Wants {
+        /// The name of the chunk.
+        chunk: ChunkId,
+        /// Another member should be asked.
+        is_damaged: bool,
+    },
+    /// The checkpoint of another member is complete, on disk, and this is its state.
+    Received(Box<RestoredState>),
+    /// The state of this member is not what its log makes, or may not be. If that is certain, the member must start
+    /// again: no checkpoint on its disk has that state any more.
+    Diverged(Divergence),
+    /// The work cannot be done now.
+    GivenUp,
+}
+
+/// The result of a checkpoint.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Written {
+    /// The last entry that its state has applied.
+    pub at: Position,
+    /// The same of the oldest checkpoint that is kept: the log is needed from there on.
+    pub oldest: Position,
+    /// Bytes of data files that were written.
+    pub bytes: u64,
+    /// Bytes of all its data files.
+    pub bytes_in_all: u64,
+    /// Whether it was written because something on the disk is damaged: what was there before is needed no more.
+    pub repairs: bool,
+}
+
+/// The state of a checkpoint that was read from disk.
+#[derive(Debug)]
+pub struct RestoredState {
+    /// Another member made the checkpoint.
+    pub(crate) is_received: bool,
+    pub(crate) base: LogBase,
+    pub(crate) state: StateMachine,
+}
+
+impl RestoredState {
+    /// Returns the position of the last entry that the state has applied.
+    pub fn at(&self) -> Position {
+        self.base.position
+    }
+}

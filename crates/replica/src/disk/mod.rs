@@ -1,0 +1,8 @@
+//! The member's data directory: opening, writing, verifying and recovering it.
+
+pub(crate) mod diagnosis;
+pub(crate) mod new_cluster;
+pub(crate) mod queue;
+pub(crate) mod release;
+pub(crate) mod scrubber;
+pub(crate) mod storage;

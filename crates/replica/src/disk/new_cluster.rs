@@ -1,0 +1,97 @@
+//! A new cluster of one member, made of what that has on its disk: the last resort when a quorum is lost for good.
+//!
+//! The member's whole log is applied, also what it does not know to be committed: that may have been acknowledged. The
+//! result is written as a checkpoint of the next term in which nobody else is a member, and the log has another name.
+//! The member starts from it as from a checkpoint of a peer. So a crash leaves the old cluster or the new one, and the
+//! members of the old one are refused ([`ForeignLog::OtherHistory`](crate::ForeignLog::OtherHistory)).
+
+use crate::checkpoint::work::{CheckpointEvent, CheckpointWork};
+use crate::disk::diagnosis::diagnose;
+use crate::disk::storage::{Restored, Started, Storage, StorageError, entry_id, from_wal};
+use crate::state::feature_level::FeatureLevel;
+use crate::state::frozen::FrozenState;
+use crate::state::machine::StateMachine;
+use crate::state::members::{Member, Members};
+use crate::state::schedule::Schedule;
+use raft::{LogBase, Membership, Position};
+use std::io;
+use std::sync::Arc;
+use store::Revision;
+use wal::{Disk, Identity, Options, Wal};
+
+/// Bytes of the log that are read at once.
+const READ_BYTES: usize = 4 << 20;
+/// More changes of members than the old cluster can have had that this member does not know.
+const VERSIONS_SKIPPED: u64 = 1 << 32;
+
+/// Makes `own` the only member of a new cluster, durably, and returns the new list and the revision of its store. `first`
+/// are the members with which its log begins, and `draw` is a number that nobody has drawn before. Of a damaged log all
+/// is given up that follows the first damage.
+///
+/// # Errors
+/// The disk's, and those of [`Storage::start`].
+pub fn force_new_cluster<D: Disk>(
+    disk: &D,
+    (identity, options): (Identity, Options),
+    (first, own): (Vec<Member>, &Member),
+    draw: u64,
+) -> io::Result<(Members, Revision)> {
+    let start = || Storage::start(disk.clone(), identity, options.clone(), draw);
+    let checkpoint = diagnose(disk).map_err(io::Error::other)?.starts_after;
+    let (last, reader) = Wal::intact_after(entry_id(checkpoint), disk).map_err(io::Error::other)?;
+    let started = match start() {
+        // What an older copy has forgotten it has promised to the old cluster.
+        Err(error)
+            if error.can_be_repaired() || matches!(error, StorageError::OlderCopy { .. }) =>
+        {
+            Storage::start_over(disk.clone(), identity, options.clone(), draw)
+        }
+        started => started,
+    };
+    let Started { storage, mut checkpoints, restored: Restored { log, state }, .. } =
+        started.map_err(io::Error::other)?;
+    let mut state = state.unwrap_or_else(|| StateMachine::new(first));
+    while state.applied().index.0 < last.index {
+        for entry in reader.read(state.applied().index.next().0, last.index, READ_BYTES)? {
+            state.apply(&from_wal(entry)?, |_| false);
+        }
+    }
+    let base = LogBase {
+        position: Position::new(log.hard_state.term.next(), state.applied().index.next()),
+        admitted: [(own.id, log.incarnation)].into(),
+        history: draw.max(1),
+        membership: Some(Membership::new([own.id])),
+    };
+    let members = alone(state.member_list(), own);
+    let level = state.feature_level().max(FeatureLevel::MEMBERS);
+    let frozen = FrozenState {
+        members: members.clone(),
+        level,
+        schedule: Schedule::default(),
+        ..state.freeze_at(base)
+    };
+    // As a repair, which leaves no earlier checkpoint.
+    let written =
+        checkpoints.carry_out(CheckpointWork::Repair(frozen, String::new()), &mut |_| Ok(false))?;
+    if !matches!(written, Some(CheckpointEvent::Written(..))) {
+        return Err(io::Error::other("the state has changed in memory"));
+    }
+    // It is the old cluster's.
+    checkpoints.give_up_set_aside()?;
+    let revision = state.revision();
+    drop((storage, state));
+    // The log begins anew after it.
+    start().map_err(io::Error::other)?;
+    Ok((members, revision))
+}
+
+/// Returns the list in which all members but this one are gone.
+fn alone(members: &Members, own: &Member) -> Members {
+    let ids = members.all.iter().map(|member| member.id).chain(members.removed.iter().copied());
+    Members {
+        version: members.version + VERSIONS_SKIPPED,
+        all: [Member { is_learner: false, ..own.clone() }].into(),
+        leaving: Arc::default(),
+        removed: Arc::new(ids.filter(|id| *id != own.id).collect()),
+    }
+}

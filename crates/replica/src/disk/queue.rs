@@ -1,0 +1,189 @@
+//! The disk's loops: what is written as one batch, and what is read back meanwhile.
+//!
+//! There are two, and neither waits for the other: a read that is slow, or hangs, delays the peer
+//! that it is for, and no commit. A driver gives each a thread, or a place in its queue of events, of its
+//! own. They share the log: a [`DiskWriter`] appends to it, a [`DiskReader`] reads what is durable.
+//!
+//! No order is needed between them. What is read is checked by the consensus core against what its
+//! log holds by then, so an answer that comes late, or was read before its entries were replaced,
+//! is ignored.
+
+use crate::checkpoint::chunk::{Chunk, ChunkId};
+use crate::checkpoint::files::read_chunk;
+use crate::disk::release::Release;
+use crate::disk::storage::{Persisted, Storage, from_wal};
+use crate::input::Input;
+use raft::{Fetch, FetchFor, NodeId, Persist};
+use std::collections::VecDeque;
+use std::io;
+use wal::Disk;
+
+/// The loop that writes: whatever is asked for during one sync is the next batch.
+pub struct DiskWriter<D: Disk> {
+    storage: Storage<D>,
+    /// Asked for and not begun, in order. Bounded by what the member admits, not here.
+    waiting: Vec<Persist>,
+    /// Each was asked for after so many of these writes.
+    releases: VecDeque<(usize, Release)>,
+    /// The batch under way: these writes, and then this release.
+    batch: Vec<Persist>,
+    batch_release: Option<Release>,
+}
+
+impl<D: Disk> DiskWriter<D> {
+    /// A writer to this log with nothing to do.
+    pub fn new(storage: Storage<D>) -> DiskWriter<D> {
+        DiskWriter {
+            storage,
+            waiting: Vec::new(),
+            releases: VecDeque::new(),
+            batch: Vec::new(),
+            batch_release: None,
+        }
+    }
+
+    /// Asks for a write. Writes take effect in the order in which they are asked for.
+    pub fn push(&mut self, persist: Persist) {
+        self.waiting.push(persist);
+    }
+
+    /// Lets the log give up entries, after the writes that were asked for before.
+    pub fn release(&mut self, release: Release) {
+        let writes = self.waiting.len();
+        match self.releases.back_mut() {
+            // A segment that ends must not get what was asked for later.
+            Some((after, before)) if *after == writes || !before.ends_segment => {
+                (*after, *before) = (writes, before.and(release));
+            }
+            _ => self.releases.push_back((writes, release)),
+        }
+    }
+
+    /// Begins the next batch with all that waits. False if nothing waits, or a batch is under way.
+    pub fn begin(&mut self) -> bool {
+        if self.is_busy() || self.waiting.is_empty() && self.releases.is_empty() {
+            return false;
+        }
+        match self.releases.pop_front() {
+            None => std::mem::swap(&mut self.batch, &mut self.waiting),
+            Some((count, release)) => {
+                self.batch.extend(self.waiting.drain(..count));
+                self.batch_release = Some(release);
+                self.releases.iter_mut().for_each(|(after, _)| *after -= count);
+            }
+        }
+        true
+    }
+
+    /// Returns whether a batch is under way.
+    pub fn is_busy(&self) -> bool {
+        !self.batch.is_empty() || self.batch_release.is_some()
+    }
+
+    /// Returns how many writes the batch under way has.
+    pub fn batch_len(&self) -> usize {
+        self.batch.len()
+    }
+
+    /// Carries out the batch that was begun: one write and one sync, unless it only gives up entries.
+    ///
+    /// # Errors
+    /// The first one ends the member: what is on the disk is not known any more.
+    ///
+    /// # Panics
+    /// If no batch was begun.
+    pub fn finish(&mut self) -> io::Result<Option<Persisted>> {
+        assert!(self.is_busy(), "a batch was begun");
+        let has_writes = !self.batch.is_empty();
+        let persisted = has_writes.then(|| self.storage.persist(self.batch.drain(..)));
+        let persisted = persisted.transpose()?;
+        if let Some(release) = self.batch_release.take() {
+            self.storage.release(release)?;
+        }
+        Ok(persisted)
+    }
+
+    /// The log that is written to.
+    pub fn storage(&self) -> &Storage<D> {
+        &self.storage
+    }
+}
+
+/// The loop that reads entries back, one request after the other.
+///
+/// At most one request for each purpose waits here, whatever is asked for: of two for the same peer
+/// the core wants the later one, for it starts anew with a peer whose connection broke, and takes
+/// no answer to what it asked before.
+pub struct DiskReader<D: Disk> {
+    log: wal::Reader<D>,
+    disk: D,
+    waiting: VecDeque<Fetch>,
+}
+
+impl<D: Disk> DiskReader<D> {
+    /// Creates a reader of this log with nothing to do.
+    pub fn new(storage: &Storage<D>) -> DiskReader<D> {
+        DiskReader { log: storage.log_reader(), disk: storage.disk(), waiting: VecDeque::new() }
+    }
+
+    /// Asks for entries, in place of what waits for the same purpose.
+    pub fn push(&mut self, fetch: Fetch) {
+        match self.waiting.iter_mut().find(|waiting| waiting.purpose == fetch.purpose) {
+            Some(waiting) => *waiting = fetch,
+            None => self.waiting.push_back(fetch),
+        }
+    }
+
+    /// Returns whether nothing waits.
+    pub fn is_idle(&self) -> bool {
+        self.waiting.is_empty()
+    }
+
+    /// Takes the request that has waited longest; [`fetch`](DiskReader::fetch) carries it out.
+    pub fn begin(&mut self) -> Option<Fetch> {
+        self.waiting.pop_front()
+    }
+
+    /// Reads entries back. Returns what the member is told. Those for a peer may have been cut off since
+    /// they were asked for, when a new leader's log is shorter; then there are none. The same if the log
+    /// begins later by now, because a checkpoint took their place, or if they are damaged: the member has
+    /// in memory what they made.
+    ///
+    /// # Errors
+    /// When the disk has failed, or entries are damaged that this member has yet to apply. It ends the member.
+    pub fn fetch(&self, fetch: Fetch) -> io::Result<Vec<Input>> {
+        let Fetch { purpose, from, to, bytes_max } = fetch;
+        let is_for_peer = purpose != FetchFor::Apply;
+        let may_be_gone = || is_for_peer || from.0 < self.log.first_index();
+        match self.log.read(from.0, to.0, bytes_max) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound && may_be_gone() => {
+                Ok(vec![Input::Fetched(fetch, Vec::new())])
+            }
+            Err(error) if is_for_peer && wal::is_damage(&error) => {
+                Ok(vec![Input::Damaged(error.to_string()), Input::Fetched(fetch, Vec::new())])
+            }
+            read => {
+                let entries = read?.into_iter().map(from_wal).collect::<io::Result<_>>()?;
+                Ok(vec![Input::Fetched(fetch, entries)])
+            }
+        }
+    }
+
+    /// Reads a chunk of a checkpoint for a peer. Returns what the member is told. The chunk is empty if the file
+    /// is gone, or damaged.
+    pub fn read_chunk(&self, peer: NodeId, id: ChunkId) -> Vec<Input> {
+        match read_chunk(&self.disk, id) {
+            Ok(chunk) => vec![Input::ChunkRead(peer, chunk)],
+            Err(error) => {
+                let is_damage = wal::is_damage(&error);
+                let damaged = is_damage.then(|| Input::Damaged(error.to_string()));
+                damaged.into_iter().chain([Input::ChunkRead(peer, Chunk::missing(id))]).collect()
+            }
+        }
+    }
+
+    /// Whether a write has failed. Then nothing can be read, and the writer knows why.
+    pub fn log_has_failed(&self) -> bool {
+        self.log.has_failed()
+    }
+}

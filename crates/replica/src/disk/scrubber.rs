@@ -1,0 +1,100 @@
+//! The scrubber: it reads everything that a member would need at its next start, so that damage is found while
+//! the other members still have what it took.
+
+use crate::checkpoint::files::{
+    KEPT, check_file, damaged, in_file, lacks_checkpoint_from, newest_files,
+};
+use crate::disk::storage::Storage;
+use raft::Index;
+use std::collections::BTreeSet;
+use std::io;
+use wal::{Disk, DiskFile, Reader, Scan, check_meta};
+
+/// Reads a member's META, its log and its checkpoints, beside those who use them.
+pub struct Scrubber<D: Disk> {
+    log: Reader<D>,
+    disk: D,
+    /// The pass over the log, until it is done.
+    scan: Option<Scan<D>>,
+    /// Files of checkpoints that are still to be read.
+    files: BTreeSet<String>,
+    buffer: Vec<u8>,
+}
+
+impl<D: Disk> Scrubber<D> {
+    /// Creates a scrubber that is at the end of a pass.
+    pub fn new(storage: &Storage<D>) -> Scrubber<D> {
+        let (log, disk) = (storage.log_reader(), storage.disk());
+        Scrubber { log, disk, scan: None, files: BTreeSet::new(), buffer: Vec::new() }
+    }
+
+    /// Begins a pass. Returns about how many bytes it will read.
+    ///
+    /// # Errors
+    /// As those of [`Scrubber::step`].
+    pub fn begin(&mut self) -> io::Result<u64> {
+        check_meta(&self.disk)?;
+        self.scan = Some(self.log.scan());
+        self.files = newest_files(&self.disk, KEPT)?;
+        let names = self.checked_names()?;
+        let is_read = |name: &&String| name.ends_with(".wal") || self.files.contains(*name);
+        let len = |name: &str| {
+            let file = self.disk.open(name);
+            file.and_then(|file| {
+                // The disk is to be read, not the system's memory.
+                if name.ends_with(".wal") {
+                    file.forget_cached();
+                }
+                file.len()
+            })
+            .unwrap_or(0)
+        };
+        Ok(names.iter().filter(is_read).map(|name| len(name)).sum())
+    }
+
+    /// Reads on. Returns the bytes that were read, or nothing at the end of the pass.
+    ///
+    /// # Errors
+    /// An error that [is damage](wal::is_damage), with a line that says where; else another one of the disk.
+    pub fn step(&mut self) -> io::Result<Option<u64>> {
+        if let Some(scan) = &mut self.scan {
+            match scan.step() {
+                Ok(None) => self.scan = None,
+                read => return read,
+            }
+        }
+        let Some(name) = self.files.pop_last() else { return Ok(None) };
+        match check_file(&self.disk, &name, &mut self.buffer) {
+            Ok(content) => Ok(Some(content.len)),
+            // The newest checkpoint may do without it, and earlier ones are removed file by file.
+            Err(error)
+                if error.kind() == io::ErrorKind::NotFound
+                    && !newest_files(&self.disk, 1)?.contains(&name) =>
+            {
+                Ok(Some(0))
+            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Err(missing(&name)),
+            Err(error) => Err(in_file(&name, &error)),
+        }
+    }
+
+    /// Lists the files, and checks that all segments are among them, and a manifest from which the log goes on.
+    fn checked_names(&self) -> io::Result<Vec<String>> {
+        // Before the list: a file has its name before the log needs it.
+        let (segments, base) = (self.log.segment_names(), Index(self.log.first_index()).prev());
+        let names = self.disk.names()?;
+        // And after it: a segment may have been released meanwhile.
+        let is_missing = |name: &&String| segments.contains(name) && !names.contains(name);
+        if let Some(name) = self.log.segment_names().iter().find(is_missing) {
+            return Err(missing(name));
+        }
+        if base > Index(0) && lacks_checkpoint_from(base, &names) {
+            return Err(missing(&format!("a checkpoint of the entries up to {base}")));
+        }
+        Ok(names)
+    }
+}
+
+fn missing(what: &str) -> io::Error {
+    damaged(&format!("{what} is missing"))
+}

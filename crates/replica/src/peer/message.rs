@@ -1,0 +1,531 @@
+//! Messages between members: what they cost, which may overtake others, and what they are on the wire.
+//! What does not read as a message is named and dropped: a peer's nonsense is never trusted.
+
+use crate::checkpoint::chunk::{Chunk, ChunkId};
+use crate::checkpoint::digests::StateDigest;
+use crate::leases::{LeaseAges, LeaseAgesRequest, Renew, Renewed};
+use crate::state::entry::{Header, UnknownEntry};
+use bytes::Bytes;
+use proto::fields;
+use proto::peer as pb;
+use raft::{Body, Entry, EntryKind, Incarnation, Index, Message, NodeId, Position, ReadId, Term};
+use std::fmt;
+
+/// The most bytes of a long message that leave together, and of short messages that leave in one
+/// frame. At 1 MB/s it takes 32 ms, a third of a heartbeat's interval; smaller pieces cost fast links
+/// a system call each for no visible gain on slow ones.
+pub const PIECE_BYTES_MAX: usize = 32 << 10;
+
+/// A message between members.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PeerMessage {
+    /// Consensus.
+    Raft(raft::Message),
+    /// Please propose these, if you lead in this term.
+    Forward {
+        /// The term in which the sender knows the receiver to lead.
+        term: Term,
+        /// Sealed entries.
+        proposals: Vec<Bytes>,
+    },
+    /// These were not proposed: the receiver of the forward did not lead in its term.
+    Refused {
+        /// The boot id of the origin.
+        boot_id: u64,
+        /// The numbers of its requests.
+        sequences: Vec<u64>,
+    },
+    /// There is a checkpoint after the entry of this index, for a peer that needs entries which are gone
+    /// from the leader's log.
+    Offer(Index),
+    /// Please send this chunk of a checkpoint.
+    ChunkRequest(ChunkId),
+    /// A chunk that was asked for.
+    Chunk(Chunk),
+    /// The sender has written a checkpoint of this state.
+    StateDigest(StateDigest),
+    /// Please note that leases were renewed.
+    Renew(Renew),
+    /// The renewals are noted.
+    Renewed(Renewed),
+    /// When were leases renewed?
+    LeaseAgesRequest(LeaseAgesRequest),
+    /// The answer to that.
+    LeaseAges(LeaseAges),
+}
+
+impl PeerMessage {
+    /// About what the message costs in memory and on the wire, in bytes; not less than on the wire.
+    pub fn bytes(&self) -> usize {
+        match self {
+            PeerMessage::Raft(Message { body: Body::Append { entries, .. }, .. }) => {
+                entries.iter().map(|entry| entry.payload.len() + 64).sum::<usize>() + 128
+            }
+            PeerMessage::Raft(_) => 128,
+            PeerMessage::Forward { proposals, .. } => {
+                proposals.iter().map(|proposal| proposal.len() + 32).sum::<usize>() + 64
+            }
+            PeerMessage::Refused { sequences, .. } => 10 * sequences.len() + 64,
+            PeerMessage::Offer(_) | PeerMessage::ChunkRequest(_) => 64,
+            PeerMessage::StateDigest(state) => 8 * state.files.len() + 64,
+            PeerMessage::Chunk(chunk) => chunk.bytes.len() + 96,
+            PeerMessage::Renew(renew) => renew.bytes(),
+            PeerMessage::Renewed(renewed) => renewed.bytes(),
+            PeerMessage::LeaseAgesRequest(_) => 64,
+            PeerMessage::LeaseAges(ages) => ages.bytes(),
+        }
+    }
+
+    /// Whether the message overtakes appends and forwards. It is no longer than a piece.
+    pub fn is_urgent(&self) -> bool {
+        match self {
+            PeerMessage::Raft(message) => !matches!(message.body, Body::Append { .. }),
+            PeerMessage::Forward { .. } | PeerMessage::Chunk(_) => false,
+            PeerMessage::Offer(_)
+            | PeerMessage::ChunkRequest(_)
+            | PeerMessage::LeaseAgesRequest(_) => true,
+            PeerMessage::Refused { .. }
+            | PeerMessage::StateDigest(_)
+            | PeerMessage::Renew(_)
+            | PeerMessage::Renewed(_)
+            | PeerMessage::LeaseAges(_) => self.bytes() <= PIECE_BYTES_MAX,
+        }
+    }
+
+    /// Returns the answer to proposals that never reached the receiver: a transport that knows
+    /// that it did not send a message gives this back in its place. `None` if nobody waits for it.
+    pub fn refusal(&self) -> Option<PeerMessage> {
+        let PeerMessage::Forward { proposals, .. } = self else { return None };
+        let headers = proposals.iter().filter_map(|encoded| Header::decode(encoded).ok());
+        let origins: Vec<_> = headers.map(|(header, _)| header.origin).collect();
+        let boot_id = origins.first()?.boot_id;
+        let sequences = origins.iter().map(|origin| origin.sequence).collect();
+        Some(PeerMessage::Refused { boot_id, sequences })
+    }
+
+    /// Writes the message.
+    pub fn encode(self) -> pb::PeerMessage {
+        use pb::peer_message::Message as Kind;
+        let message = match self {
+            PeerMessage::Raft(message) => Kind::Raft(encode_raft(message)),
+            PeerMessage::Forward { term, proposals } => {
+                Kind::Forward(pb::Forward { term: term.0, proposals })
+            }
+            PeerMessage::Refused { boot_id, sequences } => {
+                Kind::Refused(pb::Refused { boot_id, sequences })
+            }
+            PeerMessage::Offer(index) => Kind::Offer(pb::Offer { index: index.0 }),
+            PeerMessage::ChunkRequest(id) => Kind::ChunkRequest(encode_chunk_id(id)),
+            PeerMessage::Chunk(Chunk { id, len, bytes }) => {
+                Kind::Chunk(pb::Chunk { request: Some(encode_chunk_id(id)), len, bytes })
+            }
+            PeerMessage::StateDigest(StateDigest { checkpoint, digest, files }) => {
+                Kind::StateDigest(pb::StateDigest { checkpoint: checkpoint.0, digest, files })
+            }
+            PeerMessage::Renew(renew) => Kind::Renew(renew.encode()),
+            PeerMessage::Renewed(renewed) => Kind::Renewed(renewed.encode()),
+            PeerMessage::LeaseAgesRequest(request) => Kind::LeaseAgesRequest(request.encode()),
+            PeerMessage::LeaseAges(ages) => Kind::LeaseAges(ages.encode()),
+        };
+        pb::PeerMessage { message: Some(message) }
+    }
+
+    /// Reads a message that came from `from` for `to`, on a stream whose handshake named that incarnation of the
+    /// sender's log.
+    ///
+    /// # Errors
+    /// Why it cannot be read.
+    pub fn decode(
+        from: NodeId,
+        to: NodeId,
+        incarnation: Incarnation,
+        message: pb::PeerMessage,
+    ) -> Result<PeerMessage, Unreadable> {
+        use pb::peer_message::Message as Kind;
+        match message.message.ok_or_else(nothing)? {
+            Kind::Raft(message) if message.from == from.0 && message.to == to.0 => {
+                decode_raft(message, incarnation).map(PeerMessage::Raft)
+            }
+            Kind::Raft(_) => Err(Unreadable::Misaddressed),
+            Kind::Forward(pb::Forward { term, proposals }) => {
+                Ok(PeerMessage::Forward { term: Term(term), proposals })
+            }
+            Kind::Refused(pb::Refused { boot_id, sequences }) => {
+                Ok(PeerMessage::Refused { boot_id, sequences })
+            }
+            Kind::Offer(pb::Offer { index }) => Ok(PeerMessage::Offer(Index(index))),
+            Kind::ChunkRequest(id) => Ok(PeerMessage::ChunkRequest(decode_chunk_id(&id))),
+            Kind::Chunk(pb::Chunk { request, len, bytes }) => {
+                let id = decode_chunk_id(&request.ok_or_else(nothing)?);
+                Ok(PeerMessage::Chunk(Chunk { id, len, bytes }))
+            }
+            Kind::StateDigest(pb::StateDigest { checkpoint, digest, files }) => {
+                let checkpoint = Index(checkpoint);
+                Ok(PeerMessage::StateDigest(StateDigest { checkpoint, digest, files }))
+            }
+            Kind::Renew(renew) => Ok(PeerMessage::Renew(Renew::decode(renew))),
+            Kind::Renewed(renewed) => Ok(PeerMessage::Renewed(Renewed::decode(renewed))),
+            Kind::LeaseAgesRequest(request) => {
+                Ok(PeerMessage::LeaseAgesRequest(LeaseAgesRequest::decode(request)))
+            }
+            Kind::LeaseAges(ages) => Ok(PeerMessage::LeaseAges(LeaseAges::decode(ages))),
+        }
+    }
+
+    /// The first of the requests that the message forwards which this release does not know. The
+    /// replica proposes none of those.
+    pub fn unknown_request(&self) -> Option<Unreadable> {
+        let PeerMessage::Forward { proposals, .. } = self else { return None };
+        let unknown = proposals.iter().find_map(|request| Header::decode(request).err());
+        unknown.map(Unreadable::Request)
+    }
+}
+
+/// How many entries, requests or refusals a message has, counted without decoding it.
+pub(crate) fn elements(message: &[u8]) -> usize {
+    let count = |(kind, content)| match kind {
+        1 => fields(content).map(|(_, body)| fields(body).count()).sum(),
+        2 => fields(content).count(),
+        // Numbers of up to ten bytes, which become eight.
+        3 => content.len() / 10,
+        // Digests, of which eight bytes are one.
+        7 => content.len() / 8,
+        // Leases, and short numbers that become eight bytes.
+        8..=11 => content.len(),
+        _ => 0,
+    };
+    fields(message).map(count).sum()
+}
+
+/// One line for traces, without what makes a message long.
+impl fmt::Display for PeerMessage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            PeerMessage::Raft(message) => message.fmt(f),
+            PeerMessage::Forward { term, proposals } => {
+                write!(f, "Forward term={term} {}", proposals.len())
+            }
+            PeerMessage::Chunk(Chunk { id, len, bytes }) => {
+                write!(f, "{id:?}: {} of {len} bytes", bytes.len())
+            }
+            others => write!(f, "{others:?}"),
+        }
+    }
+}
+
+fn encode_chunk_id(id: ChunkId) -> pb::ChunkRequest {
+    let ChunkId { checkpoint, file, offset } = id;
+    pb::ChunkRequest { checkpoint: checkpoint.0, file, offset }
+}
+
+fn decode_chunk_id(id: &pb::ChunkRequest) -> ChunkId {
+    ChunkId { checkpoint: Index(id.checkpoint), file: id.file, offset: id.offset }
+}
+
+fn encode_raft(message: Message) -> pb::Raft {
+    use pb::raft::Body as Wire;
+    let position = |at: Position| Some(pb::Position { term: at.term.0, index: at.index.0 });
+    let body = match message.body {
+        Body::PreVote { last, is_in_every_quorum } => {
+            Wire::PreVote(pb::PreVote { last: position(last), is_in_every_quorum })
+        }
+        Body::PreVoteReply { granted } => Wire::PreVoteReply(pb::PreVoteReply { granted }),
+        Body::Vote { last, transfer, is_in_every_quorum } => {
+            Wire::Vote(pb::Vote { last: position(last), transfer, is_in_every_quorum })
+        }
+        Body::VoteReply { granted, last, candidate } => Wire::VoteReply(pb::VoteReply {
+            granted,
+            last: position(last),
+            incarnation_start: candidate.start,
+            incarnation_id: candidate.id,
+        }),
+        Body::Append { prev, entries, commit } => Wire::Append(pb::Append {
+            prev: position(prev),
+            entries: entries.into_iter().map(encode_entry).collect(),
+            commit: commit.0,
+        }),
+        Body::Appended { matched } => Wire::Appended(pb::Appended { matched: matched.0 }),
+        Body::Rejected { prev, hint } => {
+            Wire::Rejected(pb::Rejected { prev: prev.0, hint: position(hint) })
+        }
+        Body::Heartbeat { commit, round } => {
+            Wire::Heartbeat(pb::Heartbeat { commit: commit.0, round })
+        }
+        Body::HeartbeatReply { round } => Wire::HeartbeatReply(pb::HeartbeatReply { round }),
+        Body::Commit { commit } => Wire::Commit(pb::Commit { commit: commit.0 }),
+        Body::ReadRequest { id } => Wire::ReadRequest(pb::ReadRequest { id: id.0 }),
+        Body::ReadReply { id, index } => {
+            Wire::ReadReply(pb::ReadReply { id: id.0, index: index.0 })
+        }
+        Body::TimeoutNow => Wire::TimeoutNow(pb::TimeoutNow {}),
+    };
+    pb::Raft { from: message.from.0, to: message.to.0, term: message.term.0, body: Some(body) }
+}
+
+fn encode_entry(entry: Entry) -> pb::Entry {
+    let kind = u32::from(entry.kind.number());
+    pb::Entry { term: entry.at.term.0, index: entry.at.index.0, kind, payload: entry.payload }
+}
+
+/// Something a peer sent that cannot be read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Unreadable {
+    /// A message that claims to be from or for another member than those of its stream.
+    Misaddressed,
+    /// A kind of message that only a newer release knows.
+    Message {
+        /// The number, and where it counts.
+        kind: String,
+    },
+    /// A kind of entry that only a newer release knows.
+    Entry {
+        /// The number.
+        kind: u32,
+    },
+    /// A forwarded request that only a newer release knows.
+    Request(UnknownEntry),
+}
+
+impl fmt::Display for Unreadable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Unreadable::Misaddressed => {
+                return f.write_str("a message from or for another member; it was dropped");
+            }
+            Unreadable::Message { kind } => write!(f, "a message of kind {kind},")?,
+            Unreadable::Entry { kind } => write!(f, "entries of kind {kind}")?,
+            Unreadable::Request(UnknownEntry { version, kind }) => {
+                write!(f, "a request of layout {version}, kind {kind}")?;
+            }
+        }
+        let advice = "it was dropped: start the newer release here, too";
+        write!(f, " that this release does not know; {advice}")
+    }
+}
+
+/// A message that says nothing; who assembles frames has named those of newer releases.
+fn nothing() -> Unreadable {
+    Unreadable::Message { kind: "none".to_owned() }
+}
+
+fn decode_raft(message: pb::Raft, incarnation: Incarnation) -> Result<Message, Unreadable> {
+    use pb::raft::Body as Wire;
+    let position = |at: Option<pb::Position>| {
+        at.map_or(Position::default(), |at| Position::new(Term(at.term), Index(at.index)))
+    };
+    let body = match message.body.ok_or_else(nothing)? {
+        Wire::PreVote(body) => {
+            Body::PreVote { last: position(body.last), is_in_every_quorum: body.is_in_every_quorum }
+        }
+        Wire::PreVoteReply(body) => Body::PreVoteReply { granted: body.granted },
+        Wire::Vote(body) => Body::Vote {
+            last: position(body.last),
+            transfer: body.transfer,
+            is_in_every_quorum: body.is_in_every_quorum,
+        },
+        Wire::VoteReply(body) => {
+            let (start, id) = (body.incarnation_start, body.incarnation_id);
+            let candidate = Incarnation { start, id };
+            Body::VoteReply { granted: body.granted, last: position(body.last), candidate }
+        }
+        Wire::Append(body) => Body::Append {
+            prev: position(body.prev),
+            entries: body.entries.into_iter().map(decode_entry).collect::<Result<_, _>>()?,
+            commit: Index(body.commit),
+        },
+        Wire::Appended(body) => Body::Appended { matched: Index(body.matched) },
+        Wire::Rejected(body) => {
+            Body::Rejected { prev: Index(body.prev), hint: position(body.hint) }
+        }
+        Wire::Heartbeat(body) => Body::Heartbeat { commit: Index(body.commit), round: body.round },
+        Wire::HeartbeatReply(body) => Body::HeartbeatReply { round: body.round },
+        Wire::Commit(body) => Body::Commit { commit: Index(body.commit) },
+        Wire::ReadRequest(body) => Body::ReadRequest { id: ReadId(body.id) },
+        Wire::ReadReply(body) => Body::ReadReply { id: ReadId(body.id), index: Index(body.index) },
+        Wire::TimeoutNow(_) => Body::TimeoutNow,
+    };
+    let (from, to) = (NodeId(message.from), NodeId(message.to));
+    Ok(Message { from, to, term: Term(message.term), incarnation, body })
+}
+
+/// An entry of a kind that only a newer release knows cannot be passed on as something else.
+fn decode_entry(entry: pb::Entry) -> Result<Entry, Unreadable> {
+    let kind = u8::try_from(entry.kind).ok().and_then(EntryKind::of_number);
+    let kind = kind.ok_or(Unreadable::Entry { kind: entry.kind })?;
+    let at = Position::new(Term(entry.term), Index(entry.index));
+    Ok(Entry { at, kind, payload: entry.payload })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::leases::{LeaseAge, Remembers, RenewalId};
+    use std::time::Duration;
+    use store::LeaseId;
+
+    /// Not on the wire with each message: the handshake of the stream has it.
+    const LIFE: Incarnation = Incarnation { start: 3, id: u64::MAX };
+
+    fn all_bodies() -> Vec<Body> {
+        let at = Position::new(Term(3), Index(7));
+        let entry = |kind| Entry { at, kind, payload: Bytes::from_static(b"x") };
+        vec![
+            Body::PreVote { last: at, is_in_every_quorum: true },
+            Body::PreVoteReply { granted: true },
+            Body::Vote { last: at, transfer: true, is_in_every_quorum: true },
+            Body::VoteReply { granted: true, last: at, candidate: LIFE },
+            Body::Append {
+                prev: Position::default(),
+                entries: vec![entry(EntryKind::Noop), entry(EntryKind::Command)],
+                commit: Index(6),
+            },
+            Body::Appended { matched: Index(7) },
+            Body::Rejected { prev: Index(8), hint: at },
+            Body::Heartbeat { commit: Index(7), round: 9 },
+            Body::HeartbeatReply { round: 9 },
+            Body::Commit { commit: Index(7) },
+            Body::ReadRequest { id: ReadId(u64::MAX) },
+            Body::ReadReply { id: ReadId(1), index: Index(7) },
+            Body::TimeoutNow,
+        ]
+    }
+
+    fn of_leases(len: usize) -> [PeerMessage; 4] {
+        let (term, round, lease) = (Term(u64::MAX), u64::MAX, LeaseId(-7));
+        let (leases, after, applied) = (vec![lease; len], Some(lease), Index(u64::MAX));
+        let (renewal, age) =
+            (RenewalId { index: applied, sequence: round }, Duration::from_millis(round));
+        let ages = vec![LeaseAge { lease, renewal, age }; len];
+        let (renewal, voters) = (Some(renewal), raft::Membership::new([NodeId(1)]));
+        [
+            PeerMessage::Renew(Renew {
+                term,
+                round,
+                leases: leases.clone(),
+                asked: leases,
+                renewal,
+            }),
+            PeerMessage::Renewed(Renewed {
+                term,
+                round,
+                statuses: Some(vec![i64::MIN; len]),
+                membership: Some(voters.clone()),
+                renewal,
+            }),
+            PeerMessage::LeaseAgesRequest(LeaseAgesRequest { term, round, applied, after }),
+            PeerMessage::LeaseAges(LeaseAges {
+                round,
+                term,
+                after,
+                ages,
+                is_last: true,
+                remembers: Remembers::Told(vec![voters; 2]),
+                leaderless: Some(age),
+            }),
+        ]
+    }
+
+    #[test]
+    fn every_message_survives_the_wire() {
+        let chunk = |file| ChunkId { checkpoint: Index(7), file, offset: 8 };
+        let (from, to) = (NodeId(u64::MAX), NodeId(2));
+        let raft = all_bodies().into_iter().map(|body| {
+            PeerMessage::Raft(Message { from, to, term: Term(4), incarnation: LIFE, body })
+        });
+        let others = [
+            PeerMessage::Forward { term: Term(1), proposals: vec![Bytes::from_static(b"p")] },
+            PeerMessage::Refused { boot_id: 5, sequences: vec![1, 2] },
+            PeerMessage::Offer(Index(7)),
+            PeerMessage::ChunkRequest(chunk(None)),
+            PeerMessage::Chunk(Chunk { id: chunk(Some(0)), len: 9, bytes: Bytes::from("chunk") }),
+            PeerMessage::StateDigest(StateDigest {
+                checkpoint: Index(7),
+                digest: u64::MAX,
+                files: vec![1, 2],
+            }),
+        ];
+        for message in raft.chain(others).chain(of_leases(2)) {
+            assert_eq!(PeerMessage::decode(from, to, LIFE, message.clone().encode()), Ok(message));
+        }
+    }
+
+    #[test]
+    fn the_cost_is_not_below_the_length_on_the_wire() {
+        let (from, to) = (NodeId(u64::MAX), NodeId(u64::MAX));
+        let at = Position::new(Term(u64::MAX), Index(u64::MAX));
+        let entry = Entry { at, kind: EntryKind::Command, payload: vec![1; 5000].into() };
+        let append = Body::Append { prev: at, entries: vec![entry; 7], commit: Index(u64::MAX) };
+        let mut bodies = all_bodies();
+        bodies.push(append);
+        let raft = bodies.into_iter().map(|body| {
+            let (term, incarnation) = (Term(u64::MAX), LIFE);
+            PeerMessage::Raft(Message { from, to, term, incarnation, body })
+        });
+        let proposals = vec![Bytes::from(vec![1; 5000]); 7];
+        let (checkpoint, file, offset) = (Index(u64::MAX), Some(u64::MAX), u64::MAX);
+        let chunk = ChunkId { checkpoint, file, offset };
+        let others = [
+            PeerMessage::Forward { term: Term(u64::MAX), proposals },
+            PeerMessage::Refused { boot_id: u64::MAX, sequences: vec![u64::MAX; 7] },
+            PeerMessage::Offer(Index(u64::MAX)),
+            PeerMessage::ChunkRequest(chunk),
+            PeerMessage::Chunk(Chunk { id: chunk, len: u64::MAX, bytes: vec![1; 5000].into() }),
+            PeerMessage::StateDigest(StateDigest {
+                checkpoint: Index(u64::MAX),
+                digest: u64::MAX,
+                files: vec![u64::MAX; 7],
+            }),
+        ];
+        for message in raft.chain(others).chain(of_leases(7)) {
+            let cost = message.bytes();
+            let batch = pb::Batch { messages: vec![message.encode()] };
+            assert!(prost::Message::encoded_len(&batch) <= cost);
+        }
+    }
+
+    #[test]
+    fn what_claims_another_origin_or_is_of_an_unknown_kind_is_named() {
+        let (from, to) = (NodeId(1), NodeId(2));
+        let message = |from, to| {
+            let body = Body::TimeoutNow;
+            PeerMessage::Raft(Message { from, to, term: Term(1), incarnation: LIFE, body }).encode()
+        };
+        assert!(PeerMessage::decode(from, to, LIFE, message(from, to)).is_ok());
+        assert_eq!(
+            PeerMessage::decode(from, to, LIFE, message(NodeId(3), to)),
+            Err(Unreadable::Misaddressed)
+        );
+        assert_eq!(
+            PeerMessage::decode(from, to, LIFE, message(from, NodeId(3))),
+            Err(Unreadable::Misaddressed)
+        );
+        let unknown = pb::PeerMessage { message: None };
+        assert_eq!(PeerMessage::decode(from, to, LIFE, unknown), Err(nothing()));
+        let entry = pb::Entry { term: 1, index: 1, kind: 99, payload: Bytes::new() };
+        let append = pb::Append { prev: None, entries: vec![entry], commit: 0 };
+        let body = Some(pb::raft::Body::Append(append));
+        let raft = pb::Raft { from: 1, to: 2, term: 1, body };
+        let message = Some(pb::peer_message::Message::Raft(raft));
+        let why = PeerMessage::decode(from, to, LIFE, pb::PeerMessage { message })
+            .expect_err("it is unknown");
+        assert_eq!(
+            why.to_string(),
+            "entries of kind 99 that this release does not know; it was dropped: start the newer \
+             release here, too"
+        );
+    }
+
+    #[test]
+    fn a_forwarded_request_of_a_newer_release_is_named() {
+        let request = |kind| {
+            let mut request = vec![0; 40];
+            (request[0], request[1]) = (1, kind);
+            Bytes::from(request)
+        };
+        let forward = |proposals| PeerMessage::Forward { term: Term(1), proposals };
+        assert_eq!(forward(vec![request(1), request(2)]).unknown_request(), None);
+        let newer = forward(vec![request(1), request(77)]).unknown_request();
+        let why = newer.expect("it is unknown").to_string();
+        assert!(why.starts_with("a request of layout 1, kind 77 that"), "{why}");
+    }
+}

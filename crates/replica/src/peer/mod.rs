@@ -1,0 +1,8 @@
+//! Communication with other members: messages, their framing, and their order and rate.
+
+pub(crate) mod fetch_throttle;
+pub(crate) mod frames;
+pub(crate) mod log_identities;
+pub(crate) mod message;
+pub(crate) mod queue;
+pub(crate) mod supported_levels;

@@ -1,0 +1,63 @@
+//! The names of requests, and the replies to them.
+
+use crate::state::members::MemberRefusal;
+use raft::NodeId;
+use store::{Outcome, Revision};
+
+/// Names a client's request; the driver's own handle, given back in the reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct RequestId(pub u64);
+
+/// A request about a lease that writes nothing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LeaseQuery {
+    /// The lease is to live for its whole time from now on.
+    Renew,
+    /// How long does it live?
+    TimeToLive,
+}
+
+/// The answer to a request.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Reply {
+    /// The request was applied here.
+    Applied {
+        /// The result.
+        outcome: Result<Outcome, store::Refusal>,
+        /// The store's revision after it.
+        revision: Revision,
+    },
+    /// The member's own name and addresses are known to the cluster.
+    AttributesSet,
+    /// The members changed, and consensus counts them. Or nothing changed, for this reason.
+    MembersChanged(Result<(), MemberRefusal>),
+    /// The state that is published now may be read.
+    Readable,
+    /// The lease has its whole time-to-live from now on.
+    LeaseRenewed {
+        /// That time in seconds; 0 if the lease does not exist.
+        ttl: i64,
+    },
+    /// The status of a lease.
+    LeaseTimeToLive {
+        /// The milliseconds that it has left; `None` if it does not exist.
+        remaining: Option<i64>,
+    },
+    /// This member leads now.
+    Transferred(NodeId),
+    /// Leadership cannot move like that.
+    TransferRefused(raft::RequestError),
+    /// The write was proposed, the leader was lost, and nobody was elected for long: it may have happened,
+    /// or may still.
+    OutcomeUnknown,
+    /// This member receives a checkpoint, and could not answer for long. Nothing was done.
+    CatchingUp,
+    /// The request was no message of its kind. It did nothing.
+    Malformed,
+    /// There was no leader for as long as a request may wait. It did nothing.
+    NoLeader,
+    /// The request took longer than a request may take. If it was a write, it may still happen.
+    TimedOut,
+    /// Too much is waiting already. It did nothing.
+    Busy,
+}

@@ -1,0 +1,38 @@
+//! The feature level of a cluster: what its log may hold.
+//!
+//! Members of two neighbouring releases form one cluster while it is upgraded, and all of them apply the
+//! same log. So a new kind of entry, or a new layout, is written only at a feature level that every
+//! member supports. The level itself is replicated: it starts at 1 and rises by an entry that the leader
+//! proposes when all members are connected to it and have said in the handshake that they support
+//! more. It never falls: a release that does not support it cannot read the log, and says so.
+//! A member that has never joined holds the level for a few seconds only.
+//!
+//! | level | since then the log may hold |
+//! |--:|---|
+//! | 1 | puts, deletions, transactions, compactions, attributes of members, feature levels |
+//! | 2 | entries of layout 2, which say on whose behalf a request was made |
+//! | 3 | the same; since then its beginning may be gone, and a checkpoint stand for it |
+//! | 4 | requests of the leader for a checkpoint |
+//! | 5 | leases that are granted and revoked |
+//! | 6 | changes of members |
+
+/// A feature level; see the module's documentation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct FeatureLevel(pub u32);
+
+impl FeatureLevel {
+    /// The level at which every log starts.
+    pub const FIRST: FeatureLevel = FeatureLevel(1);
+    /// The highest level that this release supports.
+    pub const LATEST: FeatureLevel = FeatureLevel(6);
+    /// Since this level entries may have layout 2.
+    pub(crate) const CALLERS: FeatureLevel = FeatureLevel(2);
+    /// Since this level all members can take a checkpoint of another one, so logs may be cut.
+    pub(crate) const CHECKPOINTS: FeatureLevel = FeatureLevel(3);
+    /// Since this level a leader may have all members take a checkpoint.
+    pub(crate) const REQUESTED_CHECKPOINTS: FeatureLevel = FeatureLevel(4);
+    /// Since this level the members may change.
+    pub const MEMBERS: FeatureLevel = FeatureLevel(6);
+    /// Since this level there may be leases.
+    pub const LEASES: FeatureLevel = FeatureLevel(5);
+}

@@ -1,0 +1,233 @@
+//! The replicated state of a member: all that follows from the log, and nothing else.
+
+use crate::reply::Reply;
+use crate::state::command;
+use crate::state::entry::{Header, Origin, RequestKind, is_of_level};
+use crate::state::feature_level::FeatureLevel;
+use crate::state::frozen::FrozenState;
+use crate::state::members::{Member, Members};
+use crate::state::schedule::Schedule;
+use bytes::Bytes;
+use proto::log::RaiseFeatureLevel;
+use raft::{Entry, EntryKind, LogBase, Membership, Node, Position};
+use std::sync::Arc;
+use store::{Command, CostLimits, Lease, LeaseId, Revision, Store, View};
+
+/// The store, the members, and the position up to which the log was applied to them.
+///
+/// Two members that have applied the same entries have equal state, whatever else happened to them.
+#[derive(Debug)]
+pub struct StateMachine {
+    applied: Position,
+    store: Store,
+    members: Members,
+    level: FeatureLevel,
+    /// Compacted revisions are still in memory.
+    is_sweeping: bool,
+    schedule: Schedule,
+}
+
+/// The result of an applied entry.
+#[derive(Debug, Default)]
+pub(crate) struct Effect {
+    /// The answer to the request that the entry holds, if somebody waits for one.
+    pub(crate) reply: Option<Reply>,
+    /// The list of members changed, or whom consensus counts.
+    pub(crate) members_changed: bool,
+    /// The lease that the entry has granted, or was to revoke.
+    pub(crate) lease: Option<LeaseId>,
+}
+
+impl StateMachine {
+    /// An empty store and these members, with nothing applied.
+    pub(crate) fn new(members: Vec<Member>) -> StateMachine {
+        let members = Members::first(members);
+        StateMachine::restore(Position::ORIGIN, Store::new(), members, FeatureLevel::FIRST)
+    }
+
+    /// The state that a checkpoint holds.
+    pub(crate) fn restore(
+        applied: Position,
+        store: Store,
+        members: Members,
+        level: FeatureLevel,
+    ) -> StateMachine {
+        let schedule = Schedule::default();
+        StateMachine { applied, store, members, level, is_sweeping: false, schedule }
+    }
+
+    /// Returns the state with this schedule of checkpoints.
+    pub(crate) fn with_schedule(self, schedule: Schedule) -> StateMachine {
+        StateMachine { schedule, ..self }
+    }
+
+    pub(crate) fn schedule(&self) -> &Schedule {
+        &self.schedule
+    }
+
+    /// The last entry that was applied.
+    pub(crate) fn applied(&self) -> Position {
+        self.applied
+    }
+
+    pub(crate) fn feature_level(&self) -> FeatureLevel {
+        self.level
+    }
+
+    pub(crate) fn revision(&self) -> Revision {
+        self.store.revision()
+    }
+
+    /// The store as it is now; later entries do not change it.
+    pub(crate) fn view(&self) -> View {
+        self.store.view()
+    }
+
+    pub(crate) fn members(&self) -> Arc<[Member]> {
+        Arc::clone(&self.members.all)
+    }
+
+    /// Returns the members with those that were removed.
+    pub(crate) fn member_list(&self) -> &Members {
+        &self.members
+    }
+
+    /// Notes whom consensus counts after the entry that was just applied.
+    pub(crate) fn note_counted(&mut self, counted: &Membership) {
+        self.members.note_counted(counted);
+    }
+
+    /// Returns a lease, if it exists.
+    pub(crate) fn lease(&self, id: LeaseId) -> Option<Lease> {
+        self.store.lease(id)
+    }
+
+    /// Counts the keys that all entries so far came to ([`Store::total_cost`]).
+    pub(crate) fn total_cost(&self) -> u64 {
+        self.store.total_cost()
+    }
+
+    /// Freezes the state for a checkpoint, if one is due after so many bytes of entries. `node` knows whose logs
+    /// count.
+    pub(crate) fn freeze(&mut self, bytes: usize, node: &Node) -> Option<FrozenState> {
+        let is_due = self.schedule.is_due(self.applied.index, bytes);
+        is_due.then(|| self.freeze_now(node))
+    }
+
+    /// Freezes the state for a checkpoint that no other member writes.
+    pub(crate) fn freeze_now(&mut self, node: &Node) -> FrozenState {
+        let (admitted, history) = (node.admitted().clone(), node.history());
+        let membership = Some(node.membership_at(self.applied.index).clone());
+        self.freeze_at(LogBase { position: self.applied, admitted, history, membership })
+    }
+
+    /// Freezes the state for a checkpoint that stands for the log up to `base`.
+    pub(crate) fn freeze_at(&mut self, base: LogBase) -> FrozenState {
+        FrozenState {
+            is_beyond_log: base.position > self.applied,
+            base,
+            level: self.level,
+            members: self.members.clone(),
+            store: self.store.freeze(),
+            schedule: self.schedule.clone(),
+        }
+    }
+
+    pub(crate) fn set_cost_limits(&mut self, cost_limits: CostLimits) {
+        self.store.set_cost_limits(cost_limits);
+    }
+
+    /// Whether compacted revisions are still in memory.
+    pub(crate) fn is_sweeping(&self) -> bool {
+        self.is_sweeping
+    }
+
+    /// Removes compacted revisions from memory: about so many bytes of them.
+    pub(crate) fn sweep(&mut self, bytes_max: usize) {
+        self.is_sweeping = self.store.sweep(bytes_max);
+    }
+
+    /// Applies the next entry of the log. `is_awaited` tells whether somebody waits for the answer to
+    /// the request of this origin: an answer may be as large as a client likes, so no other is made.
+    ///
+    /// # Panics
+    /// If the entry does not follow the last one, or is of a release that this one does not know: going
+    /// on without it would make this member differ from those that know it.
+    pub(crate) fn apply(
+        &mut self,
+        entry: &Entry,
+        is_awaited: impl FnOnce(Origin) -> bool,
+    ) -> Effect {
+        assert!(entry.at.index == self.applied.index.next(), "entries are applied in order");
+        self.applied = entry.at;
+        self.schedule.note(entry.bytes());
+        if entry.kind != EntryKind::Command {
+            let members_changed = entry.kind == EntryKind::Membership;
+            return Effect { members_changed, ..Effect::default() };
+        }
+        let (header, body) = match Header::decode(&entry.payload) {
+            Ok(decoded) => decoded,
+            Err(unknown) => panic!("{}: {unknown}", entry.at),
+        };
+        assert!(
+            is_of_level(&entry.payload, self.level),
+            "{}: an entry of a later feature level than {}",
+            entry.at,
+            self.level.0
+        );
+        let is_awaited = is_awaited(header.origin);
+        match header.kind {
+            RequestKind::MemberAttributes => self.set_attributes(body),
+            RequestKind::MemberChange => self.change_members(body),
+            RequestKind::RaiseFeatureLevel => self.raise_feature_level(body),
+            RequestKind::TakeCheckpoint => {
+                self.schedule.note_request();
+                Effect::default()
+            }
+            kind => self.execute(kind, body, is_awaited),
+        }
+    }
+
+    fn raise_feature_level(&mut self, body: Bytes) -> Effect {
+        let raised = command::parse(body).map(|RaiseFeatureLevel { level }| FeatureLevel(level));
+        self.level = self.level.max(raised.unwrap_or(FeatureLevel::FIRST));
+        Effect::default()
+    }
+
+    fn set_attributes(&mut self, body: Bytes) -> Effect {
+        let Ok(attributes) = command::parse(body) else {
+            return Effect { reply: Some(Reply::Malformed), ..Effect::default() };
+        };
+        let members_changed = self.members.set_attributes(attributes);
+        Effect { reply: Some(Reply::AttributesSet), members_changed, lease: None }
+    }
+
+    fn change_members(&mut self, body: Bytes) -> Effect {
+        let Ok(change) = command::parse(body) else {
+            return Effect { reply: Some(Reply::Malformed), ..Effect::default() };
+        };
+        let changed = self.members.after(&change).map(|members| self.members = members);
+        let members_changed = changed.is_ok();
+        Effect { reply: Some(Reply::MembersChanged(changed)), members_changed, lease: None }
+    }
+
+    fn execute(&mut self, kind: RequestKind, body: Bytes, is_awaited: bool) -> Effect {
+        let Ok(command) = command::decode(kind, body) else {
+            return Effect { reply: Some(Reply::Malformed), ..Effect::default() };
+        };
+        self.is_sweeping |= kind == RequestKind::Compact;
+        let (reply, is_done) = if is_awaited {
+            let outcome = self.store.apply(&command);
+            let is_done = outcome.is_ok();
+            (Some(Reply::Applied { outcome, revision: self.store.revision() }), is_done)
+        } else {
+            (None, self.store.apply_unanswered(&command).is_ok())
+        };
+        let lease = match &command {
+            Command::LeaseGrant(grant) if is_done => Some(grant.id),
+            Command::LeaseRevoke(revoke) => Some(revoke.id),
+            _ => None,
+        };
+        Effect { reply, members_changed: false, lease }
+    }
+}
