@@ -55,6 +55,7 @@
 
 mod checkpoint;
 mod config;
+mod context;
 mod disk;
 mod event_loop;
 mod input;

@@ -1,10 +1,11 @@
 //! One member: inputs in, effects out.
 
-mod checkpoints;
-mod leases;
 mod member_changes;
 
+use crate::checkpoint::coordinator::Checkpoints;
+use crate::checkpoint::work::{CheckpointWork, RestoredState};
 use crate::config::{Config, Limits, RoundBudget};
+use crate::context::Context;
 use crate::disk::storage::Restored;
 use crate::input::Input;
 use crate::invariants::{Facts, Invariants};
@@ -27,29 +28,23 @@ use bytes::Bytes;
 use raft::{Entry, Fetch, Membership, Node, NodeId, Ready, RequestError, Status, Term};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 use store::Revision;
 
-use checkpoints::Checkpoints;
 use member_changes::MemberChanges;
 
 /// One member. See the crate's documentation for what it promises.
 #[derive(Debug)]
 pub struct Replica {
-    id: NodeId,
-    node: Node,
-    state: StateMachine,
+    context: Context,
     checkpoints: Checkpoints,
-    limits: Limits,
-    now: u64,
     committed: Committed,
     fetches: FetchThrottle,
-    proposals: Proposals,
     forwards: Forwards,
     reads: Reads,
     leases: Leases,
     transfer: Option<Transfer>,
     member_changes: MemberChanges,
-    supported_levels: SupportedLevels,
     /// Requests of this round that nobody waits for any more.
     cancelled: BTreeSet<RequestId>,
     /// Compacted revisions stay in memory for now.
@@ -59,7 +54,6 @@ pub struct Replica {
     published: Option<(Status, Revision, bool)>,
     members_changed: bool,
     logs: Arc<LogIdentities>,
-    invariants: Invariants,
 }
 
 #[derive(Debug)]
@@ -84,33 +78,36 @@ impl Replica {
         let leases = Leases::new(config.tick, config.boot_id, log.hard_state.term);
         let supported_levels = SupportedLevels::new(config.feature_level);
         supported_levels.check(state.feature_level());
-        let mut replica = Replica {
+        let context = Context {
             id,
             node: Node::new(config.raft, membership(&state.members()), log),
             state,
-            checkpoints,
             limits,
             now: 0,
+            proposals: Proposals::new(id, config.boot_id),
+            supported_levels,
+            invariants: Invariants::default(),
+        };
+        let mut replica = Replica {
+            context,
+            checkpoints,
             committed: Committed::default(),
             fetches: FetchThrottle::default(),
-            proposals: Proposals::new(id, config.boot_id),
             forwards: Forwards::default(),
             cancelled: BTreeSet::new(),
             reads: Reads::default(),
             leases,
             transfer: None,
             member_changes: MemberChanges::new(config.known_members),
-            supported_levels,
             is_sweep_paused: false,
             after_sweep: Vec::new(),
             published: None,
             logs: Arc::default(),
             members_changed: true,
-            invariants: Invariants::default(),
         };
         replica.note_logs();
         replica.note_members();
-        replica.take_leases();
+        replica.leases.restore(&replica.context);
         replica
     }
 
@@ -128,14 +125,30 @@ impl Replica {
         self.settle(outbox);
         self.sweep(outbox);
         outbox.more = self.wants_to_sweep() || !self.committed.is_empty() || self.leases.more;
-        self.write_checkpoint(outbox);
+        self.checkpoints.dispatch(&mut self.context, outbox);
         self.publish(outbox);
         self.check();
     }
 
     /// Whether something that was compacted is still there, to be removed little by little.
     pub fn is_sweeping(&self) -> bool {
-        self.state.is_sweeping()
+        self.context.state.is_sweeping()
+    }
+
+    /// Takes a reading of a clock that never goes back, by which leases are measured. The inputs that follow had come before
+    /// it was read.
+    pub fn set_time(&mut self, now: Duration) {
+        self.leases.clock.set(now);
+    }
+
+    /// Proposes no revocations of expired leases for now, or goes on with them.
+    pub(crate) fn pause_expiry(&mut self, pause: bool) {
+        self.leases.is_expiry_paused = pause;
+    }
+
+    /// Counts the leases that have gone because this member found them expired.
+    pub(crate) fn expired_leases(&self) -> u64 {
+        self.leases.expired
     }
 
     /// Whether entries are committed that the store has yet to apply.
@@ -149,36 +162,36 @@ impl Replica {
     }
 
     fn wants_to_sweep(&self) -> bool {
-        self.state.is_sweeping() && !self.is_sweep_paused
+        self.context.state.is_sweeping() && !self.is_sweep_paused
     }
 
     /// The state of consensus, and how far the store has applied what is committed.
     pub fn status(&self) -> Status {
-        Status { applied: self.state.applied().index, ..self.node.status() }
+        self.context.status()
     }
 
     /// Bytes of writes that this member has admitted. A write is here as long as its client waits, and
     /// in the log as long as it is not applied and on disk, and often in both.
     pub fn admitted_bytes(&self) -> usize {
-        let in_log = self.node.status().pinned_bytes + self.committed.bytes();
-        let waiting = self.proposals.waiting_bytes() + self.forwards.accepted_bytes();
-        waiting + self.proposals.pending_bytes().max(in_log)
+        let in_log = self.context.node.status().pinned_bytes + self.committed.bytes();
+        let waiting = self.context.proposals.waiting_bytes() + self.forwards.accepted_bytes();
+        waiting + self.context.proposals.pending_bytes().max(in_log)
     }
 
     /// Whether so many more bytes are more than may be admitted.
     fn is_full(&self, bytes: usize) -> bool {
         let admitted = self.admitted_bytes();
-        admitted > 0 && admitted + bytes > self.limits.admitted_bytes_max
+        admitted > 0 && admitted + bytes > self.context.limits.admitted_bytes_max
     }
 
     /// Bytes of entries that the log holds in memory.
     pub fn log_bytes(&self) -> usize {
-        self.node.log_bytes()
+        self.context.node.log_bytes()
     }
 
     /// How many requests wait for something.
     pub fn waiting(&self) -> usize {
-        self.proposals.waiting_requests()
+        self.context.proposals.waiting_requests()
             + self.reads.len()
             + self.leases.renewals.len()
             + self.after_sweep.len()
@@ -187,16 +200,16 @@ impl Replica {
     }
 
     fn check(&mut self) {
-        self.proposals.assert_invariants(self.state.applied().term);
+        self.context.proposals.assert_invariants(self.context.state.applied().term);
         self.forwards.assert_invariants();
         self.committed.assert_invariants();
         let now = Facts {
-            handed_out: self.node.status().applied,
-            applied: self.state.applied().index,
-            revision: self.state.revision(),
+            handed_out: self.context.node.status().applied,
+            applied: self.context.state.applied().index,
+            revision: self.context.state.revision(),
             waiting: self.waiting() as u64,
         };
-        self.invariants.check(now);
+        self.context.invariants.check(now);
     }
 
     fn take(&mut self, input: Input, outbox: &mut Outbox) {
@@ -204,48 +217,53 @@ impl Replica {
             Input::Tick => self.tick(outbox),
             Input::Peer(from, message) => self.on_peer(from, message, outbox),
             Input::Disconnected(peer) => {
-                self.node.disconnected(peer);
-                self.supported_levels.forget(peer);
+                self.context.node.disconnected(peer);
+                self.context.supported_levels.forget(peer);
             }
             Input::NotSent(peer, PeerMessage::Refused { boot_id, sequences }) => {
-                self.proposals.not_sent(peer, boot_id, &sequences);
+                self.context.proposals.not_sent(peer, boot_id, &sequences);
             }
             Input::NotSent(..) => {}
             Input::Connected(peer) => self.on_connected(peer, outbox),
-            Input::Supports(peer, level) => self.supported_levels.note(peer, level),
+            Input::Supports(peer, level) => self.context.supported_levels.note(peer, level),
             Input::Contact(peer) => {
-                self.node.contact(peer);
-                self.checkpoints
-                    .catch_up
-                    .on_contact(peer, self.now + self.limits.election_ticks_max);
+                self.context.node.contact(peer);
+                self.checkpoints.receiving.on_contact(&self.context, peer);
             }
-            Input::Propose { request, .. } | Input::Read { request } if self.is_far_behind() => {
-                self.invariants.taken += 1;
-                self.reply(outbox, request, Reply::CatchingUp);
+            Input::Propose { request, .. } | Input::Read { request }
+                if self.checkpoints.receiving.is_far_behind(&self.context) =>
+            {
+                self.context.invariants.taken += 1;
+                self.context.reply(outbox, request, Reply::CatchingUp);
             }
             Input::Propose { request, proposal } => {
-                self.invariants.taken += 1;
+                self.context.invariants.taken += 1;
                 if self.is_full(proposal.bytes()) {
-                    self.reply(outbox, request, Reply::Busy);
+                    self.context.reply(outbox, request, Reply::Busy);
                 } else {
-                    self.proposals.push(request, proposal, self.deadline());
+                    self.context.proposals.push(request, proposal, self.context.deadline());
                 }
             }
             Input::Read { request } => {
-                self.invariants.taken += 1;
-                self.reads.push(request, self.deadline());
+                self.context.invariants.taken += 1;
+                self.reads.push(request, self.context.deadline());
             }
             Input::Lease { request, lease, query } => {
-                self.invariants.taken += 1;
-                self.leases.renewals.push(request, lease, query, self.deadline());
+                self.context.invariants.taken += 1;
+                self.leases.renewals.push(request, lease, query, self.context.deadline());
             }
             Input::Persisted(ticket) => {
-                self.node.persisted(ticket);
+                self.context.node.persisted(ticket);
                 self.leases.durable.note_persisted(ticket);
             }
             Input::Fetched(fetch, entries) => self.on_fetched(fetch, entries),
-            Input::Checkpoints(event) => self.on_checkpoints(event, outbox),
-            Input::Damaged(what) => self.on_damage(what),
+            Input::Checkpoints(event) => {
+                if let Some(received) = self.checkpoints.on_event(&mut self.context, event, outbox)
+                {
+                    self.install(received, outbox);
+                }
+            }
+            Input::Damaged(what) => self.checkpoints.on_damage(&self.context, what),
             Input::ChunkRead(peer, chunk) => {
                 outbox.peers.push((peer, PeerMessage::Chunk(chunk)));
             }
@@ -257,72 +275,76 @@ impl Replica {
     }
 
     fn on_fetched(&mut self, fetch: Fetch, entries: Vec<Entry>) {
-        self.keep_log_for(fetch);
+        self.checkpoints.on_fetched(&self.context, fetch);
         if let Some(entries) = self.fetches.admit(fetch, entries) {
-            self.node.fetched(fetch, entries);
+            self.context.node.fetched(fetch, entries);
         }
-    }
-
-    fn deadline(&self) -> u64 {
-        self.now + self.limits.request_ticks_max
-    }
-
-    fn reply(&mut self, outbox: &mut Outbox, request: RequestId, reply: Reply) {
-        self.invariants.answered += 1;
-        outbox.replies.push((request, reply));
     }
 
     fn tick(&mut self, outbox: &mut Outbox) {
-        self.now += 1;
-        self.node.tick();
-        self.proposals.tick();
-        for (request, reply) in self.proposals.take_expired(self.now) {
-            self.reply(outbox, request, reply);
+        self.context.now += 1;
+        self.context.node.tick();
+        self.context.proposals.tick();
+        for (request, reply) in self.context.proposals.take_expired(self.context.now) {
+            self.context.reply(outbox, request, reply);
         }
-        for request in self.reads.take_expired(self.now) {
-            self.reply(outbox, request, Reply::TimedOut);
+        for request in self.reads.take_expired(self.context.now) {
+            self.context.reply(outbox, request, Reply::TimedOut);
         }
-        if let Some(transfer) = self.transfer.take_if(|transfer| transfer.deadline <= self.now) {
-            self.reply(outbox, transfer.request, Reply::TimedOut);
+        if let Some(transfer) =
+            self.transfer.take_if(|transfer| transfer.deadline <= self.context.now)
+        {
+            self.context.reply(outbox, transfer.request, Reply::TimedOut);
         }
         self.follow_members();
         self.answer_member_requests(outbox);
-        self.tick_leases(outbox);
+        self.leases.tick(&mut self.context, outbox);
         for (fetch, entries) in self.fetches.tick() {
-            self.node.fetched(fetch, entries);
+            self.context.node.fetched(fetch, entries);
         }
-        self.tick_checkpoints(outbox);
+        self.checkpoints.tick(&self.context, outbox);
     }
 
     fn on_peer(&mut self, from: NodeId, message: PeerMessage, outbox: &mut Outbox) {
         match message {
             // Who speaks was settled when the stream was opened.
             PeerMessage::Raft(message) if message.from == from => {
-                self.node.step(message);
-                self.heard(from);
+                self.context.node.step(message);
+                self.leases.on_raft_message(&self.context, from);
             }
             PeerMessage::Raft(_) => {}
             PeerMessage::Forward { term, proposals } => {
                 self.on_forward(from, term, proposals, outbox);
             }
             PeerMessage::Refused { boot_id, sequences } => {
-                self.proposals.refused(from, boot_id, &sequences);
+                self.context.proposals.refused(from, boot_id, &sequences);
             }
-            PeerMessage::Offer(index) => self.on_offer(from, index, outbox),
-            PeerMessage::ChunkRequest(chunk) => self.on_chunk_request(from, chunk, outbox),
-            PeerMessage::Chunk(chunk) => self.on_chunk(from, chunk, outbox),
-            PeerMessage::Renew(renew) => self.on_renew(from, renew, outbox),
-            PeerMessage::Renewed(answer) => self.on_renewed(from, answer, outbox),
-            PeerMessage::LeaseAgesRequest(request) => self.on_ages_request(from, request),
-            PeerMessage::LeaseAges(ages) => self.on_ages(from, &ages),
-            PeerMessage::StateDigest(digest) => self.on_state_digest(from, digest, outbox),
+            PeerMessage::Offer(index) => {
+                let members = self.known_members().clone();
+                self.checkpoints.receiving.on_offer(&self.context, (from, index), &members, outbox);
+            }
+            PeerMessage::ChunkRequest(chunk) => {
+                self.checkpoints.on_chunk_request(&self.context, from, chunk, outbox)
+            }
+            PeerMessage::Chunk(chunk) => {
+                self.checkpoints.receiving.on_chunk(&self.context, from, chunk, outbox)
+            }
+            PeerMessage::Renew(renew) => self.leases.on_renew(&self.context, from, renew, outbox),
+            PeerMessage::Renewed(answer) => {
+                self.leases.on_renewed(&mut self.context, from, answer, outbox)
+            }
+            PeerMessage::LeaseAgesRequest(request) => self.leases.on_ages_request(from, request),
+            PeerMessage::LeaseAges(ages) => self.leases.on_ages(&self.context, from, &ages),
+            PeerMessage::StateDigest(digest) => {
+                self.checkpoints.on_digest(&self.context, from, digest, outbox)
+            }
         }
     }
 
     /// Proposes a peer's writes, if we lead in the term that it thinks we do: it can tell from
     /// the log then what became of them.
     fn on_forward(&mut self, from: NodeId, term: Term, proposals: Vec<Bytes>, outbox: &mut Outbox) {
-        let leads = self.leads(term);
+        let leads = self.context.leads(term);
         if leads {
             self.forwards.lead(term);
         }
@@ -330,7 +352,7 @@ impl Replica {
         let refused_before = self.forwards.refused_before(from, term, &proposals);
         refuse(&refused_before, outbox);
         let mut refused = Vec::new();
-        let level = self.state.feature_level();
+        let level = self.context.state.feature_level();
         for proposal in self.forwards.take_new(from, term, proposals) {
             // A peer may have applied a higher level already. It asks again.
             if leads && !self.is_full(proposal.len()) && is_of_level(&proposal, level) {
@@ -345,37 +367,32 @@ impl Replica {
     /// Handles a new connection. Writes on their way to a leader whose connection broke may be lost, and so
     /// may their refusals. They are sent again: a leader tells by their numbers what it has decided about.
     fn on_connected(&mut self, peer: NodeId, outbox: &mut Outbox) {
-        self.node.connected(peer);
+        self.context.node.connected(peer);
         self.resend(peer, outbox);
     }
 
     /// Sends what this leader was given and has not decided about, if it leads.
     fn resend(&mut self, peer: NodeId, outbox: &mut Outbox) {
         let Status { leader, term, .. } = self.status();
-        if leader == Some(peer) && peer != self.id {
-            let pending = self.proposals.resend(peer, term);
+        if leader == Some(peer) && peer != self.context.id {
+            let pending = self.context.proposals.resend(peer, term);
             if !pending.is_empty() {
-                forward(peer, term, pending, self.limits.forward_bytes_max, outbox);
+                forward(peer, term, pending, self.context.limits.forward_bytes_max, outbox);
             }
         }
     }
 
-    fn leads(&self, term: Term) -> bool {
-        let status = self.status();
-        status.term == term && status.leader == Some(self.id)
-    }
-
     fn on_transfer(&mut self, request: RequestId, to: Option<NodeId>, outbox: &mut Outbox) {
-        self.invariants.taken += 1;
-        match self.node.transfer(to) {
+        self.context.invariants.taken += 1;
+        match self.context.node.transfer(to) {
             Ok(to) => {
-                let deadline = self.deadline();
+                let deadline = self.context.deadline();
                 let newer = Transfer { request, to, deadline };
                 if let Some(older) = self.transfer.replace(newer) {
-                    self.reply(outbox, older.request, Reply::TimedOut);
+                    self.context.reply(outbox, older.request, Reply::TimedOut);
                 }
             }
-            Err(refusal) => self.reply(outbox, request, Reply::TransferRefused(refusal)),
+            Err(refusal) => self.context.reply(outbox, request, Reply::TransferRefused(refusal)),
         }
     }
 
@@ -386,29 +403,29 @@ impl Replica {
         }
         let before = self.waiting();
         let cancelled = std::mem::take(&mut self.cancelled);
-        self.proposals.cancel(&cancelled);
+        self.context.proposals.cancel(&cancelled);
         self.reads.cancel(&cancelled);
         self.leases.renewals.cancel(&cancelled);
         self.after_sweep.retain(|(waiter, _)| !cancelled.contains(waiter));
         self.member_changes.requests.retain(|waiter| !cancelled.contains(&waiter.request));
         self.transfer.take_if(|transfer| cancelled.contains(&transfer.request));
-        self.invariants.answered += (before - self.waiting()) as u64;
+        self.context.invariants.answered += (before - self.waiting()) as u64;
     }
 
     /// Lets consensus act until nothing is left to do.
     fn settle(&mut self, outbox: &mut Outbox) {
-        let mut room = self.limits.round;
+        let mut room = self.context.limits.round;
         self.apply_committed(&mut room, outbox);
         loop {
             self.on_leadership_change(outbox);
             self.raise_feature_level();
-            self.ask_for_checkpoint();
+            self.checkpoints.propose_if_padded(&mut self.context);
             self.propose(outbox);
             self.ask_for_reads();
-            self.tend_leases(outbox);
+            self.leases.tend(&mut self.context, outbox);
             // No more than what is applied soon is taken out of the log.
-            self.node.pause_apply(!self.committed.is_empty());
-            let ready = self.node.ready();
+            self.context.node.pause_apply(!self.committed.is_empty());
+            let ready = self.context.node.ready();
             if ready.is_empty() {
                 return;
             }
@@ -419,48 +436,58 @@ impl Replica {
     /// A change of leader decides what was given to the one before.
     fn on_leadership_change(&mut self, outbox: &mut Outbox) {
         let Status { leader, term, .. } = self.status();
-        let is_news = self.proposals.lead(leader, term, self.now + self.limits.election_ticks_max);
+        let is_news = self.context.proposals.lead(leader, term, self.context.after_elections(1));
         if is_news && let Some(leader) = leader {
             // It may be the one of before, whom we gave up while we were not connected.
             self.resend(leader, outbox);
         }
-        let leads = |of: Term| of == term && leader == Some(self.id);
+        let leads = |of: Term| of == term && leader == Some(self.context.id);
         self.forwards.refuse_deposed(leads, outbox);
-        self.on_lease_leader(leader, term);
+        self.leases.on_leader(&self.context, leader, term);
         if let Some(done) = self.transfer.take_if(|transfer| leader == Some(transfer.to)) {
-            self.reply(outbox, done.request, Reply::Transferred(done.to));
+            self.context.reply(outbox, done.request, Reply::Transferred(done.to));
         }
     }
 
     /// Proposes a higher feature level if this member leads and all members support one.
     fn raise_feature_level(&mut self) {
-        let (current, applied) = (self.state.feature_level(), self.state.applied());
+        let (current, applied) = (self.context.state.feature_level(), self.context.state.applied());
         // Before an entry of its own term is applied a leader may not know the level of its log.
-        if self.supported_levels.is_latest(current) || !self.leads(applied.term) {
+        if self.context.supported_levels.is_latest(current) || !self.context.leads(applied.term) {
             return;
         }
-        let members = self.state.members();
+        let members = self.context.state.members();
         // One that never comes could not even be removed otherwise.
-        let is_early = self.now < self.limits.request_ticks_max;
-        let is_waited_for = |id| is_early || self.node.admitted().contains_key(&id);
-        let next =
-            self.supported_levels.next(current, applied.term, self.id, &members, is_waited_for);
+        let is_early = self.context.now < self.context.limits.request_ticks_max;
+        let is_waited_for = |id| is_early || self.context.node.admitted().contains_key(&id);
+        let next = self.context.supported_levels.next(
+            current,
+            applied.term,
+            self.context.id,
+            &members,
+            is_waited_for,
+        );
         let Some(FeatureLevel(level)) = next else { return };
         let request = proto::log::RaiseFeatureLevel { level };
         let entry = Proposal::new(RequestKind::RaiseFeatureLevel, &request);
-        if self.node.propose(vec![entry.encode(self.proposals.next_origin())]).is_ok() {
-            self.supported_levels.note_proposed(applied.term, FeatureLevel(level));
+        if self
+            .context
+            .node
+            .propose(vec![entry.encode(self.context.proposals.next_origin())])
+            .is_ok()
+        {
+            self.context.supported_levels.note_proposed(applied.term, FeatureLevel(level));
         }
     }
 
     /// Gives what waits to the leader, whoever that is.
     fn propose(&mut self, outbox: &mut Outbox) {
         let Status { leader: Some(leader), term, .. } = self.status() else { return };
-        let waits = self.proposals.is_waiting(leader, term);
-        if leader != self.id {
+        let waits = self.context.proposals.is_waiting(leader, term);
+        if leader != self.context.id {
             if waits {
-                let proposals = self.proposals.take_waiting(leader, term);
-                forward(leader, term, proposals, self.limits.forward_bytes_max, outbox);
+                let proposals = self.context.proposals.take_waiting(leader, term);
+                forward(leader, term, proposals, self.context.limits.forward_bytes_max, outbox);
             }
             return;
         }
@@ -470,20 +497,20 @@ impl Replica {
         }
         // Asked with nothing: during a transfer ours wait, and those of others go home, from
         // where they find the new leader.
-        if self.node.propose(Vec::new()) == Err(RequestError::Transferring) {
+        if self.context.node.propose(Vec::new()) == Err(RequestError::Transferring) {
             self.forwards.refuse(term, &forwarded, outbox);
             return;
         }
-        let own = self.proposals.take_waiting(leader, term);
+        let own = self.context.proposals.take_waiting(leader, term);
         let mut all: Vec<Bytes> = forwarded.into_iter().chain(own).collect();
-        self.note_revocations(&all);
+        self.leases.note_revocations(&all);
         self.judge_member_changes(&mut all);
-        self.node.propose(all).expect("it leads and hands nothing over");
+        self.context.node.propose(all).expect("it leads and hands nothing over");
     }
 
     fn ask_for_reads(&mut self) {
         if let Some(id) = self.reads.next_to_ask()
-            && self.node.read(id).is_ok()
+            && self.context.node.read(id).is_ok()
         {
             self.reads.asked(id);
         }
@@ -493,7 +520,7 @@ impl Replica {
         let messages = ready.messages.into_iter();
         outbox.peers.extend(messages.map(|message| (message.to, PeerMessage::Raft(message))));
         if let Some(persist) = ready.persist {
-            self.checkpoints.log_growth.note_write(&persist.entries);
+            self.checkpoints.note_write(&persist.entries);
             self.leases.durable.note_write(&persist);
             outbox.persists.push(persist);
         }
@@ -511,14 +538,14 @@ impl Replica {
     }
 
     fn serve_reads(&mut self, outbox: &mut Outbox) {
-        for request in self.reads.take_served(self.state.applied().index) {
-            self.reply(outbox, request, Reply::Readable);
+        for request in self.reads.take_served(self.context.state.applied().index) {
+            self.context.reply(outbox, request, Reply::Readable);
         }
     }
 
     /// Applies what is committed, as far as there is room for it in this round.
     fn apply_committed(&mut self, room: &mut RoundBudget, outbox: &mut Outbox) {
-        let before = self.state.applied().index;
+        let before = self.context.state.applied().index;
         while room.entries > 0
             && room.bytes > 0
             && room.keys > 0
@@ -527,61 +554,82 @@ impl Replica {
             room.entries -= 1;
             room.bytes = room.bytes.saturating_sub(entry.bytes());
             self.fetches.note_applied(entry.bytes());
-            let before = self.state.total_cost();
+            let before = self.context.state.total_cost();
             self.apply(entry, outbox);
-            room.keys = room.keys.saturating_sub(self.state.total_cost() - before);
+            room.keys = room.keys.saturating_sub(self.context.state.total_cost() - before);
         }
-        if self.state.applied().index > before {
+        if self.context.state.applied().index > before {
             self.serve_reads(outbox);
         }
     }
 
     fn apply(&mut self, entry: Entry, outbox: &mut Outbox) {
-        if entry.at.term > self.state.applied().term {
-            self.proposals.reached(entry.at.term);
-            self.leases.knowledge.remembers.end_term(self.state.applied().term);
+        if entry.at.term > self.context.state.applied().term {
+            self.context.proposals.reached(entry.at.term);
+            self.leases.end_term(self.context.state.applied().term);
         }
         let mut waiter = None;
-        let Effect { reply, members_changed, lease } = self.state.apply(&entry, |origin| {
-            let pending = self.proposals.applied(origin);
+        let Effect { reply, members_changed, lease } = self.context.state.apply(&entry, |origin| {
+            let pending = self.context.proposals.applied(origin);
             waiter =
                 pending.and_then(|Pending { request, physical, .. }| Some((request?, physical)));
             waiter.is_some()
         });
-        self.supported_levels.check(self.state.feature_level());
+        self.context.supported_levels.check(self.context.state.feature_level());
         if members_changed {
             self.on_members_changed(&entry);
         }
         if let Some(lease) = lease {
-            self.on_lease_change(lease);
+            self.leases.on_applied(&self.context, lease);
         }
-        self.freeze();
+        self.checkpoints.freeze_if_due(&mut self.context);
         let (Some((request, physical)), Some(reply)) = (waiter, reply) else { return };
         if reply == Reply::MembersChanged(Ok(())) {
             return self.wait_for_members(request, &entry);
         }
         let is_compacted = matches!(reply, Reply::Applied { outcome: Ok(_), .. });
-        if physical && is_compacted && self.state.is_sweeping() {
+        if physical && is_compacted && self.context.state.is_sweeping() {
             self.after_sweep.push((request, reply));
         } else {
-            self.reply(outbox, request, reply);
+            self.context.reply(outbox, request, reply);
         }
+    }
+
+    /// Replaces this member's state by that of another member's checkpoint.
+    fn install(&mut self, received: RestoredState, outbox: &mut Outbox) {
+        let RestoredState { base, state, .. } = received;
+        if !self.context.node.install(base) {
+            return;
+        }
+        let replaced = std::mem::replace(&mut self.context.state, state);
+        outbox.checkpoints.push(CheckpointWork::Discard(Box::new(replaced)));
+        self.context.state.set_cost_limits(self.context.limits.cost_limits);
+        self.context.supported_levels.check(self.context.state.feature_level());
+        self.committed.clear();
+        self.checkpoints.on_installed(&self.context);
+        self.note_members();
+        self.leases.restore(&self.context);
+        // The checkpoint may already include these proposals, so their outcome is unknown.
+        for request in self.context.proposals.take_pending() {
+            self.context.reply(outbox, request, Reply::OutcomeUnknown);
+        }
+        self.serve_reads(outbox);
     }
 
     /// Removes a little of what was compacted.
     fn sweep(&mut self, outbox: &mut Outbox) {
         if self.wants_to_sweep() {
-            self.state.sweep(self.limits.round.sweep_bytes);
+            self.context.state.sweep(self.context.limits.round.sweep_bytes);
         }
-        if !self.state.is_sweeping() {
+        if !self.context.state.is_sweeping() {
             for (request, reply) in std::mem::take(&mut self.after_sweep) {
-                self.reply(outbox, request, reply);
+                self.context.reply(outbox, request, reply);
             }
         }
     }
 
     fn publish(&mut self, outbox: &mut Outbox) {
-        let now = (self.status(), self.state.revision(), self.state.is_sweeping());
+        let now = (self.status(), self.context.state.revision(), self.context.state.is_sweeping());
         let logs_changed = self.note_logs();
         if self.published == Some(now) && !self.members_changed && !logs_changed {
             return;
@@ -594,22 +642,22 @@ impl Replica {
     /// Returns the state as readers may see it now.
     pub fn read_state(&self) -> ReadState {
         ReadState {
-            view: self.state.view(),
+            view: self.context.state.view(),
             status: self.status(),
-            members: self.state.members(),
+            members: self.context.state.members(),
             known_members: self.known_members().clone(),
             membership: Arc::clone(&self.member_changes.counted),
-            members_version: self.state.member_list().version,
-            is_alone: self.node.is_alone(),
+            members_version: self.context.state.member_list().version,
+            is_alone: self.context.node.is_alone(),
             logs: Arc::clone(&self.logs),
-            feature_level: self.state.feature_level(),
+            feature_level: self.context.state.feature_level(),
         }
     }
 
     /// Keeps what the log says of members' logs. Returns whether that is news.
     fn note_logs(&mut self) -> bool {
-        let (admitted, history) = (self.node.admitted(), self.node.history());
-        let own = self.node.incarnation();
+        let (admitted, history) = (self.context.node.admitted(), self.context.node.history());
+        let own = self.context.node.incarnation();
         let known = (self.logs.own, &self.logs.admitted, self.logs.history);
         let is_news = known != (own, admitted, history);
         if is_news {

@@ -16,10 +16,18 @@
 //! Files are written under a temporary name, synced, and renamed; the manifest comes last. So a crash at any
 //! moment leaves the checkpoints of before, or one more. The two newest are kept, and the data files of one that a peer
 //! is receiving.
+//!
+//! `coordinator.rs` and its parts run on the node thread and decide. `files/` runs on the
+//! checkpoint thread and does the I/O. `work.rs` has the messages between the two.
 
-pub(crate) mod catch_up;
 pub(crate) mod chunk;
+pub(crate) mod coordinator;
 pub(crate) mod digests;
 pub(crate) mod files;
-pub(crate) mod log_growth;
+mod log_growth;
+mod receiving;
+mod repair;
+mod retention;
+mod sources;
 pub(crate) mod work;
+mod writing;

@@ -23,6 +23,7 @@
 
 mod ages;
 mod clock;
+mod protocol;
 mod renewals;
 mod times;
 mod wire;
@@ -31,10 +32,10 @@ pub use ages::{LeaseAge, LeaseAges, LeaseAgesRequest, Remembers};
 pub use renewals::{Renew, Renewed};
 pub use times::RenewalId;
 
-pub(crate) use ages::{AGES_MAX, Knowledge};
-pub(crate) use clock::{LeaseClock, Micros, micros};
-pub(crate) use renewals::{Answered, NONE, REVOKING, Renewals};
-pub(crate) use times::{LeaseTimes, Renewal};
+use ages::{AGES_MAX, Knowledge};
+use clock::{LeaseClock, Micros, micros};
+use renewals::{Answered, NONE, REVOKING, Renewals};
+use times::{LeaseTimes, Renewal};
 
 use raft::{Index, NodeId, Persist, Term, Ticket};
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,35 +46,35 @@ use store::LeaseId;
 #[derive(Debug)]
 pub(crate) struct Leases {
     pub(crate) clock: LeaseClock,
-    pub(crate) times: LeaseTimes,
+    times: LeaseTimes,
     pub(crate) renewals: Renewals,
-    pub(crate) knowledge: Knowledge,
+    knowledge: Knowledge,
     pub(crate) durable: DurableTerm,
     /// The leader that all this is about, and its term.
-    pub(crate) leadership: (Option<NodeId>, Term),
+    leadership: (Option<NodeId>, Term),
     /// The moment since which that is so.
-    pub(crate) led_since: Micros,
+    led_since: Micros,
     /// The last grant or renewal of this leader, once it knows of each renewal that ever counted.
-    pub(crate) last: Option<RenewalId>,
+    last: Option<RenewalId>,
     /// Renewals that this leader has yet to answer, by the member that sent them; each once the entry is applied.
-    pub(crate) held: BTreeMap<NodeId, (Index, Renew)>,
+    held: BTreeMap<NodeId, (Index, Renew)>,
     /// Members that asked what this one knows, and are yet to be told.
-    pub(crate) asked_by: BTreeMap<NodeId, LeaseAgesRequest>,
+    asked_by: BTreeMap<NodeId, LeaseAgesRequest>,
     /// Leases whose revocation this leader has proposed, for whomever, with the number of such entries that are not
     /// applied. A grant of the same id may follow each.
-    pub(crate) revoking: BTreeMap<LeaseId, usize>,
+    revoking: BTreeMap<LeaseId, usize>,
     /// The leases among them that have expired. While there are any, no others are revoked for that.
-    pub(crate) expiring: BTreeSet<LeaseId>,
+    expiring: BTreeSet<LeaseId>,
     /// The number of those that have gone so far.
     pub(crate) expired: u64,
     /// No others are revoked for now: clients want to be served, too.
     pub(crate) is_expiry_paused: bool,
     /// The leader that this member last heard, and its term.
-    pub(crate) heard: (Option<NodeId>, Term),
+    heard: (Option<NodeId>, Term),
     /// The moment at which that was, or at which this member last took renewals as a leader.
-    pub(crate) led_at: Option<Micros>,
+    led_at: Option<Micros>,
     /// The time in which no leader was heard before that one.
-    pub(crate) leaderless: Option<Duration>,
+    leaderless: Option<Duration>,
     /// There is more to do at once.
     pub(crate) more: bool,
 }
@@ -104,7 +105,7 @@ impl Leases {
     }
 
     /// Renews those of these leases that exist and are not being revoked, if this member leads and knows enough.
-    pub(crate) fn renew(&mut self, leases: &[LeaseId]) {
+    fn renew(&mut self, leases: &[LeaseId]) {
         let Some(last) = &mut self.last else { return };
         last.sequence += 1;
         let renewal = Renewal { id: *last, at: self.clock.now() };
@@ -114,7 +115,7 @@ impl Leases {
     }
 
     /// Notes renewals that the leader has taken, at a member that has applied the log up to `applied`.
-    pub(crate) fn note(&mut self, renew: &Renew, applied: Index) {
+    fn note(&mut self, renew: &Renew, applied: Index) {
         let at = self.clock.now();
         // They have no id if they came through a release that knows none.
         let note = |lease: &LeaseId| {
@@ -126,12 +127,12 @@ impl Leases {
     }
 
     /// Notes that this leader has proposed to revoke these leases.
-    pub(crate) fn note_revoking(&mut self, leases: impl IntoIterator<Item = LeaseId>) {
+    fn note_revoking(&mut self, leases: impl IntoIterator<Item = LeaseId>) {
         leases.into_iter().for_each(|lease| *self.revoking.entry(lease).or_default() += 1);
     }
 
     /// Notes that an entry of this term, which revokes a lease, was applied.
-    pub(crate) fn note_revoked(&mut self, lease: LeaseId, term: Term) {
+    fn note_revoked(&mut self, lease: LeaseId, term: Term) {
         self.times.remove(lease);
         self.expired += u64::from(self.expiring.remove(&lease));
         if term == self.leadership.1
@@ -148,7 +149,7 @@ impl Leases {
 /// believe that it knows what it has noted for the next one.
 #[derive(Debug)]
 pub(crate) struct DurableTerm {
-    pub(crate) term: Term,
+    term: Term,
     /// A later one, and the write that makes it durable.
     next: Option<(Ticket, Term)>,
 }

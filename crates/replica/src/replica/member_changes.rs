@@ -53,22 +53,22 @@ impl MemberChanges {
 impl Replica {
     /// Returns the members as consensus counts them now.
     pub fn membership(&self) -> &Membership {
-        self.node.membership()
+        self.context.node.membership()
     }
 
     /// Returns whether consensus is about to count other members.
     pub fn is_changing_members(&self) -> bool {
-        self.node.is_changing_members()
+        self.context.node.is_changing_members()
     }
 
     /// Returns whether this member was removed and nobody needs it any more: its process may end.
     pub fn is_removed(&self) -> bool {
-        self.known_members().is_gone(self.id)
+        self.known_members().is_gone(self.context.id)
     }
 
     /// Returns the newest list that this member knows.
     pub(super) fn known_members(&self) -> &Members {
-        let (applied, known) = (self.state.member_list(), &self.member_changes.known);
+        let (applied, known) = (self.context.state.member_list(), &self.member_changes.known);
         if known.version > applied.version { known } else { applied }
     }
 
@@ -76,14 +76,14 @@ impl Replica {
     pub(super) fn on_members_changed(&mut self, entry: &Entry) {
         self.note_members();
         if entry.kind == EntryKind::Membership && self.member_changes.counted.is_joint() {
-            self.on_other_voters();
+            self.leases.on_other_voters(&self.context, &self.member_changes.counted);
         }
     }
 
     /// Notes whom consensus counts after the last entry that is applied.
     pub(super) fn note_members(&mut self) {
-        let counted = self.node.membership_at(self.state.applied().index);
-        self.state.note_counted(counted);
+        let counted = self.context.node.membership_at(self.context.state.applied().index);
+        self.context.state.note_counted(counted);
         // A round of renewals may wait for somebody who is gone.
         self.leases.renewals.begin_anew();
         self.member_changes.counted = Arc::new(counted.clone());
@@ -94,7 +94,7 @@ impl Replica {
     pub(super) fn wait_for_members(&mut self, request: RequestId, entry: &Entry) {
         let change = Header::decode(&entry.payload).map(|(_, body)| parse(body));
         let Ok(Ok(change)) = change else { return };
-        let deadline = self.deadline();
+        let deadline = self.context.deadline();
         self.member_changes.requests.push(MemberRequest { request, deadline, change });
     }
 
@@ -102,9 +102,9 @@ impl Replica {
     pub(super) fn answer_member_requests(&mut self, outbox: &mut Outbox) {
         for waiting in std::mem::take(&mut self.member_changes.requests) {
             if self.is_complete(&waiting.change) {
-                self.reply(outbox, waiting.request, Reply::MembersChanged(Ok(())));
-            } else if waiting.deadline <= self.now {
-                self.reply(outbox, waiting.request, Reply::TimedOut);
+                self.context.reply(outbox, waiting.request, Reply::MembersChanged(Ok(())));
+            } else if waiting.deadline <= self.context.now {
+                self.context.reply(outbox, waiting.request, Reply::TimedOut);
             } else {
                 self.member_changes.requests.push(waiting);
             }
@@ -119,31 +119,31 @@ impl Replica {
             Some(Change::Remove(_)) => false,
             Some(Change::Update(_) | Change::Refuse(_)) | None => return true,
         };
-        is_counted && !counted.is_joint() || self.state.member_list().is_gone(id)
+        is_counted && !counted.is_joint() || self.context.state.member_list().is_gone(id)
     }
 
     /// Returns whether this member leads, and has applied all changes of the list that its log has.
     fn has_latest_list(&self) -> bool {
-        let applied = self.state.applied();
-        self.leads(applied.term) && applied >= self.member_changes.proposed
+        let applied = self.context.state.applied();
+        self.context.leads(applied.term) && applied >= self.member_changes.proposed
     }
 
     /// Has consensus count the members that the list has, if this member leads and that is not so.
     pub(super) fn follow_members(&mut self) {
-        let is_due = self.state.feature_level() >= FeatureLevel::MEMBERS
+        let is_due = self.context.state.feature_level() >= FeatureLevel::MEMBERS
             && self.has_latest_list()
             // Only the voters of before can tell when leases were renewed.
-            && self.leases.last.is_some()
-            && !self.node.is_changing_members();
+            && self.leases.is_ready()
+            && !self.context.node.is_changing_members();
         if !is_due {
             return;
         }
-        let (mut voters, mut learners) = roles(&self.state.members());
-        if !voters.contains(&self.id) {
+        let (mut voters, mut learners) = roles(&self.context.state.members());
+        if !voters.contains(&self.context.id) {
             self.transfer_before_leaving(&voters);
         }
         while let Err(ChangeError::Behind(id)) =
-            self.node.change_members(voters.iter().copied(), learners.iter().copied())
+            self.context.node.change_members(voters.iter().copied(), learners.iter().copied())
         {
             voters.remove(&id);
             learners.insert(id);
@@ -153,11 +153,12 @@ impl Replica {
     /// Transfers leadership to one who stays, once in a term. Consensus would do that in the middle of the change,
     /// when no majority knows how old leases are, and all would begin anew.
     fn transfer_before_leaving(&mut self, staying: &BTreeSet<NodeId>) {
-        let term = self.state.applied().term;
-        let is_able = |id: &NodeId| self.membership().is_voter(*id) && self.node.keeps_up(*id);
+        let term = self.context.state.applied().term;
+        let is_able =
+            |id: &NodeId| self.membership().is_voter(*id) && self.context.node.keeps_up(*id);
         if let Some(to) = staying.iter().copied().find(is_able)
             && self.member_changes.transferred_in < term
-            && self.node.transfer(Some(to)).is_ok()
+            && self.context.node.transfer(Some(to)).is_ok()
         {
             self.member_changes.transferred_in = term;
         }
@@ -174,7 +175,7 @@ impl Replica {
                     let refuse = Some(Change::Refuse(RefuseChange { reason: refusal as u32 }));
                     *entry = with_request(entry, &body, &MemberChange { change: refuse, ..change });
                 } else {
-                    let Position { term, index } = self.node.status().last;
+                    let Position { term, index } = self.context.node.status().last;
                     self.member_changes.proposed = Position::new(term, Index(index.0 + number));
                 }
             }
@@ -185,10 +186,10 @@ impl Replica {
         let require = |holds: bool, refusal| if holds { Ok(()) } else { Err(refusal) };
         // Two removals may be harmless each, and too many together.
         require(self.has_latest_list(), MemberRefusal::InProgress)?;
-        let before = self.state.member_list();
+        let before = self.context.state.member_list();
         let after = before.after(change)?;
         let ((voters_before, _), (mut voters, _)) = (roles(&before.all), roles(&after.all));
-        let keeps_up = |id| self.node.keeps_up(id);
+        let keeps_up = |id| self.context.node.keeps_up(id);
         // One member could never become two otherwise.
         let is_second = voters_before.len() == 1 && voters.len() == 2;
         let is_strict = change.is_strict && voters != voters_before && !is_second;
@@ -199,7 +200,7 @@ impl Replica {
                 require(keeps_up(NodeId(change.member_id)), MemberRefusal::Behind)?;
             }
             Some(Change::Add(add)) => {
-                require(!self.node.hears(NodeId(add.replaces)), MemberRefusal::Alive)?;
+                require(!self.context.node.hears(NodeId(add.replaces)), MemberRefusal::Alive)?;
                 require(!is_strict || is_majority(&voters, keeps_up), MemberRefusal::NoQuorum)?;
             }
             _ => {}

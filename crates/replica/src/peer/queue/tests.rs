@@ -1,4 +1,4 @@
-//! Tests of `peer_queue.rs`.
+//! Tests of `queue.rs`.
 
 use super::*;
 use crate::state::entry::{Origin, Proposal, RequestKind};

@@ -1,0 +1,77 @@
+//! Log retention: which entries and data files are kept for peers that are catching up.
+
+use raft::{Index, NodeId};
+use std::collections::{BTreeMap, VecDeque};
+
+/// Data files and log are kept for a peer that is at most this many checkpoints behind. A slower
+/// peer is offered a later checkpoint, of which it has most files by then.
+const KEPT_FOR_RECEIVERS: usize = 16;
+
+/// They are kept for longer while the log is smaller than a checkpoint divided by this. A peer
+/// reads all of a checkpoint, however little it lacked, so with a fixed bound it would never catch
+/// up with a large store. It reads several times as fast as clients write.
+const KEPT_PART_OF_CHECKPOINT: usize = 4;
+
+/// The recent checkpoints, and the peers that depend on them.
+#[derive(Debug)]
+pub(super) struct Retention {
+    /// The indexes of the newest checkpoints, oldest first.
+    recent: VecDeque<Index>,
+    holds: BTreeMap<NodeId, Hold>,
+}
+
+/// A peer's need for the checkpoint or the entries after an index.
+#[derive(Clone, Copy, Debug, Default)]
+struct Hold {
+    after: Index,
+    /// The tick at which the hold expires, unless the peer renews it.
+    until: u64,
+}
+
+impl Retention {
+    /// Creates the retention of a member that starts with the state after this entry.
+    pub(super) fn new(applied: Index) -> Retention {
+        let recent = (applied > Index(0)).then_some(applied);
+        Retention { recent: recent.into_iter().collect(), holds: BTreeMap::new() }
+    }
+
+    /// Notes a checkpoint of `bytes` that is on disk. One is due every `interval_bytes` of entries.
+    pub(super) fn note_checkpoint(&mut self, index: Index, bytes: u64, interval_bytes: usize) {
+        if self.newest() >= Some(index) {
+            return;
+        }
+        self.recent.push_back(index);
+        let log_bytes = bytes as usize / KEPT_PART_OF_CHECKPOINT;
+        let kept = KEPT_FOR_RECEIVERS.max(log_bytes / interval_bytes.max(1));
+        self.recent.drain(..self.recent.len().saturating_sub(kept));
+    }
+
+    /// Returns the index of the newest checkpoint.
+    pub(super) fn newest(&self) -> Option<Index> {
+        self.recent.back().copied()
+    }
+
+    /// Keeps the checkpoint at `after`, if there is one, and the entries after it for a peer.
+    pub(super) fn hold(&mut self, peer: NodeId, after: Index, until: u64) {
+        self.holds.insert(peer, Hold { after, until });
+    }
+
+    /// Extends a peer's hold. If it has none, holds the checkpoint that it is `offered`.
+    pub(super) fn extend_hold(&mut self, peer: NodeId, offered: Index, now: u64, until: u64) {
+        let held = self.holds.get(&peer).filter(|hold| hold.until > now);
+        self.hold(peer, held.map_or(offered, |hold| hold.after), until);
+    }
+
+    /// Returns the checkpoints whose data files peers still need.
+    pub(super) fn pinned(&self, now: u64) -> Vec<Index> {
+        let held = self.holds.values().filter(|hold| hold.until > now).map(|hold| hold.after);
+        held.filter(|index| self.recent.contains(index)).collect()
+    }
+
+    /// Returns the last entry that may be removed, if this member needs those after `own`.
+    pub(super) fn removable(&mut self, own: Index, now: u64) -> Index {
+        self.holds.retain(|_, hold| hold.until > now);
+        let held = self.holds.values().map(|hold| hold.after).min();
+        held.map_or(own, |held| own.min(held.max(self.recent[0])))
+    }
+}

@@ -1,0 +1,53 @@
+//! The parts of a member that its leases, checkpoints and membership changes all use.
+
+use crate::config::Limits;
+use crate::invariants::Invariants;
+use crate::outbox::Outbox;
+use crate::peer::supported_levels::SupportedLevels;
+use crate::reply::{Reply, RequestId};
+use crate::requests::proposals::Proposals;
+use crate::state::machine::StateMachine;
+use raft::{NodeId, Status, Term};
+
+/// Consensus, the replicated state and the time of one member.
+#[derive(Debug)]
+pub(crate) struct Context {
+    pub(crate) id: NodeId,
+    pub(crate) node: raft::Node,
+    pub(crate) state: StateMachine,
+    pub(crate) limits: Limits,
+    /// Ticks since the start.
+    pub(crate) now: u64,
+    pub(crate) proposals: Proposals,
+    pub(crate) supported_levels: SupportedLevels,
+    pub(crate) invariants: Invariants,
+}
+
+impl Context {
+    /// Returns the status of consensus, with the index that the state machine has applied.
+    pub(crate) fn status(&self) -> Status {
+        Status { applied: self.state.applied().index, ..self.node.status() }
+    }
+
+    /// Returns whether this member is the leader, in this term.
+    pub(crate) fn leads(&self, term: Term) -> bool {
+        let status = self.status();
+        status.term == term && status.leader == Some(self.id)
+    }
+
+    /// Returns the tick at which a request that arrives now times out.
+    pub(crate) fn deadline(&self) -> u64 {
+        self.now + self.limits.request_ticks_max
+    }
+
+    /// Returns the tick at which `count` of the longest election timeouts will have passed.
+    pub(crate) fn after_elections(&self, count: u64) -> u64 {
+        self.now + count * self.limits.election_ticks_max
+    }
+
+    /// Replies to a request, and counts it as answered.
+    pub(crate) fn reply(&mut self, outbox: &mut Outbox, request: RequestId, reply: Reply) {
+        self.invariants.answered += 1;
+        outbox.replies.push((request, reply));
+    }
+}

@@ -1,0 +1,377 @@
+//! The lease protocol: renewing through a quorum, recovery at a new leader, and expiry.
+
+use crate::context::Context;
+use crate::leases::{
+    AGES_MAX, Answered, LeaseAge, LeaseAges, LeaseAgesRequest, Leases, NONE, REVOKING, Remembers,
+    Renew, Renewal, RenewalId, Renewed, micros,
+};
+use crate::outbox::Outbox;
+use crate::peer::message::PeerMessage;
+use crate::reply::{LeaseQuery, Reply};
+use crate::state::entry::{Proposal, RequestKind, revoked_lease};
+use crate::state::feature_level::FeatureLevel;
+use bytes::Bytes;
+use proto::etcdserverpb::LeaseRevokeRequest;
+use raft::{Membership, NodeId, Status, Term};
+use std::time::Duration;
+use store::LeaseId;
+
+impl Leases {
+    /// Takes the leases of a state that came from a checkpoint, which does not say when they were granted or renewed.
+    pub(crate) fn restore(&mut self, context: &Context) {
+        let knowledge = &mut self.knowledge;
+        if knowledge.remembers != Remembers::Nothing {
+            knowledge.remembers = Remembers::Own;
+        }
+        // As if there were a new leader: it is asked from the beginning.
+        knowledge.ask(None);
+        (self.leadership, self.last) = ((None, Term(0)), None);
+        let view = context.state.view();
+        let leases = view.leases().map(|lease| (lease.id, lease.ttl));
+        self.times.restore(leases, self.clock.now());
+    }
+
+    /// Notes that the last entry of `term` was applied.
+    pub(crate) fn end_term(&mut self, term: Term) {
+        self.knowledge.remembers.end_term(term);
+    }
+
+    /// Returns whether this member leads and has completed lease recovery.
+    pub(crate) fn is_ready(&self) -> bool {
+        self.last.is_some()
+    }
+
+    /// Notes that a lease was granted, or that an entry that revokes it was applied.
+    pub(crate) fn on_applied(&mut self, context: &Context, lease: LeaseId) {
+        if let Some(granted) = context.state.lease(lease) {
+            let id = RenewalId { index: context.state.applied().index, sequence: 0 };
+            self.times.add(lease, granted.ttl, Renewal { id, at: self.clock.now() });
+            self.last = self.last.and(Some(id));
+        } else {
+            self.note_revoked(lease, context.state.applied().term);
+        }
+    }
+
+    /// Notes that a message of consensus came from this member.
+    pub(crate) fn on_raft_message(&mut self, context: &Context, from: NodeId) {
+        let Status { leader, term, .. } = context.status();
+        if leader != Some(from) {
+            return;
+        }
+        if self.heard != (leader, term) {
+            self.heard = (leader, term);
+            self.leaderless = self.led_at.map(|at| self.clock.since(at));
+        }
+        self.led_at = Some(self.clock.now());
+    }
+
+    /// Begins anew if another member leads, or in another term. A leader does so before it proposes anything, for it
+    /// notes the revocations among that.
+    pub(crate) fn on_leader(&mut self, context: &Context, leader: Option<NodeId>, term: Term) {
+        if self.leadership == (leader, term) {
+            return;
+        }
+        self.leadership = (leader, term);
+        self.held.clear();
+        self.revoking.clear();
+        self.expiring.clear();
+        self.led_since = self.clock.now();
+        self.last = None;
+        self.more = false;
+        // All tell a new leader, then it tells all.
+        let leads = leader == Some(context.id);
+        let sources = if leads { peers(context) } else { leader.into_iter().collect() };
+        self.knowledge.membership = context.node.membership().clone();
+        self.knowledge.ask(sources);
+    }
+
+    /// Asks the leader again for all renewals, when a change of voters begins: those who noted one may be no majority
+    /// afterwards.
+    pub(crate) fn on_other_voters(&mut self, context: &Context, counted: &Membership) {
+        let (leader, term) = self.leadership;
+        let takes_renewals = context.leads(term) && self.last.is_some();
+        let knowledge = &mut self.knowledge;
+        if !takes_renewals {
+            knowledge.remembers.note_change(counted);
+        }
+        if leader != Some(context.id) {
+            knowledge.ask(leader);
+        }
+    }
+
+    /// Notes the leases that entries revoke which this leader is about to propose.
+    pub(crate) fn note_revocations(&mut self, entries: &[Bytes]) {
+        self.note_revoking(entries.iter().filter_map(revoked_lease));
+    }
+
+    /// Answers those who waited too long, and asks the leader how old leases are if this member has stood still, or
+    /// could not keep a renewal.
+    pub(crate) fn tick(&mut self, context: &mut Context, outbox: &mut Outbox) {
+        self.renewals.tick();
+        self.times.note_applied(context.state.applied().index);
+        let leader = context.status().leader;
+        let Leases { clock, knowledge, times, .. } = self;
+        let has_forgotten = knowledge.remembers == Remembers::Nothing
+            && context.now.is_multiple_of(context.limits.election_ticks_max);
+        if (has_forgotten || clock.skipped >= context.limits.heartbeat) && knowledge.is_told() {
+            clock.skipped = Duration::ZERO;
+            if leader != Some(context.id) && !times.is_empty() {
+                knowledge.ask(leader);
+            }
+        }
+        for request in self.renewals.take_expired(context.now) {
+            let reply = if leader.is_some() { Reply::TimedOut } else { Reply::NoLeader };
+            context.reply(outbox, request, reply);
+        }
+    }
+
+    /// Does what is due: asks others what they know, renews leases of this member's clients, has expired ones revoked.
+    pub(crate) fn tend(&mut self, context: &mut Context, outbox: &mut Outbox) {
+        let Status { leader, term, .. } = context.status();
+        if leader.is_none() || context.state.feature_level() < FeatureLevel::LEASES {
+            return;
+        }
+        self.ask_for_ages(context, term, outbox);
+        self.answer_renewals(context, outbox);
+        if context.leads(context.state.applied().term) {
+            self.lead(context, outbox);
+        }
+        self.tell_ages(context, outbox);
+    }
+
+    /// Does what only a leader does, which has applied an entry of its term.
+    fn lead(&mut self, context: &mut Context, outbox: &mut Outbox) {
+        if self.last.is_none() && !self.become_ready(context) {
+            return;
+        }
+        self.led_at = Some(self.clock.now());
+        let applied = context.state.applied().index;
+        let served = self.held.extract_if(.., |_, (index, _)| *index <= applied);
+        for (member, (_, renew)) in served.collect::<Vec<_>>() {
+            let answer = self.serve_renewals(context, renew);
+            if member == context.id {
+                self.on_renewed(context, member, answer, outbox);
+            } else {
+                outbox.peers.push((member, PeerMessage::Renewed(answer)));
+            }
+        }
+        if self.expiring.is_empty() && !self.is_expiry_paused {
+            self.revoke_expired(context);
+        }
+        // The only member has answered itself, and asked for the next ones.
+        self.more |= self.held.values().any(|(index, _)| *index <= applied);
+    }
+
+    /// Completes lease recovery on a new leader. If an acknowledged renewal may be missing, resets
+    /// every lease to its full TTL. Returns false while still waiting for peers.
+    fn become_ready(&mut self, context: &Context) -> bool {
+        let Leases { clock, times, knowledge, led_at, last, held, .. } = self;
+        // Where there is no lease there is nothing to know.
+        let knows_all = times.is_empty() || knowledge.is_complete(context.id);
+        let ticks_max = context.limits.election_ticks_max;
+        if !knows_all && !knowledge.is_over(context.node.membership(), context.now, ticks_max) {
+            return false;
+        }
+        let applied = context.state.applied();
+        knowledge.remembers = Remembers::All(applied.term);
+        knowledge.ask(None);
+        let without_leader = led_at.map_or(Duration::ZERO, |at| clock.since(at));
+        let uncounted = if knows_all { without_leader } else { Duration::MAX };
+        let id = *last.insert(RenewalId { index: applied.index, sequence: 1 });
+        times.extend_all(uncounted, Renewal { id, at: clock.now() });
+        let waiting = held.values().flat_map(|(_, renew)| &renew.leases);
+        let waiting: Vec<LeaseId> = waiting.copied().collect();
+        self.renew(&waiting);
+        true
+    }
+
+    /// Proposes to revoke leases that have expired, some at a time.
+    fn revoke_expired(&mut self, context: &mut Context) {
+        let revoking = &self.revoking;
+        let keys = |id| {
+            context.state.lease(id).filter(|_| !revoking.contains_key(&id)).map(|lease| lease.keys)
+        };
+        let expired = self.times.take_expired(self.clock.now(), keys);
+        self.more = expired.more && expired.leases.is_empty();
+        if expired.leases.is_empty() {
+            return;
+        }
+        let revoke = |lease: &LeaseId| {
+            let request = LeaseRevokeRequest { id: lease.0 };
+            let entry = Proposal::new(RequestKind::LeaseRevoke, &request);
+            entry.encode(context.proposals.next_origin())
+        };
+        let entries = expired.leases.iter().map(revoke).collect();
+        if context.node.propose(entries).is_ok() {
+            self.note_revoking(expired.leases.iter().copied());
+            self.expiring.extend(expired.leases);
+        }
+    }
+
+    /// Sends what this member's clients ask, first to the leader, then to the others.
+    fn send_renewals(&mut self, context: &Context, outbox: &mut Outbox) {
+        let Status { leader: Some(leader), term, .. } = context.status() else { return };
+        let Some((renew, to_leader)) = self.renewals.next(term, context.now) else { return };
+        if to_leader && leader == context.id {
+            self.on_renew(context, context.id, renew, outbox);
+            return;
+        }
+        for peer in peers(context) {
+            if to_leader == (peer == leader) {
+                outbox.peers.push((peer, PeerMessage::Renew(renew.clone())));
+            }
+        }
+    }
+
+    /// Notes renewals, and answers: at once, or, if this member leads, when it knows enough.
+    pub(crate) fn on_renew(
+        &mut self,
+        context: &Context,
+        from: NodeId,
+        renew: Renew,
+        outbox: &mut Outbox,
+    ) {
+        let Status { term, leader, commit, .. } = context.status();
+        if renew.term != term {
+            return;
+        }
+        if leader == Some(context.id) {
+            // At once, so that nobody's lease expires while its renewal waits.
+            self.renew(&renew.leases);
+            let is_again = |(_, held): &(_, Renew)| held.round == renew.round;
+            if !self.held.get(&from).is_some_and(is_again) {
+                self.held.insert(from, (commit, renew));
+            }
+            return;
+        }
+        // A leader that has stepped down is still asked for a moment.
+        if renew.renewal.is_none() && leader.is_none() {
+            return;
+        }
+        self.note(&renew, context.state.applied().index);
+        if self.durable.term == term {
+            let answer = Renewed { term, round: renew.round, ..Renewed::default() };
+            outbox.peers.push((from, PeerMessage::Renewed(answer)));
+        }
+    }
+
+    /// Renews leases at the leader, and tells what became of them.
+    fn serve_renewals(&mut self, context: &Context, renew: Renew) -> Renewed {
+        let Renew { term, round, leases, asked, .. } = renew;
+        self.renew(&leases);
+        let Leases { clock, times, revoking, last, .. } = &*self;
+        let renewed = leases.into_iter().map(|lease| match context.state.lease(lease) {
+            None => NONE,
+            Some(_) if revoking.contains_key(&lease) => REVOKING,
+            Some(found) => found.ttl,
+        });
+        let millis_left =
+            |lease| times.remaining(lease, clock.now()).map_or(NONE, |left| left / 1000);
+        let statuses = Some(renewed.chain(asked.into_iter().map(millis_left)).collect());
+        let membership = Some(context.node.membership().clone());
+        Renewed { term, round, statuses, membership, renewal: *last }
+    }
+
+    /// Takes an answer to renewals of this member's clients.
+    pub(crate) fn on_renewed(
+        &mut self,
+        context: &mut Context,
+        from: NodeId,
+        answer: Renewed,
+        outbox: &mut Outbox,
+    ) {
+        if answer.term != context.status().term {
+            return;
+        }
+        if let Some(renewed) = self.renewals.answered(from, answer) {
+            self.note(&renewed, context.state.applied().index);
+            // Also if these two are a quorum: this member may stand still, and then not know for how long.
+            self.send_renewals(context, outbox);
+        }
+        self.answer_renewals(context, outbox);
+    }
+
+    /// Answers this member's clients when enough members have noted their renewals, and sends what is due.
+    fn answer_renewals(&mut self, context: &mut Context, outbox: &mut Outbox) {
+        let own = (self.durable.term == context.status().term).then_some(context.id);
+        let answered = self.renewals.take_answered(own, context.node.membership());
+        for Answered { request, query, status } in answered {
+            let reply = match query {
+                LeaseQuery::Renew => Reply::LeaseRenewed { ttl: status.max(0) },
+                LeaseQuery::TimeToLive => {
+                    Reply::LeaseTimeToLive { remaining: Some(status).filter(|left| *left >= 0) }
+                }
+            };
+            context.reply(outbox, request, reply);
+        }
+        self.send_renewals(context, outbox);
+    }
+
+    /// Asks members for what they know, again if an answer did not come.
+    fn ask_for_ages(&mut self, context: &Context, term: Term, outbox: &mut Outbox) {
+        let applied = context.state.applied();
+        if applied.term != term {
+            // The leases of earlier terms are not all here.
+            return;
+        }
+        for (member, after) in self.knowledge.take_asked(context.now) {
+            let round = self.knowledge.round;
+            let request = LeaseAgesRequest { term, round, applied: applied.index, after };
+            outbox.peers.push((member, PeerMessage::LeaseAgesRequest(request)));
+        }
+    }
+
+    /// Notes that a new leader, or another member of this leader, asks what this member knows.
+    pub(crate) fn on_ages_request(&mut self, from: NodeId, request: LeaseAgesRequest) {
+        self.asked_by.insert(from, request);
+    }
+
+    /// Tells those who asked what this member knows, as soon as it can.
+    fn tell_ages(&mut self, context: &Context, outbox: &mut Outbox) {
+        let (applied, term) = (context.state.applied().index, context.status().term);
+        if self.durable.term != term || context.leads(term) && self.last.is_none() {
+            return;
+        }
+        let can_be_told = |_: &_, asked: &mut LeaseAgesRequest| asked.applied <= applied;
+        let asked_by: Vec<_> = self.asked_by.extract_if(.., can_be_told).collect();
+        for (member, LeaseAgesRequest { term: asked_in, round, after, .. }) in asked_by {
+            if asked_in != term {
+                continue;
+            }
+            let Leases { clock, times, knowledge, leaderless, .. } = &*self;
+            let (remembers, leaderless) = (knowledge.remembers.clone(), *leaderless);
+            let max = if remembers == Remembers::Nothing { 0 } else { AGES_MAX };
+            let age =
+                |(lease, Renewal { id, at })| LeaseAge { lease, renewal: id, age: clock.since(at) };
+            let ages: Vec<LeaseAge> = times.after(after).take(max).map(age).collect();
+            let is_last = ages.len() < AGES_MAX;
+            let answer = LeaseAges { term, round, after, ages, is_last, remembers, leaderless };
+            outbox.peers.push((member, PeerMessage::LeaseAges(answer)));
+        }
+    }
+
+    /// Takes what another member knows.
+    pub(crate) fn on_ages(&mut self, context: &Context, from: NodeId, ages: &LeaseAges) {
+        let Status { leader, term, .. } = context.status();
+        if ages.term != term || !self.knowledge.told(from, ages, context.now) {
+            return;
+        }
+        let Leases { clock, times, knowledge, led_at, led_since, .. } = self;
+        let (now, applied) = (clock.now(), context.state.applied().index);
+        for &LeaseAge { lease, renewal: id, age } in &ages.ages {
+            if !times.note(lease, Renewal { id, at: now - micros(age) }, applied) {
+                return knowledge.forget();
+            }
+        }
+        if leader == Some(context.id) {
+            // Who was cut off knows less of the leader before than others.
+            *led_at = ages.leaderless.map(|time| *led_since - micros(time)).max(*led_at);
+        } else if knowledge.is_told() && ages.remembers == Remembers::All(term) {
+            knowledge.remembers = Remembers::Told(Vec::new());
+        }
+    }
+}
+
+fn peers(context: &Context) -> Vec<NodeId> {
+    context.node.membership().members().filter(|id| *id != context.id).collect()
+}
