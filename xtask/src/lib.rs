@@ -2,6 +2,7 @@
 //! are in CONTRIBUTING.md; a rule that no machine checks is a wish.
 
 pub mod doc_comments;
+pub mod import_cycles;
 pub mod links;
 pub mod retired_words;
 

@@ -192,7 +192,7 @@ fn decode(times: u64) -> Result {
     let entry = Bytes::from(entry);
     for _ in 0..times {
         let (header, body) = Header::decode(black_box(&entry)).map_err(|why| why.to_string())?;
-        black_box(replica::decode(header.kind, body).map_err(|why| format!("{why:?}"))?);
+        black_box(replica::store_command(header.kind, body).map_err(|why| format!("{why:?}"))?);
     }
     Ok(())
 }

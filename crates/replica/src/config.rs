@@ -1,7 +1,7 @@
 //! Configuration of a member.
 
+use crate::state::cluster::members::{Member, Members};
 use crate::state::feature_level::FeatureLevel;
-use crate::state::members::{Member, Members};
 use std::time::Duration;
 use store::CostLimits;
 

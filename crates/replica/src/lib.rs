@@ -94,11 +94,13 @@ pub use peer::message::{PIECE_BYTES_MAX, PeerMessage, Unreadable};
 pub use peer::queue::{NextFrame, PeerQueue, QueueLimits};
 pub use replica::Replica;
 pub use reply::{LeaseQuery, Reply, RequestId};
+pub use state::cluster::ClusterState;
+pub use state::cluster::members::{MEMBERS_MAX, Member, MemberRefusal, Members, NoPeer};
 pub use state::command::{
-    Malformed, compact, decode, delete_range, lease_grant, lease_revoke, put, range, txn,
+    Malformed, compact, delete_range, lease_grant, lease_revoke, put, range, txn,
 };
-pub use state::entry::{Header, Origin, Proposal, RequestKind, UnknownEntry};
+pub use state::entry::{Header, Origin, Proposal, UnknownEntry};
 pub use state::feature_level::FeatureLevel;
 pub use state::frozen::FrozenState;
+pub use state::kind::{RequestKind, store_command};
 pub use state::kv_hash::KvHash;
-pub use state::members::{MEMBERS_MAX, Member, MemberRefusal, Members, NoPeer};

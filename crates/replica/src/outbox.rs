@@ -6,8 +6,8 @@ use crate::disk::release::Release;
 use crate::peer::log_identities::LogIdentities;
 use crate::peer::message::PeerMessage;
 use crate::reply::{Reply, RequestId};
-use crate::state::feature_level::FeatureLevel;
-use crate::state::members::{Member, Members};
+use crate::state::cluster::ClusterState;
+use crate::state::cluster::members::Members;
 use raft::{Fetch, Membership, NodeId, Notice, Persist, Status};
 use std::sync::Arc;
 use store::View;
@@ -52,10 +52,8 @@ pub struct ReadState {
     pub view: View,
     /// The member's place in the cluster.
     pub status: Status,
-    /// All members, ascending by id.
-    pub members: Arc<[Member]>,
-    /// The version of that list.
-    pub members_version: u64,
+    /// The replicated state outside the store.
+    pub cluster: Arc<ClusterState>,
     /// The newest list that this member knows. Its driver connects it to those, and ends it when it is gone.
     pub known_members: Members,
     /// The members that consensus counts, after the last entry that is applied.
@@ -64,16 +62,14 @@ pub struct ReadState {
     pub is_alone: bool,
     /// The identities of the members' logs.
     pub logs: Arc<LogIdentities>,
-    /// The feature level of the log.
-    pub feature_level: FeatureLevel,
 }
 
 impl ReadState {
     /// Returns whether a peer that knows this version of the list of members runs on a copy of the time when it was the
-    /// only voter. No incarnation tells that: who is alone admits its own.
+    /// only voter. Incarnations cannot detect this, because a sole voter admits its own incarnation.
     pub fn is_older_copy(&self, members_version: u64, is_alone: bool) -> bool {
         // A joint membership may have been given up.
         let has_grown = !self.membership.is_joint() && self.membership.only_voter().is_none();
-        is_alone && has_grown && members_version <= self.members_version
+        is_alone && has_grown && members_version <= self.cluster.members.version
     }
 }

@@ -3,7 +3,7 @@
 mod member_changes;
 
 use crate::checkpoint::coordinator::Checkpoints;
-use crate::checkpoint::work::{CheckpointWork, RestoredState};
+use crate::checkpoint::work::{CheckpointEvent, CheckpointWork, RestoredState};
 use crate::config::{Config, Limits, RoundBudget};
 use crate::context::Context;
 use crate::disk::storage::Restored;
@@ -19,11 +19,12 @@ use crate::reply::{Reply, RequestId};
 use crate::requests::forwards::{Forwards, forward, refuse};
 use crate::requests::proposals::{Pending, Proposals};
 use crate::requests::reads::Reads;
+use crate::state::cluster::members::Member;
 use crate::state::committed::Committed;
-use crate::state::entry::{Proposal, RequestKind, is_of_level};
+use crate::state::entry::{Proposal, is_of_level};
 use crate::state::feature_level::FeatureLevel;
+use crate::state::kind::RequestKind;
 use crate::state::machine::{Effect, StateMachine};
-use crate::state::members::Member;
 use bytes::Bytes;
 use raft::{Entry, Fetch, Membership, Node, NodeId, Ready, RequestError, Status, Term};
 use std::collections::BTreeSet;
@@ -257,12 +258,7 @@ impl Replica {
                 self.leases.durable.note_persisted(ticket);
             }
             Input::Fetched(fetch, entries) => self.on_fetched(fetch, entries),
-            Input::Checkpoints(event) => {
-                if let Some(received) = self.checkpoints.on_event(&mut self.context, event, outbox)
-                {
-                    self.install(received, outbox);
-                }
-            }
+            Input::Checkpoints(event) => self.on_checkpoint_event(event, outbox),
             Input::Damaged(what) => self.checkpoints.on_damage(&self.context, what),
             Input::ChunkRead(peer, chunk) => {
                 outbox.peers.push((peer, PeerMessage::Chunk(chunk)));
@@ -271,6 +267,12 @@ impl Replica {
             Input::Cancel(request) => {
                 self.cancelled.insert(request);
             }
+        }
+    }
+
+    fn on_checkpoint_event(&mut self, event: CheckpointEvent, outbox: &mut Outbox) {
+        if let Some(received) = self.checkpoints.on_event(&mut self.context, event, outbox) {
+            self.install(received, outbox);
         }
     }
 
@@ -644,13 +646,11 @@ impl Replica {
         ReadState {
             view: self.context.state.view(),
             status: self.status(),
-            members: self.context.state.members(),
+            cluster: Arc::clone(self.context.state.cluster()),
             known_members: self.known_members().clone(),
             membership: Arc::clone(&self.member_changes.counted),
-            members_version: self.context.state.member_list().version,
             is_alone: self.context.node.is_alone(),
             logs: Arc::clone(&self.logs),
-            feature_level: self.context.state.feature_level(),
         }
     }
 

@@ -1,6 +1,6 @@
 //! The names of requests, and the replies to them.
 
-use crate::state::members::MemberRefusal;
+use crate::state::cluster::members::MemberRefusal;
 use raft::NodeId;
 use store::{Outcome, Revision};
 
@@ -27,8 +27,8 @@ pub enum Reply {
         /// The store's revision after it.
         revision: Revision,
     },
-    /// The member's own name and addresses are known to the cluster.
-    AttributesSet,
+    /// A command outside the store was applied, and the published state shows its effect.
+    Recorded,
     /// The members changed, and consensus counts them. Or nothing changed, for this reason.
     MembersChanged(Result<(), MemberRefusal>),
     /// The state that is published now may be read.
@@ -58,6 +58,6 @@ pub enum Reply {
     NoLeader,
     /// The request took longer than a request may take. If it was a write, it may still happen.
     TimedOut,
-    /// Too much is waiting already. It did nothing.
+    /// Rejected because too many requests are pending. Nothing was applied; safe to retry.
     Busy,
 }

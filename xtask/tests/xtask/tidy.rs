@@ -55,6 +55,27 @@ fn dependencies_point_one_way() {
     none(found, "the pure crates stay pure: see ARCHITECTURE.md");
 }
 
+#[test]
+fn replica_has_no_import_cycle() {
+    let found = xtask::import_cycles::check(&shipped(&["replica"]));
+    none(found, "move the shared type into a file below both of its users");
+}
+
+#[test]
+fn import_cycle_through_a_folder_is_found() {
+    let file = |path: &str, line: &str| Source {
+        path: format!("crates/x/src/{path}"),
+        lines: vec![line.to_owned()],
+    };
+    let files = [
+        file("a.rs", "use crate::b::c::C;"),
+        file("b/mod.rs", "use crate::d::D;"),
+        file("b/c.rs", "use crate::a::{A, B};"),
+        file("d.rs", ""),
+    ];
+    assert_eq!(xtask::import_cycles::check(&files), ["a", "b::c"]);
+}
+
 /// The lints of these files stand for what a search for words would miss or take for something else.
 #[test]
 fn what_must_be_deterministic_has_lints_for_it() {

@@ -12,8 +12,9 @@ use crate::context::Context;
 use crate::disk::release::Release;
 use crate::outbox::Outbox;
 use crate::peer::message::PeerMessage;
-use crate::state::entry::{Proposal, RequestKind};
+use crate::state::entry::Proposal;
 use crate::state::feature_level::FeatureLevel;
+use crate::state::kind::RequestKind;
 use raft::{Entry, Fetch, FetchFor, Index, NodeId};
 
 /// Election timeouts until a failed repair is retried.

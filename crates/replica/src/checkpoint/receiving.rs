@@ -9,7 +9,7 @@ use crate::checkpoint::work::CheckpointWork;
 use crate::context::Context;
 use crate::outbox::Outbox;
 use crate::peer::message::PeerMessage;
-use crate::state::members::Members;
+use crate::state::cluster::members::Members;
 use raft::{Index, NodeId};
 
 /// The receiving side of checkpoint transfers.

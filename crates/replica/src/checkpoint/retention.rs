@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, VecDeque};
 /// peer is offered a later checkpoint, of which it has most files by then.
 const KEPT_FOR_RECEIVERS: usize = 16;
 
-/// They are kept for longer while the log is smaller than a checkpoint divided by this. A peer
-/// reads all of a checkpoint, however little it lacked, so with a fixed bound it would never catch
-/// up with a large store. It reads several times as fast as clients write.
+/// Retention is extended while the log is smaller than a checkpoint divided by this. A peer reads
+/// all of a checkpoint, however little it lacked, so with a fixed bound it would never catch up
+/// with a large store. It reads several times as fast as clients write.
 const KEPT_PART_OF_CHECKPOINT: usize = 4;
 
 /// The recent checkpoints, and the peers that depend on them.

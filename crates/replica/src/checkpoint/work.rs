@@ -19,7 +19,7 @@ pub type Progress<'a> = &'a mut dyn FnMut(usize, usize);
 pub enum CheckpointWork {
     /// Writes a checkpoint. The data files of the earlier ones after these entries stay: peers are receiving them.
     Write(FrozenState, Vec<Index>),
-    /// Nothing but the news that the next checkpoint or a repair waits: the work before this is to be done without rests.
+    /// Stops throttling the current write, because another checkpoint or a repair is queued.
     Hurry,
     /// Writes one that needs nothing which is damaged on the disk: see the line.
     Repair(FrozenState, String),

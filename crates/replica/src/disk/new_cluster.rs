@@ -8,10 +8,10 @@
 use crate::checkpoint::work::{CheckpointEvent, CheckpointWork};
 use crate::disk::diagnosis::diagnose;
 use crate::disk::storage::{Restored, Started, Storage, StorageError, entry_id, from_wal};
+use crate::state::cluster::members::{Member, Members};
 use crate::state::feature_level::FeatureLevel;
 use crate::state::frozen::FrozenState;
 use crate::state::machine::StateMachine;
-use crate::state::members::{Member, Members};
 use crate::state::schedule::Schedule;
 use raft::{LogBase, Membership, Position};
 use std::io;
@@ -63,13 +63,10 @@ pub fn force_new_cluster<D: Disk>(
         membership: Some(Membership::new([own.id])),
     };
     let members = alone(state.member_list(), own);
-    let level = state.feature_level().max(FeatureLevel::MEMBERS);
-    let frozen = FrozenState {
-        members: members.clone(),
-        level,
-        schedule: Schedule::default(),
-        ..state.freeze_at(base)
-    };
+    let mut frozen = FrozenState { schedule: Schedule::default(), ..state.freeze_at(base) };
+    let cluster = Arc::make_mut(&mut frozen.cluster);
+    cluster.members = members.clone();
+    cluster.feature_level = cluster.feature_level.max(FeatureLevel::MEMBERS);
     // As a repair, which leaves no earlier checkpoint.
     let written =
         checkpoints.carry_out(CheckpointWork::Repair(frozen, String::new()), &mut |_| Ok(false))?;

@@ -8,8 +8,9 @@ use crate::leases::{
 use crate::outbox::Outbox;
 use crate::peer::message::PeerMessage;
 use crate::reply::{LeaseQuery, Reply};
-use crate::state::entry::{Proposal, RequestKind, revoked_lease};
+use crate::state::entry::{Proposal, revoked_lease};
 use crate::state::feature_level::FeatureLevel;
+use crate::state::kind::RequestKind;
 use bytes::Bytes;
 use proto::etcdserverpb::LeaseRevokeRequest;
 use raft::{Membership, NodeId, Status, Term};

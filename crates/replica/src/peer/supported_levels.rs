@@ -1,7 +1,7 @@
 //! The feature levels that the members' releases support, and when the cluster's level may rise.
 
+use crate::state::cluster::members::Member;
 use crate::state::feature_level::FeatureLevel;
-use crate::state::members::Member;
 use raft::{NodeId, Term};
 use std::collections::BTreeMap;
 

@@ -11,10 +11,11 @@
 use super::Replica;
 use crate::outbox::Outbox;
 use crate::reply::{Reply, RequestId};
+use crate::state::cluster::members::{Member, MemberRefusal, Members};
 use crate::state::command::parse;
-use crate::state::entry::{Header, RequestKind, with_request};
+use crate::state::entry::{Header, with_request};
 use crate::state::feature_level::FeatureLevel;
-use crate::state::members::{Member, MemberRefusal, Members};
+use crate::state::kind::RequestKind;
 use bytes::Bytes;
 use proto::log::member_change::Change;
 use proto::log::{MemberChange, RefuseChange};

@@ -1,7 +1,8 @@
 //! Writes: those that wait for a leader, those whose outcome the log decides, and those of others.
 
 use crate::reply::{Reply, RequestId};
-use crate::state::entry::{Origin, Proposal, RequestKind};
+use crate::state::entry::{Origin, Proposal};
+use crate::state::kind::RequestKind;
 use bytes::Bytes;
 use raft::{NodeId, Term};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -128,7 +128,8 @@ mod tests {
     use super::Proposes::{Nothing, ToABusyDisk, ToAnIdleDisk};
     use super::*;
     use crate::reply::RequestId;
-    use crate::state::entry::{Proposal, RequestKind};
+    use crate::state::entry::Proposal;
+    use crate::state::kind::RequestKind;
     use proto::etcdserverpb::PutRequest;
 
     fn write(number: u64) -> Input {

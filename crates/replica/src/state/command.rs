@@ -1,39 +1,19 @@
 //! From the wire's requests to the store's. Total: every number and every missing part becomes
 //! something that the store knows how to refuse.
 
-use crate::state::entry::RequestKind;
 use bytes::Bytes;
 use prost::Message;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::compare::TargetUnion;
 use proto::etcdserverpb::request_op::Request;
 use store::{
-    Command, Compact, Compare, CompareResult, CompareTarget, DeleteRange, LeaseGrant, LeaseId,
-    LeaseRevoke, Op, Operand, Put, Range, SortOrder, SortTarget, Txn,
+    Compact, Compare, CompareResult, CompareTarget, DeleteRange, LeaseGrant, LeaseId, LeaseRevoke,
+    Op, Operand, Put, Range, SortOrder, SortTarget, Txn,
 };
 
 /// A request that is no protobuf message of its kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Malformed;
-
-/// The command in an entry's body.
-///
-/// # Errors
-/// When the body is no message of its kind, or the kind is none of the store's.
-pub fn decode(kind: RequestKind, body: Bytes) -> Result<Command, Malformed> {
-    Ok(match kind {
-        RequestKind::Put => Command::Put(put(parse(body)?)),
-        RequestKind::DeleteRange => Command::DeleteRange(delete_range(parse(body)?)),
-        RequestKind::Txn => Command::Txn(txn(parse(body)?)),
-        RequestKind::Compact => Command::Compact(compact(&parse(body)?)),
-        RequestKind::LeaseGrant => Command::LeaseGrant(lease_grant(&parse(body)?)),
-        RequestKind::LeaseRevoke => Command::LeaseRevoke(lease_revoke(&parse(body)?)),
-        RequestKind::MemberAttributes
-        | RequestKind::MemberChange
-        | RequestKind::RaiseFeatureLevel
-        | RequestKind::TakeCheckpoint => return Err(Malformed),
-    })
-}
 
 pub(crate) fn parse<M: Message + Default>(body: Bytes) -> Result<M, Malformed> {
     M::decode(body).map_err(|_| Malformed)

@@ -21,6 +21,7 @@
 
 use crate::state::command::parse;
 use crate::state::feature_level::FeatureLevel;
+use crate::state::kind::RequestKind;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use proto::etcdserverpb::LeaseRevokeRequest;
 use raft::NodeId;
@@ -32,42 +33,8 @@ const LAYOUT: u8 = 1;
 /// The layout whose header says on whose behalf the request was made.
 const LAYOUT_WITH_CALLER: u8 = 2;
 const HEADER_BYTES: usize = 32;
-/// The numbers of the kinds that grant and revoke leases.
-const LEASE_KINDS: [u8; 2] = [RequestKind::LeaseGrant as u8, RequestKind::LeaseRevoke as u8];
 /// The header of layout 2, if the user's name is empty.
 const CALLER_HEADER_BYTES: usize = HEADER_BYTES + 8;
-
-/// The kind of a request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RequestKind {
-    /// `etcdserverpb.PutRequest`
-    Put = 1,
-    /// `etcdserverpb.DeleteRangeRequest`
-    DeleteRange = 2,
-    /// `etcdserverpb.TxnRequest`
-    Txn = 3,
-    /// `etcdserverpb.CompactionRequest`
-    Compact = 4,
-    /// `raftkv.log.v1.MemberAttributes`: a member says its name and where clients find it.
-    MemberAttributes = 5,
-    /// `raftkv.log.v1.RaiseFeatureLevel`: the log may hold what a newer release writes.
-    RaiseFeatureLevel = 6,
-    /// Nothing: a checkpoint is due after this entry.
-    TakeCheckpoint = 7,
-    /// `etcdserverpb.LeaseGrantRequest`
-    LeaseGrant = 8,
-    /// `etcdserverpb.LeaseRevokeRequest`: of a client, or of a leader if the lease has expired.
-    LeaseRevoke = 9,
-    /// `raftkv.log.v1.MemberChange`: there are to be other members.
-    MemberChange = 10,
-}
-
-impl RequestKind {
-    /// Returns whether only leaders propose it, and nobody waits for an answer.
-    pub fn is_of_leader(self) -> bool {
-        matches!(self, RequestKind::RaiseFeatureLevel | RequestKind::TakeCheckpoint)
-    }
-}
 
 /// Where a request came from. No two requests of a cluster have the same.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -132,7 +99,7 @@ impl Proposal {
     }
 
     /// Returns the kind of the request.
-    pub(crate) fn kind(&self) -> RequestKind {
+    pub fn kind(&self) -> RequestKind {
         self.kind
     }
 
@@ -191,19 +158,7 @@ impl Header {
             }
             _ => return Err(unknown),
         };
-        let kind = match kind {
-            1 => RequestKind::Put,
-            2 => RequestKind::DeleteRange,
-            3 => RequestKind::Txn,
-            4 => RequestKind::Compact,
-            5 => RequestKind::MemberAttributes,
-            6 => RequestKind::RaiseFeatureLevel,
-            7 => RequestKind::TakeCheckpoint,
-            8 => RequestKind::LeaseGrant,
-            9 => RequestKind::LeaseRevoke,
-            10 => RequestKind::MemberChange,
-            _ => return Err(unknown),
-        };
+        let kind = RequestKind::of_number(kind).ok_or(unknown)?;
         let mut rest = &entry[8..HEADER_BYTES];
         let origin = Origin {
             member: NodeId(rest.get_u64_le()),
@@ -225,17 +180,10 @@ pub(crate) fn revoked_lease(entry: &Bytes) -> Option<LeaseId> {
 
 /// Returns whether an entry is of a layout and kind that the log may hold at this feature level.
 pub(crate) fn is_of_level(entry: &Bytes, level: FeatureLevel) -> bool {
-    let kind = entry.get(1).copied().unwrap_or_default();
-    let needed = if kind == RequestKind::MemberChange as u8 {
-        FeatureLevel::MEMBERS
-    } else if LEASE_KINDS.contains(&kind) {
-        FeatureLevel::LEASES
-    } else if entry.first() == Some(&LAYOUT_WITH_CALLER) {
-        FeatureLevel::CALLERS
-    } else {
-        FeatureLevel::FIRST
-    };
-    level >= needed
+    let kind = entry.get(1).copied().and_then(RequestKind::of_number);
+    let has_caller = entry.first() == Some(&LAYOUT_WITH_CALLER);
+    kind.is_some_and(|kind| kind.level() <= level)
+        && (!has_caller || FeatureLevel::CALLERS <= level)
 }
 
 /// Returns an entry with the header of this one, whose request is `body`, and another request.

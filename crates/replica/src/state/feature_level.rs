@@ -31,8 +31,10 @@ impl FeatureLevel {
     pub(crate) const CHECKPOINTS: FeatureLevel = FeatureLevel(3);
     /// Since this level a leader may have all members take a checkpoint.
     pub(crate) const REQUESTED_CHECKPOINTS: FeatureLevel = FeatureLevel(4);
-    /// Since this level the members may change.
-    pub const MEMBERS: FeatureLevel = FeatureLevel(6);
     /// Since this level there may be leases.
     pub const LEASES: FeatureLevel = FeatureLevel(5);
+    /// Since this level the members may change.
+    pub const MEMBERS: FeatureLevel = FeatureLevel(6);
+    /// Up to this level members compare digests of the store; above it, of the whole state.
+    pub(crate) const LAST_WITH_STORE_DIGEST: FeatureLevel = FeatureLevel(6);
 }

@@ -1,27 +1,26 @@
 //! The replicated state of a member: all that follows from the log, and nothing else.
 
 use crate::reply::Reply;
-use crate::state::command;
-use crate::state::entry::{Header, Origin, RequestKind, is_of_level};
+use crate::state::cluster::members::{Member, Members};
+use crate::state::cluster::{ClusterCommand, ClusterState};
+use crate::state::entry::{Header, Origin, is_of_level};
 use crate::state::feature_level::FeatureLevel;
 use crate::state::frozen::FrozenState;
-use crate::state::members::{Member, Members};
+use crate::state::kind::Operation;
 use crate::state::schedule::Schedule;
-use bytes::Bytes;
-use proto::log::RaiseFeatureLevel;
 use raft::{Entry, EntryKind, LogBase, Membership, Node, Position};
 use std::sync::Arc;
 use store::{Command, CostLimits, Lease, LeaseId, Revision, Store, View};
 
-/// The store, the members, and the position up to which the log was applied to them.
+/// The store, the cluster's state, and the position up to which the log was applied to them.
 ///
 /// Two members that have applied the same entries have equal state, whatever else happened to them.
 #[derive(Debug)]
 pub struct StateMachine {
     applied: Position,
     store: Store,
-    members: Members,
-    level: FeatureLevel,
+    /// Shared with readers and frozen states, and copied when it changes.
+    cluster: Arc<ClusterState>,
     /// Compacted revisions are still in memory.
     is_sweeping: bool,
     schedule: Schedule,
@@ -41,24 +40,22 @@ pub(crate) struct Effect {
 impl StateMachine {
     /// An empty store and these members, with nothing applied.
     pub(crate) fn new(members: Vec<Member>) -> StateMachine {
-        let members = Members::first(members);
-        StateMachine::restore(Position::ORIGIN, Store::new(), members, FeatureLevel::FIRST)
+        let cluster = ClusterState::new(members);
+        StateMachine::restore(Position::ORIGIN, Store::new(), cluster, Schedule::default())
     }
 
     /// The state that a checkpoint holds.
     pub(crate) fn restore(
         applied: Position,
         store: Store,
-        members: Members,
-        level: FeatureLevel,
+        cluster: ClusterState,
+        schedule: Schedule,
     ) -> StateMachine {
-        let schedule = Schedule::default();
-        StateMachine { applied, store, members, level, is_sweeping: false, schedule }
+        StateMachine { applied, store, cluster: Arc::new(cluster), is_sweeping: false, schedule }
     }
 
-    /// Returns the state with this schedule of checkpoints.
-    pub(crate) fn with_schedule(self, schedule: Schedule) -> StateMachine {
-        StateMachine { schedule, ..self }
+    pub(crate) fn cluster(&self) -> &Arc<ClusterState> {
+        &self.cluster
     }
 
     pub(crate) fn schedule(&self) -> &Schedule {
@@ -71,7 +68,7 @@ impl StateMachine {
     }
 
     pub(crate) fn feature_level(&self) -> FeatureLevel {
-        self.level
+        self.cluster.feature_level
     }
 
     pub(crate) fn revision(&self) -> Revision {
@@ -84,17 +81,17 @@ impl StateMachine {
     }
 
     pub(crate) fn members(&self) -> Arc<[Member]> {
-        Arc::clone(&self.members.all)
+        Arc::clone(&self.cluster.members.all)
     }
 
     /// Returns the members with those that were removed.
     pub(crate) fn member_list(&self) -> &Members {
-        &self.members
+        &self.cluster.members
     }
 
     /// Notes whom consensus counts after the entry that was just applied.
     pub(crate) fn note_counted(&mut self, counted: &Membership) {
-        self.members.note_counted(counted);
+        Arc::make_mut(&mut self.cluster).members.note_counted(counted);
     }
 
     /// Returns a lease, if it exists.
@@ -126,8 +123,7 @@ impl StateMachine {
         FrozenState {
             is_beyond_log: base.position > self.applied,
             base,
-            level: self.level,
-            members: self.members.clone(),
+            cluster: Arc::clone(&self.cluster),
             store: self.store.freeze(),
             schedule: self.schedule.clone(),
         }
@@ -170,60 +166,39 @@ impl StateMachine {
             Err(unknown) => panic!("{}: {unknown}", entry.at),
         };
         assert!(
-            is_of_level(&entry.payload, self.level),
+            is_of_level(&entry.payload, self.cluster.feature_level),
             "{}: an entry of a later feature level than {}",
             entry.at,
-            self.level.0
+            self.cluster.feature_level.0
         );
         let is_awaited = is_awaited(header.origin);
-        match header.kind {
-            RequestKind::MemberAttributes => self.set_attributes(body),
-            RequestKind::MemberChange => self.change_members(body),
-            RequestKind::RaiseFeatureLevel => self.raise_feature_level(body),
-            RequestKind::TakeCheckpoint => {
+        match header.kind.decode(body) {
+            Ok(Operation::Store(command)) => self.apply_to_store(&command, is_awaited),
+            Ok(Operation::Cluster(command)) => self.apply_to_cluster(command),
+            Ok(Operation::TakeCheckpoint) => {
                 self.schedule.note_request();
                 Effect::default()
             }
-            kind => self.execute(kind, body, is_awaited),
+            Err(_) => Effect { reply: Some(Reply::Malformed), ..Effect::default() },
         }
     }
 
-    fn raise_feature_level(&mut self, body: Bytes) -> Effect {
-        let raised = command::parse(body).map(|RaiseFeatureLevel { level }| FeatureLevel(level));
-        self.level = self.level.max(raised.unwrap_or(FeatureLevel::FIRST));
-        Effect::default()
+    fn apply_to_cluster(&mut self, command: ClusterCommand) -> Effect {
+        let before = self.cluster.members.clone();
+        let reply = Arc::make_mut(&mut self.cluster).apply(command);
+        Effect { reply: Some(reply), members_changed: self.cluster.members != before, lease: None }
     }
 
-    fn set_attributes(&mut self, body: Bytes) -> Effect {
-        let Ok(attributes) = command::parse(body) else {
-            return Effect { reply: Some(Reply::Malformed), ..Effect::default() };
-        };
-        let members_changed = self.members.set_attributes(attributes);
-        Effect { reply: Some(Reply::AttributesSet), members_changed, lease: None }
-    }
-
-    fn change_members(&mut self, body: Bytes) -> Effect {
-        let Ok(change) = command::parse(body) else {
-            return Effect { reply: Some(Reply::Malformed), ..Effect::default() };
-        };
-        let changed = self.members.after(&change).map(|members| self.members = members);
-        let members_changed = changed.is_ok();
-        Effect { reply: Some(Reply::MembersChanged(changed)), members_changed, lease: None }
-    }
-
-    fn execute(&mut self, kind: RequestKind, body: Bytes, is_awaited: bool) -> Effect {
-        let Ok(command) = command::decode(kind, body) else {
-            return Effect { reply: Some(Reply::Malformed), ..Effect::default() };
-        };
-        self.is_sweeping |= kind == RequestKind::Compact;
+    fn apply_to_store(&mut self, command: &Command, is_awaited: bool) -> Effect {
+        self.is_sweeping |= matches!(command, Command::Compact(_));
         let (reply, is_done) = if is_awaited {
-            let outcome = self.store.apply(&command);
+            let outcome = self.store.apply(command);
             let is_done = outcome.is_ok();
             (Some(Reply::Applied { outcome, revision: self.store.revision() }), is_done)
         } else {
-            (None, self.store.apply_unanswered(&command).is_ok())
+            (None, self.store.apply_unanswered(command).is_ok())
         };
-        let lease = match &command {
+        let lease = match command {
             Command::LeaseGrant(grant) if is_done => Some(grant.id),
             Command::LeaseRevoke(revoke) => Some(revoke.id),
             _ => None,

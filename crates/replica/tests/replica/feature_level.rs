@@ -29,7 +29,7 @@ fn connect_all(cluster: &mut Cluster) {
 }
 
 fn levels(cluster: &Cluster) -> Vec<FeatureLevel> {
-    cluster.alive().into_iter().map(|id| cluster.life(id).published.feature_level).collect()
+    cluster.alive().into_iter().map(|id| cluster.life(id).published.cluster.feature_level).collect()
 }
 
 #[test]

@@ -21,7 +21,7 @@ const LATE_TICKS: u32 = 6;
 fn with_lease(size: u64, seed: u64) -> (Cluster, NodeId) {
     let (mut cluster, leader) = Cluster::led(size, seed);
     cluster.connect_all();
-    assert_eq!(cluster.life(leader).published.feature_level, FeatureLevel::LATEST);
+    assert_eq!(cluster.life(leader).published.cluster.feature_level, FeatureLevel::LATEST);
     cluster.propose(leader, grant(LEASE.0, TTL));
     let key = Bytes::from_static(b"k");
     let put = PutRequest { key: key.clone(), value: key, lease: LEASE.0, ..PutRequest::default() };

@@ -29,7 +29,7 @@ fn changeable(size: u64, seed: u64) -> Cluster {
         }
     }
     cluster.tick(30);
-    let level = cluster.life(leader).published.feature_level;
+    let level = cluster.life(leader).published.cluster.feature_level;
     assert!(level >= FeatureLevel::MEMBERS);
     cluster
 }
@@ -118,7 +118,7 @@ fn a_new_member_votes_when_it_keeps_up() {
     let request = cluster.change(follower, &add(id(4), false));
     cluster.tick(10);
     assert_eq!(cluster.reply(request), Some(&Reply::MembersChanged(Ok(()))));
-    assert_eq!(cluster.life(follower).published.members.len(), 4);
+    assert_eq!(cluster.life(follower).published.cluster.members.all.len(), 4);
     assert!(!cluster.is_voter(id(4)), "nobody waits for a member that was never there");
     cluster.crash(follower, || true);
     cluster.writes("while one is away");
@@ -247,7 +247,7 @@ fn changes_that_could_not_be_completed_change_nothing() {
     let alive = cluster.alive();
     let other = alive.into_iter().find(|id| *id != one && *id != dead).unwrap();
     assert_eq!(cluster.changed(&remove(other)), Err(MemberRefusal::NoQuorum));
-    assert_eq!(cluster.life(one).published.members.len(), 4);
+    assert_eq!(cluster.life(one).published.cluster.members.all.len(), 4);
     assert_eq!(cluster.changed(&remove(dead)), Ok(()));
     cluster.writes("by two");
 }
@@ -395,7 +395,7 @@ fn a_crash_while_a_new_cluster_is_forced_leaves_the_old_or_the_new_one() {
         disk.cancel_fault();
         cluster.crash(left, || operations % 2 == 0);
         cluster.start(left);
-        if cluster.life(left).published.members.len() > 1 {
+        if cluster.life(left).published.cluster.members.all.len() > 1 {
             assert!(!is_done);
             cluster.start(id(left.0 % 3 + 1));
         }
@@ -424,7 +424,7 @@ fn one_of_the_first_members_that_never_came_can_be_removed() {
     cluster.crash(id(3), || true);
     cluster.connect(id(1), id(2));
     cluster.tick(200);
-    assert_eq!(cluster.life(id(1)).published.feature_level, FeatureLevel::LATEST);
+    assert_eq!(cluster.life(id(1)).published.cluster.feature_level, FeatureLevel::LATEST);
     assert_eq!(cluster.changed(&remove(id(3))), Ok(()));
 }
 

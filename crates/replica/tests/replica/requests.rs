@@ -532,9 +532,9 @@ fn a_publication_reaches_every_members_roster() {
     let request = cluster.propose(follower, Proposal::new(RequestKind::MemberAttributes, &publish));
     cluster.propose(leader, Proposal::new(RequestKind::MemberAttributes, &stranger));
     cluster.tick(4);
-    assert_eq!(cluster.reply(request), Some(&Reply::AttributesSet));
+    assert_eq!(cluster.reply(request), Some(&Reply::Recorded));
     for member in cluster.alive() {
-        let members = &cluster.life(member).published.members;
+        let members = &cluster.life(member).published.cluster.members.all;
         assert_eq!(members.len(), 3);
         let found = members.iter().find(|member| member.id == follower).unwrap();
         assert_eq!((found.name.as_str(), &found.client_urls), ("n", &publish.client_urls));

@@ -99,7 +99,7 @@ impl ApiService {
         };
         (
             Some(self.header_without_revision()),
-            self.published.load().members.iter().map(member).collect(),
+            self.published.load().cluster.members.all.iter().map(member).collect(),
         )
     }
 
@@ -112,7 +112,7 @@ impl ApiService {
     pub(super) async fn change_members(&self, change: MemberChange) -> Result<(), Status> {
         let (began, timeout) = (Instant::now(), self.config.request_timeout());
         // A new cluster needs a moment to find out what all of its members support.
-        while self.published.load().feature_level < FeatureLevel::MEMBERS {
+        while self.published.load().cluster.feature_level < FeatureLevel::MEMBERS {
             if began.elapsed() >= self.config.election {
                 return Err(Status::failed_precondition(
                     "etcdserver: not capable: membership changes need every member to be upgraded \

@@ -14,7 +14,7 @@ use futures_util::FutureExt;
 use futures_util::future::join_all;
 use prost::Message;
 use proto::etcdserverpb as pb;
-use replica::{FeatureLevel, Input, LeaseQuery, Reply, RequestKind};
+use replica::{Input, LeaseQuery, Reply, RequestKind};
 use std::sync::Arc;
 use std::time::Instant;
 use store::{Command, Cost, LeaseId, Outcome, Range};
@@ -203,10 +203,7 @@ impl ApiService {
 
     /// Refuses what needs leases while a member runs a release without them.
     pub(super) fn check_leases(&self) -> Result<(), Status> {
-        if self.published.load().feature_level < FeatureLevel::LEASES {
-            return Err(Status::failed_precondition("etcdserver: not capable"));
-        }
-        Ok(())
+        self.check_level(RequestKind::LeaseGrant)
     }
 }
 

@@ -76,7 +76,7 @@ impl ApiService {
 /// Finds the place of a member that asks to join, or says why there is none.
 fn place(state: &ReadState, request: JoinRequest) -> Result<Place, String> {
     let JoinRequest { name, peer_urls, adds, replaces, member_id, feature_level } = request;
-    if feature_level < state.feature_level.0 {
+    if feature_level < state.cluster.feature_level.0 {
         return Err(
             "the cluster's feature level needs a newer release: upgrade this member".to_owned()
         );

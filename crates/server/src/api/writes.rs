@@ -5,7 +5,7 @@ use crate::call::{Call, status, within};
 use crate::limits::{COSTLY_WRITE_KEYS_MAX, COSTLY_WRITE_KEYS_MIN, REQUEST_ENVELOPE_BYTES};
 use crate::threads::pending_requests::{self, DeadlinePassed};
 use prost::Message;
-use replica::{Input, Proposal, Reply, RequestKind};
+use replica::{FeatureLevel, Input, Proposal, Reply, RequestKind};
 use std::sync::Arc;
 use store::{Command, Cost, Limits, Outcome, Revision};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
@@ -21,8 +21,18 @@ impl ApiService {
         command.check(&limits).map_err(|refusal| status::refused(&refusal))
     }
 
+    /// Refuses a kind of request that the log may not hold until all members are upgraded.
+    pub(super) fn check_level(&self, kind: RequestKind) -> Result<(), Status> {
+        let level = kind.level();
+        if level > FeatureLevel::FIRST && level > self.published.load().cluster.feature_level {
+            return Err(Status::failed_precondition("etcdserver: not capable"));
+        }
+        Ok(())
+    }
+
     /// Makes a log entry of the bytes of a request, as they came.
     pub(super) fn proposal(&self, kind: RequestKind, message: &[u8]) -> Result<Proposal, Status> {
+        self.check_level(kind)?;
         if message.len() + REQUEST_ENVELOPE_BYTES > self.config.request_bytes_max {
             return Err(status::too_large());
         }

@@ -57,7 +57,7 @@ pub fn failed(reply: &Reply, kind: Access) -> Status {
         }
         Reply::MembersChanged(Err(refusal)) => members_refused(*refusal),
         Reply::Applied { .. }
-        | Reply::AttributesSet
+        | Reply::Recorded
         | Reply::MembersChanged(Ok(()))
         | Reply::Readable
         | Reply::LeaseRenewed { .. }

@@ -130,7 +130,7 @@ impl Running {
                     break reply;
                 }
             };
-            if reply == Reply::AttributesSet {
+            if reply == Reply::Recorded {
                 return true;
             }
             tokio::time::sleep(Duration::from_millis(50)).await;

@@ -84,6 +84,8 @@ pub struct Oracle {
     pub(crate) now: Micros,
     /// The digest of the checkpoint after each entry, of whoever wrote it first.
     checkpoints: BTreeMap<Index, u64>,
+    /// The digest of the state outside the store after each entry at which a member froze it.
+    cluster_digests: BTreeMap<Index, u64>,
     /// Each member as it was last seen.
     seen: BTreeMap<NodeId, Seen>,
 }
@@ -135,6 +137,7 @@ impl Oracle {
             unanswered_names: BTreeMap::new(),
             origins: BTreeSet::new(),
             checkpoints: BTreeMap::new(),
+            cluster_digests: BTreeMap::new(),
             seen: BTreeMap::new(),
         };
         oracle.states.push(oracle.state());
@@ -148,6 +151,13 @@ impl Oracle {
     pub fn note_checkpoint(&mut self, id: NodeId, state: &StateDigest) {
         let first = *self.checkpoints.entry(state.checkpoint).or_insert(state.digest);
         assert!(first == state.digest, "n{id}: another state after entry {}", state.checkpoint);
+    }
+
+    /// Checks that all members freeze the same state outside the store after the same entry.
+    pub fn note_frozen(&mut self, id: NodeId, state: &replica::FrozenState) {
+        let (index, digest) = (state.at().index, state.cluster().digest());
+        let first = *self.cluster_digests.entry(index).or_insert(digest);
+        assert!(first == digest, "n{id}: another state after entry {index}: {:?}", state.cluster());
     }
 
     /// Returns the highest index that anybody knows to be committed.
@@ -395,11 +405,8 @@ impl Oracle {
             self.names.remove(&NodeId(removed));
             return;
         }
-        // It says something about the log, and changes no key.
-        if kind.is_of_leader() {
-            return;
-        }
-        let command = replica::decode(kind, body).expect("clients send messages");
+        let command = replica::store_command(kind, body).expect("clients send messages");
+        let Some(command) = command else { return };
         let before = self.model.revision();
         // Refused or not: the model says what the state is.
         let outcome = self.model.apply(&command);

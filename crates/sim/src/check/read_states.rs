@@ -18,7 +18,7 @@ impl Oracle {
         );
         assert!(published.status == status, "n{id}: readers see the latest status");
         let view = &published.view;
-        let names = published.members.iter().filter(|member| !member.name.is_empty());
+        let names = published.cluster.members.all.iter().filter(|member| !member.name.is_empty());
         let names = names.map(|member| (member.id, &member.name, &member.client_urls));
         let state = State {
             revision: view.revision(),

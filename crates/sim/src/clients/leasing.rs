@@ -106,7 +106,8 @@ impl Cluster {
         let member = NodeId(1 + self.leasing.rng.below(self.nodes.count()));
         // As the server does: it refuses what needs leases while a member knows none.
         let takes = |process: &Process| {
-            process.takes_requests() && process.published.feature_level >= FeatureLevel::LEASES
+            process.takes_requests()
+                && process.published.cluster.feature_level >= FeatureLevel::LEASES
         };
         if !self.process(member).is_some_and(takes) {
             return;

@@ -108,7 +108,7 @@ impl Cluster {
         self.check_excuse(&asked, &reply);
         self.check_served(&asked, &reply);
         self.note_reply(&reply);
-        if reply == Reply::AttributesSet {
+        if reply == Reply::Recorded {
             self.activity.named.push(id);
         }
         let may_fail = asked.at <= self.scenario.fault_time || !what.is_transfer();

@@ -15,6 +15,9 @@ impl Cluster {
     /// Gives work to the thread that owns the checkpoints.
     pub(crate) fn on_checkpoint_work(&mut self, id: NodeId, work: CheckpointWork) {
         let takes = self.checkpoint_time(id);
+        if let CheckpointWork::Write(state, _) | CheckpointWork::Repair(state, _) = &work {
+            self.oracle.note_frozen(id, state);
+        }
         // The state that another one took the place of.
         if matches!(work, CheckpointWork::Discard(_)) {
             self.requests.last_install = Some((id, self.events.now()));

@@ -80,9 +80,9 @@ impl Cluster {
 /// `n1 apply 2@1 put "k"="v"`
 fn applied_line(id: NodeId, entry: &Entry) -> String {
     let what = match Header::decode(&entry.payload) {
-        Ok((header, body)) => match replica::decode(header.kind, body) {
-            Ok(command) => Request::Command(command).to_string(),
-            Err(_) => format!("{:?}", header.kind),
+        Ok((header, body)) => match replica::store_command(header.kind, body) {
+            Ok(Some(command)) => Request::Command(command).to_string(),
+            Ok(None) | Err(_) => format!("{:?}", header.kind),
         },
         Err(_) => "nothing".to_owned(),
     };

@@ -143,7 +143,9 @@ impl Cluster {
     fn ask_anybody(&mut self, about: NodeId, change: Change) {
         let asked = NodeId(1 + self.faults.rng.below(self.nodes.count()));
         let process = self.process(asked).filter(|process| process.takes_requests());
-        if process.is_some_and(|process| process.published.feature_level >= FeatureLevel::MEMBERS) {
+        if process
+            .is_some_and(|process| process.published.cluster.feature_level >= FeatureLevel::MEMBERS)
+        {
             let is_strict = self.faults.rng.one_in(4);
             let change = MemberChange { member_id: about.0, is_strict, change: Some(change) };
             let proposal = Proposal::new(RequestKind::MemberChange, &change);
@@ -166,7 +168,12 @@ impl Cluster {
         };
         !counted.is_joint()
             && counted.members().all(follows)
-            && state.members.iter().all(|member| role(member.id) == Some(member.is_learner))
+            && state
+                .cluster
+                .members
+                .all
+                .iter()
+                .all(|member| role(member.id) == Some(member.is_learner))
             && state.known_members.removed.iter().all(has_ended)
             && self.requests.pending.values().all(|asked| asked.what != Purpose::MemberChange)
     }

@@ -142,7 +142,10 @@ impl Cluster {
             (process.is_writing(), "it writes"),
             (process.reading.is_some(), "it reads its log"),
             (!process.checkpoint_work.is_empty(), "it works at checkpoints"),
-            (process.published.feature_level < FeatureLevel::LATEST, "its feature level is old"),
+            (
+                process.published.cluster.feature_level < FeatureLevel::LATEST,
+                "its feature level is old",
+            ),
         ];
         busy.into_iter().find_map(|(is_so, why)| is_so.then_some((id, why)))
     }

@@ -6,12 +6,12 @@
 
 use super::*;
 use crate::checkpoint::chunk::Chunk;
+use crate::state::cluster::members::Members;
 use crate::state::feature_level::FeatureLevel;
 use crate::state::frozen::FrozenState;
-use crate::state::members::Members;
 use crate::state::schedule::Schedule;
 use bytes::Bytes;
-use raft::{Admission, Term};
+use raft::{Admission, Position, Term};
 use splitmix64::SplitMix64;
 use std::io;
 use store::{Command, Compact, Put, Store};
@@ -84,8 +84,8 @@ fn checkpoint_of(store: &Store, index: u64) -> CheckpointWork {
     let position = Position::new(Term(1), Index(index));
     let state = FrozenState {
         base: LogBase { position, admitted: Admission::new(), history: 1, membership: None },
-        level: FeatureLevel::LATEST,
-        members: Members::default(),
+        cluster: ClusterState { feature_level: FeatureLevel::LATEST, members: Members::default() }
+            .into(),
         is_beyond_log: false,
         store: store.freeze(),
         schedule: Schedule::default(),

@@ -1,8 +1,7 @@
 //! The manifest of a checkpoint: the replicated state, as far as it is not in data files.
 
 use crate::checkpoint::files::damaged;
-use crate::state::feature_level::FeatureLevel;
-use crate::state::members::{Member, Members};
+use crate::state::cluster::ClusterState;
 use crate::state::schedule::Schedule;
 use bytes::Bytes;
 use prost::Message as _;
@@ -12,7 +11,6 @@ use raft::{
     encode_membership,
 };
 use std::io;
-use std::sync::Arc;
 use store::{Checkpoint, LeaseId, Remainder};
 
 const SUFFIX: &str = ".checkpoint";
@@ -20,7 +18,7 @@ const SUFFIX: &str = ".checkpoint";
 /// Returns the manifest of this state, whose store is in these files.
 pub(super) fn encode(
     cluster_id: u64,
-    (base, level, members, schedule): (LogBase, FeatureLevel, &Members, &Schedule),
+    (base, cluster, schedule): (LogBase, &ClusterState, &Schedule),
     store: pb::Store,
     files: Vec<pb::DataFile>,
 ) -> pb::Manifest {
@@ -33,11 +31,6 @@ pub(super) fn encode(
         cluster_id,
         term: position.term.0,
         index: position.index.0,
-        feature_level: level.0,
-        members: members.all.iter().map(Into::into).collect(),
-        leaving_members: members.leaving.iter().map(Into::into).collect(),
-        members_version: members.version,
-        removed_members: members.removed.iter().map(|id| id.0).collect(),
         admitted: admitted.collect(),
         history,
         store: Some(store),
@@ -45,6 +38,7 @@ pub(super) fn encode(
         is_received: false,
         schedule: Some(schedule.encode()),
         membership: membership.as_ref().map_or_else(Bytes::new, encode_membership),
+        ..cluster.encode()
     }
 }
 
@@ -109,19 +103,6 @@ pub(super) fn base(manifest: &pb::Manifest) -> LogBase {
 
 pub(super) fn schedule(manifest: &pb::Manifest) -> Schedule {
     Schedule::decode(manifest.schedule.clone().unwrap_or_default())
-}
-
-pub(super) fn level(manifest: &pb::Manifest) -> FeatureLevel {
-    FeatureLevel(manifest.feature_level)
-}
-
-pub(super) fn members(manifest: &pb::Manifest) -> Members {
-    Members {
-        version: manifest.members_version,
-        all: manifest.members.iter().map(Member::from).collect(),
-        leaving: manifest.leaving_members.iter().map(Member::from).collect(),
-        removed: Arc::new(manifest.removed_members.iter().map(|id| NodeId(*id)).collect()),
-    }
 }
 
 pub(super) fn remainder(store: &pb::Store) -> Remainder {

@@ -13,11 +13,12 @@ pub use inspect::inspect_checkpoints;
 use crate::checkpoint::digests::{Divergence, Verdict};
 use crate::checkpoint::files::incoming::{ARRIVING, Incoming};
 use crate::checkpoint::work::{CheckpointEvent, CheckpointWork, Pace, Progress, RestoredState};
+use crate::state::cluster::ClusterState;
 use crate::state::machine::StateMachine;
 use bytes::Bytes;
 use prost::Message as _;
 use proto::checkpoint::Manifest;
-use raft::{Index, LogBase, Position};
+use raft::{Index, LogBase};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use store::{Restore, View};
@@ -340,11 +341,10 @@ impl<D: Disk> CheckpointFiles<D> {
             return Err(damaged("the state that it makes is another one"));
         }
         let base = manifest::base(manifest);
-        let (level, members) = (manifest::level(manifest), manifest::members(manifest));
+        let (cluster, schedule) = (ClusterState::decode(manifest), manifest::schedule(manifest));
         Ok(RestoredState {
             is_received: manifest.is_received,
-            state: StateMachine::restore(base.position, store, members, level)
-                .with_schedule(manifest::schedule(manifest)),
+            state: StateMachine::restore(base.position, store, cluster, schedule),
             base,
         })
     }

@@ -55,7 +55,7 @@ impl<D: Disk> CheckpointFiles<D> {
         repairs: bool,
         pace: Pace<'_>,
     ) -> io::Result<CheckpointEvent> {
-        let FrozenState { base, is_beyond_log, level, members, mut store, schedule } = state;
+        let FrozenState { base, is_beyond_log, cluster, mut store, schedule } = state;
         while store.sweep(SWEEP_BYTES) {
             pace(0)?;
         }
@@ -88,8 +88,7 @@ impl<D: Disk> CheckpointFiles<D> {
         let (bytes, bytes_in_all) = (sum(&files[kept..]), sum(&files));
         let digests = files.iter().map(|file| file.digest).collect();
         let store = manifest::encode_store(&store, digest);
-        let manifest =
-            manifest::encode(self.cluster, (base, level, &members, &schedule), store, files);
+        let manifest = manifest::encode(self.cluster, (base, &cluster, &schedule), store, files);
         let before = self.kept.iter().find(|kept| manifest::position(kept) == at);
         let is_received = is_beyond_log || before.is_some_and(|before| before.is_received);
         let manifest = Manifest { is_received, ..manifest };
@@ -103,6 +102,7 @@ impl<D: Disk> CheckpointFiles<D> {
         self.keep(manifest, pace)?;
         let oldest = self.kept.first().map_or(at, manifest::position);
         let written = Written { at, oldest, bytes, bytes_in_all, repairs };
+        let digest = cluster.digest_with(digest);
         let digest = StateDigest { checkpoint: at.index, digest, files: digests };
         Ok(CheckpointEvent::Written(written, digest))
     }

@@ -1,7 +1,8 @@
 //! Tests of `queue.rs`.
 
 use super::*;
-use crate::state::entry::{Origin, Proposal, RequestKind};
+use crate::state::entry::{Origin, Proposal};
+use crate::state::kind::RequestKind;
 use raft::{Entry, EntryKind, NodeId, Position};
 
 fn raft(term: u64, body: Body) -> PeerMessage {

@@ -132,19 +132,12 @@ impl Members {
         self.leaving = leaving;
     }
 
-    /// Sets the name and the client addresses of a member. Returns whether they changed.
-    pub(crate) fn set_attributes(&mut self, attributes: MemberAttributes) -> bool {
-        let mut all = self.all.to_vec();
-        let Some(member) = all.iter_mut().find(|member| member.id.0 == attributes.member_id) else {
-            return false;
-        };
-        if member.name == attributes.name && member.client_urls == attributes.client_urls {
-            return false;
+    /// Sets the name and the client URLs of a member, if it exists.
+    pub(crate) fn set_attributes(&mut self, attributes: MemberAttributes) {
+        if let Ok(member) = self.find(NodeId(attributes.member_id)) {
+            member.name = attributes.name;
+            member.client_urls = attributes.client_urls;
         }
-        member.name = attributes.name;
-        member.client_urls = attributes.client_urls;
-        self.all = all.into();
-        true
     }
 
     /// Returns the list as it would be after a change.

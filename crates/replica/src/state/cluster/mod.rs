@@ -1,0 +1,166 @@
+//! The replicated state outside the key-value store.
+//!
+//! A new part, such as alarms or users, is a file in this folder and a field of [`ClusterState`].
+//! The compiler then requires it in `encode` and `decode`. Checkpoints, transfers to peers, the
+//! digest and the view that readers see all carry the whole value, and need no change.
+
+pub(crate) mod members;
+
+use crate::reply::Reply;
+use crate::state::feature_level::FeatureLevel;
+use hash64::Hasher;
+use members::{Member, Members};
+use prost::Message as _;
+use proto::checkpoint::Manifest;
+use proto::log::{MemberAttributes, MemberChange, RaiseFeatureLevel};
+use raft::NodeId;
+use std::sync::Arc;
+
+/// The replicated state outside the key-value store: equal on all members at the same index.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClusterState {
+    /// The feature level of the log.
+    pub feature_level: FeatureLevel,
+    /// The list of members.
+    pub members: Members,
+}
+
+/// A request that changes the [`ClusterState`].
+#[derive(Debug)]
+pub(crate) enum ClusterCommand {
+    SetAttributes(MemberAttributes),
+    ChangeMembers(MemberChange),
+    RaiseLevel(RaiseFeatureLevel),
+}
+
+impl ClusterState {
+    /// Creates the state with which a log begins.
+    pub(crate) fn new(members: Vec<Member>) -> ClusterState {
+        ClusterState { feature_level: FeatureLevel::FIRST, members: Members::first(members) }
+    }
+
+    /// Applies a committed command.
+    pub(crate) fn apply(&mut self, command: ClusterCommand) -> Reply {
+        match command {
+            ClusterCommand::SetAttributes(attributes) => self.members.set_attributes(attributes),
+            ClusterCommand::ChangeMembers(change) => {
+                let changed = self.members.after(&change).map(|members| self.members = members);
+                return Reply::MembersChanged(changed);
+            }
+            ClusterCommand::RaiseLevel(RaiseFeatureLevel { level }) => {
+                self.feature_level = self.feature_level.max(FeatureLevel(level));
+            }
+        }
+        Reply::Recorded
+    }
+
+    /// Returns a manifest that holds this state, and nothing else.
+    pub(crate) fn encode(&self) -> Manifest {
+        let ClusterState { feature_level, members } = self;
+        let Members { version, all, leaving, removed } = members;
+        Manifest {
+            feature_level: feature_level.0,
+            members_version: *version,
+            members: all.iter().map(Into::into).collect(),
+            leaving_members: leaving.iter().map(Into::into).collect(),
+            removed_members: removed.iter().map(|id| id.0).collect(),
+            ..Manifest::default()
+        }
+    }
+
+    /// Reads the state from a checkpoint's manifest.
+    pub(crate) fn decode(manifest: &Manifest) -> ClusterState {
+        ClusterState {
+            feature_level: FeatureLevel(manifest.feature_level),
+            members: Members {
+                version: manifest.members_version,
+                all: manifest.members.iter().map(Member::from).collect(),
+                leaving: manifest.leaving_members.iter().map(Member::from).collect(),
+                removed: Arc::new(manifest.removed_members.iter().map(|id| NodeId(*id)).collect()),
+            },
+        }
+    }
+
+    /// Returns a hash of the encoded state. A part that is empty encodes to nothing, so a release
+    /// that adds a part agrees with older ones until a higher feature level lets it be used.
+    pub fn digest(&self) -> u64 {
+        let mut manifest = self.encode();
+        // Each member reads the founders' names and peer URLs from its own flags, not from the log.
+        for member in manifest.members.iter_mut().chain(&mut manifest.leaving_members) {
+            member.name.clear();
+            member.peer_urls.clear();
+        }
+        Hasher::new(0).bytes(&manifest.encode_to_vec()).finish()
+    }
+
+    /// Returns the digest that members compare: that of this state and of the store together.
+    pub(crate) fn digest_with(&self, store_digest: u64) -> u64 {
+        // Released members compare the store's digest alone, and would be outvoted by another one.
+        if self.feature_level <= FeatureLevel::LAST_WITH_STORE_DIGEST {
+            return store_digest;
+        }
+        Hasher::new(store_digest).word(self.digest()).finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn member(id: u64) -> Member {
+        let urls = |port| vec![format!("http://m{id}:{port}")];
+        let (peer_urls, client_urls) = (urls(2380), urls(2379));
+        Member { id: NodeId(id), name: format!("m{id}"), peer_urls, client_urls, is_learner: false }
+    }
+
+    fn state(level: u32) -> ClusterState {
+        let members = Members {
+            version: 3,
+            all: [member(1), member(2)].into(),
+            leaving: [member(3)].into(),
+            removed: Arc::new([NodeId(3), NodeId(4)].into()),
+        };
+        ClusterState { feature_level: FeatureLevel(level), members }
+    }
+
+    fn first(state: &mut ClusterState) -> &mut Member {
+        &mut Arc::make_mut(&mut state.members.all)[0]
+    }
+
+    #[test]
+    fn state_survives_encoding() {
+        assert_eq!(ClusterState::decode(&state(6).encode()), state(6));
+    }
+
+    #[test]
+    fn digest_covers_the_store_and_every_replicated_part() {
+        let changes: [fn(&mut ClusterState); 7] = [
+            |state| state.feature_level.0 += 1,
+            |state| state.members.version += 1,
+            |state| state.members.leaving = Arc::default(),
+            |state| state.members.removed = Arc::default(),
+            |state| first(state).id = NodeId(9),
+            |state| first(state).is_learner = true,
+            |state| first(state).client_urls.clear(),
+        ];
+        for (number, change) in changes.into_iter().enumerate() {
+            let mut changed = state(7);
+            change(&mut changed);
+            assert_ne!(changed.digest_with(1), state(7).digest_with(1), "change {number}");
+        }
+        assert_ne!(state(7).digest_with(2), state(7).digest_with(1));
+    }
+
+    #[test]
+    fn digest_ignores_values_from_flags() {
+        let mut moved = state(7);
+        first(&mut moved).name.clear();
+        first(&mut moved).peer_urls = vec!["http://elsewhere:2380".into()];
+        assert_eq!(moved.digest(), state(7).digest());
+    }
+
+    #[test]
+    fn digest_at_released_levels_is_that_of_the_store() {
+        assert_eq!([3, 6].map(|level| state(level).digest_with(42)), [42, 42]);
+    }
+}

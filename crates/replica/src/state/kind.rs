@@ -1,0 +1,147 @@
+//! The table of request kinds: the number of each in the log, the feature level that it needs, and
+//! its decoder.
+
+use crate::state::cluster::ClusterCommand;
+use crate::state::command::{
+    Malformed, compact, delete_range, lease_grant, lease_revoke, parse, put, txn,
+};
+use crate::state::feature_level::FeatureLevel;
+use bytes::Bytes;
+use store::Command;
+
+/// Defines [`RequestKind`] and all of its properties from one list, so that a kind cannot be added
+/// without a feature level or a decoder.
+macro_rules! request_kinds {
+    ($(
+        $(#[$doc:meta])*
+        $kind:ident = $number:literal, $level:ident, $proposer:ident, $decoder:expr;
+    )*) => {
+        /// The kind of a request. The numbers are stored in the log, and never change.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum RequestKind {
+            $($(#[$doc])* $kind = $number,)*
+        }
+
+        impl RequestKind {
+            /// Returns the kind with this number, if this release knows it.
+            pub(crate) fn of_number(number: u8) -> Option<RequestKind> {
+                match number {
+                    $($number => Some(RequestKind::$kind),)*
+                    _ => None,
+                }
+            }
+
+            /// Returns the lowest feature level at which the log may hold this kind.
+            pub fn level(self) -> FeatureLevel {
+                match self {
+                    $(RequestKind::$kind => FeatureLevel::$level,)*
+                }
+            }
+
+            /// Returns whether only a leader proposes this kind, so that it is never forwarded.
+            pub fn is_of_leader(self) -> bool {
+                match self {
+                    $(RequestKind::$kind => Proposer::$proposer == Proposer::Leader,)*
+                }
+            }
+
+            /// Decodes the body of an entry of this kind.
+            #[inline]
+            pub(crate) fn decode(self, body: Bytes) -> Result<Operation, Malformed> {
+                match self {
+                    $(RequestKind::$kind => parse(body).map($decoder).map(Operation::from),)*
+                }
+            }
+        }
+    };
+}
+
+// Columns: name = number, feature level, proposer, decoder of the protobuf message.
+request_kinds! {
+    /// `etcdserverpb.PutRequest`
+    Put = 1, FIRST, Any, |request| Command::Put(put(request));
+    /// `etcdserverpb.DeleteRangeRequest`
+    DeleteRange = 2, FIRST, Any, |request| Command::DeleteRange(delete_range(request));
+    /// `etcdserverpb.TxnRequest`
+    Txn = 3, FIRST, Any, |request| Command::Txn(txn(request));
+    /// `etcdserverpb.CompactionRequest`
+    Compact = 4, FIRST, Any, |request| Command::Compact(compact(&request));
+    /// `raftkv.log.v1.MemberAttributes`: a member publishes its name and client URLs.
+    MemberAttributes = 5, FIRST, Any, ClusterCommand::SetAttributes;
+    /// `raftkv.log.v1.RaiseFeatureLevel`: allows the entries of a newer release.
+    RaiseFeatureLevel = 6, FIRST, Leader, ClusterCommand::RaiseLevel;
+    /// An empty message: a checkpoint is due after this entry.
+    TakeCheckpoint = 7, REQUESTED_CHECKPOINTS, Leader, |()| Operation::TakeCheckpoint;
+    /// `etcdserverpb.LeaseGrantRequest`
+    LeaseGrant = 8, LEASES, Any, |request| Command::LeaseGrant(lease_grant(&request));
+    /// `etcdserverpb.LeaseRevokeRequest`: from a client, or from the leader if the lease expired.
+    LeaseRevoke = 9, LEASES, Any, |request| Command::LeaseRevoke(lease_revoke(&request));
+    /// `raftkv.log.v1.MemberChange`: adds, removes, updates or promotes a member.
+    MemberChange = 10, MEMBERS, Any, ClusterCommand::ChangeMembers;
+}
+
+/// The members that may propose a kind.
+#[derive(PartialEq, Eq)]
+enum Proposer {
+    Any,
+    Leader,
+}
+
+/// A decoded request, by the part of the replicated state that applies it.
+#[derive(Debug)]
+pub(crate) enum Operation {
+    Store(Command),
+    Cluster(ClusterCommand),
+    TakeCheckpoint,
+}
+
+impl From<Command> for Operation {
+    fn from(command: Command) -> Operation {
+        Operation::Store(command)
+    }
+}
+
+impl From<ClusterCommand> for Operation {
+    fn from(command: ClusterCommand) -> Operation {
+        Operation::Cluster(command)
+    }
+}
+
+/// Returns the store's command in the body of an entry, or `None` if the entry is not for the store.
+///
+/// # Errors
+/// When the body is not a message of its kind.
+pub fn store_command(kind: RequestKind, body: Bytes) -> Result<Option<Command>, Malformed> {
+    Ok(match kind.decode(body)? {
+        Operation::Store(command) => Some(command),
+        Operation::Cluster(_) | Operation::TakeCheckpoint => None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn released_kinds_keep_their_numbers_and_levels() {
+        let row = |number| {
+            let kind = RequestKind::of_number(number).expect("a released kind");
+            format!("{kind:?}:{}", kind.level().0)
+        };
+        assert_eq!(
+            (1..=10).map(row).collect::<Vec<_>>().join(" "),
+            "Put:1 DeleteRange:1 Txn:1 Compact:1 MemberAttributes:1 RaiseFeatureLevel:1 \
+             TakeCheckpoint:4 LeaseGrant:5 LeaseRevoke:5 MemberChange:6"
+        );
+    }
+
+    #[test]
+    fn later_kinds_need_a_level_that_released_members_do_not_support() {
+        for kind in (11..=u8::MAX).filter_map(RequestKind::of_number) {
+            assert!(kind.level() > FeatureLevel::MEMBERS, "{kind:?}");
+        }
+        for kind in (0..=u8::MAX).filter_map(RequestKind::of_number) {
+            assert!(kind.level() <= FeatureLevel::LATEST, "{kind:?}");
+        }
+    }
+}
