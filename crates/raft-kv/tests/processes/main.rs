@@ -24,6 +24,7 @@ mod lost_disk;
 mod members;
 mod names;
 mod playground;
+mod released;
 mod repair;
 mod service_manager;
 mod slow_link;
