@@ -1,19 +1,77 @@
-# The reports of .ci/run and .ci/without-members, which both read this file.
+# Shared by .ci/run and .ci/nightly: timed steps, and the installation of tools.
 
-# Begins a step. Its time and the processor's time of all that it starts are listed at the end. The step of .ci/run
-# during which .ci/without-members ends is charged with all of that, too.
+export CARGO_TERM_COLOR=never RUST_BACKTRACE=1
+# Everything is built once, and there are more crates than cores. Without incremental state and in
+# one codegen unit, a crate takes a quarter to two fifths less work.
+export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_CODEGEN_UNITS=1 CARGO_PROFILE_DEV_DEBUG=false
+
+summary=()
+mkdir -p target/ci
+not_checked="$(mktemp -p "$PWD/target/ci")"
+export not_checked
+
+# step NAME MINUTES COMMAND...: runs a program or a function, and fails if it takes too long.
 step() {
-    local stat cpu
-    read -ra stat </proc/$$/stat
-    cpu=$(((stat[15] + stat[16]) / $(getconf CLK_TCK)))
-    if [ "${step_name:-}" ]; then
-        printf '%5s s %5s s  %s\n' $((SECONDS - step_start)) $((cpu - step_cpu)) "$step_name" >>target/ci/times
-    fi
-    step_name="$1" step_start="$SECONDS" step_cpu="$cpu"
-    printf '\n== %s (at %s s)\n' "$1" "$SECONDS"
+    local name="$1" minutes="$2" start="$SECONDS" status=0 result=ok
+    shift 2
+    printf '\n== %s (at %s s)\n' "$name" "$SECONDS"
+    export -f $(compgen -A function)
+    # In the background, so that a signal interrupts the wait. `timeout` forwards the signal to
+    # its own process group, which has all processes of the step. The shell makes background jobs
+    # ignore SIGINT, which tests of ctrl-C need.
+    env --default-signal=INT,QUIT timeout --kill-after=20 "${minutes}m" \
+        bash -euo pipefail -c '"$@"' "$name" "$@" </dev/null &
+    running=$!
+    wait "$running" || status=$?
+    running=
+    case "$status" in
+        0) ;;
+        124) result=TIMEOUT ;;
+        *) result=FAILED ;;
+    esac
+    summary+=("$(printf '%5s s  %3s min  %-7s  %s' $((SECONDS - start)) "$minutes" "$result" "$name")")
+    return "$status"
 }
 
-# What this machine cannot check is said where it is left out, and again at the end.
+print_summary() {
+    [ -z "${running:-}" ] || kill "$running" 2>/dev/null || true
+    printf '\n%7s  %7s  %-7s  %s\n' time timeout result step
+    printf '%s\n' "${summary[@]}"
+    printf '%5s s  in all\n' "$SECONDS"
+    cat "$not_checked"
+    rm "$not_checked"
+}
+trap print_summary EXIT
+
+# Reports a check that this machine cannot run, now and again in the summary.
 leave_out() {
-    printf 'NOT CHECKED: %s\n' "$1" | tee -a target/ci/not-checked
+    printf 'NOT CHECKED: %s\n' "$1" | tee -a "$not_checked"
+}
+
+# install_unless COMMAND PACKAGE...: installs Debian packages unless the shell command succeeds.
+install_unless() {
+    if ! bash -c "$1" >/dev/null 2>&1; then
+        apt-get update -qq
+        apt-get install -y -qq --no-install-recommends "${@:2}" >/dev/null
+    fi
+}
+
+install_rust() {
+    command -v cargo >/dev/null || { echo "install Rust from https://rustup.rs first"; exit 1; }
+    # A machine may have rustup but not the toolchain of rust-toolchain.toml.
+    cargo --version >/dev/null 2>&1 || rustup toolchain install
+    cargo fmt --version >/dev/null 2>&1 || rustup component add rustfmt
+    cargo clippy --version >/dev/null 2>&1 || rustup component add clippy
+    rustc --version
+    cargo fetch --quiet --locked
+}
+
+install_go() {
+    install_unless 'command -v go' golang-go
+}
+
+# process_tests FILTER... [OPTION]...: runs tests of real processes. With --workspace, cargo reuses
+# the build of the README's test command.
+process_tests() {
+    cargo test --workspace --test processes -- "$@"
 }

@@ -11,10 +11,17 @@ permissions:
 jobs:
   nightly:
     runs-on: ubuntu-latest
-    timeout-minutes: 350
+    timeout-minutes: 30
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [sim, consensus, faults, planted, fuzz, upgrade, clients, release, bench, deps]
     steps:
       - uses: actions/checkout@v4
-      - run: sudo env "PATH=$PATH" "HOME=$HOME" .ci/nightly
+        with:
+          # The upgrade part builds earlier releases from the history.
+          fetch-depth: 0
+      - run: sudo env "PATH=$PATH" "HOME=$HOME" .ci/nightly ${{ matrix.part }}
       - if: failure()
         uses: actions/upload-artifact@v4
         with:
