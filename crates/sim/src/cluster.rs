@@ -174,9 +174,14 @@ impl Cluster {
 
     /// Handles all events until a moment.
     pub(crate) fn run_until(&mut self, end: Micros) {
-        while let Some(event) = self.events.next_until(end) {
-            self.happen(event);
-        }
+        while self.step_until(end) {}
+    }
+
+    /// Handles the next event, if it is due by `end`. Returns whether there was one.
+    pub(crate) fn step_until(&mut self, end: Micros) -> bool {
+        let Some(event) = self.events.next_until(end) else { return false };
+        self.happen(event);
+        true
     }
 
     fn happen(&mut self, event: Event) {

@@ -48,7 +48,7 @@ impl Cluster {
 
     /// Returns whether a leader has an entry of an earlier term on a quorum of disks, and none of
     /// its own: the entry is not committed, and may be replaced if the leader dies now (figure 8).
-    fn has_replaceable_quorum_entry(&self, id: NodeId, status: Status) -> bool {
+    pub(crate) fn has_replaceable_quorum_entry(&self, id: NodeId, status: Status) -> bool {
         let log = &self.nodes.machines[id.0 as usize - 1].expected_log.memory;
         let next = log.get(status.commit.next());
         next.is_some_and(|next| {

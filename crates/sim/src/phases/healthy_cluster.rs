@@ -1,5 +1,5 @@
 //! Liveness rules for a cluster with fast disks and links and almost no load. Each rule introduces
-//! at most one fault, and checks that leadership stays stable or moves where it must.
+//! a specific fault, and checks that leadership stays stable or moves where it must.
 
 use crate::clients::pending::Purpose;
 use crate::cluster::{Cluster, Event};
@@ -29,6 +29,8 @@ impl Cluster {
         self.transfers_to_reachable_member();
         self.connects_all();
         self.replaces_isolated_leader();
+        self.connects_all();
+        self.replaces_entry_on_quorum();
         self.connects_all();
         self.recovers_forgetful_follower();
         self.connects_all();

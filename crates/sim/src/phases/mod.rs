@@ -3,6 +3,7 @@
 pub(crate) mod catch_up;
 pub(crate) mod churn;
 pub(crate) mod damaged_disk;
+pub(crate) mod figure_8;
 pub(crate) mod heal;
 pub(crate) mod healthy_cluster;
 pub(crate) mod leases;
