@@ -33,6 +33,8 @@ impl Cluster {
                 self.ask_for_changes(&operator);
             }
         }
+        // The last step above can run past the planned end, with faults still active.
+        self.scenario.fault_time = self.events.now();
         self.faults.end();
         self.network.heal_except(Vec::new());
         self.ids().into_iter().for_each(|id| self.make_well(id));
