@@ -6,8 +6,6 @@
 
 use super::*;
 use crate::checkpoint::chunk::Chunk;
-use crate::state::cluster::members::Members;
-use crate::state::feature_level::FeatureLevel;
 use crate::state::frozen::FrozenState;
 use crate::state::schedule::Schedule;
 use bytes::Bytes;
@@ -84,8 +82,7 @@ fn checkpoint_of(store: &Store, index: u64) -> CheckpointWork {
     let position = Position::new(Term(1), Index(index));
     let state = FrozenState {
         base: LogBase { position, admitted: Admission::new(), history: 1, membership: None },
-        cluster: ClusterState { feature_level: FeatureLevel::LATEST, members: Members::default() }
-            .into(),
+        cluster: ClusterState::new(Vec::new()).into(),
         is_beyond_log: false,
         store: store.freeze(),
         schedule: Schedule::default(),
