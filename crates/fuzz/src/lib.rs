@@ -2,7 +2,7 @@
 //!
 //! Each target is a plain function of its input, and panics when a rule is broken. The programs in
 //! `src/bin` have libFuzzer call them, guided by the branches that inputs reach; `cargo test` calls them
-//! with the inputs in `seeds`. CONTRIBUTING.md has the commands.
+//! with the inputs in `seeds`. `docs/internals/testing.md` has the commands.
 //!
 //! Random bytes fail at the first checksum. So the targets put in lengths and checksums themselves, and
 //! the inputs say what stands between them.
