@@ -1,26 +1,171 @@
-//! A cluster is upgraded one member after the other, under writes: nothing that was acknowledged is lost,
-//! and the log holds nothing new as long as one member runs the earlier build.
+//! Rolling upgrades: the members of an earlier build are replaced one by one under writes, and no
+//! acknowledged write is lost.
 //!
-//! `RAFT_KV_EARLIER` names the earlier program; without it there is nothing to test. `.ci/run` builds it
-//! from [`EARLIER_COMMIT`], or says that it could not, and leaves the variable empty.
+//! Each test reads the path of its earlier binary from an environment variable.
+//! `tests/released/build COMMIT` builds that binary and prints the path.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use proto::etcdserverpb as pb;
+use raft_kv_client::{Client, Options};
+use replica::FeatureLevel;
 use tokio::task::LocalSet;
 
 use crate::support::cluster::{Cluster, Kind, Member, START_LIMIT, wait_until_member_serves};
 use crate::support::kv::Connection;
 use crate::support::{print_note, run_alone};
 
-/// The build that the upgrade begins with: the last one whose cluster has no feature level.
-const EARLIER_COMMIT: &str = "e7554dcbd698";
+const LEVEL_RAISED: &str = "cluster feature level raised";
 
-const RISEN: &str = "cluster feature level raised";
+/// A TTL in seconds that outlasts the test.
+const LEASE_TTL: i64 = 86_400;
+
+/// Maximum number of filler entries of 1 MiB that a checkpoint or a cut of the log may take.
+const FILLERS_MAX: usize = 1000;
+
+#[test]
+#[ignore = "needs a binary of commit fc0957e in RAFT_KV_BINARY_FC0957E"]
+fn rolling_upgrade_from_fc0957e_loses_nothing() {
+    run_alone(upgrade_from(&binary("fc0957e"), FeatureLevel(6)));
+}
+
+/// e7554dc is the last commit whose members report no feature level.
+#[test]
+#[ignore = "needs a binary of commit e7554dc in RAFT_KV_BINARY_E7554DC"]
+fn rolling_upgrade_from_e7554dc_loses_nothing() {
+    run_alone(upgrade_from(&binary("e7554dc"), FeatureLevel::FIRST));
+}
+
+fn binary(commit: &str) -> PathBuf {
+    let variable = format!("RAFT_KV_BINARY_{}", commit.to_uppercase());
+    let path = PathBuf::from(std::env::var_os(&variable).unwrap_or_default());
+    assert!(path.is_file(), "set {variable} to the output of `tests/released/build {commit}`");
+    path
+}
+
+/// Upgrades a cluster of the `earlier` binary, which supports feature levels up to `level`.
+async fn upgrade_from(earlier: &Path, level: FeatureLevel) {
+    let mut cluster = Cluster::new(Kind::RaftKv, 3, &[]);
+    for member in &mut cluster.members {
+        member.program = Some(earlier.to_owned());
+        member.start();
+    }
+    cluster.wait_until_serving().await;
+    let load = Rc::new(Load::default());
+    let local = LocalSet::new();
+    let writer = local.spawn_local(write(Rc::clone(&load), cluster.endpoints()));
+    local.run_until(replace_members(&mut cluster, level, &load)).await;
+    load.stop.set(true);
+    let writes = local.run_until(writer).await.unwrap();
+    print_note(format!("{} puts acknowledged during the upgrade", writes.acknowledged.len()));
+    for member in &cluster.members {
+        writes.assert_stored_at(member).await;
+        // A member that finds its state digest outvoted logs an error, and then repairs itself.
+        assert!(!member.log().contains(" ERROR "), "{}", member.log());
+    }
+
+    let member = &mut cluster.members[0];
+    stop_member(member).await;
+    member.program = Some(earlier.to_owned());
+    member.start();
+    if level < FeatureLevel::LATEST {
+        // The earlier binary must refuse the newer data, and leave it usable.
+        member.ends().await;
+        assert!(member.log().contains("start the newer release"), "{}", member.log());
+        member.program = None;
+        member.start();
+    }
+    wait_until_member_serves(member).await;
+    writes.assert_stored_at(member).await;
+}
+
+/// Restarts each member with this build, and waits for the feature level to rise if it can.
+async fn replace_members(cluster: &mut Cluster, level: FeatureLevel, load: &Load) {
+    load.progress().await;
+    let leader = cluster.leader().await;
+    let mut lease = None;
+    if level >= FeatureLevel::LEASES {
+        lease = Some(client(&cluster.members[leader]).grant_lease(LEASE_TTL).await.unwrap().id);
+    }
+    // The leader is last, so that an earlier leader has followers of both builds.
+    for n in [(leader + 1) % 3, (leader + 2) % 3, leader] {
+        let is_raised = |member: &Member| logged_level(member) > level;
+        assert!(!cluster.members.iter().any(is_raised), "an earlier build is still running");
+        stop_member(&mut cluster.members[n]).await;
+        cluster.members[n].program = None;
+        // Every build that has leases also has checkpoints.
+        if lease.is_some() && n == (leader + 1) % 3 {
+            start_from_checkpoint(cluster, n, leader).await;
+        } else {
+            cluster.members[n].start();
+            wait_until_member_serves(&mut cluster.members[n]).await;
+        }
+        load.progress().await;
+        if let Some(lease) = lease {
+            for member in &cluster.members {
+                assert_eq!(client(member).renew_lease(lease).await.unwrap().ttl, LEASE_TTL);
+            }
+        }
+    }
+    if level < FeatureLevel::LATEST {
+        for member in &cluster.members {
+            member.says(&format!("{LEVEL_RAISED} level={}", FeatureLevel::LATEST.0), 0).await;
+        }
+    }
+}
+
+/// Returns the highest feature level that this build has logged at a member.
+fn logged_level(member: &Member) -> FeatureLevel {
+    let is_logged = |level: &u32| member.log().contains(&format!("{LEVEL_RAISED} level={level}"));
+    (1..=FeatureLevel::LATEST.0).rfind(is_logged).map_or(FeatureLevel::FIRST, FeatureLevel)
+}
+
+/// Starts the `stopped` member after the others have cut their logs, so that it needs their
+/// checkpoint. Then has all members write another one, at which they compare state digests.
+async fn start_from_checkpoint(cluster: &mut Cluster, stopped: usize, running: usize) {
+    let endpoint = cluster.members[running].endpoint();
+    let has_whole_log = |member: &Member| member.data_dir().join("0000000000000001.wal").exists();
+    let others = || cluster.members.iter().enumerate().filter(|(n, _)| *n != stopped);
+    fill_log_until(&endpoint, || !others().any(|(_, member)| has_whole_log(member))).await;
+
+    cluster.members[stopped].start();
+    wait_until_member_serves(&mut cluster.members[stopped]).await;
+    let received = newest_checkpoint(&cluster.members[stopped]);
+    assert!(received.is_some(), "the upgraded member caught up without a checkpoint");
+    let has_newer = |member: &Member| newest_checkpoint(member) > received;
+    fill_log_until(&endpoint, || cluster.members.iter().all(has_newer)).await;
+}
+
+/// Returns the file name of a member's newest checkpoint. Names sort by log index.
+fn newest_checkpoint(member: &Member) -> Option<String> {
+    let files = std::fs::read_dir(member.data_dir()).unwrap();
+    let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
+    names.filter(|name| name.ends_with(".checkpoint")).max()
+}
+
+/// Grows the log, but not the store, until the condition holds.
+async fn fill_log_until(endpoint: &str, condition: impl Fn() -> bool) {
+    let connection = Connection::new(endpoint, START_LIMIT);
+    let (key, value) = ("filler".into(), vec![0; 1 << 20].into());
+    let put = pb::PutRequest { key, value, lease: 1, ..Default::default() };
+    for _ in 0..FILLERS_MAX {
+        if condition() {
+            return;
+        }
+        // The put is logged, and then fails because the lease does not exist.
+        connection.put(put.clone()).await.unwrap_err();
+    }
+    panic!("the condition does not hold after {FILLERS_MAX} MiB of entries");
+}
+
+fn client(member: &Member) -> Client {
+    let options = Options::default().request_timeout(START_LIMIT);
+    Client::with_options(member.endpoint().as_str(), options).unwrap()
+}
 
 /// State that the writer and the test share.
 #[derive(Default)]
@@ -40,72 +185,6 @@ impl Load {
     }
 }
 
-#[test]
-#[ignore = "needs an earlier build in RAFT_KV_EARLIER"]
-fn members_are_upgraded_one_by_one_and_lose_nothing() {
-    let Some(earlier) = std::env::var_os("RAFT_KV_EARLIER").map(PathBuf::from) else {
-        panic!("set RAFT_KV_EARLIER to a build of commit {EARLIER_COMMIT}");
-    };
-    assert!(earlier.is_file(), "there is no program at {}", earlier.display());
-    run_alone(async {
-        let mut cluster = Cluster::new(Kind::RaftKv, 3, &[]);
-        for member in &mut cluster.members {
-            member.program = Some(earlier.clone());
-            member.start();
-        }
-        cluster.wait_until_serving().await;
-        let (load, endpoints) = (Rc::new(Load::default()), cluster.endpoints());
-        let local = LocalSet::new();
-        let writer = local.spawn_local(write(Rc::clone(&load), endpoints.clone()));
-        let acknowledged = local
-            .run_until(async {
-                // The leader last: until then an older leader leads members of both builds.
-                let leader = cluster.leader().await;
-                for n in [(leader + 1) % 3, (leader + 2) % 3, leader] {
-                    let rises = |member: &Member| member.log().contains(RISEN);
-                    assert!(!cluster.members.iter().any(rises), "an earlier build is still there");
-                    let member = &mut cluster.members[n];
-                    stop_member(member).await;
-                    member.program = None;
-                    member.start();
-                    wait_until_member_serves(member).await;
-                    load.progress().await;
-                }
-                let start = Instant::now();
-                while !cluster.members.iter().all(|member| member.log().contains(RISEN)) {
-                    assert!(start.elapsed() < START_LIMIT, "the feature level does not rise");
-                    tokio::time::sleep(Duration::from_millis(20)).await;
-                }
-                load.stop.set(true);
-                writer.await.unwrap()
-            })
-            .await;
-        print_note(format!("{} puts acknowledged during the upgrade", acknowledged.len()));
-        for endpoint in &endpoints {
-            assert_eq!(read_all(endpoint).await, acknowledged, "at {endpoint}");
-        }
-        leaves_newer_data_alone(&mut cluster.members[0], earlier).await;
-        assert_eq!(read_all(&endpoints[0]).await, acknowledged);
-    });
-}
-
-/// An earlier build that is started on the data of this one says so, ends, and changes nothing.
-async fn leaves_newer_data_alone(member: &mut Member, earlier: PathBuf) {
-    stop_member(member).await;
-    member.program = Some(earlier);
-    member.start();
-    let start = Instant::now();
-    while member.is_running() {
-        assert!(start.elapsed() < START_LIMIT, "an earlier build goes on with a newer log");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-    assert!(member.log().contains("start the newer release"), "{}", member.log());
-    member.kill();
-    member.program = None;
-    member.start();
-    wait_until_member_serves(member).await;
-}
-
 /// Stops a member in good order while the writer goes on.
 async fn stop_member(member: &mut Member) {
     member.ask_to_stop();
@@ -117,35 +196,47 @@ async fn stop_member(member: &mut Member) {
     member.kill();
 }
 
-/// Puts one key after another, each until it is acknowledged; returns all with their values.
-async fn write(load: Rc<Load>, endpoints: Vec<String>) -> BTreeMap<Vec<u8>, Vec<u8>> {
+/// The keys that the writer has put. The value of each is the key itself.
+#[derive(Default)]
+struct Writes {
+    acknowledged: BTreeSet<String>,
+    /// Puts that failed or timed out. A member that was starting may still apply them later.
+    unknown: BTreeSet<String>,
+}
+
+impl Writes {
+    /// Asserts that a member has every acknowledged put, and no key that was never put.
+    async fn assert_stored_at(&self, member: &Member) {
+        let all =
+            pb::RangeRequest { key: "key/".into(), range_end: "key0".into(), ..Default::default() };
+        let found = Connection::new(&member.endpoint(), START_LIMIT).range(all).await.unwrap().kvs;
+        assert!(found.iter().all(|kv| kv.value == kv.key), "at {}: {found:?}", member.name);
+        let keys = found.iter().map(|kv| String::from_utf8(kv.key.to_vec()).unwrap());
+        let certain: BTreeSet<String> = keys.filter(|key| !self.unknown.contains(key)).collect();
+        assert_eq!(certain, self.acknowledged, "at {}", member.name);
+    }
+}
+
+/// Puts a new key at each member in turn, until the test stops the load.
+async fn write(load: Rc<Load>, endpoints: Vec<String>) -> Writes {
     let limit = Duration::from_secs(2);
     let connections: Vec<_> =
         endpoints.iter().map(|endpoint| Connection::new(endpoint, limit)).collect();
-    let mut acknowledged = BTreeMap::new();
-    let mut at = 0;
-    while !load.stop.get() {
-        let (key, value) = (format!("key/{:06}", acknowledged.len()), at.to_string());
+    let mut writes = Writes::default();
+    for (n, connection) in connections.iter().cycle().take_while(|_| !load.stop.get()).enumerate() {
+        let key = format!("key/{n:06}");
         let put = pb::PutRequest {
             key: key.clone().into(),
-            value: value.clone().into(),
+            value: key.clone().into(),
             ..Default::default()
         };
-        if connections[at % connections.len()].put(put).await.is_ok() {
-            acknowledged.insert(key.into_bytes(), value.into_bytes());
-            load.acknowledged.set(acknowledged.len());
+        if connection.put(put).await.is_ok() {
+            writes.acknowledged.insert(key);
+            load.acknowledged.set(writes.acknowledged.len());
         } else {
-            // A member that is restarted answers nothing.
+            writes.unknown.insert(key);
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        at += 1;
     }
-    acknowledged
-}
-
-async fn read_all(endpoint: &str) -> BTreeMap<Vec<u8>, Vec<u8>> {
-    let all =
-        pb::RangeRequest { key: "key/".into(), range_end: "key0".into(), ..Default::default() };
-    let found = Connection::new(endpoint, START_LIMIT).range(all).await.unwrap();
-    found.kvs.into_iter().map(|kv| (kv.key.into(), kv.value.into())).collect()
+    writes
 }
