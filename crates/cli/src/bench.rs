@@ -9,7 +9,6 @@ mod statistics;
 
 use std::cell::RefCell;
 use std::io::{IsTerminal, Write};
-use std::num::NonZeroU64;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -30,6 +29,7 @@ use load::Run;
 use statistics::Statistics;
 
 /// Up to this rate each request starts exactly on time; at higher rates some start together.
+#[cfg(target_os = "linux")]
 const EXACT_RATE_MAX: u32 = 2_000;
 
 pub(crate) async fn run(session: &Session, bench: Bench) -> Result<(), Failure> {
@@ -173,8 +173,9 @@ fn pace(start: Instant, rate: u32) -> Arc<Semaphore> {
     std::thread::spawn(move || {
         // By default the system may wake a sleeper 50 us late, to save wake-ups. At high rates
         // that is welcome.
+        #[cfg(target_os = "linux")]
         if rate <= EXACT_RATE_MAX {
-            let _ = rustix::thread::set_current_timer_slack(NonZeroU64::new(1));
+            let _ = rustix::thread::set_current_timer_slack(std::num::NonZeroU64::new(1));
         }
         let mut issued: u64 = 0;
         loop {

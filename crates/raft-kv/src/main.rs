@@ -57,6 +57,7 @@ Examples:
 fn main() -> ExitCode {
     // The allocator asks for huge pages, and a fault that clears one stops everybody for as long as
     // hundreds of small ones: the p99 of puts doubles. A kernel that refuses leaves it at that.
+    #[cfg(target_os = "linux")]
     let _ = rustix::thread::disable_transparent_huge_pages(true);
     // A member's flags are etcd's, read by its own rules: `-name`, environment and all.
     let mut words = std::env::args_os().skip(1);

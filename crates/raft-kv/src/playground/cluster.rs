@@ -1,8 +1,6 @@
 //! The members of the playground: processes on this machine, with their ports, data and logs.
 
-use rustix::process::{
-    Pid, Signal, getpid, getppid, kill_process, kill_process_group, set_parent_process_death_signal,
-};
+use rustix::process::{Pid, Signal, getpid, getppid, kill_process, kill_process_group};
 use server::config::LocalMember;
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -51,11 +49,20 @@ pub struct Cluster {
 pub fn end_with_playground() -> bool {
     let playground = std::env::var(PARENT).ok().and_then(|id| id.parse().ok());
     let Some(playground) = playground else { return true };
-    let is_parent = || getppid().map(Pid::as_raw_nonzero) == Some(playground);
+    let is_parent = move || getppid().map(Pid::as_raw_nonzero) == Some(playground);
     if !is_parent() {
         return false;
     }
-    let _ = set_parent_process_death_signal(Some(Signal::KILL));
+    #[cfg(target_os = "linux")]
+    let _ = rustix::process::set_parent_process_death_signal(Some(Signal::KILL));
+    // Other systems send no signal when the parent exits, but the parent's id changes.
+    #[cfg(not(target_os = "linux"))]
+    std::thread::spawn(move || {
+        while is_parent() {
+            std::thread::sleep(std::time::Duration::from_millis(100));
+        }
+        let _ = kill_process(getpid(), Signal::KILL);
+    });
     // It may have ended in between.
     is_parent()
 }

@@ -21,13 +21,17 @@ const FILES_PER_RUNTIME: usize = 4;
 const OTHER_RUNTIMES: usize = 3;
 /// Files of an open data directory: four copies of META, lock, directory, two segments.
 const DATA_FILES: usize = 16;
+/// `OPEN_MAX` of Apple systems.
+const APPLE_OPEN_MAX: u64 = 10_240;
 
 /// Raises the limit of open files as far as the system lets this process.
 pub fn raise_limit() {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-    if current != maximum {
+    // macOS reports no hard limit, but may reject a soft limit above `OPEN_MAX`.
+    let wanted = maximum.or(cfg!(target_vendor = "apple").then_some(APPLE_OPEN_MAX));
+    if current.unwrap_or(u64::MAX) < wanted.unwrap_or(u64::MAX) {
         // A limit that cannot be raised is used as it is, or found too low.
-        let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
+        let _ = setrlimit(Resource::Nofile, Rlimit { current: wanted, maximum });
     }
 }
 

@@ -1,6 +1,7 @@
 //! Messages to the service manager (`sd_notify(3)`): that the member serves, that it stops, and, if asked
 //! for, that its loop runs.
 
+#[cfg(target_os = "linux")]
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
@@ -31,9 +32,10 @@ struct Manager {
 }
 
 impl Manager {
-    /// Opens the socket at a path or, after `@`, at a name of the abstract namespace.
+    /// Opens the socket at a path or, after `@`, at a name of Linux's abstract namespace.
     fn at(name: &[u8]) -> std::io::Result<Manager> {
         let address = match name {
+            #[cfg(target_os = "linux")]
             [b'@', name @ ..] => SocketAddr::from_abstract_name(name)?,
             path => SocketAddr::from_pathname(std::ffi::OsStr::from_bytes(path))?,
         };

@@ -38,8 +38,15 @@ pub fn keep_alive(socket: &impl AsFd) -> io::Result<()> {
 ///
 /// # Errors
 /// When the system does not support the option.
+#[cfg(target_os = "linux")]
 pub fn limit_unsent_bytes(socket: &impl AsFd, bytes_max: u32) -> io::Result<()> {
     SockRef::from(socket).set_tcp_notsent_lowat(bytes_max)
+}
+
+/// Fails, because `socket2` offers `TCP_NOTSENT_LOWAT` only on Linux.
+#[cfg(not(target_os = "linux"))]
+pub fn limit_unsent_bytes(_socket: &impl AsFd, _bytes_max: u32) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
 }
 
 #[cfg(test)]
