@@ -16,9 +16,12 @@ use std::process::ExitCode;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
+/// The commit that this binary was built from, if `build.rs` or the build's environment knew it.
+const COMMIT: Option<&str> = option_env!("RAFT_KV_COMMIT");
+
 /// Raft-KV: a strongly consistent, crash-safe, replicated key-value store with etcd's v3 API.
 #[derive(Parser)]
-#[command(name = "raft-kv", version, after_help = EXAMPLES)]
+#[command(name = "raft-kv", version = version(), after_help = EXAMPLES)]
 struct Program {
     #[command(flatten)]
     global: cli::Global,
@@ -54,6 +57,12 @@ Examples:
   raft-kv --endpoints=host:2379 get --prefix gr
   raft-kv inspect /var/lib/raft-kv/m1";
 
+/// Returns the text that `--version` prints after the program's name.
+fn version() -> String {
+    let commit = COMMIT.map(|commit| format!("\ncommit: {commit}")).unwrap_or_default();
+    format!("{}{commit}", env!("CARGO_PKG_VERSION"))
+}
+
 fn main() -> ExitCode {
     // The allocator asks for huge pages, and a fault that clears one stops everybody for as long as
     // hundreds of small ones: the p99 of puts doubles. A kernel that refuses leaves it at that.
@@ -64,12 +73,12 @@ fn main() -> ExitCode {
     let is_member = words.next().is_some_and(|first| first == "server");
     let ends_with_playground = playground::end_with_playground();
     if is_member {
-        return if ends_with_playground { server::run(words) } else { ExitCode::FAILURE };
+        return if ends_with_playground { server::run(words, COMMIT) } else { ExitCode::FAILURE };
     }
     let Program { global, command } =
         Program::try_parse().unwrap_or_else(|error| exit_with(&error));
     match command {
-        Command::Server { flags } => server::run(flags),
+        Command::Server { flags } => server::run(flags, COMMIT),
         Command::Playground(options) => playground::run(&options),
         Command::Inspect(options) => inspect::run(&options, global.write_out()),
         Command::Doctor(options) => doctor::run(&options),

@@ -230,3 +230,13 @@ fn a_watch_goes_on_while_another_ones_command_runs() {
         assert_eq!(said, ["PUT", "a", "1", "PUT", "b", "1"]);
     });
 }
+
+#[test]
+fn version_is_followed_by_the_commit_if_it_is_known() {
+    let first = concat!("raft-kv ", env!("CARGO_PKG_VERSION"), "\n");
+    let commit = option_env!("RAFT_KV_COMMIT").map(|commit| format!("commit: {commit}\n"));
+    for (words, api) in [("--version", ""), ("server --version", "API: etcd 3.7.0\n")] {
+        let printed = String::from_utf8(raft_kv(words).output().unwrap().stdout).unwrap();
+        assert_eq!(printed, format!("{first}{api}{}", commit.as_deref().unwrap_or_default()));
+    }
+}

@@ -16,7 +16,12 @@ use tokio::signal::unix::{SignalKind, signal};
 
 /// Runs a member as a process: reads flags and environment, and serves until a signal says stop. An error is
 /// one line on standard error.
-pub fn run(arguments: impl IntoIterator<Item = std::ffi::OsString>) -> ExitCode {
+///
+/// `commit` is the git commit that `--version` prints, if it is known.
+pub fn run(
+    arguments: impl IntoIterator<Item = std::ffi::OsString>,
+    commit: Option<&str>,
+) -> ExitCode {
     let mut words = Vec::new();
     for word in arguments {
         match word.into_string() {
@@ -29,7 +34,7 @@ pub fn run(arguments: impl IntoIterator<Item = std::ffi::OsString>) -> ExitCode 
     let given = match flags::read(words, environment) {
         Ok(Invocation::Run(given)) => given,
         Ok(Invocation::Help) => return print(&flags::help()),
-        Ok(Invocation::Version) => return print(&version()),
+        Ok(Invocation::Version) => return print(&version(commit)),
         Err(error) => return refuse(EXIT_USAGE, &error.to_string()),
     };
     let config = match Config::new(&given) {
@@ -102,8 +107,9 @@ fn watch_signals(
     Ok(())
 }
 
-fn version() -> String {
-    format!("raft-kv {}\nAPI: etcd {API_VERSION}\n", env!("CARGO_PKG_VERSION"))
+fn version(commit: Option<&str>) -> String {
+    let commit = commit.map(|commit| format!("commit: {commit}\n")).unwrap_or_default();
+    format!("raft-kv {}\nAPI: etcd {API_VERSION}\n{commit}", env!("CARGO_PKG_VERSION"))
 }
 
 fn print(text: &str) -> ExitCode {
