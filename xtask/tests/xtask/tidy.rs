@@ -124,6 +124,17 @@ fn async_stays_at_the_shore() {
 }
 
 #[test]
+fn api_handlers_name_no_transport() {
+    let banned = ["h2::", "hyper::", "grpc::", "http2::", "crate::grpc", "PREFIX_BYTES"];
+    let mut handlers = sources(".rs");
+    handlers.retain(|source| source.path.starts_with("crates/server/src/api/"));
+    assert!(!handlers.is_empty(), "the handlers have moved");
+    let names_transport = |line: &String| banned.iter().any(|name| line.contains(name));
+    let found = handlers.into_iter().filter(|source| source.lines.iter().any(names_transport));
+    none(found.map(|source| source.path).collect(), "handlers use only `crate::call`");
+}
+
+#[test]
 fn nothing_is_left_to_do_without_an_issue() {
     let marks = ["TO", "FIX", "XX"].iter().zip(["DO", "ME", "X"]).map(|(a, b)| format!("{a}{b}"));
     let marks: Vec<String> = marks.collect();

@@ -133,12 +133,14 @@ pub fn stopped() -> Status {
 /// The code is `Unavailable` because etcd's Go client then retries reads but not writes. It retries
 /// writes too on `Canceled` and `DeadlineExceeded`.
 pub fn dropped() -> Status {
-    Status::unavailable("raft-kv: the member dropped the request; a write may have been applied")
+    Status::unavailable("etcdserver: the member dropped the request; a write may have been applied")
 }
 
 /// The error that stops a handler whose client is gone. Not `Canceled`; see [`dropped`].
 pub fn client_gone() -> Status {
-    Status::unavailable("raft-kv: the client cancelled the call, disconnected or stopped reading")
+    Status::unavailable(
+        "etcdserver: the client cancelled the call, disconnected or stopped reading",
+    )
 }
 
 /// The error when a request is larger than `--max-request-bytes`.
