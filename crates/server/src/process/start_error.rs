@@ -68,6 +68,7 @@ pub enum StartError {
 }
 
 impl fmt::Display for StartError {
+    // Long because it is a table with one message for each variant.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             StartError::Config(error) => error.fmt(f),
