@@ -15,7 +15,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [sim, consensus, faults, planted, fuzz, upgrade, clients, release, bench, deps]
+        part: [sim, consensus, models, faults, planted, fuzz, upgrade, clients, release, bench, deps]
     steps:
       - uses: actions/checkout@v4
         with:
