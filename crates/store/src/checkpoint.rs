@@ -322,7 +322,7 @@ impl Restore {
 
 impl fmt::Display for Malformed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("this is no part of a store's checkpoint")
+        f.write_str("the checkpoint contains malformed store data")
     }
 }
 

@@ -230,7 +230,10 @@ fn doctor_tells_the_only_member_that_nobody_can_help() {
         std::fs::write(&outvoted, "").unwrap();
         let inspected = output_of("inspect", &member.data_dir());
         let said = String::from_utf8_lossy(&inspected.stdout);
-        assert!(!inspected.status.success() && said.contains("DAMAGED why the log made"), "{said}");
+        assert!(
+            !inspected.status.success() && said.contains("DAMAGED why this member's data differed"),
+            "{said}"
+        );
         std::fs::remove_file(outvoted).unwrap();
         std::fs::remove_file(member.data_dir().join("0000000000000001.wal")).unwrap();
         let said = diagnosis(&member.data_dir()).unwrap();

@@ -90,7 +90,7 @@ fn diagnose_log<D: Disk>(
         examine(disk, &options_after(starts_after, Options::default()))?;
     let is_refused = recovered.is_none();
     damages.extend(damage);
-    let of_copy = |name| format!("{name}: it is missing, damaged or older than the other copies");
+    let of_copy = |name| format!("{name}: this copy is missing, corrupt or stale");
     damages.extend(damaged_copies.into_iter().map(of_copy));
     let (base, last, held) = (position(base), position(last), position(held));
     let lacks_checkpoint = base.index > starts_after.index;
@@ -104,8 +104,7 @@ fn diagnose_log<D: Disk>(
     } else if is_cut_short && !is_refused {
         damages.push(StorageError::EntriesLost { last, checkpoint: starts_after }.to_string());
     } else if held > last && !is_refused {
-        damages
-            .push("an earlier start has found damage, and the repair is not finished".to_owned());
+        damages.push("an earlier start found corruption, and the repair is incomplete".to_owned());
     }
     let needs_others =
         files.is_outvoted || is_refused || lacks_checkpoint || is_cut_short || held > last;
@@ -127,8 +126,10 @@ fn diagnose_log<D: Disk>(
 /// Returns the line for a manifest that an earlier start could not use.
 fn of_set_aside(name: String) -> String {
     format!(
-        "{name}: a start could not use it. If no majority is intact, stop the member, take `.damaged` off its name, and \
-         copy from other members the files that `raft-kv doctor` names then, before `raft-kv recover --new-cluster`"
+        "{name}: an earlier start set this checkpoint aside as unusable. If no majority is \
+         intact, stop the member, remove `.damaged` from the file name, copy the files that \
+         `raft-kv doctor` then reports from other members, and run `raft-kv recover \
+         --new-cluster`"
     )
 }
 

@@ -71,7 +71,9 @@ pub fn force_new_cluster<D: Disk>(
     let written =
         checkpoints.carry_out(CheckpointWork::Repair(frozen, String::new()), &mut |_| Ok(false))?;
     if !matches!(written, Some(CheckpointEvent::Written(..))) {
-        return Err(io::Error::other("the state has changed in memory"));
+        return Err(io::Error::other(
+            "data was corrupted in memory; test the machine's memory, then retry",
+        ));
     }
     // It is the old cluster's.
     checkpoints.give_up_set_aside()?;

@@ -41,7 +41,7 @@ pub struct Started<D: Disk> {
 impl<D: Disk> Started<D> {
     /// Sets the checkpoints aside that cannot be used, now that the member starts without them.
     fn without_useless_checkpoints(mut self) -> Result<Started<D>, StorageError> {
-        let what = || "setting damaged checkpoints aside".to_owned();
+        let what = || "setting corrupt checkpoints aside".to_owned();
         let done = self.checkpoints.set_useless_aside();
         done.map_err(|source| WalError::Io { what: what(), source })?;
         Ok(self)
@@ -255,7 +255,7 @@ impl<D: Disk> Storage<D> {
             found.hard_state = wal::HardState { term: checkpoint.term, vote: 0 };
         }
         self.restart_after(checkpoint, Some(found.hard_state)).map_err(|source| WalError::Io {
-            what: format!("letting the log begin anew after the checkpoint of {checkpoint}"),
+            what: format!("resetting the log to the checkpoint at {checkpoint}"),
             source,
         })?;
         (found.base, found.commit) = (checkpoint, checkpoint.index);
@@ -297,7 +297,7 @@ impl<D: Disk> Storage<D> {
             let named =
                 self.wal.begin_incarnation(wal::Incarnation { start: next.start, id: draw });
             named.map_err(|source| WalError::Io {
-                what: "naming this incarnation".to_owned(),
+                what: "recording the new incarnation".to_owned(),
                 source,
             })?;
             restored.incarnation = next;
@@ -307,7 +307,7 @@ impl<D: Disk> Storage<D> {
 
     /// Notes that the log holds again all that it had acknowledged before it was damaged.
     fn end_repair(&mut self) -> Result<(), WalError> {
-        let what = || "removing the damaged log".to_owned();
+        let what = || "removing the corrupt log".to_owned();
         self.wal.end_repair().map_err(|source| WalError::Io { what: what(), source })
     }
 
@@ -508,7 +508,11 @@ fn to_wal(entry: Entry) -> wal::Entry {
 pub(crate) fn from_wal(entry: wal::Entry) -> io::Result<Entry> {
     let at = position(entry.id);
     let Some(kind) = EntryKind::of_number(entry.kind) else {
-        let why = format!("entry {at} is of kind {}, which only a newer release knows", entry.kind);
+        let why = format!(
+            "entry {at} has the unknown kind {}: start the newer release that \
+                           wrote it",
+            entry.kind
+        );
         return Err(io::Error::new(io::ErrorKind::Unsupported, why));
     };
     Ok(Entry { at, kind, payload: entry.payload })
@@ -550,39 +554,41 @@ impl fmt::Display for StorageError {
             ),
             StorageError::OlderCopy { found, admitted } => write!(
                 f,
-                "this is an older copy of the member's log: it ends in its incarnation {}, and the log \
-                 itself says that incarnation {} had begun. It has forgotten votes and writes that it had \
-                 promised to keep; put the newer directory back, or start with an empty one and \
-                 --join",
+                "this is a stale copy of the member's log: its metadata names incarnation {}, \
+                 but its entries show that incarnation {} had started. It may lack acknowledged \
+                 votes and writes. Put the current directory back, or start with an empty \
+                 --data-dir and --join",
                 found.start, admitted.start
             ),
             StorageError::NoCheckpoint { after, why } => write!(
                 f,
-                "the log begins after entry {after}, and no checkpoint can be read that has what came before: {}",
-                if why.is_empty() { "there is none" } else { why }
+                "the log begins after entry {after}, and no readable checkpoint covers the \
+                 earlier entries: {}",
+                if why.is_empty() { "there is no checkpoint" } else { why }
             ),
             StorageError::LogMissing(at) => write!(
                 f,
-                "there is a checkpoint of entry {at}, and no log: put its files back (META.*, *.wal), or start \
-                 with an empty directory and --join"
+                "the data directory has a checkpoint at entry {at} and no log: put the log files \
+                 back (META.*, *.wal), or start with an empty --data-dir and --join"
             ),
             StorageError::EntriesLost { last, checkpoint } => write!(
                 f,
-                "the disk has lost entries that it had said to be synced: the log ends with {last}, and a \
-                 checkpoint was made of it at {checkpoint}"
+                "the disk lost synced entries: the log ends at {last}, but a checkpoint was \
+                 taken at {checkpoint}; check the disk and its write cache"
             ),
             StorageError::OtherHistory(at) => write!(
                 f,
-                "the newest checkpoint ends with entry {at}, and the log holds another one there: files of two \
-                 members were mixed; put the right ones back"
+                "the newest checkpoint ends at entry {at}, but the log has a different entry \
+                 there: files of two members were mixed; put the right ones back"
             ),
-            StorageError::Outvoted => {
-                f.write_str("the log made other data than a majority has, and is given up")
-            }
+            StorageError::Outvoted => f.write_str(
+                "this member's data differed from the majority's, so its log and checkpoints \
+                 must be replaced",
+            ),
             StorageError::Unreadable(at) => write!(
                 f,
-                "entry {at} should say who the members are, or whose log counts, and cannot be read: start the \
-                 newer release that wrote it"
+                "cannot decode the membership or admission entry {at}: start the newer release \
+                 that wrote it"
             ),
         }
     }

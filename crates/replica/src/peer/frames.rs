@@ -101,7 +101,7 @@ impl FrameDecoder {
             if !self.message.is_empty() && self.message_missing == 0 {
                 let raw = std::mem::take(&mut self.message).freeze();
                 if elements(&raw) > ELEMENTS_MAX {
-                    return Err("it sent a message of too many parts".to_owned());
+                    return Err("the peer sent a message of too many parts".to_owned());
                 }
                 let message =
                     PeerMessage::decode(raw.clone()).map_err(|error| error.to_string())?;
@@ -136,7 +136,11 @@ impl FrameDecoder {
                     self.part_missing = 0;
                     self.message.extend_from_slice(&bytes);
                 }
-                None => return Err("it sent an empty frame, or one of a newer release".to_owned()),
+                None => {
+                    return Err(
+                        "the peer sent an empty frame, or one of a newer release".to_owned()
+                    );
+                }
             }
         }
     }
@@ -146,18 +150,18 @@ impl FrameDecoder {
         let rest = usize::try_from(rest).unwrap_or(usize::MAX);
         let missing = bytes.saturating_add(rest);
         if bytes == 0 {
-            return Err("it sent a part without bytes".to_owned());
+            return Err("the peer sent an empty message part".to_owned());
         }
         if bytes > FRAME_BYTES_MAX {
-            return Err(format!("it announced a part of {bytes} bytes"));
+            return Err(format!("the peer announced a part of {bytes} bytes"));
         }
         if self.message.is_empty() {
             if missing > MESSAGE_BYTES_MAX {
-                return Err(format!("it announced a message of {missing} bytes"));
+                return Err(format!("the peer announced a message of {missing} bytes"));
             }
             self.message.reserve(missing.min(ANNOUNCED_BYTES_MAX));
         } else if self.message_missing != missing {
-            return Err("it sent a part that does not continue the one before".to_owned());
+            return Err("the peer sent a message part out of sequence".to_owned());
         }
         (self.part_missing, self.message_missing) = (bytes, rest);
         Ok(())
@@ -178,8 +182,8 @@ pub fn negotiate(hello: &Hello) -> Result<u32, String> {
         return Ok(common);
     }
     Err(format!(
-        "the peer speaks versions {earliest} to {latest} of the protocol between members, and this \
-         member {PROTOCOL_VERSION_MIN} to {PROTOCOL_VERSION}: start the newer release on both"
+        "the peer supports versions {earliest} to {latest} of the peer protocol, and this member \
+         {PROTOCOL_VERSION_MIN} to {PROTOCOL_VERSION}: start the newer release on both"
     ))
 }
 
@@ -189,10 +193,10 @@ fn split_frame(bytes: &mut BytesMut) -> Result<Option<Bytes>, String> {
     let [compressed, len @ ..] = *prefix;
     let len = u32::from_be_bytes(len) as usize;
     if compressed != 0 {
-        return Err("it sent a compressed frame".to_owned());
+        return Err("the peer sent a compressed frame".to_owned());
     }
     if len > FRAME_BYTES_MAX {
-        return Err(format!("it announced a frame of {len} bytes"));
+        return Err(format!("the peer announced a frame of {len} bytes"));
     }
     if after.len() < len {
         return Ok(None);
@@ -214,7 +218,7 @@ fn decode_frame(raw: Bytes) -> Result<Option<frame::Frame>, String> {
         Some(frame::Frame::Hello(hello)) if hello.protocol_version < CHECKSUMS_SINCE => true,
         _ => checksum.is_some(),
     };
-    if is_checked { Ok(frame) } else { Err("it sent a frame without a checksum".to_owned()) }
+    if is_checked { Ok(frame) } else { Err("the peer sent a frame without a checksum".to_owned()) }
 }
 
 /// Takes the checksum that a frame begins with.
@@ -232,7 +236,7 @@ fn check(expected: u32, actual: u32) -> Result<(), String> {
     if expected == actual {
         return Ok(());
     }
-    Err("a frame was changed on its way: its checksum is wrong".to_owned())
+    Err("a frame has a wrong checksum; check the network".to_owned())
 }
 
 /// Whether what a message says is lost on this release.

@@ -59,16 +59,16 @@ impl fmt::Display for ForeignLog {
         match self {
             ForeignLog::Replaced { peer, admitted, presented } => write!(
                 f,
-                "member {peer} has already been bootstrapped with another log (incarnation {admitted}, and \
-                 now {presented}): its data directory was lost, or is an older copy or the wrong \
-                 one. It takes no part; put its directory back, or start it with an empty one \
-                 and --join"
+                "member {peer} has already been bootstrapped with another log (incarnation \
+                 {admitted} was admitted, {presented} was presented): its data directory is \
+                 empty, stale or the wrong one, so it is excluded from the cluster. Put its \
+                 current directory back, or start it with an empty --data-dir and --join"
             ),
             ForeignLog::OtherHistory(peer) => write!(
                 f,
-                "member {peer} has the log of another history of this cluster: a new cluster was forced, or \
-                 a majority lost their data directories and began anew. Start the members whose history you \
-                 do not want with an empty directory and --join"
+                "member {peer} has a log from another history of this cluster: a new cluster was \
+                 forced, or a majority was wiped and started again. Choose the history to keep, \
+                 and start the other members with an empty --data-dir and --join"
             ),
         }
     }

@@ -290,7 +290,7 @@ impl fmt::Display for Unreadable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Unreadable::Misaddressed => {
-                return f.write_str("a message from or for another member; it was dropped");
+                return f.write_str("a message with the wrong sender or recipient; it was dropped");
             }
             Unreadable::Message { kind } => write!(f, "a message of kind {kind},")?,
             Unreadable::Entry { kind } => write!(f, "entries of kind {kind}")?,
@@ -298,7 +298,7 @@ impl fmt::Display for Unreadable {
                 write!(f, "a request of layout {version}, kind {kind}")?;
             }
         }
-        let advice = "it was dropped: start the newer release here, too";
+        let advice = "it was dropped: start the newer release on this member too";
         write!(f, " that this release does not know; {advice}")
     }
 }
@@ -511,7 +511,7 @@ mod tests {
         assert_eq!(
             why.to_string(),
             "entries of kind 99 that this release does not know; it was dropped: start the newer \
-             release here, too"
+             release on this member too"
         );
     }
 

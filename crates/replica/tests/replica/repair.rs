@@ -179,7 +179,7 @@ fn a_member_that_waits_keeps_the_manifests_that_it_cannot_use() {
     cluster.start(victim);
     cluster.crash(victim, || true);
     let said = replica::diagnose(&disk).unwrap().damages.join("\n");
-    assert!(said.contains("take `.damaged` off its name"), "{said}");
+    assert!(said.contains("remove `.damaged` from the file name"), "{said}");
     let (mended, given_up) = (disk.copy(), disk.copy());
     new_cluster(&mut cluster, victim, &given_up);
     assert!(!given_up.names().unwrap().iter().any(|name| name.ends_with(".damaged")));

@@ -75,7 +75,7 @@ fn an_older_copy_is_refused_once_its_log_knows() {
     assert_eq!(begins(&copy, 10), life(2, 8), "another leader may replace what is not committed");
     commit_before(&copy, 3);
     let refused = start(&copy, 11).err().expect("it is refused");
-    assert!(refused.to_string().contains("older copy"), "{refused}");
+    assert!(refused.to_string().contains("stale copy"), "{refused}");
 }
 
 #[test]

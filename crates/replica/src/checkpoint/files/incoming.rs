@@ -116,11 +116,11 @@ impl<D: Disk> CheckpointFiles<D> {
                 self.disk.rename(ARRIVING, &data_name(digest))?;
                 incoming.damaged.remove(&digest);
             }
-            Some(_) => return Err(damaged("it is another file")),
+            Some(_) => return Err(damaged("the received file has the wrong digest")),
             None => {
                 let manifest = manifest::decode_own(&content, self.cluster)?;
                 if manifest::position(&manifest).index != incoming.checkpoint {
-                    return Err(damaged("it is another checkpoint"));
+                    return Err(damaged("the received manifest is for another checkpoint"));
                 }
                 incoming.manifest = Some(manifest);
                 // A member that is too slow for one checkpoint after the other must not keep the files of all.
@@ -202,6 +202,6 @@ pub(crate) fn read_chunk<D: Disk>(disk: &D, id: ChunkId) -> io::Result<Chunk> {
         let is_lost = error.kind() == io::ErrorKind::NotFound
             && newest_files(disk, 1).is_ok_and(|files| files.contains(&name))
             && disk.open(&name).is_err();
-        in_file(&name, &if is_lost { damaged("it is missing") } else { error })
+        in_file(&name, &if is_lost { damaged("the file is missing") } else { error })
     })
 }

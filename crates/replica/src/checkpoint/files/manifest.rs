@@ -81,7 +81,7 @@ pub(super) fn decode_own(bytes: &[u8], cluster_id: u64) -> io::Result<pb::Manife
     if manifest.cluster_id == cluster_id {
         Ok(manifest)
     } else {
-        Err(damaged("it is another cluster's"))
+        Err(damaged("the manifest belongs to another cluster"))
     }
 }
 

@@ -121,7 +121,7 @@ impl<D: Disk> CheckpointFiles<D> {
             match read {
                 Ok(manifest) => files.kept.insert(0, manifest),
                 Err(error) if is_damage(&error) || error.kind() == io::ErrorKind::NotFound => {
-                    warnings.push(format!("{name}: {error}; it is not used"));
+                    warnings.push(format!("{name}: {error}; ignoring this checkpoint"));
                     files.useless.push(name.clone());
                 }
                 Err(error) => return Err(in_file(name, &error)),
@@ -302,7 +302,11 @@ impl<D: Disk> CheckpointFiles<D> {
     fn read_manifest(&self, name: &str, buffer: &mut Vec<u8>) -> io::Result<Manifest> {
         let manifest = self.read_any_manifest(name, buffer)?;
         let is_named_so = manifest::name(manifest::position(&manifest).index) == name;
-        if is_named_so { Ok(manifest) } else { Err(damaged("it is another one")) }
+        if is_named_so {
+            Ok(manifest)
+        } else {
+            Err(damaged("the manifest's index does not match its file name"))
+        }
     }
 
     /// Reads the data files of a checkpoint, and makes its state, which shares memory with the store `beside` it.
@@ -314,7 +318,8 @@ impl<D: Disk> CheckpointFiles<D> {
         progress: Progress<'_>,
     ) -> io::Result<RestoredState> {
         let malformed = |error: store::Malformed| damaged(&error.to_string());
-        let kept = manifest.store.as_ref().ok_or_else(|| damaged("it has no store"))?;
+        let kept =
+            manifest.store.as_ref().ok_or_else(|| damaged("the manifest describes no store"))?;
         let mut restore = Restore::new(&manifest::remainder(kept)).map_err(malformed)?;
         if let Some(view) = beside {
             restore.share_with(view);
@@ -328,7 +333,7 @@ impl<D: Disk> CheckpointFiles<D> {
             // Or the system would find memory for everything twice.
             opened.forget_cached();
             if content != (ContentId { digest: file.digest, len: file.len }) {
-                return Err(at(damaged("it is another file")));
+                return Err(at(damaged("the content does not match the digest in the file name")));
             }
             let mut rest = &buffer[..];
             for reachable in &file.reachable {
@@ -338,7 +343,7 @@ impl<D: Disk> CheckpointFiles<D> {
         progress(manifest.files.len(), manifest.files.len());
         let store = restore.finish().map_err(malformed)?;
         if store.freeze().checkpoint().digest() != kept.digest {
-            return Err(damaged("the state that it makes is another one"));
+            return Err(damaged("the restored data does not match the manifest's digest"));
         }
         let base = manifest::base(manifest);
         let (cluster, schedule) = (ClusterState::decode(manifest), manifest::schedule(manifest));
@@ -391,7 +396,11 @@ pub(crate) fn check_file<D: Disk>(
         read_checked_file(file, buffer).inspect(|_| file.forget_cached())
     })?;
     let is_named_so = !name.ends_with(DATA_SUFFIX) || name == data_name(content.digest);
-    if is_named_so { Ok(content) } else { Err(damaged("it is another file")) }
+    if is_named_so {
+        Ok(content)
+    } else {
+        Err(damaged("the content does not match the digest in the file name"))
+    }
 }
 
 /// Reads a file that another thread may remove. It becomes shorter then: that is no damage, the file is not found.

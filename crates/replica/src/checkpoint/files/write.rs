@@ -82,7 +82,7 @@ impl<D: Disk> CheckpointFiles<D> {
             self.write_blocks(together.iter().map(|(_, block)| block), &mut files, pace)?;
         }
         if repairs && !files[kept..].iter().all(|file| self.is_intact(file, &mut Vec::new())) {
-            return Err(damaged("what was written anew cannot be read"));
+            return Err(damaged("a rewritten data file is corrupt; check the disk"));
         }
         let sum = |files: &[DataFile]| files.iter().map(|file| file.len).sum();
         let (bytes, bytes_in_all) = (sum(&files[kept..]), sum(&files));

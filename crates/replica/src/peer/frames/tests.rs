@@ -143,7 +143,7 @@ fn lies_are_refused_without_keeping_their_bytes() {
         (b"\xfa\x01\0", "empty frame"),
         // A length beyond the end.
         (b"\x1a\x7f", "decode"),
-        (b"\x1a\0", "a part without bytes"),
+        (b"\x1a\0", "an empty message part"),
         // The last part of what is no message.
         (b"\x1a\x04\x12\x02\x0f\x0f", "decode"),
         // The first part of 34 GB, and of more than there is memory anywhere.
@@ -201,7 +201,7 @@ fn parts_that_do_not_continue_the_ones_before_are_refused() {
         let mut decoder = FrameDecoder::default();
         assert_eq!(read(&mut decoder, &part(b"x", 100)), (Vec::new(), None));
         let (received, why) = read(&mut decoder, &part(&vec![0; bytes], rest));
-        assert!(received.is_empty() && why.expect("it is refused").contains("does not continue"));
+        assert!(received.is_empty() && why.expect("it is refused").contains("out of sequence"));
     }
 }
 
