@@ -113,14 +113,18 @@ async fn replace_members(cluster: &mut Cluster, level: FeatureLevel, load: &Load
     }
     if level < FeatureLevel::LATEST {
         for member in &cluster.members {
-            member.says(&format!("{LEVEL_RAISED} level={}", FeatureLevel::LATEST.0), 0).await;
+            member
+                .says(&format!("{LEVEL_RAISED} feature_level={}", FeatureLevel::LATEST.0), 0)
+                .await;
         }
     }
 }
 
 /// Returns the highest feature level that this build has logged at a member.
 fn logged_level(member: &Member) -> FeatureLevel {
-    let is_logged = |level: &u32| member.log().contains(&format!("{LEVEL_RAISED} level={level}"));
+    // Released builds name the field `level`.
+    let log = member.log().replace("feature_level=", "level=");
+    let is_logged = |level: &u32| log.contains(&format!("{LEVEL_RAISED} level={level}"));
     (1..=FeatureLevel::LATEST.0).rfind(is_logged).map_or(FeatureLevel::FIRST, FeatureLevel)
 }
 

@@ -175,7 +175,8 @@ impl Running {
             peers,
             missing = missing.join(", "),
             never_joined = never_joined(&self.service).join(", "),
-            "waiting for a leader; clients are not served yet. Start a majority of the members; \
+            "waiting for a leader; clients are not served yet. Start a majority of the members, or \
+             if it is running, see the earlier warnings about peers; \
              earlier lines show why peers are unreachable"
         );
     }

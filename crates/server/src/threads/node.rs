@@ -118,7 +118,7 @@ impl NodePorts {
     /// Tells of what is new about the cluster in a state that was just published.
     fn note_cluster(&self, before: &ReadState, now: &ReadState) {
         if now.cluster.feature_level > before.cluster.feature_level {
-            info!(level = now.cluster.feature_level.0, "cluster feature level raised");
+            info!(feature_level = now.cluster.feature_level.0, "cluster feature level raised");
         }
         let (known, was_known) = (&now.known_members, &before.known_members);
         if known.version != was_known.version || !Arc::ptr_eq(&known.all, &was_known.all) {
