@@ -176,8 +176,7 @@ impl Running {
             missing = missing.join(", "),
             never_joined = never_joined(&self.service).join(", "),
             "waiting for a leader; clients are not served yet. Start a majority of the members, or \
-             if it is running, see the earlier warnings about peers; \
-             earlier lines show why peers are unreachable"
+             see the earlier lines for peers that are unreachable or refuse this member"
         );
     }
 
