@@ -230,7 +230,13 @@ impl Core {
     /// that is in every quorum has all that was ever committed. Only the candidate can tell that: what a damaged log
     /// has lost may have changed the members (see scripts/damage_vote_after_members_changed).
     pub(crate) fn is_up_to_date(&self, last: Position, is_in_every_quorum: bool) -> bool {
-        last >= self.log.last() && (is_in_every_quorum || last >= self.lost)
+        if is_in_every_quorum && self.lacks_entries() {
+            // This member cannot campaign, so if it refused because of an uncommitted tail, no leader
+            // could be elected (see scripts/damage_vote_ignores_uncommitted_tail).
+            let committed = self.log.position(self.log.committed());
+            return last >= committed.expect("the log holds its commit index");
+        }
+        last >= self.log.last() && last >= self.lost
     }
 
     /// Returns whether nothing can have been committed without this member, also by the voters that are left
