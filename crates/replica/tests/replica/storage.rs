@@ -100,7 +100,7 @@ fn an_admission_that_cannot_be_read_is_named() {
     drop(start(&disk, 1));
     append(&disk, vec![entry(4, 1, ADMISSION, Bytes::from_static(b"?"))]);
     let refused = start(&disk, 2).err().expect("it is refused");
-    assert!(refused.to_string().starts_with("entry 1@4 "), "{refused}");
+    assert!(refused.to_string().contains("admission entry 1@4: "), "{refused}");
 }
 
 /// The place of a checkpoint, which knows an incarnation of a peer's log.
