@@ -37,25 +37,32 @@ pub async fn accept(listener: LimitedListener, threads: Vec<UnboundedSender<Acce
 /// Serves the connections that this thread is handed, until `stop` turns true.
 pub async fn serve(
     service: Arc<ApiService>,
-    mut accepted: UnboundedReceiver<AcceptedSocket>,
+    accepted: UnboundedReceiver<AcceptedSocket>,
     stop: watch::Receiver<bool>,
 ) {
-    let mut stopping = stop.clone();
+    for_each_until_stop(accepted, stop.clone(), |(socket, permit)| {
+        if let Ok(socket) = socket.attach() {
+            let served = connection(Arc::clone(&service), socket, stop.clone());
+            tokio::spawn(async move {
+                served.await;
+                drop(permit);
+            });
+        }
+    })
+    .await;
+}
+
+/// Handles each accepted connection, and returns only when `stop` turns true. The listeners close
+/// earlier, and open connections must be served during the leadership transfer in between.
+async fn for_each_until_stop<T>(
+    mut accepted: UnboundedReceiver<T>,
+    mut stop: watch::Receiver<bool>,
+    handle: impl Fn(T),
+) {
     loop {
         tokio::select! {
-            socket = accepted.recv() => match socket {
-                Some((socket, permit)) => {
-                    if let Ok(socket) = socket.attach() {
-                        let served = connection(Arc::clone(&service), socket, stop.clone());
-                        tokio::spawn(async move {
-                            served.await;
-                            drop(permit);
-                        });
-                    }
-                }
-                None => return,
-            },
-            _ = stopping.wait_for(|stop| *stop) => return,
+            Some(socket) = accepted.recv() => handle(socket),
+            _ = stop.wait_for(|stop| *stop) => return,
         }
     }
 }
@@ -146,4 +153,21 @@ fn is_call(headers: &HeaderMap) -> bool {
     let kind = headers.get(header::CONTENT_TYPE).map(HeaderValue::as_bytes);
     let rest = kind.and_then(|kind| kind.strip_prefix(b"application/grpc"));
     rest.is_some_and(|rest| matches!(rest.first(), None | Some(b'+' | b';')))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::FutureExt;
+
+    #[test]
+    fn thread_keeps_serving_between_closing_the_listeners_and_the_stop() {
+        let (listener, accepted) = tokio::sync::mpsc::unbounded_channel::<()>();
+        let (stop, stopped) = watch::channel(false);
+        let mut serving = std::pin::pin!(for_each_until_stop(accepted, stopped, drop));
+        drop(listener);
+        assert!(serving.as_mut().now_or_never().is_none());
+        stop.send_replace(true);
+        assert!(serving.now_or_never().is_some());
+    }
 }
