@@ -94,9 +94,9 @@ fn read(stream: &[u8], piece_bytes: usize) -> (Vec<Received>, Option<String>) {
     (all, None)
 }
 
-fn check_message(message: proto::peer::PeerMessage) {
+fn check_message(message: wire::peer::PeerMessage) {
     let (from, to) = match &message.message {
-        Some(proto::peer::peer_message::Message::Raft(raft)) => (raft.from, raft.to),
+        Some(wire::peer::peer_message::Message::Raft(raft)) => (raft.from, raft.to),
         _ => (2, 1),
     };
     let decode = |message| {

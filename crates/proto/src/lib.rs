@@ -14,6 +14,10 @@
 //! | [`checkpoint`] | `raftkv.checkpoint.v1` | the manifest of a checkpoint |
 //! | [`members`] | `raftkv.members.v1` | joining a cluster, and how far members are behind |
 //!
+//! [`peer`], [`log`] and [`checkpoint`] are internal formats, and these modules
+//! are frozen so that programs that use them keep compiling. They lack the
+//! fields that were added to the `.proto` files after feature level 6.
+//!
 //! The messages are plain structs that any protobuf runtime of the same schema
 //! can read; `bytes` fields are [`bytes::Bytes`], so a decoded value shares the
 //! buffer it came in. Stubs of the services need the feature `grpc`.
@@ -38,7 +42,7 @@ macro_rules! package {
         // What is generated follows its generator's style.
         #[allow(missing_docs, unreachable_pub, clippy::all, rustdoc::all)]
         pub mod $module {
-            include!(concat!("generated/", $file, ".rs"));
+            include!(concat!($file, ".rs"));
         }
     };
 }
@@ -46,50 +50,50 @@ macro_rules! package {
 package!(
     /// Keys, values and events (package `mvccpb`).
     mvccpb,
-    "mvccpb"
+    "generated/mvccpb"
 );
 package!(
     /// Users, roles and permissions (package `authpb`).
     authpb,
-    "authpb"
+    "generated/authpb"
 );
 package!(
     /// The client API: requests, answers, services (package `etcdserverpb`).
     etcdserverpb,
-    "etcdserverpb"
+    "generated/etcdserverpb"
 );
 package!(
     /// Locks that a member acquires for its client (package `v3lockpb`).
     v3lockpb,
-    "v3lockpb"
+    "generated/v3lockpb"
 );
 package!(
     /// Elections that a member takes part in for its client (package `v3electionpb`).
     v3electionpb,
-    "v3electionpb"
+    "generated/v3electionpb"
 );
 package!(
     /// gRPC's health checking protocol (package `grpc.health.v1`).
     health,
-    "grpc.health.v1"
+    "generated/grpc.health.v1"
 );
 package!(
     /// Messages between members (package `raftkv.peer.v1`).
     peer,
-    "raftkv.peer.v1"
+    "released/raftkv.peer.v1"
 );
 package!(
     /// Messages in log entries that are not requests of clients (package `raftkv.log.v1`).
     log,
-    "raftkv.log.v1"
+    "released/raftkv.log.v1"
 );
 package!(
     /// The manifest of a checkpoint (package `raftkv.checkpoint.v1`).
     checkpoint,
-    "raftkv.checkpoint.v1"
+    "released/raftkv.checkpoint.v1"
 );
 package!(
     /// Joining a cluster, and how far members are behind (package `raftkv.members.v1`).
     members,
-    "raftkv.members.v1"
+    "generated/raftkv.members.v1"
 );

@@ -470,7 +470,7 @@ impl Replica {
             is_waited_for,
         );
         let Some(FeatureLevel(level)) = next else { return };
-        let request = proto::log::RaiseFeatureLevel { level };
+        let request = wire::log::RaiseFeatureLevel { level };
         let entry = Proposal::new(RequestKind::RaiseFeatureLevel, &request);
         if self
             .context

@@ -37,7 +37,10 @@ fn dependencies_point_one_way() {
         ("raft", &["bytes"]),
         ("store", &["bytes", "hash64"]),
         ("wal", &["bytes", "crc32c", "hash64", "rustix"]),
-        ("replica", &["bytes", "crc32c", "hash64", "prost", "proto", "raft", "store", "wal"]),
+        (
+            "replica",
+            &["bytes", "crc32c", "hash64", "prost", "proto", "raft", "store", "wal", "wire"],
+        ),
         ("watchers", &["bytes", "prost", "proto", "store"]),
     ];
     let mut found = Vec::new();

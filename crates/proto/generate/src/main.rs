@@ -1,4 +1,4 @@
-//! Writes the Rust of the `proto` crate from its `.proto` files, without protoc.
+//! Writes the Rust of the `proto` and `wire` crates from the `.proto` files, without protoc.
 //!
 //! ```text
 //! cargo run --manifest-path crates/proto/generate/Cargo.toml             # write
@@ -14,26 +14,25 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::{env, fs};
 
-const FILES: [&str; 10] = [
+/// The files that become part of `raft-kv-proto`.
+const PUBLIC_FILES: &[&str] = &[
     "kv.proto",
     "auth.proto",
     "rpc.proto",
     "lock.proto",
     "election.proto",
     "health.proto",
-    "log.proto",
-    "checkpoint.proto",
-    "peer.proto",
     "members.proto",
 ];
 
-/// Names that the conversion of etcd's field names to Rust's makes unreadable, and paths of packages whose modules
-/// have no version.
-const RENAMED: [(&str, &str); 3] = [
-    ("peer_ur_ls", "peer_urls"),
-    ("client_ur_ls", "client_urls"),
-    ("super::super::checkpoint::v1", "crate::checkpoint"),
-];
+/// The files that become the crate `wire`.
+const INTERNAL_FILES: &[&str] = &["log.proto", "checkpoint.proto", "peer.proto"];
+
+/// Names that the conversion of etcd's field names to Rust's makes unreadable.
+const RENAMED: [(&str, &str); 2] = [("peer_ur_ls", "peer_urls"), ("client_ur_ls", "client_urls")];
+
+/// Configures the generator for one crate, and names its files.
+type Target = (tonic_prost_build::Builder, &'static [&'static str]);
 
 fn main() -> Result<ExitCode, Box<dyn Error>> {
     let check = match env::args().skip(1).collect::<Vec<_>>().as_slice() {
@@ -44,41 +43,63 @@ fn main() -> Result<ExitCode, Box<dyn Error>> {
     let proto = Path::new(env!("CARGO_MANIFEST_DIR"))
         .parent()
         .expect("the generator lives inside the proto crate");
-    let target = proto.join("src/generated");
-    let wanted = generate(&proto.join("proto"))?;
-    if check {
-        return compare(&target, &wanted);
+    let mut stale: Vec<PathBuf> = Vec::new();
+    for (folder, target) in [("src/generated", public()), ("../wire/src/generated", internal())] {
+        let folder = proto.join(folder);
+        let wanted = generate(&proto.join("proto"), target)?;
+        if check {
+            stale.extend(stale_files(&folder, &wanted)?);
+        } else {
+            wanted.iter().try_for_each(|(name, text)| fs::write(folder.join(name), text))?;
+        }
     }
-    for (name, text) in &wanted {
-        fs::write(target.join(name), text)?;
+    for path in &stale {
+        eprintln!("{} differs from the .proto files", path.display());
     }
-    Ok(ExitCode::SUCCESS)
+    if stale.is_empty() {
+        return Ok(ExitCode::SUCCESS);
+    }
+    eprintln!("regenerate it: cargo run --manifest-path crates/proto/generate/Cargo.toml");
+    Ok(ExitCode::FAILURE)
 }
 
-/// File names and contents, made in a scratch directory of this process.
-fn generate(sources: &Path) -> Result<BTreeMap<String, String>, Box<dyn Error>> {
-    let scratch = env::temp_dir().join(format!("raft-kv-generate-{}", std::process::id()));
-    fs::create_dir_all(&scratch)?;
-    let made = compile(sources, &scratch).and_then(|()| read_back(&scratch));
-    fs::remove_dir_all(&scratch)?;
-    made
-}
-
-fn compile(sources: &Path, out: &Path) -> Result<(), Box<dyn Error>> {
-    let mut compiler = protox::Compiler::new([sources])?;
-    // Comments of the .proto files become documentation.
-    compiler.include_source_info(true).include_imports(true);
-    compiler.open_files(FILES)?;
-    let mut config = prost_build::Config::new();
-    config.bytes(["."]);
+fn public() -> Target {
     let only_with_grpc = r#"#[cfg(feature = "grpc")]"#;
-    tonic_prost_build::configure()
-        .out_dir(out)
+    let builder = tonic_prost_build::configure()
         // Connecting is the client crate's business (deadlines, TCP_NODELAY).
         .build_transport(false)
         .client_mod_attribute(".", only_with_grpc)
         .server_mod_attribute(".", only_with_grpc)
-        .compile_fds_with_config(compiler.file_descriptor_set(), config)?;
+        .extern_path(".raftkv.checkpoint.v1", "crate::checkpoint");
+    (builder, PUBLIC_FILES)
+}
+
+fn internal() -> Target {
+    let builder = tonic_prost_build::configure()
+        .build_client(false)
+        .build_server(false)
+        // The public service `Members` uses this message too.
+        .extern_path(".raftkv.checkpoint.v1.Member", "::proto::checkpoint::Member");
+    (builder, INTERNAL_FILES)
+}
+
+/// File names and contents, made in a scratch directory of this process.
+fn generate(sources: &Path, target: Target) -> Result<BTreeMap<String, String>, Box<dyn Error>> {
+    let scratch = env::temp_dir().join(format!("raft-kv-generate-{}", std::process::id()));
+    fs::create_dir_all(&scratch)?;
+    let made = compile(sources, target, &scratch).and_then(|()| read_back(&scratch));
+    fs::remove_dir_all(&scratch)?;
+    made
+}
+
+fn compile(sources: &Path, (builder, files): Target, out: &Path) -> Result<(), Box<dyn Error>> {
+    let mut compiler = protox::Compiler::new([sources])?;
+    // Comments of the .proto files become documentation.
+    compiler.include_source_info(true).include_imports(true);
+    compiler.open_files(files)?;
+    let mut config = prost_build::Config::new();
+    config.bytes(["."]);
+    builder.out_dir(out).compile_fds_with_config(compiler.file_descriptor_set(), config)?;
     Ok(())
 }
 
@@ -96,7 +117,7 @@ fn read_back(out: &Path) -> Result<BTreeMap<String, String>, Box<dyn Error>> {
     Ok(files)
 }
 
-fn compare(target: &Path, wanted: &BTreeMap<String, String>) -> Result<ExitCode, Box<dyn Error>> {
+fn stale_files(target: &Path, wanted: &BTreeMap<String, String>) -> std::io::Result<Vec<PathBuf>> {
     let mut stale: Vec<PathBuf> = Vec::new();
     for (name, text) in wanted {
         let path = target.join(name);
@@ -111,12 +132,5 @@ fn compare(target: &Path, wanted: &BTreeMap<String, String>) -> Result<ExitCode,
             stale.push(path);
         }
     }
-    for path in &stale {
-        eprintln!("{} is not what the .proto files say", path.display());
-    }
-    if stale.is_empty() {
-        return Ok(ExitCode::SUCCESS);
-    }
-    eprintln!("write it anew: cargo run --manifest-path crates/proto/generate/Cargo.toml");
-    Ok(ExitCode::FAILURE)
+    Ok(stale)
 }

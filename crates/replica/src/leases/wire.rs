@@ -4,10 +4,10 @@ use super::ages::{CHANGES_MAX, LeaseAge, LeaseAges, LeaseAgesRequest, Remembers}
 use super::renewals::{Renew, Renewed};
 use super::times::RenewalId;
 use bytes::Bytes;
-use proto::peer as pb;
 use raft::{Index, Membership, Term, decode_membership, encode_membership};
 use std::time::Duration;
 use store::LeaseId;
+use wire::peer as pb;
 
 impl Renew {
     /// Returns a bound of the message's length.

@@ -9,7 +9,7 @@ use crc32c::{crc32c, crc32c_append};
 use prost::Message;
 use prost::encoding::{WireType, decode_varint, encode_key, encode_varint};
 use proto::fields;
-use proto::peer::{Batch, Frame, Hello, Part, PeerMessage, frame, peer_message};
+use wire::peer::{Batch, Frame, Hello, Part, PeerMessage, frame, peer_message};
 
 /// The latest version of the protocol between members that this release speaks. Since version 2 long
 /// messages come in parts, and appends and forwards may be overtaken. Since version 3 a vote says for which

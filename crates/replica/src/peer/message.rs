@@ -7,9 +7,9 @@ use crate::leases::{LeaseAges, LeaseAgesRequest, Renew, Renewed};
 use crate::state::entry::{Header, UnknownEntry};
 use bytes::Bytes;
 use proto::fields;
-use proto::peer as pb;
 use raft::{Body, Entry, EntryKind, Incarnation, Index, Message, NodeId, Position, ReadId, Term};
 use std::fmt;
+use wire::peer as pb;
 
 /// The most bytes of a long message that leave together, and of short messages that leave in one
 /// frame. At 1 MB/s it takes 32 ms, a third of a heartbeat's interval; smaller pieces cost fast links

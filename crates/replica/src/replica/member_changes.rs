@@ -17,11 +17,11 @@ use crate::state::entry::{Header, with_request};
 use crate::state::feature_level::FeatureLevel;
 use crate::state::kind::RequestKind;
 use bytes::Bytes;
-use proto::log::member_change::Change;
-use proto::log::{MemberChange, RefuseChange};
 use raft::{ChangeError, Entry, EntryKind, Index, Membership, NodeId, Position, Term};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use wire::log::member_change::Change;
+use wire::log::{MemberChange, RefuseChange};
 
 /// Everything about changes of members that is not replicated.
 #[derive(Debug, Default)]

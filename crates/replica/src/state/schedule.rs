@@ -1,7 +1,7 @@
 //! The entries after which checkpoints are due.
 
-use proto::checkpoint as pb;
 use raft::Index;
+use wire::checkpoint as pb;
 
 /// The log is kept from the checkpoint on that was due so many checkpoints ago: a peer that was away for a while
 /// needs entries only.

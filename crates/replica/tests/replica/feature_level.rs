@@ -111,7 +111,7 @@ fn an_older_release_says_that_it_cannot_go_on_with_the_log() {
 fn no_peer_gets_an_entry_into_the_log_that_ends_members() {
     let (mut cluster, leader) = Cluster::led(3, 7);
     let (from, term) = (cluster.follower(), cluster.status(leader).term);
-    let unsupported = proto::log::RaiseFeatureLevel { level: FeatureLevel::LATEST.0 + 1 };
+    let unsupported = wire::log::RaiseFeatureLevel { level: FeatureLevel::LATEST.0 + 1 };
     // A level that no release supports, and layout 2 before its level.
     let raise = (RequestKind::RaiseFeatureLevel, 1, 0, unsupported.encode_to_vec());
     let with_caller = (RequestKind::Put, 2, 40, vec![0; 8]);

@@ -3,8 +3,6 @@
 // Tests may unwrap, and so may what only they use.
 
 use proto::etcdserverpb::LeaseGrantRequest;
-use proto::log::member_change::Change;
-use proto::log::{AddMember, MemberChange, PromoteMember, RemoveMember, UpdateMember};
 use raft::NodeId;
 use replica::{
     FeatureLevel, Input, LeaseQuery, MEMBERS_MAX, MemberRefusal, NoPeer, PeerMessage, Proposal,
@@ -12,6 +10,8 @@ use replica::{
 };
 use store::LeaseId;
 use wal::MemoryDisk;
+use wire::log::member_change::Change;
+use wire::log::{AddMember, MemberChange, PromoteMember, RemoveMember, UpdateMember};
 
 use crate::cluster::{CLUSTER, Cluster, Slot, id, put_at};
 

@@ -1,9 +1,9 @@
 //! Replies to clients, and when they come: one behaviour a test.
 
 use bytes::Bytes;
-use proto::log::MemberAttributes;
 use raft::{Body, Entry, EntryKind, HardState, Index, Persist, Position, Term, Ticket};
 use replica::{Input, PeerMessage, Proposal, Reply, RequestId, RequestKind};
+use wire::log::MemberAttributes;
 
 use crate::cluster::{Cluster, compact, id, put_at};
 

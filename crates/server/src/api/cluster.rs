@@ -7,13 +7,13 @@ use crate::limits::{MEMBER_CHANGE_PAUSE, PEER_URLS_BYTES_MAX};
 use crate::os::random::random_u64;
 use crate::threads::pending_requests;
 use proto::etcdserverpb as pb;
-use proto::log::member_change::Change;
-use proto::log::{AddMember, MemberChange, PromoteMember, RemoveMember, UpdateMember};
 use replica::{FeatureLevel, Input, Member, MemberRefusal, Proposal, Reply, RequestKind};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tonic::Status;
+use wire::log::member_change::Change;
+use wire::log::{AddMember, MemberChange, PromoteMember, RemoveMember, UpdateMember};
 
 /// Finds a method of `etcdserverpb.Cluster`.
 pub(super) fn method(name: &str) -> Option<Method<ApiService>> {

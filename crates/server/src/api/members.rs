@@ -6,13 +6,13 @@ use crate::call::Method;
 use crate::config::cluster::label;
 use crate::config::identity::Id;
 use crate::limits::PEER_URLS_BYTES_MAX;
-use proto::log::member_change::Change;
-use proto::log::{AddMember, MemberChange};
 use proto::members::{JoinRequest, JoinResponse};
 use raft::NodeId;
 use replica::{Member, Members, ReadState};
 use std::sync::Arc;
 use tonic::Status;
+use wire::log::member_change::Change;
+use wire::log::{AddMember, MemberChange};
 
 /// Finds a method of `raftkv.members.v1.Members`.
 pub(super) fn method(name: &str) -> Option<Method<ApiService>> {

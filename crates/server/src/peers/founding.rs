@@ -11,9 +11,9 @@ use crate::limits::FOUNDING_DELAY;
 use crate::peers::connection;
 use crate::peers::frames::Frames;
 use futures_util::future::select_all;
-use proto::peer::Hello;
 use replica::Received;
 use tokio::task::JoinSet;
+use wire::peer::Hello;
 
 /// Returns a member of the same cluster that dials this one within [`FOUNDING_DELAY`], if one does.
 pub async fn dialling_member(listeners: &[LimitedListener], cluster: &Cluster) -> Option<Id> {

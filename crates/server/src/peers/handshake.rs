@@ -12,7 +12,6 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use h2::SendStream;
 use http::Request;
-use proto::peer::Hello;
 use raft::{Incarnation, NodeId};
 use replica::{
     FeatureLevel, NoPeer, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, ReadState, Received,
@@ -21,6 +20,7 @@ use replica::{
 use std::sync::Arc;
 use tokio::sync::watch;
 use tonic::{Code, Status};
+use wire::peer::Hello;
 
 /// The one call that members make.
 pub const CONNECT: &str = "/raftkv.peer.v1.Peer/Connect";

@@ -392,7 +392,7 @@ impl Inner {
     }
 
     /// Decodes a message of a peer, and logs one that cannot be read.
-    fn read(&self, peer: PeerIdentity, message: proto::peer::PeerMessage) -> Option<PeerMessage> {
+    fn read(&self, peer: PeerIdentity, message: wire::peer::PeerMessage) -> Option<PeerMessage> {
         let PeerIdentity { id: from, incarnation, .. } = peer;
         let read = PeerMessage::decode(from, self.own, incarnation, message);
         let unreadable = match &read {

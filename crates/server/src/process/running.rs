@@ -92,7 +92,7 @@ impl Running {
     /// leader and this member has caught up with it. Returns false if it was cancelled before.
     pub(super) async fn join(&self, loss: &Loss, cancelled: impl Fn() -> bool) -> bool {
         let config = &self.service.config;
-        let publish = proto::log::MemberAttributes {
+        let publish = wire::log::MemberAttributes {
             member_id: config.cluster.own.0,
             name: config.name.clone(),
             client_urls: config.advertise_client_urls.iter().map(Url::to_string).collect(),

@@ -303,7 +303,7 @@ fn a_member_that_lost_its_data_takes_no_part() {
         }
         let id = |n: usize| places.config(n, &[]).cluster.own.0;
         let (smaller, larger) = if id(0) < id(1) { (0, 1) } else { (1, 0) };
-        let hello = proto::peer::Hello {
+        let hello = wire::peer::Hello {
             cluster_id: places.config(0, &[]).cluster.id.0,
             from: id(larger),
             to: id(smaller),
@@ -364,9 +364,9 @@ async fn shake_hands(port: u16, frame: bytes::Bytes) -> tonic::Status {
 }
 
 /// Greetings of those who are no peers, and what the refusal must say.
-fn strangers(places: &Places) -> Vec<(proto::peer::Hello, &'static str)> {
+fn strangers(places: &Places) -> Vec<(wire::peer::Hello, &'static str)> {
     let config = places.config(0, &[]);
-    let own = proto::peer::Hello {
+    let own = wire::peer::Hello {
         cluster_id: config.cluster.id.0,
         from: 77,
         to: config.cluster.own.0,
@@ -377,8 +377,8 @@ fn strangers(places: &Places) -> Vec<(proto::peer::Hello, &'static str)> {
         ..Default::default()
     };
     vec![
-        (proto::peer::Hello { cluster_id: 5, ..own }, "for cluster 5"),
-        (proto::peer::Hello { to: 0xabc, ..own }, "for member abc"),
+        (wire::peer::Hello { cluster_id: 5, ..own }, "for cluster 5"),
+        (wire::peer::Hello { to: 0xabc, ..own }, "for member abc"),
         (own, "4d is not a member"),
     ]
 }

@@ -42,8 +42,6 @@ use crate::node::expected_log::{LogState, Logged, Write};
 use crate::node::machine::Machine;
 use crate::scenario::{Micros, Scenario};
 use bytes::Bytes;
-use proto::log::member_change::Change;
-use proto::log::{MemberAttributes, MemberChange};
 use raft::{
     Body, Entry, EntryKind, HardState, Index, Membership, Message, NodeId, Position, RoleName,
     Status, Term, decode_admission, decode_membership,
@@ -51,6 +49,8 @@ use raft::{
 use replica::{Header, Origin, RequestKind, StateDigest};
 use std::collections::{BTreeMap, BTreeSet};
 use store::{Command, LeaseId, Model, Revision};
+use wire::log::member_change::Change;
+use wire::log::{MemberAttributes, MemberChange};
 
 /// Sees everything, and panics at the first broken rule.
 pub struct Oracle {

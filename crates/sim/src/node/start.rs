@@ -13,7 +13,6 @@ use crate::node::machine::identity;
 use crate::node::process::Process;
 use crate::node::watching::WatchingThread;
 use crate::scenario::Micros;
-use proto::log::MemberAttributes;
 use raft::NodeId;
 use replica::{
     CheckpointFiles, Config, DiskReader, DiskWriter, EventLoop, FeatureLevel, Input, Member,
@@ -23,6 +22,7 @@ use replica::{
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 use wal::{Disk as _, MemoryDisk};
+use wire::log::MemberAttributes;
 
 /// Bytes that may wait for a peer that takes nothing for a while: the server's limits are beyond
 /// what these clients fill.

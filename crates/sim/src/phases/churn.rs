@@ -5,10 +5,10 @@ use crate::clients::workload::Probe;
 use crate::cluster::{Cluster, Event};
 use crate::marks::Mark;
 use crate::node::process::Death;
-use proto::log::member_change::Change;
-use proto::log::{AddMember, MemberChange, PromoteMember, RemoveMember};
 use raft::NodeId;
 use replica::{FeatureLevel, Input, Members, Proposal, RequestKind};
+use wire::log::member_change::Change;
+use wire::log::{AddMember, MemberChange, PromoteMember, RemoveMember};
 
 /// Members that join in one run, and members at one time, at most.
 const JOINING_MAX: u64 = 5;

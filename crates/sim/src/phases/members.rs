@@ -5,10 +5,10 @@ use crate::clients::workload::Probe;
 use crate::cluster::{Cluster, Event};
 use crate::marks::Mark;
 use crate::node::process::Death;
-use proto::log::member_change::Change;
-use proto::log::{AddMember, MemberChange, RemoveMember};
 use raft::NodeId;
 use replica::{Input, MemberRefusal, Proposal, Reply, RequestKind};
+use wire::log::member_change::Change;
+use wire::log::{AddMember, MemberChange, RemoveMember};
 
 impl Cluster {
     /// Checks that a member can be replaced by a new one, whoever leads: the new one gets all that there is and votes, and

@@ -11,12 +11,12 @@ use crate::checkpoint::files::{
     read_unless_removed,
 };
 use crate::checkpoint::work::{CheckpointEvent, Pace};
-use proto::checkpoint::Manifest;
 use raft::Index;
 use std::collections::BTreeSet;
 use std::io;
 use store::View;
 use wal::{Disk, DiskFile, is_damage, read_checked_file, read_checked_part};
+use wire::checkpoint::Manifest;
 
 /// Bytes of a chunk. One is under way at a time, and it costs some milliseconds whatever its length.
 pub(crate) const CHUNK_BYTES_MAX: usize = 1 << 20;

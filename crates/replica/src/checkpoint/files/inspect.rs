@@ -1,10 +1,10 @@
 //! Looking at checkpoints without changing them, damaged or not.
 
 use crate::checkpoint::files::{check_file, manifest};
-use proto::checkpoint::{DataFile, Manifest, Store};
 use std::collections::BTreeMap;
 use std::io;
 use wal::{Disk, Fact, Finding};
+use wire::checkpoint::{DataFile, Manifest, Store};
 
 /// Reports the checkpoints in a member's directory and their data files, and what is damaged. Returns whether
 /// all are intact.

@@ -5,13 +5,13 @@ use crate::state::cluster::ClusterState;
 use crate::state::schedule::Schedule;
 use bytes::Bytes;
 use prost::Message as _;
-use proto::checkpoint as pb;
 use raft::{
     Admission, Incarnation, Index, LogBase, NodeId, Position, Term, decode_membership,
     encode_membership,
 };
 use std::io;
 use store::{Checkpoint, LeaseId, Remainder};
+use wire::checkpoint as pb;
 
 const SUFFIX: &str = ".checkpoint";
 

@@ -17,12 +17,12 @@ use crate::state::cluster::ClusterState;
 use crate::state::machine::StateMachine;
 use bytes::Bytes;
 use prost::Message as _;
-use proto::checkpoint::Manifest;
 use raft::{Index, LogBase};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use store::{Restore, View};
 use wal::{CheckedWriter, ContentId, Disk, DiskFile, is_damage, read_checked_file};
+use wire::checkpoint::Manifest;
 
 const DATA_SUFFIX: &str = ".data";
 /// Added to the name of a manifest that a start could not use.
@@ -463,7 +463,7 @@ mod tests {
         let disk = MemoryDisk::default();
         let open = || CheckpointFiles::open(disk.clone(), 0, 1, &mut |_, _| {}).unwrap().0;
         let of = |index, files| Manifest { index, files, ..Manifest::default() };
-        let file = proto::checkpoint::DataFile { digest: 7, ..Default::default() };
+        let file = wire::checkpoint::DataFile { digest: 7, ..Default::default() };
         open().write_manifest(&of(5, vec![file])).unwrap();
         disk.create(&data_name(7)).unwrap();
         let mut files = open();

@@ -6,11 +6,11 @@ use crate::checkpoint::files::{
 };
 use crate::checkpoint::work::{CheckpointEvent, Pace, Written};
 use crate::state::frozen::FrozenState;
-use proto::checkpoint::{DataFile, Manifest};
 use std::collections::BTreeSet;
 use std::io;
 use store::{Checkpoint, CheckpointBlock, SWEEP_BYTES};
 use wal::{CheckedWriter, ContentId, Disk};
+use wire::checkpoint::{DataFile, Manifest};
 
 /// The rest of a sparse file gets a file of its own, unless it is less than this part of a full one.
 const SMALL_FILE_PART: u64 = 32;

@@ -1,7 +1,7 @@
 //! Tests of `frames.rs`.
 
 use super::*;
-use proto::peer as pb;
+use wire::peer as pb;
 
 fn refused(sequences: Vec<u64>) -> PeerMessage {
     let refused = pb::Refused { boot_id: 1, sequences };

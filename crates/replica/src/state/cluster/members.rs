@@ -1,10 +1,10 @@
 //! The members of the cluster, as the log tells.
 
-use proto::log::member_change::Change;
-use proto::log::{AddMember, MemberAttributes, MemberChange, UpdateMember};
 use raft::{Membership, NodeId};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use wire::log::member_change::Change;
+use wire::log::{AddMember, MemberAttributes, MemberChange, UpdateMember};
 
 /// The most members of a cluster. Each has a connection to every other one.
 pub const MEMBERS_MAX: usize = 32;

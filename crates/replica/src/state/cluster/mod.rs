@@ -11,10 +11,10 @@ use crate::state::feature_level::FeatureLevel;
 use hash64::Hasher;
 use members::{Member, Members};
 use prost::Message as _;
-use proto::checkpoint::Manifest;
-use proto::log::{MemberAttributes, MemberChange, RaiseFeatureLevel};
 use raft::NodeId;
 use std::sync::Arc;
+use wire::checkpoint::Manifest;
+use wire::log::{MemberAttributes, MemberChange, RaiseFeatureLevel};
 
 /// The replicated state outside the key-value store: equal on all members at the same index.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,0 +1,22 @@
+//! The protocol buffers that only members use, generated from `crates/proto/proto`.
+//!
+//! They are apart from `raft-kv-proto` because a new field or message is compatible on the wire,
+//! but breaks Rust programs that construct or match the generated types.
+
+// Generated code follows its generator's style.
+#![allow(missing_docs, clippy::all, rustdoc::all)]
+
+/// The manifest of a checkpoint.
+pub mod checkpoint {
+    include!("generated/raftkv.checkpoint.v1.rs");
+}
+
+/// Log entries other than client requests.
+pub mod log {
+    include!("generated/raftkv.log.v1.rs");
+}
+
+/// Messages between members.
+pub mod peer {
+    include!("generated/raftkv.peer.v1.rs");
+}
