@@ -192,7 +192,8 @@ fn decode(times: u64) -> Result {
     let entry = Bytes::from(entry);
     for _ in 0..times {
         let (header, body) = Header::decode(black_box(&entry)).map_err(|why| why.to_string())?;
-        black_box(replica::store_command(header.kind, body).map_err(|why| format!("{why:?}"))?);
+        let decode = header.kind.store_decoder().ok_or("not a command of the store")?;
+        black_box(decode(body).map_err(|why| format!("{why:?}"))?);
     }
     Ok(())
 }

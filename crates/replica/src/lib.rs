@@ -102,5 +102,5 @@ pub use state::command::{
 pub use state::entry::{Header, Origin, Proposal, UnknownEntry};
 pub use state::feature_level::FeatureLevel;
 pub use state::frozen::FrozenState;
-pub use state::kind::{RequestKind, store_command};
+pub use state::kind::{RequestKind, StoreDecoder};
 pub use state::kv_hash::KvHash;

@@ -14,7 +14,7 @@ use store::Command;
 macro_rules! request_kinds {
     ($(
         $(#[$doc:meta])*
-        $kind:ident = $number:literal, $level:ident, $proposer:ident, $decoder:expr;
+        $kind:ident = $number:literal, $level:ident, $proposer:ident, $part:ident, $convert:expr;
     )*) => {
         /// The kind of a request. The numbers are stored in the log, and never change.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,39 +45,39 @@ macro_rules! request_kinds {
                 }
             }
 
-            /// Decodes the body of an entry of this kind.
+            /// Returns the decoder for the body of an entry of this kind.
             #[inline]
-            pub(crate) fn decode(self, body: Bytes) -> Result<Operation, Malformed> {
+            pub(crate) fn decoder(self) -> Decoder {
                 match self {
-                    $(RequestKind::$kind => parse(body).map($decoder).map(Operation::from),)*
+                    $(RequestKind::$kind => Decoder::$part(|body| Ok(($convert)(parse(body)?))),)*
                 }
             }
         }
     };
 }
 
-// Columns: name = number, feature level, proposer, decoder of the protobuf message.
+// Columns: name = number, feature level, proposer, part of the state, conversion of the message.
 request_kinds! {
     /// `etcdserverpb.PutRequest`
-    Put = 1, FIRST, Any, |request| Command::Put(put(request));
+    Put = 1, FIRST, Any, Store, |request| Command::Put(put(request));
     /// `etcdserverpb.DeleteRangeRequest`
-    DeleteRange = 2, FIRST, Any, |request| Command::DeleteRange(delete_range(request));
+    DeleteRange = 2, FIRST, Any, Store, |request| Command::DeleteRange(delete_range(request));
     /// `etcdserverpb.TxnRequest`
-    Txn = 3, FIRST, Any, |request| Command::Txn(txn(request));
+    Txn = 3, FIRST, Any, Store, |request| Command::Txn(txn(request));
     /// `etcdserverpb.CompactionRequest`
-    Compact = 4, FIRST, Any, |request| Command::Compact(compact(&request));
+    Compact = 4, FIRST, Any, Store, |request| Command::Compact(compact(&request));
     /// `raftkv.log.v1.MemberAttributes`: a member publishes its name and client URLs.
-    MemberAttributes = 5, FIRST, Any, ClusterCommand::SetAttributes;
+    MemberAttributes = 5, FIRST, Any, Cluster, ClusterCommand::SetAttributes;
     /// `raftkv.log.v1.RaiseFeatureLevel`: allows the entries of a newer release.
-    RaiseFeatureLevel = 6, FIRST, Leader, ClusterCommand::RaiseLevel;
+    RaiseFeatureLevel = 6, FIRST, Leader, Cluster, ClusterCommand::RaiseLevel;
     /// An empty message: a checkpoint is due after this entry.
-    TakeCheckpoint = 7, REQUESTED_CHECKPOINTS, Leader, |()| Operation::TakeCheckpoint;
+    TakeCheckpoint = 7, REQUESTED_CHECKPOINTS, Leader, Checkpoint, |()| ();
     /// `etcdserverpb.LeaseGrantRequest`
-    LeaseGrant = 8, LEASES, Any, |request| Command::LeaseGrant(lease_grant(&request));
+    LeaseGrant = 8, LEASES, Any, Store, |request| Command::LeaseGrant(lease_grant(&request));
     /// `etcdserverpb.LeaseRevokeRequest`: from a client, or from the leader if the lease expired.
-    LeaseRevoke = 9, LEASES, Any, |request| Command::LeaseRevoke(lease_revoke(&request));
+    LeaseRevoke = 9, LEASES, Any, Store, |request| Command::LeaseRevoke(lease_revoke(&request));
     /// `raftkv.log.v1.MemberChange`: adds, removes, updates or promotes a member.
-    MemberChange = 10, MEMBERS, Any, ClusterCommand::ChangeMembers;
+    MemberChange = 10, MEMBERS, Any, Cluster, ClusterCommand::ChangeMembers;
 }
 
 /// The members that may propose a kind.
@@ -87,35 +87,27 @@ enum Proposer {
     Leader,
 }
 
-/// A decoded request, by the part of the replicated state that applies it.
-#[derive(Debug)]
-pub(crate) enum Operation {
-    Store(Command),
-    Cluster(ClusterCommand),
-    TakeCheckpoint,
-}
-
-impl From<Command> for Operation {
-    fn from(command: Command) -> Operation {
-        Operation::Store(command)
-    }
-}
-
-impl From<ClusterCommand> for Operation {
-    fn from(command: ClusterCommand) -> Operation {
-        Operation::Cluster(command)
-    }
-}
-
-/// Returns the store's command in the body of an entry, or `None` if the entry is not for the store.
+/// The function that decodes a request, by the part of the replicated state that applies it.
 ///
-/// # Errors
-/// When the body is not a message of its kind.
-pub fn store_command(kind: RequestKind, body: Bytes) -> Result<Option<Command>, Malformed> {
-    Ok(match kind.decode(body)? {
-        Operation::Store(command) => Some(command),
-        Operation::Cluster(_) | Operation::TakeCheckpoint => None,
-    })
+/// One enum of all decoded requests would cost each put a copy of its command.
+pub(crate) enum Decoder {
+    Store(StoreDecoder),
+    Cluster(fn(Bytes) -> Result<ClusterCommand, Malformed>),
+    Checkpoint(fn(Bytes) -> Result<(), Malformed>),
+}
+
+/// Decodes the body of an entry that holds a command of the store.
+pub type StoreDecoder = fn(Bytes) -> Result<Command, Malformed>;
+
+impl RequestKind {
+    /// Returns the decoder of this kind, if it is a command of the store.
+    #[inline]
+    pub fn store_decoder(self) -> Option<StoreDecoder> {
+        match self.decoder() {
+            Decoder::Store(decode) => Some(decode),
+            Decoder::Cluster(_) | Decoder::Checkpoint(_) => None,
+        }
+    }
 }
 
 #[cfg(test)]

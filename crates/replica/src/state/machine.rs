@@ -6,7 +6,7 @@ use crate::state::cluster::{ClusterCommand, ClusterState};
 use crate::state::entry::{Header, Origin, is_of_level};
 use crate::state::feature_level::FeatureLevel;
 use crate::state::frozen::FrozenState;
-use crate::state::kind::Operation;
+use crate::state::kind::Decoder;
 use crate::state::schedule::Schedule;
 use raft::{Entry, EntryKind, LogBase, Membership, Node, Position};
 use std::sync::Arc;
@@ -172,15 +172,18 @@ impl StateMachine {
             self.cluster.feature_level.0
         );
         let is_awaited = is_awaited(header.origin);
-        match header.kind.decode(body) {
-            Ok(Operation::Store(command)) => self.apply_to_store(&command, is_awaited),
-            Ok(Operation::Cluster(command)) => self.apply_to_cluster(command),
-            Ok(Operation::TakeCheckpoint) => {
+        let effect = match header.kind.decoder() {
+            Decoder::Store(decode) => match &decode(body) {
+                Ok(command) => return self.apply_to_store(command, is_awaited),
+                Err(malformed) => Err(*malformed),
+            },
+            Decoder::Cluster(decode) => decode(body).map(|command| self.apply_to_cluster(command)),
+            Decoder::Checkpoint(decode) => decode(body).map(|()| {
                 self.schedule.note_request();
                 Effect::default()
-            }
-            Err(_) => Effect { reply: Some(Reply::Malformed), ..Effect::default() },
-        }
+            }),
+        };
+        effect.unwrap_or_else(|_| Effect { reply: Some(Reply::Malformed), ..Effect::default() })
     }
 
     fn apply_to_cluster(&mut self, command: ClusterCommand) -> Effect {

@@ -405,7 +405,8 @@ impl Oracle {
             self.names.remove(&NodeId(removed));
             return;
         }
-        let command = replica::store_command(kind, body).expect("clients send messages");
+        let command =
+            kind.store_decoder().map(|decode| decode(body).expect("clients send messages"));
         let Some(command) = command else { return };
         let before = self.model.revision();
         // Refused or not: the model says what the state is.
