@@ -5,7 +5,7 @@ use replica::{Diagnosis, diagnose};
 use server::config::cluster::{Cluster, label};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use wal::FileDisk;
+use wal::{FileDisk, Lockable as _, LockedDisk, Wal, WalError};
 
 /// The arguments of `raft-kv recover`.
 #[derive(Debug, clap::Args)]
@@ -27,6 +27,7 @@ pub struct Options {
 /// A member that is left.
 struct Survivor<'a> {
     path: &'a Path,
+    locked: LockedDisk<FileDisk>,
     cluster: Cluster,
     diagnosis: Diagnosis,
 }
@@ -46,7 +47,8 @@ fn recover(options: &Options) -> Result<(), String> {
     let print = |line: String| _ = cli::print(line + "\n");
     let mut survivors = Vec::new();
     for path in &options.data_dirs {
-        survivors.push(Survivor::read(path).map_err(|why| format!("{}: {why}", path.display()))?);
+        let survivor = Survivor::read(path, options.new_cluster);
+        survivors.push(survivor.map_err(|why| format!("{}: {why}", path.display()))?);
     }
     // The order of positions is Raft's: the log that is most up to date has all that the others have committed.
     // Of two that reach as far, the log of a member that was outvoted may hold an entry that has changed.
@@ -82,7 +84,7 @@ fn recover(options: &Options) -> Result<(), String> {
         );
         return Ok(());
     }
-    let revision = server::force_new_cluster(best.path, &mut best.cluster.clone())
+    let revision = server::force_new_cluster(&best.locked, &mut best.cluster.clone())
         .map_err(|error| error.to_string())?;
     print(format!(
         "{path} is now the only member of a new cluster, at revision {revision}. Start it with its \
@@ -93,13 +95,14 @@ fn recover(options: &Options) -> Result<(), String> {
 }
 
 impl Survivor<'_> {
-    fn read(path: &Path) -> Result<Survivor<'_>, Box<dyn std::error::Error>> {
-        let disk = FileDisk::open_read_only(path)?;
+    fn read(path: &Path, may_write: bool) -> Result<Survivor<'_>, Box<dyn std::error::Error>> {
+        let locked = lock(path, may_write)?;
         let cluster = server::read_members(path)?.ok_or(
             "no MEMBERS file. If this is a member's data directory, start the member with its \
              original flags to recreate the file",
         )?;
-        Ok(Survivor { path, cluster, diagnosis: diagnose(&disk)? })
+        let diagnosis = diagnose(locked.disk())?;
+        Ok(Survivor { path, locked, cluster, diagnosis })
     }
 
     fn line(&self) -> String {
@@ -121,6 +124,24 @@ impl Survivor<'_> {
             has.index
         )
     }
+}
+
+/// Locks a directory, so that no member changes it between the comparison and the new cluster. A
+/// directory that cannot be written, such as a mounted snapshot, is locked for reading.
+fn lock(path: &Path, may_write: bool) -> Result<LockedDisk<FileDisk>, Box<dyn std::error::Error>> {
+    let read_only = FileDisk::open_read_only(path)?;
+    if may_write
+        && Wal::exists(&read_only)?
+        && let Ok(locked) = FileDisk::open(path)?.locked()
+    {
+        return Ok(locked);
+    }
+    read_only.locked().map_err(|error| match error {
+        WalError::Locked => "the directory is locked (file LOCK): its member is still running, or \
+                             it was given twice; nothing was changed. Stop all members first"
+            .into(),
+        error => error.into(),
+    })
 }
 
 /// Says whether the members that are not there could have committed anything by themselves.

@@ -157,11 +157,16 @@ impl Disk for FileDisk {
     type Lock = File;
 
     fn lock(&self) -> io::Result<File> {
-        let file = OpenOptions::new()
-            .create(true)
-            .truncate(false)
-            .write(true)
-            .open(self.file_path(LOCK_NAME))?;
+        let writes = !self.directory.read_only;
+        let mut options = OpenOptions::new();
+        options.create(writes).truncate(false).read(true).write(writes);
+        let file = match options.open(self.file_path(LOCK_NAME)) {
+            // A copy may lack the file. Then no process holds the lock, and a reader creates nothing.
+            Err(error) if !writes && error.kind() == io::ErrorKind::NotFound => {
+                return self.directory.handle.try_clone();
+            }
+            file => file?,
+        };
         match file.try_lock() {
             Ok(()) => Ok(file),
             Err(TryLockError::WouldBlock) => Err(io::Error::from(io::ErrorKind::WouldBlock)),

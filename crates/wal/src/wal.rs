@@ -14,6 +14,7 @@ use crate::block_buffer::BlockBuffer;
 use crate::disk::{Disk, DiskFile};
 use crate::entry_index::{BatchLocation, EntryIndex, Reader};
 use crate::invariants::Invariants;
+use crate::locked_disk::LockedDisk;
 use crate::meta::{COPIES, Meta, MetaFiles};
 use crate::sector::{BLOCK, Salt};
 use crate::segment;
@@ -30,7 +31,7 @@ const BUFFER_BYTES_KEPT: usize = 4 << 20;
 /// failed write or sync every later call fails.
 pub struct Wal<D: Disk> {
     disk: D,
-    _lock: D::Lock,
+    _lock: LockedDisk<D>,
     options: Options,
     meta: Meta,
     meta_files: MetaFiles<D::File>,

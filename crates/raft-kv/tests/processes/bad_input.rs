@@ -168,7 +168,20 @@ fn a_foreign_or_locked_data_directory_is_refused_untouched() {
 fn second_process_is_refused(member: &Member) {
     let urls = [free_port(), free_port()].map(|port| format!("http://127.0.0.1:{port}"));
     let changed = [("listen-client-urls", urls[0].as_str()), ("listen-peer-urls", &urls[1])];
-    refused(with_flags(member, &changed), &[member.data_dir().to_str().unwrap()]);
+    let data_dir = member.data_dir();
+    let words = [data_dir.to_str().unwrap(), "file LOCK"];
+    // A start without `--force-new-cluster` removes this file.
+    std::fs::write(data_dir.join("FORCED"), "").unwrap();
+    refused(with_flags(member, &changed), &words);
+    std::fs::remove_file(data_dir.join("FORCED")).expect("the second process changed nothing");
+    let mut forcing = with_flags(member, &changed);
+    forcing.arg("--force-new-cluster");
+    refused(forcing, &words);
+    for flags in [&[][..], &["--new-cluster"]] {
+        let mut recover = Command::new(env!("CARGO_BIN_EXE_raft-kv"));
+        recover.arg("recover").arg(&data_dir).args(flags);
+        refused(recover, &words);
+    }
 }
 
 /// A flipped byte in an entry that has others behind it is corruption, not a torn tail.

@@ -17,7 +17,7 @@ use raft::{LogBase, Membership, Position};
 use std::io;
 use std::sync::Arc;
 use store::Revision;
-use wal::{Disk, Identity, Options, Wal};
+use wal::{Disk, Identity, LockedDisk, Options, Wal};
 
 /// Bytes of the log that are read at once.
 const READ_BYTES: usize = 4 << 20;
@@ -31,12 +31,13 @@ const VERSIONS_SKIPPED: u64 = 1 << 32;
 /// # Errors
 /// The disk's, and those of [`Storage::start`].
 pub fn force_new_cluster<D: Disk>(
-    disk: &D,
+    locked: &LockedDisk<D>,
     (identity, options): (Identity, Options),
     (first, own): (Vec<Member>, &Member),
     draw: u64,
 ) -> io::Result<(Members, Revision)> {
-    let start = || Storage::start(disk.clone(), identity, options.clone(), draw);
+    let disk = locked.disk();
+    let start = || Storage::start(locked.clone(), identity, options.clone(), draw);
     let checkpoint = diagnose(disk).map_err(io::Error::other)?.starts_after;
     let (last, reader) = Wal::intact_after(entry_id(checkpoint), disk).map_err(io::Error::other)?;
     let started = match start() {
@@ -44,7 +45,7 @@ pub fn force_new_cluster<D: Disk>(
         Err(error)
             if error.can_be_repaired() || matches!(error, StorageError::OlderCopy { .. }) =>
         {
-            Storage::start_over(disk.clone(), identity, options.clone(), draw)
+            Storage::start_over(locked.clone(), identity, options.clone(), draw)
         }
         started => started,
     };

@@ -10,7 +10,7 @@ use raft::{
 };
 use std::fmt;
 use std::io;
-use wal::{Batch, Disk, EntryId, Identity, Options, Recovered, Wal, WalError};
+use wal::{Batch, Disk, EntryId, Identity, Lockable, Options, Recovered, Wal, WalError};
 
 /// The kinds of entries on disk that consensus starts from: admissions and memberships ([`EntryKind::number`]).
 const KINDS_OF_CONSENSUS: &[u8] = &[ADMISSION, 3];
@@ -129,7 +129,7 @@ impl<D: Disk> Storage<D> {
     /// # Errors
     /// When there is a log that is damaged, locked, somebody else's, or an older copy.
     pub fn start(
-        disk: D,
+        disk: impl Lockable<Disk = D>,
         identity: Identity,
         options: Options,
         draw: u64,
@@ -142,14 +142,15 @@ impl<D: Disk> Storage<D> {
     /// # Errors
     /// Those of [`Storage::start`].
     pub fn start_with_progress(
-        disk: D,
+        disk: impl Lockable<Disk = D>,
         identity: Identity,
         options: Options,
         draw: u64,
         progress: Progress<'_>,
     ) -> Result<Started<D>, StorageError> {
+        let disk = disk.locked()?;
         let (checkpoints, restored, mut warnings) =
-            open_checkpoints(&disk, identity, &options, progress)?;
+            open_checkpoints(disk.disk(), identity, &options, progress)?;
         if checkpoints.is_outvoted {
             return Err(StorageError::Outvoted);
         }
@@ -179,13 +180,14 @@ impl<D: Disk> Storage<D> {
     /// # Errors
     /// When the disk fails, or the log is somebody else's.
     pub fn start_over(
-        disk: D,
+        disk: impl Lockable<Disk = D>,
         identity: Identity,
         options: Options,
         draw: u64,
     ) -> Result<Started<D>, StorageError> {
+        let disk = disk.locked()?;
         let (checkpoints, restored, mut warnings) =
-            open_checkpoints(&disk, identity, &options, &mut |_, _| {})?;
+            open_checkpoints(disk.disk(), identity, &options, &mut |_, _| {})?;
         let (base, state) = match restored {
             Some(RestoredState { base, state, .. }) => (base, Some(state)),
             None => Default::default(),
@@ -207,13 +209,14 @@ impl<D: Disk> Storage<D> {
     /// Those of [`Storage::start`], and when the log cannot go on from the checkpoint.
     pub fn open_log(
         (checkpoint, is_received): (LogBase, bool),
-        disk: D,
+        disk: impl Lockable<Disk = D>,
         identity: Identity,
         options: Options,
         draw: u64,
     ) -> Result<OpenedLog<D>, StorageError> {
         let options = options_after(checkpoint.position, options);
-        let is_new = !Wal::exists(&disk)?;
+        let disk = disk.locked()?;
+        let is_new = !Wal::exists(disk.disk())?;
         if is_new && checkpoint.position != Position::ORIGIN {
             return Err(StorageError::LogMissing(checkpoint.position));
         }

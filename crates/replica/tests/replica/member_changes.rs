@@ -391,7 +391,9 @@ fn a_crash_while_a_new_cluster_is_forced_leaves_the_old_or_the_new_one() {
             (cluster.slots[&left].disk.clone(), wal::Identity { cluster: CLUSTER, member: left.0 });
         let options = wal::Options { segment_bytes: 16 << 10, ..wal::Options::default() };
         disk.schedule_fault(operations, wal::Fault::PowerLoss);
-        let is_done = force_new_cluster(&disk, (identity, options), (first, &own), 2).is_ok();
+        let locked = wal::Lockable::locked(disk.clone()).unwrap();
+        let is_done = force_new_cluster(&locked, (identity, options), (first, &own), 2).is_ok();
+        drop(locked);
         disk.cancel_fault();
         cluster.crash(left, || operations % 2 == 0);
         cluster.start(left);

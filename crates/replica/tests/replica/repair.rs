@@ -143,7 +143,10 @@ fn new_cluster(cluster: &mut Cluster, member: NodeId, disk: &MemoryDisk) -> i64 
     let log = (wal::Identity { cluster: CLUSTER, member: member.0 }, Options::default());
     let first = cluster.config(member).members;
     let own = first.iter().find(|one| one.id == member).unwrap().clone();
-    replica::force_new_cluster(disk, log, (first, &own), 1).unwrap().1.0
+    replica::force_new_cluster(&wal::Lockable::locked(disk.clone()).unwrap(), log, (first, &own), 1)
+        .unwrap()
+        .1
+        .0
 }
 
 #[test]

@@ -259,3 +259,22 @@ fn a_segment_ends_before_what_is_asked_for_later() {
     }
     assert!(!writer.begin());
 }
+
+#[test]
+fn start_reads_no_checkpoint_while_directory_is_locked() {
+    let (mut cluster, leader) = crate::cluster::Cluster::led(1, 3);
+    for _ in 0..30 {
+        cluster.put(leader, "k", &"v".repeat(100));
+        cluster.settle();
+    }
+    let disk = &cluster.slots[&leader].disk;
+    let identity = Identity { cluster: crate::cluster::CLUSTER, member: leader.0 };
+    let start = |disk: MemoryDisk| {
+        let mut is_read = false;
+        let progress = &mut |_, _| is_read = true;
+        let started = Storage::start_with_progress(disk, identity, Options::default(), 1, progress);
+        (matches!(started, Err(StorageError::Wal(wal::WalError::Locked))), is_read)
+    };
+    assert_eq!(start(disk.clone()), (true, false));
+    assert_eq!(start(disk.copy()), (false, true));
+}

@@ -104,6 +104,14 @@ pub enum LogOutput {
 }
 
 impl Config {
+    /// Returns the data directory that the flags name, without reading it.
+    pub(crate) fn data_dir_of(given: &Flags) -> PathBuf {
+        match given.value("data-dir") {
+            "" => PathBuf::from(format!("{}.raft-kv", given.value("name"))),
+            path => PathBuf::from(path),
+        }
+    }
+
     /// Checks the flags and fills in the rest. The members of the cluster are read from the data directory,
     /// if it has a log: the flags name them only for the first start. Changes nothing on disk.
     ///
@@ -112,10 +120,7 @@ impl Config {
     pub fn new(given: &Flags) -> Result<Config, ConfigError> {
         let name = member_name(given)?;
         let (heartbeat, election) = intervals(given)?;
-        let data_dir = match given.value("data-dir") {
-            "" => PathBuf::from(format!("{name}.raft-kv")),
-            path => PathBuf::from(path),
-        };
+        let data_dir = Config::data_dir_of(given);
         let mut warnings = Vec::new();
         let Membership { join, cluster, moved, urls_to_compare } =
             read_membership(given, &name, &data_dir, &mut warnings)?;

@@ -2,6 +2,7 @@
 
 pub mod data_dir;
 mod join;
+mod lock;
 mod members;
 pub mod new_cluster;
 pub mod run;

@@ -11,7 +11,7 @@ use std::path::Path;
 use std::{fs, io};
 use store::Revision;
 use tracing::warn;
-use wal::FileDisk;
+use wal::{FileDisk, LockedDisk};
 
 /// The file that says that `--force-new-cluster` has had its effect, and was given at each start since.
 const FORCED: &str = "FORCED";
@@ -21,7 +21,11 @@ const FORCED: &str = "FORCED";
 ///
 /// # Errors
 /// When a member of the cluster runs, or the directory cannot be used.
-pub fn force_new_cluster(data_dir: &Path, cluster: &mut Cluster) -> Result<Revision, StartError> {
+pub fn force_new_cluster(
+    locked: &LockedDisk<FileDisk>,
+    cluster: &mut Cluster,
+) -> Result<Revision, StartError> {
+    let data_dir = locked.disk().path();
     let at = |error| StartError::DataDir { path: data_dir.to_owned(), error };
     let was_removed = || {
         at(io::Error::other(
@@ -30,13 +34,13 @@ pub fn force_new_cluster(data_dir: &Path, cluster: &mut Cluster) -> Result<Revis
     };
     let own = cluster.known.get(cluster.own.into()).ok_or_else(was_removed)?;
     check_nobody_runs(cluster)?;
-    let (disk, draw) = (FileDisk::open(data_dir).map_err(at)?, random_u64()?);
+    let draw = random_u64()?;
     if is_damaged(data_dir).map_err(at)? {
         keep_copy(data_dir, &data_dir.join(format!("damaged-{draw:x}"))).map_err(at)?;
     }
     let log = (cluster.identity(), wal::Options::default());
     let (members, revision) =
-        replica::force_new_cluster(&disk, log, (cluster.first.clone(), own), draw).map_err(at)?;
+        replica::force_new_cluster(locked, log, (cluster.first.clone(), own), draw).map_err(at)?;
     cluster.known = members;
     data_dir::write_members(data_dir, cluster).map_err(at)?;
     Ok(revision)
@@ -49,9 +53,10 @@ pub fn force_new_cluster(data_dir: &Path, cluster: &mut Cluster) -> Result<Revis
 /// Those of [`force_new_cluster`], and when anything would be given up for damage.
 pub fn follow_flag(
     is_given: bool,
-    data_dir: &Path,
+    locked: &LockedDisk<FileDisk>,
     cluster: &mut Cluster,
 ) -> Result<(), StartError> {
+    let data_dir = locked.disk().path();
     let at = |error| StartError::DataDir { path: data_dir.to_owned(), error };
     let mark = data_dir.join(FORCED);
     if !is_given {
@@ -66,7 +71,7 @@ pub fn follow_flag(
             "its log is corrupt; run `raft-kv recover` to see what can be recovered",
         )));
     } else {
-        let revision = force_new_cluster(data_dir, cluster)?.0;
+        let revision = force_new_cluster(locked, cluster)?.0;
         fs::write(mark, "").and_then(|()| fs::File::open(data_dir)?.sync_all()).map_err(at)?;
         warn!(revision, "forced a new cluster with this member as its only member");
     }

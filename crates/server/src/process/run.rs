@@ -6,8 +6,9 @@ use crate::config::flags::{self, Invocation};
 use crate::logging;
 use crate::os::exit::{EXIT_FAILURE, EXIT_USAGE, IS_STOPPING, abort_on_panic, fatal, refuse};
 use crate::os::{open_files, service_manager};
+use crate::process::lock::DataDirLock;
 use crate::process::start_error::StartError;
-use crate::process::startup::start;
+use crate::process::startup::start_with_lock;
 use std::io::Write as _;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -37,6 +38,11 @@ pub fn run(
         Ok(Invocation::Version) => return print(&version(commit)),
         Err(error) => return refuse(EXIT_USAGE, &error.to_string()),
     };
+    // First, because the settings include the member list in the data directory.
+    let mut lock = DataDirLock::new(Config::data_dir_of(&given));
+    if let Err(error) = lock.take_if_used() {
+        return refuse(EXIT_FAILURE, &error.to_string());
+    }
     let config = match Config::new(&given) {
         Ok(config) => config,
         Err(error) => return refuse(EXIT_USAGE, &error.to_string()),
@@ -49,7 +55,7 @@ pub fn run(
         tracing::warn!("{warning}");
     }
     open_files::raise_limit();
-    match serve(config) {
+    match serve(config, lock) {
         Ok(()) => {
             logging::flush();
             ExitCode::SUCCESS
@@ -59,12 +65,12 @@ pub fn run(
 }
 
 /// Starts the member, and serves until a signal comes.
-fn serve(config: Config) -> Result<(), StartError> {
+fn serve(config: Config, lock: DataDirLock) -> Result<(), StartError> {
     let asked_to_stop = Arc::new(AtomicBool::new(false));
     let (stop, mut stopped) = tokio::sync::watch::channel(false);
     watch_signals(Arc::clone(&asked_to_stop), stop)?;
     let is_cancelled = || asked_to_stop.load(Ordering::Relaxed);
-    match start(config, is_cancelled)? {
+    match start_with_lock(config, lock, is_cancelled)? {
         Some(running) => {
             service_manager::notify("READY=1");
             running.run_until(async move {

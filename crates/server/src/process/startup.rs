@@ -19,6 +19,7 @@ use crate::os::random::random_u64;
 use crate::os::service_manager::Watchdog;
 use crate::peers::{Handshake, Outgoing, Transport, founding};
 use crate::process::data_dir::{self, Contents};
+use crate::process::lock::DataDirLock;
 use crate::process::running::{Loss, Running};
 use crate::process::start_error::StartError;
 use crate::process::{join, members, new_cluster};
@@ -48,19 +49,26 @@ use wal::FileDisk;
 ///
 /// # Errors
 /// The reason why it cannot start. Unless the data directory itself is at fault, nothing was changed.
-pub fn start(
+pub fn start(config: Config, cancelled: impl Fn() -> bool) -> Result<Option<Running>, StartError> {
+    let lock = DataDirLock::new(config.data_dir.clone());
+    start_with_lock(config, lock, cancelled)
+}
+
+/// Does the same for a caller that may hold the lock of the data directory already.
+pub(super) fn start_with_lock(
     mut config: Config,
+    mut lock: DataDirLock,
     cancelled: impl Fn() -> bool,
 ) -> Result<Option<Running>, StartError> {
     let listeners = Listeners::bind(&config)?;
     let files = FileBudget::new(config.network_threads, config.cluster.known.all.len())
         .map_err(StartError::OpenFiles)?;
     if !compare_urls(&config, &cancelled)?
-        || !find_cluster(&mut config, (&listeners.peers, &files), &cancelled)?
+        || !find_cluster(&mut config, &mut lock, (&listeners.peers, &files), &cancelled)?
     {
         return Ok(None);
     }
-    let (Started { storage, checkpoints, restored, .. }, loss) = open_data(&config)?;
+    let (Started { storage, checkpoints, restored, .. }, loss) = open_data(&config, lock)?;
     let control = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (stop, stopped) = watch::channel(false);
     let (inbox, messages) = unbounded_channel();
@@ -197,11 +205,13 @@ fn unless_cancelled<T>(
 /// Settles in which cluster this member starts, and as which member. Returns false if it was cancelled meanwhile.
 fn find_cluster(
     config: &mut Config,
+    lock: &mut DataDirLock,
     (listeners, files): (&[TcpListener], &FileBudget),
     cancelled: &impl Fn() -> bool,
 ) -> Result<bool, StartError> {
     let path = config.data_dir.clone();
     let at = |error| StartError::DataDir { path: path.clone(), error };
+    lock.take_if_used()?;
     let has_log = match data_dir::inspect(&path).map_err(at)? {
         Contents::Log => true,
         Contents::Nothing => false,
@@ -215,7 +225,7 @@ fn find_cluster(
                 return Err(StartError::NothingThere(path));
             }
             // Nobody is added who has no place for its data.
-            FileDisk::create(&path).map_err(at)?;
+            lock.take()?;
             join.request.member_id = owner.map_or(0, |owner| owner.member);
             let Some(told) = unless_cancelled(join::ask_members(&join), cancelled)? else {
                 return Ok(false);
@@ -234,7 +244,7 @@ fn find_cluster(
         return Err(StartError::Removed(path));
     }
     if has_log {
-        new_cluster::follow_flag(config.forces_new_cluster, &path, &mut config.cluster)?;
+        new_cluster::follow_flag(config.forces_new_cluster, &lock.take()?, &mut config.cluster)?;
     } else if config.forces_new_cluster {
         let error = io::Error::other(
             "--force-new-cluster needs existing member data, but the directory has none: \
@@ -296,11 +306,14 @@ fn serve_early(
 }
 
 /// Opens the data directory, and begins to repair it if it is damaged.
-fn open_data(config: &Config) -> Result<(Started<FileDisk>, Loss), StartError> {
+fn open_data(
+    config: &Config,
+    mut lock: DataDirLock,
+) -> Result<(Started<FileDisk>, Loss), StartError> {
     let path = || config.data_dir.clone();
     let at = |error| StartError::DataDir { path: path(), error };
     let storage_error = |error| StartError::Storage { path: path(), error };
-    let disk = FileDisk::create(path()).map_err(at)?;
+    let disk = lock.take()?;
     let identity = config.cluster.identity();
     let draw = random_u64()?;
     let options = wal::Options::default();
@@ -336,7 +349,7 @@ fn open_data(config: &Config) -> Result<(Started<FileDisk>, Loss), StartError> {
         started => started,
     };
     let started = started.map_err(storage_error)?;
-    // Now the directory is locked, and known to be this member's.
+    // Now the directory is known to be this member's.
     data_dir::write_members(&config.data_dir, &config.cluster).map_err(at)?;
     for warning in &started.warnings {
         warn!("{warning}");

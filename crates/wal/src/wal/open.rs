@@ -1,6 +1,5 @@
 //! Creating and opening a log.
 
-use std::io;
 use std::sync::Arc;
 
 use super::{ActiveSegment, Segment, Wal, segment_len};
@@ -11,6 +10,7 @@ use crate::entry_index::{EntryIndex, Reader};
 use crate::error::{WalError, io_context};
 use crate::invariants::Invariants;
 use crate::last_held::{LastHeld, behind, last_held};
+use crate::locked_disk::{Lockable, LockedDisk};
 use crate::meta::{self, Meta, MetaFiles};
 use crate::recovery::{Recovery, ScannedSegment};
 use crate::sector::{BLOCK, SECTOR, Salt, Sector};
@@ -28,7 +28,11 @@ impl<D: Disk> Wal<D> {
     /// Creates an empty log, durably, and takes the lock.
     ///
     /// A crash meanwhile leaves either no log or an empty one.
-    pub fn create(disk: D, identity: Identity, options: Options) -> Result<Wal<D>, WalError> {
+    pub fn create(
+        disk: impl Lockable<Disk = D>,
+        identity: Identity,
+        options: Options,
+    ) -> Result<Wal<D>, WalError> {
         Wal::create_after(EntryId::default(), disk, identity, options)
     }
 
@@ -36,11 +40,12 @@ impl<D: Disk> Wal<D> {
     /// committed. Otherwise as [`Wal::create`], which begins after 0@0.
     pub fn create_after(
         base: EntryId,
-        disk: D,
+        disk: impl Lockable<Disk = D>,
         identity: Identity,
         options: Options,
     ) -> Result<Wal<D>, WalError> {
-        let lock = take_lock(&disk)?;
+        let lock = disk.locked()?;
+        let disk = lock.disk().clone();
         if Wal::exists(&disk)? {
             return Err(WalError::Exists);
         }
@@ -72,8 +77,12 @@ impl<D: Disk> Wal<D> {
     /// A batch that a crash cut short is removed and reported in [`Recovered::warnings`]. All that
     /// is reported is durable before this returns. Damage is refused, with a line that says where,
     /// unless it is only in segments that are [not needed](Options::kept_elsewhere).
-    pub fn open(disk: D, options: Options) -> Result<(Wal<D>, Recovered), WalError> {
-        let lock = take_lock(&disk)?;
+    pub fn open(
+        disk: impl Lockable<Disk = D>,
+        options: Options,
+    ) -> Result<(Wal<D>, Recovered), WalError> {
+        let lock = disk.locked()?;
+        let disk = lock.disk().clone();
         if !Wal::exists(&disk)? {
             return Err(WalError::Missing);
         }
@@ -156,12 +165,13 @@ impl<D: Disk> Wal<D> {
     /// anew.
     pub fn start_over(
         base: EntryId,
-        disk: D,
+        disk: impl Lockable<Disk = D>,
         identity: Identity,
         options: Options,
         id: u64,
     ) -> Result<(Wal<D>, Recovered), WalError> {
-        let lock = take_lock(&disk)?;
+        let lock = disk.locked()?;
+        let disk = lock.disk().clone();
         let copies = meta::read_copies(&disk)?;
         let found = meta::newest(&copies)?;
         if found.identity != identity {
@@ -208,7 +218,7 @@ impl<D: Disk> Wal<D> {
     /// Begins the first segment of a log that has META only.
     fn begin(
         disk: D,
-        lock: D::Lock,
+        lock: LockedDisk<D>,
         options: Options,
         meta: Meta,
         meta_files: MetaFiles<D::File>,
@@ -234,7 +244,7 @@ impl<D: Disk> Wal<D> {
     /// A log without entries, and without segments but the one to be written.
     fn empty(
         disk: D,
-        lock: D::Lock,
+        lock: LockedDisk<D>,
         options: Options,
         meta: Meta,
         meta_files: MetaFiles<D::File>,
@@ -262,13 +272,6 @@ impl<D: Disk> Wal<D> {
 
 fn list<D: Disk>(disk: &D) -> Result<Vec<String>, WalError> {
     io_context(|| "listing the data directory".into(), disk.names())
-}
-
-fn take_lock<D: Disk>(disk: &D) -> Result<D::Lock, WalError> {
-    disk.lock().map_err(|source| match source.kind() {
-        io::ErrorKind::WouldBlock => WalError::Locked,
-        _ => WalError::Io { what: "locking the data directory".into(), source },
-    })
 }
 
 /// Recovers the log. If its oldest segments are damaged, and hold nothing that is needed, it begins after them.
