@@ -2,6 +2,7 @@
 //! up-to-date one.
 
 use replica::{Diagnosis, diagnose};
+use server::config::PeerAddresses;
 use server::config::cluster::{Cluster, label};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -84,8 +85,12 @@ fn recover(options: &Options) -> Result<(), String> {
         );
         return Ok(());
     }
-    let revision = server::force_new_cluster(&best.locked, &mut best.cluster.clone())
-        .map_err(|error| error.to_string())?;
+    let revision = server::force_new_cluster(
+        &best.locked,
+        &mut best.cluster.clone(),
+        &PeerAddresses::default(),
+    )
+    .map_err(|error| error.to_string())?;
     print(format!(
         "{path} is now the only member of a new cluster, at revision {revision}. Start it with its \
          usual flags, then start the other members with an empty --data-dir and --join. Restart \

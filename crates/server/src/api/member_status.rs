@@ -82,7 +82,11 @@ impl ApiService {
     async fn sample(&self, member: &Member) -> Option<Sample> {
         let own = self.own_progress();
         let ProgressResponse { commit, applied, missing_bytes, .. } =
-            if own.member_id == member.id.0 { own } else { progress_of(member).await? };
+            if own.member_id == member.id.0 {
+                own
+            } else {
+                progress_of(member, &self.config.addresses).await?
+            };
         Some(Sample { commit: commit.max(own.commit), applied, missing_bytes })
     }
 }

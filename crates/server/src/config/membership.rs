@@ -1,5 +1,6 @@
 //! The identity of this member: from its data directory or, at the first start, from the flags.
 
+use crate::config::addresses::PeerAddresses;
 use crate::config::cluster::{Cluster, Join, label, peer_urls, voter};
 use crate::config::error::ConfigError;
 use crate::config::flags::Flags;
@@ -89,7 +90,7 @@ fn join(given: &Flags, name: &str) -> Result<Option<Join>, ConfigError> {
 pub struct Membership {
     pub join: Option<Join>,
     pub cluster: Cluster,
-    pub moved: BTreeMap<Id, Vec<Url>>,
+    pub addresses: PeerAddresses,
     pub urls_to_compare: Option<(Vec<Url>, Vec<Url>)>,
 }
 
@@ -104,7 +105,7 @@ pub fn read_membership(
         let is_added = join.as_ref().is_some_and(|join| join.request.adds);
         let (cluster, urls_to_compare) =
             if is_added { Initial::default() } else { initial(given, name)? };
-        return Ok(Membership { join, cluster, moved: BTreeMap::new(), urls_to_compare });
+        return Ok(Membership { join, cluster, urls_to_compare, ..Membership::default() });
     };
     let flags = initial(given, name).ok().map(|(flags, _)| flags);
     let moved = flags.as_ref().map_or_else(BTreeMap::new, |flags| moved_members(&stored, flags));
@@ -122,7 +123,9 @@ pub fn read_membership(
                 .to_owned(),
         );
     }
-    Ok(Membership { cluster: stored, moved, ..Membership::default() })
+    let addresses = PeerAddresses::default();
+    moved.into_iter().for_each(|(id, urls)| addresses.hint(id.into(), urls));
+    Ok(Membership { cluster: stored, addresses, ..Membership::default() })
 }
 
 /// Reads the cluster from the data directory. If that has none, the flags count, and whether they are right

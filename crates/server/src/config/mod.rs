@@ -1,5 +1,6 @@
 //! The configuration of a member, from flags, environment and data directory.
 
+mod addresses;
 pub mod cluster;
 mod error;
 pub mod flag_table;
@@ -11,6 +12,7 @@ mod settings;
 mod typed_values;
 pub mod urls;
 
+pub use addresses::PeerAddresses;
 pub use error::ConfigError;
 pub use local_member::LocalMember;
 pub use settings::{Config, LogConfig, LogOutput};

@@ -1,9 +1,9 @@
 //! The settings of a member: flags with their meaning, units and bounds.
 
+use crate::config::addresses::PeerAddresses;
 use crate::config::cluster::{Cluster, Join};
 use crate::config::error::ConfigError;
 use crate::config::flags::Flags;
-use crate::config::identity::Id;
 use crate::config::membership::{Membership, read_membership};
 use crate::config::typed_values::{duration, invalid, number, urls};
 use crate::config::urls::Url;
@@ -12,7 +12,6 @@ use crate::limits::{
     NETWORK_THREADS_MAX, PROGRESS_INTERVAL_MIN, QUOTA_BYTES_DEFAULT, REQUEST_BYTES_MAX,
     SCRUB_INTERVAL,
 };
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -37,9 +36,8 @@ pub struct Config {
     pub cluster: Cluster,
     /// The request by which the start finds out the cluster, if neither the flags nor the data directory tell it.
     pub join: Option<Join>,
-    /// URLs that `--initial-cluster` has for other members, where the data directory has different ones:
-    /// these members have moved since the first start, or will. They are dialled there as well.
-    pub moved: BTreeMap<Id, Vec<Url>>,
+    /// The addresses at which members are reached.
+    pub addresses: PeerAddresses,
     /// This member's URLs in `--initial-cluster` and in `--initial-advertise-peer-urls`, if only a resolver
     /// can tell whether they are the same. They must be, at the first start.
     pub urls_to_compare: Option<(Vec<Url>, Vec<Url>)>,
@@ -122,7 +120,7 @@ impl Config {
         let (heartbeat, election) = intervals(given)?;
         let data_dir = Config::data_dir_of(given);
         let mut warnings = Vec::new();
-        let Membership { join, cluster, moved, urls_to_compare } =
+        let Membership { join, cluster, addresses, urls_to_compare } =
             read_membership(given, &name, &data_dir, &mut warnings)?;
         let request_bytes_max = request_bytes_max(given, &mut warnings)?;
         if given.given("quota-backend-bytes").is_some() {
@@ -141,7 +139,7 @@ impl Config {
             advertise_client_urls: advertise_client_urls(given)?,
             cluster,
             join,
-            moved,
+            addresses,
             urls_to_compare,
             warnings,
             expects_peers: given.given("initial-advertise-peer-urls").is_some(),

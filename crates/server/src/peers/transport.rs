@@ -1,7 +1,6 @@
 //! Streams to the peers: dials and accepts them, and moves messages between them and the node.
 
 use crate::config::Config;
-use crate::config::cluster::peer_urls;
 use crate::config::urls::Url;
 use crate::connections::accept::LimitedListener;
 use crate::connections::resolver;
@@ -302,9 +301,7 @@ impl Inner {
 
     /// Returns the URLs that a peer has now; `None` if it is no member any more.
     fn urls_of(&self, peer: NodeId) -> Option<Vec<Url>> {
-        let mut urls = peer_urls(self.handshake.published.load().known_members.get(peer)?);
-        urls.extend(self.config.moved.get(&peer.into()).into_iter().flatten().cloned());
-        Some(urls)
+        Some(self.config.addresses.of(self.handshake.published.load().known_members.get(peer)?))
     }
 
     async fn keep_dialling(self: Arc<Self>, peer: NodeId) {

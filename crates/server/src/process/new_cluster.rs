@@ -1,11 +1,11 @@
 //! A new cluster of one member, out of its data directory: `--force-new-cluster`, and `raft-kv recover`.
 
+use crate::config::PeerAddresses;
 use crate::config::cluster::{Cluster, label};
 use crate::os::random::random_u64;
-use crate::peers::calls::progress_of;
+use crate::peers::calls::find_running;
 use crate::process::data_dir;
 use crate::process::start_error::StartError;
-use futures_util::future::join_all;
 use replica::diagnose;
 use std::path::Path;
 use std::{fs, io};
@@ -24,6 +24,7 @@ const FORCED: &str = "FORCED";
 pub fn force_new_cluster(
     locked: &LockedDisk<FileDisk>,
     cluster: &mut Cluster,
+    addresses: &PeerAddresses,
 ) -> Result<Revision, StartError> {
     let data_dir = locked.disk().path();
     let at = |error| StartError::DataDir { path: data_dir.to_owned(), error };
@@ -33,7 +34,7 @@ pub fn force_new_cluster(
         ))
     };
     let own = cluster.known.get(cluster.own.into()).ok_or_else(was_removed)?;
-    check_nobody_runs(cluster)?;
+    check_nobody_runs(cluster, addresses)?;
     let draw = random_u64()?;
     if is_damaged(data_dir).map_err(at)? {
         keep_copy(data_dir, &data_dir.join(format!("damaged-{draw:x}"))).map_err(at)?;
@@ -55,6 +56,7 @@ pub fn follow_flag(
     is_given: bool,
     locked: &LockedDisk<FileDisk>,
     cluster: &mut Cluster,
+    addresses: &PeerAddresses,
 ) -> Result<(), StartError> {
     let data_dir = locked.disk().path();
     let at = |error| StartError::DataDir { path: data_dir.to_owned(), error };
@@ -71,7 +73,7 @@ pub fn follow_flag(
             "its log is corrupt; run `raft-kv recover` to see what can be recovered",
         )));
     } else {
-        let revision = force_new_cluster(locked, cluster)?.0;
+        let revision = force_new_cluster(locked, cluster, addresses)?.0;
         fs::write(mark, "").and_then(|()| fs::File::open(data_dir)?.sync_all()).map_err(at)?;
         warn!(revision, "forced a new cluster with this member as its only member");
     }
@@ -80,16 +82,12 @@ pub fn follow_flag(
 
 /// Checks that no member answers, this one included: the directory may be a copy. That one has no leader says
 /// nothing, for it may have one in a moment.
-fn check_nobody_runs(cluster: &Cluster) -> Result<(), StartError> {
+fn check_nobody_runs(cluster: &Cluster, addresses: &PeerAddresses) -> Result<(), StartError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let answers = runtime.block_on(join_all(cluster.known.present().map(progress_of)));
+    let members: Vec<_> = cluster.known.present().collect();
+    let running = runtime.block_on(find_running(&members, addresses));
     runtime.shutdown_background();
-    match answers.into_iter().flatten().next() {
-        Some(runs) => {
-            Err(StartError::StillRuns(label(&cluster.known, raft::NodeId(runs.member_id))))
-        }
-        None => Ok(()),
-    }
+    running.map_or(Ok(()), |(id, _)| Err(StartError::StillRuns(label(&cluster.known, id))))
 }
 
 fn is_damaged(data_dir: &Path) -> io::Result<bool> {

@@ -244,7 +244,8 @@ fn find_cluster(
         return Err(StartError::Removed(path));
     }
     if has_log {
-        new_cluster::follow_flag(config.forces_new_cluster, &lock.take()?, &mut config.cluster)?;
+        let Config { forces_new_cluster, cluster, addresses, .. } = config;
+        new_cluster::follow_flag(*forces_new_cluster, &lock.take()?, cluster, addresses)?;
     } else if config.forces_new_cluster {
         let error = io::Error::other(
             "--force-new-cluster needs existing member data, but the directory has none: \
