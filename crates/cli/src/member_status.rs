@@ -43,13 +43,17 @@ pub(crate) async fn show(session: &Session) -> Result<(), Failure> {
 /// Prints the progress of a member whenever it changes, until the member has caught up.
 pub(crate) async fn wait(session: &Session, name: &str) -> Result<(), Failure> {
     let client = session.client()?;
-    let (mut printed, mut heard) = (String::new(), Instant::now());
+    let (mut printed, mut heard, mut was_gone) = (String::new(), Instant::now(), false);
     while heard.elapsed() < ABSENCE_TIMEOUT {
         // Each answer takes a quarter of a second.
         let members = client.member_status().await?.members;
-        let is_meant =
-            |member: &&MemberStatus| member.name == name || format!("{:x}", member.id) == name;
-        let Some(member) = members.iter().find(is_meant) else { continue };
+        let member = match find(&members, name, &mut was_gone) {
+            Found::Member(member) => member,
+            Found::Pending => continue,
+            Found::Removed => {
+                return Err(Failure::error(format!("member {name} was removed from the cluster")));
+            }
+        };
         if printed != line(member) {
             printed = line(member);
             session.print(format!("{printed}\n"))?;
@@ -67,6 +71,33 @@ pub(crate) async fn wait(session: &Session, name: &str) -> Result<(), Failure> {
         "member {name} is unknown or has not responded for {ABSENCE_TIMEOUT:?}; check \
          `raft-kv member status` and the member's log"
     )))
+}
+
+/// The result of looking for the member to wait for in one status.
+#[derive(Debug, PartialEq)]
+enum Found<'a> {
+    Member(&'a MemberStatus),
+    /// A later status may list it.
+    Pending,
+    /// The member of that name was removed, and has no replacement.
+    Removed,
+}
+
+/// Finds a member by id or name. A replacement takes over the name, and a status that was being
+/// collected at that moment lists only the old member. So a name that is gone counts as removed
+/// only if the next status has no other member of that name; `was_gone` carries that over.
+fn find<'a>(members: &'a [MemberStatus], name: &str, was_gone: &mut bool) -> Found<'a> {
+    let with_id = members.iter().find(|member| format!("{:x}", member.id) == name);
+    let mut named = members.iter().filter(|member| member.name == name);
+    let present = named.clone().find(|member| member.state() != MemberState::Gone);
+    match with_id.or(present) {
+        Some(member) => Found::Member(member),
+        None if *was_gone => Found::Removed,
+        None => {
+            *was_gone = named.next().is_some();
+            Found::Pending
+        }
+    }
 }
 
 /// Returns a line for each member that has not caught up; none if the cluster does not tell.
@@ -130,6 +161,24 @@ fn as_json(member: &MemberStatus, leader: u64) -> Object {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn wait_follows_a_name_to_its_replacement() {
+        let member = |id, name: &str, state: MemberState| MemberStatus {
+            id,
+            name: name.to_owned(),
+            state: state.into(),
+            ..MemberStatus::default()
+        };
+        let during = [member(1, "m", MemberState::Gone)];
+        let after = [member(1, "", MemberState::Gone), member(2, "m", MemberState::Joining)];
+        let mut was_gone = false;
+        assert_eq!(find(&[], "m", &mut was_gone), Found::Pending);
+        assert_eq!(find(&during, "m", &mut was_gone), Found::Pending);
+        assert_eq!(find(&after, "m", &mut was_gone), Found::Member(&after[1]));
+        assert_eq!(find(&after[..1], "m", &mut was_gone), Found::Removed);
+        assert_eq!(find(&after, "1", &mut false), Found::Member(&after[0]));
+    }
 
     #[test]
     fn a_line_says_how_far_how_fast_and_how_long() {
