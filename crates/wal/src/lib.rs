@@ -74,6 +74,7 @@ pub use crate::memory_disk::{MemoryDisk, MemoryFile, MemoryLock};
 pub use crate::memory_disk_state::{Fault, Loss, SilentFault};
 pub use crate::meta::check_meta;
 pub use crate::scan::Scan;
+pub use crate::segment::is_temporary;
 pub use crate::wal::Wal;
 
 /// Names one entry. `Display` is `2@1`: index 2 of term 1.

@@ -37,10 +37,10 @@ pub(crate) fn numbers(names: &[String]) -> Vec<u64> {
     numbers
 }
 
-/// Returns whether this is the name of a file that was being made when its process died.
-pub(crate) fn is_temporary(file_name: &str) -> bool {
-    file_name == UNFINISHED
-        || file_name.strip_suffix(".tmp").is_some_and(|stem| stem.starts_with("META."))
+/// Returns whether this is the name of a log file that was being created when its process died.
+pub fn is_temporary(file_name: &str) -> bool {
+    let is_meta = |stem: &str| crate::meta::exists(&[stem.to_owned()]);
+    file_name == UNFINISHED || file_name.strip_suffix(".tmp").is_some_and(is_meta)
 }
 
 /// Makes a segment of `len` bytes, durably: it is there with all its room, or not at all.

@@ -37,7 +37,8 @@ impl<D: Disk> Scrubber<D> {
         self.scan = Some(self.log.scan());
         self.files = newest_files(&self.disk, KEPT)?;
         let names = self.checked_names()?;
-        let is_read = |name: &&String| name.ends_with(".wal") || self.files.contains(*name);
+        let segments = self.log.segment_names();
+        let is_read = |name: &&String| segments.contains(name) || self.files.contains(*name);
         let len = |name: &str| {
             let file = self.disk.open(name);
             file.and_then(|file| {

@@ -5,8 +5,8 @@
 use proto::etcdserverpb::LeaseGrantRequest;
 use raft::NodeId;
 use replica::{
-    FeatureLevel, Input, LeaseQuery, MEMBERS_MAX, MemberRefusal, NoPeer, PeerMessage, Proposal,
-    Reply, RequestId, RequestKind, force_new_cluster,
+    FeatureLevel, Input, LeaseQuery, MEMBERS_MAX, MemberHistory, MemberRefusal, NoPeer,
+    PeerMessage, Proposal, Reply, RequestId, RequestKind, force_new_cluster,
 };
 use store::LeaseId;
 use wal::MemoryDisk;
@@ -366,6 +366,27 @@ fn only_a_member_that_is_not_heard_is_replaced() {
     assert_eq!(known.check_peer(old, u64::MAX), Err(NoPeer::Gone));
     assert_eq!(known.check_peer(id(5), known.version), Err(NoPeer::Unknown));
     assert_eq!(known.check_peer(id(5), known.version + 1), Ok(()));
+}
+
+#[test]
+fn list_rebuilt_from_the_disk_equals_the_applied_one() {
+    // Enough writes put the earlier changes into a checkpoint.
+    for writes in [1, 100] {
+        let mut cluster = changeable(3, 18);
+        let founders = cluster.config(id(1)).members;
+        let update = Change::Update(UpdateMember { peer_urls: vec!["http://moved".to_owned()] });
+        let update = MemberChange { change: Some(update), ..remove(id(2)) };
+        for change in [add(id(4), true), remove(id(3)), update, remove(id(4))] {
+            assert_eq!(cluster.changed(&change), Ok(()));
+            (0..writes).for_each(|n| cluster.writes(&format!("key{n}")));
+            let history = MemberHistory::read(&cluster.slots[&id(1)].disk.copy()).unwrap();
+            let applied = &cluster.life(id(1)).published.cluster.members;
+            assert_eq!(history.committed_list(&founders), *applied, "{change:?}");
+            assert!(founders.iter().all(|it| history.possible_founders().contains(&it.id)));
+        }
+        let names = wal::Disk::names(&cluster.slots[&id(1)].disk).unwrap();
+        assert_eq!(names.iter().any(|name| name.ends_with(".checkpoint")), writes > 1);
+    }
 }
 
 #[test]

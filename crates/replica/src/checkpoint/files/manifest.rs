@@ -67,7 +67,7 @@ pub(super) fn name(checkpoint: Index) -> String {
 
 /// Returns whether a file is a manifest, by its name.
 pub(super) fn is_name(name: &str) -> bool {
-    name.ends_with(SUFFIX)
+    super::is_numbered(name, SUFFIX)
 }
 
 /// Reads a manifest.

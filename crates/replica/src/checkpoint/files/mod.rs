@@ -93,7 +93,7 @@ impl<D: Disk> CheckpointFiles<D> {
         let mut names = disk.names()?;
         let is_outvoted = names.iter().any(|name| name == OUTVOTED);
         let (kept, useless) = (Vec::new(), Vec::new());
-        let found_at_start = names.extract_if(.., |name| name.ends_with(DATA_SUFFIX)).collect();
+        let found_at_start = names.extract_if(.., |name| is_numbered(name, DATA_SUFFIX)).collect();
         let mut files = CheckpointFiles {
             disk,
             cluster,
@@ -278,7 +278,7 @@ impl<D: Disk> CheckpointFiles<D> {
         needed.extend(self.incoming.iter().map(|_| ARRIVING.to_owned()));
         for name in names {
             let is_ours = manifest::is_name(&name)
-                || name.ends_with(DATA_SUFFIX)
+                || is_numbered(&name, DATA_SUFFIX)
                 || UNFINISHED.contains(&&*name);
             if is_ours && !needed.contains(&name) {
                 // A file system that discards what is freed keeps the disk busy.
@@ -413,6 +413,38 @@ fn read_unless_removed<D: Disk, T>(
     disk.open(name).and(read)
 }
 
+/// Returns the newest manifest of this cluster that can be read, even if it was set aside or its
+/// data files are corrupt.
+pub(crate) fn newest_readable_manifest<D: Disk>(
+    disk: &D,
+    cluster: u64,
+) -> io::Result<Option<(LogBase, Manifest)>> {
+    let mut names = disk.names()?;
+    names.retain(|name| manifest::is_name(name) || is_set_aside(name));
+    names.sort_unstable();
+    let mut buffer = Vec::new();
+    let newest = names.iter().rev().find_map(|name| {
+        read_checked_file(&disk.open(name).ok()?, &mut buffer).ok()?;
+        manifest::decode_own(&buffer, cluster).ok()
+    });
+    Ok(newest.map(|manifest| (manifest::base(&manifest), manifest)))
+}
+
+/// Returns whether a file with this name is read, replaced or removed as part of a checkpoint.
+pub fn is_checkpoint_file(name: &str) -> bool {
+    manifest::is_name(name)
+        || is_set_aside(name)
+        || is_numbered(name, DATA_SUFFIX)
+        || UNFINISHED.contains(&name)
+        || name == OUTVOTED
+}
+
+/// Returns whether a name is 16 hexadecimal digits and `suffix`. Other files are not a member's.
+fn is_numbered(name: &str, suffix: &str) -> bool {
+    let is_digit = |byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
+    name.strip_suffix(suffix).is_some_and(|stem| stem.len() == 16 && stem.bytes().all(is_digit))
+}
+
 fn is_set_aside(name: &str) -> bool {
     name.strip_suffix(SET_ASIDE).is_some_and(manifest::is_name)
 }
@@ -455,6 +487,21 @@ mod tests {
         let removed = |file: &_| disk.remove("file").and_then(|()| read(file));
         let error = read_unless_removed(&disk, "file", removed).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::NotFound);
+    }
+
+    #[test]
+    fn files_with_similar_names_are_neither_read_nor_removed() {
+        let disk = MemoryDisk::default();
+        let names = ["my.checkpoint", "my.checkpoint.damaged", "my.data"];
+        for name in names {
+            disk.create(name).unwrap();
+        }
+        let (mut files, _, warnings) =
+            CheckpointFiles::open(disk.clone(), 0, 1, &mut |_, _| {}).unwrap();
+        assert_eq!(warnings, [""; 0]);
+        files.set_useless_aside().unwrap();
+        files.give_up_set_aside().unwrap();
+        assert_eq!(disk.names().unwrap(), names);
     }
 
     /// The peer that sends another checkpoint may go before that is whole.
