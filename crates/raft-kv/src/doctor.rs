@@ -55,7 +55,7 @@ pub fn examine(dir: &Path, mut diagnosis: Diagnosis) -> Examination {
     let cluster = server::read_members(dir).unwrap_or_else(|error| {
         diagnosis
             .damages
-            .push(format!("{error}; the next start rewrites this file from its flags"));
+            .push(format!("{error}; the next start rebuilds it from the checkpoint and the log"));
         None
     });
     let outlook = outlook(&diagnosis, cluster.map(|cluster| cluster.is_alone()));

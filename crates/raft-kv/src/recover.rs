@@ -78,6 +78,9 @@ fn recover(options: &Options) -> Result<(), String> {
         }
     }
     print(format!("{path} is the most up to date. {}", what_may_be_lost(best, &survivors)));
+    if let Some(warning) = server::unchecked_members(&best.cluster, &PeerAddresses::default()) {
+        print(format!("Warning: {warning}."));
+    }
     if !options.new_cluster {
         print(
             "Nothing was changed. Add --new-cluster to make it the only member of a new cluster."
@@ -102,10 +105,7 @@ fn recover(options: &Options) -> Result<(), String> {
 impl Survivor<'_> {
     fn read(path: &Path, may_write: bool) -> Result<Survivor<'_>, Box<dyn std::error::Error>> {
         let locked = lock(path, may_write)?;
-        let cluster = server::read_members(path)?.ok_or(
-            "no MEMBERS file. If this is a member's data directory, start the member with its \
-             original flags to recreate the file",
-        )?;
+        let cluster = server::read_members_for_recovery(path)?;
         let diagnosis = diagnose(locked.disk())?;
         Ok(Survivor { path, locked, cluster, diagnosis })
     }

@@ -293,6 +293,8 @@ pub const LEASE_REQUESTS_MAX: usize = 256;
 
 /// Time in which a member without data must have been told who it is. Enough for the others to elect a leader.
 pub const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
+/// Interval at which a member that moved searches for its peers and retries publishing its URLs.
+pub const MOVE_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// Pause before a change of members that had to wait is proposed again.
 pub const MEMBER_CHANGE_PAUSE: Duration = Duration::from_millis(50);
 /// Bytes of all peer URLs of one member, and of the name of one that joins. They stand in every manifest.

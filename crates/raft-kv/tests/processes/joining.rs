@@ -1,6 +1,6 @@
 //! Members connect to each other: one connection for each pair, which stays.
 
-use crate::support::cluster::{Cluster, Kind, Member, free_port, wait_until_member_serves};
+use crate::support::cluster::{Cluster, Kind, Member, wait_until_member_serves};
 use crate::support::{block_on, count_from_env, print_note};
 
 /// Counts how often each member logged this text.
@@ -45,26 +45,5 @@ fn a_member_says_by_name_whom_it_misses() {
         for member in &cluster.members[..2] {
             member.says("cannot reach peer m3 (", 0).await;
         }
-    });
-}
-
-/// Regression test: each member knew the others only by their addresses at the first start, and
-/// could not find them again.
-#[test]
-fn members_that_all_moved_find_each_other_by_their_flags() {
-    block_on(async {
-        let mut cluster = Cluster::start(Kind::RaftKv, 3, &[]).await;
-        for member in &mut cluster.members {
-            member.terminate();
-        }
-        let ports: Vec<u16> = cluster.members.iter().map(|member| member.peer_port).collect();
-        for port in ports {
-            let (old, new) = (format!(":{port}"), format!(":{}", free_port()));
-            for flag in cluster.members.iter_mut().flat_map(|member| &mut member.flags) {
-                *flag = flag.replace(&old, &new);
-            }
-        }
-        cluster.members.iter_mut().for_each(Member::start);
-        cluster.wait_until_serving().await;
     });
 }

@@ -14,7 +14,7 @@ use crate::support::cluster::{
 };
 
 /// Runs a command of the program. Returns its output, or its errors if it fails.
-fn run(cluster: &Cluster, words: &str) -> Result<String, String> {
+pub fn run(cluster: &Cluster, words: &str) -> Result<String, String> {
     let mut command = Command::new(env!("CARGO_BIN_EXE_raft-kv"));
     command.args(words.split(' ')).arg("--command-timeout=20s");
     let output = command.env("RAFTKV_ENDPOINTS", cluster.endpoints().join(",")).output().unwrap();
@@ -23,7 +23,7 @@ fn run(cluster: &Cluster, words: &str) -> Result<String, String> {
 }
 
 /// Runs a command until the cluster is healthy enough for it: on a busy machine a member may lag for a moment.
-fn succeeds(cluster: &Cluster, words: &str) -> String {
+pub fn succeeds(cluster: &Cluster, words: &str) -> String {
     let start = Instant::now();
     loop {
         match run(cluster, words) {
@@ -33,27 +33,27 @@ fn succeeds(cluster: &Cluster, words: &str) -> String {
     }
 }
 
-async fn votes(cluster: &mut Cluster, n: usize) {
+pub async fn votes(cluster: &mut Cluster, n: usize) {
     wait_until_member_serves(&mut cluster.members[n]).await;
     let progress = succeeds(cluster, &format!("member wait {}", cluster.members[n].name));
     assert!(progress.ends_with("(voter): up to date\n"), "{progress}");
 }
 
 /// Starts a member that must refuse to, with this in its last line.
-async fn is_refused(member: &mut Member, why: &str) {
+pub async fn is_refused(member: &mut Member, why: &str) {
     member.start();
     assert_eq!(member.ends().await.code(), Some(1));
     let log = member.log();
     assert!(log.lines().last().unwrap().contains(why), "{log}");
 }
 
-async fn has_key(member: &mut Member) {
+pub async fn has_key(member: &mut Member) {
     wait_until_member_serves(member).await;
     let found = Client::new(member.endpoint()).unwrap().get("key").await.unwrap();
     assert_eq!(found.kvs[0].value, "kept");
 }
 
-async fn with_key(size: usize) -> Cluster {
+pub async fn with_key(size: usize) -> Cluster {
     let cluster = Cluster::start(Kind::RaftKv, size, &[]).await;
     succeeds(&cluster, "put key kept");
     cluster

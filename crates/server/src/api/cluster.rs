@@ -103,6 +103,16 @@ impl ApiService {
         )
     }
 
+    /// Sets this member's peer URLs, with the same entry as `MemberUpdate`.
+    ///
+    /// # Errors
+    /// Those of `MemberUpdate`.
+    pub async fn update_own_peer_urls(&self, urls: &[Url]) -> Result<(), Status> {
+        let peer_urls = checked_urls(&urls.iter().map(Url::to_string).collect::<Vec<_>>())?;
+        let change = Change::Update(UpdateMember { peer_urls });
+        self.change_member(self.config.cluster.own.0, change).await
+    }
+
     async fn change_member(&self, member_id: u64, change: Change) -> Result<(), Status> {
         let is_strict = self.config.is_reconfig_strict;
         self.change_members(MemberChange { member_id, is_strict, change: Some(change) }).await

@@ -2,8 +2,9 @@
 
 use crate::config::identity::Id;
 use crate::config::urls::Url;
+use proto::members::JoinRequest;
 use raft::NodeId;
-use replica::{Member, Members};
+use replica::{FeatureLevel, Member, Members};
 
 /// A cluster, as one of its members knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -24,7 +25,19 @@ pub struct Join {
     /// Members that are asked.
     pub urls: Vec<Url>,
     /// The request.
-    pub request: proto::members::JoinRequest,
+    pub request: JoinRequest,
+}
+
+impl Join {
+    /// Creates the request of a member that is listed already, and asks for no change.
+    pub(crate) fn request(name: &str, peer_urls: &[Url]) -> JoinRequest {
+        JoinRequest {
+            name: name.to_owned(),
+            peer_urls: peer_urls.iter().map(Url::to_string).collect(),
+            feature_level: FeatureLevel::LATEST.0,
+            ..JoinRequest::default()
+        }
+    }
 }
 
 impl Cluster {

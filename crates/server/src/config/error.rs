@@ -1,6 +1,6 @@
 //! Errors in the settings.
 
-use crate::config::urls::{Url, UrlError};
+use crate::config::urls::{Url, UrlError, to_list};
 use std::fmt;
 
 /// An error in the settings. One line when displayed.
@@ -31,8 +31,8 @@ impl ConfigError {
     pub fn not_equal(name: &str, initial: &[Url], advertised: &[Url]) -> ConfigError {
         ConfigError::Conflict(format!(
             "--initial-cluster has {name}={}, but --initial-advertise-peer-urls is {}; make them equal",
-            list(initial),
-            list(advertised)
+            to_list(initial),
+            to_list(advertised)
         ))
     }
 }
@@ -50,7 +50,3 @@ impl fmt::Display for ConfigError {
 }
 
 impl std::error::Error for ConfigError {}
-
-fn list(urls: &[Url]) -> String {
-    urls.iter().map(Url::to_string).collect::<Vec<_>>().join(",")
-}

@@ -114,7 +114,7 @@ pub static FLAGS: &[Flag] = &[
     served(
         "initial-advertise-peer-urls",
         "http://localhost:2380",
-        "URLs at which peers reach this member",
+        "URLs at which peers reach this member; a member that moved publishes the new value",
     ),
     served(
         "advertise-client-urls",

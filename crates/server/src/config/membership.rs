@@ -4,12 +4,14 @@ use crate::config::addresses::PeerAddresses;
 use crate::config::cluster::{Cluster, Join, label, peer_urls, voter};
 use crate::config::error::ConfigError;
 use crate::config::flags::Flags;
-use crate::config::identity::{self, Id};
+use crate::config::identity;
+use crate::config::rebuild::{Rebuilt, rebuild};
 use crate::config::typed_values::{invalid, urls};
-use crate::config::urls::Url;
+use crate::config::urls::{Url, are_equal};
 use crate::process::data_dir::{self, Contents};
+use crate::process::new_cluster;
 use proto::members::JoinRequest;
-use replica::{FeatureLevel, Member};
+use replica::Member;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::Path;
@@ -26,12 +28,24 @@ fn advertised(given: &Flags) -> Result<Vec<Url>, ConfigError> {
     Ok(advertised)
 }
 
+/// Returns `--initial-advertise-peer-urls`. Its default counts only for a member that is listed
+/// without peer URLs, because they were lost with the `MEMBERS` file.
+pub fn advertise_peer_urls(
+    given: &Flags,
+    cluster: &Cluster,
+) -> Result<Option<Vec<Url>>, ConfigError> {
+    let is_given = given.given("initial-advertise-peer-urls").is_some_and(|urls| !urls.is_empty());
+    let own = cluster.known.get(cluster.own.into());
+    let is_needed = own.is_some_and(|own| own.peer_urls.is_empty());
+    (is_given || is_needed).then(|| advertised(given)).transpose()
+}
+
 fn initial(given: &Flags, name: &str) -> Result<Initial, ConfigError> {
     let advertised = advertised(given)?;
     let token = given.value("initial-cluster-token");
     let initial = initial_cluster(given, name, &advertised)?;
     let own = own_entry(&initial, name)?;
-    let to_compare = if sorted(own) == sorted(&advertised) {
+    let to_compare = if are_equal(own, &advertised) {
         None
     } else {
         match (addresses(own), addresses(&advertised)) {
@@ -74,14 +88,7 @@ fn join(given: &Flags, name: &str) -> Result<Option<Join>, ConfigError> {
     } else {
         return Ok(None);
     };
-    let request = JoinRequest {
-        name: name.to_owned(),
-        peer_urls: own.iter().map(Url::to_string).collect(),
-        adds,
-        replaces,
-        member_id: 0,
-        feature_level: FeatureLevel::LATEST.0,
-    };
+    let request = JoinRequest { adds, replaces, ..Join::request(name, &own) };
     Ok(Some(Join { urls, request }))
 }
 
@@ -100,122 +107,137 @@ pub fn read_membership(
     data_dir: &Path,
     warnings: &mut Vec<String>,
 ) -> Result<Membership, ConfigError> {
-    let Some(stored) = stored_cluster(data_dir, warnings) else {
-        let join = join(given, name)?;
-        let is_added = join.as_ref().is_some_and(|join| join.request.adds);
-        let (cluster, urls_to_compare) =
-            if is_added { Initial::default() } else { initial(given, name)? };
-        return Ok(Membership { join, cluster, urls_to_compare, ..Membership::default() });
-    };
     let flags = initial(given, name).ok().map(|(flags, _)| flags);
-    let moved = flags.as_ref().map_or_else(BTreeMap::new, |flags| moved_members(&stored, flags));
-    check_name(&stored, name)?;
+    let stored = match stored_cluster(given, flags.as_ref(), data_dir, warnings) {
+        Some(Stored::Complete(stored)) => stored,
+        Some(Stored::Partial(partial)) => return ask_peers(given, name, &partial),
+        None => {
+            let join = join(given, name)?;
+            let is_added = join.as_ref().is_some_and(|join| join.request.adds);
+            let (cluster, urls_to_compare) =
+                if is_added { Initial::default() } else { initial(given, name)? };
+            return Ok(Membership { join, cluster, urls_to_compare, ..Membership::default() });
+        }
+    };
+    let is_as_founded = flags.is_some_and(|flags| flags.identity() == stored.identity());
+    if !is_as_founded || stored.known.version > 0 {
+        check_name(&stored, name)?;
+    }
     let is_first = stored.first.iter().any(|member| member.id == stored.own.into());
-    if is_first && given.value("join").is_empty() {
-        warnings.extend(difference(&stored, flags)?);
-    } else if given.given("initial-advertise-peer-urls").is_some() {
-        warnings.extend(other_urls(&stored, name, &advertised(given)?)?);
+    if !is_first || !given.value("join").is_empty() {
+        check_not_new_member(given, &stored, name)?;
+    } else if !is_as_founded {
+        warnings.push(format!(
+            "the IDs derived from --initial-cluster and --initial-cluster-token apply to the first \
+             start only: the data directory belongs to member {} of cluster {}",
+            stored.own, stored.id
+        ));
     }
-    if !moved.is_empty() {
-        warnings.push(
-            "--initial-cluster has different peer URLs than the data directory; dialling both. To \
-             change them permanently, run `raft-kv member update`"
-                .to_owned(),
-        );
-    }
-    let addresses = PeerAddresses::default();
-    moved.into_iter().for_each(|(id, urls)| addresses.hint(id.into(), urls));
+    let addresses = addresses_with_hints(given, name, &stored);
     Ok(Membership { cluster: stored, addresses, ..Membership::default() })
 }
 
-/// Reads the cluster from the data directory. If that has none, the flags count, and whether they are right
-/// shows when the log is opened.
-fn stored_cluster(data_dir: &Path, warnings: &mut Vec<String>) -> Option<Cluster> {
+/// The cluster in a data directory.
+enum Stored {
+    /// Enough to start from.
+    Complete(Cluster),
+    /// `MEMBERS` is lost, and the other files lack founders or peer URLs.
+    Partial(Cluster),
+}
+
+/// Reads the cluster from the data directory. Returns `None` if there is no log, or its metadata is
+/// unreadable, which opening the log reports.
+fn stored_cluster(
+    given: &Flags,
+    flags: Option<&Cluster>,
+    data_dir: &Path,
+    warnings: &mut Vec<String>,
+) -> Option<Stored> {
     if !matches!(data_dir::inspect(data_dir), Ok(Contents::Log)) {
         return None;
     }
-    data_dir::read_members(data_dir).unwrap_or_else(|error| {
-        warnings.push(format!(
-            "data directory {}: {error}; taking the membership from --initial-cluster or --join \
-             instead",
-            data_dir.display()
-        ));
-        None
-    })
+    let fault = match data_dir::read_members(data_dir) {
+        Ok(Some(cluster)) => return Some(Stored::Complete(cluster)),
+        Ok(None) => "MEMBERS is missing".to_owned(),
+        Err(error) => error.to_string(),
+    };
+    let from_flags = flags.map_or(&[][..], |flags| &flags.first);
+    let is_forced =
+        given.value("force-new-cluster") == "true" && !new_cluster::was_forced(data_dir);
+    let (stored, source) = match rebuild(data_dir, from_flags) {
+        Ok(Rebuilt { latest, .. }) if is_forced && latest.is_valid() => {
+            (Some(Stored::Complete(latest)), "the checkpoint and the log".to_owned())
+        }
+        Ok(Rebuilt { complete: Some(cluster), .. }) => {
+            (Some(Stored::Complete(cluster)), "the checkpoint and the log".to_owned())
+        }
+        Ok(Rebuilt { latest, .. }) => (Some(Stored::Partial(latest)), "the peers".to_owned()),
+        Err(error) => (None, format!("the flags, because the log is unreadable: {error}")),
+    };
+    let path = data_dir.display();
+    warnings.push(format!("data directory {path}: {fault}; rebuilding it from {source}"));
+    stored
 }
 
-/// Compares the flags with the data directory. Returns a warning if they describe another cluster.
-///
-/// # Errors
-/// When the flags describe another member of the same cluster: two directories were mixed up, or this one is
-/// a copy, and two processes that are one member would break promises to the others.
-fn difference(stored: &Cluster, flags: Option<Cluster>) -> Result<Option<String>, ConfigError> {
-    match flags {
-        Some(flags) if (flags.id, flags.own) == (stored.id, stored.own) => Ok(None),
-        Some(flags) if flags.id == stored.id => Err(mixed_up(stored, flags.own)),
-        _ => Ok(Some(format!(
-            "--initial-cluster, --initial-cluster-token and --initial-advertise-peer-urls apply \
-             to the first start only and are ignored: the data directory belongs to member {} of \
-             cluster {}",
-            stored.own, stored.id
-        ))),
+/// Prepares a request for the member list, to every address that the flags or the log have.
+fn ask_peers(given: &Flags, name: &str, partial: &Cluster) -> Result<Membership, ConfigError> {
+    let addresses = addresses_with_hints(given, name, partial);
+    let mut urls = join(given, name)?.map_or_else(Vec::new, |join| join.urls);
+    let others = partial.known.present().filter(|member| member.id != partial.own.into());
+    let mut flagged = initial_cluster(given, name, &[]).unwrap_or_default();
+    flagged.remove(name);
+    for url in others.flat_map(|member| addresses.of(member)).chain(flagged.into_values().flatten())
+    {
+        if !urls.contains(&url) {
+            urls.push(url);
+        }
     }
+    let join = Some(Join { urls, request: Join::request(name, &advertised(given)?) });
+    Ok(Membership { join, addresses, ..Membership::default() })
 }
 
-/// Checks that a member whose id no flags can tell does not start under the name of another one.
+/// Checks that a member does not start under the name of another one, as it does when two
+/// directories are mixed up. Addresses prove nothing, because members may exchange them.
 fn check_name(stored: &Cluster, name: &str) -> Result<(), ConfigError> {
     let own = stored.known.get(stored.own.into());
     let is_renamed = own.is_some_and(|own| !own.name.is_empty() && own.name != name);
     match stored.known.all.iter().find(|member| member.name == name) {
-        Some(other) if is_renamed && stored.known.version > 0 => {
-            Err(mixed_up(stored, other.id.into()))
-        }
+        Some(other) if is_renamed => Err(ConfigError::Conflict(format!(
+            "the data directory belongs to member {}, but the flags describe member {}: check \
+             --data-dir and --name",
+            label(&stored.known, stored.own.into()),
+            label(&stored.known, other.id)
+        ))),
         _ => Ok(()),
     }
 }
 
-/// Returns a warning if a member that has joined advertises other URLs than the cluster has for it.
-///
-/// # Errors
-/// When its name is another one, too: the directory was copied to a machine that is to be a new member.
-fn other_urls(
-    stored: &Cluster,
-    name: &str,
-    advertised: &[Url],
-) -> Result<Option<String>, ConfigError> {
-    let has_moved = |own: &&Member| sorted(&peer_urls(own)) != sorted(advertised);
-    let Some(own) = stored.known.get(stored.own.into()).filter(has_moved) else { return Ok(None) };
-    if !own.name.is_empty() && own.name != name {
+/// Checks that the name and the peer URLs have not both changed, as they have when a directory is
+/// copied to a machine that is to become a new member.
+fn check_not_new_member(given: &Flags, stored: &Cluster, name: &str) -> Result<(), ConfigError> {
+    let Some(own) = stored.known.get(stored.own.into()) else { return Ok(()) };
+    let advertised = advertise_peer_urls(given, stored)?;
+    let has_moved = advertised.is_some_and(|urls| !are_equal(&urls, &peer_urls(own)));
+    if has_moved && !own.name.is_empty() && own.name != name {
         return Err(ConfigError::Conflict(format!(
             "the data directory belongs to member {}, which has a different name and peer URLs; \
              to join as a new member, use an empty --data-dir",
             label(&stored.known, own.id)
         )));
     }
-    let urls = own.peer_urls.join(",");
-    Ok(Some(format!(
-        "--initial-advertise-peer-urls is ignored: peers dial this member at {urls}. To change \
-         that, run `raft-kv member update`"
-    )))
+    Ok(())
 }
 
-fn mixed_up(stored: &Cluster, other: Id) -> ConfigError {
-    ConfigError::Conflict(format!(
-        "the data directory belongs to member {}, but the flags describe member {}: check \
-         --data-dir and --name",
-        label(&stored.known, stored.own.into()),
-        label(&stored.known, other.into())
-    ))
-}
-
-/// Returns the URLs that the flags have for members whose URLs in the data directory differ.
-fn moved_members(stored: &Cluster, flags: &Cluster) -> BTreeMap<Id, Vec<Url>> {
-    let urls = |member: &Member| {
-        let given = peer_urls(flags.first.iter().find(|flags| flags.name == member.name)?);
-        (sorted(&given) != sorted(&peer_urls(member))).then_some(given)
-    };
-    let others = stored.known.all.iter().filter(|member| member.id != stored.own.into());
-    others.filter_map(|member| Some((member.id.into(), urls(member)?))).collect()
+/// Returns the addresses of the members, with those in `--initial-cluster` as hints: when all
+/// members move at once, no quorum can publish the new ones.
+fn addresses_with_hints(given: &Flags, name: &str, stored: &Cluster) -> PeerAddresses {
+    let addresses = PeerAddresses::default();
+    let flagged = initial_cluster(given, name, &[]).unwrap_or_default();
+    for member in stored.known.present().filter(|member| member.id != stored.own.into()) {
+        let (listed, urls) = (peer_urls(member), flagged.get(&member.name).into_iter().flatten());
+        addresses.hint(member.id, urls.filter(|url| !listed.contains(url)).cloned());
+    }
+    addresses
 }
 
 /// Reads `--initial-cluster`: URLs by the names of members. A name may have several URLs; no URL may occur
@@ -262,12 +284,6 @@ fn own_entry<'a>(
         )));
     };
     Ok(own)
-}
-
-fn sorted(urls: &[Url]) -> Vec<&Url> {
-    let mut urls: Vec<&Url> = urls.iter().collect();
-    urls.sort_unstable();
-    urls
 }
 
 /// Returns the addresses of URLs, if no resolver is needed for that.

@@ -8,6 +8,7 @@ pub mod flags;
 pub mod identity;
 mod local_member;
 mod membership;
+pub(crate) mod rebuild;
 mod settings;
 mod typed_values;
 pub mod urls;

@@ -4,7 +4,7 @@ use crate::config::addresses::PeerAddresses;
 use crate::config::cluster::{Cluster, Join};
 use crate::config::error::ConfigError;
 use crate::config::flags::Flags;
-use crate::config::membership::{Membership, read_membership};
+use crate::config::membership::{Membership, advertise_peer_urls, read_membership};
 use crate::config::typed_values::{duration, invalid, number, urls};
 use crate::config::urls::Url;
 use crate::limits::{
@@ -32,6 +32,8 @@ pub struct Config {
     pub listen_metrics_urls: Vec<Url>,
     /// URLs at which clients reach it, as they are told.
     pub advertise_client_urls: Vec<Url>,
+    /// URLs at which peers reach it according to the flags; `None` if the flags do not say.
+    pub advertise_peer_urls: Option<Vec<Url>>,
     /// The cluster, as it was known at the start.
     pub cluster: Cluster,
     /// The request by which the start finds out the cluster, if neither the flags nor the data directory tell it.
@@ -137,6 +139,7 @@ impl Config {
             listen_http_urls: listen_urls(given, "listen-client-http-urls")?,
             listen_metrics_urls: listen_urls(given, "listen-metrics-urls")?,
             advertise_client_urls: advertise_client_urls(given)?,
+            advertise_peer_urls: advertise_peer_urls(given, &cluster)?,
             cluster,
             join,
             addresses,

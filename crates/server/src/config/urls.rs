@@ -153,6 +153,12 @@ impl Url {
         self.text.split_once("://").expect("made so by parse").1
     }
 
+    /// Returns another spelling of the same address, with a zero before the port.
+    pub(crate) fn with_padded_port(&self) -> Url {
+        let (start, port) = self.text.rsplit_once(':').expect("a URL has a scheme");
+        Url { text: format!("{start}:0{}", port.trim_start_matches('+')), ..self.clone() }
+    }
+
     /// Returns the path, if the URL is that of a unix socket.
     pub fn socket_path(&self) -> Option<&Path> {
         matches!(self.scheme, Scheme::Unix | Scheme::Unixs).then(|| Path::new(&self.host))
@@ -181,6 +187,16 @@ impl Url {
             _ => self.listen_address().map(drop),
         }
     }
+}
+
+/// Returns whether two lists hold the same URLs, in any order.
+pub(crate) fn are_equal(one: &[Url], other: &[Url]) -> bool {
+    one.iter().all(|url| other.contains(url)) && other.iter().all(|url| one.contains(url))
+}
+
+/// Joins URLs with commas, as flags have them.
+pub(crate) fn to_list(urls: &[Url]) -> String {
+    urls.iter().map(Url::to_string).collect::<Vec<_>>().join(",")
 }
 
 fn host_and_port(text: &str) -> Option<(String, u16)> {

@@ -6,7 +6,9 @@
 
 use crate::config::cluster::{Cluster, peer_urls, voter};
 use crate::config::identity::{Id, hex_digest};
-use crate::config::urls::Url;
+use crate::config::rebuild::rebuild;
+use crate::config::urls::{Url, to_list};
+use crate::process::foreign_files;
 use replica::{Member, Members};
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
@@ -21,18 +23,32 @@ const MEMBERS: &str = "MEMBERS";
 const UNFINISHED: &str = "MEMBERS.tmp";
 /// The first line of that file.
 const TITLE: &str = "raft-kv members 1";
+/// The file that records `--initial-advertise-peer-urls`, so that a start can tell a changed value
+/// from an outdated one.
+const ADVERTISED: &str = "ADVERTISED";
+/// The first line of that file.
+const ADVERTISED_TITLE: &str = "raft-kv advertised 1\n";
+/// The text files of a member. Each begins with `raft-kv`.
+pub(super) const TEXT_FILES: [&str; 3] = [MEMBERS, UNFINISHED, ADVERTISED];
 
 /// The contents of a data directory.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Contents {
-    /// Nothing, or only what an interrupted first start leaves.
+    /// No data of a member or of another store. There may be unrelated files.
     Nothing,
     /// A member's log.
     Log,
     /// The data of an etcd member.
     Etcd,
-    /// Something else; the name of one file.
-    Foreign(String),
+    /// The data of another database.
+    Database {
+        /// The name of the database.
+        database: &'static str,
+        /// The file that identifies it.
+        file: &'static str,
+    },
+    /// No log, but a file with this name, which a member would read, replace or remove.
+    Reserved(String),
 }
 
 /// Examines a directory; one that does not exist holds nothing.
@@ -47,21 +63,7 @@ pub fn inspect(path: &Path) -> io::Result<Contents> {
     if Wal::exists(&disk).map_err(io::Error::other)? {
         return Ok(Contents::Log);
     }
-    if path.join("member/wal").is_dir() || path.join("member/snap").is_dir() {
-        return Ok(Contents::Etcd);
-    }
-    for entry in fs::read_dir(path)? {
-        let name = entry?.file_name().to_string_lossy().into_owned();
-        // Files of an interrupted first start, and those of file systems.
-        let is_ours = [MEMBERS, UNFINISHED, "LOCK", "segment.tmp", "lost+found"]
-            .contains(&name.as_str())
-            || name.starts_with("META.")
-            || name.starts_with('.');
-        if !is_ours {
-            return Ok(Contents::Foreign(name));
-        }
-    }
-    Ok(Contents::Nothing)
+    foreign_files::classify(path)
 }
 
 /// Reads whose log the directory has.
@@ -86,6 +88,45 @@ pub fn read_members(path: &Path) -> io::Result<Option<Cluster>> {
     }
 }
 
+/// Reads the members for a recovery: from `MEMBERS`, or else from the checkpoint and the log. A
+/// rebuilt list may lack peer URLs, and is not suitable for a normal start.
+///
+/// # Errors
+/// When neither source can be read.
+pub fn read_members_for_recovery(path: &Path) -> io::Result<Cluster> {
+    if let Ok(Some(cluster)) = read_members(path) {
+        return Ok(cluster);
+    }
+    if inspect(path)? != Contents::Log {
+        return Err(io::Error::other("the directory holds no member's log; check the path"));
+    }
+    Some(rebuild(path, &[])?.latest).filter(Cluster::is_valid).ok_or_else(|| {
+        io::Error::other(
+            "MEMBERS is corrupt or missing, and the log ends before this member joined; use the \
+             directory of another member",
+        )
+    })
+}
+
+/// Reads the peer URLs that an earlier start recorded, if it did.
+pub fn read_advertised(path: &Path) -> Option<Vec<Url>> {
+    let text = fs::read_to_string(path.join(ADVERTISED)).ok()?;
+    Url::parse_list(text.strip_prefix(ADVERTISED_TITLE)?).ok()
+}
+
+/// Records the advertised peer URLs durably. A torn file is harmless: it counts as changed URLs,
+/// which are tested before they are published.
+///
+/// # Errors
+/// The system's error.
+pub fn write_advertised(path: &Path, urls: &[Url]) -> io::Result<()> {
+    if read_advertised(path).is_some_and(|recorded| recorded == urls) {
+        return Ok(());
+    }
+    write_synced(&path.join(ADVERTISED), &format!("{ADVERTISED_TITLE}{}\n", to_list(urls)))?;
+    File::open(path)?.sync_all()
+}
+
 /// Writes the members of the cluster, durably, unless they are there: a crash leaves the whole new file or the old one.
 ///
 /// # Errors
@@ -96,12 +137,16 @@ pub fn write_members(path: &Path, cluster: &Cluster) -> io::Result<()> {
         return Ok(());
     }
     let unfinished = path.join(UNFINISHED);
-    let mut options = OpenOptions::new();
-    let mut file = options.create(true).write(true).truncate(true).mode(0o600).open(&unfinished)?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()?;
+    write_synced(&unfinished, &text)?;
     fs::rename(&unfinished, path.join(MEMBERS))?;
     File::open(path)?.sync_all()
+}
+
+fn write_synced(path: &Path, text: &str) -> io::Result<()> {
+    let mut options = OpenOptions::new();
+    let mut file = options.create(true).write(true).truncate(true).mode(0o600).open(path)?;
+    file.write_all(text.as_bytes())?;
+    file.sync_all()
 }
 
 fn encode(cluster: &Cluster) -> String {
@@ -200,7 +245,10 @@ mod tests {
         fs::create_dir(path.join("lost+found")).unwrap();
         assert_eq!(inspect(path).unwrap(), Contents::Nothing);
         fs::write(path.join("PG_VERSION"), "17").unwrap();
-        assert_eq!(inspect(path).unwrap(), Contents::Foreign("PG_VERSION".to_owned()));
+        assert_eq!(
+            inspect(path).unwrap(),
+            Contents::Database { database: "PostgreSQL", file: "PG_VERSION" }
+        );
         fs::create_dir_all(path.join("member/snap")).unwrap();
         assert_eq!(inspect(path).unwrap(), Contents::Etcd);
     }

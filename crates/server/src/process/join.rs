@@ -46,7 +46,8 @@ pub async fn ask_members(Join { urls, request }: &Join) -> Result<Cluster, Strin
     }
 }
 
-async fn ask(url: &Url, request: &JoinRequest) -> Result<Cluster, Status> {
+/// Sends the request to one member, and returns the cluster that it describes.
+pub(super) async fn ask(url: &Url, request: &JoinRequest) -> Result<Cluster, Status> {
     let (mut client, _) =
         calls::connect(url, 2 * PEER_HANDSHAKE_TIMEOUT).await.map_err(Status::unavailable)?;
     let answer = tokio::time::timeout(JOIN_TIMEOUT, client.join(request.clone())).await;

@@ -1,9 +1,11 @@
 //! The process of a member: how it starts, runs and stops.
 
 pub mod data_dir;
+mod foreign_files;
 mod join;
 mod lock;
 mod members;
+mod moving;
 pub mod new_cluster;
 pub mod run;
 pub mod running;

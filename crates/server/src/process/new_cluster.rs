@@ -14,7 +14,12 @@ use tracing::warn;
 use wal::{FileDisk, LockedDisk};
 
 /// The file that says that `--force-new-cluster` has had its effect, and was given at each start since.
-const FORCED: &str = "FORCED";
+pub(super) const FORCED: &str = "FORCED";
+
+/// Returns whether `--force-new-cluster` acted at an earlier start, and is now ignored.
+pub fn was_forced(data_dir: &Path) -> bool {
+    data_dir.join(FORCED).exists()
+}
 
 /// Makes the member of this directory the only one of a new cluster, and returns the revision of its store. If
 /// something is damaged, its files are kept as they were in a directory `damaged-...` beside the new ones.
@@ -63,7 +68,7 @@ pub fn follow_flag(
     let mark = data_dir.join(FORCED);
     if !is_given {
         let _ = fs::remove_file(mark);
-    } else if mark.exists() {
+    } else if was_forced(data_dir) {
         warn!(
             "ignoring --force-new-cluster, which was applied at an earlier start: remove the \
              flag. To force a new cluster again, run `raft-kv recover`"
@@ -73,11 +78,29 @@ pub fn follow_flag(
             "its log is corrupt; run `raft-kv recover` to see what can be recovered",
         )));
     } else {
+        if let Some(warning) = unchecked_members(cluster, addresses) {
+            warn!("{warning}");
+        }
         let revision = force_new_cluster(locked, cluster, addresses)?.0;
         fs::write(mark, "").and_then(|()| fs::File::open(data_dir)?.sync_all()).map_err(at)?;
         warn!(revision, "forced a new cluster with this member as its only member");
     }
     Ok(())
+}
+
+/// Returns a warning if other members have no known address, as after the loss of `MEMBERS`.
+pub fn unchecked_members(cluster: &Cluster, addresses: &PeerAddresses) -> Option<String> {
+    let others = cluster.known.all.iter().filter(|member| member.id != cluster.own.into());
+    let unknown = others.filter(|member| addresses.of(member).is_empty());
+    let mut labels: Vec<String> = unknown.map(|member| label(&cluster.known, member.id)).collect();
+    labels.sort_unstable();
+    (!labels.is_empty()).then(|| {
+        format!(
+            "cannot check that {} stopped, because the addresses were lost with the MEMBERS file; \
+             make sure that no other member is running",
+            labels.join(", ")
+        )
+    })
 }
 
 /// Checks that no member answers, this one included: the directory may be a copy. That one has no leader says

@@ -2,6 +2,7 @@
 
 use crate::config::ConfigError;
 use crate::config::identity::Id;
+use crate::config::urls::Url;
 use crate::os::open_files::TooFewFiles;
 use crate::process::data_dir::Contents;
 use replica::StorageError;
@@ -54,6 +55,15 @@ pub enum StartError {
     Removed(PathBuf),
     /// A new cluster is to be made of one that may work: this member of it runs.
     StillRuns(String),
+    /// Another process is running as this member, so the data directory is a copy.
+    RunsElsewhere {
+        /// The member's name and id.
+        member: String,
+        /// The URL at which that process responds.
+        url: Url,
+    },
+    /// `MEMBERS` is lost, the other files lack founders or peer URLs, and there is no peer to ask.
+    MembersLost(PathBuf),
     /// The data directory holds something else than a member's data.
     NotOurs {
         /// The directory's path.
@@ -113,10 +123,31 @@ impl fmt::Display for StartError {
                  changed. If the quorum is permanently lost, stop all members first; otherwise no \
                  new cluster is needed"
             ),
-            StartError::NotOurs { path, found: Contents::Foreign(name) } => write!(
+            StartError::RunsElsewhere { member, url } => write!(
                 f,
-                "data directory {} is not empty and holds no Raft-KV data (found {name:?}): check \
-                 --data-dir",
+                "member {member} is already running at {url}, so this data directory is a copy; \
+                 nothing was changed. To add a member, use an empty --data-dir and --join. To move \
+                 this one, stop it first and move its current directory"
+            ),
+            StartError::MembersLost(path) => write!(
+                f,
+                "data directory {}: MEMBERS is corrupt or missing, and the checkpoint and the log \
+                 lack the founders' addresses; nothing was changed. Add --join with the address of \
+                 a running member, or the original --initial-cluster and its token. If no other \
+                 member remains, run `raft-kv recover`",
+                path.display()
+            ),
+            StartError::NotOurs { path, found: Contents::Database { database, file } } => write!(
+                f,
+                "data directory {} is not empty and holds no Raft-KV data: {file:?} belongs to \
+                 {database}. Check --data-dir",
+                path.display()
+            ),
+            StartError::NotOurs { path, found: Contents::Reserved(name) } => write!(
+                f,
+                "data directory {} has the file {name:?} and no log. If it held a member, put the \
+                 log files back (META.*, *.wal), or empty it and start with --join. Otherwise move \
+                 that file, because Raft-KV uses its name",
                 path.display()
             ),
             StartError::NotOurs { path, .. } => write!(

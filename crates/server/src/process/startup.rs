@@ -22,7 +22,7 @@ use crate::process::data_dir::{self, Contents};
 use crate::process::lock::DataDirLock;
 use crate::process::running::{Loss, Running};
 use crate::process::start_error::StartError;
-use crate::process::{join, members, new_cluster};
+use crate::process::{foreign_files, join, members, moving, new_cluster};
 use crate::threads::checkpoints::CheckpointThread;
 use crate::threads::disk;
 use crate::threads::inbox::{NodeInbox, NodeMessage};
@@ -60,15 +60,11 @@ pub(super) fn start_with_lock(
     mut lock: DataDirLock,
     cancelled: impl Fn() -> bool,
 ) -> Result<Option<Running>, StartError> {
-    let listeners = Listeners::bind(&config)?;
-    let files = FileBudget::new(config.network_threads, config.cluster.known.all.len())
-        .map_err(StartError::OpenFiles)?;
-    if !compare_urls(&config, &cancelled)?
-        || !find_cluster(&mut config, &mut lock, (&listeners.peers, &files), &cancelled)?
-    {
+    let Some((listeners, files)) = prepare(&mut config, &mut lock, &cancelled)? else {
         return Ok(None);
-    }
-    let (Started { storage, checkpoints, restored, .. }, loss) = open_data(&config, lock)?;
+    };
+    let (Started { storage, checkpoints, restored, is_new, .. }, loss) = open_data(&config, lock)?;
+    let new_urls = moving::changed_urls(&config, is_new);
     let control = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (stop, stopped) = watch::channel(false);
     let (inbox, messages) = unbounded_channel();
@@ -107,6 +103,10 @@ pub(super) fn start_with_lock(
         Running { service, outgoing, inbox, stop, control, node, disk, disk_work, checkpoints, networks: Vec::new(), accept_tasks };
     let (clients, pages) = ((listeners.clients, listeners.sockets), listeners.pages);
     let running = running.serve(clients, pages, &files, (handles, &watching), &stopped)?;
+    if let Some(urls) = new_urls {
+        let (service, outgoing) = (Arc::clone(&running.service), Arc::clone(&running.outgoing));
+        running.control.spawn(moving::complete(service, outgoing, urls));
+    }
     let is_removed = running.service.is_removed.subscribe();
     if !running.control.block_on(running.join(&loss, || cancelled() || *is_removed.borrow())) {
         let removed = StartError::Removed(running.service.config.data_dir.clone());
@@ -115,6 +115,43 @@ pub(super) fn start_with_lock(
     }
     running.announce_ready();
     Ok(Some(running))
+}
+
+/// Binds the ports and determines the cluster. Returns `None` if it was cancelled meanwhile.
+fn prepare(
+    config: &mut Config,
+    lock: &mut DataDirLock,
+    cancelled: &impl Fn() -> bool,
+) -> Result<Option<(Listeners, FileBudget)>, StartError> {
+    lock.take_if_used()?;
+    check_data_dir(config, cancelled)?;
+    let listeners = Listeners::bind(config)?;
+    let files = FileBudget::new(config.network_threads, config.cluster.known.all.len())
+        .map_err(StartError::OpenFiles)?;
+    let is_found = !cancelled()
+        && compare_urls(config, cancelled)?
+        && find_cluster(config, lock, (&listeners.peers, &files), cancelled)?;
+    Ok(is_found.then_some((listeners, files)))
+}
+
+/// Refuses a data directory that contradicts the flags or a running member, before any request can
+/// change the cluster.
+fn check_data_dir(config: &Config, cancelled: &impl Fn() -> bool) -> Result<(), StartError> {
+    let at = |error| StartError::DataDir { path: config.data_dir.clone(), error };
+    match data_dir::inspect(&config.data_dir).map_err(at)? {
+        Contents::Nothing if config.forces_new_cluster => Err(at(io::Error::other(
+            "--force-new-cluster needs existing member data, but the directory has none; nothing \
+             was changed. Check --data-dir, or remove the flag",
+        ))),
+        Contents::Nothing => {
+            foreign_files::warn_of_others(config);
+            Ok(())
+        }
+        Contents::Log => {
+            unless_cancelled(moving::check_not_running(config), cancelled)?.unwrap_or(Ok(()))
+        }
+        found => Err(StartError::NotOurs { path: config.data_dir.clone(), found }),
+    }
 }
 
 fn new_transport(
@@ -211,18 +248,15 @@ fn find_cluster(
 ) -> Result<bool, StartError> {
     let path = config.data_dir.clone();
     let at = |error| StartError::DataDir { path: path.clone(), error };
-    lock.take_if_used()?;
-    let has_log = match data_dir::inspect(&path).map_err(at)? {
-        Contents::Log => true,
-        Contents::Nothing => false,
-        found => return Err(StartError::NotOurs { path, found }),
-    };
+    let has_log = data_dir::inspect(&path).map_err(at)? == Contents::Log;
     if let Some(mut join) = config.join.take() {
         let owner = has_log.then(|| data_dir::owner(&path)).transpose().map_err(at)?;
         // The flags tell all that one of the first members has lost.
         if owner != Some(config.cluster.identity()) {
             if join.urls.is_empty() {
-                return Err(StartError::NothingThere(path));
+                let error =
+                    if has_log { StartError::MembersLost } else { StartError::NothingThere };
+                return Err(error(path));
             }
             // Nobody is added who has no place for its data.
             lock.take()?;
@@ -246,12 +280,6 @@ fn find_cluster(
     if has_log {
         let Config { forces_new_cluster, cluster, addresses, .. } = config;
         new_cluster::follow_flag(*forces_new_cluster, &lock.take()?, cluster, addresses)?;
-    } else if config.forces_new_cluster {
-        let error = io::Error::other(
-            "--force-new-cluster needs existing member data, but the directory has none: \
-             check --data-dir",
-        );
-        return Err(at(error));
     }
     Ok(true)
 }

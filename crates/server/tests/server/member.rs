@@ -437,12 +437,11 @@ fn who_a_member_is_stays_what_its_directory_says() {
         assert_eq!(answer.header.unwrap().member_id, before.cluster.own.0);
     });
     member.stop();
-    // A directory that was made before there was such a file is asked whether the flags are right.
+    // Without the file, the log still decides.
     std::fs::remove_file(places.data_dir(0).join("MEMBERS")).unwrap();
     let other = places.config(0, &["--initial-cluster-token=other"]);
-    let refused = server::start(other, || false).map(|_| ()).unwrap_err();
-    assert!(refused.to_string().contains("belongs to cluster"), "{refused}");
-    places.start(0).stop();
+    assert_eq!(other.cluster.identity(), before.cluster.identity());
+    server::start(other, || false).unwrap().unwrap().stop();
     assert!(places.data_dir(0).join("MEMBERS").exists());
 }
 
