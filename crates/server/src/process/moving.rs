@@ -12,6 +12,7 @@ use crate::limits::MOVE_RETRY_INTERVAL;
 use crate::logging::warnings::warn_rate_limited;
 use crate::peers::Outgoing;
 use crate::peers::calls::{find_running, member_at};
+use crate::process::running::Running;
 use crate::process::start_error::StartError;
 use crate::process::{data_dir, join};
 use futures_util::future::join_all;
@@ -76,8 +77,16 @@ fn warn_ignored(listed: &[Url]) {
     );
 }
 
+/// Completes the move in the background, if [`changed_urls`] found new URLs.
+pub fn spawn(running: &Running, new_urls: Option<Vec<Url>>) {
+    if let Some(urls) = new_urls {
+        let (service, outgoing) = (Arc::clone(&running.service), Arc::clone(&running.outgoing));
+        running.control.spawn(complete(service, outgoing, urls));
+    }
+}
+
 /// Searches for the peers until this member's new URLs are published, or prove to be outdated.
-pub async fn complete(service: Arc<ApiService>, outgoing: Arc<Outgoing>, advertised: Vec<Url>) {
+async fn complete(service: Arc<ApiService>, outgoing: Arc<Outgoing>, advertised: Vec<Url>) {
     let search = async {
         loop {
             if !outgoing.unconnected().is_empty() || outgoing.connected() == 0 {

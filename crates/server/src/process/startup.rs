@@ -103,10 +103,7 @@ pub(super) fn start_with_lock(
         Running { service, outgoing, inbox, stop, control, node, disk, disk_work, checkpoints, networks: Vec::new(), accept_tasks };
     let (clients, pages) = ((listeners.clients, listeners.sockets), listeners.pages);
     let running = running.serve(clients, pages, &files, (handles, &watching), &stopped)?;
-    if let Some(urls) = new_urls {
-        let (service, outgoing) = (Arc::clone(&running.service), Arc::clone(&running.outgoing));
-        running.control.spawn(moving::complete(service, outgoing, urls));
-    }
+    moving::spawn(&running, new_urls);
     let is_removed = running.service.is_removed.subscribe();
     if !running.control.block_on(running.join(&loss, || cancelled() || *is_removed.borrow())) {
         let removed = StartError::Removed(running.service.config.data_dir.clone());
