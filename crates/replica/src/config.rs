@@ -31,8 +31,9 @@ pub struct Config {
     /// Limits of the cost of a command: the same at all members, for ever. Only simulated clusters have
     /// others than the default.
     pub cost_limits: CostLimits,
-    /// Bytes of entries, as [`raft::Entry::bytes`] counts them, after which a checkpoint is due: the same at all
-    /// members. It bounds what a member applies again when it starts.
+    /// Bytes of entries, as [`raft::Entry::bytes`] counts them, after which the leader requests a
+    /// checkpoint. It bounds the replay at a start. Below feature level 7 each member applies this
+    /// limit itself, so it must be the same at all members.
     pub checkpoint_bytes: usize,
     /// The highest feature level that this member supports: that of its release. Only simulated members
     /// have a lower one, and stand for older releases.

@@ -421,7 +421,7 @@ impl Replica {
         loop {
             self.on_leadership_change(outbox);
             self.raise_feature_level();
-            self.checkpoints.propose_if_padded(&mut self.context);
+            self.checkpoints.propose_if_needed(&mut self.context);
             self.propose(outbox);
             self.ask_for_reads();
             self.leases.tend(&mut self.context, outbox);

@@ -117,6 +117,12 @@ async fn replace_members(cluster: &mut Cluster, level: FeatureLevel, load: &Load
                 .says(&format!("{LEVEL_RAISED} feature_level={}", FeatureLevel::LATEST.0), 0)
                 .await;
         }
+        // The new level may change the state digest, which members compare at a checkpoint.
+        let before = cluster.members.iter().map(newest_checkpoint).max().flatten();
+        let has_newer = |member: &Member| newest_checkpoint(member) > before;
+        let endpoint = cluster.members[leader].endpoint();
+        fill_log_until(&endpoint, || cluster.members.iter().all(has_newer)).await;
+        load.progress().await;
     }
 }
 

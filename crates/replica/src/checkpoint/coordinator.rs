@@ -15,7 +15,7 @@ use crate::peer::message::PeerMessage;
 use crate::state::entry::Proposal;
 use crate::state::feature_level::FeatureLevel;
 use crate::state::kind::RequestKind;
-use raft::{Entry, Fetch, FetchFor, Index, NodeId};
+use raft::{Entry, Fetch, FetchFor, Index, NodeId, Position};
 
 /// Election timeouts until a failed repair is retried.
 const REPAIR_RETRY_ELECTIONS: u64 = 10;
@@ -33,6 +33,8 @@ pub(crate) struct Checkpoints {
     digests: StateDigests,
     /// The growth of the log since a checkpoint was last due or requested.
     log_growth: LogGrowth,
+    /// The last `TakeCheckpoint` entry that this member proposed.
+    requested: Position,
     /// Bytes of all data files of the last written checkpoint; 0 after a start.
     bytes: u64,
 }
@@ -47,6 +49,7 @@ impl Checkpoints {
             receiving: Receiving::new(),
             digests: StateDigests::default(),
             log_growth: LogGrowth::default(),
+            requested: Position::ORIGIN,
             bytes: 0,
         }
     }
@@ -64,19 +67,28 @@ impl Checkpoints {
         }
     }
 
-    /// Proposes a checkpoint if this member leads and its log is mostly padding, as it is with few
-    /// clients. Padding differs between members, so an entry must say when the checkpoint is due.
-    pub(crate) fn propose_if_padded(&mut self, context: &mut Context) {
-        if self.log_growth.wants_checkpoint(context.limits.checkpoint_bytes, self.bytes)
-            && context.state.feature_level() >= FeatureLevel::REQUESTED_CHECKPOINTS
-            && context.leads(context.state.applied().term)
-        {
+    /// Proposes a `TakeCheckpoint` entry if this member leads and the log needs a checkpoint.
+    pub(crate) fn propose_if_needed(&mut self, context: &mut Context) {
+        // A leader that has applied an entry of its own term has applied all earlier requests.
+        if self.needs_request(context) && context.leads(context.state.applied().term) {
             let request = Proposal::encoded(RequestKind::TakeCheckpoint, &[]);
             let entry = request.encode(context.proposals.next_origin());
             if context.node.propose(vec![entry]).is_ok() {
                 self.log_growth = LogGrowth::default();
+                self.requested = context.node.status().last;
             }
         }
+    }
+
+    /// Returns whether the log has grown enough, in entries or in padding, and no request is in
+    /// flight. Below feature level 7 each member counts the bytes of entries itself.
+    fn needs_request(&self, context: &Context) -> bool {
+        let (state, bytes) = (&context.state, context.limits.checkpoint_bytes);
+        let is_padded = self.log_growth.wants_checkpoint(bytes, self.bytes);
+        if state.feature_level() < FeatureLevel::ONLY_REQUESTED_CHECKPOINTS {
+            return is_padded && state.feature_level() >= FeatureLevel::REQUESTED_CHECKPOINTS;
+        }
+        (is_padded || state.schedule().has_reached(bytes)) && self.requested <= state.applied()
     }
 
     /// Gives the checkpoint thread its next write, at the end of a round. A repair comes first.

@@ -2,7 +2,7 @@
 //! processor or a program is faulty; then what a member shows is wrong, and no checksum tells.
 //!
 //! Each member tells the others the digest of each checkpoint that it writes: they all write theirs after the
-//! same entries. Nothing needs to be agreed on, so nothing of it is in the log: each member judges only itself.
+//! same `TakeCheckpoint` entries. The digests are not in the log, because each member judges only itself.
 
 use bytes::Bytes;
 use raft::{Index, NodeId};

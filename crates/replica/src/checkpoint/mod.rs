@@ -1,7 +1,8 @@
 //! Checkpoints: the replicated state of a member as files, from which it starts again.
 //!
-//! A checkpoint is the state after one entry of the log. All members take theirs at the same entries, for
-//! when one is due follows from the log alone (`StateMachine::apply`). It is written in the background from a
+//! A checkpoint is the state after one entry of the log. All members take theirs at the
+//! same entries: the leader's `TakeCheckpoint` entries, and below feature level 7 also after a fixed
+//! number of bytes (`StateMachine::freeze`). It is written in the background from a
 //! state that is frozen in O(1), while writes go on.
 //!
 //! On disk it is a *manifest*, which names *data files*. These hold the full blocks of the store, are up to

@@ -15,6 +15,7 @@
 //! | 4 | requests of the leader for a checkpoint |
 //! | 5 | leases that are granted and revoked |
 //! | 6 | changes of members |
+//! | 7 | the same; checkpoints are taken only on request, and their digests cover the whole state |
 
 /// A feature level; see the module's documentation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,7 +25,7 @@ impl FeatureLevel {
     /// The level at which every log starts.
     pub const FIRST: FeatureLevel = FeatureLevel(1);
     /// The highest level that this release supports.
-    pub const LATEST: FeatureLevel = FeatureLevel(6);
+    pub const LATEST: FeatureLevel = FeatureLevel(7);
     /// Since this level entries may have layout 2.
     pub(crate) const CALLERS: FeatureLevel = FeatureLevel(2);
     /// Since this level all members can take a checkpoint of another one, so logs may be cut.
@@ -35,6 +36,8 @@ impl FeatureLevel {
     pub const LEASES: FeatureLevel = FeatureLevel(5);
     /// Since this level the members may change.
     pub const MEMBERS: FeatureLevel = FeatureLevel(6);
+    /// Since this level a checkpoint is due only after a `TakeCheckpoint` entry.
+    pub(crate) const ONLY_REQUESTED_CHECKPOINTS: FeatureLevel = FeatureLevel(7);
     /// Up to this level members compare digests of the store; above it, of the whole state.
     pub(crate) const LAST_WITH_STORE_DIGEST: FeatureLevel = FeatureLevel(6);
 }

@@ -104,10 +104,11 @@ impl StateMachine {
         self.store.total_cost()
     }
 
-    /// Freezes the state for a checkpoint, if one is due after so many bytes of entries. `node` knows whose logs
-    /// count.
+    /// Freezes the state if a checkpoint is due: after an entry that requests one or, below feature
+    /// level 7, after `bytes` of entries. `node` supplies the admissions and the membership.
     pub(crate) fn freeze(&mut self, bytes: usize, node: &Node) -> Option<FrozenState> {
-        let is_due = self.schedule.is_due(self.applied.index, bytes);
+        let counts_bytes = self.feature_level() < FeatureLevel::ONLY_REQUESTED_CHECKPOINTS;
+        let is_due = self.schedule.is_due(self.applied.index, counts_bytes.then_some(bytes));
         is_due.then(|| self.freeze_now(node))
     }
 

@@ -7,6 +7,9 @@ use wire::checkpoint as pb;
 /// needs entries only.
 const KEPT: usize = 2;
 
+/// The value of `Schedule::since` after an entry that requests a checkpoint.
+const REQUESTED: u64 = u64::MAX;
+
 /// The schedule of checkpoints: a function of the log alone, so that all members take theirs after the same entries,
 /// however often they start.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -25,13 +28,18 @@ impl Schedule {
 
     /// Notes that the last entry asks for a checkpoint.
     pub(crate) fn note_request(&mut self) {
-        self.since = u64::MAX;
+        self.since = REQUESTED;
     }
 
-    /// Returns whether a checkpoint is due after this entry, the last one that was noted: so many bytes were applied
-    /// since the last one was, or the entry asks for it.
-    pub(crate) fn is_due(&mut self, at: Index, bytes: usize) -> bool {
-        if self.since < bytes as u64 {
+    /// Returns whether at least `bytes` of entries were applied since a checkpoint was last due.
+    pub(crate) fn has_reached(&self, bytes: usize) -> bool {
+        self.since >= bytes as u64
+    }
+
+    /// Returns whether a checkpoint is due after the entry `at`, which was noted last: because the
+    /// entry requests it, or because the `interval_bytes` are reached, if there is such a limit.
+    pub(crate) fn is_due(&mut self, at: Index, interval_bytes: Option<usize>) -> bool {
+        if self.since < interval_bytes.map_or(REQUESTED, |bytes| bytes as u64) {
             return false;
         }
         self.since = 0;
@@ -66,7 +74,7 @@ mod tests {
         let (mut schedule, mut found) = (Schedule::default(), Vec::new());
         for index in 1..=20 {
             schedule.note(10);
-            if schedule.is_due(Index(index), 30) {
+            if schedule.is_due(Index(index), Some(30)) {
                 found.push((index, schedule.kept_from().0));
             }
             schedule = Schedule::decode(schedule.encode());

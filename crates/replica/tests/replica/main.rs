@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod catching_up;
+mod checkpoint_schedule;
 mod checkpoints;
 mod cluster;
 mod connections;

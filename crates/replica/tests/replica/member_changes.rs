@@ -466,3 +466,57 @@ fn a_copy_of_the_time_when_the_founder_was_alone_is_kept_out() {
     cluster.start(id(1));
     assert!(is_refused(&cluster));
 }
+
+/// Writes until all running members have taken a new checkpoint, and checks that their digests agree.
+fn assert_digests_agree(cluster: &mut Cluster) {
+    cluster.digests.clear();
+    let leader = cluster.elect();
+    cluster.put(leader, "long", &"v".repeat(2000));
+    cluster.tick(5);
+    assert_eq!(cluster.life(leader).published.cluster.feature_level, FeatureLevel::LATEST);
+    let (_, digests) = cluster.digests.last_key_value().unwrap();
+    assert_eq!(Vec::from_iter(digests.keys().copied()), cluster.alive());
+    assert!(digests.values().all(|digest| *digest == digests[&leader]), "{digests:?}");
+    assert_eq!(cluster.diverged, []);
+}
+
+#[test]
+fn whole_state_digests_agree_after_an_upgrade_and_after_a_forced_new_cluster() {
+    let mut cluster = Cluster::new(3, 18);
+    cluster.supports.extend((1..=4).map(|member| (id(member), FeatureLevel::MEMBERS)));
+    let restart = |cluster: &mut Cluster| {
+        for member in cluster.alive() {
+            cluster.crash(member, || true);
+            cluster.start(member);
+        }
+        cluster.connect_all();
+        cluster.elect();
+        cluster.tick(30);
+    };
+    restart(&mut cluster);
+    (0..50).for_each(|n| cluster.writes(&format!("key{n}")));
+    let removed = cluster.follower();
+    assert_eq!(cluster.changed(&remove(removed)), Ok(()));
+    cluster.crash(removed, || true);
+    assert_eq!(cluster.changed(&add(id(4), false)), Ok(()));
+    cluster.join(id(4));
+    cluster.supports.clear();
+    restart(&mut cluster);
+    assert_digests_agree(&mut cluster);
+
+    let left = *cluster.alive().first().unwrap();
+    cluster.alive().into_iter().for_each(|member| cluster.crash(member, || true));
+    let first = cluster.config(left).members;
+    let own = first.iter().find(|member| member.id == left).unwrap().clone();
+    let identity = wal::Identity { cluster: CLUSTER, member: left.0 };
+    let options = wal::Options { segment_bytes: 16 << 10, ..wal::Options::default() };
+    let locked = wal::Lockable::locked(cluster.slots[&left].disk.clone()).unwrap();
+    force_new_cluster(&locked, (identity, options), (first, &own), 2).unwrap();
+    drop(locked);
+    cluster.start(left);
+    cluster.elect();
+    cluster.tick(30);
+    assert_eq!(cluster.changed(&add(id(5), false)), Ok(()));
+    cluster.join(id(5));
+    assert_digests_agree(&mut cluster);
+}

@@ -44,6 +44,10 @@ pub struct Cluster {
     seed: u64,
     /// Members that run an older release, by what they support.
     pub supports: BTreeMap<NodeId, FeatureLevel>,
+    /// Members that start with another `Config::checkpoint_bytes` than 2000.
+    pub checkpoint_bytes: BTreeMap<NodeId, usize>,
+    /// The state digest of each checkpoint that was written, by index and member.
+    pub digests: BTreeMap<Index, BTreeMap<NodeId, u64>>,
     /// The work at checkpoints that is not carried out, if that hangs.
     pub hung: Option<Vec<CheckpointWork>>,
     /// A member whose state is not what its log says.
@@ -102,6 +106,8 @@ impl Cluster {
             lives: 0,
             seed,
             supports: BTreeMap::new(),
+            checkpoint_bytes: BTreeMap::new(),
+            digests: BTreeMap::new(),
             hung: None,
             faulty: None,
             diverged: Vec::new(),
@@ -158,7 +164,7 @@ impl Cluster {
             budget,
             cost_limits,
             known_members: replica::Members::default(),
-            checkpoint_bytes: 2000,
+            checkpoint_bytes: self.checkpoint_bytes.get(&member).copied().unwrap_or(2000),
             feature_level,
         }
     }
@@ -234,11 +240,19 @@ impl Cluster {
         self.slots.iter().filter(|(_, slot)| slot.life.is_some()).map(|(id, _)| *id).collect()
     }
 
-    /// One round at one member. ReadState first, then answers, as a driver must.
+    /// Handles inputs at one member, and then the results of the work that they cause.
     pub fn round(&mut self, member: NodeId, inputs: Vec<Input>) {
+        let mut results = self.handle(member, inputs);
+        while !results.is_empty() {
+            results = self.handle(member, results);
+        }
+    }
+
+    /// One round at one member. ReadState first, then answers, as a driver must.
+    fn handle(&mut self, member: NodeId, inputs: Vec<Input>) -> Vec<Input> {
         // A member that was added need not be there yet.
         let life = self.slots.get_mut(&member).and_then(|slot| slot.life.as_mut());
-        let Some(life) = life else { return };
+        let Some(life) = life else { return Vec::new() };
         let mut outbox = Outbox::default();
         for _ in inputs.iter().filter(|input| matches!(input, Input::Tick)) {
             life.time += TICK;
@@ -257,6 +271,9 @@ impl Cluster {
                 // As if its memory had changed by itself.
                 CheckpointEvent::Written(_, state) if self.faulty == Some(member) => {
                     state.digest ^= 1;
+                }
+                CheckpointEvent::Written(_, state) => {
+                    self.digests.entry(state.checkpoint).or_default().insert(member, state.digest);
                 }
                 CheckpointEvent::Diverged(divergence) => {
                     self.diverged.push((member, divergence.clone()));
@@ -289,9 +306,7 @@ impl Cluster {
             self.network.push(Envelope { from: member, to, message });
         }
         events.extend(self.fetch(member, outbox.fetches));
-        if !events.is_empty() {
-            self.round(member, events);
-        }
+        events
     }
 
     fn fetch(&mut self, member: NodeId, fetches: Vec<Fetch>) -> Vec<Input> {
