@@ -41,6 +41,15 @@ pub struct ContentId {
     pub len: u64,
 }
 
+impl ContentId {
+    /// Returns the length in bytes of the whole file, with its padding and checksums.
+    pub fn file_len(self) -> u64 {
+        let table = 4 * self.len.div_ceil(CHUNK as u64) + TRAILER as u64;
+        let blocks = self.len.div_ceil(BLOCK as u64) + table.div_ceil(BLOCK as u64);
+        blocks.saturating_mul(BLOCK as u64)
+    }
+}
+
 /// Writes a file whose content is checked when it is read.
 pub struct CheckedWriter<F: DiskFile> {
     file: F,

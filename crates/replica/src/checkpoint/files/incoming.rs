@@ -15,14 +15,15 @@ use raft::Index;
 use std::collections::BTreeSet;
 use std::io;
 use store::View;
-use wal::{Disk, DiskFile, is_damage, read_checked_file, read_checked_part};
+use wal::{ContentId, Disk, DiskFile, is_damage, read_checked_file, read_checked_part};
 use wire::checkpoint::Manifest;
 
 /// Bytes of a chunk. One is under way at a time, and it costs some milliseconds whatever its length.
 pub(crate) const CHUNK_BYTES_MAX: usize = 1 << 20;
-/// No file of a checkpoint is longer: a data file ends with one write of a client at most, and a manifest has
-/// some bytes for each 16 KiB of the store.
-const FILE_BYTES_MAX: u64 = 128 << 20;
+/// Maximum length of a manifest. It takes about 18 bytes for each lease and 12 for each block of the
+/// store, so this is beyond what fits into memory. The announced length reserves nothing: chunks go
+/// to the disk as they arrive, and memory is allocated once the file's checksum table is verified.
+const MANIFEST_BYTES_MAX: u64 = 4 << 30;
 /// Chunks begin at multiples of this in their file, and end there.
 const ALIGNMENT: usize = 4096;
 /// Name of the file that is arriving.
@@ -48,6 +49,15 @@ impl Incoming {
     /// Returns the chunk that comes next.
     fn next(&self) -> ChunkId {
         ChunkId { checkpoint: self.checkpoint, file: self.file, offset: self.arrived }
+    }
+
+    /// Returns the greatest length that a peer may announce for the file that is arriving. The
+    /// manifest gives the length of a data file.
+    fn file_len_max(&self) -> u64 {
+        let Some(digest) = self.file else { return MANIFEST_BYTES_MAX };
+        let mut files = self.manifest.iter().flat_map(|manifest| &manifest.files);
+        let file = files.find(|file| file.digest == digest);
+        file.map_or(0, |file| ContentId { digest, len: file.len }.file_len())
     }
 
     fn wants(&self, is_damaged: bool) -> CheckpointEvent {
@@ -85,7 +95,8 @@ impl<D: Disk> CheckpointFiles<D> {
         let is_possible = (1..=CHUNK_BYTES_MAX).contains(&len)
             && len.is_multiple_of(ALIGNMENT)
             && (len == CHUNK_BYTES_MAX || offset.saturating_add(len as u64) == chunk.len)
-            && chunk.len <= FILE_BYTES_MAX;
+            && offset.saturating_add(len as u64) <= chunk.len
+            && chunk.len <= incoming.file_len_max();
         if !is_wanted || !is_possible {
             return Ok(incoming.wants(is_wanted));
         }
@@ -204,4 +215,43 @@ pub(crate) fn read_chunk<D: Disk>(disk: &D, id: ChunkId) -> io::Result<Chunk> {
             && disk.open(&name).is_err();
         in_file(&name, &if is_lost { damaged("the file is missing") } else { error })
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use wal::MemoryDisk;
+    use wire::checkpoint::DataFile;
+
+    /// Returns whether a first chunk is accepted that announces a file of `len` bytes: the manifest,
+    /// or a data file for which the manifest gives `content_len`.
+    fn is_accepted(len: u64, content_len: Option<u64>) -> bool {
+        let (mut files, ..) =
+            CheckpointFiles::open(MemoryDisk::default(), 0, 1, &mut |_, _| {}).unwrap();
+        files.receive(Index(5), store::Store::new().view());
+        let incoming = files.incoming.as_mut().unwrap();
+        if let Some(len) = content_len {
+            let file = DataFile { digest: 7, len, ..DataFile::default() };
+            incoming.manifest = Some(Manifest { files: vec![file], ..Manifest::default() });
+            incoming.file = Some(7);
+        }
+        let chunk = Chunk { id: incoming.next(), len, bytes: vec![0; CHUNK_BYTES_MAX].into() };
+        match files.take_chunk(&chunk, &mut |_| Ok(false)).unwrap() {
+            CheckpointEvent::Wants { chunk, is_damaged } => !is_damaged && chunk.offset > 0,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn manifest_above_128_mib_is_accepted_up_to_the_limit() {
+        assert!(is_accepted(200 << 20, None));
+        assert!(is_accepted(MANIFEST_BYTES_MAX, None));
+        assert!(!is_accepted(MANIFEST_BYTES_MAX + 4096, None));
+    }
+
+    #[test]
+    fn data_file_longer_than_its_manifest_says_is_refused() {
+        assert!(is_accepted((8 << 20) + 4096, Some(8 << 20)));
+        assert!(!is_accepted((8 << 20) + 8192, Some(8 << 20)));
+    }
 }
