@@ -1,5 +1,6 @@
 //! Records that were made one after the other, packed into one piece of memory.
 
+mod checksum;
 mod format;
 
 use std::sync::Arc;
@@ -9,6 +10,7 @@ use hash64::Hasher;
 
 use crate::record::{self, Address, NewRecord};
 
+use checksum::{Checksum, Parity};
 pub(crate) use format::EncodedBlock;
 
 /// Maximum number of records in a block: a bit of a word for each. Unit tests use tiny blocks.
@@ -25,6 +27,7 @@ pub(crate) struct Tail {
     ends: Vec<usize>,
     largest: usize,
     reachable: u64,
+    parity: Parity,
 }
 
 /// A full block. Its records never change and are removed one by one.
@@ -58,6 +61,7 @@ struct Head {
     deletions: u64,
     /// Hash of all records that the block was made with.
     digest: u64,
+    checksum: Checksum,
 }
 
 /// Number of ends in a block that lost most of its records.
@@ -66,13 +70,14 @@ const FEW: usize = if cfg!(test) { 1 } else { 8 };
 impl Default for Tail {
     fn default() -> Tail {
         let (bytes, ends) = (Vec::with_capacity(BYTES_MAX), Vec::with_capacity(RECORDS_MAX));
-        Tail { bytes, ends, largest: 0, reachable: 0 }
+        Tail { bytes, ends, largest: 0, reachable: 0, parity: Parity::default() }
     }
 }
 
 impl Clone for Tail {
     fn clone(&self) -> Tail {
-        let mut copy = Tail { largest: self.largest, reachable: self.reachable, ..Tail::default() };
+        let Tail { largest, reachable, parity, .. } = *self;
+        let mut copy = Tail { largest, reachable, parity, ..Tail::default() };
         copy.bytes.extend_from_slice(&self.bytes);
         copy.ends.extend_from_slice(&self.ends);
         copy
@@ -96,6 +101,7 @@ impl Tail {
                 return None;
             }
             tail.bytes.extend_from_slice(&bytes[start..end]);
+            tail.parity.add(start, &bytes[start..end]);
             tail.ends.push(end);
             tail.largest = tail.largest.max(end - start);
             start = end;
@@ -135,6 +141,7 @@ impl Tail {
             self.bytes.reserve_exact(new.len_max());
         }
         new.write(at, &mut self.bytes);
+        self.parity.add(start, &self.bytes[start..]);
         self.largest = self.largest.max(self.bytes.len() - start);
         self.reachable |= bit(self.ends.len());
         self.ends.push(self.bytes.len());
@@ -147,6 +154,11 @@ impl Tail {
             hasher.word(end as u64);
         }
         hasher.bytes(&self.bytes).finish()
+    }
+
+    /// Returns false if memory has changed since the records were written.
+    pub(crate) fn is_intact(&self) -> bool {
+        self.parity == Parity::of(&self.bytes, &self.ends)
     }
 
     pub(crate) fn is_full(&self) -> bool {
@@ -164,9 +176,10 @@ impl Tail {
     /// Moves the records into a block, and empties the tail for those to come. `deletions` counts the
     /// tombstones of the whole history.
     pub(crate) fn seal(&mut self, deletions: u64) -> Block {
+        let digest = self.digest();
+        let is_intact = self.is_intact();
         // What the tail has is given away if a copy would take no less: an allocator rounds up by as
         // much, and one record may be large.
-        let digest = self.digest();
         let bytes = match self.bytes.len() > BYTES_MAX / 8 * 7 {
             true => std::mem::replace(&mut self.bytes, Vec::with_capacity(BYTES_MAX)).into(),
             false => Bytes::copy_from_slice(&self.bytes),
@@ -178,10 +191,14 @@ impl Tail {
         let count = self.ends.len();
         let held = u64::MAX >> (u64::BITS as usize - count);
         let (records, reachable) = (count as u32, self.reachable);
-        let head = Head { bytes, records, held, reachable, deletions, digest };
+        let checksum = Checksum::CORRUPT;
+        let mut head = Head { bytes, records, held, reachable, deletions, digest, checksum };
+        if is_intact {
+            head.checksum = Checksum::of(&head, digest);
+        }
         self.bytes.clear();
         self.ends.clear();
-        (self.largest, self.reachable) = (0, 0);
+        (self.largest, self.reachable, self.parity) = (0, 0, Parity::default());
         Block::new(head, &ends)
     }
 }
@@ -262,21 +279,6 @@ impl Block {
         self.head().digest
     }
 
-    /// Returns whether the records have that hash, if all are still held.
-    pub(crate) fn is_intact(&self) -> bool {
-        let head = self.head();
-        let all = u64::MAX >> (u64::BITS - head.records);
-        if head.held != all {
-            return true;
-        }
-        let (mut hasher, mut end) = (Hasher::new(u64::from(head.records)), 0);
-        for (_, record) in self.held(all) {
-            end += record.len() as u64;
-            hasher.word(end);
-        }
-        hasher.bytes(&head.bytes).finish() == head.digest
-    }
-
     pub(crate) fn discard(&mut self, at: Address) {
         self.head_mut().reachable &= !bit(at.index());
     }
@@ -287,7 +289,7 @@ impl Block {
     }
 
     /// Returns the block without the records in `gone`, once they are half of its memory: so what is
-    /// copied is never more than what is freed.
+    /// copied is never more than what is freed. If this block is corrupt, the result is marked so.
     pub(crate) fn without(&self, gone: u64) -> Option<Block> {
         let head = self.head();
         let dead: usize = self.held(gone).map(|(_, record)| record.len()).sum();
@@ -302,7 +304,12 @@ impl Block {
             *end = bytes.len() as u16;
         }
         let head = Head { bytes: bytes.into(), held: head.held & !gone, ..*head };
-        Some(Block::new(head, &ends))
+        let mut block = Block::new(head, &ends);
+        if !block.is_empty() {
+            let checksum = block.current_checksum();
+            block.head_mut().checksum = if self.is_intact() { checksum } else { Checksum::CORRUPT };
+        }
+        Some(block)
     }
 }
 

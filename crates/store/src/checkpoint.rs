@@ -45,6 +45,7 @@ pub struct CheckpointBlock<'a> {
     reachable: u64,
     digest: u64,
     encoded_len: usize,
+    is_known_corrupt: bool,
 }
 
 /// All of a checkpoint that is not in full blocks.
@@ -130,7 +131,16 @@ impl Checkpoint {
             let (reachable, digest) = (block.reachable(), block.digest());
             let records = reachable | history.first().changes_in(number);
             let encoded_len = block.encoded_len(records);
-            CheckpointBlock { number, block, records, reachable, digest, encoded_len }
+            let is_known_corrupt = block.is_known_corrupt();
+            CheckpointBlock {
+                number,
+                block,
+                records,
+                reachable,
+                digest,
+                encoded_len,
+                is_known_corrupt,
+            }
         });
         blocks.filter(|block| block.block.held(block.records).next().is_some())
     }
@@ -151,6 +161,11 @@ impl Checkpoint {
             reachable: tail.reachable(),
             leases: self.0.leases().map(|lease| (lease.id, lease.ttl)).collect(),
         }
+    }
+
+    /// Returns false if the records of the [`Remainder`] have changed in memory since they were written.
+    pub fn is_remainder_intact(&self) -> bool {
+        self.0.history.tail().1.is_intact()
     }
 
     /// Returns a hash of everything that was ever applied and of what is left of it. It costs a few steps
@@ -188,8 +203,12 @@ impl CheckpointBlock<'_> {
         self.reachable
     }
 
-    /// Returns whether the block's records are those that it was made with, as far as all are held. If not, memory has
-    /// changed by itself.
+    /// Returns whether an earlier verification has found the block corrupt. Hashes nothing.
+    pub fn is_known_corrupt(&self) -> bool {
+        self.is_known_corrupt
+    }
+
+    /// Hashes the block. Returns false if memory has changed since its records were written.
     pub fn is_intact(&self) -> bool {
         self.block.is_intact()
     }

@@ -289,14 +289,15 @@ impl History {
     }
 
     /// Repacks the block of a record if half of it is neither a change nor reachable. Returns the bytes
-    /// that were copied.
+    /// that were verified or copied.
     fn repack(&mut self, at: Address) -> usize {
         let passed = !self.first.changes_in(at.block());
-        let smaller = self.block(at).and_then(|block| block.without(!block.reachable() & passed));
-        smaller.map_or(0, |smaller| {
-            let copied = smaller.len();
-            copied + self.set(at.block(), (!smaller.is_empty()).then_some(smaller))
-        })
+        let Some(block) = self.block(at) else { return 0 };
+        let Some(smaller) = block.without(!block.reachable() & passed) else { return 0 };
+        if smaller.is_empty() {
+            return self.set(at.block(), None);
+        }
+        block.len() + smaller.len() + self.set(at.block(), Some(smaller))
     }
 
     /// Returns the number of records that the block of this address was made with, or that the tail has.

@@ -14,7 +14,7 @@
 
 use bytes::Bytes;
 
-use super::{Block, Head, RECORDS_MAX, bit};
+use super::{Block, Checksum, Head, RECORDS_MAX, bit};
 use crate::record::{self, Address};
 
 /// Bytes before the lengths.
@@ -136,7 +136,16 @@ impl<'a> EncodedBlock<'a> {
         bytes.shrink_to_fit();
         let bytes = Bytes::from(bytes);
         let EncodedBlock { records, deletions, digest, .. } = *self;
-        Block::new(Head { bytes, records, held, reachable, deletions, digest }, &ends)
+        let checksum = Checksum::CORRUPT;
+        let head = Head { bytes, records, held, reachable, deletions, digest, checksum };
+        let mut block = Block::new(head, &ends);
+        // The stored digest covers only a complete block. The file's checksums vouch for the others.
+        block.head_mut().checksum = if held == self.all() {
+            Checksum::of(block.head(), digest)
+        } else {
+            block.current_checksum()
+        };
+        block
     }
 }
 

@@ -6,6 +6,7 @@ use crate::checkpoint::files::{
 };
 use crate::checkpoint::work::{CheckpointEvent, Pace, Written};
 use crate::state::frozen::FrozenState;
+use raft::Position;
 use std::collections::BTreeSet;
 use std::io;
 use store::{Checkpoint, CheckpointBlock, SWEEP_BYTES};
@@ -61,25 +62,18 @@ impl<D: Disk> CheckpointFiles<D> {
         }
         let (at, store) = (base.position, store.checkpoint());
         let mut blocks = blocks_of(&store, pace)?;
+        if blocks.iter().any(|(_, block)| block.is_known_corrupt()) {
+            return Ok(memory_changed(at));
+        }
         let digest = store.digest_of(blocks.iter().map(|(_, block)| *block));
         let mut files = self.place(&mut blocks, repairs, pace)?;
         let kept = files.len();
         blocks.retain(|(place, _)| *place != Place::Kept);
-        for (_, block) in &blocks {
-            if !block.is_intact() {
-                let (verdict, checkpoint) = (Verdict::MemoryChanged, at.index);
-                return self.judge(Divergence {
-                    checkpoint,
-                    verdict,
-                    files: Vec::new(),
-                    keys: None,
-                });
-            }
-            pace(0)?;
-        }
         blocks.sort_by_key(|(place, _)| *place);
         for together in blocks.chunk_by(|(one, _), (other, _)| one == other) {
-            self.write_blocks(together.iter().map(|(_, block)| block), &mut files, pace)?;
+            if !self.write_blocks(together.iter().map(|(_, block)| block), &mut files, pace)? {
+                return Ok(memory_changed(at));
+            }
         }
         if repairs && !files[kept..].iter().all(|file| self.is_intact(file, &mut Vec::new())) {
             return Err(damaged("a rewritten data file is corrupt; check the disk"));
@@ -87,8 +81,11 @@ impl<D: Disk> CheckpointFiles<D> {
         let sum = |files: &[DataFile]| files.iter().map(|file| file.len).sum();
         let (bytes, bytes_in_all) = (sum(&files[kept..]), sum(&files));
         let digests = files.iter().map(|file| file.digest).collect();
-        let store = manifest::encode_store(&store, digest);
-        let manifest = manifest::encode(self.cluster, (base, &cluster, &schedule), store, files);
+        let rest = manifest::encode_store(&store, digest);
+        if !store.is_remainder_intact() {
+            return Ok(memory_changed(at));
+        }
+        let manifest = manifest::encode(self.cluster, (base, &cluster, &schedule), rest, files);
         let before = self.kept.iter().find(|kept| manifest::position(kept) == at);
         let is_received = is_beyond_log || before.is_some_and(|before| before.is_received);
         let manifest = Manifest { is_received, ..manifest };
@@ -160,13 +157,13 @@ impl<D: Disk> CheckpointFiles<D> {
         check_file(&self.disk, &data_name(file.digest), buffer).is_ok()
     }
 
-    /// Writes blocks to new files.
+    /// Writes blocks to new files. Returns false at the first block that has changed in memory.
     fn write_blocks<'a>(
         &self,
         blocks: impl Iterator<Item = &'a CheckpointBlock<'a>>,
         files: &mut Vec<DataFile>,
         pace: Pace<'_>,
-    ) -> io::Result<()> {
+    ) -> io::Result<bool> {
         let mut blocks = blocks.peekable();
         let mut encoded = Vec::new();
         while blocks.peek().is_some() {
@@ -178,6 +175,10 @@ impl<D: Disk> CheckpointFiles<D> {
             {
                 encoded.clear();
                 block.encode(&mut encoded);
+                // After the copy, because a throttled checkpoint can take minutes.
+                if !block.is_intact() {
+                    return Ok(false);
+                }
                 writer.write(&encoded)?;
                 if pace(encoded.len())? {
                     writer.hurry();
@@ -189,8 +190,14 @@ impl<D: Disk> CheckpointFiles<D> {
             self.disk.rename(name, &data_name(file.digest))?;
             files.push(file);
         }
-        Ok(())
+        Ok(true)
     }
+}
+
+/// Returns the result of a checkpoint that was aborted because records have changed in memory.
+fn memory_changed(at: Position) -> CheckpointEvent {
+    let (checkpoint, verdict) = (at.index, Verdict::MemoryChanged);
+    CheckpointEvent::Diverged(Divergence { checkpoint, verdict, files: Vec::new(), keys: None })
 }
 
 /// Returns all blocks of a store, each as a new one.
