@@ -7,8 +7,12 @@ use std::collections::BTreeMap;
 use std::sync::LazyLock;
 use wal::{Batch, Entry, EntryId, HardState, Identity, MemoryDisk, Options, Wal};
 
-const OPTIONS: Options =
-    Options { segment_bytes: 32 << 10, recover_kinds: &[1], kept_elsewhere: 0 };
+const OPTIONS: Options = Options {
+    segment_bytes: 32 << 10,
+    recover_kinds: &[1],
+    kept_elsewhere: 0,
+    check_entry: |_, _| Ok(()),
+};
 
 /// A log as a member left it: files by name, and where their batches are.
 struct WrittenLog {

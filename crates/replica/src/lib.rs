@@ -105,3 +105,4 @@ pub use state::feature_level::FeatureLevel;
 pub use state::frozen::FrozenState;
 pub use state::kind::{RequestKind, StoreDecoder};
 pub use state::kv_hash::KvHash;
+pub use state::unsupported::Unsupported;

@@ -25,6 +25,7 @@ use crate::state::entry::{Proposal, is_of_level};
 use crate::state::feature_level::FeatureLevel;
 use crate::state::kind::RequestKind;
 use crate::state::machine::{Effect, StateMachine};
+use crate::state::unsupported::Unsupported;
 use bytes::Bytes;
 use raft::{Entry, Fetch, Membership, Node, NodeId, Ready, RequestError, Status, Term};
 use std::collections::BTreeSet;
@@ -55,6 +56,8 @@ pub struct Replica {
     published: Option<(Status, Revision, bool)>,
     members_changed: bool,
     logs: Arc<LogIdentities>,
+    /// Set once this release cannot follow the log. Nothing is applied or written afterwards.
+    unsupported: Option<Unsupported>,
 }
 
 #[derive(Debug)]
@@ -66,9 +69,6 @@ struct Transfer {
 
 impl Replica {
     /// A member that starts with what was on its disk. Its store is filled by what is committed.
-    ///
-    /// # Panics
-    /// If the log is of a higher feature level than this release supports.
     pub fn new(config: Config, restored: Restored) -> Replica {
         let (id, limits) = (config.raft.id, Limits::of(&config));
         let Restored { log, state } = restored;
@@ -78,7 +78,7 @@ impl Replica {
         let checkpoints = Checkpoints::new(log.applied);
         let leases = Leases::new(config.tick, config.boot_id, log.hard_state.term);
         let supported_levels = SupportedLevels::new(config.feature_level);
-        supported_levels.check(state.feature_level());
+        let unsupported = supported_levels.check(state.feature_level()).err();
         let context = Context {
             id,
             node: Node::new(config.raft, membership(&state.members()), log),
@@ -105,6 +105,7 @@ impl Replica {
             published: None,
             logs: Arc::default(),
             members_changed: true,
+            unsupported,
         };
         replica.note_logs();
         replica.note_members();
@@ -117,13 +118,26 @@ impl Replica {
         Arc::clone(&self.logs)
     }
 
+    /// Returns why this release cannot follow the log, if it cannot. The member then ignores all
+    /// inputs, and its driver must end the process.
+    pub fn unsupported(&self) -> Option<Unsupported> {
+        self.unsupported
+    }
+
     /// Takes inputs, as many as there are, and says what follows from them.
     pub fn handle(&mut self, inputs: impl IntoIterator<Item = Input>, outbox: &mut Outbox) {
+        if self.unsupported.is_some() {
+            outbox.more = false;
+            return self.publish(outbox);
+        }
         for input in inputs {
             self.take(input, outbox);
         }
         self.cancel();
         self.settle(outbox);
+        if self.unsupported.is_some() {
+            return self.publish(outbox);
+        }
         self.sweep(outbox);
         outbox.more = self.wants_to_sweep() || !self.committed.is_empty() || self.leases.more;
         self.checkpoints.dispatch(&mut self.context, outbox);
@@ -418,7 +432,7 @@ impl Replica {
     fn settle(&mut self, outbox: &mut Outbox) {
         let mut room = self.context.limits.round;
         self.apply_committed(&mut room, outbox);
-        loop {
+        while self.unsupported.is_none() {
             self.on_leadership_change(outbox);
             self.raise_feature_level();
             self.checkpoints.propose_if_needed(&mut self.context);
@@ -551,13 +565,16 @@ impl Replica {
         while room.entries > 0
             && room.bytes > 0
             && room.keys > 0
+            && self.unsupported.is_none()
             && let Some(entry) = self.committed.pop()
         {
             room.entries -= 1;
             room.bytes = room.bytes.saturating_sub(entry.bytes());
             self.fetches.note_applied(entry.bytes());
             let before = self.context.state.total_cost();
-            self.apply(entry, outbox);
+            if let Err(unsupported) = self.apply(entry, outbox) {
+                self.unsupported = Some(unsupported);
+            }
             room.keys = room.keys.saturating_sub(self.context.state.total_cost() - before);
         }
         if self.context.state.applied().index > before {
@@ -565,19 +582,20 @@ impl Replica {
         }
     }
 
-    fn apply(&mut self, entry: Entry, outbox: &mut Outbox) {
+    fn apply(&mut self, entry: Entry, outbox: &mut Outbox) -> Result<(), Unsupported> {
         if entry.at.term > self.context.state.applied().term {
             self.context.proposals.reached(entry.at.term);
             self.leases.end_term(self.context.state.applied().term);
         }
         let mut waiter = None;
-        let Effect { reply, members_changed, lease } = self.context.state.apply(&entry, |origin| {
-            let pending = self.context.proposals.applied(origin);
-            waiter =
-                pending.and_then(|Pending { request, physical, .. }| Some((request?, physical)));
-            waiter.is_some()
-        });
-        self.context.supported_levels.check(self.context.state.feature_level());
+        let Effect { reply, members_changed, lease } =
+            self.context.state.apply(&entry, |origin| {
+                let pending = self.context.proposals.applied(origin);
+                waiter = pending
+                    .and_then(|Pending { request, physical, .. }| Some((request?, physical)));
+                waiter.is_some()
+            })?;
+        self.context.supported_levels.check(self.context.state.feature_level())?;
         if members_changed {
             self.on_members_changed(&entry);
         }
@@ -585,9 +603,10 @@ impl Replica {
             self.leases.on_applied(&self.context, lease);
         }
         self.checkpoints.freeze_if_due(&mut self.context);
-        let (Some((request, physical)), Some(reply)) = (waiter, reply) else { return };
+        let (Some((request, physical)), Some(reply)) = (waiter, reply) else { return Ok(()) };
         if reply == Reply::MembersChanged(Ok(())) {
-            return self.wait_for_members(request, &entry);
+            self.wait_for_members(request, &entry);
+            return Ok(());
         }
         let is_compacted = matches!(reply, Reply::Applied { outcome: Ok(_), .. });
         if physical && is_compacted && self.context.state.is_sweeping() {
@@ -595,18 +614,22 @@ impl Replica {
         } else {
             self.context.reply(outbox, request, reply);
         }
+        Ok(())
     }
 
     /// Replaces this member's state by that of another member's checkpoint.
     fn install(&mut self, received: RestoredState, outbox: &mut Outbox) {
         let RestoredState { base, state, .. } = received;
+        if let Err(unsupported) = self.context.supported_levels.check(state.feature_level()) {
+            self.unsupported = Some(unsupported);
+            return;
+        }
         if !self.context.node.install(base) {
             return;
         }
         let replaced = std::mem::replace(&mut self.context.state, state);
         outbox.checkpoints.push(CheckpointWork::Discard(Box::new(replaced)));
         self.context.state.set_cost_limits(self.context.limits.cost_limits);
-        self.context.supported_levels.check(self.context.state.feature_level());
         self.committed.clear();
         self.checkpoints.on_installed(&self.context);
         self.note_members();

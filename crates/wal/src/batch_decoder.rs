@@ -6,6 +6,9 @@ use crate::batch::{HEAD, Head, ROW, Row, TRAILER_MAGIC, entry_checksum};
 use crate::sector::{BLOCK, CONTENT, SECTOR, Salt, Sector, gather};
 use crate::{Entry, EntryId};
 
+/// Bytes of a payload that [`Options::check_entry`](crate::Options::check_entry) sees.
+const CHECKED_BYTES: usize = 64;
+
 /// A batch as found on disk, intact.
 #[derive(Clone, Debug)]
 pub(crate) struct DecodedBatch {
@@ -113,6 +116,22 @@ pub(crate) fn entries_of_kinds<'a>(
             let id = EntryId { term: row.term, index };
             Entry { id, kind: row.kind, payload: payload.freeze() }
         })
+    })
+}
+
+/// Returns the index of the first entry of a batch that `check` refuses, and the reason.
+pub(crate) fn first_refused(
+    bytes: &[u8],
+    found: &DecodedBatch,
+    check: fn(u8, &[u8]) -> Result<(), String>,
+) -> Option<(u64, String)> {
+    let sectors = &bytes[found.start..found.end];
+    let (mut at, mut buffer) = (found.head.front_bytes(), [0; CHECKED_BYTES]);
+    found.rows.iter().zip(found.head.first_index..).find_map(|(row, index)| {
+        let start = &mut buffer[..CHECKED_BYTES.min(row.len as usize)];
+        gather(sectors, at, start);
+        at += row.len as usize;
+        check(row.kind, start).err().map(|why| (index, why))
     })
 }
 

@@ -31,6 +31,13 @@ pub enum WalError {
         /// The newest version that this release reads.
         known: u32,
     },
+    /// [`Options::check_entry`](crate::Options::check_entry) has refused an entry.
+    Refused {
+        /// The entry's index.
+        index: u64,
+        /// The cause and the action.
+        why: String,
+    },
     /// No copy of META can be read, or those that can contradict each other: term, vote and
     /// identity are unknown.
     MetaLost {
@@ -99,6 +106,7 @@ impl fmt::Display for WalError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             WalError::Io { what, source } => write!(f, "{what}: {source}"),
+            WalError::Refused { index, why } => write!(f, "log entry {index}: {why}"),
             WalError::Locked => write!(
                 f,
                 "the data directory is locked by another process (file LOCK); stop that process \

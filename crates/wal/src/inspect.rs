@@ -155,13 +155,14 @@ fn inspect_disk<D: Disk>(disk: &D, report: Report<'_>) -> io::Result<Verdict> {
     for name in names.iter().filter(|name| segment::is_temporary(name)) {
         report(finding("temporary", [("file", text(name))]))?;
     }
-    let recovery = match meta.and_then(|meta| Recovery::run(disk, meta, &names, &[])) {
-        Ok(recovery) => recovery,
-        Err(error) => {
-            report(finding("damage", [("why", text(error))]))?;
-            return Ok(Verdict::Damaged);
-        }
-    };
+    let recovery =
+        match meta.and_then(|meta| Recovery::run(disk, meta, &names, &Options::default())) {
+            Ok(recovery) => recovery,
+            Err(error) => {
+                report(finding("damage", [("why", text(error))]))?;
+                return Ok(Verdict::Damaged);
+            }
+        };
     for warning in &recovery.warnings {
         report(finding("note", [("text", text(warning))]))?;
     }

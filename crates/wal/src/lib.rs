@@ -144,7 +144,7 @@ pub struct HardState {
 }
 
 /// Options of a log, which may differ each time it is opened.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct Options {
     /// Bytes of a segment, rounded up to whole blocks of 4 KiB, at least two. A batch that is
     /// larger gets a segment of its own size. The default is 64 MiB: large enough that making one
@@ -156,11 +156,20 @@ pub struct Options {
     /// Index up to which all entries are kept elsewhere, and committed; 0 by default. If only segments are damaged
     /// that hold no others, [`Wal::open`] does without them.
     pub kept_elsewhere: u64,
+    /// Called for each entry with its kind and up to 64 bytes from the start of its payload. If it
+    /// fails for an entry that was not replaced, [`Wal::open`] changes nothing and returns
+    /// [`WalError::Refused`] with that text. The default accepts every entry.
+    pub check_entry: fn(u8, &[u8]) -> Result<(), String>,
 }
 
 impl Default for Options {
     fn default() -> Options {
-        Options { segment_bytes: 64 << 20, recover_kinds: &[], kept_elsewhere: 0 }
+        Options {
+            segment_bytes: 64 << 20,
+            recover_kinds: &[],
+            kept_elsewhere: 0,
+            check_entry: |_, _| Ok(()),
+        }
     }
 }
 

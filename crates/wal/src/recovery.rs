@@ -16,7 +16,7 @@ use crate::meta::Meta;
 use crate::sector::{BLOCK, SECTOR, Salt, Sector};
 use crate::segment;
 use crate::segment_header::{SEGMENT_VERSION, SegmentHeader};
-use crate::{Entry, EntryId, HardState, Recovered};
+use crate::{Entry, EntryId, HardState, Options, Recovered};
 
 /// A segment that recovery has read.
 pub(crate) struct ScannedSegment<F> {
@@ -37,9 +37,10 @@ pub(crate) struct Recovery<'a, D: Disk> {
     pub(crate) hard_state: HardState,
     pub(crate) commit: u64,
     pub(crate) entry_ids: Vec<EntryId>,
-    /// Kinds of entries that are returned whole.
-    kinds: &'static [u8],
-    /// The entries of these kinds.
+    options: Options,
+    /// The first entry that [`Options::check_entry`] refuses: its index, and the reason.
+    refused: Option<(u64, String)>,
+    /// The entries of the kinds in [`Options::recover_kinds`].
     pub(crate) whole_entries: Vec<Entry>,
     pub(crate) index: EntryIndex<D::File>,
     pub(crate) segments: Vec<ScannedSegment<D::File>>,
@@ -126,13 +127,17 @@ impl<'a, D: Disk> Recovery<'a, D> {
         disk: &'a D,
         meta: Meta,
         names: &[String],
-        kinds: &'static [u8],
+        options: &Options,
     ) -> Result<Self, WalError> {
-        let mut recovery = Recovery::new(disk, meta, kinds);
+        let mut recovery = Recovery::new(disk, meta, options.clone());
         let numbers = recovery.numbers(names);
         numbers.iter().try_for_each(|number| recovery.check_header(*number))?;
-        recovery.scan_all(&numbers)?;
-        Ok(recovery)
+        let scanned = recovery.scan_all(&numbers);
+        // Before any corruption is reported, because a repair would discard the log.
+        match recovery.refused.take() {
+            Some((index, why)) => Err(WalError::Refused { index, why }),
+            None => scanned.map(|()| recovery),
+        }
     }
 
     /// Reads the segments up to the first damage.
@@ -141,7 +146,7 @@ impl<'a, D: Disk> Recovery<'a, D> {
         meta: Meta,
         names: &[String],
     ) -> Result<Self, WalError> {
-        let mut recovery = Recovery::new(disk, meta, &[]);
+        let mut recovery = Recovery::new(disk, meta, Options::default());
         let unless_damage = |read: Result<(), WalError>| match read {
             Err(error) if error.is_damage() => Ok(()),
             read => read,
@@ -153,7 +158,7 @@ impl<'a, D: Disk> Recovery<'a, D> {
         Ok(recovery)
     }
 
-    fn new(disk: &'a D, meta: Meta, kinds: &'static [u8]) -> Self {
+    fn new(disk: &'a D, meta: Meta, options: Options) -> Self {
         Recovery {
             disk,
             meta,
@@ -161,7 +166,8 @@ impl<'a, D: Disk> Recovery<'a, D> {
             hard_state: meta.hard_state,
             commit: meta.commit,
             entry_ids: Vec::new(),
-            kinds,
+            options,
+            refused: None,
             whole_entries: Vec::new(),
             index: EntryIndex::new(meta.base.last.index),
             segments: Vec::new(),
@@ -307,7 +313,11 @@ impl<'a, D: Disk> Recovery<'a, D> {
             let kept =
                 self.whole_entries.partition_point(|entry| entry.id.index < head.first_index);
             self.whole_entries.truncate(kept);
-            self.whole_entries.extend(batch_decoder::entries_of_kinds(bytes, found, self.kinds));
+            let Options { recover_kinds, check_entry, .. } = self.options;
+            self.whole_entries.extend(batch_decoder::entries_of_kinds(bytes, found, recover_kinds));
+            let earlier = self.refused.take().filter(|(index, _)| *index < head.first_index);
+            self.refused =
+                earlier.or_else(|| batch_decoder::first_refused(bytes, found, check_entry));
         }
         let last = ids(found).last().unwrap_or(self.chain.last);
         self.chain = head.chain(last);

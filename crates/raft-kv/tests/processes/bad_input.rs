@@ -276,3 +276,24 @@ async fn garbage_calls(member: &Member, random: &mut SplitMix64) {
         assert!(connection.call("/etcdserverpb.KV/Put", too_large.into()).await.is_err());
     }
 }
+
+#[test]
+fn log_of_a_newer_feature_level_is_refused_untouched() {
+    block_on(async {
+        let mut cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
+        let member = &mut cluster.members[0];
+        member.kill();
+        let disk = wal::FileDisk::open(member.data_dir()).unwrap();
+        let (mut log, found) = wal::Wal::open(disk, wal::Options::default()).unwrap();
+        let last = *found.entry_ids.last().unwrap();
+        // Layout 1, kind 6, the rest of the header, and `RaiseFeatureLevel { level: 99 }`.
+        let payload = [&[1, 6][..], &[0; 30], &[8, 99]].concat().into();
+        let id = wal::EntryId { index: last.index + 1, ..last };
+        let entries = vec![wal::Entry { id, kind: 1, payload }];
+        log.append(&wal::Batch { entries, ..wal::Batch::default() }).unwrap();
+        drop(log);
+        let words = ["feature level 99", "start the newer release"];
+        refused_untouched(member, member.command(), &words);
+        assert_eq!(run(member.command()).status.code(), Some(1));
+    });
+}

@@ -54,7 +54,7 @@ pub fn force_new_cluster<D: Disk>(
     let mut state = state.unwrap_or_else(|| StateMachine::new(first));
     while state.applied().index.0 < last.index {
         for entry in reader.read(state.applied().index.next().0, last.index, READ_BYTES)? {
-            state.apply(&from_wal(entry)?, |_| false);
+            state.apply(&from_wal(entry)?, |_| false)?;
         }
     }
     let base = LogBase {

@@ -4,6 +4,7 @@ use crate::checkpoint::files::{CheckpointFiles, Opened};
 use crate::checkpoint::work::{Progress, RestoredState};
 use crate::disk::release::Release;
 use crate::state::machine::StateMachine;
+use crate::state::unsupported::{Unsupported, check_stored_entry};
 use raft::{
     Entry, EntryKind, HardState, Incarnation, Index, LogBase, Message, NodeId, Persist, Position,
     Term, Ticket, decode_admission, decode_membership,
@@ -396,7 +397,12 @@ impl<D: Disk> Storage<D> {
 
 /// Returns the options with which a log is read for a state that starts after this entry.
 pub(crate) fn options_after(checkpoint: Position, options: Options) -> Options {
-    Options { recover_kinds: KINDS_OF_CONSENSUS, kept_elsewhere: checkpoint.index.0, ..options }
+    Options {
+        recover_kinds: KINDS_OF_CONSENSUS,
+        check_entry: check_stored_entry,
+        kept_elsewhere: checkpoint.index.0,
+        ..options
+    }
 }
 
 /// Checks what a start checks of a log that can be read, and changes nothing.
@@ -510,14 +516,7 @@ fn to_wal(entry: Entry) -> wal::Entry {
 /// Converts an entry that was read back from the log.
 pub(crate) fn from_wal(entry: wal::Entry) -> io::Result<Entry> {
     let at = position(entry.id);
-    let Some(kind) = EntryKind::of_number(entry.kind) else {
-        let why = format!(
-            "entry {at} has the unknown kind {}: start the newer release that \
-                           wrote it",
-            entry.kind
-        );
-        return Err(io::Error::new(io::ErrorKind::Unsupported, why));
-    };
+    let kind = EntryKind::of_number(entry.kind).ok_or(Unsupported::EntryKind(entry.kind))?;
     Ok(Entry { at, kind, payload: entry.payload })
 }
 

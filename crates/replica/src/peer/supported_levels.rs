@@ -2,6 +2,7 @@
 
 use crate::state::cluster::members::Member;
 use crate::state::feature_level::FeatureLevel;
+use crate::state::unsupported::Unsupported;
 use raft::{NodeId, Term};
 use std::collections::BTreeMap;
 
@@ -35,16 +36,8 @@ impl SupportedLevels {
     }
 
     /// Checks that this release can follow a log of this level.
-    ///
-    /// # Panics
-    /// If it cannot: this member would differ from those that can.
-    pub(crate) fn check(&self, level: FeatureLevel) {
-        assert!(
-            level <= self.own,
-            "the log is of feature level {}, and this release supports {}: start the newer release",
-            level.0,
-            self.own.0,
-        );
+    pub(crate) fn check(&self, level: FeatureLevel) -> Result<(), Unsupported> {
+        Unsupported::check_level(level, self.own)
     }
 
     /// Whether `current` is as high as this release can go.

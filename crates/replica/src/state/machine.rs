@@ -8,6 +8,7 @@ use crate::state::feature_level::FeatureLevel;
 use crate::state::frozen::FrozenState;
 use crate::state::kind::Decoder;
 use crate::state::schedule::Schedule;
+use crate::state::unsupported::Unsupported;
 use raft::{Entry, EntryKind, LogBase, Membership, Node, Position};
 use std::sync::Arc;
 use store::{Command, CostLimits, Lease, LeaseId, Revision, Store, View};
@@ -147,35 +148,31 @@ impl StateMachine {
     /// Applies the next entry of the log. `is_awaited` tells whether somebody waits for the answer to
     /// the request of this origin: an answer may be as large as a client likes, so no other is made.
     ///
+    /// # Errors
+    /// When this release cannot apply the entry. The state is unchanged, and no later entry may be applied.
+    ///
     /// # Panics
-    /// If the entry does not follow the last one, or is of a release that this one does not know: going
-    /// on without it would make this member differ from those that know it.
+    /// If the entry does not follow the last one.
     pub(crate) fn apply(
         &mut self,
         entry: &Entry,
         is_awaited: impl FnOnce(Origin) -> bool,
-    ) -> Effect {
+    ) -> Result<Effect, Unsupported> {
         assert!(entry.at.index == self.applied.index.next(), "entries are applied in order");
-        self.applied = entry.at;
-        self.schedule.note(entry.bytes());
         if entry.kind != EntryKind::Command {
+            self.advance_to(entry);
             let members_changed = entry.kind == EntryKind::Membership;
-            return Effect { members_changed, ..Effect::default() };
+            return Ok(Effect { members_changed, ..Effect::default() });
         }
-        let (header, body) = match Header::decode(&entry.payload) {
-            Ok(decoded) => decoded,
-            Err(unknown) => panic!("{}: {unknown}", entry.at),
-        };
-        assert!(
-            is_of_level(&entry.payload, self.cluster.feature_level),
-            "{}: an entry of a later feature level than {}",
-            entry.at,
-            self.cluster.feature_level.0
-        );
+        let (header, body) = Header::decode(&entry.payload).map_err(Unsupported::Command)?;
+        if !is_of_level(&entry.payload, self.cluster.feature_level) {
+            return Err(Unsupported::EarlyCommand(self.cluster.feature_level));
+        }
+        self.advance_to(entry);
         let is_awaited = is_awaited(header.origin);
         let effect = match header.kind.decoder() {
             Decoder::Store(decode) => match &decode(body) {
-                Ok(command) => return self.apply_to_store(command, is_awaited),
+                Ok(command) => return Ok(self.apply_to_store(command, is_awaited)),
                 Err(malformed) => Err(*malformed),
             },
             Decoder::Cluster(decode) => decode(body).map(|command| self.apply_to_cluster(command)),
@@ -184,7 +181,12 @@ impl StateMachine {
                 Effect::default()
             }),
         };
-        effect.unwrap_or_else(|_| Effect { reply: Some(Reply::Malformed), ..Effect::default() })
+        Ok(effect.unwrap_or_else(|_| Effect { reply: Some(Reply::Malformed), ..Effect::default() }))
+    }
+
+    fn advance_to(&mut self, entry: &Entry) {
+        self.applied = entry.at;
+        self.schedule.note(entry.bytes());
     }
 
     fn apply_to_cluster(&mut self, command: ClusterCommand) -> Effect {

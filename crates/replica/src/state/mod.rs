@@ -10,3 +10,4 @@ pub(crate) mod kind;
 pub(crate) mod kv_hash;
 pub(crate) mod machine;
 pub(crate) mod schedule;
+pub(crate) mod unsupported;

@@ -2,11 +2,17 @@
 
 // Tests may unwrap, and so may what only they use.
 
+use bytes::Bytes;
 use prost::Message;
-use raft::NodeId;
-use replica::{FeatureLevel, Input, PeerMessage, RequestKind};
+use raft::{Body, NodeId};
+use replica::{
+    CheckpointWork, Chunk, ChunkId, FeatureLevel, Input, PeerMessage, RequestKind, Storage,
+    Unsupported,
+};
+use std::io::ErrorKind;
+use wal::{Batch, Disk as _, EntryId, Identity, Lockable as _, Options, Wal};
 
-use crate::cluster::{Cluster, id};
+use crate::cluster::{CLUSTER, Cluster, id};
 
 const OLD: FeatureLevel = FeatureLevel::FIRST;
 
@@ -93,17 +99,120 @@ fn a_member_that_went_down_holds_the_level() {
 }
 
 #[test]
-#[should_panic(expected = "start the newer release")]
-fn an_older_release_says_that_it_cannot_go_on_with_the_log() {
+fn older_release_stops_applying_at_a_higher_level() {
     let mut cluster = Cluster::new(3, 7);
     connect_all(&mut cluster);
     cluster.elect();
     cluster.tick(5);
     assert_eq!(levels(&cluster), [FeatureLevel::LATEST; 3]);
-    cluster.crash(id(2), || true);
-    cluster.supports.insert(id(2), OLD);
-    cluster.start(id(2));
+    let old = cluster.follower();
+    cluster.crash(old, || true);
+    cluster.supports.insert(old, OLD);
+    cluster.start(old);
     cluster.tick(50);
+    let unsupported = Unsupported::Level { found: FeatureLevel::LATEST, supported: OLD };
+    assert_eq!(cluster.life(old).replica.unsupported(), Some(unsupported));
+    let files = cluster.slots[&old].disk.files();
+    cluster.put(cluster.leader().unwrap(), "key", "value");
+    cluster.tick(50);
+    assert!(cluster.get(old, "key").is_none() && cluster.slots[&old].disk.files() == files);
+}
+
+/// Returns a command of layout 1.
+fn command(kind: u8, request: &[u8]) -> Bytes {
+    [&[1, kind][..], &[0; 30], request].concat().into()
+}
+
+/// Checks that a start, a diagnosis and a forced new cluster fail with `cause`, and write nothing.
+fn assert_refused_unchanged(cluster: &mut Cluster, member: NodeId, cause: &str) {
+    let (disk, first) = (cluster.slots[&member].disk.copy(), cluster.config(member).members);
+    let (identity, own) = (Identity { cluster: CLUSTER, member: member.0 }, first[0].clone());
+    let refused = Storage::start(disk.clone(), identity, Options::default(), 1).err().unwrap();
+    assert!(!refused.can_be_repaired());
+    let (locked, log) = (disk.clone().locked().unwrap(), (identity, Options::default()));
+    let forced = replica::force_new_cluster(&locked, log, (first, &own), 1).unwrap_err();
+    let diagnosed = replica::diagnose(&disk).unwrap_err();
+    for line in [refused.to_string(), forced.to_string(), diagnosed.to_string()] {
+        assert!(line.contains(cause) && line.contains("start the newer release"), "{line}");
+    }
+    assert_eq!(disk.operations(), 0);
+}
+
+#[test]
+fn log_of_a_newer_release_is_refused_unchanged_unless_the_entry_was_replaced() {
+    let level = FeatureLevel::LATEST.0 + 1;
+    let raise = command(6, &wire::log::RaiseFeatureLevel { level }.encode_to_vec());
+    for (kind, payload, cause) in [
+        (1, raise, format!("feature level {level}")),
+        (1, command(77, &[]), "layout 1, kind 77".to_owned()),
+        (9, Bytes::new(), "unknown kind 9".to_owned()),
+    ] {
+        let (mut cluster, member) = Cluster::led(1, 7);
+        let id = EntryId { term: 1, index: cluster.status(member).durable.0 + 1 };
+        cluster.crash(member, || true);
+        let disk = cluster.slots[&member].disk.clone();
+        let append = |kind, payload| {
+            let (mut wal, _) = Wal::open(disk.clone(), Options::default()).unwrap();
+            let entries = vec![wal::Entry { id, kind, payload }];
+            wal.append(&Batch { entries, ..Batch::default() }).unwrap();
+        };
+        append(kind, payload);
+        assert_refused_unchanged(&mut cluster, member, &cause);
+        append(0, Bytes::new());
+        cluster.start(member);
+    }
+}
+
+#[test]
+fn checkpoint_of_a_newer_level_is_refused_unchanged_at_a_start_and_from_a_peer() {
+    let (mut cluster, member) = Cluster::led(1, 7);
+    cluster.put(member, "key", &"v".repeat(2000));
+    cluster.tick(2);
+    let (disk, index) = (cluster.slots[&member].disk.clone(), cluster.status(member).applied);
+    let (name, mut content) = (format!("{:016x}.checkpoint", index.0), Vec::new());
+    wal::read_checked_file(&disk.open(&name).unwrap(), &mut content).unwrap();
+    let mut manifest = wire::checkpoint::Manifest::decode(&content[..]).unwrap();
+    manifest.feature_level += 1;
+    let mut writer = wal::CheckedWriter::new(disk.create(&name).unwrap());
+    writer.write(&manifest.encode_to_vec()).unwrap();
+    writer.finish().unwrap();
+    let cause = format!("feature level {}", manifest.feature_level);
+    assert_refused_unchanged(&mut cluster, member, &cause);
+
+    let (mut other, _) = Cluster::led(1, 8);
+    let slot = other.slots.get_mut(&member).unwrap();
+    let (before, life) = (slot.disk.files(), slot.life.as_mut().unwrap());
+    let bytes = Bytes::from(disk.read(&name).unwrap());
+    let id = ChunkId { checkpoint: index, file: None, offset: 0 };
+    let mut carry_out = |work| life.checkpoints.carry_out(work, &mut |_| Ok(false));
+    carry_out(CheckpointWork::Receive(index, store::Store::new().view())).unwrap();
+    let chunk = Chunk { id, len: bytes.len() as u64, bytes };
+    let error = carry_out(CheckpointWork::Take(chunk)).unwrap_err();
+    assert!(error.kind() == ErrorKind::Unsupported && error.to_string().contains(&cause));
+    assert!(slot.disk.files() == before);
+}
+
+#[test]
+fn received_entry_that_cannot_be_applied_stops_the_member_without_a_panic() {
+    for (kind, cause) in [(77, "layout 1, kind 77"), (8, "feature level 1 does not allow")] {
+        let (mut cluster, leader) = Cluster::led(3, 7);
+        let follower = cluster.follower();
+        let applied = cluster.status(follower).applied;
+        cluster.put(leader, "key", "value");
+        for mut envelope in cluster.take(|envelope| envelope.to == follower) {
+            if let PeerMessage::Raft(raft::Message { body: Body::Append { entries, .. }, .. }) =
+                &mut envelope.message
+            {
+                entries[0].payload = command(kind, &[]);
+            }
+            cluster.deliver(envelope);
+        }
+        cluster.put(leader, "later", "value");
+        cluster.tick(5);
+        let line = cluster.life(follower).replica.unsupported().unwrap().to_string();
+        assert!(line.contains(cause), "{line}");
+        assert_eq!(cluster.status(follower).applied, applied);
+    }
 }
 
 /// An entry that ends a member ends all, and again at each start, because it stays in the log.

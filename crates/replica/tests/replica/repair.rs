@@ -120,9 +120,8 @@ fn what_could_be_read_before_a_repair_began_is_not_lost_to_a_new_cluster() {
     let disk = cluster.slots[&victim].disk.clone();
     let newest = disk.names().unwrap().into_iter().filter(|name| name.ends_with(".wal")).max();
     let newest = newest.unwrap();
-    let written = disk.read(&newest).unwrap().iter().rposition(|byte| *byte != 0).unwrap();
-    let written = written / SECTOR * SECTOR;
-    disk.open(&newest).unwrap().write_durably(&[0xa5; SECTOR], written as u64).unwrap();
+    let first_batch = 4096;
+    disk.open(&newest).unwrap().write_durably(&[0xa5; SECTOR], first_batch).unwrap();
     // So that there are some entries between the checkpoint and the damage.
     let manifest = disk.names().unwrap().into_iter().filter(|name| name.ends_with("point")).max();
     disk.remove(&manifest.unwrap()).unwrap();

@@ -594,31 +594,6 @@ fn proposals_that_come_together_share_a_sync() {
 }
 
 #[test]
-#[should_panic(expected = "1@1: the log holds an entry of layout 1, kind 77")]
-fn an_entry_of_an_unknown_kind_stops_the_member() {
-    let mut cluster = Cluster::new(1, 23);
-    let mut payload = vec![0; 32];
-    payload[..2].copy_from_slice(&[1, 77]);
-    let at = Position::new(Term(1), Index(1));
-    let entry = Entry { at, kind: EntryKind::Command, payload: payload.into() };
-    let hard_state = Some(HardState { term: Term(1), vote: None });
-    let persist = Persist {
-        ticket: Ticket(1),
-        hard_state,
-        restart_after: None,
-        entries: vec![entry],
-        completes_log: false,
-        commit: Index(1),
-        then_send: Vec::new(),
-    };
-    let life = cluster.slots.get_mut(&id(1)).unwrap().life.as_mut().unwrap();
-    life.write([persist]).unwrap();
-    cluster.crash(id(1), || false);
-    cluster.start(id(1));
-    cluster.tick(40);
-}
-
-#[test]
 fn the_same_inputs_give_the_same_outputs() {
     let run = || {
         let (mut cluster, _) = Cluster::led(3, 24);

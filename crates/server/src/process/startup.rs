@@ -431,6 +431,9 @@ fn replica_config(config: &Config) -> Result<replica::Config, StartError> {
 }
 
 fn disk_failed(error: io::Error) {
+    if error.get_ref().is_some_and(|cause| cause.is::<replica::Unsupported>()) {
+        fatal(&format!("cannot read the log: {error}"));
+    }
     if error.kind() == io::ErrorKind::InvalidData {
         start_again(&format!("the log is corrupt: {error}"));
     }

@@ -1,6 +1,6 @@
 //! The thread that writes checkpoints, beside the log and never before it.
 
-use crate::os::exit::start_again;
+use crate::os::exit::{fatal, start_again};
 use crate::threads::checkpoint_pacer::Pacer;
 use crate::threads::inbox::NodeInbox;
 use replica::{
@@ -82,12 +82,15 @@ fn run<D: Disk>(
             }
             _ => {}
         }
-        let began = Instant::now();
+        let (began, is_received) = (Instant::now(), matches!(work, CheckpointWork::Take(_)));
         let done = files.carry_out(work, &mut |bytes| pacer.step(bytes));
         if is_stopping.load(Ordering::Relaxed) {
             return;
         }
         let event = done.unwrap_or_else(|error| {
+            if is_received && error.kind() == io::ErrorKind::Unsupported {
+                fatal(&format!("cannot install the checkpoint of a peer: {error}"));
+            }
             warn!(
                 %error,
                 "cannot write a checkpoint; no data is lost, but the log grows until a later \

@@ -7,6 +7,7 @@
 //! the same turn.
 
 use crate::config::cluster::label;
+use crate::os::exit::fatal;
 use crate::os::service_manager::Watchdog;
 use crate::peers::Outgoing;
 use crate::threads::disk::{DiskHandle, Work};
@@ -98,6 +99,9 @@ pub async fn run(
             }
         }
         event_loop.turn(events.drain(..), &mut ports);
+        if let Some(unsupported) = event_loop.replica().unsupported() {
+            fatal(&format!("cannot apply the log: {unsupported}"));
+        }
         // Behind the replies: whoever wrote does not wait until all watchers are told.
         if std::mem::take(&mut ports.is_news) {
             ports.watching.wake();

@@ -281,7 +281,7 @@ pub(crate) fn recover<'a, D: Disk>(
     names: &[String],
     options: &Options,
 ) -> Result<(Meta, Recovery<'a, D>), WalError> {
-    let run = |meta| Recovery::run(disk, meta, names, options.recover_kinds);
+    let run = |meta| Recovery::run(disk, meta, names, options);
     let error = match run(found) {
         Err(error) if error.is_damage() => error,
         run => return Ok((found, run?)),

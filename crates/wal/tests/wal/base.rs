@@ -6,8 +6,12 @@ use bytes::Bytes;
 use wal::{Batch, Entry, EntryId, HardState, Identity, MemoryDisk, Options, Recovered, Wal};
 
 const IDENTITY: Identity = Identity { cluster: 1, member: 2 };
-const OPTIONS: Options =
-    Options { segment_bytes: 3 * 4096, recover_kinds: &[1], kept_elsewhere: 0 };
+const OPTIONS: Options = Options {
+    segment_bytes: 3 * 4096,
+    recover_kinds: &[1],
+    kept_elsewhere: 0,
+    check_entry: |_, _| Ok(()),
+};
 const BASE: EntryId = EntryId { term: 3, index: 70 };
 
 fn batch(term: u64, indexes: std::ops::RangeInclusive<u64>) -> Batch {

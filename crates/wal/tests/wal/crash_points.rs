@@ -14,8 +14,12 @@ use crate::support::earlier_segment;
 
 const IDENTITY: Identity = Identity { cluster: 1, member: 2 };
 /// Room for three small batches besides the header block.
-const OPTIONS: Options =
-    Options { segment_bytes: 4 * 4096, recover_kinds: &[0], kept_elsewhere: 0 };
+const OPTIONS: Options = Options {
+    segment_bytes: 4 * 4096,
+    recover_kinds: &[0],
+    kept_elsewhere: 0,
+    check_entry: |_, _| Ok(()),
+};
 /// Up to so many unsynced things, all subsets are tried; beyond, a sample of this many.
 const EXHAUSTIVE_MAX: usize = 6;
 const SAMPLES: usize = 48;

@@ -7,7 +7,12 @@ use wal::{
 };
 
 const IDENTITY: Identity = Identity { cluster: 1, member: 2 };
-const OPTIONS: Options = Options { segment_bytes: 3 * 4096, recover_kinds: &[], kept_elsewhere: 0 };
+const OPTIONS: Options = Options {
+    segment_bytes: 3 * 4096,
+    recover_kinds: &[],
+    kept_elsewhere: 0,
+    check_entry: |_, _| Ok(()),
+};
 
 fn batch(term: u64, indexes: std::ops::RangeInclusive<u64>, len: usize) -> Batch {
     let entry =

@@ -5,8 +5,12 @@ use wal::{Batch, Disk, DiskFile, Entry, EntryId, HardState, Identity, MemoryDisk
 const BLOCK: u64 = 4096;
 const IDENTITY: Identity = Identity { cluster: 1, member: 2 };
 /// A header, and three batches.
-const OPTIONS: Options =
-    Options { segment_bytes: 4 * BLOCK, recover_kinds: &[], kept_elsewhere: 0 };
+const OPTIONS: Options = Options {
+    segment_bytes: 4 * BLOCK,
+    recover_kinds: &[],
+    kept_elsewhere: 0,
+    check_entry: |_, _| Ok(()),
+};
 
 fn id(index: u64) -> EntryId {
     EntryId { term: index.min(1), index }

@@ -10,8 +10,12 @@ use crate::support::earlier_segment;
 
 const IDENTITY: Identity = Identity { cluster: 1, member: 2 };
 /// Room for seven batches of one block besides the header block.
-const OPTIONS: Options =
-    Options { segment_bytes: 8 * BLOCK as u64, recover_kinds: &[], kept_elsewhere: 0 };
+const OPTIONS: Options = Options {
+    segment_bytes: 8 * BLOCK as u64,
+    recover_kinds: &[],
+    kept_elsewhere: 0,
+    check_entry: |_, _| Ok(()),
+};
 const BLOCK: usize = 4096;
 const SECTOR: usize = 512;
 

@@ -2,7 +2,9 @@
 
 use crate::checkpoint::files::damaged;
 use crate::state::cluster::ClusterState;
+use crate::state::feature_level::FeatureLevel;
 use crate::state::schedule::Schedule;
+use crate::state::unsupported::Unsupported;
 use bytes::Bytes;
 use prost::Message as _;
 use raft::{
@@ -75,10 +77,11 @@ pub(super) fn decode(bytes: &[u8]) -> io::Result<pb::Manifest> {
     pb::Manifest::decode(bytes).map_err(|error| damaged(&error.to_string()))
 }
 
-/// Reads a manifest that must be of this cluster.
+/// Reads a manifest that must be of this cluster, and of a feature level that this release supports.
 pub(super) fn decode_own(bytes: &[u8], cluster_id: u64) -> io::Result<pb::Manifest> {
     let manifest = decode(bytes)?;
     if manifest.cluster_id == cluster_id {
+        Unsupported::check_level(FeatureLevel(manifest.feature_level), FeatureLevel::LATEST)?;
         Ok(manifest)
     } else {
         Err(damaged("the manifest belongs to another cluster"))
