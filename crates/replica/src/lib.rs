@@ -76,6 +76,7 @@ pub use checkpoint::work::{
 };
 pub use config::{Config, RoundBudget};
 pub use disk::diagnosis::{Diagnosis, LostEntries, diagnose, diagnose_by_checksums};
+pub use disk::file_check::FileCheck;
 pub use disk::member_history::MemberHistory;
 pub use disk::new_cluster::force_new_cluster;
 pub use disk::queue::{DiskReader, DiskWriter};

@@ -41,10 +41,12 @@ pub const ADMITTED_BYTES_MAX: usize = 64 << 20;
 
 // Checkpoints.
 
-/// Bytes of entries after which a checkpoint is due. All members must have the same, or they take theirs at
-/// different entries. A member that starts applies twice as many again, half a second's work; more only if its
+/// Bytes of entries after which a checkpoint is due. Below feature level 7 all members must have the same, or
+/// they take theirs at different entries. A member that starts applies twice as many again, half a second's work; more only if its
 /// checkpoints had fallen behind.
 pub const CHECKPOINT_BYTES: usize = 64 << 20;
+/// The longest wait at a clean stop for missing files to be rewritten. systemd kills a service after 90 s.
+pub const STOP_REPAIR_TIMEOUT: Duration = Duration::from_secs(60);
 /// Work at a checkpoint between two rests: a request that needs the same processor or disk waits for no more.
 pub const CHECKPOINT_SLICE: Duration = Duration::from_micros(250);
 /// A rest takes at least this many times as long as the work before it, however fast the disk is.

@@ -175,6 +175,8 @@ pub enum Mark {
     DamageWrittenAnew,
     /// A member does so while nothing else is wrong, and the next start refuses nothing.
     RepairedWhileHealthy,
+    /// A checkpoint finds a file missing or corrupt before the log is cut.
+    CheckpointFindsDamage,
     /// A leader is removed from the cluster.
     LeaderRemoved,
     /// A member accepts a peer that has joined while it was away.
@@ -213,7 +215,7 @@ pub enum Mark {
 
 impl Mark {
     /// All marks. Every one of them is required of a set of runs.
-    pub const ALL: [Mark; 103] = [
+    pub const ALL: [Mark; 104] = [
         Mark::OldTail,
         Mark::Conflict,
         Mark::LongConflict,
@@ -300,6 +302,7 @@ impl Mark {
         Mark::ScrubberFindsDamage,
         Mark::DamageWrittenAnew,
         Mark::RepairedWhileHealthy,
+        Mark::CheckpointFindsDamage,
         Mark::LeaderRemoved,
         Mark::UnknownPeerAccepted,
         Mark::ToldOfRemoval,

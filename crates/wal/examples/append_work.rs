@@ -95,6 +95,10 @@ impl Disk for Nothing {
 }
 
 impl DiskFile for Nothing {
+    fn identity(&self) -> io::Result<u64> {
+        Ok(0)
+    }
+
     fn len(&self) -> io::Result<u64> {
         Ok(0)
     }

@@ -315,6 +315,10 @@ impl Disk for Measured {
 }
 
 impl DiskFile for MeasuredFile {
+    fn identity(&self) -> io::Result<u64> {
+        self.file.identity()
+    }
+
     fn len(&self) -> io::Result<u64> {
         self.file.len()
     }

@@ -167,6 +167,15 @@ pub fn read_checked_file(file: &impl DiskFile, buffer: &mut Vec<u8>) -> io::Resu
     Ok(table.id)
 }
 
+/// Reads what a checked file says of its content, from its checksum table alone. This verifies the
+/// file's length and the table, but not the content.
+///
+/// # Errors
+/// Those of [`read_checked_file`].
+pub fn read_content_id(file: &impl DiskFile) -> io::Result<ContentId> {
+    Ok(Table::read(file)?.id)
+}
+
 /// Reads up to `len_max` bytes of a checked file as they are on the disk, its table included, and checks them. Both numbers
 /// are multiples of 64 KiB.
 ///

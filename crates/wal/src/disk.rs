@@ -74,6 +74,10 @@ pub trait DiskFile: Send + Sync + 'static {
         Ok(self.len()? == 0)
     }
 
+    /// Returns a number that is equal for two open handles exactly if they are of the same file. It
+    /// shows that a name was given to another file.
+    fn identity(&self) -> io::Result<u64>;
+
     /// Fills `buffer` from `offset`; [`io::ErrorKind::UnexpectedEof`] if the file ends before.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
 

@@ -25,6 +25,14 @@ pub(crate) struct SegmentBatches<F> {
     pub(crate) last: u64,
 }
 
+/// The file of a segment in use.
+pub(crate) struct OpenSegment<F> {
+    pub(crate) file: Arc<F>,
+    len: u64,
+    /// The last batch before it.
+    previous: u64,
+}
+
 /// The place of a batch with entries, and which of them are still part of the log.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct BatchLocation {
@@ -60,8 +68,9 @@ pub(crate) struct EntryIndex<F> {
     /// Index of the entry that the log begins after; 0 for a whole log.
     base: u64,
     rows: VecDeque<BatchLocation>,
-    /// The open segments, each with the number of the last batch before it.
-    files: BTreeMap<u64, (Arc<F>, u64)>,
+    files: BTreeMap<u64, OpenSegment<F>>,
+    /// The sequence number of an update that has reached all copies of META.
+    pub(crate) meta_sequence: u64,
     /// The number of the newest batch.
     newest_batch: u64,
     /// The first error of a write or sync. Nothing works after it.
@@ -74,19 +83,25 @@ impl<F> EntryIndex<F> {
             base,
             rows: VecDeque::new(),
             files: BTreeMap::new(),
+            meta_sequence: 0,
             newest_batch: 0,
             failed: None,
         }
     }
 
-    /// Adds a segment, whose batches follow number `previous`.
-    pub(crate) fn add_file(&mut self, segment: u64, file: Arc<F>, previous: u64) {
-        self.files.insert(segment, (file, previous));
+    /// Adds a segment of `len` bytes, whose batches follow number `previous`.
+    pub(crate) fn add_file(&mut self, segment: u64, file: Arc<F>, len: u64, previous: u64) {
+        self.files.insert(segment, OpenSegment { file, len, previous });
         self.newest_batch = previous;
     }
 
     pub(crate) fn newest_batch(&self) -> u64 {
         self.newest_batch
+    }
+
+    /// Returns the number, file and length of each segment.
+    pub(crate) fn segment_files(&self) -> Vec<(u64, Arc<F>, u64)> {
+        self.files.iter().map(|(number, open)| (*number, open.file.clone(), open.len)).collect()
     }
 
     pub(crate) fn segment_numbers(&self) -> impl Iterator<Item = u64> {
@@ -96,8 +111,8 @@ impl<F> EntryIndex<F> {
     /// Returns this segment, or the next one that there is.
     pub(crate) fn batches_from(&self, segment: u64) -> Option<SegmentBatches<F>> {
         let mut files = self.files.range(segment..);
-        let (number, (file, previous)) = files.next()?;
-        let last = files.next().map_or(self.newest_batch, |(_, (_, previous))| *previous);
+        let (number, OpenSegment { file, previous, .. }) = files.next()?;
+        let last = files.next().map_or(self.newest_batch, |(_, next)| next.previous);
         Some(SegmentBatches { number: *number, file: file.clone(), previous: *previous, last })
     }
 
@@ -117,7 +132,7 @@ impl<F> EntryIndex<F> {
     }
 
     /// Forgets everything in segments before `segment`, whose first entry follows `base`. Returns their files.
-    pub(crate) fn release(&mut self, segment: u64, base: u64) -> BTreeMap<u64, (Arc<F>, u64)> {
+    pub(crate) fn release(&mut self, segment: u64, base: u64) -> BTreeMap<u64, OpenSegment<F>> {
         self.base = base;
         while self.rows.front().is_some_and(|row| row.segment < segment) {
             self.rows.pop_front();
@@ -279,7 +294,7 @@ impl<D: Disk> Reader<D> {
                     break;
                 }
                 let file = index.files.get(&location.segment);
-                let (file, _) = file.expect("a segment stays open as long as a row names it");
+                let file = &file.expect("a segment stays open as long as a row names it").file;
                 found.push((*location, file.clone()));
             }
             Ok(found)

@@ -279,6 +279,10 @@ impl DiskFile for DiskFileHandle {
         Ok(self.file.metadata()?.len())
     }
 
+    fn identity(&self) -> io::Result<u64> {
+        Ok(self.file.metadata()?.ino())
+    }
+
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         let mut pieces = buffer.chunks_mut(READ_AT_ONCE).zip((offset..).step_by(READ_AT_ONCE));
         pieces.try_for_each(|(piece, offset)| self.file.read_exact_at(piece, offset))

@@ -42,6 +42,7 @@ mod checked_file;
 mod disk;
 mod entry_index;
 mod error;
+mod file_check;
 mod file_disk;
 mod inspect;
 mod invariants;
@@ -62,7 +63,9 @@ use std::fmt;
 
 use bytes::Bytes;
 
-pub use crate::checked_file::{CheckedWriter, ContentId, read_checked_file, read_checked_part};
+pub use crate::checked_file::{
+    CheckedWriter, ContentId, read_checked_file, read_checked_part, read_content_id,
+};
 pub use crate::disk::{Disk, DiskFile};
 pub use crate::entry_index::Reader;
 pub use crate::error::{WalError, is_damage};
@@ -72,7 +75,6 @@ pub use crate::last_held::UNKNOWN_END;
 pub use crate::locked_disk::{Lockable, LockedDisk};
 pub use crate::memory_disk::{MemoryDisk, MemoryFile, MemoryLock};
 pub use crate::memory_disk_state::{Fault, Loss, SilentFault};
-pub use crate::meta::check_meta;
 pub use crate::scan::Scan;
 pub use crate::segment::is_temporary;
 pub use crate::wal::Wal;

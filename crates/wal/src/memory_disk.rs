@@ -333,6 +333,10 @@ impl DiskFile for MemoryFile {
         Ok(self.disk.state().files[self.file].bytes.len() as u64)
     }
 
+    fn identity(&self) -> io::Result<u64> {
+        Ok(self.file as u64)
+    }
+
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         let state = self.disk.reads_go_on.wait_while(self.disk.state(), |state| state.reads_hang);
         let state = state.unwrap_or_else(PoisonError::into_inner);

@@ -213,12 +213,13 @@ pub(crate) fn read_copies<D: Disk>(disk: &D) -> Result<Vec<Copy>, WalError> {
     (0..COPIES).map(|copy| read_copy(disk, copy)).collect()
 }
 
-/// Reads all copies of META from the disk, beside a log that is in use.
+/// Reads all copies of META from the disk, beside a log that is in use. Returns the lowest sequence
+/// number among them.
 ///
 /// # Errors
 /// An error that [is damage](crate::is_damage), with the name of the copy; else another one of the disk.
-pub fn check_meta<D: Disk>(disk: &D) -> io::Result<()> {
-    let mut copies = Vec::new();
+pub(crate) fn check_meta<D: Disk>(disk: &D) -> io::Result<u64> {
+    let (mut copies, mut lowest) = (Vec::new(), u64::MAX);
     for number in 0..COPIES {
         let name = Meta::name(number);
         let read = || {
@@ -230,13 +231,16 @@ pub fn check_meta<D: Disk>(disk: &D) -> io::Result<()> {
             // It may have met a write.
             _ => read()?,
         });
-        if !matches!(copies[number], Copy::Whole(_)) {
+        let Copy::Whole(meta) = &copies[number] else {
             let why = format!("{name} is missing or corrupt");
             return Err(io::Error::new(io::ErrorKind::InvalidData, why));
-        }
+        };
+        lowest = lowest.min(meta.sequence);
     }
     // One may be of another log.
-    newest(&copies).map(drop).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
+    newest(&copies)
+        .map(|_| lowest)
+        .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
 }
 
 /// Returns whether any copy, whole or not, exists.

@@ -262,9 +262,11 @@ impl<'a, D: Disk> Recovery<'a, D> {
         if number < self.meta.newest_segment {
             file.forget_cached();
         }
+        let file_len =
+            io_context(|| format!("reading the length of segment {number}"), file.len())?;
         let file = Arc::new(file);
         let base = self.chain;
-        self.index.add_file(number, file.clone(), base.batch);
+        self.index.add_file(number, file.clone(), file_len, base.batch);
         let mut slot = 0;
         self.newest = 0..0;
         let error = loop {

@@ -28,7 +28,7 @@ impl<D: Disk> Reader<D> {
         Scan { log: self.clone(), segment: 0, offset: 0, batch: 0, last }
     }
 
-    /// Returns the names of the segments in use. A file that was removed can still be read and written, until the next start.
+    /// Returns the names of the segments in use.
     pub fn segment_names(&self) -> Vec<String> {
         self.with(|index| index.segment_numbers().map(segment::name).collect())
     }

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use crate::block_buffer::BlockBuffer;
 use crate::disk::{Disk, DiskFile};
+use crate::file_check::check_segment;
 use crate::segment;
 
 /// Maximum bytes behind the last batch of a segment whose file is kept. They are filled with zeros when it is used
@@ -84,6 +85,10 @@ impl<F: DiskFile> SpareSegments<F> {
             |spare: &mut Spare<F>| spare.len == len && Arc::get_mut(&mut spare.file).is_some();
         let Some(at) = self.files.iter_mut().position(is_free) else { return Ok(None) };
         let spare = self.files.remove(at);
+        // The name of a file that was replaced would lead the next start to the wrong content.
+        if check_segment(disk, spare.number, &spare.file, len).is_err() {
+            return Ok(None);
+        }
         // Behind the last batch may stand what an even earlier segment left, and a segment knows of one only. The
         // zeros must be there before the name is.
         let rest = BlockBuffer::zeroed((len - spare.end) as usize);

@@ -13,6 +13,7 @@ use crate::batch_encoder::{BatchEncoder, LogState};
 use crate::block_buffer::BlockBuffer;
 use crate::disk::{Disk, DiskFile};
 use crate::entry_index::{BatchLocation, EntryIndex, Reader};
+use crate::file_check::check_segment;
 use crate::invariants::Invariants;
 use crate::locked_disk::LockedDisk;
 use crate::meta::{COPIES, Meta, MetaFiles};
@@ -147,7 +148,7 @@ impl<D: Disk> Wal<D> {
         self.latch(done)
     }
 
-    /// Ends the segment that is written, if it has entries or was removed: the next one goes to another, and all before can be
+    /// Ends the segment that is written, if it has entries or its file was tampered with: the next one goes to another, and all before can be
     /// released. That is for damage: what stands on damaged blocks is not written again, but removed. Copies of META
     /// that are damaged or missing are written anew.
     ///
@@ -156,7 +157,8 @@ impl<D: Disk> Wal<D> {
         self.reader.with(EntryIndex::check)?;
         let done = self.meta_files.repair(&self.disk, &self.meta, &mut self.syncs);
         self.latch(done.map_err(io::Error::other))?;
-        let is_there = || self.disk.open(&segment::name(self.active.number)).is_ok();
+        let ActiveSegment { number, ref file, len, .. } = self.active;
+        let is_there = || check_segment(&self.disk, number, file, len).is_ok();
         let done = if self.active.at == 0 && is_there() { Ok(()) } else { self.next_segment(0) };
         self.spares.keep_none_before(self.active.number);
         self.latch(done)
@@ -306,7 +308,9 @@ impl<D: Disk> Wal<D> {
         self.meta.sequence += 1;
         self.meta.commit = self.commit;
         self.meta.synced = self.chain;
-        self.meta_files.update(&self.meta, &mut self.syncs)
+        self.meta_files.update(&self.meta, &mut self.syncs)?;
+        self.reader.with_mut(|index| index.meta_sequence = self.meta.sequence);
+        Ok(())
     }
 
     /// Takes a new segment into use as the oldest, behind which stands `base`.
@@ -347,7 +351,8 @@ impl<D: Disk> Wal<D> {
             last.end = self.active.at;
         }
         self.segments.push_back(Segment { number, len, end: 0, base: self.chain });
-        self.reader.with_mut(|index| index.add_file(number, next.file.clone(), self.chain.batch));
+        self.reader
+            .with_mut(|index| index.add_file(number, next.file.clone(), len, self.chain.batch));
         self.active = next;
         Ok(())
     }
@@ -384,7 +389,7 @@ impl<D: Disk> Wal<D> {
         let needed_len = segment_len(&self.options, 0);
         while let Some(segment) = self.segments.pop_front_if(|segment| segment.number < keep) {
             let Segment { number, len, end, .. } = segment;
-            let (file, _) = files.remove(&number).expect("a segment in use is open");
+            let file = files.remove(&number).expect("a segment in use is open").file;
             let is_read = Arc::strong_count(&file) > 1;
             if !self.spares.keep(Spare { number, len, end, file }, needed_len) {
                 let remove = if is_read { D::remove } else { D::remove_in_background };

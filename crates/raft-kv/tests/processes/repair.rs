@@ -88,6 +88,26 @@ fn diagnosis(dir: &Path) -> Option<String> {
 
 /// A member that finds damage while it runs has in memory what is lost.
 #[test]
+fn sole_member_rewrites_deleted_files_at_a_clean_stop() {
+    crate::support::block_on(async {
+        let mut cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
+        let member = &mut cluster.members[0];
+        let client = raft_kv_client::Client::new(member.endpoint()).unwrap();
+        client.put("key", "v".repeat(20_000)).await.unwrap();
+        // The first repair writes the checkpoint that the second round needs.
+        for part in [".wal", ".data"] {
+            let files = std::fs::read_dir(member.data_dir()).unwrap().map(Result::unwrap);
+            let lost = files.filter(|file| file.file_name().to_string_lossy().contains(part));
+            assert!(lost.map(|file| std::fs::remove_file(file.path()).unwrap()).count() > 0);
+            member.terminate();
+            member.start();
+            crate::support::cluster::wait_until_member_serves(member).await;
+            assert_eq!(client.get("key").await.unwrap().kvs[0].value.len(), 20_000, "{part}");
+        }
+    });
+}
+
+#[test]
 fn running_members_find_damage_and_repair_it() {
     block_on(async {
         let cluster = &mut Cluster::start(Kind::RaftKv, 3, &["--corrupt-check-time=1s"]).await;

@@ -152,6 +152,10 @@ impl Checkpoints {
             }
             // The driver exits if this member was outvoted.
             CheckpointEvent::Diverged(_) => {}
+            CheckpointEvent::Damaged(damage) => {
+                self.writing.end();
+                self.on_damage(context, damage);
+            }
             CheckpointEvent::GivenUp => {
                 // The event does not say whether a write or a transfer failed. The leader repeats
                 // its offer, but the cause, such as a full disk, may last a while.

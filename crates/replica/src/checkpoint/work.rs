@@ -53,6 +53,8 @@ pub enum CheckpointEvent {
     /// The state of this member is not what its log makes, or may not be. If that is certain, the member must start
     /// again: no checkpoint on its disk has that state any more.
     Diverged(Divergence),
+    /// The checkpoint was aborted because a file is missing or corrupt, as the line says. A repair must follow.
+    Damaged(String),
     /// The work cannot be done now.
     GivenUp,
 }

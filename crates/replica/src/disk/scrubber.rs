@@ -1,19 +1,18 @@
 //! The scrubber: it reads everything that a member would need at its next start, so that damage is found while
 //! the other members still have what it took.
 
-use crate::checkpoint::files::{
-    KEPT, check_file, damaged, in_file, lacks_checkpoint_from, newest_files,
-};
+use crate::checkpoint::files::{KEPT, check_file, in_file, missing, newest_files};
+use crate::disk::file_check::FileCheck;
 use crate::disk::storage::Storage;
-use raft::Index;
 use std::collections::BTreeSet;
 use std::io;
-use wal::{Disk, DiskFile, Reader, Scan, check_meta};
+use wal::{Disk, DiskFile, Reader, Scan};
 
 /// Reads a member's META, its log and its checkpoints, beside those who use them.
 pub struct Scrubber<D: Disk> {
     log: Reader<D>,
     disk: D,
+    file_check: FileCheck<D>,
     /// The pass over the log, until it is done.
     scan: Option<Scan<D>>,
     /// Files of checkpoints that are still to be read.
@@ -25,7 +24,8 @@ impl<D: Disk> Scrubber<D> {
     /// Creates a scrubber that is at the end of a pass.
     pub fn new(storage: &Storage<D>) -> Scrubber<D> {
         let (log, disk) = (storage.log_reader(), storage.disk());
-        Scrubber { log, disk, scan: None, files: BTreeSet::new(), buffer: Vec::new() }
+        let file_check = FileCheck::new(storage);
+        Scrubber { log, disk, file_check, scan: None, files: BTreeSet::new(), buffer: Vec::new() }
     }
 
     /// Begins a pass. Returns about how many bytes it will read.
@@ -33,11 +33,10 @@ impl<D: Disk> Scrubber<D> {
     /// # Errors
     /// As those of [`Scrubber::step`].
     pub fn begin(&mut self) -> io::Result<u64> {
-        check_meta(&self.disk)?;
+        self.file_check.check_log()?;
         self.scan = Some(self.log.scan());
         self.files = newest_files(&self.disk, KEPT)?;
-        let names = self.checked_names()?;
-        let segments = self.log.segment_names();
+        let (names, segments) = (self.disk.names()?, self.log.segment_names());
         let is_read = |name: &&String| segments.contains(name) || self.files.contains(*name);
         let len = |name: &str| {
             let file = self.disk.open(name);
@@ -78,24 +77,4 @@ impl<D: Disk> Scrubber<D> {
             Err(error) => Err(in_file(&name, &error)),
         }
     }
-
-    /// Lists the files, and checks that all segments are among them, and a manifest from which the log goes on.
-    fn checked_names(&self) -> io::Result<Vec<String>> {
-        // Before the list: a file has its name before the log needs it.
-        let (segments, base) = (self.log.segment_names(), Index(self.log.first_index()).prev());
-        let names = self.disk.names()?;
-        // And after it: a segment may have been released meanwhile.
-        let is_missing = |name: &&String| segments.contains(name) && !names.contains(name);
-        if let Some(name) = self.log.segment_names().iter().find(is_missing) {
-            return Err(missing(name));
-        }
-        if base > Index(0) && lacks_checkpoint_from(base, &names) {
-            return Err(missing(&format!("a checkpoint of the entries up to {base}")));
-        }
-        Ok(names)
-    }
-}
-
-fn missing(what: &str) -> io::Error {
-    damaged(&format!("{what} is missing"))
 }

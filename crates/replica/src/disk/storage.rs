@@ -2,6 +2,7 @@
 
 use crate::checkpoint::files::{CheckpointFiles, Opened};
 use crate::checkpoint::work::{Progress, RestoredState};
+use crate::disk::file_check::FileCheck;
 use crate::disk::release::Release;
 use crate::state::machine::StateMachine;
 use crate::state::unsupported::{Unsupported, check_stored_entry};
@@ -40,8 +41,9 @@ pub struct Started<D: Disk> {
 }
 
 impl<D: Disk> Started<D> {
-    /// Sets the checkpoints aside that cannot be used, now that the member starts without them.
-    fn without_useless_checkpoints(mut self) -> Result<Started<D>, StorageError> {
+    /// Completes a start: lets the checkpoints check the log, and sets those aside that cannot be used.
+    fn complete(mut self) -> Result<Started<D>, StorageError> {
+        self.checkpoints.check_log_with(FileCheck::new(&self.storage));
         let what = || "setting corrupt checkpoints aside".to_owned();
         let done = self.checkpoints.set_useless_aside();
         done.map_err(|source| WalError::Io { what: what(), source })?;
@@ -170,7 +172,7 @@ impl<D: Disk> Storage<D> {
         warnings.extend(more);
         let restored = Restored { log: restored, state };
         let started = Started { storage, checkpoints, restored, is_new, warnings };
-        started.without_useless_checkpoints()
+        started.complete()
     }
 
     /// Starts a member whose log, or whose checkpoints, are damaged: [`Storage::start`] failed with an error that
@@ -199,7 +201,7 @@ impl<D: Disk> Storage<D> {
         let restored = Restored { log: restored_log(found, base)?, state };
         let storage = Storage { wal };
         let started = Started { storage, checkpoints, restored, is_new: false, warnings };
-        started.without_useless_checkpoints()
+        started.complete()
     }
 
     /// Opens the log for a state machine that starts from a checkpoint at this place, which another member made

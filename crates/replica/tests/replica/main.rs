@@ -11,6 +11,7 @@ mod event_loop;
 mod feature_level;
 mod lease_bounds;
 mod leases;
+mod lost_files;
 mod member_changes;
 mod repair;
 mod requests;

@@ -3,6 +3,7 @@
 pub mod data_dir;
 mod foreign_files;
 mod join;
+mod last_check;
 mod lock;
 mod members;
 mod moving;

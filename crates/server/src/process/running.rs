@@ -10,15 +10,17 @@ use crate::connections::listeners::ClientSocket;
 use crate::dispatch;
 use crate::http::http1;
 use crate::limits::{DRAIN_TIMEOUT, JOIN_WARNING_INTERVAL};
+use crate::os::exit::fatal;
 use crate::os::open_files::{ConnectionKind, FileBudget};
 use crate::peers::Outgoing;
+use crate::process::last_check::check_and_repair;
 use crate::process::start_error::StartError;
 use crate::threads::checkpoints::CheckpointThread;
 use crate::threads::disk::{DiskHandle, Work};
 use crate::threads::inbox::{NodeInbox, NodeMessage};
 use crate::threads::pending_requests::{self, PendingHandle};
 use crate::threads::watching::{self, WatchingThreads};
-use replica::{Input, LostEntries, Proposal, Reply};
+use replica::{FileCheck, Input, LostEntries, Proposal, Reply};
 use std::io;
 use std::net::TcpListener;
 use std::sync::Arc;
@@ -28,6 +30,7 @@ use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 use tracing::{info, warn};
+use wal::FileDisk;
 
 /// A running member, until [`Running::stop`].
 pub struct Running {
@@ -41,6 +44,7 @@ pub struct Running {
     pub(super) disk: JoinHandle<()>,
     pub(super) disk_work: DiskHandle,
     pub(super) checkpoints: CheckpointThread,
+    pub(super) file_check: FileCheck<FileDisk>,
     pub(super) networks: Vec<JoinHandle<()>>,
     /// Tasks that accept connections of clients.
     pub(super) accept_tasks: Vec<tokio::task::JoinHandle<()>>,
@@ -264,7 +268,8 @@ impl Running {
         self.stop();
     }
 
-    /// Stops in good order: transfers leadership, finishes calls under way, closes the log.
+    /// Stops in good order: transfers leadership, finishes calls in flight, rewrites missing files,
+    /// and closes the log. Ends the process with an error if the files cannot be rewritten.
     pub fn stop(mut self) {
         let accept_tasks = std::mem::take(&mut self.accept_tasks);
         self.control.block_on(async {
@@ -281,6 +286,11 @@ impl Running {
         for thread in self.networks {
             let _ = thread.join();
         }
+        // A removed member needs no files, and one that has applied nothing cannot rewrite any.
+        let has_state = self.service.published.load().status.applied > raft::Index(0);
+        let is_checked = has_state && !*self.service.is_removed.borrow();
+        let checked =
+            if is_checked { check_and_repair(self.file_check, &self.inbox) } else { Ok(()) };
         let _ = self.inbox.send(NodeMessage::Stop);
         let _ = self.node.join();
         self.checkpoints.stop();
@@ -296,6 +306,11 @@ impl Running {
         // This one gives the directory free for another process.
         self.disk_work.send(Work::Stop);
         wait_for(&|| self.disk.is_finished());
+        if let Err(damage) = checked {
+            fatal(&format!(
+                "stopped before the data directory was repaired: {damage}. Run `raft-kv doctor`"
+            ));
+        }
         info!("member stopped");
         // It holds the store. To free that value by value takes seconds per gigabyte, and the process ends now.
         std::mem::forget(self.service);

@@ -32,7 +32,7 @@ use crate::threads::readers::Readers;
 use crate::threads::scrubbing;
 use crate::threads::watching::WatchingThreads;
 use arc_swap::ArcSwap;
-use replica::{FeatureLevel, Replica, Scrubber, Started, Storage, StorageError};
+use replica::{FeatureLevel, FileCheck, Replica, Scrubber, Started, Storage, StorageError};
 use std::io;
 use std::net::TcpListener;
 use std::sync::Arc;
@@ -73,7 +73,7 @@ pub(super) fn start_with_lock(
     let service = new_service(Arc::new(config), &replica, stopped.clone())?;
     let watching = WatchingThreads::new(service.config.network_threads);
     let outgoing = Arc::new(Outgoing::new(service.config.cluster.own.into()));
-    let scrubber = Scrubber::new(&storage);
+    let (scrubber, file_check) = (Scrubber::new(&storage), FileCheck::new(&storage));
     let (disk_work, disk) = disk::start(storage, &inbox, disk_failed)?;
     let (checkpoint_work, checkpoints) =
         CheckpointThread::start(checkpoints, &inbox, Arc::clone(&service.missing_bytes))?;
@@ -91,16 +91,15 @@ pub(super) fn start_with_lock(
         members: service.members.clone(),
     };
     scrubbing::start(scrubber, service.config.scrub_interval, inbox.clone())?;
-    let transport = new_transport(&service, &outgoing, &inbox);
     let [node_handle, control_handle] =
         [(); 2].map(|()| handles.pop().expect("there are two more"));
-    let peers = (transport, listeners.peers, &files);
+    let peers = (new_transport(&service, &outgoing, &inbox), listeners.peers, &files);
     let node = start_node((replica, tick(&service.config)), (messages, node_handle), ports, peers)?;
     let early = (listeners.early_pages, &files);
     let accept_tasks = serve_early(&control, control_handle, early, &service, &stopped)?;
     #[rustfmt::skip]
     let running =
-        Running { service, outgoing, inbox, stop, control, node, disk, disk_work, checkpoints, networks: Vec::new(), accept_tasks };
+        Running { service, outgoing, inbox, stop, control, node, disk, disk_work, checkpoints, file_check, networks: Vec::new(), accept_tasks };
     let (clients, pages) = ((listeners.clients, listeners.sockets), listeners.pages);
     let running = running.serve(clients, pages, &files, (handles, &watching), &stopped)?;
     moving::spawn(&running, new_urls);

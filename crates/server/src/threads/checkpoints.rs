@@ -134,6 +134,8 @@ fn note(event: &CheckpointEvent, began: Instant) {
         CheckpointEvent::Received(restored) => {
             info!(index = restored.at().index.0, "installed a checkpoint from a peer");
         }
+        // The repair that follows logs the file.
+        CheckpointEvent::Damaged(_) => {}
         CheckpointEvent::Wants { .. } | CheckpointEvent::Diverged(_) | CheckpointEvent::GivenUp => {
         }
     }

@@ -109,6 +109,13 @@ impl Cluster {
                 self.oracle.note_checkpoint(id, state);
                 self.tell_digest(id, state);
             }
+            CheckpointEvent::Damaged(damage) => {
+                let machine = self.machine(id);
+                // The aborted checkpoint removes a file of its own that the disk wrote wrong.
+                let is_known = machine.has_bad_files() || machine.disk.had_silent_fault();
+                assert!(is_known, "n{id}: a sound disk has {damage}");
+                self.marks.sometimes(Mark::CheckpointFindsDamage, true);
+            }
             CheckpointEvent::GivenUp => {}
         }
     }
@@ -157,7 +164,7 @@ impl Cluster {
                 false
             }
             Err(error) if wal::is_damage(&error) => {
-                assert!(machine.disk.is_damaged(), "n{id}: a sound disk has {error}");
+                assert!(machine.has_bad_files(), "n{id}: a sound disk has {error}");
                 self.marks.sometimes(Mark::ScrubberFindsDamage, true);
                 let now = self.events.now();
                 self.trace.line(now, || format!("n{id} finds damage: {error}"));

@@ -45,6 +45,8 @@ pub struct Machine {
     pub stopped: bool,
     /// There is no room for the next checkpoint that its member writes.
     pub next_checkpoint_fails: bool,
+    /// A file was deleted, truncated or replaced under its running member.
+    pub has_lost_file: bool,
     /// Harmless damage stays on its disk.
     pub scarred: bool,
     /// Whether the member cannot start until its disk is repaired.
@@ -104,6 +106,7 @@ impl Machine {
             hung_until: 0,
             stopped: false,
             next_checkpoint_fails: false,
+            has_lost_file: false,
             scarred: false,
             waits_for_repair: false,
             faulty: false,

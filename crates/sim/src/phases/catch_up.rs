@@ -8,7 +8,7 @@ use replica::inspect_checkpoints;
 use wal::Disk as _;
 
 /// Bytes between two checkpoints, at most, where the rule is checked: more would cost much time.
-const CHECKPOINT_BYTES_MAX: usize = 3000;
+pub(super) const CHECKPOINT_BYTES_MAX: usize = 3000;
 /// Checkpoints after which a leader has given up the entries from before them, unless somebody needs them.
 const CHECKPOINTS: usize = 5;
 
@@ -74,7 +74,7 @@ impl Cluster {
     }
 
     /// Has a leader write so much that several checkpoints become due, one after the other.
-    fn take_checkpoints(&mut self, leader: NodeId) {
+    pub(super) fn take_checkpoints(&mut self, leader: NodeId) {
         for _ in 0..CHECKPOINTS {
             let bytes = self.scenario.members.checkpoint_bytes;
             let asking = self.clients.put_long(leader, bytes, self.events.now());

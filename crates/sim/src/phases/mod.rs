@@ -7,6 +7,7 @@ pub(crate) mod figure_8;
 pub(crate) mod heal;
 pub(crate) mod healthy_cluster;
 pub(crate) mod leases;
+pub(crate) mod lost_file;
 pub(crate) mod members;
 pub(crate) mod quiesce;
 
@@ -53,6 +54,7 @@ impl Cluster {
         self.watchers_catch_up();
         self.healthy_cluster();
         self.writes_damage_anew();
+        self.rewrites_lost_file();
         self.watchers_catch_up();
         self.replaces_member();
     }

@@ -5,14 +5,17 @@ mod crash_tests;
 mod incoming;
 mod inspect;
 mod manifest;
+mod presence;
 mod write;
 
 pub(crate) use incoming::read_chunk;
 pub use inspect::inspect_checkpoints;
+pub(crate) use presence::check_newest;
 
 use crate::checkpoint::digests::{Divergence, Verdict};
 use crate::checkpoint::files::incoming::{ARRIVING, Incoming};
 use crate::checkpoint::work::{CheckpointEvent, CheckpointWork, Pace, Progress, RestoredState};
+use crate::disk::file_check::FileCheck;
 use crate::state::cluster::ClusterState;
 use crate::state::machine::StateMachine;
 use bytes::Bytes;
@@ -47,6 +50,8 @@ pub struct CheckpointFiles<D: Disk> {
     pinned: BTreeMap<Index, Vec<u64>>,
     /// The checkpoint of another member that is on its way here.
     incoming: Option<Incoming>,
+    /// Checks the files of the log, once that is open.
+    log_check: Option<FileCheck<D>>,
     /// Names of manifests that cannot be used.
     useless: Vec<String>,
     /// Names of the data files that were here at the start.
@@ -101,6 +106,7 @@ impl<D: Disk> CheckpointFiles<D> {
             kept,
             pinned: BTreeMap::new(),
             incoming: None,
+            log_check: None,
             useless,
             found_at_start,
             is_outvoted,
@@ -461,6 +467,11 @@ fn data_name(digest: u64) -> String {
 pub(crate) fn in_file(name: &str, error: &io::Error) -> io::Error {
     let kind = if is_damage(error) { io::ErrorKind::InvalidData } else { error.kind() };
     io::Error::new(kind, format!("{name}: {error}"))
+}
+
+/// Returns the error for a required file that does not exist.
+pub(crate) fn missing(what: &str) -> io::Error {
+    damaged(&format!("{what} is missing"))
 }
 
 pub(crate) fn damaged(what: &str) -> io::Error {

@@ -10,7 +10,7 @@ use raft::Position;
 use std::collections::BTreeSet;
 use std::io;
 use store::{Checkpoint, CheckpointBlock, SWEEP_BYTES};
-use wal::{CheckedWriter, ContentId, Disk};
+use wal::{CheckedWriter, ContentId, Disk, is_damage};
 use wire::checkpoint::{DataFile, Manifest};
 
 /// The rest of a sparse file gets a file of its own, unless it is less than this part of a full one.
@@ -42,7 +42,7 @@ impl<D: Disk> CheckpointFiles<D> {
         pace: Pace<'_>,
     ) -> io::Result<CheckpointEvent> {
         let written = self.try_write(state, repairs, pace);
-        if written.is_err() {
+        if matches!(written, Err(_) | Ok(CheckpointEvent::Damaged(_))) {
             // Room for the log, at once. Whether this succeeds does not matter: the next checkpoint does the same.
             self.pinned.clear();
             let _ = self.remove_unneeded(&mut |_| Ok(true));
@@ -89,19 +89,36 @@ impl<D: Disk> CheckpointFiles<D> {
         let before = self.kept.iter().find(|kept| manifest::position(kept) == at);
         let is_received = is_beyond_log || before.is_some_and(|before| before.is_received);
         let manifest = Manifest { is_received, ..manifest };
-        self.write_manifest(&manifest)?;
-        self.incoming.take_if(|incoming| incoming.checkpoint <= at.index);
-        if repairs {
-            // Earlier ones may need what is damaged.
-            self.kept.retain(|kept| manifest::position(kept) > at);
-            self.pinned.clear();
+        match self.check_presence(&manifest, repairs, pace) {
+            Err(error) if is_damage(&error) && !repairs => {
+                return Ok(CheckpointEvent::Damaged(error.to_string()));
+            }
+            checked => checked?,
         }
-        self.keep(manifest, pace)?;
+        self.write_manifest(&manifest)?;
+        self.keep_written(manifest, repairs, pace)?;
         let oldest = self.kept.first().map_or(at, manifest::position);
         let written = Written { at, oldest, bytes, bytes_in_all, repairs };
         let digest = cluster.digest_with(digest);
         let digest = StateDigest { checkpoint: at.index, digest, files: digests };
         Ok(CheckpointEvent::Written(written, digest))
+    }
+
+    /// Puts a checkpoint that was just written in the place of older ones.
+    fn keep_written(
+        &mut self,
+        manifest: Manifest,
+        repairs: bool,
+        pace: Pace<'_>,
+    ) -> io::Result<()> {
+        let at = manifest::position(&manifest);
+        self.incoming.take_if(|incoming| incoming.checkpoint <= at.index);
+        if repairs {
+            // Earlier ones may need the corrupt files.
+            self.kept.retain(|kept| manifest::position(kept) > at);
+            self.pinned.clear();
+        }
+        self.keep(manifest, pace)
     }
 
     /// Finds the places of the blocks that the last checkpoint has, and returns those of its files of which enough is needed.

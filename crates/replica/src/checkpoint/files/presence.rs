@@ -1,0 +1,91 @@
+//! Checks by metadata that the files of checkpoints are in place; see [`FileCheck`].
+
+use crate::checkpoint::files::{
+    CheckpointFiles, damaged, data_name, in_file, manifest, missing, read_unless_removed,
+};
+use crate::checkpoint::work::Pace;
+use crate::disk::file_check::FileCheck;
+use raft::Index;
+use std::collections::BTreeSet;
+use std::io;
+use wal::{ContentId, Disk, read_checked_file, read_content_id};
+use wire::checkpoint::{DataFile, Manifest};
+
+impl<D: Disk> CheckpointFiles<D> {
+    /// Has each later checkpoint check the files of the log, too.
+    pub(crate) fn check_log_with(&mut self, check: FileCheck<D>) {
+        self.log_check = Some(check);
+    }
+
+    /// Checks the data files of the checkpoint that is about to be completed. Unless that `repairs`,
+    /// also checks what a start would fall back on: the previous checkpoint and the log.
+    pub(super) fn check_presence(
+        &self,
+        next: &Manifest,
+        repairs: bool,
+        pace: Pace<'_>,
+    ) -> io::Result<()> {
+        let previous = self.kept.last().filter(|_| !repairs);
+        let files = previous.into_iter().chain([next]).flat_map(|manifest| &manifest.files);
+        for id in files.map(content_id).collect::<BTreeSet<_>>() {
+            check_data_file(&self.disk, id)?;
+            pace(0)?;
+        }
+        if let Some(previous) = previous {
+            let name = manifest::name(Index(previous.index));
+            if read_manifest(&self.disk, &name)? != *previous {
+                return Err(damaged(&format!("{name} was replaced by another file")));
+            }
+        }
+        self.log_check.iter().filter(|_| !repairs).try_for_each(FileCheck::check_log)
+    }
+}
+
+/// Checks the newest checkpoint in a directory, if there is one, beside the thread that owns it.
+pub(crate) fn check_newest<D: Disk>(disk: &D) -> io::Result<()> {
+    let newest =
+        || Ok::<_, io::Error>(disk.names()?.into_iter().filter(|it| manifest::is_name(it)).max());
+    while let Some(name) = newest()? {
+        let checked = read_manifest(disk, &name).and_then(|manifest| {
+            manifest.files.iter().try_for_each(|file| check_data_file(disk, content_id(file)))
+        });
+        // A later checkpoint may have replaced it meanwhile.
+        if newest()? == Some(name) {
+            return checked;
+        }
+    }
+    Ok(())
+}
+
+fn read_manifest<D: Disk>(disk: &D, name: &str) -> io::Result<Manifest> {
+    read_required(disk, name, |file| {
+        let mut content = Vec::new();
+        read_checked_file(file, &mut content)?;
+        let manifest = manifest::decode(&content)?;
+        let is_named_so = manifest::name(Index(manifest.index)) == name;
+        is_named_so.then_some(manifest).ok_or_else(|| damaged("it was replaced by another file"))
+    })
+}
+
+fn check_data_file<D: Disk>(disk: &D, id: ContentId) -> io::Result<()> {
+    read_required(disk, &data_name(id.digest), |file| {
+        let is_same = read_content_id(file)? == id;
+        is_same.then_some(()).ok_or_else(|| damaged("it was replaced by another file"))
+    })
+}
+
+/// Reads a file whose absence is corruption. Errors name the file.
+fn read_required<D: Disk, T>(
+    disk: &D,
+    name: &str,
+    read: impl FnOnce(&D::File) -> io::Result<T>,
+) -> io::Result<T> {
+    read_unless_removed(disk, name, read).map_err(|error| match error.kind() {
+        io::ErrorKind::NotFound => missing(name),
+        _ => in_file(name, &error),
+    })
+}
+
+fn content_id(file: &DataFile) -> ContentId {
+    ContentId { digest: file.digest, len: file.len }
+}
