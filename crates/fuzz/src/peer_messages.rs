@@ -124,7 +124,11 @@ fn message(input: &mut Input<'_>) -> Message {
         10 => Body::Commit { commit: Index(number(input)) },
         11 => match input.byte() % 2 {
             0 => Body::ReadRequest { id: ReadId(number(input)) },
-            _ => Body::ReadReply { id: ReadId(number(input)), index: Index(number(input)) },
+            _ => Body::ReadReply {
+                id: ReadId(number(input)),
+                index: Index(number(input)),
+                mark: raft::Mark::of_number(number(input)),
+            },
         },
         _ => Body::TimeoutNow,
     };
@@ -143,5 +147,10 @@ fn append(input: &mut Input<'_>) -> Body {
         };
         Entry { at, kind: EntryKind::Command, payload: Bytes::copy_from_slice(input.string()) }
     });
-    Body::Append { prev, entries: entries.collect(), commit: Index(number(input)) }
+    Body::Append {
+        prev,
+        entries: entries.collect(),
+        commit: Index(number(input)),
+        prev_mark: raft::Mark::of_number(number(input)),
+    }
 }

@@ -2,6 +2,7 @@
 
 use crate::admissions::{Admission, Incarnation};
 use crate::entry::{HardState, Index, NodeId, Position};
+use crate::lineage::Lineage;
 use crate::membership::Membership;
 
 /// Configuration of a node. Times are in ticks; the driver decides how long a tick is.
@@ -14,8 +15,8 @@ pub struct Config {
     pub election_ticks: u32,
     /// Heartbeat interval of a leader. At least 1, below `election_ticks`.
     pub heartbeat_ticks: u32,
-    /// Seed of all random numbers. Must differ in each incarnation of each member: tokens of reads
-    /// are drawn from it.
+    /// Seed of all random numbers. Must differ at each start of each member: marks and tokens of
+    /// reads are drawn from it.
     pub seed: u64,
     /// Whether a member asks for pre-votes before it campaigns, so that one that was cut off
     /// unseats no leader (thesis, section 9.6).
@@ -50,6 +51,8 @@ pub struct Restored {
     pub admissions: Vec<(Index, Admission)>,
     /// The memberships among these entries, ascending.
     pub memberships: Vec<(Index, Membership)>,
+    /// The marks among these entries.
+    pub lineage: Lineage,
     /// An index that is known to be committed; 0 if none is. It may lie behind.
     pub commit: Index,
     /// The last entry that the log may have held, if it was damaged and does not hold all of that any more;
@@ -69,6 +72,8 @@ pub struct LogBase {
     pub admitted: Admission,
     /// The name of the log; see [`crate::Node::history`].
     pub history: u64,
+    /// The newest marks among these entries.
+    pub lineage: Lineage,
     /// The members of the cluster after these entries; `None` if no entry has changed them.
     pub membership: Option<Membership>,
 }

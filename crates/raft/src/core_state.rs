@@ -3,6 +3,7 @@
 use crate::admissions::{Admission, AdmissionStatus, Incarnation};
 use crate::config::{Config, LogBase, Restored};
 use crate::entry::{Entry, EntryKind, HardState, Index, NodeId, Position, Term};
+use crate::lineage::Mark;
 use crate::log::{Log, Slice};
 use crate::membership::Membership;
 use crate::message::{Body, Message};
@@ -108,6 +109,13 @@ impl Core {
     pub(crate) fn drop_invalid(&mut self) -> Transition {
         self.dropped += 1;
         Transition::Stay
+    }
+
+    /// Drops a message which shows that its sender has committed another entry at `index`, and
+    /// reports that.
+    pub(crate) fn contradicted(&mut self, index: Index) -> Transition {
+        self.ready.notices.push(Notice::Contradicted { index });
+        self.drop_invalid()
     }
 
     /// Accepts `from` as the leader of the current term. Returns false if another one led it: at
@@ -230,7 +238,8 @@ impl Core {
     /// that is in every quorum has all that was ever committed. Only the candidate can tell that: what a damaged log
     /// has lost may have changed the members (see scripts/damage_vote_after_members_changed).
     pub(crate) fn is_up_to_date(&self, last: Position, is_in_every_quorum: bool) -> bool {
-        if is_in_every_quorum && self.lacks_entries() {
+        // An empty log may be a wiped one, which knows only the founders.
+        if is_in_every_quorum && self.lacks_entries() && last != Position::ORIGIN {
             // This member cannot campaign, so if it refused because of an uncommitted tail, no leader
             // could be elected (see scripts/damage_vote_ignores_uncommitted_tail).
             let committed = self.log.position(self.log.committed());
@@ -239,11 +248,11 @@ impl Core {
         last >= self.log.last() && last >= self.lost
     }
 
-    /// Returns whether nothing can have been committed without this member, also by the voters that are left
-    /// when a change is completed.
+    /// Returns whether nothing can have been committed without this member, whether a change in
+    /// progress was completed or aborted (see scripts/damage_vote_after_change_aborted).
     pub(crate) fn is_in_every_quorum(&self) -> bool {
         let mut memberships = self.log.memberships().since(self.log.committed());
-        memberships.all(|members| !members.without_outgoing().is_quorum(|id| id != self.config.id))
+        memberships.all(|members| members.is_in_every_majority(self.config.id))
     }
 
     /// Returns whether this member's own vote and disk count.
@@ -367,10 +376,14 @@ impl Core {
     /// Returns the next random number of the seed's sequence (splitmix64).
     pub(crate) fn random(&mut self) -> u64 {
         self.rng = self.rng.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.rng;
-        z = (z ^ z >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ z >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ z >> 31
+        mix(self.rng)
+    }
+
+    /// Returns the mark with which this process begins the current term. A member that does not
+    /// name its log has none.
+    pub(crate) fn mark_of_term(&self) -> Option<Mark> {
+        let number = mix(mix(self.config.seed) ^ self.hard_state.term.0);
+        Mark::of_number(number.max(1)).filter(|_| self.incarnation.is_named())
     }
 
     /// Returns a random number of ticks below `bound`.
@@ -446,6 +459,13 @@ impl Core {
         self.ready.persist = self.take_persist();
         std::mem::take(&mut self.ready)
     }
+}
+
+/// Scrambles the bits of a number (the output function of splitmix64).
+fn mix(mut z: u64) -> u64 {
+    z = (z ^ z >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    z = (z ^ z >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
+    z ^ z >> 31
 }
 
 impl Hash for Core {

@@ -28,7 +28,7 @@ pub struct Position {
 /// The purpose of an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum EntryKind {
-    /// The entry with which a leader begins its term; it carries nothing.
+    /// An entry without effect. A leader's first one carries its [`crate::Mark`].
     Noop,
     /// A command of the state machine, opaque to the core.
     Command,
@@ -65,7 +65,7 @@ pub struct Entry {
     pub at: Position,
     /// The entry's purpose.
     pub kind: EntryKind,
-    /// The command, or the encoded admission or membership; empty for a no-op.
+    /// The command, or the encoded admission, membership or mark.
     pub payload: Bytes,
 }
 

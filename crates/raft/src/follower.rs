@@ -4,6 +4,7 @@ use crate::config::Config;
 use crate::core_state::Core;
 use crate::entry::{Entry, Index, NodeId, Position};
 use crate::error::RequestError;
+use crate::lineage::Mark;
 use crate::message::Body;
 use crate::reads::ReadId;
 use crate::transition::Transition;
@@ -109,15 +110,17 @@ impl Follower {
         &mut self,
         core: &mut Core,
         from: NodeId,
-        prev: Position,
+        (prev, prev_mark): (Position, Option<Mark>),
         entries: Vec<Entry>,
         commit: Index,
     ) -> Transition {
         self.accept_leader(from);
+        if let Some(index) = core.log.conflict((prev, prev_mark), &entries) {
+            // Only a committed entry proves another history. A deposed leader may have uncommitted
+            // entries that contradict a checkpoint which this member has installed.
+            return if index <= commit { core.contradicted(index) } else { core.drop_invalid() };
+        }
         if !core.log.contains(prev) {
-            if prev.index <= core.log.committed() {
-                return core.drop_invalid();
-            }
             let hint = core.log.last_in_common(prev);
             core.send(from, Body::Rejected { prev: prev.index, hint });
             return Transition::Stay;
@@ -167,8 +170,14 @@ impl Follower {
         &mut self,
         core: &mut Core,
         token: ReadId,
-        index: Index,
+        (index, mark): (Index, Option<Mark>),
     ) -> Transition {
+        // A read index lies in the leader's own term. Entries that are not committed here yet will
+        // be checked when they are appended.
+        let at = Position::new(core.hard_state.term, index);
+        if index <= core.log.committed() && core.log.conflict((at, mark), &[]).is_some() {
+            return core.contradicted(index);
+        }
         if let Some(read) = self.reads.remove(&token) {
             core.read_ready(read.id, index);
         }

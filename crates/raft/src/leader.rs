@@ -7,6 +7,7 @@ use crate::admissions::{Incarnation, encode_admission};
 use crate::core_state::Core;
 use crate::entry::{Entry, EntryKind, Index, NodeId, Position};
 use crate::error::RequestError;
+use crate::lineage::Mark;
 use crate::membership::Membership;
 use crate::message::Body;
 use crate::progress::Progress;
@@ -59,17 +60,22 @@ struct Transfer {
 }
 
 impl Leader {
-    /// Begins the term with an entry of its own, an admission if one is due. Nothing of earlier
+    /// Begins the term with its mark, and an admission if one is due. Nothing of earlier
     /// terms can be committed before an entry of this one is (section 5.4.2), and no read may be
     /// served before that (section 8).
     pub(crate) fn new(core: &mut Core) -> Leader {
         let last = core.log.last().index;
         let progress = core.peers().into_iter().map(|id| (id, Progress::new(last))).collect();
-        let term_start = match core.take_admission_due() {
-            Some(admission) => core.append(EntryKind::Admission, encode_admission(&admission)),
-            None => core.append(EntryKind::Noop, Bytes::new()),
-        };
-        let term_start = term_start.index;
+        let mut entries = vec![(EntryKind::Noop, core.mark_of_term().map(Mark::encode))];
+        if let Some(admission) = core.take_admission_due() {
+            // A log that has entries and no admission is taken for one of a release without them.
+            let at = usize::from(core.log.admissions().effective().is_some());
+            entries.insert(at, (EntryKind::Admission, Some(encode_admission(&admission))));
+        }
+        for (kind, payload) in entries {
+            core.append(kind, payload.unwrap_or_default());
+        }
+        let term_start = last.next();
         Leader {
             progress,
             reads: Reads::default(),
@@ -409,7 +415,8 @@ impl Leader {
             if member == core.config.id {
                 core.read_ready(id, index);
             } else {
-                core.send(member, Body::ReadReply { id, index });
+                let mark = core.log.lineage().at(index);
+                core.send(member, Body::ReadReply { id, index, mark });
             }
         }
     }

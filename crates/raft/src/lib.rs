@@ -61,6 +61,7 @@ mod error;
 mod follower;
 mod invariants;
 mod leader;
+mod lineage;
 mod log;
 mod membership;
 mod message;
@@ -77,6 +78,7 @@ pub use admissions::{Admission, AdmissionStatus, Incarnation, decode_admission, 
 pub use config::{Config, LogBase, Restored};
 pub use entry::{Entry, EntryKind, HardState, Index, NodeId, Position, Term};
 pub use error::{ChangeError, RequestError};
+pub use lineage::{LINEAGE_MARKS_MAX, Lineage, Mark};
 pub use membership::{Membership, VoteResult, decode_membership, encode_membership};
 pub use message::{Body, Message};
 pub use node::Node;

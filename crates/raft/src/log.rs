@@ -3,6 +3,7 @@
 use crate::admissions::{AdmissionStatus, Admissions, Incarnation, decode_admission};
 use crate::config::{LogBase, Restored};
 use crate::entry::{Entry, EntryKind, HardState, Index, NodeId, Position};
+use crate::lineage::{Lineage, Mark};
 use crate::membership::{Membership, Memberships, decode_membership};
 use crate::ready::Ticket;
 use std::collections::VecDeque;
@@ -37,6 +38,8 @@ pub(crate) struct Log {
     admissions: Admissions,
     /// The memberships among all entries.
     memberships: Memberships,
+    /// The marks among all entries, and the newest of those before the base.
+    lineage: Lineage,
 }
 
 /// A write that was handed out and is not completed.
@@ -74,18 +77,19 @@ impl Hash for Log {
             applied,
             admissions,
             memberships,
+            lineage,
         } = self;
         let mut claims: Vec<_> = writes.iter().map(|w| (w.last, w.hard_state)).collect();
         claims.dedup();
         (runs, last, tail, tail_bytes, claims, durable, committed, applied).hash(state);
-        (admissions, memberships).hash(state);
+        (admissions, memberships, lineage).hash(state);
     }
 }
 
 impl Log {
     /// Creates a log that begins after `base` and holds nothing yet.
     fn new(base: LogBase, first: Membership, tail_bytes_max: usize) -> Log {
-        let LogBase { position: base, admitted, history, membership } = base;
+        let LogBase { position: base, admitted, history, lineage, membership } = base;
         Log {
             runs: vec![base],
             last: base.index,
@@ -99,6 +103,7 @@ impl Log {
             applied: base.index,
             admissions: Admissions::restore(admitted, history),
             memberships: Memberships::new(first, base, membership),
+            lineage,
         }
     }
 
@@ -110,6 +115,7 @@ impl Log {
     pub(crate) fn restore(restored: Restored, first: Membership, tail_bytes_max: usize) -> Log {
         let Restored { base, positions, admissions, memberships, applied, commit, .. } = restored;
         let mut log = Log::new(base, first, tail_bytes_max);
+        log.lineage = log.lineage.marks().chain(restored.lineage.marks()).collect();
         for at in positions {
             log.push_position(at);
         }
@@ -166,6 +172,11 @@ impl Log {
         &self.memberships
     }
 
+    /// Returns the marks in the log.
+    pub(crate) fn lineage(&self) -> &Lineage {
+        &self.lineage
+    }
+
     /// Returns the standing of a member that presents this incarnation. A log that has entries and
     /// names nobody is of a release that knew no admissions. All members of that release count; not
     /// a log that was made since, because what its member held before is lost.
@@ -217,12 +228,39 @@ impl Log {
         Position { term: limit.term, index }
     }
 
+    /// Returns an index at which a leader's append cannot continue this log: there the two hold
+    /// different entries, and this log's is committed or has the same position as the leader's.
+    /// `prev_mark` is the mark in force at `prev`.
+    pub(crate) fn conflict(
+        &self,
+        (prev, prev_mark): (Position, Option<Mark>),
+        entries: &[Entry],
+    ) -> Option<Index> {
+        if !self.contains(prev) {
+            return (prev.index <= self.committed).then_some(prev.index);
+        }
+        let (mut shared, mut mark) = (prev.index, prev_mark);
+        let mut rest = entries.iter().peekable();
+        while let Some(entry) = rest.next_if(|entry| self.contains(entry.at)) {
+            (shared, mark) = (entry.at.index, Mark::of_entry(entry).or(mark));
+        }
+        if Mark::differ(mark, self.lineage.at(shared)) {
+            return Some(shared);
+        }
+        rest.next().map(|entry| entry.at.index).filter(|index| *index <= self.committed)
+    }
+
     /// Appends entries.
     pub(crate) fn append(&mut self, entries: impl IntoIterator<Item = Entry>) {
         for entry in entries {
             self.push_position(entry.at);
             match entry.kind {
-                EntryKind::Noop | EntryKind::Command => {}
+                EntryKind::Command => {}
+                EntryKind::Noop => {
+                    if let Some(mark) = Mark::of_entry(&entry) {
+                        self.lineage.append(entry.at.index, mark);
+                    }
+                }
                 EntryKind::Admission => {
                     let admission = decode_admission(&entry.payload).expect("it was checked");
                     self.admissions.append(entry.at.index, admission);
@@ -291,14 +329,22 @@ impl Log {
         let (admitted, history) = (self.admissions.committed().clone(), self.admissions.history());
         self.memberships.purge(index);
         let membership = self.memberships.at(index).cloned();
-        LogBase { position: base, admitted, history, membership }
+        self.lineage.purge(index);
+        let lineage = self.lineage.up_to(index);
+        LogBase { position: base, admitted, history, lineage, membership }
     }
 
-    /// Returns whether the log can go on with the state after `at`: `at` does not contradict what is
-    /// committed here.
-    pub(crate) fn agrees_with(&self, at: Position) -> bool {
+    /// Returns whether the log can continue from a checkpoint at `base`: it contradicts neither the
+    /// committed entries, nor those that would be kept.
+    pub(crate) fn agrees_with(&self, base: &LogBase) -> bool {
+        let at = base.position;
         let committed = self.position(self.committed).expect("what is committed exists");
-        if at.index <= committed.index { self.contains(at) } else { at.term >= committed.term }
+        let (is_possible, shared) = if self.contains(at) {
+            (true, at.index)
+        } else {
+            (at.index > committed.index && at.term >= committed.term, committed.index)
+        };
+        is_possible && !self.lineage.contradicts(&base.lineage, shared)
     }
 
     /// Gives up all entries and begins anew after `base`, which is committed and not held here.
@@ -435,6 +481,7 @@ impl Log {
         self.last = from.prev();
         self.admissions.truncate(from);
         self.memberships.truncate(from);
+        self.lineage.truncate(from);
         while self.runs.last().is_some_and(|run| run.index >= from) {
             self.runs.pop();
         }

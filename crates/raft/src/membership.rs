@@ -148,6 +148,12 @@ impl Membership {
         Membership { outgoing: self.voters.clone(), ..next }
     }
 
+    /// Returns whether neither the old nor the new voters have a majority without this member.
+    pub(crate) fn is_in_every_majority(&self, id: NodeId) -> bool {
+        let needs = |voters: &[NodeId]| voters.len() <= 2 && voters.contains(&id);
+        needs(&self.voters) && (self.outgoing.is_empty() || needs(&self.outgoing))
+    }
+
     /// Returns the membership with which a change ends: without the voters that are being replaced.
     pub(crate) fn without_outgoing(&self) -> Membership {
         Membership { outgoing: Vec::new(), ..self.clone() }

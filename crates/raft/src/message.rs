@@ -2,6 +2,7 @@
 
 use crate::admissions::{Incarnation, decode_admission};
 use crate::entry::{Entry, EntryKind, Index, NUMBER_MAX, NodeId, Position, Term};
+use crate::lineage::Mark;
 use crate::membership::decode_membership;
 use crate::reads::ReadId;
 use std::fmt;
@@ -62,6 +63,8 @@ pub enum Body {
     Append {
         /// The position before the first of `entries`. The receiver must hold it.
         prev: Position,
+        /// The mark in force at `prev`, if the leader knows it.
+        prev_mark: Option<Mark>,
         /// The entries that follow `prev`; none in a probe.
         entries: Vec<Entry>,
         /// The leader's commit index.
@@ -110,6 +113,8 @@ pub enum Body {
         id: ReadId,
         /// The index that a state must have applied to serve the read.
         index: Index,
+        /// The mark in force at `index`, if the leader knows it.
+        mark: Option<Mark>,
     },
     /// Tells the receiver to campaign at once: leadership is transferred to it (thesis, section
     /// 3.10).
@@ -190,7 +195,7 @@ impl fmt::Display for Body {
             Body::Vote { last, transfer: false, .. } => write!(f, "Vote last={last}"),
             Body::Vote { last, transfer: true, .. } => write!(f, "Vote last={last} transfer"),
             Body::VoteReply { granted, .. } => write!(f, "VoteReply granted={granted}"),
-            Body::Append { prev, entries, commit } => {
+            Body::Append { prev, entries, commit, .. } => {
                 write!(f, "Append prev={prev} {} commit={commit}", Entries(entries))
             }
             Body::Appended { matched } => write!(f, "Appended matched={matched}"),
@@ -201,7 +206,7 @@ impl fmt::Display for Body {
             Body::HeartbeatReply { round } => write!(f, "HeartbeatReply round={round}"),
             Body::Commit { commit } => write!(f, "Commit commit={commit}"),
             Body::ReadRequest { id } => write!(f, "ReadRequest id={}", id.0),
-            Body::ReadReply { id, index } => write!(f, "ReadReply id={} index={index}", id.0),
+            Body::ReadReply { id, index, .. } => write!(f, "ReadReply id={} index={index}", id.0),
             Body::TimeoutNow => write!(f, "TimeoutNow"),
         }
     }

@@ -7,6 +7,7 @@ use crate::entry::{Entry, Index, NodeId, Position};
 use crate::error::{ChangeError, RequestError};
 use crate::follower::Follower;
 use crate::invariants::Invariants;
+use crate::lineage::Lineage;
 use crate::membership::Membership;
 use crate::message::Message;
 use crate::reads::ReadId;
@@ -259,7 +260,10 @@ impl Node {
         if leads || index <= self.core.log.applied() {
             return false;
         }
-        if !base.position.is_valid() || !self.core.log.agrees_with(base.position) {
+        if !base.position.is_valid() || !self.core.log.agrees_with(&base) {
+            if base.position.is_valid() {
+                self.core.ready.notices.push(Notice::Contradicted { index });
+            }
             self.core.drop_invalid();
             return false;
         }
@@ -304,6 +308,11 @@ impl Node {
     /// committed.
     pub fn history(&self) -> u64 {
         self.core.log.admissions().history()
+    }
+
+    /// Returns the marks of the log, committed or not.
+    pub fn lineage(&self) -> &Lineage {
+        self.core.log.lineage()
     }
 
     /// Records a new connection to a peer. Messages on an earlier one may be lost, in either

@@ -53,6 +53,12 @@ pub enum Notice {
         /// An index, no later than `acknowledged`, whose entry the peer lacks.
         lacks: Index,
     },
+    /// This member's log belongs to another history than the cluster's: a majority was restored or
+    /// wiped, and has committed other entries. The driver must stop serving clients.
+    Contradicted {
+        /// An index at or before which the histories differ.
+        index: Index,
+    },
     /// A peer needs entries that are gone from this leader's log. It gets none before it holds a
     /// checkpoint that reaches the base of that log. Reported once for each base.
     NeedsCheckpoint {

@@ -45,7 +45,8 @@ pub(crate) fn append(core: &mut Core, progress: &mut Progress, peer: NodeId, ent
     let bytes = entries.iter().map(Entry::bytes).sum();
     let commit = core.log.committed();
     progress.sent(last, bytes, commit);
-    core.send(peer, Body::Append { prev, entries, commit });
+    let prev_mark = core.log.lineage().at(prev.index);
+    core.send(peer, Body::Append { prev, prev_mark, entries, commit });
 }
 
 /// Sends a peer the commit index of what it holds, if no append will.

@@ -106,7 +106,10 @@ impl Role {
     fn dispatch(&mut self, core: &mut Core, message: Message) -> Transition {
         let Message { from, term, incarnation, body, .. } = message;
         if body.is_of_leader() && !core.check_leader(from) {
-            return core.drop_invalid();
+            // A restored voter has voted twice in this term. Both leaders must step down, or this
+            // member could follow neither and would never find out whose history it has.
+            core.drop_invalid();
+            return Transition::NewTerm { term: term.next() };
         }
         if matches!(self, Role::Candidate(_)) && body.is_of_leader() {
             // Another candidate won this term: follow it, then handle its message.
@@ -127,8 +130,8 @@ impl Role {
                 Body::VoteReply { granted, last, candidate: voted_for },
                 Role::Candidate(candidate),
             ) => candidate.on_vote_reply(core, from, granted, last, voted_for),
-            (Body::Append { prev, entries, commit }, Role::Follower(follower)) => {
-                follower.on_append(core, from, prev, entries, commit)
+            (Body::Append { prev, prev_mark, entries, commit }, Role::Follower(follower)) => {
+                follower.on_append(core, from, (prev, prev_mark), entries, commit)
             }
             (Body::Heartbeat { commit, round }, Role::Follower(follower)) => {
                 follower.on_heartbeat(core, from, commit, round)
@@ -136,8 +139,8 @@ impl Role {
             (Body::Commit { commit }, Role::Follower(follower)) => {
                 follower.on_commit(core, from, commit)
             }
-            (Body::ReadReply { id, index }, Role::Follower(follower)) => {
-                follower.on_read_reply(core, id, index)
+            (Body::ReadReply { id, index, mark }, Role::Follower(follower)) => {
+                follower.on_read_reply(core, id, (index, mark))
             }
             (Body::TimeoutNow, Role::Follower(follower)) => follower.on_timeout_now(core, from),
 

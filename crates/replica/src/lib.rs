@@ -61,6 +61,7 @@ mod event_loop;
 mod input;
 mod invariants;
 mod leases;
+mod lineage;
 mod outbox;
 mod peer;
 mod replica;
@@ -91,9 +92,10 @@ pub use peer::frames::{
     FrameDecoder, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, Received, WRITE_BYTES_MAX, encode_batch,
     encode_hello, encode_part_head, negotiate,
 };
-pub use peer::log_identities::{ForeignLog, LogIdentities};
+pub use peer::log_identities::LogIdentities;
 pub use peer::message::{PIECE_BYTES_MAX, PeerMessage, Unreadable};
 pub use peer::queue::{NextFrame, PeerQueue, QueueLimits};
+pub use peer::standing::{Exclusion, ForeignLog, Mismatch, Standing};
 pub use replica::Replica;
 pub use reply::{LeaseQuery, Reply, RequestId};
 pub use state::cluster::ClusterState;

@@ -5,6 +5,7 @@ use crate::checkpoint::work::CheckpointWork;
 use crate::disk::release::Release;
 use crate::peer::log_identities::LogIdentities;
 use crate::peer::message::PeerMessage;
+use crate::peer::standing::Exclusion;
 use crate::reply::{Reply, RequestId};
 use crate::state::cluster::ClusterState;
 use crate::state::cluster::members::Members;
@@ -62,14 +63,8 @@ pub struct ReadState {
     pub is_alone: bool,
     /// The identities of the members' logs.
     pub logs: Arc<LogIdentities>,
-}
-
-impl ReadState {
-    /// Returns whether a peer that knows this version of the list of members runs on a copy of the time when it was the
-    /// only voter. Incarnations cannot detect this, because a sole voter admits its own incarnation.
-    pub fn is_older_copy(&self, members_version: u64, is_alone: bool) -> bool {
-        // A joint membership may have been given up.
-        let has_grown = !self.membership.is_joint() && self.membership.only_voter().is_none();
-        is_alone && has_grown && members_version <= self.cluster.members.version
-    }
+    /// Whether this member has applied an entry of its current leader.
+    pub has_quorum: bool,
+    /// The reason why this member must stop at once, before this state reaches any reader.
+    pub exclusion: Option<Exclusion>,
 }

@@ -14,6 +14,7 @@ use crate::outbox::{Outbox, ReadState};
 use crate::peer::fetch_throttle::FetchThrottle;
 use crate::peer::log_identities::LogIdentities;
 use crate::peer::message::PeerMessage;
+use crate::peer::standing::Exclusion;
 use crate::peer::supported_levels::SupportedLevels;
 use crate::reply::{Reply, RequestId};
 use crate::requests::forwards::{Forwards, forward, refuse};
@@ -27,7 +28,7 @@ use crate::state::kind::RequestKind;
 use crate::state::machine::{Effect, StateMachine};
 use crate::state::unsupported::Unsupported;
 use bytes::Bytes;
-use raft::{Entry, Fetch, Membership, Node, NodeId, Ready, RequestError, Status, Term};
+use raft::{Entry, Fetch, Membership, Node, NodeId, Notice, Ready, RequestError, Status, Term};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -58,6 +59,7 @@ pub struct Replica {
     logs: Arc<LogIdentities>,
     /// Set once this release cannot follow the log. Nothing is applied or written afterwards.
     unsupported: Option<Unsupported>,
+    exclusion: Option<Exclusion>,
 }
 
 #[derive(Debug)]
@@ -104,10 +106,11 @@ impl Replica {
             after_sweep: Vec::new(),
             published: None,
             logs: Arc::default(),
+            exclusion: None,
             members_changed: true,
             unsupported,
         };
-        replica.note_logs();
+        replica.note_logs(replica.status().commit);
         replica.note_members();
         replica.leases.restore(&replica.context);
         replica
@@ -541,7 +544,12 @@ impl Replica {
             outbox.persists.push(persist);
         }
         outbox.fetches.extend(ready.fetches.into_iter().map(FetchThrottle::shorten));
-        outbox.notices.extend(ready.notices);
+        for notice in ready.notices {
+            if matches!(notice, Notice::Contradicted { .. }) {
+                (self.exclusion, self.published) = (Some(Exclusion::Diverged), None);
+            }
+            outbox.notices.push(notice);
+        }
         self.committed.extend(ready.committed);
         self.apply_committed(room, outbox);
         for read in ready.reads {
@@ -655,7 +663,7 @@ impl Replica {
 
     fn publish(&mut self, outbox: &mut Outbox) {
         let now = (self.status(), self.context.state.revision(), self.context.state.is_sweeping());
-        let logs_changed = self.note_logs();
+        let logs_changed = self.note_logs(now.0.commit);
         if self.published == Some(now) && !self.members_changed && !logs_changed {
             return;
         }
@@ -666,9 +674,12 @@ impl Replica {
 
     /// Returns the state as readers may see it now.
     pub fn read_state(&self) -> ReadState {
+        let status = self.status();
         ReadState {
             view: self.context.state.view(),
-            status: self.status(),
+            status,
+            has_quorum: status.leader.is_some() && self.context.state.applied().term == status.term,
+            exclusion: self.exclusion,
             cluster: Arc::clone(self.context.state.cluster()),
             known_members: self.known_members().clone(),
             membership: Arc::clone(&self.member_changes.counted),
@@ -678,15 +689,14 @@ impl Replica {
     }
 
     /// Keeps what the log says of members' logs. Returns whether that is news.
-    fn note_logs(&mut self) -> bool {
-        let (admitted, history) = (self.context.node.admitted(), self.context.node.history());
-        let own = self.context.node.incarnation();
-        let known = (self.logs.own, &self.logs.admitted, self.logs.history);
-        let is_news = known != (own, admitted, history);
-        if is_news {
-            self.logs = Arc::new(LogIdentities { own, admitted: admitted.clone(), history });
+    fn note_logs(&mut self, commit: raft::Index) -> bool {
+        let Some(logs) = self.logs.updated(&self.context.node, commit) else { return false };
+        let admitted = logs.admitted.get(&self.context.id);
+        if admitted.is_some_and(|admitted| !logs.own.continues(*admitted)) {
+            self.exclusion.get_or_insert(Exclusion::Stale);
         }
-        is_news
+        self.logs = Arc::new(logs);
+        true
     }
 }
 

@@ -13,6 +13,7 @@ mod marks;
 mod network;
 mod node;
 mod phases;
+mod restores;
 mod rng;
 mod runner;
 mod scenario;

@@ -211,11 +211,17 @@ pub enum Mark {
     LeaseOutlivesLeader,
     /// A lease expires in time under a leader that stood still when it was renewed.
     LeaseExpiresInTime,
+    /// A member exits because its directory was wiped or is a stale copy.
+    StaleMemberStops,
+    /// A member exits because the cluster has continued with another history.
+    DivergedMemberStops,
+    /// A member learns of another history from its leader, after the handshake had passed.
+    ContradictedByLeader,
 }
 
 impl Mark {
     /// All marks. Every one of them is required of a set of runs.
-    pub const ALL: [Mark; 104] = [
+    pub const ALL: [Mark; 107] = [
         Mark::OldTail,
         Mark::Conflict,
         Mark::LongConflict,
@@ -320,6 +326,9 @@ impl Mark {
         Mark::LeaseRenewed,
         Mark::LeaseOutlivesLeader,
         Mark::LeaseExpiresInTime,
+        Mark::StaleMemberStops,
+        Mark::DivergedMemberStops,
+        Mark::ContradictedByLeader,
     ];
 }
 

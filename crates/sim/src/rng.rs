@@ -30,6 +30,8 @@ pub enum RngStream {
     Watching,
     /// Clients that hold leases.
     Leasing,
+    /// The scenario in which an operator restores and wipes members.
+    Restores,
 }
 
 impl Rng {

@@ -76,7 +76,7 @@ pub use crate::locked_disk::{Lockable, LockedDisk};
 pub use crate::memory_disk::{MemoryDisk, MemoryFile, MemoryLock};
 pub use crate::memory_disk_state::{Fault, Loss, SilentFault};
 pub use crate::scan::Scan;
-pub use crate::segment::is_temporary;
+pub use crate::segment::{is_log_file, is_temporary};
 pub use crate::wal::Wal;
 
 /// Names one entry. `Display` is `2@1`: index 2 of term 1.

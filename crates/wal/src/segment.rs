@@ -37,6 +37,11 @@ pub(crate) fn numbers(names: &[String]) -> Vec<u64> {
     numbers
 }
 
+/// Returns whether this is the name of a segment or of a copy of META.
+pub fn is_log_file(file_name: &str) -> bool {
+    number(file_name).is_some() || crate::meta::exists(&[file_name.to_owned()])
+}
+
 /// Returns whether this is the name of a log file that was being created when its process died.
 pub fn is_temporary(file_name: &str) -> bool {
     let is_meta = |stem: &str| crate::meta::exists(&[stem.to_owned()]);

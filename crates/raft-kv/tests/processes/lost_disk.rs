@@ -1,13 +1,12 @@
-//! A member whose disk was lost, or replaced by an older copy, has forgotten its promises: it votes
-//! for nobody and acknowledges nothing, in whatever order the members start. Uses real processes;
-//! the rules are in `docs/internals/raft.md`, "Admissions".
+//! Members whose directories were wiped or restored from copies never split a cluster. The rules
+//! are in `docs/internals/raft.md`, "Admissions" and "Two histories".
 
 use std::path::Path;
 
 use proto::etcdserverpb as pb;
 
 use crate::support::block_on;
-use crate::support::cluster::{Cluster, Kind, START_LIMIT, wait_until_member_serves};
+use crate::support::cluster::{Cluster, Kind, Member, START_LIMIT, wait_until_member_serves};
 use crate::support::kv::Connection;
 
 /// The members by their roles: one loses its disk, one lags with an intact disk, one has
@@ -29,62 +28,153 @@ async fn get(cluster: &Cluster, at: usize) -> String {
     String::from_utf8(answer.kvs[0].value.to_vec()).unwrap()
 }
 
-/// Creates three members of which one lags behind an acknowledged write; `lose` changes the disk of
-/// another one when all have stopped. The two that then start together may not elect a leader; the
-/// third has the write.
-async fn outlives(cluster: &mut Cluster, lose: impl FnOnce(&Path)) {
+async fn get_absent(cluster: &Cluster, at: usize) {
+    let connection = Connection::new(&cluster.endpoints()[at], START_LIMIT);
+    let request = pb::RangeRequest { key: "key".into(), ..Default::default() };
+    assert_eq!(connection.range(request).await.unwrap().kvs, []);
+}
+
+/// Waits until a member has exited with an error, and returns the `--join` flag that it advises.
+async fn is_excluded(member: &mut Member, words: &str) -> String {
+    assert_eq!(member.ends().await.code(), Some(1));
+    let log = member.log();
+    let line = log.lines().last().unwrap();
+    assert!(line.contains(words), "{log}");
+    let flag = line.split(' ').find(|word| word.starts_with("--join=http"));
+    flag.unwrap_or_else(|| panic!("{line}")).trim_end_matches('.').to_owned()
+}
+
+async fn start_serving(cluster: &mut Cluster, members: &[usize]) {
+    members.iter().for_each(|at| cluster.members[*at].start());
+    for at in members {
+        wait_until_member_serves(&mut cluster.members[*at]).await;
+    }
+}
+
+fn wipe(member: &mut Member) {
+    member.kill();
+    std::fs::remove_dir_all(member.data_dir()).unwrap();
+}
+
+/// Copies the directory of a member that is stopped or paused.
+fn back_up(member: &Member) {
+    copy_files(&member.data_dir(), &member.data_dir().with_extension("copy"));
+}
+
+fn restore(member: &mut Member) {
+    wipe(member);
+    copy_files(&member.data_dir().with_extension("copy"), &member.data_dir());
+}
+
+/// Makes one member lag behind an acknowledged write; `lose` changes the disk of another one when
+/// all have stopped. These two must not elect a leader, and the advised flag replaces the member.
+async fn outlives(cluster: &mut Cluster, lose: impl FnOnce(&mut Member)) {
     put(cluster, WHOLE, "first").await;
+    assert_eq!(get(cluster, LAGGING).await, "first");
     cluster.members[LAGGING].kill();
     put(cluster, WHOLE, "kept").await;
     assert_eq!(get(cluster, LOST).await, "kept");
     cluster.members[WHOLE].kill();
-    cluster.members[LOST].kill();
-    lose(&cluster.members[LOST].data_dir());
-    let before = [LOST, LAGGING].map(|at| cluster.members[at].log().len());
+    lose(&mut cluster.members[LOST]);
+    let before = cluster.members[LAGGING].log().len();
     cluster.members[LAGGING].start();
     cluster.members[LOST].start();
-    // The whole one says who is kept out and why, the other that it is; both wait.
-    cluster.members[LAGGING].says("already been bootstrapped with another log", before[1]).await;
-    cluster.members[LAGGING].says("waiting for a leader", before[1]).await;
-    for (at, before) in [LOST, LAGGING].into_iter().zip(before) {
-        assert!(cluster.members[at].is_running());
-        assert!(!cluster.members[at].log()[before..].contains("this member became the leader"));
-    }
-    cluster.members[WHOLE].start();
-    for at in [WHOLE, LAGGING] {
-        wait_until_member_serves(&mut cluster.members[at]).await;
+    let join = is_excluded(&mut cluster.members[LOST], "has already been bootstrapped").await;
+    assert!(!cluster.members[LAGGING].log()[before..].contains("this member became the leader"));
+    start_serving(cluster, &[WHOLE]).await;
+    wait_until_member_serves(&mut cluster.members[LAGGING]).await;
+    cluster.members[LOST].flags.push(join);
+    start_serving(cluster, &[LOST]).await;
+    for at in [WHOLE, LAGGING, LOST] {
         assert_eq!(get(cluster, at).await, "kept");
     }
-    put(cluster, LAGGING, "more").await;
-    assert_eq!(get(cluster, WHOLE).await, "more");
-    assert!(!cluster.members[LOST].log()[before[0]..].contains("ready to serve client requests"));
 }
 
 #[test]
-fn a_disk_that_was_lost_elects_nobody() {
+fn wiped_member_exits_and_rejoins_with_the_advised_flag() {
     block_on(async {
         let mut cluster = Cluster::start(Kind::RaftKv, 3, &[]).await;
-        outlives(&mut cluster, |data| std::fs::remove_dir_all(data).unwrap()).await;
+        outlives(&mut cluster, wipe).await;
     });
 }
 
 #[test]
-fn an_older_copy_of_a_disk_elects_nobody() {
+fn stale_copy_exits_and_rejoins_with_the_advised_flag() {
     block_on(async {
         let mut cluster = Cluster::start(Kind::RaftKv, 3, &[]).await;
-        // A copy of a member that stopped, as backups are made; then it starts and stops again.
         cluster.members[LOST].terminate();
-        let data = cluster.members[LOST].data_dir();
-        let copy = data.with_extension("copy");
-        copy_files(&data, &copy);
-        cluster.members[LOST].start();
-        wait_until_member_serves(&mut cluster.members[LOST]).await;
-        let restored = copy.clone();
-        outlives(&mut cluster, move |data| {
-            std::fs::remove_dir_all(data).unwrap();
-            copy_files(&restored, data);
-        })
-        .await;
+        back_up(&cluster.members[LOST]);
+        start_serving(&mut cluster, &[LOST]).await;
+        outlives(&mut cluster, restore).await;
+    });
+}
+
+#[test]
+fn wiped_founders_create_nothing_while_another_founder_runs() {
+    block_on(async {
+        let mut cluster = Cluster::start(Kind::RaftKv, 3, &[]).await;
+        put(&cluster, WHOLE, "kept").await;
+        for member in &mut cluster.members[..WHOLE] {
+            wipe(member);
+            member.start();
+            is_excluded(member, "has none of its data").await;
+            assert!(!member.data_dir().exists());
+        }
+    });
+}
+
+#[test]
+fn wiped_majority_exits_when_the_member_with_the_data_returns() {
+    block_on(async {
+        let mut cluster = Cluster::start(Kind::RaftKv, 3, &[]).await;
+        put(&cluster, WHOLE, "kept").await;
+        cluster.members[WHOLE].kill();
+        cluster.members[..WHOLE].iter_mut().for_each(wipe);
+        start_serving(&mut cluster, &[0, 1]).await;
+        get_absent(&cluster, 0).await;
+        cluster.members[WHOLE].start();
+        for member in &mut cluster.members[..WHOLE] {
+            is_excluded(member, "was wiped or is a stale copy").await;
+        }
+        assert!(cluster.members[WHOLE].is_running());
+        // Even with nobody to tell it again.
+        cluster.members[WHOLE].kill();
+        cluster.members[0].start();
+        is_excluded(&mut cluster.members[0], "recorded at an earlier start").await;
+    });
+}
+
+#[test]
+fn member_stops_when_a_restored_majority_has_another_history() {
+    block_on(async {
+        let mut cluster = Cluster::start(Kind::RaftKv, 3, &[]).await;
+        put(&cluster, WHOLE, "old").await;
+        for member in &cluster.members[..WHOLE] {
+            member.pause();
+            back_up(member);
+            member.resume();
+        }
+        // The second write carries the commit index of the first to the disk.
+        put(&cluster, WHOLE, "before the restore").await;
+        put(&cluster, WHOLE, "before the restore").await;
+        cluster.members[WHOLE].terminate();
+        cluster.members[..WHOLE].iter_mut().for_each(restore);
+        start_serving(&mut cluster, &[0, 1]).await;
+        put(&cluster, 0, "after the restore").await;
+        cluster.members[..WHOLE].iter_mut().for_each(Member::kill);
+        start_serving(&mut cluster, &[0, 1]).await;
+        cluster.members[WHOLE].start();
+        let join = is_excluded(&mut cluster.members[WHOLE], "another history").await;
+        assert_eq!(get(&cluster, 1).await, "after the restore");
+        // A --join that stayed in its flags must not discard the only copy of those writes.
+        cluster.members[WHOLE].flags.push(join);
+        cluster.members[WHOLE].start();
+        is_excluded(&mut cluster.members[WHOLE], "recorded at an earlier start").await;
+        cluster.members[..WHOLE].iter_mut().for_each(Member::kill);
+        cluster.members[WHOLE].flags.pop();
+        cluster.members[WHOLE].flags.push("--force-new-cluster".to_owned());
+        start_serving(&mut cluster, &[WHOLE]).await;
+        assert_eq!(get(&cluster, WHOLE).await, "before the restore");
     });
 }
 

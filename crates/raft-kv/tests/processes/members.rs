@@ -262,8 +262,8 @@ fn the_survivor_that_has_most_becomes_a_cluster_that_old_members_cannot_join() {
         cluster.members[1].start();
         has_key(&mut cluster.members[1]).await;
         cluster.members[2].start();
+        assert_eq!(cluster.members[2].ends().await.code(), Some(1));
         cluster.members[2].says("another history", 0).await;
-        cluster.members[2].kill();
         cluster.add().start();
         votes(&mut cluster, 3).await;
         has_key(&mut cluster.members[3]).await;

@@ -216,7 +216,7 @@ fn a_checkpoint_takes_back_what_was_not_written_yet() {
         ..Restored::default()
     });
     let append = |prev, entries| {
-        let body = Body::Append { prev, entries, commit: Index(2) };
+        let body = Body::Append { prev, prev_mark: None, entries, commit: Index(2) };
         message(PEER, Incarnation::default(), body)
     };
     node.step(append(position(1, 2), vec![entry(3), entry(4)]));
@@ -254,7 +254,7 @@ fn entries_that_name_impossible_members_are_dropped() {
         let mut node = candidate(Restored::default());
         let (prev, entries) = (Position::ORIGIN, entries(payloads));
         let last = entries.last().map(|entry| entry.at);
-        let body = Body::Append { prev, entries, commit: Index(0) };
+        let body = Body::Append { prev, prev_mark: None, entries, commit: Index(0) };
         node.step(message(PEER, Incarnation::default(), body));
         assert_eq!(node.status().dropped, u64::from(!is_valid));
         assert_eq!(Some(node.status().last), if is_valid { last } else { Some(prev) });

@@ -58,6 +58,7 @@ type Outcome = Result<(), Box<dyn Error>>;
 ///   a checkpoint of what is applied, and its log stays; `checkpoint FROM TO`: brings one member
 ///   the checkpoint of another, with which it starts again; `install FROM TO [INDEX]`: with which it
 ///   goes on.
+/// - `fork`: allows a second history from now on.
 /// - `upgrade`: from now on who starts names its log, and admits those of others.
 /// - `inject FROM TO TERM TYPE [key=value...]`: a message nobody sent.
 struct Script {
@@ -141,6 +142,7 @@ impl Script {
             }
             "join" => self.cluster.join(act.id(0)?),
             "members" => self.members(act)?,
+            "fork" => self.cluster.fork(),
             "upgrade" => self.cluster.names_logs = true,
             "lead" => self.lead(act.id(0)?)?,
             "slow" => self.cluster.member(act.id(0)?).slow = true,
@@ -444,7 +446,12 @@ impl Script {
                 let list = act.keys.get("entries").copied().unwrap_or_default();
                 let entries = list.split(',').filter(|at| !at.is_empty()).map(entry);
                 let entries = entries.collect::<Result<_, _>>()?;
-                Body::Append { prev: position("prev")?, entries, commit: index("commit")? }
+                Body::Append {
+                    prev: position("prev")?,
+                    prev_mark: None,
+                    entries,
+                    commit: index("commit")?,
+                }
             }
             "Appended" => Body::Appended { matched: index("matched")? },
             "Rejected" => Body::Rejected { prev: index("prev")?, hint: position("hint")? },
@@ -454,9 +461,11 @@ impl Script {
             "HeartbeatReply" => Body::HeartbeatReply { round: act.key("round", 0)? },
             "Commit" => Body::Commit { commit: index("commit")? },
             "ReadRequest" => Body::ReadRequest { id: ReadId(act.key("id", 0)?) },
-            "ReadReply" => {
-                Body::ReadReply { id: ReadId(act.key("id", 0)?), index: index("index")? }
-            }
+            "ReadReply" => Body::ReadReply {
+                id: ReadId(act.key("id", 0)?),
+                index: index("index")?,
+                mark: None,
+            },
             "TimeoutNow" => Body::TimeoutNow,
             other => return Err(format!("no message {other}").into()),
         };

@@ -3,7 +3,7 @@
 //! The member's whole log is applied, also what it does not know to be committed: that may have been acknowledged. The
 //! result is written as a checkpoint of the next term in which nobody else is a member, and the log has another name.
 //! The member starts from it as from a checkpoint of a peer. So a crash leaves the old cluster or the new one, and the
-//! members of the old one are refused ([`ForeignLog::OtherHistory`](crate::ForeignLog::OtherHistory)).
+//! members of the old one are [excluded](crate::Exclusion::Diverged).
 
 use crate::checkpoint::work::{CheckpointEvent, CheckpointWork};
 use crate::disk::diagnosis::diagnose;
@@ -13,7 +13,7 @@ use crate::state::feature_level::FeatureLevel;
 use crate::state::frozen::FrozenState;
 use crate::state::machine::StateMachine;
 use crate::state::schedule::Schedule;
-use raft::{LogBase, Membership, Position};
+use raft::{Lineage, LogBase, Membership, Position};
 use std::io;
 use std::sync::Arc;
 use store::Revision;
@@ -61,6 +61,7 @@ pub fn force_new_cluster<D: Disk>(
         position: Position::new(log.hard_state.term.next(), state.applied().index.next()),
         admitted: [(own.id, log.incarnation)].into(),
         history: draw.max(1),
+        lineage: Lineage::default(),
         membership: Some(Membership::new([own.id])),
     };
     let members = alone(state.member_list(), own);

@@ -7,15 +7,17 @@ use crate::disk::release::Release;
 use crate::state::machine::StateMachine;
 use crate::state::unsupported::{Unsupported, check_stored_entry};
 use raft::{
-    Entry, EntryKind, HardState, Incarnation, Index, LogBase, Message, NodeId, Persist, Position,
-    Term, Ticket, decode_admission, decode_membership,
+    Entry, EntryKind, HardState, Incarnation, Index, Lineage, LogBase, Mark, Message, NodeId,
+    Persist, Position, Term, Ticket, decode_admission, decode_membership,
 };
 use std::fmt;
 use std::io;
 use wal::{Batch, Disk, EntryId, Identity, Lockable, Options, Recovered, Wal, WalError};
 
-/// The kinds of entries on disk that consensus starts from: admissions and memberships ([`EntryKind::number`]).
-const KINDS_OF_CONSENSUS: &[u8] = &[ADMISSION, 3];
+/// The kinds of entries on disk that consensus starts from: no-ops with their marks, admissions and
+/// memberships ([`EntryKind::number`]).
+const KINDS_OF_CONSENSUS: &[u8] = &[NOOP, ADMISSION, 3];
+const NOOP: u8 = 0;
 const ADMISSION: u8 = 2;
 
 /// Number of data files of a checkpoint that are as long as a segment of the log.
@@ -473,17 +475,25 @@ fn restored_log(found: Recovered, checkpoint: LogBase) -> Result<raft::Restored,
         return Err(StorageError::NoCheckpoint { after: base, why: String::new() });
     }
     let wal::HardState { term, vote } = found.hard_state;
-    let (mut admissions, mut memberships) = (Vec::new(), Vec::new());
+    let (mut marks, mut admissions, mut memberships) = (Vec::new(), Vec::new(), Vec::new());
     for entry in found.whole_entries {
         let (at, payload) = (Index(entry.id.index), &entry.payload);
-        let is_read = if entry.kind == ADMISSION {
+        let is_read = if entry.kind == NOOP {
+            marks.extend(Mark::decode(payload).map(|mark| (at, mark)));
+            Some(())
+        } else if entry.kind == ADMISSION {
             decode_admission(payload).map(|admission| admissions.push((at, admission)))
         } else {
             decode_membership(payload).map(|membership| memberships.push((at, membership)))
         };
         is_read.ok_or(StorageError::Unreadable(position(entry.id)))?;
     }
+    let lineage: Lineage = marks.into_iter().collect();
+    if lineage.contradicts(&checkpoint.lineage, applied) {
+        return Err(StorageError::OtherHistory(checkpoint.position));
+    }
     Ok(raft::Restored {
+        lineage,
         incarnation: incarnation(found.incarnation),
         hard_state: HardState { term: Term(term), vote: (vote != 0).then_some(NodeId(vote)) },
         // The checkpoint may be later than the base. Then the admissions and memberships between the two count

@@ -7,7 +7,9 @@ use crate::leases::{LeaseAges, LeaseAgesRequest, Renew, Renewed};
 use crate::state::entry::{Header, UnknownEntry};
 use bytes::Bytes;
 use proto::fields;
-use raft::{Body, Entry, EntryKind, Incarnation, Index, Message, NodeId, Position, ReadId, Term};
+use raft::{
+    Body, Entry, EntryKind, Incarnation, Index, Mark, Message, NodeId, Position, ReadId, Term,
+};
 use std::fmt;
 use wire::peer as pb;
 
@@ -239,7 +241,8 @@ fn encode_raft(message: Message) -> pb::Raft {
             incarnation_start: candidate.start,
             incarnation_id: candidate.id,
         }),
-        Body::Append { prev, entries, commit } => Wire::Append(pb::Append {
+        Body::Append { prev, prev_mark, entries, commit } => Wire::Append(pb::Append {
+            prev_mark: Mark::number(prev_mark),
             prev: position(prev),
             entries: entries.into_iter().map(encode_entry).collect(),
             commit: commit.0,
@@ -254,8 +257,8 @@ fn encode_raft(message: Message) -> pb::Raft {
         Body::HeartbeatReply { round } => Wire::HeartbeatReply(pb::HeartbeatReply { round }),
         Body::Commit { commit } => Wire::Commit(pb::Commit { commit: commit.0 }),
         Body::ReadRequest { id } => Wire::ReadRequest(pb::ReadRequest { id: id.0 }),
-        Body::ReadReply { id, index } => {
-            Wire::ReadReply(pb::ReadReply { id: id.0, index: index.0 })
+        Body::ReadReply { id, index, mark } => {
+            Wire::ReadReply(pb::ReadReply { id: id.0, index: index.0, mark: Mark::number(mark) })
         }
         Body::TimeoutNow => Wire::TimeoutNow(pb::TimeoutNow {}),
     };
@@ -330,6 +333,7 @@ fn decode_raft(message: pb::Raft, incarnation: Incarnation) -> Result<Message, U
         }
         Wire::Append(body) => Body::Append {
             prev: position(body.prev),
+            prev_mark: Mark::of_number(body.prev_mark),
             entries: body.entries.into_iter().map(decode_entry).collect::<Result<_, _>>()?,
             commit: Index(body.commit),
         },
@@ -341,7 +345,11 @@ fn decode_raft(message: pb::Raft, incarnation: Incarnation) -> Result<Message, U
         Wire::HeartbeatReply(body) => Body::HeartbeatReply { round: body.round },
         Wire::Commit(body) => Body::Commit { commit: Index(body.commit) },
         Wire::ReadRequest(body) => Body::ReadRequest { id: ReadId(body.id) },
-        Wire::ReadReply(body) => Body::ReadReply { id: ReadId(body.id), index: Index(body.index) },
+        Wire::ReadReply(body) => Body::ReadReply {
+            id: ReadId(body.id),
+            index: Index(body.index),
+            mark: Mark::of_number(body.mark),
+        },
         Wire::TimeoutNow(_) => Body::TimeoutNow,
     };
     let (from, to) = (NodeId(message.from), NodeId(message.to));
@@ -376,6 +384,7 @@ mod tests {
             Body::VoteReply { granted: true, last: at, candidate: LIFE },
             Body::Append {
                 prev: Position::default(),
+                prev_mark: Mark::of_number(8),
                 entries: vec![entry(EntryKind::Noop), entry(EntryKind::Command)],
                 commit: Index(6),
             },
@@ -385,7 +394,7 @@ mod tests {
             Body::HeartbeatReply { round: 9 },
             Body::Commit { commit: Index(7) },
             Body::ReadRequest { id: ReadId(u64::MAX) },
-            Body::ReadReply { id: ReadId(1), index: Index(7) },
+            Body::ReadReply { id: ReadId(1), index: Index(7), mark: Mark::of_number(9) },
             Body::TimeoutNow,
         ]
     }
@@ -454,7 +463,12 @@ mod tests {
         let (from, to) = (NodeId(u64::MAX), NodeId(u64::MAX));
         let at = Position::new(Term(u64::MAX), Index(u64::MAX));
         let entry = Entry { at, kind: EntryKind::Command, payload: vec![1; 5000].into() };
-        let append = Body::Append { prev: at, entries: vec![entry; 7], commit: Index(u64::MAX) };
+        let append = Body::Append {
+            prev: at,
+            prev_mark: Mark::of_number(u64::MAX),
+            entries: vec![entry; 7],
+            commit: Index(u64::MAX),
+        };
         let mut bodies = all_bodies();
         bodies.push(append);
         let raft = bodies.into_iter().map(|body| {
@@ -502,7 +516,7 @@ mod tests {
         let unknown = pb::PeerMessage { message: None };
         assert_eq!(PeerMessage::decode(from, to, LIFE, unknown), Err(nothing()));
         let entry = pb::Entry { term: 1, index: 1, kind: 99, payload: Bytes::new() };
-        let append = pb::Append { prev: None, entries: vec![entry], commit: 0 };
+        let append = pb::Append { entries: vec![entry], ..pb::Append::default() };
         let body = Some(pb::raft::Body::Append(append));
         let raft = pb::Raft { from: 1, to: 2, term: 1, body };
         let message = Some(pb::peer_message::Message::Raft(raft));

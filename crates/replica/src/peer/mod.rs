@@ -5,4 +5,5 @@ pub(crate) mod frames;
 pub(crate) mod log_identities;
 pub(crate) mod message;
 pub(crate) mod queue;
+pub(crate) mod standing;
 pub(crate) mod supported_levels;

@@ -323,7 +323,7 @@ struct AppendRange {
 impl AppendRange {
     fn of(message: &PeerMessage) -> Option<AppendRange> {
         let PeerMessage::Raft(Message { term, body, .. }) = message else { return None };
-        let Body::Append { prev, entries, commit } = body else { return None };
+        let Body::Append { prev, entries, commit, .. } = body else { return None };
         let last = Index(prev.index.0.saturating_add(entries.len() as u64));
         Some(AppendRange { term: *term, prev: prev.index, last, commit: *commit })
     }

@@ -117,7 +117,8 @@ impl StateMachine {
     pub(crate) fn freeze_now(&mut self, node: &Node) -> FrozenState {
         let (admitted, history) = (node.admitted().clone(), node.history());
         let membership = Some(node.membership_at(self.applied.index).clone());
-        self.freeze_at(LogBase { position: self.applied, admitted, history, membership })
+        let lineage = node.lineage().up_to(self.applied.index);
+        self.freeze_at(LogBase { position: self.applied, admitted, history, lineage, membership })
     }
 
     /// Freezes the state for a checkpoint that stands for the log up to `base`.

@@ -107,7 +107,7 @@ fn an_admission_that_cannot_be_read_is_named() {
 fn checkpoint(term: u64, index: u64) -> LogBase {
     let position = Position::new(Term(term), Index(index));
     let admitted = Admission::from([(NodeId(3), life(4, 7))]);
-    LogBase { position, admitted, history: 5, membership: None }
+    LogBase { position, admitted, history: 5, ..LogBase::default() }
 }
 
 /// Starts with a checkpoint. Returns base, last entry, applied index, term and vote, or why not.

@@ -9,7 +9,7 @@ use crate::config::rebuild::{Rebuilt, rebuild};
 use crate::config::typed_values::{invalid, urls};
 use crate::config::urls::{Url, are_equal};
 use crate::process::data_dir::{self, Contents};
-use crate::process::new_cluster;
+use crate::process::{exclusion, new_cluster};
 use proto::members::JoinRequest;
 use replica::Member;
 use std::collections::{BTreeMap, BTreeSet};
@@ -153,7 +153,10 @@ fn stored_cluster(
     data_dir: &Path,
     warnings: &mut Vec<String>,
 ) -> Option<Stored> {
-    if !matches!(data_dir::inspect(data_dir), Ok(Contents::Log)) {
+    let is_joining = given.value("force-new-cluster") != "true"
+        && (!given.value("join").is_empty() || given.value("initial-cluster-state") == "existing");
+    let has_log = matches!(data_dir::inspect(data_dir), Ok(Contents::Log));
+    if !has_log || exclusion::is_obsolete(data_dir, is_joining) {
         return None;
     }
     let fault = match data_dir::read_members(data_dir) {

@@ -1,42 +1,114 @@
-//! The check before a member founds a cluster alone: whether that cluster is there already.
+//! The check before a founder creates its log: whether its cluster already knows a log of it.
 //!
-//! A cluster that has grown from one member has a founder whose flags name nobody else. With its disk lost it would
-//! elect itself and serve an empty store. It knows nobody to ask, but the others keep dialling it.
+//! A wiped founder looks like a new one, and a majority of them would serve an empty store. So it
+//! asks the other founders. It also listens, because members that joined later keep dialling it;
+//! for a sole founder that is the only evidence.
 
-use crate::config::cluster::Cluster;
-use crate::config::identity::Id;
+use crate::config::Config;
+use crate::config::urls::Url;
 use crate::connections::accept::LimitedListener;
+use crate::connections::resolver;
 use crate::connections::socket::Socket;
-use crate::limits::FOUNDING_DELAY;
+use crate::limits::{FOUNDING_DELAY, PEER_HANDSHAKE_TIMEOUT};
 use crate::peers::connection;
 use crate::peers::frames::Frames;
+use crate::peers::handshake::was_removed;
+use crate::peers::hello::{self, Response};
+use futures_util::StreamExt as _;
 use futures_util::future::select_all;
-use replica::Received;
+use futures_util::stream::FuturesUnordered;
+use raft::NodeId;
+use replica::{Received, Standing};
+use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use wire::peer::Hello;
 
-/// Returns a member of the same cluster that dials this one within [`FOUNDING_DELAY`], if one does.
-pub async fn dialling_member(listeners: &[LimitedListener], cluster: &Cluster) -> Option<Id> {
-    let mut hellos = JoinSet::new();
-    let listen = async {
-        loop {
-            let next = select_all(listeners.iter().map(|listener| Box::pin(listener.next())));
-            tokio::select! {
-                ((socket, _, permit), ..) = next => {
-                    hellos.spawn(async move { (hello(socket).await, permit) });
-                }
-                Some(done) = hellos.join_next() => match done {
-                    Ok((Some(hello), _)) if hello.cluster_id == cluster.id.0 => return Id(hello.from),
-                    _ => {}
-                }
-            }
-        }
-    };
-    tokio::time::timeout(FOUNDING_DELAY, listen).await.ok()
+/// A running member which knows that this one has had a log.
+pub struct Witness {
+    /// Its address, if that is known.
+    pub url: Option<Url>,
 }
 
-/// Reads the handshake of whoever has dialled.
-async fn hello(socket: Socket) -> Option<Hello> {
+/// Looks for a witness until the other founders have responded or failed. A sole founder waits for
+/// [`FOUNDING_DELAY`].
+pub async fn find_witness(listeners: &[LimitedListener], config: &Config) -> Option<Witness> {
+    let asked = async {
+        if config.cluster.first.len() > 1 {
+            return tokio::time::timeout(PEER_HANDSHAKE_TIMEOUT, ask_founders(config))
+                .await
+                .ok()?;
+        }
+        tokio::time::sleep(FOUNDING_DELAY).await;
+        None
+    };
+    tokio::select! {
+        witness = listen(listeners, config) => Some(witness),
+        witness = asked => witness,
+    }
+}
+
+async fn ask_founders(config: &Config) -> Option<Witness> {
+    let others = config.cluster.first.iter().filter(|it| it.id != config.cluster.own.into());
+    let urls = others.flat_map(|it| config.addresses.of(it).into_iter().map(|url| (it.id, url)));
+    let mut asked: FuturesUnordered<_> = urls.map(|(id, url)| ask(config, id, url)).collect();
+    while let Some(witness) = asked.next().await {
+        if witness.is_some() {
+            return witness;
+        }
+    }
+    None
+}
+
+async fn ask(config: &Config, founder: NodeId, url: Url) -> Option<Witness> {
+    let addresses = resolver::look_up(&url).await.ok()?;
+    let socket = TcpStream::connect(&addresses[..]).await.ok()?;
+    let (calls, connection) = connection::open(Socket::Tcp(socket)).await.ok()?;
+    // An older release takes this for the first incarnation of a new log.
+    let probe = Hello { is_probe: true, incarnation_start: 1, ..Hello::default() };
+    let response = tokio::select! {
+        biased;
+        response = hello::send(hello::addressed(config, founder, probe), &url, calls) => response,
+        _ = connection => return None,
+    };
+    let is_known = match response.ok()? {
+        Response::Refused(_, Some(hello)) => is_known_to(config, &hello),
+        Response::Refused(why, None) => {
+            why.contains("has already been bootstrapped")
+                || why == was_removed(config.cluster.own.0)
+        }
+        Response::Accepted(..) => false,
+    };
+    is_known.then_some(Witness { url: Some(url) })
+}
+
+/// Returns whether the sender of a handshake knows a log of this member.
+fn is_known_to(config: &Config, hello: &Hello) -> bool {
+    // The cluster of a sole founder has no other member before the founder has had a log.
+    config.cluster.first.len() == 1 && hello.cluster_id == config.cluster.id.0
+        || hello::is_for(config, hello) && Standing::decode(hello).knows_peer()
+}
+
+/// Waits until a witness dials. Other connections are closed, so founders never wait for each other.
+async fn listen(listeners: &[LimitedListener], config: &Config) -> Witness {
+    let mut hellos = JoinSet::new();
+    loop {
+        let next = select_all(listeners.iter().map(|listener| Box::pin(listener.next())));
+        tokio::select! {
+            ((socket, _, permit), ..) = next => {
+                hellos.spawn(async move { (read_hello(socket).await, permit) });
+            }
+            Some(done) = hellos.join_next() => match done {
+                Ok((Some(hello), _)) if is_known_to(config, &hello) => {
+                    return Witness { url: hello::url_of(&hello) };
+                }
+                _ => {}
+            }
+        }
+    }
+}
+
+/// Reads the handshake of a peer that has dialled.
+async fn read_hello(socket: Socket) -> Option<Hello> {
     let mut connection = connection::accept(socket).await.ok()?;
     let (request, _respond) = connection.accept().await?.ok()?;
     let mut frames = Frames::new(request.into_body());

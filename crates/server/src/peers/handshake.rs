@@ -3,27 +3,23 @@
 use crate::config::Config;
 use crate::config::cluster::label;
 use crate::config::urls::Url;
-use crate::http2;
 use crate::limits::PEER_HANDSHAKE_TIMEOUT;
 use crate::logging::warnings::warn_rate_limited;
-use crate::peers::connection::{root_cause, within};
+use crate::peers::connection::within;
 use crate::peers::frames::Frames;
+use crate::peers::hello::{self, Response};
+use crate::process::exclusion;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use h2::SendStream;
-use http::Request;
 use raft::{Incarnation, NodeId};
 use replica::{
-    FeatureLevel, NoPeer, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, ReadState, Received,
-    encode_hello, negotiate,
+    FeatureLevel, ForeignLog, Mismatch, NoPeer, ReadState, Received, Standing, negotiate,
 };
 use std::sync::Arc;
 use tokio::sync::watch;
-use tonic::{Code, Status};
+use tonic::Status;
 use wire::peer::Hello;
-
-/// The one call that members make.
-pub const CONNECT: &str = "/raftkv.peer.v1.Peer/Connect";
 
 /// The member at the other end of a stream, as its handshake says.
 #[derive(Clone, Copy)]
@@ -61,23 +57,12 @@ impl Handshake {
         label(&self.published.load().known_members, member)
     }
 
-    /// Encodes the handshake of this member to a peer.
-    pub fn hello(&self, to: NodeId) -> Bytes {
+    /// Returns the handshake of this member to a peer.
+    pub fn hello(&self, to: NodeId) -> Hello {
         let published = self.published.load();
-        let logs = &published.logs;
-        encode_hello(Hello {
-            cluster_id: self.config.cluster.id.0,
-            from: self.config.cluster.own.0,
-            to: to.0,
-            protocol_version: PROTOCOL_VERSION,
-            incarnation_start: logs.own.start,
-            incarnation_id: logs.own.id,
-            history: logs.history,
-            protocol_version_min: PROTOCOL_VERSION_MIN,
-            feature_level: FeatureLevel::LATEST.0,
-            members_version: published.known_members.version,
-            is_alone: published.is_alone,
-        })
+        let own = published.known_members.get(published.status.id);
+        let url = own.and_then(|own| own.peer_urls.first()).cloned().unwrap_or_default();
+        hello::addressed(&self.config, to, Standing::of(&published, to).encode(url))
     }
 
     /// Reads the handshake of a peer that dialled.
@@ -88,12 +73,13 @@ impl Handshake {
                 "the first message on a stream must be a handshake",
             ));
         };
+        let from = NodeId(hello.from);
+        if hello.is_probe {
+            return Err(hello::refusal("a probe opens no stream".to_owned(), &self.hello(from)));
+        }
         if let Err(why) = self.validate(&hello) {
-            warn_rate_limited(format!(
-                "refused a stream from {}: {why}",
-                self.label(NodeId(hello.from))
-            ));
-            return Err(Status::failed_precondition(why));
+            warn_rate_limited(format!("refused a stream from {}: {why}", self.label(from)));
+            return Err(hello::refusal(why, &self.hello(from)));
         }
         Ok(PeerIdentity::of(&hello))
     }
@@ -105,41 +91,40 @@ impl Handshake {
         url: &Url,
         calls: h2::client::SendRequest<Bytes>,
     ) -> Result<(PeerIdentity, Frames, SendStream<Bytes>), String> {
-        let mut calls = calls.ready().await.map_err(root_cause)?;
-        let request = Request::post(format!("http://{}{CONNECT}", url.authority()))
-            .header(http::header::CONTENT_TYPE, "application/grpc")
-            .header(http::header::TE, "trailers")
-            .body(())
-            .map_err(|error| error.to_string())?;
-        let (response, mut out) = calls.send_request(request, false).map_err(root_cause)?;
-        http2::send::send(&mut out, self.hello(peer)).await.map_err(root_cause)?;
-        let response = response.await.map_err(root_cause)?;
-        match Status::from_header_map(response.headers()) {
-            Some(status) if status.code() != Code::Ok => {
-                if status.message() == was_removed(self.config.cluster.own.0) {
-                    self.is_removed.send_replace(true);
-                }
-                return Err(format!("refused: {}", status.message()));
-            }
-            _ => {}
-        }
-        let mut frames = Frames::new(response.into_body());
-        let Some(Received::Hello(hello)) = frames.next_complete().await? else {
-            return Err("the peer sent no handshake".to_owned());
-        };
-        if hello.from != peer.0 {
-            return Err(format!(
+        match hello::send(self.hello(peer), url, calls).await? {
+            Response::Accepted(hello, ..) if hello.from != peer.0 => Err(format!(
                 "a different member, {}, listens at that address; check the peer URLs",
                 self.label(NodeId(hello.from))
-            ));
+            )),
+            Response::Accepted(hello, frames, out) => {
+                self.validate(&hello)?;
+                Ok((PeerIdentity::of(&hello), frames, out))
+            }
+            Response::Refused(why, hello) => {
+                if why == was_removed(self.config.cluster.own.0) {
+                    self.is_removed.send_replace(true);
+                } else if let Some(hello) = hello.filter(|it| hello::is_for(&self.config, it)) {
+                    let _ = self.check_log(&self.published.load(), &hello);
+                }
+                Err(format!("refused: {why}"))
+            }
         }
-        self.validate(&hello)?;
-        Ok((PeerIdentity::of(&hello), frames, out))
+    }
+
+    /// Compares a peer's log with this member's, and exits if this member is the one at fault.
+    fn check_log(&self, published: &ReadState, hello: &Hello) -> Result<(), ForeignLog> {
+        match Standing::of(published, NodeId(hello.from)).check(&Standing::decode(hello)) {
+            Ok(()) => Ok(()),
+            Err(Mismatch::Refuse(foreign)) => Err(foreign),
+            Err(Mismatch::Stop(reason)) => {
+                exclusion::exit(&self.config, published, reason, hello::url_of(hello))
+            }
+        }
     }
 
     /// Checks that a handshake comes from a peer, and is meant for this member.
     fn validate(&self, hello: &Hello) -> Result<(), String> {
-        let Hello { cluster_id, from, to, history, .. } = *hello;
+        let Hello { cluster_id, from, to, .. } = *hello;
         let cluster = self.config.cluster.id;
         if cluster_id != cluster.0 {
             return Err(format!(
@@ -150,11 +135,13 @@ impl Handshake {
             ));
         }
         let published = self.published.load();
-        let PeerIdentity { id, incarnation, .. } = PeerIdentity::of(hello);
+        let id = NodeId(from);
         let is_member = published.known_members.check_peer(id, hello.members_version);
         // Whomever it has meant: another member may have taken that place since. But it must not end by the word of a
         // member of another history.
-        if is_member == Err(NoPeer::Gone) && [0, published.logs.history].contains(&history) {
+        if is_member == Err(NoPeer::Gone)
+            && !Standing::of(&published, id).diverges_from(&Standing::decode(hello))
+        {
             return Err(was_removed(from));
         }
         if to != self.config.cluster.own.0 {
@@ -164,23 +151,20 @@ impl Handshake {
                 self.config.cluster.own.0
             ));
         }
-        if from == to || is_member == Err(NoPeer::Unknown) {
+        if from == to {
             return Err(format!("{from:x} is not a member of cluster {cluster}"));
         }
         negotiate(hello)?;
-        published.logs.check(id, incarnation, history).map_err(|foreign| foreign.to_string())?;
-        if published.is_older_copy(hello.members_version, hello.is_alone) {
-            return Err(format!(
-                "member {from:x} is running as a separate cluster, on a stale copy of its data \
-                 from when it was the only member: stop it, then start it with an empty --data-dir \
-                 and --join"
-            ));
+        // Also for a stranger: it may have joined after the copy that this member runs on was made.
+        self.check_log(&published, hello).map_err(|foreign| foreign.to_string())?;
+        if is_member == Err(NoPeer::Unknown) {
+            return Err(format!("{from:x} is not a member of cluster {cluster}"));
         }
         is_member.map_err(|_| format!("{from:x} is no longer a member of cluster {cluster}"))
     }
 }
 
 /// Returns the refusal of a member that is gone. The text is part of the protocol: that member ends when it reads it.
-fn was_removed(member: u64) -> String {
+pub(super) fn was_removed(member: u64) -> String {
     format!("member {member:x} was removed from the cluster")
 }

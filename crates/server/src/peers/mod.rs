@@ -13,6 +13,7 @@ mod connection;
 pub mod founding;
 mod frames;
 mod handshake;
+mod hello;
 mod incoming;
 mod outgoing;
 mod transport;

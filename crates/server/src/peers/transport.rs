@@ -15,7 +15,8 @@ use crate::logging::warnings::warn_rate_limited;
 use crate::os::tcp;
 use crate::peers::connection::{self, CLOSED, SILENT, keep_alive, root_cause, within};
 use crate::peers::frames::Frames;
-use crate::peers::handshake::{CONNECT, Handshake, PeerIdentity};
+use crate::peers::handshake::{Handshake, PeerIdentity};
+use crate::peers::hello::CONNECT;
 use crate::peers::incoming::{InboundMessages, NodeGone};
 use crate::peers::outgoing::{Origin, Outgoing, StreamSender};
 use crate::threads::inbox::NodeInbox;
@@ -27,7 +28,7 @@ use http::Request;
 use raft::NodeId;
 use replica::{
     Input, Members, NextFrame, NodeEvent, PeerMessage, Received, Unreadable, WRITE_BYTES_MAX,
-    encode_batch, encode_part_head,
+    encode_batch, encode_hello, encode_part_head,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -167,7 +168,7 @@ impl Inner {
         };
         is_peer.store(true, Ordering::Relaxed);
         let Ok(mut out) = respond.send_response(grpc::head(), false) else { return };
-        if http2::send::send(&mut out, self.handshake.hello(peer.id)).await.is_ok()
+        if http2::send::send(&mut out, encode_hello(self.handshake.hello(peer.id))).await.is_ok()
             && self.is_confirmed(peer.id, &mut frames).await
             && let Some(number) = self.established(peer, Origin::Accepted)
         {

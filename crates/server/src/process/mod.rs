@@ -1,6 +1,7 @@
 //! The process of a member: how it starts, runs and stops.
 
 pub mod data_dir;
+pub mod exclusion;
 mod foreign_files;
 mod join;
 mod last_check;

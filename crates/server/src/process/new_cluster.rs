@@ -4,8 +4,8 @@ use crate::config::PeerAddresses;
 use crate::config::cluster::{Cluster, label};
 use crate::os::random::random_u64;
 use crate::peers::calls::find_running;
-use crate::process::data_dir;
 use crate::process::start_error::StartError;
+use crate::process::{data_dir, exclusion};
 use replica::diagnose;
 use std::path::Path;
 use std::{fs, io};
@@ -49,6 +49,7 @@ pub fn force_new_cluster(
         replica::force_new_cluster(locked, log, (cluster.first.clone(), own), draw).map_err(at)?;
     cluster.known = members;
     data_dir::write_members(data_dir, cluster).map_err(at)?;
+    exclusion::clear(data_dir).map_err(at)?;
     Ok(revision)
 }
 

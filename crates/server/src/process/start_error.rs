@@ -1,7 +1,6 @@
 //! Reasons why a member does not start.
 
 use crate::config::ConfigError;
-use crate::config::identity::Id;
 use crate::config::urls::Url;
 use crate::os::open_files::TooFewFiles;
 use crate::process::data_dir::Contents;
@@ -49,8 +48,8 @@ pub enum StartError {
     NothingThere(PathBuf),
     /// The cluster does not take this member, or does not answer. The text says why.
     Join(String),
-    /// There is no data, and the cluster that would be founded is there: this member of it has dialled.
-    Founded(Id),
+    /// The cluster knows another log of this member. The text says what to do.
+    Excluded(String),
     /// The member of this data directory was removed from its cluster.
     Removed(PathBuf),
     /// A new cluster is to be made of one that may work: this member of it runs.
@@ -105,12 +104,7 @@ impl fmt::Display for StartError {
                 path.display()
             ),
             StartError::Join(why) => write!(f, "cannot join the cluster: {why}"),
-            StartError::Founded(peer) => write!(
-                f,
-                "this member has already been bootstrapped: member {peer} of its cluster is \
-                 running, but this data directory is empty. Check --data-dir; if the data is lost, \
-                 start with --join"
-            ),
+            StartError::Excluded(why) => f.write_str(why),
             StartError::Removed(path) => write!(
                 f,
                 "this member was removed from its cluster. To rejoin as a new member, delete {} \

@@ -22,7 +22,7 @@ use crate::process::data_dir::{self, Contents};
 use crate::process::lock::DataDirLock;
 use crate::process::running::{Loss, Running};
 use crate::process::start_error::StartError;
-use crate::process::{foreign_files, join, members, moving, new_cluster};
+use crate::process::{exclusion, foreign_files, join, members, moving, new_cluster};
 use crate::threads::checkpoints::CheckpointThread;
 use crate::threads::disk;
 use crate::threads::inbox::{NodeInbox, NodeMessage};
@@ -78,6 +78,7 @@ pub(super) fn start_with_lock(
     let (checkpoint_work, checkpoints) =
         CheckpointThread::start(checkpoints, &inbox, Arc::clone(&service.missing_bytes))?;
     let ports = NodePorts {
+        config: Arc::clone(&service.config),
         published: Arc::clone(&service.published),
         watching: Arc::clone(&watching),
         is_news: false,
@@ -134,13 +135,17 @@ fn prepare(
 /// change the cluster.
 fn check_data_dir(config: &Config, cancelled: &impl Fn() -> bool) -> Result<(), StartError> {
     let at = |error| StartError::DataDir { path: config.data_dir.clone(), error };
-    match data_dir::inspect(&config.data_dir).map_err(at)? {
+    let is_obsolete = exclusion::is_obsolete(&config.data_dir, config.join.is_some());
+    let found = data_dir::inspect(&config.data_dir).map_err(at)?;
+    match if is_obsolete { Contents::Nothing } else { found } {
         Contents::Nothing if config.forces_new_cluster => Err(at(io::Error::other(
             "--force-new-cluster needs existing member data, but the directory has none; nothing \
              was changed. Check --data-dir, or remove the flag",
         ))),
         Contents::Nothing => {
-            foreign_files::warn_of_others(config);
+            if !is_obsolete {
+                foreign_files::warn_of_others(config);
+            }
             Ok(())
         }
         Contents::Log => {
@@ -244,7 +249,8 @@ fn find_cluster(
 ) -> Result<bool, StartError> {
     let path = config.data_dir.clone();
     let at = |error| StartError::DataDir { path: path.clone(), error };
-    let has_log = data_dir::inspect(&path).map_err(at)? == Contents::Log;
+    let is_obsolete = exclusion::is_obsolete(&path, config.join.is_some());
+    let has_log = !is_obsolete && data_dir::inspect(&path).map_err(at)? == Contents::Log;
     if let Some(mut join) = config.join.take() {
         let owner = has_log.then(|| data_dir::owner(&path)).transpose().map_err(at)?;
         // The flags tell all that one of the first members has lost.
@@ -262,7 +268,7 @@ fn find_cluster(
             };
             config.cluster = told.map_err(StartError::Join)?;
         }
-    } else if !has_log && config.expects_peers && config.cluster.first.len() == 1 {
+    } else if !has_log && (config.expects_peers || config.cluster.first.len() > 1) {
         let Some(checked) =
             unless_cancelled(check_not_founded(config, listeners, files), cancelled)?
         else {
@@ -277,7 +283,10 @@ fn find_cluster(
         let Config { forces_new_cluster, cluster, addresses, .. } = config;
         new_cluster::follow_flag(*forces_new_cluster, &lock.take()?, cluster, addresses)?;
     }
-    Ok(true)
+    if is_obsolete {
+        exclusion::set_aside(&lock.take()?, random_u64()?).map_err(at)?;
+    }
+    exclusion::refusal(&path).map_or(Ok(true), |why| Err(StartError::Excluded(why)))
 }
 
 async fn check_not_founded(
@@ -289,8 +298,9 @@ async fn check_not_founded(
         LimitedListener::new(listener.try_clone()?, ConnectionKind::Peers, files)
     };
     let listeners: Vec<_> = listeners.iter().map(limited).collect::<io::Result<_>>()?;
-    let peer = founding::dialling_member(&listeners, &config.cluster).await;
-    peer.map_or(Ok(()), |peer| Err(StartError::Founded(peer)))
+    let Some(witness) = founding::find_witness(&listeners, config).await else { return Ok(()) };
+    let why = exclusion::already_bootstrapped(&config.data_dir, witness.url.as_ref());
+    Err(StartError::Excluded(why))
 }
 
 /// Logs the identity of the member, and the log that it starts with.

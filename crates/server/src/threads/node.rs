@@ -6,10 +6,12 @@
 //! of a message's way: a peer's message is handled, and the replica's answer is written to the socket, in
 //! the same turn.
 
+use crate::config::Config;
 use crate::config::cluster::label;
 use crate::os::exit::fatal;
 use crate::os::service_manager::Watchdog;
 use crate::peers::Outgoing;
+use crate::process::exclusion;
 use crate::threads::disk::{DiskHandle, Work};
 use crate::threads::inbox::NodeMessage;
 use crate::threads::pending_requests::{Replies, ReplyRouter};
@@ -31,6 +33,8 @@ use tracing::{error, info};
 
 /// The receivers of everything that the loop delivers.
 pub struct NodePorts {
+    /// The member's settings.
+    pub config: Arc<Config>,
     /// The published state, for readers.
     pub published: Arc<ArcSwap<ReadState>>,
     /// The threads that tell watchers of a new state.
@@ -173,6 +177,12 @@ impl Ports for NodePorts {
     }
 
     fn publish(&mut self, published: ReadState) {
+        if let Some(reason) = published.exclusion {
+            let leader = published.status.leader.filter(|leader| *leader != published.status.id);
+            let leader = leader.and_then(|leader| published.known_members.get(leader));
+            let url = leader.and_then(|leader| self.config.addresses.of(leader).into_iter().next());
+            exclusion::exit(&self.config, &published, reason, url);
+        }
         let published = Arc::new(published);
         let before = self.published.swap(Arc::clone(&published));
         self.note_cluster(&before, &published);
@@ -190,7 +200,7 @@ impl Ports for NodePorts {
                 %admitted,
                 %presented,
                 "ignoring a peer whose log is not the one that the cluster admitted: its data was \
-                 lost or is a stale copy. Restart it with an empty --data-dir and --join"
+                 lost or is a stale copy. Restart it with --join"
             ),
             Notice::LostEntries { peer, acknowledged, lacks } => error!(
                 peer = self.label(peer),
@@ -198,6 +208,10 @@ impl Ports for NodePorts {
                 missing = lacks.0,
                 "a peer lost entries that it had acknowledged; resending them. Check that peer's \
                  disk"
+            ),
+            Notice::Contradicted { index } => error!(
+                index = index.0,
+                "the leader has committed other entries than this member, at or before this index"
             ),
             Notice::NeedsCheckpoint { peer, base } => info!(
                 peer = self.label(peer),

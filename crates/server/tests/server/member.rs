@@ -377,8 +377,8 @@ fn strangers(places: &Places) -> Vec<(wire::peer::Hello, &'static str)> {
         ..Default::default()
     };
     vec![
-        (wire::peer::Hello { cluster_id: 5, ..own }, "for cluster 5"),
-        (wire::peer::Hello { to: 0xabc, ..own }, "for member abc"),
+        (wire::peer::Hello { cluster_id: 5, ..own.clone() }, "for cluster 5"),
+        (wire::peer::Hello { to: 0xabc, ..own.clone() }, "for member abc"),
         (own, "4d is not a member"),
     ]
 }

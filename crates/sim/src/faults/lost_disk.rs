@@ -11,6 +11,7 @@ use crate::node::machine::Machine;
 use crate::node::process::Death;
 use crate::scenario::Micros;
 use raft::NodeId;
+use replica::Exclusion;
 use wal::MemoryDisk;
 
 impl Cluster {
@@ -32,7 +33,7 @@ impl Cluster {
         if !matches!(fault, Fault::LostDisk | Fault::OldCopy) || !self.may_lack_promises(victim) {
             return false;
         }
-        // Who began alone begins alone again, and asks nobody. Servers listen for their peers before they do.
+        // A sole founder would begin a second history, which only `crate::restores` can check.
         if self.scenario.size == 1 && victim == NodeId(1) {
             return false;
         }
@@ -88,6 +89,14 @@ impl Cluster {
             && !self.faults.is_held_down(victim)
             && voters.iter().all(knows_all)
             && self.nodes.machines.iter().all(is_harmless)
+    }
+
+    /// Checks that a member is only ever excluded while it runs on a disk that is not its own.
+    ///
+    /// It keeps running here, as an older release does, because the others must not rely on its exit.
+    pub(crate) fn check_exclusion(&mut self, id: NodeId, exclusion: Exclusion) {
+        let is_true = exclusion == Exclusion::Stale && self.machine(id).lost.is_some();
+        assert!(is_true, "n{id} is excluded without cause: {exclusion:?}");
     }
 
     /// Gives a machine its own disk back, if it has another one.

@@ -4,8 +4,7 @@ use crate::cluster::{Cluster, Event, Sent};
 use crate::marks::Mark;
 use crate::network::links::Link;
 use raft::NodeId;
-use replica::{FeatureLevel, Input, NoPeer};
-use std::sync::Arc;
+use replica::{FeatureLevel, Input, Mismatch, NoPeer, Standing};
 
 impl Cluster {
     /// Breaks a connection on one side, and schedules a new one.
@@ -76,22 +75,26 @@ impl Cluster {
         let (Some(own), Some(presented)) = (state(id), state(peer)) else { return false };
         let (known, version) = (&own.known_members, presented.known_members.version);
         let (verdict, is_known) = (known.check_peer(peer, version), known.get(peer).is_some());
-        let is_older_copy = own.is_older_copy(version, presented.is_alone);
         self.marks.sometimes(Mark::UnknownPeerAccepted, verdict.is_ok() && !is_known);
         if verdict == Err(NoPeer::Gone) {
             self.marks.sometimes(Mark::ToldOfRemoval, true);
             self.retire(peer);
         }
-        verdict.is_ok() && !is_older_copy
+        verdict.is_ok()
     }
 
     /// Returns whether a member accepts the log that another one presents when they connect.
     fn accepts_log_of(&mut self, id: NodeId, peer: NodeId) -> bool {
-        let logs = |id| self.process(id).map(|process| Arc::clone(&process.published.logs));
-        let (Some(own), Some(presented)) = (logs(id), logs(peer)) else { return false };
-        let Err(foreign) = own.check(peer, presented.own, presented.history) else { return true };
+        let standing = |id, peer| self.process(id).map(|it| Standing::of(&it.published, peer));
+        let (Some(own), Some(presented)) = (standing(id, peer), standing(peer, id)) else {
+            return false;
+        };
+        let Err(mismatch) = own.check(&presented) else { return true };
         let is_lost = [id, peer].iter().any(|id| self.machine(*id).lost.is_some());
-        assert!(is_lost, "n{id} refuses n{peer}, which has its own disk: {foreign}");
+        assert!(is_lost, "n{id} refuses n{peer}, and both have their own disks: {mismatch:?}");
+        if let Mismatch::Stop(exclusion) = mismatch {
+            self.check_exclusion(id, exclusion);
+        }
         let is_checked = self.scenario.members.checks_handshakes;
         self.marks.sometimes(Mark::LogRefused, is_checked);
         !is_checked

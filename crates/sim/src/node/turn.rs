@@ -113,6 +113,7 @@ impl Cluster {
                     }
                 }
                 Effect::Publish(published) => {
+                    published.exclusion.inspect(|exclusion| self.check_exclusion(id, *exclusion));
                     let kept = &mut self.machine(id).known_members;
                     if kept.version < published.known_members.version {
                         kept.clone_from(&published.known_members);
@@ -176,6 +177,7 @@ impl Cluster {
                 let machine = self.machine(peer);
                 machine.has_forgotten || machine.began_anew
             }
+            Notice::Contradicted { .. } => false,
             Notice::NeedsCheckpoint { .. } => {
                 self.marks.sometimes(Mark::NeedsCheckpoint, true);
                 true

@@ -3,6 +3,7 @@
 use crate::cluster::Cluster;
 use crate::digest::Digest;
 use crate::failure::{self, Failure};
+use crate::restores;
 use crate::runner::totals::Totals;
 use crate::scenario::{Overrides, Scenario};
 use crate::trace::Trace;
@@ -27,7 +28,10 @@ pub struct Report {
 pub fn run(seed: u64, overrides: &Overrides, traced: bool) -> Result<Report, Box<Failure>> {
     let scenario = Scenario::of(seed, overrides);
     let mut cluster = Cluster::new(seed, scenario, Trace::new(traced));
-    let done = failure::catch(|| cluster.run_phases());
+    let done = failure::catch(|| {
+        cluster.run_phases();
+        restores::run(seed, &mut cluster.marks, &mut cluster.trace);
+    });
     let trace = cluster.trace.take_lines();
     match done {
         Ok(()) => Ok(cluster.report(trace)),

@@ -42,6 +42,12 @@ pub struct Manifest {
     /// The number of changes of the three lists of members.
     #[prost(uint64, tag = "15")]
     pub members_version: u64,
+    /// The newest marks of leaders up to `index`, and the index of each. Releases
+    /// before feature level 7 write none.
+    #[prost(fixed64, repeated, tag = "16")]
+    pub marks: ::prost::alloc::vec::Vec<u64>,
+    #[prost(uint64, repeated, tag = "17")]
+    pub mark_indexes: ::prost::alloc::vec::Vec<u64>,
 }
 /// When the next checkpoint is due: after the same entry at all members.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -22,7 +22,7 @@ pub mod frame {
     }
 }
 /// Who speaks, to whom, and in which cluster.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Hello {
     #[prost(uint64, tag = "1")]
     pub cluster_id: u64,
@@ -55,6 +55,41 @@ pub struct Hello {
     /// The log of the sender says that it is the only voter.
     #[prost(bool, tag = "12")]
     pub is_alone: bool,
+    /// Releases before feature level 7 send none.
+    #[prost(message, optional, tag = "13")]
+    pub standing: ::core::option::Option<Standing>,
+    /// The sender has no log yet, and only asks for the receiver's Hello.
+    #[prost(bool, tag = "14")]
+    pub is_probe: bool,
+}
+/// The facts from which two members decide whether they share a history, and
+/// which of them must stop if they do not.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Standing {
+    #[prost(uint64, tag = "1")]
+    pub commit: u64,
+    /// The newest committed marks, and the index of each.
+    #[prost(fixed64, repeated, tag = "2")]
+    pub marks: ::prost::alloc::vec::Vec<u64>,
+    #[prost(uint64, repeated, tag = "3")]
+    pub mark_indexes: ::prost::alloc::vec::Vec<u64>,
+    /// The incarnation that the sender's log admits for the receiver; 0 if none.
+    #[prost(uint64, tag = "4")]
+    pub admitted_start: u64,
+    #[prost(fixed64, tag = "5")]
+    pub admitted_id: u64,
+    /// The sender's list of members says that the receiver is gone.
+    #[prost(bool, tag = "6")]
+    pub is_receiver_gone: bool,
+    /// The sender has applied an entry of its current leader.
+    #[prost(bool, tag = "7")]
+    pub has_quorum: bool,
+    /// The version of the sender's applied list of members, if it has several voters.
+    #[prost(uint64, optional, tag = "8")]
+    pub grown_version: ::core::option::Option<u64>,
+    /// A peer URL of the sender, which the receiver can name as a value for --join.
+    #[prost(string, tag = "9")]
+    pub url: ::prost::alloc::string::String,
 }
 /// Whole messages. They are short, and may overtake the message whose parts are
 /// being sent. What is lost is lost from the end of the stream on.
@@ -379,6 +414,9 @@ pub struct Append {
     /// The leader's commit index.
     #[prost(uint64, tag = "3")]
     pub commit: u64,
+    /// The mark in force at `prev`; 0 if it is unknown.
+    #[prost(fixed64, tag = "4")]
+    pub prev_mark: u64,
 }
 /// The sender holds everything up to `matched` durably.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -422,6 +460,9 @@ pub struct ReadReply {
     pub id: u64,
     #[prost(uint64, tag = "2")]
     pub index: u64,
+    /// The mark in force at `index`; 0 if it is unknown.
+    #[prost(fixed64, tag = "3")]
+    pub mark: u64,
 }
 /// The leader transfers leadership: campaign at once.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

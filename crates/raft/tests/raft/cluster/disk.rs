@@ -55,6 +55,7 @@ impl DiskImage {
             positions: self.entries.iter().map(|entry| entry.at).collect(),
             admissions: self.entries.iter().filter_map(admission).collect(),
             memberships: self.entries.iter().filter_map(membership).collect(),
+            lineage: super::lineage(&self.entries),
             applied: self.checkpoint.position.index,
             commit: self.commit,
             lost: self.lost,

@@ -48,6 +48,8 @@ pub struct Member {
 /// Facts about the whole cluster that must always hold.
 #[derive(Default)]
 struct Oracle {
+    /// Whether there may be two histories, so that applied entries are not compared.
+    allows_forks: bool,
     leaders: BTreeMap<Term, NodeId>,
     /// The entries that were applied anywhere: the same for all.
     applied: Vec<Entry>,
@@ -167,8 +169,8 @@ impl Cluster {
         let Member { node, disk, applied, .. } = self.member(id);
         let (Some(node), Some(last)) = (node, applied.last()) else { return };
         let (admitted, history) = (node.admitted().clone(), node.history());
-        let membership = named_members(applied.iter());
-        disk.checkpoint = LogBase { position: last.at, admitted, history, membership };
+        let (lineage, membership) = (lineage(applied), named_members(applied.iter()));
+        disk.checkpoint = LogBase { position: last.at, admitted, history, lineage, membership };
     }
 
     /// Brings a running member the checkpoint of another, from which it restarts.
@@ -187,8 +189,8 @@ impl Cluster {
         let state = applied[..index.0 as usize].to_vec();
         let Some(last) = state.last() else { return };
         let (admitted, history) = (node.admitted().clone(), node.history());
-        let membership = named_members(&state);
-        let checkpoint = LogBase { position: last.at, admitted, history, membership };
+        let (lineage, membership) = (lineage(&state), named_members(&state));
+        let checkpoint = LogBase { position: last.at, admitted, history, lineage, membership };
         let Member { node: Some(node), disk, applied, .. } = self.member(to) else { return };
         let is_installed = node.install(checkpoint.clone());
         if is_installed {
@@ -207,6 +209,11 @@ impl Cluster {
         let member = self.member(id);
         let incarnation = member.disk.incarnation;
         member.disk = DiskImage { incarnation, ..member.copy.clone() };
+    }
+
+    /// Forgets what was committed, because the script is about to begin another history.
+    pub fn fork(&mut self) {
+        self.oracle = Oracle { allows_forks: true, ..Oracle::default() };
     }
 
     /// Kills a member. Writes that are not on its disk are lost.
@@ -325,6 +332,10 @@ impl Cluster {
                 self.trace,
                 "n{id} learns that n{peer} has lost entries: acknowledged {acknowledged}, lacks {lacks}"
             ),
+            Notice::Contradicted { index } => {
+                assert!(self.oracle.allows_forks, "n{id} is contradicted in a single history");
+                writeln!(self.trace, "n{id} is contradicted at or before index {index}")
+            }
             Notice::NeedsCheckpoint { peer, base } => {
                 self.needs_checkpoint.insert(peer, id);
                 writeln!(self.trace, "n{id} cannot help n{peer}: its log begins after {base}")
@@ -391,6 +402,7 @@ impl Cluster {
         let n = member.applied.len();
         assert_eq!(entry.at.index.0, n as u64 + 1, "each index is applied once, in order");
         match self.oracle.applied.get(n) {
+            _ if self.oracle.allows_forks => {}
             Some(known) => assert_eq!(known, &entry, "all apply the same"),
             None => {
                 self.assert_on_quorum(id, &entry);
@@ -456,6 +468,12 @@ impl Cluster {
             assert!(log.holds(entry), "a leader holds all that is committed, so {}", entry.at);
         }
     }
+}
+
+/// Returns the marks among these entries.
+pub fn lineage(entries: &[Entry]) -> Lineage {
+    let noops = entries.iter().filter(|entry| entry.kind == EntryKind::Noop);
+    noops.filter_map(|entry| Some((entry.at.index, Mark::decode(&entry.payload)?))).collect()
 }
 
 /// Returns the members that an entry names.

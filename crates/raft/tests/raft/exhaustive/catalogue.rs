@@ -196,7 +196,7 @@ impl<'a> Catalogue<'a> {
     /// Returns the input that installs a checkpoint of these entries at a member.
     pub fn install(&mut self, id: NodeId, entries: Vec<Entry>) -> Numbered {
         let commit = Index(entries.len() as u64);
-        let body = Body::Append { prev: Position::ORIGIN, entries, commit };
+        let body = Body::Append { prev: Position::ORIGIN, prev_mark: None, entries, commit };
         let (term, incarnation) = (Term(0), Incarnation::default());
         let checkpoint = Message { from: id, to: id, term, incarnation, body };
         Input::Install(self.message_number(checkpoint) as u8)

@@ -1,6 +1,7 @@
 //! The manifest of a checkpoint: the replicated state, as far as it is not in data files.
 
 use crate::checkpoint::files::damaged;
+use crate::lineage;
 use crate::state::cluster::ClusterState;
 use crate::state::feature_level::FeatureLevel;
 use crate::state::schedule::Schedule;
@@ -24,7 +25,8 @@ pub(super) fn encode(
     store: pb::Store,
     files: Vec<pb::DataFile>,
 ) -> pb::Manifest {
-    let LogBase { position, admitted, history, membership } = base;
+    let LogBase { position, admitted, history, lineage, membership } = base;
+    let (marks, mark_indexes) = lineage::encode(&lineage);
     let admitted = admitted.into_iter().map(|(member, incarnation)| {
         let Incarnation { start, id } = incarnation;
         pb::AdmittedLog { member_id: member.0, start, id }
@@ -35,6 +37,8 @@ pub(super) fn encode(
         index: position.index.0,
         admitted: admitted.collect(),
         history,
+        marks,
+        mark_indexes,
         store: Some(store),
         files,
         is_received: false,
@@ -101,7 +105,8 @@ pub(super) fn base(manifest: &pb::Manifest) -> LogBase {
     });
     let (admitted, history) = (admitted.collect::<Admission>(), manifest.history);
     let membership = decode_membership(&manifest.membership);
-    LogBase { position: position(manifest), admitted, history, membership }
+    let lineage = lineage::decode(&manifest.marks, &manifest.mark_indexes, Index(manifest.index));
+    LogBase { position: position(manifest), admitted, history, lineage, membership }
 }
 
 pub(super) fn schedule(manifest: &pb::Manifest) -> Schedule {

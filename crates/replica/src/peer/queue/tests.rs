@@ -24,7 +24,7 @@ fn append(term: u64, prev: u64, count: u64, bytes: usize, commit: u64) -> PeerMe
     };
     let entries = (prev + 1..=prev + count).map(entry).collect();
     let prev = Position::new(Term(term), Index(prev));
-    raft(term, Body::Append { prev, entries, commit: Index(commit) })
+    raft(term, Body::Append { prev, prev_mark: None, entries, commit: Index(commit) })
 }
 
 fn forward(sequence: u64, bytes: usize) -> PeerMessage {

@@ -1,0 +1,250 @@
+//! The verdict of a handshake: whether two members share a history, and which one must stop if not.
+//!
+//! Both ends judge the same two [`Standing`]s by the same rule, so each finds out by itself whether
+//! it is the one. `docs/internals/raft.md` ("Two histories") gives the reasons for the rule.
+
+use crate::lineage;
+use crate::outbox::ReadState;
+use raft::{Incarnation, Index, Lineage, Mark, NodeId};
+use std::cmp::Ordering;
+use std::fmt;
+use wire::peer as pb;
+
+/// One member's side of a handshake. *The peer* is the member at the other end.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Standing {
+    id: NodeId,
+    incarnation: Incarnation,
+    history: u64,
+    commit: Index,
+    lineage: Lineage,
+    /// The incarnation that this member's log admits for the peer.
+    admitted: Option<Incarnation>,
+    is_peer_gone: bool,
+    /// It has applied an entry of its current leader.
+    has_quorum: bool,
+    is_alone: bool,
+    members_version: u64,
+    /// The version of its applied list of members, if that has several voters.
+    grown_version: Option<u64>,
+}
+
+/// The reason why a member must stop serving for good.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Exclusion {
+    /// The cluster has a later log of this member: its directory was wiped, or is a stale copy.
+    Stale,
+    /// The cluster has continued with another history. This member may hold acknowledged writes that
+    /// no other member has.
+    Diverged,
+}
+
+/// The reason why a peer is refused. `Display` is one line.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ForeignLog {
+    /// The log is neither the incarnation that was admitted, nor a later one of the same log.
+    Replaced {
+        /// The member that presents the log.
+        peer: NodeId,
+        /// The incarnation that counts.
+        admitted: Incarnation,
+        /// The incarnation that is presented.
+        presented: Incarnation,
+    },
+    /// The peer runs on a copy from the time when it was the only voter.
+    AloneAgain(NodeId),
+    /// The two logs have committed different entries.
+    OtherHistory(NodeId),
+    /// The peer knows a later log of this member, which has a quorum nevertheless.
+    KnowsLaterLog(NodeId),
+}
+
+/// The reason why a handshake fails.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mismatch {
+    /// The peer is refused, and this member continues.
+    Refuse(ForeignLog),
+    /// This member must stop.
+    Stop(Exclusion),
+}
+
+impl Standing {
+    /// Returns the standing of the member with this state towards `peer`.
+    pub fn of(state: &ReadState, peer: NodeId) -> Standing {
+        let is_settled = !state.membership.is_joint();
+        let only_voter = state.membership.only_voter();
+        Standing {
+            id: state.status.id,
+            incarnation: state.logs.own,
+            history: state.logs.history,
+            commit: state.status.commit,
+            lineage: state.logs.lineage.clone(),
+            admitted: state.logs.admitted.get(&peer).copied(),
+            is_peer_gone: state.known_members.is_gone(peer),
+            has_quorum: state.has_quorum,
+            // Until the entry that left it alone is applied, its list of members is an older one.
+            is_alone: state.is_alone && only_voter == Some(state.status.id),
+            members_version: state.known_members.version,
+            grown_version: (is_settled && only_voter.is_none())
+                .then_some(state.cluster.members.version),
+        }
+    }
+
+    /// Reads a peer's standing. An older release states less, and never makes another member stop.
+    pub fn decode(hello: &pb::Hello) -> Standing {
+        let standing = hello.standing.clone().unwrap_or_default();
+        let admitted = Incarnation { start: standing.admitted_start, id: standing.admitted_id };
+        let commit = Index(standing.commit);
+        Standing {
+            id: NodeId(hello.from),
+            incarnation: Incarnation { start: hello.incarnation_start, id: hello.incarnation_id },
+            history: hello.history,
+            commit,
+            lineage: lineage::decode(&standing.marks, &standing.mark_indexes, commit),
+            admitted: (admitted != Incarnation::default()).then_some(admitted),
+            is_peer_gone: standing.is_receiver_gone,
+            has_quorum: standing.has_quorum,
+            is_alone: hello.is_alone,
+            members_version: hello.members_version,
+            grown_version: standing.grown_version,
+        }
+    }
+
+    /// Returns a handshake that holds this standing and the sender's `url`, and nothing else.
+    pub fn encode(&self, url: String) -> pb::Hello {
+        let (marks, mark_indexes) = lineage::encode(&self.lineage);
+        let admitted = self.admitted.unwrap_or_default();
+        pb::Hello {
+            from: self.id.0,
+            incarnation_start: self.incarnation.start,
+            incarnation_id: self.incarnation.id,
+            history: self.history,
+            members_version: self.members_version,
+            is_alone: self.is_alone,
+            standing: Some(pb::Standing {
+                commit: self.commit.0,
+                marks,
+                mark_indexes,
+                admitted_start: admitted.start,
+                admitted_id: admitted.id,
+                is_receiver_gone: self.is_peer_gone,
+                has_quorum: self.has_quorum,
+                grown_version: self.grown_version,
+                url,
+            }),
+            ..pb::Hello::default()
+        }
+    }
+
+    /// Returns whether this member knows that the peer has had a log.
+    pub fn knows_peer(&self) -> bool {
+        self.claim() > 0
+    }
+
+    /// Returns whether the two members are known to have committed different entries.
+    pub fn diverges_from(&self, peer: &Standing) -> bool {
+        self.began_apart_from(peer)
+            || self.lineage.contradicts(&peer.lineage, self.commit.min(peer.commit))
+    }
+
+    /// Checks whether this member may be connected to a peer.
+    ///
+    /// # Errors
+    /// Which of the two is at fault.
+    pub fn check(&self, peer: &Standing) -> Result<(), Mismatch> {
+        if self.is_alone_again(peer) && self.has_quorum {
+            return Err(Mismatch::Stop(Exclusion::Stale));
+        }
+        if peer.is_alone_again(self) {
+            return Err(Mismatch::Refuse(ForeignLog::AloneAgain(peer.id)));
+        }
+        if self.diverges_from(peer) {
+            let refusal = Mismatch::Refuse(ForeignLog::OtherHistory(peer.id));
+            return Err(self.gives_way_to(peer).map_or(refusal, Mismatch::Stop));
+        }
+        if let Some(admitted) = self.admitted.filter(|it| !peer.incarnation.continues(*it)) {
+            let (peer, presented) = (peer.id, peer.incarnation);
+            return Err(Mismatch::Refuse(ForeignLog::Replaced { peer, admitted, presented }));
+        }
+        match peer.admitted {
+            Some(admitted) if !self.incarnation.continues(admitted) => {
+                // With a quorum it is about to commit an entry, and the next handshake decides.
+                Err(if self.has_quorum || self.is_alone || self.is_peer_gone {
+                    Mismatch::Refuse(ForeignLog::KnowsLaterLog(peer.id))
+                } else {
+                    Mismatch::Stop(Exclusion::Stale)
+                })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns whether this member runs on a copy from before the cluster grew. Incarnations cannot
+    /// detect this, because a sole voter admits its own.
+    fn is_alone_again(&self, peer: &Standing) -> bool {
+        self.is_alone && peer.grown_version.is_some_and(|grown| self.members_version <= grown)
+    }
+
+    /// Returns whether the two logs have different first entries: one was founded or forced later.
+    fn began_apart_from(&self, peer: &Standing) -> bool {
+        self.history != 0 && peer.history != 0 && self.history != peer.history
+    }
+
+    /// Returns why this member must stop in favour of a peer of another history, if it must.
+    fn gives_way_to(&self, peer: &Standing) -> Option<Exclusion> {
+        if self.began_apart_from(peer) {
+            match self.claim().cmp(&peer.claim()) {
+                Ordering::Less if peer.is_peer_gone => return Some(Exclusion::Diverged),
+                Ordering::Less => return Some(Exclusion::Stale),
+                Ordering::Greater => return None,
+                Ordering::Equal => {}
+            }
+        }
+        (peer.has_quorum && self.rank() < peer.rank()).then_some(Exclusion::Diverged)
+    }
+
+    /// Returns how much this member knows of the peer: 2 if it has removed it, 1 if it has admitted
+    /// it, else 0.
+    fn claim(&self) -> u8 {
+        if self.is_peer_gone { 2 } else { u8::from(self.admitted.is_some()) }
+    }
+
+    /// Orders two histories. The members of one history agree on these values, so that the same
+    /// history wins each handshake.
+    fn rank(&self) -> (bool, u64, u64, Option<Mark>) {
+        (self.has_quorum, self.members_version, self.history, self.lineage.at(self.commit))
+    }
+}
+
+impl fmt::Display for ForeignLog {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            ForeignLog::Replaced { peer, admitted, presented } => write!(
+                f,
+                "member {peer} has already been bootstrapped with another log (incarnation \
+                 {admitted} was admitted, {presented} was presented): its data directory is \
+                 empty, stale or the wrong one, so it is excluded from the cluster. Put its \
+                 current directory back, or start it with --join"
+            ),
+            ForeignLog::AloneAgain(peer) => write!(
+                f,
+                "member {peer} is running as a separate cluster, on a stale copy of its data from \
+                 when it was the only member: stop it, then start it with --join"
+            ),
+            ForeignLog::OtherHistory(peer) => write!(
+                f,
+                "member {peer} has a log from another history of this cluster: a new cluster was \
+                 forced, or a majority was wiped or restored from copies. Choose the history to \
+                 keep, and start the other members with an empty --data-dir and --join"
+            ),
+            ForeignLog::KnowsLaterLog(peer) => write!(
+                f,
+                "member {peer} knows a later log of this member, which was restored from a copy: \
+                 that member may hold acknowledged writes that this one lacks"
+            ),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

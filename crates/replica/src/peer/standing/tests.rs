@@ -1,0 +1,87 @@
+use super::*;
+use Exclusion::{Diverged, Stale};
+
+/// Returns a leaderless member that has committed entry 10, and admits incarnation 3 of its peer.
+fn member(id: u64) -> Standing {
+    Standing {
+        id: NodeId(id),
+        incarnation: Incarnation { start: 3, id },
+        history: 9,
+        commit: Index(10),
+        lineage: marks(&[(2, 5)]),
+        admitted: Some(Incarnation { start: 3, id: 3 - id }),
+        is_peer_gone: false,
+        has_quorum: false,
+        is_alone: false,
+        members_version: 0,
+        grown_version: Some(0),
+    }
+}
+
+fn marks(marks: &[(u64, u64)]) -> Lineage {
+    marks.iter().map(|(index, mark)| (Index(*index), Mark::of_number(*mark).unwrap())).collect()
+}
+
+/// Returns for each of two members why it stops, after both have refused the connection.
+fn stops(one: &Standing, other: &Standing) -> [Option<Exclusion>; 2] {
+    [(one, other), (other, one)].map(|(own, peer)| {
+        match own.check(&Standing::decode(&peer.encode(String::new()))).unwrap_err() {
+            Mismatch::Stop(exclusion) => Some(exclusion),
+            Mismatch::Refuse(_) => None,
+        }
+    })
+}
+
+#[test]
+fn member_that_lags_or_has_restarted_is_accepted() {
+    let ahead = Standing { commit: Index(20), lineage: marks(&[(2, 5), (11, 6)]), ..member(1) };
+    let restarted = Standing { incarnation: Incarnation { start: 4, id: 8 }, ..member(2) };
+    assert_eq!([ahead.check(&restarted), restarted.check(&ahead)], [Ok(()); 2]);
+}
+
+#[test]
+fn stale_copy_stops_unless_it_has_a_quorum() {
+    let copy = Standing { incarnation: Incarnation { start: 3, id: 77 }, ..member(1) };
+    assert_eq!(stops(&copy, &member(2)), [Some(Stale), None]);
+    assert_eq!(stops(&Standing { has_quorum: true, ..copy }, &member(2)), [None, None]);
+}
+
+#[test]
+fn diverged_member_without_a_quorum_stops_whatever_the_incarnations() {
+    let (incarnation, lineage) = (Incarnation { start: 8, id: 77 }, marks(&[(2, 5), (7, 6)]));
+    let restored = Standing { incarnation, lineage, ..member(1) };
+    assert_eq!(stops(&restored, &member(2)), [None, None], "neither has a quorum");
+    let restored = Standing { has_quorum: true, ..restored };
+    assert_eq!(stops(&restored, &member(2)), [None, Some(Diverged)]);
+    let serving = Standing { has_quorum: true, ..member(2) };
+    assert_eq!(stops(&restored, &serving), [None, Some(Diverged)], "the marks break the tie");
+}
+
+#[test]
+fn wiped_majority_stops_although_it_has_a_quorum() {
+    let wiped = Standing { history: 4, admitted: None, has_quorum: true, ..member(1) };
+    assert_eq!(stops(&wiped, &member(2)), [Some(Stale), None]);
+}
+
+#[test]
+fn leftover_member_does_not_stop_a_cluster_that_was_founded_or_forced_again() {
+    let founded = Standing { history: 4, has_quorum: true, ..member(1) };
+    assert_eq!(stops(&founded, &member(2)), [None, Some(Diverged)]);
+    let forced = Standing { history: 4, admitted: None, is_peer_gone: true, ..member(1) };
+    assert_eq!(stops(&forced, &Standing { has_quorum: true, ..member(2) }), [None, Some(Diverged)]);
+}
+
+#[test]
+fn copy_of_a_sole_founder_stops_when_the_cluster_has_grown() {
+    let lineage = marks(&[(2, 5), (7, 6)]);
+    let alone = Standing { lineage, is_alone: true, grown_version: None, ..member(1) };
+    let grown = Standing { members_version: 2, grown_version: Some(2), ..member(2) };
+    assert_eq!(stops(&Standing { has_quorum: true, ..alone }, &grown), [Some(Stale), None]);
+}
+
+#[test]
+fn older_release_is_refused_but_stops_no_member() {
+    let hello = pb::Hello { standing: None, history: 4, ..member(2).encode(String::new()) };
+    let refusal = Mismatch::Refuse(ForeignLog::OtherHistory(NodeId(2)));
+    assert_eq!(member(1).check(&Standing::decode(&hello)), Err(refusal));
+}
