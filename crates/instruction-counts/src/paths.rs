@@ -192,8 +192,7 @@ fn decode(times: u64) -> Result {
     let entry = Bytes::from(entry);
     for _ in 0..times {
         let (header, body) = Header::decode(black_box(&entry)).map_err(|why| why.to_string())?;
-        let decode = header.kind.store_decoder().ok_or("not a command of the store")?;
-        black_box(decode(body).map_err(|why| format!("{why:?}"))?);
+        black_box(header.kind.decode_command(body).map_err(|why| format!("{why:?}"))?);
     }
     Ok(())
 }

@@ -106,6 +106,6 @@ pub use state::command::{
 pub use state::entry::{Header, Origin, Proposal, UnknownEntry};
 pub use state::feature_level::FeatureLevel;
 pub use state::frozen::FrozenState;
-pub use state::kind::{RequestKind, StoreDecoder};
+pub use state::kind::RequestKind;
 pub use state::kv_hash::KvHash;
 pub use state::unsupported::Unsupported;

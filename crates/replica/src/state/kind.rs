@@ -46,10 +46,24 @@ macro_rules! request_kinds {
             }
 
             /// Returns the decoder for the body of an entry of this kind.
-            #[inline]
+            #[inline(always)]
             pub(crate) fn decoder(self) -> Decoder {
                 match self {
                     $(RequestKind::$kind => Decoder::$part(|body| Ok(($convert)(parse(body)?))),)*
+                }
+            }
+
+            /// Decodes a command of the store. Unlike a call through [`RequestKind::decoder`], this
+            /// lets the compiler inline each decoder.
+            ///
+            /// # Errors
+            /// When the body is not a message of this kind, or the kind is not the store's.
+            pub fn decode_command(self, body: Bytes) -> Result<Command, Malformed> {
+                match self {
+                    $(RequestKind::$kind => match RequestKind::$kind.decoder() {
+                        Decoder::Store(decode) => decode(body),
+                        Decoder::Cluster(_) | Decoder::Checkpoint(_) => Err(Malformed),
+                    },)*
                 }
             }
         }
@@ -91,22 +105,15 @@ enum Proposer {
 ///
 /// One enum of all decoded requests would cost each put a copy of its command.
 pub(crate) enum Decoder {
-    Store(StoreDecoder),
+    Store(fn(Bytes) -> Result<Command, Malformed>),
     Cluster(fn(Bytes) -> Result<ClusterCommand, Malformed>),
     Checkpoint(fn(Bytes) -> Result<(), Malformed>),
 }
 
-/// Decodes the body of an entry that holds a command of the store.
-pub type StoreDecoder = fn(Bytes) -> Result<Command, Malformed>;
-
 impl RequestKind {
-    /// Returns the decoder of this kind, if it is a command of the store.
-    #[inline]
-    pub fn store_decoder(self) -> Option<StoreDecoder> {
-        match self.decoder() {
-            Decoder::Store(decode) => Some(decode),
-            Decoder::Cluster(_) | Decoder::Checkpoint(_) => None,
-        }
+    /// Returns whether this kind is a command of the store.
+    pub fn is_of_store(self) -> bool {
+        matches!(self.decoder(), Decoder::Store(_))
     }
 }
 

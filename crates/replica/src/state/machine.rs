@@ -172,7 +172,7 @@ impl StateMachine {
         self.advance_to(entry);
         let is_awaited = is_awaited(header.origin);
         let effect = match header.kind.decoder() {
-            Decoder::Store(decode) => match &decode(body) {
+            Decoder::Store(_) => match &header.kind.decode_command(body) {
                 Ok(command) => return Ok(self.apply_to_store(command, is_awaited)),
                 Err(malformed) => Err(*malformed),
             },

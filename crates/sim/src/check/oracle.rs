@@ -405,9 +405,10 @@ impl Oracle {
             self.names.remove(&NodeId(removed));
             return;
         }
-        let command =
-            kind.store_decoder().map(|decode| decode(body).expect("clients send messages"));
-        let Some(command) = command else { return };
+        if !kind.is_of_store() {
+            return;
+        }
+        let command = kind.decode_command(body).expect("clients send messages");
         let before = self.model.revision();
         // Refused or not: the model says what the state is.
         let outcome = self.model.apply(&command);

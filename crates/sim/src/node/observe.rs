@@ -80,12 +80,10 @@ impl Cluster {
 /// `n1 apply 2@1 put "k"="v"`
 fn applied_line(id: NodeId, entry: &Entry) -> String {
     let what = match Header::decode(&entry.payload) {
-        Ok((header, body)) => {
-            match header.kind.store_decoder().map(|decode| decode(body)).transpose() {
-                Ok(Some(command)) => Request::Command(command).to_string(),
-                Ok(None) | Err(_) => format!("{:?}", header.kind),
-            }
-        }
+        Ok((header, body)) => match header.kind.decode_command(body) {
+            Ok(command) => Request::Command(command).to_string(),
+            Err(_) => format!("{:?}", header.kind),
+        },
         Err(_) => "nothing".to_owned(),
     };
     format!("n{id} apply {} {what}", entry.at)
