@@ -57,10 +57,10 @@ fn existing(path: &Path) -> Result<PathBuf> {
 fn build_raft_kv(target: &Path) -> Result<PathBuf> {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = Command::new(cargo);
-    command.args(["build", "--profile=dist", "--quiet", "--package", "raft-kv", "--target-dir"]);
+    command.args(["build", "--release", "--quiet", "--package", "raft-kv", "--target-dir"]);
     command.arg(target);
     build("raft-kv", command.current_dir(root()))?;
-    Ok(target.join("dist/raft-kv"))
+    Ok(target.join("release/raft-kv"))
 }
 
 fn build_peer(target: &Path) -> Result<PathBuf> {

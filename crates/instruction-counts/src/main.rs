@@ -1,6 +1,6 @@
 //! Counts the instructions of the paths that every request takes, and shows how they changed.
 //!
-//! `cargo run --profile dist -p instruction-counts` runs each path under callgrind, with a number of
+//! `cargo run --release -p instruction-counts` runs each path under callgrind, with a number of
 //! operations and with twice as many; the difference excludes the setup. Other load on the
 //! machine does not change the counts, so they can be compared with the earlier ones in
 //! `recorded.txt`. `-- --record` replaces that file.
