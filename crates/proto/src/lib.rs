@@ -80,17 +80,17 @@ package!(
 package!(
     /// Messages between members (package `raftkv.peer.v1`).
     peer,
-    "released/raftkv.peer.v1"
+    "generated/released/raftkv.peer.v1"
 );
 package!(
     /// Messages in log entries that are not requests of clients (package `raftkv.log.v1`).
     log,
-    "released/raftkv.log.v1"
+    "generated/released/raftkv.log.v1"
 );
 package!(
     /// The manifest of a checkpoint (package `raftkv.checkpoint.v1`).
     checkpoint,
-    "released/raftkv.checkpoint.v1"
+    "generated/released/raftkv.checkpoint.v1"
 );
 package!(
     /// Joining a cluster, and how far members are behind (package `raftkv.members.v1`).

@@ -128,7 +128,7 @@ fn stale_files(target: &Path, wanted: &BTreeMap<String, String>) -> std::io::Res
     for entry in fs::read_dir(target)? {
         let path = entry?.path();
         let name = path.file_name().expect("a file").to_string_lossy();
-        if !wanted.contains_key(name.as_ref()) {
+        if path.is_file() && !wanted.contains_key(name.as_ref()) {
             stale.push(path);
         }
     }
