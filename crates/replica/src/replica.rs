@@ -1,5 +1,6 @@
 //! One member: inputs in, effects out.
 
+mod histories;
 mod member_changes;
 
 use crate::checkpoint::coordinator::Checkpoints;
@@ -12,7 +13,6 @@ use crate::invariants::{Facts, Invariants};
 use crate::leases::Leases;
 use crate::outbox::{Outbox, ReadState};
 use crate::peer::fetch_throttle::FetchThrottle;
-use crate::peer::log_identities::LogIdentities;
 use crate::peer::message::PeerMessage;
 use crate::peer::standing::Exclusion;
 use crate::peer::supported_levels::SupportedLevels;
@@ -34,6 +34,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use store::Revision;
 
+use histories::Histories;
 use member_changes::MemberChanges;
 
 /// One member. See the crate's documentation for what it promises.
@@ -56,10 +57,9 @@ pub struct Replica {
     after_sweep: Vec<(RequestId, Reply)>,
     published: Option<(Status, Revision, bool)>,
     members_changed: bool,
-    logs: Arc<LogIdentities>,
+    histories: Histories,
     /// Set once this release cannot follow the log. Nothing is applied or written afterwards.
     unsupported: Option<Unsupported>,
-    exclusion: Option<Exclusion>,
 }
 
 #[derive(Debug)]
@@ -105,8 +105,7 @@ impl Replica {
             is_sweep_paused: false,
             after_sweep: Vec::new(),
             published: None,
-            logs: Arc::default(),
-            exclusion: None,
+            histories: Histories::default(),
             members_changed: true,
             unsupported,
         };
@@ -114,11 +113,6 @@ impl Replica {
         replica.note_members();
         replica.leases.restore(&replica.context);
         replica
-    }
-
-    /// Returns the identities of all members' logs, as this member's log tells them.
-    pub fn logs(&self) -> Arc<LogIdentities> {
-        Arc::clone(&self.logs)
     }
 
     /// Returns why this release cannot follow the log, if it cannot. The member then ignores all
@@ -316,6 +310,7 @@ impl Replica {
             self.context.reply(outbox, transfer.request, Reply::TimedOut);
         }
         self.follow_members();
+        self.announce_standing(outbox);
         self.answer_member_requests(outbox);
         self.leases.tick(&mut self.context, outbox);
         for (fetch, entries) in self.fetches.tick() {
@@ -354,6 +349,7 @@ impl Replica {
             }
             PeerMessage::LeaseAgesRequest(request) => self.leases.on_ages_request(from, request),
             PeerMessage::LeaseAges(ages) => self.leases.on_ages(&self.context, from, &ages),
+            PeerMessage::Standing(standing) => self.on_standing(from, &standing),
             PeerMessage::StateDigest(digest) => {
                 self.checkpoints.on_digest(&self.context, from, digest, outbox)
             }
@@ -387,6 +383,7 @@ impl Replica {
     /// may their refusals. They are sent again: a leader tells by their numbers what it has decided about.
     fn on_connected(&mut self, peer: NodeId, outbox: &mut Outbox) {
         self.context.node.connected(peer);
+        self.histories.on_connected(peer);
         self.resend(peer, outbox);
     }
 
@@ -546,7 +543,7 @@ impl Replica {
         outbox.fetches.extend(ready.fetches.into_iter().map(FetchThrottle::shorten));
         for notice in ready.notices {
             if matches!(notice, Notice::Contradicted { .. }) {
-                (self.exclusion, self.published) = (Some(Exclusion::Diverged), None);
+                self.exclude(Exclusion::Diverged);
             }
             outbox.notices.push(notice);
         }
@@ -663,8 +660,8 @@ impl Replica {
 
     fn publish(&mut self, outbox: &mut Outbox) {
         let now = (self.status(), self.context.state.revision(), self.context.state.is_sweeping());
-        let logs_changed = self.note_logs(now.0.commit);
-        if self.published == Some(now) && !self.members_changed && !logs_changed {
+        self.note_logs(now.0.commit);
+        if self.published == Some(now) && !self.members_changed {
             return;
         }
         self.published = Some(now);
@@ -674,29 +671,17 @@ impl Replica {
 
     /// Returns the state as readers may see it now.
     pub fn read_state(&self) -> ReadState {
-        let status = self.status();
         ReadState {
             view: self.context.state.view(),
-            status,
-            has_quorum: status.leader.is_some() && self.context.state.applied().term == status.term,
-            exclusion: self.exclusion,
+            status: self.status(),
+            has_quorum: self.has_quorum(),
+            exclusion: self.histories.exclusion,
             cluster: Arc::clone(self.context.state.cluster()),
             known_members: self.known_members().clone(),
             membership: Arc::clone(&self.member_changes.counted),
             is_alone: self.context.node.is_alone(),
-            logs: Arc::clone(&self.logs),
+            logs: self.logs(),
         }
-    }
-
-    /// Keeps what the log says of members' logs. Returns whether that is news.
-    fn note_logs(&mut self, commit: raft::Index) -> bool {
-        let Some(logs) = self.logs.updated(&self.context.node, commit) else { return false };
-        let admitted = logs.admitted.get(&self.context.id);
-        if admitted.is_some_and(|admitted| !logs.own.continues(*admitted)) {
-            self.exclusion.get_or_insert(Exclusion::Stale);
-        }
-        self.logs = Arc::new(logs);
-        true
     }
 }
 

@@ -4,6 +4,7 @@
 use crate::checkpoint::chunk::{Chunk, ChunkId};
 use crate::checkpoint::digests::StateDigest;
 use crate::leases::{LeaseAges, LeaseAgesRequest, Renew, Renewed};
+use crate::peer::standing::Standing;
 use crate::state::entry::{Header, UnknownEntry};
 use bytes::Bytes;
 use proto::fields;
@@ -54,6 +55,8 @@ pub enum PeerMessage {
     LeaseAgesRequest(LeaseAgesRequest),
     /// The answer to that.
     LeaseAges(LeaseAges),
+    /// The sender's standing has changed since the handshake.
+    Standing(Box<Standing>),
 }
 
 impl PeerMessage {
@@ -75,6 +78,7 @@ impl PeerMessage {
             PeerMessage::Renewed(renewed) => renewed.bytes(),
             PeerMessage::LeaseAgesRequest(_) => 64,
             PeerMessage::LeaseAges(ages) => ages.bytes(),
+            PeerMessage::Standing(standing) => standing.bytes(),
         }
     }
 
@@ -82,7 +86,7 @@ impl PeerMessage {
     pub fn is_urgent(&self) -> bool {
         match self {
             PeerMessage::Raft(message) => !matches!(message.body, Body::Append { .. }),
-            PeerMessage::Forward { .. } | PeerMessage::Chunk(_) => false,
+            PeerMessage::Forward { .. } | PeerMessage::Chunk(_) | PeerMessage::Standing(_) => false,
             PeerMessage::Offer(_)
             | PeerMessage::ChunkRequest(_)
             | PeerMessage::LeaseAgesRequest(_) => true,
@@ -128,6 +132,7 @@ impl PeerMessage {
             PeerMessage::Renewed(renewed) => Kind::Renewed(renewed.encode()),
             PeerMessage::LeaseAgesRequest(request) => Kind::LeaseAgesRequest(request.encode()),
             PeerMessage::LeaseAges(ages) => Kind::LeaseAges(ages.encode()),
+            PeerMessage::Standing(standing) => Kind::Standing(standing.encode(String::new())),
         };
         pb::PeerMessage { message: Some(message) }
     }
@@ -171,6 +176,10 @@ impl PeerMessage {
                 Ok(PeerMessage::LeaseAgesRequest(LeaseAgesRequest::decode(request)))
             }
             Kind::LeaseAges(ages) => Ok(PeerMessage::LeaseAges(LeaseAges::decode(ages))),
+            Kind::Standing(hello) if hello.from == from.0 => {
+                Ok(PeerMessage::Standing(Box::new(Standing::decode(&hello))))
+            }
+            Kind::Standing(_) => Err(Unreadable::Misaddressed),
         }
     }
 
@@ -193,7 +202,7 @@ pub(crate) fn elements(message: &[u8]) -> usize {
         // Digests, of which eight bytes are one.
         7 => content.len() / 8,
         // Leases, and short numbers that become eight bytes.
-        8..=11 => content.len(),
+        8..=12 => content.len(),
         _ => 0,
     };
     fields(message).map(count).sum()

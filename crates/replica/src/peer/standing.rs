@@ -136,6 +136,11 @@ impl Standing {
         }
     }
 
+    /// Returns an upper bound of its length on the wire, in bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        18 * self.lineage.marks().count() + 160
+    }
+
     /// Returns whether this member knows that the peer has had a log.
     pub fn knows_peer(&self) -> bool {
         self.claim() > 0

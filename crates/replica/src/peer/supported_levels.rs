@@ -30,6 +30,11 @@ impl SupportedLevels {
         self.peers.remove(&peer);
     }
 
+    /// Iterates over the connected peers that support this level.
+    pub(crate) fn supporting(&self, level: FeatureLevel) -> impl Iterator<Item = NodeId> {
+        self.peers.iter().filter(move |(_, supported)| **supported >= level).map(|(id, _)| *id)
+    }
+
     /// Returns whether a peer is connected.
     pub(crate) fn is_connected(&self, peer: NodeId) -> bool {
         self.peers.contains_key(&peer)

@@ -36,6 +36,8 @@ impl FeatureLevel {
     pub const LEASES: FeatureLevel = FeatureLevel(5);
     /// Since this level the members may change.
     pub const MEMBERS: FeatureLevel = FeatureLevel(6);
+    /// A release that supports this level reads standings on an open stream.
+    pub(crate) const STANDINGS: FeatureLevel = FeatureLevel(7);
     /// Since this level a checkpoint is due only after a `TakeCheckpoint` entry.
     pub(crate) const ONLY_REQUESTED_CHECKPOINTS: FeatureLevel = FeatureLevel(7);
     /// Up to this level members compare digests of the store; above it, of the whole state.

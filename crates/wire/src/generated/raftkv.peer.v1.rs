@@ -112,7 +112,10 @@ pub struct Part {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PeerMessage {
-    #[prost(oneof = "peer_message::Message", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
+    #[prost(
+        oneof = "peer_message::Message",
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12"
+    )]
     pub message: ::core::option::Option<peer_message::Message>,
 }
 /// Nested message and enum types in `PeerMessage`.
@@ -141,6 +144,10 @@ pub mod peer_message {
         LeaseAgesRequest(super::LeaseAgesRequest),
         #[prost(message, tag = "11")]
         LeaseAges(super::LeaseAges),
+        /// The sender's current standing, after it has followed a new leader. Only
+        /// for peers that support feature level 7.
+        #[prost(message, tag = "12")]
+        Standing(super::Hello),
     }
 }
 /// The state of the sender after an entry, as its checkpoint has it.
