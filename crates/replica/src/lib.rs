@@ -64,6 +64,7 @@ mod leases;
 mod lineage;
 mod outbox;
 mod peer;
+mod read_state;
 mod replica;
 mod reply;
 mod requests;
@@ -87,7 +88,7 @@ pub use disk::storage::{OpenedLog, Persisted, Restored, Started, Storage, Storag
 pub use event_loop::{EventLoop, NodeEvent, Ports, SWEEP_TURN_MAX, TURN_EVENTS_MAX, TURN_MAX};
 pub use input::Input;
 pub use leases::{LeaseAge, LeaseAges, LeaseAgesRequest, Remembers, Renew, RenewalId, Renewed};
-pub use outbox::{Outbox, ReadState};
+pub use outbox::Outbox;
 pub use peer::frames::{
     FrameDecoder, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, Received, WRITE_BYTES_MAX, encode_batch,
     encode_hello, encode_part_head, negotiate,
@@ -95,7 +96,8 @@ pub use peer::frames::{
 pub use peer::log_identities::LogIdentities;
 pub use peer::message::{PIECE_BYTES_MAX, PeerMessage, Unreadable};
 pub use peer::queue::{NextFrame, PeerQueue, QueueLimits};
-pub use peer::standing::{Exclusion, ForeignLog, Mismatch, Standing};
+pub use peer::standing::{ForeignLog, Mismatch, Standing};
+pub use read_state::{Exclusion, ReadState};
 pub use replica::Replica;
 pub use reply::{LeaseQuery, Reply, RequestId};
 pub use state::cluster::ClusterState;

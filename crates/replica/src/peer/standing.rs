@@ -4,7 +4,7 @@
 //! it is the one. `docs/internals/raft.md` ("Two histories") gives the reasons for the rule.
 
 use crate::lineage;
-use crate::outbox::ReadState;
+use crate::read_state::{Exclusion, ReadState};
 use raft::{Incarnation, Index, Lineage, Mark, NodeId};
 use std::cmp::Ordering;
 use std::fmt;
@@ -21,22 +21,12 @@ pub struct Standing {
     /// The incarnation that this member's log admits for the peer.
     admitted: Option<Incarnation>,
     is_peer_gone: bool,
-    /// It has applied an entry of its current leader.
+    /// Whether it has applied an entry of its current leader.
     has_quorum: bool,
     is_alone: bool,
     members_version: u64,
     /// The version of its applied list of members, if that has several voters.
     grown_version: Option<u64>,
-}
-
-/// The reason why a member must stop serving for good.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Exclusion {
-    /// The cluster has a later log of this member: its directory was wiped, or is a stale copy.
-    Stale,
-    /// The cluster has continued with another history. This member may hold acknowledged writes that
-    /// no other member has.
-    Diverged,
 }
 
 /// The reason why a peer is refused. `Display` is one line.

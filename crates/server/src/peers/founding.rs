@@ -25,7 +25,7 @@ use wire::peer::Hello;
 
 /// A running member which knows that this one has had a log.
 pub struct Witness {
-    /// Its address, if that is known.
+    /// The address of the witness, if that is known.
     pub url: Option<Url>,
 }
 

@@ -21,7 +21,7 @@ pub const CONNECT: &str = "/raftkv.peer.v1.Peer/Connect";
 
 /// A peer's response to a handshake.
 pub(super) enum Response {
-    /// Its own handshake, and the stream.
+    /// The peer's handshake, and the stream.
     Accepted(Hello, Frames, SendStream<Bytes>),
     /// The reason, and its own handshake unless it runs an older release.
     Refused(String, Option<Hello>),

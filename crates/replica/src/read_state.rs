@@ -1,0 +1,41 @@
+//! The state that a member publishes after each round.
+
+use crate::peer::log_identities::LogIdentities;
+use crate::state::cluster::ClusterState;
+use crate::state::cluster::members::Members;
+use raft::{Membership, Status};
+use std::sync::Arc;
+use store::View;
+
+/// The state as readers may see it. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct ReadState {
+    /// The store.
+    pub view: View,
+    /// The member's place in the cluster.
+    pub status: Status,
+    /// The replicated state outside the store.
+    pub cluster: Arc<ClusterState>,
+    /// The newest list that this member knows. Its driver connects it to those, and ends it when it is gone.
+    pub known_members: Members,
+    /// The members that consensus counts, after the last entry that is applied.
+    pub membership: Arc<Membership>,
+    /// Whether this member elects itself and commits without anybody else.
+    pub is_alone: bool,
+    /// The identities of the members' logs.
+    pub logs: Arc<LogIdentities>,
+    /// Whether this member has applied an entry of its current leader.
+    pub has_quorum: bool,
+    /// The reason why this member must stop at once, before this state reaches any reader.
+    pub exclusion: Option<Exclusion>,
+}
+
+/// The reason why a member must stop serving for good.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Exclusion {
+    /// The cluster has a later log of this member: its directory was wiped, or is a stale copy.
+    Stale,
+    /// The cluster has continued with another history. This member may hold acknowledged writes that
+    /// no other member has.
+    Diverged,
+}

@@ -1,0 +1,92 @@
+//! A member's watch over whether its log still belongs to its cluster.
+//!
+//! Two histories can part after a handshake has passed. A leader's appends reveal that only to its
+//! own members, and a restored cluster does not know those that joined after the copy was made. So
+//! members also send their standing to every connected peer after each change of leader.
+
+use super::Replica;
+use crate::outbox::Outbox;
+use crate::peer::log_identities::LogIdentities;
+use crate::peer::message::PeerMessage;
+use crate::peer::standing::{Mismatch, Standing};
+use crate::read_state::Exclusion;
+use crate::state::feature_level::FeatureLevel;
+use raft::{Index, Mark, NodeId};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The identity of a member's history, and the peers that were sent it.
+#[derive(Debug, Default)]
+pub(super) struct Histories {
+    pub(super) logs: Arc<LogIdentities>,
+    pub(super) exclusion: Option<Exclusion>,
+    /// The newest mark in the last standing that was sent on each peer's current stream.
+    announced: BTreeMap<NodeId, Mark>,
+}
+
+impl Histories {
+    /// Notes a new stream, whose handshake may already be outdated.
+    pub(super) fn on_connected(&mut self, peer: NodeId) {
+        self.announced.remove(&peer);
+    }
+}
+
+impl Replica {
+    /// Returns the identities of all members' logs, as this member's log tells them.
+    pub fn logs(&self) -> Arc<LogIdentities> {
+        Arc::clone(&self.histories.logs)
+    }
+
+    /// Updates the identities of the logs, and has them published if they changed.
+    pub(super) fn note_logs(&mut self, commit: Index) {
+        let Some(logs) = self.histories.logs.updated(&self.context.node, commit) else {
+            return;
+        };
+        let admitted = logs.admitted.get(&self.context.id);
+        if admitted.is_some_and(|admitted| !logs.own.continues(*admitted)) {
+            self.exclude(Exclusion::Stale);
+        }
+        self.histories.logs = Arc::new(logs);
+        self.published = None;
+    }
+
+    /// Sends this member's standing to the peers that lack its newest mark, if it has a quorum.
+    pub(super) fn announce_standing(&mut self, outbox: &mut Outbox) {
+        let newest = self.histories.logs.lineage.marks().next_back();
+        let Some((_, mark)) = newest.filter(|_| self.has_quorum()) else { return };
+        let peers: Vec<_> =
+            self.context.supported_levels.supporting(FeatureLevel::STANDINGS).collect();
+        for peer in peers {
+            if self.histories.announced.insert(peer, mark) != Some(mark) {
+                let standing = Box::new(self.standing(peer));
+                outbox.peers.push((peer, PeerMessage::Standing(standing)));
+            }
+        }
+    }
+
+    /// Applies the rule of the handshake to a peer's newer standing.
+    pub(super) fn on_standing(&mut self, from: NodeId, standing: &Standing) {
+        if let Err(Mismatch::Stop(exclusion)) = self.standing(from).check(standing) {
+            self.exclude(exclusion);
+        }
+    }
+
+    /// Returns the standing in the middle of a round, when the commit index may be ahead of the
+    /// marks that were last published.
+    fn standing(&mut self, peer: NodeId) -> Standing {
+        self.note_logs(self.status().commit);
+        Standing::of(&self.read_state(), peer)
+    }
+
+    /// Makes the next published state tell the driver to stop.
+    pub(super) fn exclude(&mut self, exclusion: Exclusion) {
+        self.histories.exclusion.get_or_insert(exclusion);
+        self.published = None;
+    }
+
+    /// Returns whether this member has applied an entry of its current leader.
+    pub(super) fn has_quorum(&self) -> bool {
+        let status = self.status();
+        status.leader.is_some() && self.context.state.applied().term == status.term
+    }
+}
