@@ -72,13 +72,12 @@ mod state;
 
 pub use checkpoint::chunk::{Chunk, ChunkId};
 pub use checkpoint::digests::{Divergence, StateDigest, Verdict};
-pub use checkpoint::files::{CheckpointFiles, inspect_checkpoints, is_checkpoint_file};
+pub use checkpoint::files::{CheckpointFiles, FileCheck, inspect_checkpoints, is_checkpoint_file};
 pub use checkpoint::work::{
     CheckpointEvent, CheckpointWork, Pace, Progress, RestoredState, Written,
 };
 pub use config::{Config, RoundBudget};
 pub use disk::diagnosis::{Diagnosis, LostEntries, diagnose, diagnose_by_checksums};
-pub use disk::file_check::FileCheck;
 pub use disk::member_history::MemberHistory;
 pub use disk::new_cluster::force_new_cluster;
 pub use disk::queue::{DiskReader, DiskWriter};

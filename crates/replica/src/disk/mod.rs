@@ -1,7 +1,6 @@
 //! The member's data directory: opening, writing, verifying and recovering it.
 
 pub(crate) mod diagnosis;
-pub(crate) mod file_check;
 pub(crate) mod member_history;
 pub(crate) mod new_cluster;
 pub(crate) mod queue;

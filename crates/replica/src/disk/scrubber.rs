@@ -1,8 +1,7 @@
 //! The scrubber: it reads everything that a member would need at its next start, so that damage is found while
 //! the other members still have what it took.
 
-use crate::checkpoint::files::{KEPT, check_file, in_file, missing, newest_files};
-use crate::disk::file_check::FileCheck;
+use crate::checkpoint::files::{FileCheck, KEPT, check_file, in_file, missing, newest_files};
 use crate::disk::storage::Storage;
 use std::collections::BTreeSet;
 use std::io;
@@ -24,7 +23,7 @@ impl<D: Disk> Scrubber<D> {
     /// Creates a scrubber that is at the end of a pass.
     pub fn new(storage: &Storage<D>) -> Scrubber<D> {
         let (log, disk) = (storage.log_reader(), storage.disk());
-        let file_check = FileCheck::new(storage);
+        let file_check = storage.file_check();
         Scrubber { log, disk, file_check, scan: None, files: BTreeSet::new(), buffer: Vec::new() }
     }
 

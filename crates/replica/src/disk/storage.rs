@@ -1,8 +1,7 @@
 //! The glue between consensus and disk: what a [`raft::Persist`] becomes in the log.
 
-use crate::checkpoint::files::{CheckpointFiles, Opened};
+use crate::checkpoint::files::{CheckpointFiles, FileCheck, Opened};
 use crate::checkpoint::work::{Progress, RestoredState};
-use crate::disk::file_check::FileCheck;
 use crate::disk::release::Release;
 use crate::state::machine::StateMachine;
 use crate::state::unsupported::{Unsupported, check_stored_entry};
@@ -45,7 +44,7 @@ pub struct Started<D: Disk> {
 impl<D: Disk> Started<D> {
     /// Completes a start: lets the checkpoints check the log, and sets those aside that cannot be used.
     fn complete(mut self) -> Result<Started<D>, StorageError> {
-        self.checkpoints.check_log_with(FileCheck::new(&self.storage));
+        self.checkpoints.check_log_with(self.storage.file_check());
         let what = || "setting corrupt checkpoints aside".to_owned();
         let done = self.checkpoints.set_useless_aside();
         done.map_err(|source| WalError::Io { what: what(), source })?;
@@ -317,6 +316,11 @@ impl<D: Disk> Storage<D> {
     fn end_repair(&mut self) -> Result<(), WalError> {
         let what = || "removing the corrupt log".to_owned();
         self.wal.end_repair().map_err(|source| WalError::Io { what: what(), source })
+    }
+
+    /// Returns a handle that checks the files of the log and of the newest checkpoint.
+    pub fn file_check(&self) -> FileCheck<D> {
+        FileCheck::new(self.log_reader(), self.disk())
     }
 
     /// Returns a handle that reads the log while it is written.

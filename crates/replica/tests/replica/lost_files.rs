@@ -1,6 +1,6 @@
 //! Files that are deleted, truncated or replaced under a running member. No scrubber runs here.
 
-use replica::{FileCheck, Input};
+use replica::Input;
 use wal::{Disk, MemoryDisk};
 
 use crate::cluster::{Cluster, id};
@@ -56,7 +56,7 @@ fn next_checkpoint_rewrites_a_lost_file() {
 #[test]
 fn check_before_a_stop_finds_a_lost_file_and_passes_after_the_repair() {
     assert_rewritten(|cluster| {
-        let check = FileCheck::new(cluster.life(id(1)).writer.storage());
+        let check = cluster.life(id(1)).writer.storage().file_check();
         // A deleted manifest needs no repair while the older one and the log replace it.
         let Err(error) = check.run() else { return };
         assert!(wal::is_damage(&error), "{error}");

@@ -32,7 +32,7 @@ use crate::threads::readers::Readers;
 use crate::threads::scrubbing;
 use crate::threads::watching::WatchingThreads;
 use arc_swap::ArcSwap;
-use replica::{FeatureLevel, FileCheck, Replica, Scrubber, Started, Storage, StorageError};
+use replica::{FeatureLevel, Replica, Scrubber, Started, Storage, StorageError};
 use std::io;
 use std::net::TcpListener;
 use std::sync::Arc;
@@ -73,7 +73,7 @@ pub(super) fn start_with_lock(
     let service = new_service(Arc::new(config), &replica, stopped.clone())?;
     let watching = WatchingThreads::new(service.config.network_threads);
     let outgoing = Arc::new(Outgoing::new(service.config.cluster.own.into()));
-    let (scrubber, file_check) = (Scrubber::new(&storage), FileCheck::new(&storage));
+    let (scrubber, file_check) = (Scrubber::new(&storage), storage.file_check());
     let (disk_work, disk) = disk::start(storage, &inbox, disk_failed)?;
     let (checkpoint_work, checkpoints) =
         CheckpointThread::start(checkpoints, &inbox, Arc::clone(&service.missing_bytes))?;

@@ -2,20 +2,19 @@
 
 #[cfg(test)]
 mod crash_tests;
+mod file_check;
 mod incoming;
 mod inspect;
 mod manifest;
-mod presence;
 mod write;
 
+pub use file_check::FileCheck;
 pub(crate) use incoming::read_chunk;
 pub use inspect::inspect_checkpoints;
-pub(crate) use presence::check_newest;
 
 use crate::checkpoint::digests::{Divergence, Verdict};
 use crate::checkpoint::files::incoming::{ARRIVING, Incoming};
 use crate::checkpoint::work::{CheckpointEvent, CheckpointWork, Pace, Progress, RestoredState};
-use crate::disk::file_check::FileCheck;
 use crate::state::cluster::ClusterState;
 use crate::state::machine::StateMachine;
 use bytes::Bytes;
@@ -383,7 +382,7 @@ pub(crate) fn newest_files<D: Disk>(disk: &D, checkpoints: usize) -> io::Result<
 }
 
 /// Returns whether none of these files is the manifest of this entry or a later one. A member that is outvoted has removed them itself.
-pub(crate) fn lacks_checkpoint_from(index: Index, names: &[String]) -> bool {
+fn lacks_checkpoint_from(index: Index, names: &[String]) -> bool {
     let oldest = manifest::name(index);
     !names.iter().any(|name| name == OUTVOTED || manifest::is_name(name) && *name >= oldest)
 }

@@ -1,15 +1,55 @@
-//! Checks by metadata that the files of checkpoints are in place; see [`FileCheck`].
+//! The check that the files which the next start needs are still in place. It runs before each
+//! checkpoint replaces an older one and the log is cut, and before a clean stop, while the member
+//! can still rewrite the files from memory.
+//!
+//! It finds files that were deleted, truncated or replaced. It reads META and manifests, but only the
+//! checksum table of a data file and no batch of the log. The [`Scrubber`](crate::Scrubber) verifies
+//! those.
 
 use crate::checkpoint::files::{
-    CheckpointFiles, damaged, data_name, in_file, manifest, missing, read_unless_removed,
+    CheckpointFiles, damaged, data_name, in_file, lacks_checkpoint_from, manifest, missing,
+    read_unless_removed,
 };
 use crate::checkpoint::work::Pace;
-use crate::disk::file_check::FileCheck;
 use raft::Index;
 use std::collections::BTreeSet;
 use std::io;
-use wal::{ContentId, Disk, read_checked_file, read_content_id};
+use wal::{ContentId, Disk, Reader, read_checked_file, read_content_id};
 use wire::checkpoint::{DataFile, Manifest};
+
+/// Checks a member's files beside the threads that use them.
+#[derive(Clone)]
+pub struct FileCheck<D: Disk> {
+    log: Reader<D>,
+    disk: D,
+}
+
+impl<D: Disk> FileCheck<D> {
+    /// Creates the check of this log and of the checkpoints beside it.
+    pub(crate) fn new(log: Reader<D>, disk: D) -> FileCheck<D> {
+        FileCheck { log, disk }
+    }
+
+    /// Checks the log and the newest checkpoint.
+    ///
+    /// # Errors
+    /// An error that [is damage](wal::is_damage) and names the file; else another one of the disk.
+    pub fn run(&self) -> io::Result<()> {
+        self.check_log()?;
+        check_newest(&self.disk)
+    }
+
+    /// Checks the files of the log, and that a manifest covers the entries before it.
+    pub(crate) fn check_log(&self) -> io::Result<()> {
+        self.log.check_files(&self.disk)?;
+        // Before the listing, because a manifest has its name before the log needs it.
+        let base = Index(self.log.first_index()).prev();
+        if base > Index(0) && lacks_checkpoint_from(base, &self.disk.names()?) {
+            return Err(missing(&format!("a checkpoint of the entries up to {base}")));
+        }
+        Ok(())
+    }
+}
 
 impl<D: Disk> CheckpointFiles<D> {
     /// Has each later checkpoint check the files of the log, too.
@@ -42,7 +82,7 @@ impl<D: Disk> CheckpointFiles<D> {
 }
 
 /// Checks the newest checkpoint in a directory, if there is one, beside the thread that owns it.
-pub(crate) fn check_newest<D: Disk>(disk: &D) -> io::Result<()> {
+fn check_newest<D: Disk>(disk: &D) -> io::Result<()> {
     let newest =
         || Ok::<_, io::Error>(disk.names()?.into_iter().filter(|it| manifest::is_name(it)).max());
     while let Some(name) = newest()? {
