@@ -202,6 +202,16 @@ impl Node {
         id == self.core.config.id || leader.progress().any(|(peer, of)| peer == id && of.is_alive())
     }
 
+    /// Returns whether this member leads, or has heard its leader within an election timeout. A
+    /// learner never campaigns, so [`Status::leader`] may be long gone.
+    pub fn hears_leader(&self) -> bool {
+        match &self.role {
+            Role::Follower(follower) => follower.hears_leader(&self.core),
+            Role::Candidate(_) => false,
+            Role::Leader(_) => true,
+        }
+    }
+
     /// Returns whether a committed entry has removed this member. Its process may end then, and not
     /// before: until it knows, others may need its vote.
     pub fn is_removed(&self) -> bool {

@@ -24,7 +24,7 @@ pub struct ReadState {
     pub is_alone: bool,
     /// The identities of the members' logs.
     pub logs: Arc<LogIdentities>,
-    /// Whether this member has applied an entry of its current leader.
+    /// Whether this member hears a leader, and has applied an entry of that leader.
     pub has_quorum: bool,
     /// The reason why this member must stop at once, before this state reaches any reader.
     pub exclusion: Option<Exclusion>,

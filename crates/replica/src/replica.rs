@@ -349,7 +349,7 @@ impl Replica {
             }
             PeerMessage::LeaseAgesRequest(request) => self.leases.on_ages_request(from, request),
             PeerMessage::LeaseAges(ages) => self.leases.on_ages(&self.context, from, &ages),
-            PeerMessage::Standing(standing) => self.on_standing(from, &standing),
+            PeerMessage::Standing(standing) => self.on_standing(from, &standing, outbox),
             PeerMessage::StateDigest(digest) => {
                 self.checkpoints.on_digest(&self.context, from, digest, outbox)
             }

@@ -21,7 +21,7 @@ pub struct Standing {
     /// The incarnation that this member's log admits for the peer.
     admitted: Option<Incarnation>,
     is_peer_gone: bool,
-    /// Whether it has applied an entry of its current leader.
+    /// Whether it hears a leader, and has applied an entry of that leader.
     has_quorum: bool,
     is_alone: bool,
     members_version: u64,

@@ -20,6 +20,8 @@ use std::sync::Arc;
 pub(super) struct Histories {
     pub(super) logs: Arc<LogIdentities>,
     pub(super) exclusion: Option<Exclusion>,
+    /// Whether this member had a quorum at the last tick.
+    had_quorum: bool,
     /// The newest mark in the last standing that was sent on each peer's current stream.
     announced: BTreeMap<NodeId, Mark>,
 }
@@ -50,10 +52,16 @@ impl Replica {
         self.published = None;
     }
 
-    /// Sends this member's standing to the peers that lack its newest mark, if it has a quorum.
+    /// Sends this member's standing to the peers that lack its newest mark, if it has a quorum. Runs
+    /// at each tick.
     pub(super) fn announce_standing(&mut self, outbox: &mut Outbox) {
+        // Only time, or the first message after a silence, changes this without changing the status.
+        let has_quorum = self.has_quorum();
+        if std::mem::replace(&mut self.histories.had_quorum, has_quorum) != has_quorum {
+            self.published = None;
+        }
         let newest = self.histories.logs.lineage.marks().next_back();
-        let Some((_, mark)) = newest.filter(|_| self.has_quorum()) else { return };
+        let Some((_, mark)) = newest.filter(|_| has_quorum) else { return };
         let peers: Vec<_> =
             self.context.supported_levels.supporting(FeatureLevel::STANDINGS).collect();
         for peer in peers {
@@ -64,10 +72,14 @@ impl Replica {
         }
     }
 
-    /// Applies the rule of the handshake to a peer's newer standing.
-    pub(super) fn on_standing(&mut self, from: NodeId, standing: &Standing) {
-        if let Err(Mismatch::Stop(exclusion)) = self.standing(from).check(standing) {
+    /// Applies the rule of the handshake to a peer's newer standing, and responds if the peer is the
+    /// one that must stop.
+    pub(super) fn on_standing(&mut self, from: NodeId, theirs: &Standing, outbox: &mut Outbox) {
+        let own = self.standing(from);
+        if let Err(Mismatch::Stop(exclusion)) = own.check(theirs) {
             self.exclude(exclusion);
+        } else if let Err(Mismatch::Stop(_)) = theirs.check(&own) {
+            outbox.peers.push((from, PeerMessage::Standing(Box::new(own))));
         }
     }
 
@@ -84,9 +96,8 @@ impl Replica {
         self.published = None;
     }
 
-    /// Returns whether this member has applied an entry of its current leader.
+    /// Returns whether this member hears a leader, and has applied an entry of that leader.
     pub(super) fn has_quorum(&self) -> bool {
-        let status = self.status();
-        status.leader.is_some() && self.context.state.applied().term == status.term
+        self.context.node.hears_leader() && self.context.state.applied().term == self.status().term
     }
 }

@@ -121,6 +121,9 @@ impl<'a> World<'a> {
     /// Adds a voter or a learner, and starts it if the cluster accepts it.
     pub(super) fn add_member(&mut self) {
         let (id, via) = (NodeId(self.now + 10), self.rng.pick(&self.ids()));
+        if self.state(via).is_none_or(|state| state.cluster.feature_level < FeatureLevel::MEMBERS) {
+            return;
+        }
         let (peer_urls, is_learner) = (vec![format!("http://n{id}")], self.rng.one_in(2));
         let change = Some(Change::Add(AddMember { peer_urls, is_learner, ..AddMember::default() }));
         let change = MemberChange { member_id: id.0, is_strict: false, change };

@@ -81,7 +81,7 @@ pub struct Standing {
     /// The sender's list of members says that the receiver is gone.
     #[prost(bool, tag = "6")]
     pub is_receiver_gone: bool,
-    /// The sender has applied an entry of its current leader.
+    /// The sender hears a leader, and has applied an entry of that leader.
     #[prost(bool, tag = "7")]
     pub has_quorum: bool,
     /// The version of the sender's applied list of members, if it has several voters.
