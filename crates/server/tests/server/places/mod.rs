@@ -5,6 +5,7 @@ use proto::etcdserverpb::kv_client::KvClient;
 use server::config::Config;
 use server::config::flags::{self, Invocation};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 use tonic::transport::Channel;
@@ -15,13 +16,13 @@ use crate::ports::free_port;
 pub struct Places {
     pub clients: Vec<u16>,
     pub peers: Vec<u16>,
-    pub root: tempfile::TempDir,
+    pub root: Arc<tempfile::TempDir>,
 }
 
 impl Places {
     pub fn new(members: usize) -> Places {
         let ports = || (0..members).map(|_| free_port()).collect();
-        Places { clients: ports(), peers: ports(), root: tempfile::tempdir().unwrap() }
+        Places { clients: ports(), peers: ports(), root: Arc::new(tempfile::tempdir().unwrap()) }
     }
 
     pub fn data_dir(&self, member: usize) -> PathBuf {
@@ -62,7 +63,10 @@ impl Places {
     pub fn start_with(&self, member: usize, more: &[&str]) -> Started {
         let config = self.config(member, more);
         let (stop, stopped) = oneshot::channel::<()>();
+        // A member that finds its files deleted when it stops would end the whole test process.
+        let root = Arc::clone(&self.root);
         let thread = std::thread::spawn(move || {
+            let _root = root;
             let running = server::start(config, || false).unwrap().unwrap();
             running.run_until(async {
                 let _ = stopped.await;
