@@ -61,8 +61,10 @@ fn check_before_a_stop_finds_a_lost_file_and_passes_after_the_repair() {
         let Err(error) = check.run() else { return };
         assert!(wal::is_damage(&error), "{error}");
         cluster.round(id(1), vec![Input::Damaged(error.to_string())]);
-        cluster.settle();
+        cluster.tick(5);
         check.run().unwrap();
+        // A stop is no power loss, which could bring back the manifest that the repair removed.
+        cluster.slots[&id(1)].disk.sync_directory().unwrap();
     });
 }
 
