@@ -4,7 +4,8 @@ use crate::batch::Head;
 use crate::batch_decoder;
 use crate::disk::{Disk, DiskFile};
 use crate::entry_index::ids;
-use crate::meta::Meta;
+use crate::error::{WalError, io_context};
+use crate::meta::{self, Meta};
 use crate::sector::{BLOCK, SECTOR, Salt, Sector};
 use crate::segment;
 use crate::segment_header::SegmentHeader;
@@ -20,6 +21,34 @@ pub(crate) struct LastHeld {
     pub(crate) last: EntryId,
     /// The newest term and vote that META or a batch knows.
     pub(crate) hard_state: HardState,
+}
+
+impl LastHeld {
+    /// Returns [`Recovered::lost`](crate::Recovered::lost) for a log that restarts after `base`.
+    pub(crate) fn lost_after(&self, base: EntryId, meta: &Meta) -> EntryId {
+        // A checkpoint waits for the log, so a log that ends before it has lost an unknown tail.
+        let last = if self.last < base { behind(self.hard_state) } else { self.last };
+        last.max(meta.lost)
+    }
+}
+
+/// Returns the [`Recovered::lost`](crate::Recovered::lost) that
+/// [`Wal::start_over`](crate::Wal::start_over) would record for this `base`. Changes nothing.
+///
+/// # Errors
+/// When META cannot be read, or the directory cannot be listed.
+pub fn lost_by_starting_over<D: Disk>(disk: &D, base: EntryId) -> Result<EntryId, WalError> {
+    let meta = meta::newest(&meta::read_copies(disk)?)?;
+    let names = io_context(|| "listing the data directory".into(), disk.names())?;
+    Ok(last_held(disk, &meta, &names).lost_after(base, &meta))
+}
+
+/// Returns whether a log has [started over](crate::Wal::start_over), and its repair has not ended.
+///
+/// # Errors
+/// When META cannot be read.
+pub fn lacks_entries<D: Disk>(disk: &D) -> Result<bool, WalError> {
+    Ok(meta::newest(&meta::read_copies(disk)?)?.lacks_entries())
 }
 
 /// The newest batch of which a segment has an intact sector.
@@ -103,7 +132,7 @@ pub(crate) fn last_held<D: Disk>(disk: &D, meta: &Meta, names: &[String]) -> Las
 }
 
 /// Returns a position behind all entries that a log can hold in this term.
-pub(crate) fn behind(hard_state: HardState) -> EntryId {
+fn behind(hard_state: HardState) -> EntryId {
     EntryId { term: hard_state.term, index: UNKNOWN_END }
 }
 

@@ -17,7 +17,8 @@
 //! - After `append` returned `Ok`, everything in the batch is found by every later open.
 //! - Before `append` is called again, nothing else is written: at most one batch can be torn, and
 //!   that one was never acknowledged.
-//! - A block that holds acknowledged bytes is not written again until its segment is released.
+//! - A block that holds acknowledged bytes is not written again until its segment is released,
+//!   except with the same bytes by [`rebuild_batches`].
 //! - What is read, at open or later, was checked; what does not match is an error that names file,
 //!   offset and index, never a shorter log and never other bytes. Who can get the entries elsewhere begins the
 //!   log anew ([`Wal::start_over`]), which remembers how far it had reached, and keeps the old files meanwhile.
@@ -51,6 +52,9 @@ mod locked_disk;
 mod memory_disk;
 mod memory_disk_state;
 mod meta;
+mod overlay_disk;
+mod readable;
+mod rebuild;
 mod recovery;
 mod scan;
 mod sector;
@@ -71,10 +75,13 @@ pub use crate::entry_index::Reader;
 pub use crate::error::{WalError, is_damage};
 pub use crate::file_disk::{DiskFileHandle, FileDisk};
 pub use crate::inspect::{Fact, Finding, Outlook, Verdict, examine, inspect, owner};
-pub use crate::last_held::UNKNOWN_END;
+pub use crate::last_held::{UNKNOWN_END, lacks_entries, lost_by_starting_over};
 pub use crate::locked_disk::{Lockable, LockedDisk};
 pub use crate::memory_disk::{MemoryDisk, MemoryFile, MemoryLock};
 pub use crate::memory_disk_state::{Fault, Loss, SilentFault};
+pub use crate::overlay_disk::{OverlayDisk, OverlayFile};
+pub use crate::readable::{WantedEntry, last_readable, read_wanted_entries};
+pub use crate::rebuild::rebuild_batches;
 pub use crate::scan::Scan;
 pub use crate::segment::{is_log_file, is_temporary};
 pub use crate::wal::Wal;

@@ -9,7 +9,7 @@ use crate::disk::{Disk, DiskFile};
 use crate::entry_index::{EntryIndex, Reader};
 use crate::error::{WalError, io_context};
 use crate::invariants::Invariants;
-use crate::last_held::{LastHeld, behind, last_held};
+use crate::last_held::last_held;
 use crate::locked_disk::{Lockable, LockedDisk};
 use crate::meta::{self, Meta, MetaFiles};
 use crate::recovery::{Recovery, ScannedSegment};
@@ -181,10 +181,8 @@ impl<D: Disk> Wal<D> {
         }
         let names = list(&disk)?;
         let newest = names.iter().filter_map(|name| segment::number(name)).max().unwrap_or(0);
-        let LastHeld { last, hard_state } = last_held(&disk, &found, &names);
-        // If it ends before, the disk lost what followed: a checkpoint is made of a log that reaches as far.
-        let last = if last < base { behind(hard_state) } else { last };
-        let lost = last.max(found.lost);
+        let held = last_held(&disk, &found, &names);
+        let (hard_state, lost) = (held.hard_state, held.lost_after(base, &found));
         let mut syncs = 0;
         let meta_files = MetaFiles::open(&disk, &copies, &found, &mut syncs)?;
         let chain = Chain { last: base, ..found.synced };

@@ -8,5 +8,6 @@ mod damage;
 mod files;
 mod intact;
 mod model;
+mod rebuild;
 mod spare_segments;
 mod support;
