@@ -1,10 +1,11 @@
 //! Checks a member's data directory for corruption, and reports what a restart would do.
 
 use crate::directory_state::{CHANGED, DirectoryState};
-use replica::{Diagnosis, LostEntries, diagnose};
+use replica::{Diagnosis, LostEntries, combine, diagnose, diagnose_by_checksums};
+use server::config::cluster::Cluster;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use wal::FileDisk;
+use wal::{FileDisk, OverlayDisk};
 
 /// The arguments of `raft-kv doctor`.
 #[derive(Debug, clap::Args)]
@@ -58,37 +59,56 @@ pub fn examine(dir: &Path, mut diagnosis: Diagnosis) -> Examination {
             .push(format!("{error}; the next start rebuilds it from the checkpoint and the log"));
         None
     });
-    let outlook = outlook(&diagnosis, cluster.map(|cluster| cluster.is_alone()));
+    let rebuilt = diagnosis.needs_others.then(|| after_local_repair(dir)).flatten();
+    let outlook = match rebuilt {
+        Some(rebuilt) if rebuilt.is_whole() => format!(
+            "the member will rebuild the corrupt parts from its own files, and resume after entry \
+             {} with no data loss",
+            rebuilt.held
+        ),
+        rebuilt => outlook(rebuilt.as_ref().unwrap_or(&diagnosis), cluster.as_ref()),
+    };
     Examination { damages: diagnosis.damages, outlook }
 }
 
-/// Describes the next start. `is_alone` is `None` if the directory has no member list.
-fn outlook(diagnosis: &Diagnosis, is_alone: Option<bool>) -> String {
-    let Diagnosis { damages, starts_after, has, held, needs_others, refusal } = diagnosis;
+/// Diagnoses a directory as it would be after the repairs that need no other member; `None` if
+/// there are none.
+fn after_local_repair(dir: &Path) -> Option<Diagnosis> {
+    let (overlay, mut is_changed) = (OverlayDisk::new(FileDisk::open_read_only(dir).ok()?), false);
+    combine::<_, FileDisk>(&overlay, &[], &mut |_| is_changed = true).ok()?;
+    is_changed.then(|| diagnose_by_checksums(&overlay).ok())?
+}
+
+/// Describes the next start. `cluster` is `None` if the directory has no member list.
+fn outlook(diagnosis: &Diagnosis, cluster: Option<&Cluster>) -> String {
+    let Diagnosis { damages, has, held, needs_others, refusal, .. } = diagnosis;
     let recovers = match LostEntries::between(has.index, held.index) {
         Some(lost) => {
             format!("`raft-kv recover` keeps the log up to entry {has}, and loses {lost}")
         }
         None => format!("`raft-kv recover` keeps the log up to entry {has}"),
     };
-    match (needs_others, is_alone) {
+    match (needs_others, cluster.map(Cluster::is_alone)) {
         _ if refusal.is_some() => {
             format!("the member will refuse to start; the log is readable up to entry {has}")
         }
+        (true, Some(true)) if cluster.is_some_and(|it| it.known.present().count() > 1) => format!(
+            "the member will wait for its learners and fetch the corrupt data from them. If they \
+             lack it, the member will refuse to start; then {recovers}"
+        ),
         (true, Some(true)) => format!(
             "the member will refuse to start: there is no other member to repair it from. Restore \
              the directory from a copy; without one, {recovers}"
         ),
         (true, None) => format!(
-            "the member will resume after entry {starts_after} and needs later entries from the \
-             other members. The directory has no member list, so only its flags show whether \
-             there are any. Its log is intact up to entry {has}"
+            "the member needs data from the other members. The directory has no member list, so \
+             only its flags show whether there are any. Its log is intact up to entry {has}"
         ),
         (true, Some(false)) => format!(
-            "the member will resume after entry {starts_after} and fetch later entries from the \
-             other members, with no data loss. Until then it takes no part in elections. If the \
-             others cannot elect a leader, it waits and keeps the corrupt files. If they are \
-             permanently lost, {recovers}"
+            "the member will fetch the corrupt or missing data from the other members, with no \
+             data loss. It waits until they have it, and takes no part in elections meanwhile. If \
+             they are permanently lost, pass their directories to `raft-kv recover` too; with \
+             this directory alone, {recovers}"
         ),
         _ if damages.is_empty() => {
             format!("no corruption found; the member will resume after entry {held}")

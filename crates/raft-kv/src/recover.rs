@@ -1,21 +1,23 @@
-//! Compares the surviving data directories of a cluster, and creates a new cluster from the most
+//! Combines the surviving data directories of a cluster, and creates a new cluster from the most
 //! up-to-date one.
 
-use replica::{Diagnosis, diagnose};
+use replica::{Diagnosis, StorageError, combine, diagnose, readable_after};
 use server::config::PeerAddresses;
 use server::config::cluster::{Cluster, label};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use wal::{FileDisk, Lockable as _, LockedDisk, Wal, WalError};
+use wal::{FileDisk, Lockable as _, LockedDisk, OverlayDisk, Wal, WalError};
 
 /// The arguments of `raft-kv recover`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:
   raft-kv recover /var/lib/raft-kv /mnt/copy-of-m2     compare them, and change nothing
-  raft-kv recover /var/lib/raft-kv --new-cluster
+  raft-kv recover /var/lib/raft-kv /mnt/copy-of-m2 --new-cluster
 
-Stop all members first. If the directories are on different machines, run the command on each, and
-choose the one with the highest term; if the terms are equal, the one with the highest index.")]
+Stop all members first. Corrupt files and entries of one directory are taken from the others, so
+pass all directories if any is corrupt. If they are intact and on different machines, run the
+command on each, and choose the one with the highest term; if the terms are equal, the one with the
+highest index.")]
 pub struct Options {
     /// Data directories of the surviving members, or copies of them
     #[arg(required = true)]
@@ -23,6 +25,9 @@ pub struct Options {
     /// Make the most up-to-date member the only member of a new cluster; this cannot be undone
     #[arg(long)]
     new_cluster: bool,
+    /// Create the new cluster even if that discards readable data behind the corruption
+    #[arg(long, requires = "new_cluster")]
+    discard_readable_data: bool,
 }
 
 /// A member that is left.
@@ -30,7 +35,10 @@ struct Survivor<'a> {
     path: &'a Path,
     locked: LockedDisk<FileDisk>,
     cluster: Cluster,
+    /// The state of the directory with the pieces of the others, and all corruption without them.
     diagnosis: Diagnosis,
+    /// Whether the directory is corrupt and the others can complete it.
+    is_completed: bool,
 }
 
 /// Prints how far each log reaches and what may be lost. With `--new-cluster`, creates the cluster.
@@ -51,45 +59,41 @@ fn recover(options: &Options) -> Result<(), String> {
         let survivor = Survivor::read(path, options.new_cluster);
         survivors.push(survivor.map_err(|why| format!("{}: {why}", path.display()))?);
     }
+    check_same_cluster(&survivors)?;
+    for nth in 0..survivors.len() {
+        let others = disks_except(&survivors, survivors[nth].path);
+        let survivor = &mut survivors[nth];
+        survivor.predict(&others).map_err(|why| format!("{}: {why}", survivor.path.display()))?;
+    }
     // The order of positions is Raft's: the log that is most up to date has all that the others have committed.
     // Of two that reach as far, the log of a member that was outvoted may hold an entry that has changed.
     let best = survivors
         .iter()
         .rev()
-        .max_by_key(|survivor| (survivor.diagnosis.has, survivor.diagnosis.is_whole()))
+        .max_by_key(|one| (one.diagnosis.has, one.diagnosis.is_whole(), !one.is_completed))
         .expect("one is required");
     let path = best.path.display();
-    if let Some(other) = survivors.iter().find(|other| other.cluster.id != best.cluster.id) {
-        return Err(format!(
-            "{path} and {} belong to different clusters; pass the directories of one cluster only",
-            other.path.display()
-        ));
-    }
     survivors.iter().map(Survivor::line).for_each(print);
-    for one in &survivors {
-        let is_gone = |other: &&Survivor<'_>| one.cluster.known.is_gone(other.cluster.own.into());
-        if let Some(other) = survivors.iter().find(is_gone) {
-            let (one, other) = (one.path.display(), other.path.display());
-            return Err(format!(
-                "the member in {other} is not in the member list of {one}: it was removed, or a \
-                 new cluster was created without it. Each may have writes that the other lacks; \
-                 leave one of them out"
-            ));
-        }
-    }
+    check_none_removed(&survivors)?;
     print(format!("{path} is the most up to date. {}", what_may_be_lost(best, &survivors)));
     if let Some(warning) = server::unchecked_members(&best.cluster, &PeerAddresses::default()) {
         print(format!("Warning: {warning}."));
     }
+    let discarded = readable_data_lost(best, &survivors)?;
     if !options.new_cluster {
+        discarded.into_iter().for_each(print);
         print(
             "Nothing was changed. Add --new-cluster to make it the only member of a new cluster."
                 .to_owned(),
         );
         return Ok(());
     }
+    if let Some(why) = discarded.filter(|_| !options.discard_readable_data) {
+        return Err(format!("{why} Nothing was changed."));
+    }
     let revision = server::force_new_cluster(
         &best.locked,
+        (&disks_except(&survivors, best.path), &mut |piece| print(format!("restored {piece}"))),
         &mut best.cluster.clone(),
         &PeerAddresses::default(),
     )
@@ -102,12 +106,77 @@ fn recover(options: &Options) -> Result<(), String> {
     Ok(())
 }
 
+fn check_same_cluster(survivors: &[Survivor<'_>]) -> Result<(), String> {
+    let first = &survivors[0];
+    match survivors.iter().find(|other| other.cluster.id != first.cluster.id) {
+        Some(other) => Err(format!(
+            "{} and {} belong to different clusters; pass the directories of one cluster only",
+            first.path.display(),
+            other.path.display()
+        )),
+        None => Ok(()),
+    }
+}
+
+fn check_none_removed(survivors: &[Survivor<'_>]) -> Result<(), String> {
+    for one in survivors {
+        let is_gone = |other: &&Survivor<'_>| one.cluster.known.is_gone(other.cluster.own.into());
+        if let Some(other) = survivors.iter().find(is_gone) {
+            let (one, other) = (one.path.display(), other.path.display());
+            return Err(format!(
+                "the member in {other} is not in the member list of {one}: it was removed, or a \
+                 new cluster was created without it. Each may have writes that the other lacks; \
+                 leave one of them out"
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn disks_except(survivors: &[Survivor<'_>], path: &Path) -> Vec<FileDisk> {
+    let others = survivors.iter().filter(|other| other.path != path);
+    others.map(|other| other.locked.disk().clone()).collect()
+}
+
+/// Describes the readable data that a new cluster from `best` would lack, if there is any.
+fn readable_data_lost(
+    best: &Survivor<'_>,
+    survivors: &[Survivor<'_>],
+) -> Result<Option<String>, String> {
+    let kept = best.diagnosis.has;
+    for survivor in survivors.iter().filter(|survivor| survivor.diagnosis.needs_others) {
+        let path = survivor.path.display();
+        let last = readable_after(survivor.locked.disk(), kept);
+        if let Some(last) = last.map_err(|why| format!("{path}: {why}"))? {
+            return Ok(Some(format!(
+                "{path} has readable data up to index {last}, but because of corruption a new \
+                 cluster would keep only the entries up to index {}. Pass the directories of more \
+                 members, or copies of them. To accept the loss, add --discard-readable-data.",
+                kept.index
+            )));
+        }
+    }
+    Ok(None)
+}
+
 impl Survivor<'_> {
     fn read(path: &Path, may_write: bool) -> Result<Survivor<'_>, Box<dyn std::error::Error>> {
         let locked = lock(path, may_write)?;
         let cluster = server::read_members_for_recovery(path)?;
         let diagnosis = diagnose(locked.disk())?;
-        Ok(Survivor { path, locked, cluster, diagnosis })
+        Ok(Survivor { path, locked, cluster, diagnosis, is_completed: false })
+    }
+
+    /// Diagnoses the directory as it would be with the pieces of the `others`. Changes no file.
+    fn predict(&mut self, others: &[FileDisk]) -> Result<(), StorageError> {
+        if self.diagnosis.needs_others {
+            let overlay = OverlayDisk::new(self.locked.disk().clone());
+            combine(&overlay, others, &mut drop)?;
+            let damages = std::mem::take(&mut self.diagnosis.damages);
+            self.diagnosis = Diagnosis { damages, ..diagnose(&overlay)? };
+            self.is_completed = !self.diagnosis.needs_others;
+        }
+        Ok(())
     }
 
     fn line(&self) -> String {
@@ -118,6 +187,7 @@ impl Survivor<'_> {
             Diagnosis { needs_others: true, .. } => {
                 "; later entries are corrupt or missing (see `raft-kv doctor`)"
             }
+            _ if self.is_completed => "; its corrupt parts can be restored",
             _ => "",
         };
         let lines: String =

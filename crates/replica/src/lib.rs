@@ -80,6 +80,10 @@ pub use config::{Config, RoundBudget};
 pub use disk::diagnosis::{Diagnosis, LostEntries, diagnose, diagnose_by_checksums};
 pub use disk::member_history::MemberHistory;
 pub use disk::new_cluster::force_new_cluster;
+pub use disk::pieces::source::{Report, Source};
+pub use disk::pieces::{
+    PieceRepair, RepairStep, combine, readable_after, serve_pieces, voter_status,
+};
 pub use disk::queue::{DiskReader, DiskWriter};
 pub use disk::release::Release;
 pub use disk::scrubber::Scrubber;

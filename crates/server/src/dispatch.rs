@@ -13,6 +13,7 @@ use crate::limits::{
     CLIENT_HANDSHAKE_TIMEOUT, CLIENT_HELD_BYTES_MAX, PEER_URLS_BYTES_MAX, REQUEST_SLACK_BYTES,
 };
 use crate::peers::OtherCalls;
+use crate::peers::pieces::{FETCH_PIECES, PieceServer};
 use bytes::Bytes;
 use coalescing_socket::Coalescing;
 use h2::RecvStream;
@@ -67,7 +68,7 @@ async fn for_each_until_stop<T>(
     }
 }
 
-/// Returns the server for the API calls that arrive on the peer port.
+/// Returns the server for the calls on the peer port that open no stream between members.
 pub fn peer_port_calls(service: &Arc<ApiService>) -> OtherCalls {
     let server = grpc::Server {
         service: Arc::clone(service),
@@ -75,7 +76,15 @@ pub fn peer_port_calls(service: &Arc<ApiService>) -> OtherCalls {
         message_bytes_max: 2 * PEER_URLS_BYTES_MAX,
         budget: ConnectionBudget::new(Arc::clone(&service.shared)),
     };
-    Box::new(move |address, request, respond| server.serve(address, request, respond))
+    let config = &service.config;
+    let pieces = PieceServer::new(config.data_dir.clone(), config.cluster.identity());
+    Box::new(move |address, request, respond| {
+        if request.uri().path() != FETCH_PIECES {
+            return server.serve(address, request, respond);
+        }
+        let voter = replica::voter_status(&server.service.published.load());
+        tokio::spawn(Arc::clone(&pieces).answer(voter, request, respond));
+    })
 }
 
 async fn connection(service: Arc<ApiService>, socket: Socket, stop: watch::Receiver<bool>) {

@@ -321,6 +321,16 @@ pub const DIAL_BACKOFF_MAX: Duration = Duration::from_millis(500);
 /// Time for which a member listens for peers before it founds a cluster alone: longer than their pause between two
 /// attempts to dial it.
 pub const FOUNDING_DELAY: Duration = DIAL_BACKOFF_MAX.saturating_mul(2);
+/// Time for one call that fetches pieces. The peer may have to read its whole log.
+pub const PIECE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum size of a request for pieces, in bytes.
+pub const PIECE_REQUEST_BYTES_MAX: usize = 256 << 10;
+/// Interval at which a corrupt member checks whether its peers have changed.
+pub const PIECE_POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Interval at which it asks unchanged peers for the missing pieces again.
+pub const PIECE_RETRY_INTERVAL: Duration = Duration::from_secs(15);
+/// Time after which it starts over, if a running voter cannot be asked for pieces.
+pub const UNASKABLE_PEER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval between pings to a peer.
 pub const PEER_PING_INTERVAL: Duration = Duration::from_secs(1);
 /// Time in which a peer must answer a ping.

@@ -26,6 +26,7 @@ mod members;
 mod members_file;
 mod moving;
 mod names;
+mod pieces;
 mod playground;
 mod released;
 mod repair;

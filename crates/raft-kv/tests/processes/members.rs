@@ -336,7 +336,9 @@ fn a_new_cluster_has_all_that_stands_before_the_damage() {
         let at = bytes.windows(6).position(|found| found == b"rotten").unwrap();
         bytes[at] ^= 1;
         std::fs::write(segment, &bytes).unwrap();
-        let told = run(&cluster, &format!("recover {} --new-cluster", data_dir.display())).unwrap();
+        let recover =
+            format!("recover {} --new-cluster --discard-readable-data", data_dir.display());
+        let told = run(&cluster, &recover).unwrap();
         assert!(told.contains("\n  DAMAGED 0000000000000001.wal"), "{told}");
         cluster.members[0].start();
         has_key(&mut cluster.members[0]).await;

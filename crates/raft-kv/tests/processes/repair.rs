@@ -19,6 +19,7 @@ use crate::support::cluster::{Cluster, Kind, START_LIMIT, wait_until_member_serv
 use crate::support::kv::Connection;
 use crate::support::{block_on, count_from_env, run_alone, seed};
 
+const WAITING: &str = "waiting for a member that has the corrupt data";
 const SECTOR: usize = 512;
 /// Length of the values, in bytes.
 const VALUE_BYTES: usize = 256 << 10;
@@ -165,12 +166,9 @@ fn a_damaged_member_says_what_no_majority_can_give_it_and_waits() {
         assert_eq!(last.parse::<u64>().unwrap() - first.parse::<u64>().unwrap() + 1, 20 - 11);
         assert!(inspected.stdout.ends_with(format!("and loses {lost}\n").as_bytes()));
         [damaged, behind].into_iter().for_each(|member| cluster.members[member].start());
-        // It has no checkpoint, and so asks for all.
-        let line = format!(
-            " to {last} were lost to corruption and may have been acknowledged (0000000000000001.wal at offset 3145728, \
-             index {first}"
-        );
-        cluster.members[damaged].says(&line, 0).await;
+        cluster.members[damaged].says(WAITING, 0).await;
+        let place = format!("0000000000000001.wal at offset 3145728, index {first}");
+        assert!(cluster.members[damaged].log().contains(&place));
         cluster.members[damaged].kill();
         let inspected = output_of("inspect", &dir);
         assert!(inspected.stdout.ends_with(format!("and loses {lost}\n").as_bytes()));
@@ -297,8 +295,9 @@ fn damaged_members_come_back_whole() {
             }
             assert!(hashes.iter().all(|hash| *hash == hashes[0]), "{what}: {hashes:?}");
             let log = cluster.members[victim].log().split_off(logged);
-            let needs_others = |text: &str| text.contains("from the other members");
-            assert_eq!(needs_others(&foretold), needs_others(&log), "{what}: {foretold}{log}");
+            let repairs =
+                foretold.contains("from the other members") || foretold.contains("rebuild");
+            assert_eq!(repairs, log.contains("directory is corrupt"), "{what}: {foretold}{log}");
         }
     });
 }

@@ -33,6 +33,27 @@ fn rolling_upgrade_from_fc0957e_loses_nothing() {
     run_alone(upgrade_from(&binary("fc0957e"), FeatureLevel(6)));
 }
 
+/// That release cannot be asked for pieces.
+#[test]
+#[ignore = "needs a binary of commit fc0957e in RAFT_KV_BINARY_FC0957E"]
+fn corrupt_member_among_members_of_fc0957e_replaces_its_log() {
+    run_alone(async {
+        let mut cluster = Cluster::new(Kind::RaftKv, 3, &[]);
+        for member in &mut cluster.members {
+            member.program = Some(binary("fc0957e"));
+            member.start();
+        }
+        cluster.wait_until_serving().await;
+        let member = &mut cluster.members[0];
+        member.kill();
+        std::fs::remove_file(member.data_dir().join("0000000000000001.wal")).unwrap();
+        member.program = None;
+        member.start();
+        member.says("replacing this member's log", 0).await;
+        wait_until_member_serves(member).await;
+    });
+}
+
 /// e7554dc is the last commit whose members report no feature level.
 #[test]
 #[ignore = "needs a binary of commit e7554dc in RAFT_KV_BINARY_E7554DC"]

@@ -108,9 +108,6 @@ fn diagnose_log<D: Disk>(
     }
     let needs_others =
         files.is_outvoted || is_refused || lacks_checkpoint || is_cut_short || held > last;
-    if needs_others {
-        damages.extend(files.set_aside().map_err(of_checkpoints)?.into_iter().map(of_set_aside));
-    }
     let usable = recovered.filter(|_| !files.is_outvoted && !lacks_checkpoint);
     let refusal = usable.and_then(|found| check_log(found, checkpoint).err());
     let refusal = refusal.map(|error| error.to_string());
@@ -121,16 +118,6 @@ fn diagnose_log<D: Disk>(
     let held =
         if is_end_lost { Position::new(has.term, Index(UNKNOWN_END)) } else { held.max(has) };
     Ok(Diagnosis { damages, starts_after, has, held, needs_others, refusal })
-}
-
-/// Returns the line for a manifest that an earlier start could not use.
-fn of_set_aside(name: String) -> String {
-    format!(
-        "{name}: an earlier start set this checkpoint aside as unusable. If no majority is \
-         intact, stop the member, remove `.damaged` from the file name, copy the files that \
-         `raft-kv doctor` then reports from other members, and run `raft-kv recover \
-         --new-cluster`"
-    )
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 pub(crate) mod diagnosis;
 pub(crate) mod member_history;
 pub(crate) mod new_cluster;
+pub(crate) mod pieces;
 pub(crate) mod queue;
 pub(crate) mod release;
 pub(crate) mod scrubber;

@@ -77,8 +77,6 @@ pub fn force_new_cluster<D: Disk>(
             "data was corrupted in memory; test the machine's memory, then retry",
         ));
     }
-    // It is the old cluster's.
-    checkpoints.give_up_set_aside()?;
     let revision = state.revision();
     drop((storage, state));
     // The log begins anew after it.

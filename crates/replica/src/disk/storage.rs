@@ -537,7 +537,8 @@ pub(crate) fn from_wal(entry: wal::Entry) -> io::Result<Entry> {
 }
 
 impl StorageError {
-    /// Returns whether other members can supply what is missing: see [`Storage::start_over`].
+    /// Returns whether other members can supply what is missing: see
+    /// [`PieceRepair`](crate::PieceRepair).
     pub fn can_be_repaired(&self) -> bool {
         match self {
             StorageError::Wal(error) => error.is_damage(),

@@ -13,6 +13,7 @@ mod lease_bounds;
 mod leases;
 mod lost_files;
 mod member_changes;
+mod pieces;
 mod repair;
 mod requests;
 mod storage;

@@ -172,25 +172,20 @@ fn a_log_with_an_older_meta_is_refused_as_foretold_and_makes_a_new_cluster() {
     assert_eq!(new_cluster(&mut cluster, member, &disk), revision);
 }
 
-/// If each member lacks another data file, nobody can help, and yet all is there.
+/// The voter that could replace the log may be lost before it has done so.
 #[test]
-fn a_member_that_waits_keeps_the_manifests_that_it_cannot_use() {
+fn checkpoint_that_was_set_aside_can_still_be_completed() {
     let (mut cluster, victim) = cluster_with_one_down(7);
     let disk = cluster.slots[&victim].disk.clone();
     let (whole, mut data) = (replica::diagnose(&disk).unwrap().has, disk.files());
     data.retain(|name, _| name.ends_with(".data") && disk.take(name).is_some());
     cluster.start(victim);
     cluster.crash(victim, || true);
-    let said = replica::diagnose(&disk).unwrap().damages.join("\n");
-    assert!(said.contains("remove `.damaged` from the file name"), "{said}");
-    let (mended, given_up) = (disk.copy(), disk.copy());
-    new_cluster(&mut cluster, victim, &given_up);
-    assert!(!given_up.names().unwrap().iter().any(|name| name.ends_with(".damaged")));
-    data.into_iter().for_each(|(name, bytes)| mended.put(&name, bytes));
-    for name in mended.names().unwrap() {
-        name.strip_suffix(".damaged").inspect(|before| mended.rename(&name, before).unwrap());
-    }
-    assert_eq!(replica::diagnose(&mended).unwrap().has, whole);
+    let (completed, other) = (disk.copy(), MemoryDisk::default());
+    data.into_iter().for_each(|(name, bytes)| other.put(&name, bytes));
+    assert!(replica::diagnose(&completed).unwrap().has < whole);
+    replica::combine(&completed, &[other], &mut drop).unwrap();
+    assert_eq!(replica::diagnose(&completed).unwrap().has, whole);
     comes_back_whole(cluster, victim, "without data files");
     assert!(!disk.names().unwrap().iter().any(|name| name.ends_with(".damaged")));
 }

@@ -15,4 +15,4 @@ mod trailers;
 
 pub use response::GrpcSink;
 pub use serving::Server;
-pub use trailers::{head, refuse};
+pub use trailers::{head, refuse, success};

@@ -16,8 +16,11 @@ mod handshake;
 mod hello;
 mod incoming;
 mod outgoing;
+pub mod pieces;
+mod repair_port;
 mod transport;
 
 pub use handshake::Handshake;
 pub use outgoing::Outgoing;
+pub use repair_port::RepairPort;
 pub use transport::{OtherCalls, Transport};

@@ -9,7 +9,7 @@ use crate::grpc;
 use crate::http2::{self};
 use crate::limits::{
     DIAL_BACKOFF_MAX, DIAL_BACKOFF_MIN, DRAIN_TIMEOUT, JOIN_TIMEOUT, PEER_CONNECT_TIMEOUT,
-    PEER_HANDSHAKE_TIMEOUT, PEERS_MAX, SECOND_DIALLER_DELAY,
+    PEER_HANDSHAKE_TIMEOUT, PEERS_MAX, PIECE_TIMEOUT, SECOND_DIALLER_DELAY,
 };
 use crate::logging::warnings::warn_rate_limited;
 use crate::os::tcp;
@@ -19,6 +19,7 @@ use crate::peers::handshake::{Handshake, PeerIdentity};
 use crate::peers::hello::CONNECT;
 use crate::peers::incoming::{InboundMessages, NodeGone};
 use crate::peers::outgoing::{Origin, Outgoing, StreamSender};
+use crate::peers::pieces::FETCH_PIECES;
 use crate::threads::inbox::NodeInbox;
 use bytes::Bytes;
 use futures_util::TryFutureExt;
@@ -146,8 +147,10 @@ impl Inner {
             if request.uri().path() == CONNECT {
                 tokio::spawn(Arc::clone(&self).answer(request, respond, Arc::clone(&is_peer)));
             } else {
-                if request.uri().path() == JOIN {
-                    handshake_deadline.as_mut().reset(began + JOIN_TIMEOUT);
+                match request.uri().path() {
+                    JOIN => handshake_deadline.as_mut().reset(began + JOIN_TIMEOUT),
+                    FETCH_PIECES => handshake_deadline.as_mut().reset(began + PIECE_TIMEOUT),
+                    _ => {}
                 }
                 (self.other_calls)(address, request, respond);
             }

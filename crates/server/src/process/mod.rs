@@ -9,6 +9,7 @@ mod lock;
 mod members;
 mod moving;
 pub mod new_cluster;
+mod repair;
 pub mod run;
 pub mod running;
 pub mod start_error;

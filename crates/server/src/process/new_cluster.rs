@@ -6,7 +6,7 @@ use crate::os::random::random_u64;
 use crate::peers::calls::find_running;
 use crate::process::start_error::StartError;
 use crate::process::{data_dir, exclusion};
-use replica::diagnose;
+use replica::{Report, diagnose};
 use std::path::Path;
 use std::{fs, io};
 use store::Revision;
@@ -21,13 +21,15 @@ pub fn was_forced(data_dir: &Path) -> bool {
     data_dir.join(FORCED).exists()
 }
 
-/// Makes the member of this directory the only one of a new cluster, and returns the revision of its store. If
-/// something is damaged, its files are kept as they were in a directory `damaged-...` beside the new ones.
+/// Makes the member of this directory the only one of a new cluster, and returns the revision of
+/// its store. A corrupt directory is first copied to its subdirectory `damaged-...`, and then
+/// completed with pieces of the `others`.
 ///
 /// # Errors
 /// When a member of the cluster runs, or the directory cannot be used.
 pub fn force_new_cluster(
     locked: &LockedDisk<FileDisk>,
+    (others, report): (&[FileDisk], Report<'_>),
     cluster: &mut Cluster,
     addresses: &PeerAddresses,
 ) -> Result<Revision, StartError> {
@@ -43,6 +45,8 @@ pub fn force_new_cluster(
     let draw = random_u64()?;
     if is_damaged(data_dir).map_err(at)? {
         keep_copy(data_dir, &data_dir.join(format!("damaged-{draw:x}"))).map_err(at)?;
+        let combined = replica::combine(locked.disk(), others, report);
+        combined.map_err(|error| StartError::Storage { path: data_dir.to_owned(), error })?;
     }
     let log = (cluster.identity(), wal::Options::default());
     let (members, revision) =
@@ -82,7 +86,7 @@ pub fn follow_flag(
         if let Some(warning) = unchecked_members(cluster, addresses) {
             warn!("{warning}");
         }
-        let revision = force_new_cluster(locked, cluster, addresses)?.0;
+        let revision = force_new_cluster(locked, (&[], &mut drop), cluster, addresses)?.0;
         fs::write(mark, "").and_then(|()| fs::File::open(data_dir)?.sync_all()).map_err(at)?;
         warn!(revision, "forced a new cluster with this member as its only member");
     }

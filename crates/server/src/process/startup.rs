@@ -20,6 +20,7 @@ use crate::os::service_manager::Watchdog;
 use crate::peers::{Handshake, Outgoing, Transport, founding};
 use crate::process::data_dir::{self, Contents};
 use crate::process::lock::DataDirLock;
+use crate::process::repair::{Repaired, repair};
 use crate::process::running::{Loss, Running};
 use crate::process::start_error::StartError;
 use crate::process::{exclusion, foreign_files, join, members, moving, new_cluster};
@@ -63,7 +64,9 @@ pub(super) fn start_with_lock(
     let Some((listeners, files)) = prepare(&mut config, &mut lock, &cancelled)? else {
         return Ok(None);
     };
-    let (Started { storage, checkpoints, restored, is_new, .. }, loss) = open_data(&config, lock)?;
+    let opened = open_data(&config, lock, (&listeners, &files), &cancelled)?;
+    let Some((started, loss)) = opened else { return Ok(None) };
+    let Started { storage, checkpoints, restored, is_new, .. } = started;
     let new_urls = moving::changed_urls(&config, is_new);
     let control = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (stop, stopped) = watch::channel(false);
@@ -219,7 +222,7 @@ fn compare_urls(config: &Config, cancelled: &impl Fn() -> bool) -> Result<bool, 
 }
 
 /// Waits for something before the member's threads run; `None` if `cancelled` turns true before.
-fn unless_cancelled<T>(
+pub(super) fn unless_cancelled<T>(
     work: impl Future<Output = T>,
     cancelled: &impl Fn() -> bool,
 ) -> io::Result<Option<T>> {
@@ -340,11 +343,13 @@ fn serve_early(
     })
 }
 
-/// Opens the data directory, and begins to repair it if it is damaged.
+/// Opens the data directory, and repairs it if it is corrupt; `None` if it was cancelled meanwhile.
 fn open_data(
     config: &Config,
     mut lock: DataDirLock,
-) -> Result<(Started<FileDisk>, Loss), StartError> {
+    ports: (&Listeners, &FileBudget),
+    cancelled: &impl Fn() -> bool,
+) -> Result<Option<(Started<FileDisk>, Loss)>, StartError> {
     let path = || config.data_dir.clone();
     let at = |error| StartError::DataDir { path: path(), error };
     let storage_error = |error| StartError::Storage { path: path(), error };
@@ -369,17 +374,14 @@ fn open_data(
     let mut damage = None;
     let started = match started {
         Err(error) if error.can_be_repaired() => {
-            if config.cluster.is_alone() {
-                return Err(StartError::DamagedAlone { path: path(), error });
+            match repair((config, disk.disk()), ports, (start, error), cancelled)? {
+                Repaired::Started(started) => Ok(*started),
+                Repaired::StartOver(error) => {
+                    damage = Some(error.to_string());
+                    Storage::start_over(disk, identity, options, draw)
+                }
+                Repaired::Cancelled => return Ok(None),
             }
-            warn!(
-                data = %config.data_dir.display(),
-                %error,
-                "data directory is corrupt; restoring the missing data from the other members. \
-                 This member takes no part in elections until it has caught up"
-            );
-            damage = Some(error.to_string());
-            Storage::start_over(disk, identity, options, draw)
         }
         started => started,
     };
@@ -391,7 +393,7 @@ fn open_data(
     }
     note_start(config, &started.restored.log, started.is_new);
     let loss = Loss { held: started.restored.log.lost.index, damage };
-    Ok((started, loss))
+    Ok(Some((started, loss)))
 }
 
 /// Returns a function that logs how much of a checkpoint is read: at its beginning, at its end, and now and then between.

@@ -71,6 +71,12 @@ pub(super) fn name(checkpoint: Index) -> String {
     format!("{:016x}{SUFFIX}", checkpoint.0)
 }
 
+/// Returns the index in the name of a manifest; `None` for any other name.
+pub(super) fn index_of(name: &str) -> Option<Index> {
+    let digits = name.strip_suffix(SUFFIX).filter(|_| is_name(name))?;
+    u64::from_str_radix(digits, 16).ok().map(Index)
+}
+
 /// Returns whether a file is a manifest, by its name.
 pub(super) fn is_name(name: &str) -> bool {
     super::is_numbered(name, SUFFIX)

@@ -6,6 +6,7 @@ mod file_check;
 mod incoming;
 mod inspect;
 mod manifest;
+pub(crate) mod pieces;
 mod write;
 
 pub use file_check::FileCheck;
@@ -53,8 +54,6 @@ pub struct CheckpointFiles<D: Disk> {
     log_check: Option<FileCheck<D>>,
     /// Names of manifests that cannot be used.
     useless: Vec<String>,
-    /// Names of the data files that were here at the start.
-    found_at_start: Vec<String>,
     /// Whether the member was outvoted before this start: neither its checkpoints nor its entries may be used.
     pub(crate) is_outvoted: bool,
 }
@@ -97,7 +96,6 @@ impl<D: Disk> CheckpointFiles<D> {
         let mut names = disk.names()?;
         let is_outvoted = names.iter().any(|name| name == OUTVOTED);
         let (kept, useless) = (Vec::new(), Vec::new());
-        let found_at_start = names.extract_if(.., |name| is_numbered(name, DATA_SUFFIX)).collect();
         let mut files = CheckpointFiles {
             disk,
             cluster,
@@ -107,7 +105,6 @@ impl<D: Disk> CheckpointFiles<D> {
             incoming: None,
             log_check: None,
             useless,
-            found_at_start,
             is_outvoted,
         };
         names.retain(|name| manifest::is_name(name));
@@ -135,8 +132,8 @@ impl<D: Disk> CheckpointFiles<D> {
         Ok((files, restored, warnings))
     }
 
-    /// Sets the manifests aside that cannot be used. They and their data files stay until a checkpoint reaches as far, which may name most of
-    /// these. If each member lacks another data file, they are all that is left of the cluster.
+    /// Renames the manifests that cannot be used. Until the next checkpoint removes them,
+    /// `raft-kv recover` can still complete them from other directories.
     pub(crate) fn set_useless_aside(&mut self) -> io::Result<()> {
         if !self.useless.is_empty() {
             for name in self.useless.drain(..) {
@@ -248,41 +245,21 @@ impl<D: Disk> CheckpointFiles<D> {
         let place = self.kept.partition_point(|kept| manifest::position(kept) < position);
         self.kept.insert(place, manifest);
         self.kept.drain(..self.kept.len().saturating_sub(KEPT));
-        self.remove_set_aside(position.index)?;
         self.remove_unneeded(pace)
     }
 
-    /// Removes the manifests that were set aside, up to the one after this entry. A later one may be all that is left of later entries.
-    fn remove_set_aside(&self, up_to: Index) -> io::Result<()> {
-        let last = manifest::name(up_to) + SET_ASIDE;
-        let names = self.set_aside()?;
-        names.iter().filter(|name| **name <= last).try_for_each(|name| self.disk.remove(name))
-    }
-
-    /// Removes all that was set aside, however far it reaches.
-    pub(crate) fn give_up_set_aside(&mut self) -> io::Result<()> {
-        self.remove_set_aside(Index(u64::MAX))?;
-        self.remove_unneeded(&mut |_| Ok(true))
-    }
-
-    /// Removes data files that no checkpoint names, and what was left unfinished.
+    /// Removes data files that no checkpoint names, manifests set aside, and unfinished files.
     fn remove_unneeded(&mut self, pace: Pace<'_>) -> io::Result<()> {
         let arriving = self.incoming.iter().filter_map(|incoming| incoming.manifest.as_ref());
         let names = self.disk.names()?;
         let mut needed: BTreeSet<String> =
             self.kept.iter().chain(arriving).flat_map(data_names).collect();
-        for name in names.iter().filter(|name| is_set_aside(name)) {
-            match self.read_any_manifest(name, &mut Vec::new()) {
-                Ok(manifest) => needed.extend(data_names(&manifest)),
-                // It may name any of them, and another member may have it intact.
-                Err(_) => needed.extend(self.found_at_start.iter().cloned()),
-            }
-        }
         needed.extend(self.kept.iter().map(|kept| manifest::name(manifest::position(kept).index)));
         needed.extend(self.pinned.values().flatten().map(|digest| data_name(*digest)));
         needed.extend(self.incoming.iter().map(|_| ARRIVING.to_owned()));
         for name in names {
             let is_ours = manifest::is_name(&name)
+                || is_set_aside(&name)
                 || is_numbered(&name, DATA_SUFFIX)
                 || UNFINISHED.contains(&&*name);
             if is_ours && !needed.contains(&name) {
@@ -293,19 +270,9 @@ impl<D: Disk> CheckpointFiles<D> {
         Ok(())
     }
 
-    /// Returns the names of the manifests that a start has set aside.
-    pub(crate) fn set_aside(&self) -> io::Result<Vec<String>> {
-        Ok(self.disk.names()?.into_iter().filter(|name| is_set_aside(name)).collect())
-    }
-
-    /// Reads a manifest, whatever its name says.
-    fn read_any_manifest(&self, name: &str, buffer: &mut Vec<u8>) -> io::Result<Manifest> {
-        read_checked_file(&self.disk.open(name)?, buffer)?;
-        manifest::decode_own(buffer, self.cluster)
-    }
-
     fn read_manifest(&self, name: &str, buffer: &mut Vec<u8>) -> io::Result<Manifest> {
-        let manifest = self.read_any_manifest(name, buffer)?;
+        read_checked_file(&self.disk.open(name)?, buffer)?;
+        let manifest = manifest::decode_own(buffer, self.cluster)?;
         let is_named_so = manifest::name(manifest::position(&manifest).index) == name;
         if is_named_so {
             Ok(manifest)
@@ -510,47 +477,23 @@ mod tests {
             CheckpointFiles::open(disk.clone(), 0, 1, &mut |_, _| {}).unwrap();
         assert_eq!(warnings, [""; 0]);
         files.set_useless_aside().unwrap();
-        files.give_up_set_aside().unwrap();
+        files.remove_unneeded(&mut |_| Ok(false)).unwrap();
         assert_eq!(disk.names().unwrap(), names);
     }
 
-    /// The peer that sends another checkpoint may go before that is whole.
     #[test]
-    fn what_was_set_aside_stays_until_a_checkpoint_takes_its_place() {
-        let disk = MemoryDisk::default();
-        let open = || CheckpointFiles::open(disk.clone(), 0, 1, &mut |_, _| {}).unwrap().0;
-        let of = |index, files| Manifest { index, files, ..Manifest::default() };
-        let file = wire::checkpoint::DataFile { digest: 7, ..Default::default() };
-        open().write_manifest(&of(5, vec![file])).unwrap();
-        disk.create(&data_name(7)).unwrap();
-        let mut files = open();
-        files.set_useless_aside().unwrap();
-        files.remove_unneeded(&mut |_| Ok(false)).unwrap();
-        assert_eq!(disk.names().unwrap(), ["0000000000000005.checkpoint.damaged", &data_name(7)]);
-        let mut names_after = |index| {
-            files.write_manifest(&of(index, Vec::new())).unwrap();
-            files.keep(of(index, Vec::new()), &mut |_| Ok(false)).unwrap();
-            disk.names().unwrap()
-        };
-        // A member that waits repairs other damage with the older state that it has.
-        assert_eq!(names_after(3)[1..], ["0000000000000005.checkpoint.damaged", &data_name(7)]);
-        assert_eq!(names_after(5), [3, 5].map(|index| manifest::name(Index(index))));
-    }
-
-    #[test]
-    fn a_manifest_that_cannot_be_read_keeps_the_data_files_of_the_start() {
+    fn unusable_checkpoint_is_set_aside_until_the_next_one() {
         let disk = MemoryDisk::default();
         for name in [manifest::name(Index(5)), data_name(7)] {
             disk.create(&name).unwrap();
         }
         let (mut files, ..) = CheckpointFiles::open(disk.clone(), 0, 1, &mut |_, _| {}).unwrap();
         files.set_useless_aside().unwrap();
-        // Of a checkpoint that failed: the log may need its room.
-        disk.create(&data_name(8)).unwrap();
-        files.remove_unneeded(&mut |_| Ok(false)).unwrap();
         assert_eq!(disk.names().unwrap(), ["0000000000000005.checkpoint.damaged", &data_name(7)]);
-        files.give_up_set_aside().unwrap();
-        assert!(disk.names().unwrap().is_empty());
+        let manifest = Manifest { index: 3, ..Manifest::default() };
+        files.write_manifest(&manifest).unwrap();
+        files.keep(manifest, &mut |_| Ok(false)).unwrap();
+        assert_eq!(disk.names().unwrap(), [manifest::name(Index(3))]);
     }
 
     /// A cluster of one member has nobody to get them from.

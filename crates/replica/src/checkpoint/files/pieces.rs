@@ -1,0 +1,159 @@
+//! Checkpoint files as pieces: reading them for another member, and
+//! completing a checkpoint with them.
+
+use crate::checkpoint::files::incoming::{ARRIVING, CHUNK_BYTES_MAX};
+use crate::checkpoint::files::{OUTVOTED, SET_ASIDE, check_file, data_name, manifest};
+use crate::disk::pieces::source::{Report, Source};
+use prost::Message as _;
+use raft::{Index, LogBase};
+use std::collections::BTreeMap;
+use std::io;
+use wal::{
+    CheckedWriter, ContentId, Disk, DiskFile, MemoryDisk, read_checked_file, read_checked_part,
+};
+use wire::checkpoint::{DataFile, Manifest};
+use wire::peer::{Chunk, ChunkRequest, PieceRequest};
+
+/// Bytes of a file that share one checksum.
+const CHECKED_BYTES: usize = 64 << 10;
+/// Maximum length of a file that a source may send: the limit of a protobuf message.
+const FILE_BYTES_MAX: u64 = 2 << 30;
+
+/// Returns whether a majority has contradicted the state in this directory.
+pub(crate) fn is_outvoted<D: Disk>(disk: &D) -> bool {
+    disk.open(OUTVOTED).is_ok()
+}
+
+/// Returns the indexes of a directory's manifests, including corrupt ones and those set aside.
+pub(crate) fn manifest_indexes<D: Disk>(disk: &D) -> io::Result<Vec<u64>> {
+    let index = |name: &String| manifest::index_of(name.strip_suffix(SET_ASIDE).unwrap_or(name));
+    Ok(disk.names()?.iter().filter_map(index).map(|index| index.0).collect())
+}
+
+/// Reads a chunk if it is intact, or else its first 64 KiB if those are.
+pub(crate) fn read_intact_chunk<D: Disk>(disk: &D, request: ChunkRequest) -> Option<Chunk> {
+    let file = match request.file {
+        Some(digest) => disk.open(&data_name(digest)).ok()?,
+        None => {
+            let name = manifest::name(Index(request.checkpoint));
+            disk.open(&name).or_else(|_| disk.open(&(name + SET_ASIDE))).ok()?
+        }
+    };
+    let read = |len| read_checked_part(&file, request.offset, len).ok();
+    let bytes = read(CHUNK_BYTES_MAX).or_else(|| read(CHECKED_BYTES))?;
+    Some(Chunk { request: Some(request), len: file.len().ok()?, bytes: bytes.into() })
+}
+
+/// A readable manifest, whose data files may be corrupt or missing.
+pub(crate) struct Candidate {
+    pub(crate) base: LogBase,
+    pub(crate) manifest: Manifest,
+}
+
+impl Candidate {
+    fn decode(content: &[u8], cluster: u64, index: u64) -> Option<Candidate> {
+        let manifest = manifest::decode_own(content, cluster).ok()?;
+        (manifest.index == index).then(|| Candidate { base: manifest::base(&manifest), manifest })
+    }
+
+    /// Reads the manifests that a start would try, newest first.
+    pub(crate) fn read_own<D: Disk>(disk: &D, cluster: u64) -> io::Result<Vec<Candidate>> {
+        let read = |name: &String| {
+            let (index, mut content) = (manifest::index_of(name)?, Vec::new());
+            check_file(disk, name, &mut content).ok()?;
+            Candidate::decode(&content, cluster, index.0)
+        };
+        let mut names = disk.names()?;
+        names.sort_unstable();
+        Ok(names.iter().rev().filter_map(read).collect())
+    }
+
+    /// Fetches a manifest from one source. Members may have different ones for the same index.
+    pub(crate) fn fetch(source: Source<'_>, cluster: u64, index: u64) -> Option<Candidate> {
+        let (_, content) = fetch_file(&[source], index, None)?;
+        Candidate::decode(&content, cluster, index)
+    }
+}
+
+/// Completes checkpoints in a directory with data files from sources.
+pub(crate) struct DataFileFetcher<'a, D: Disk> {
+    disk: &'a D,
+    sources: &'a [Source<'a>],
+    /// Whether each data file that was examined is now intact in the directory.
+    is_intact: BTreeMap<u64, bool>,
+}
+
+impl<'a, D: Disk> DataFileFetcher<'a, D> {
+    pub(crate) fn new(disk: &'a D, sources: &'a [Source<'a>]) -> Self {
+        DataFileFetcher { disk, sources, is_intact: BTreeMap::new() }
+    }
+
+    /// Fetches the corrupt and missing data files of a checkpoint, durably. Returns whether it is
+    /// complete. Continues after a file that no source has, because other sources may come later.
+    pub(crate) fn complete(&mut self, manifest: &Manifest, report: Report<'_>) -> io::Result<bool> {
+        let mut buffer = Vec::new();
+        for file in &manifest.files {
+            if !self.is_intact.contains_key(&file.digest) {
+                let is_intact = check_file(self.disk, &data_name(file.digest), &mut buffer).is_ok()
+                    || self.fetch(file, report)?;
+                self.is_intact.insert(file.digest, is_intact);
+            }
+        }
+        Ok(manifest.files.iter().all(|file| self.is_intact[&file.digest]))
+    }
+
+    /// Stores another member's manifest, durably. Its checkpoint must be [complete](Self::complete).
+    pub(crate) fn adopt(&self, manifest: Manifest, report: Report<'_>) -> io::Result<()> {
+        let name = manifest::name(Index(manifest.index));
+        // A file from an interrupted transfer may have a name that is not durable yet.
+        self.disk.sync_directory()?;
+        self.store(&name, &Manifest { is_received: true, ..manifest }.encode_to_vec())?;
+        report(name);
+        Ok(())
+    }
+
+    fn fetch(&self, file: &DataFile, report: Report<'_>) -> io::Result<bool> {
+        let expected = ContentId { digest: file.digest, len: file.len };
+        // One source may have other content under this name, which would spoil the combination.
+        let mut attempts = [self.sources].into_iter().chain(self.sources.chunks(1));
+        let fetch = |sources| fetch_file(sources, 0, Some(file.digest));
+        let found = attempts.find_map(|sources| fetch(sources).filter(|(id, _)| *id == expected));
+        let Some((_, content)) = found else { return Ok(false) };
+        self.store(&data_name(file.digest), &content)?;
+        report(data_name(file.digest));
+        Ok(true)
+    }
+
+    fn store(&self, name: &str, content: &[u8]) -> io::Result<()> {
+        let mut writer = CheckedWriter::new(self.disk.create(ARRIVING)?);
+        writer.write(content)?;
+        writer.finish()?;
+        self.disk.rename(ARRIVING, name)?;
+        self.disk.sync_directory()
+    }
+}
+
+/// Fetches a file and verifies its checksums. Each chunk comes from the first source that has it
+/// intact, so the file may be corrupt at all of them.
+fn fetch_file(
+    sources: &[Source<'_>],
+    checkpoint: u64,
+    file: Option<u64>,
+) -> Option<(ContentId, Vec<u8>)> {
+    let mut bytes = Vec::new();
+    loop {
+        let chunk = ChunkRequest { checkpoint, file, offset: bytes.len() as u64 };
+        let request = PieceRequest { chunk: Some(chunk), ..PieceRequest::default() };
+        let is_valid = |chunk: &Chunk| !chunk.bytes.is_empty() && chunk.len <= FILE_BYTES_MAX;
+        let chunk = sources.iter().find_map(|source| source(&request)?.chunk.filter(is_valid))?;
+        bytes.extend_from_slice(&chunk.bytes);
+        if bytes.len() as u64 >= chunk.len {
+            break;
+        }
+    }
+    // Verified in memory, so that nothing corrupt reaches the directory.
+    let (memory, mut content) = (MemoryDisk::default(), Vec::new());
+    memory.put(ARRIVING, bytes);
+    let id = read_checked_file(&memory.open(ARRIVING).ok()?, &mut content).ok()?;
+    Some((id, content))
+}

@@ -1,0 +1,92 @@
+//! Repair of a data directory from *pieces* of other members: data files, manifests and entries.
+//!
+//! It runs before the log is opened, and needs no leader. Data files and entries are verified by
+//! the hashes that the corrupt directory itself records, so they may come from any member in any
+//! state. The log is discarded only if a running voter can replace it.
+
+mod combine;
+mod fetch;
+mod serve;
+pub(crate) mod source;
+
+pub use combine::{combine, readable_after};
+pub use serve::{serve_pieces, voter_status};
+
+use crate::checkpoint::files::pieces::is_outvoted;
+use crate::disk::pieces::fetch::{Fetched, fetch_pieces};
+use crate::disk::pieces::source::{Report, Source};
+use crate::disk::storage::{StorageError, entry_id, position};
+use raft::{Index, Position, Term};
+use std::collections::BTreeSet;
+use wal::{Disk, Identity};
+use wire::peer::{PieceRequest, VoterStatus};
+
+/// The repair of a member whose start failed with an error that
+/// [can be repaired](StorageError::can_be_repaired).
+#[derive(Debug, Default)]
+pub struct PieceRepair {
+    /// The batches rebuilt so far. Rebuilding one again is not progress, because the disk loses it.
+    batches: BTreeSet<String>,
+    /// The checkpoints completed so far. Files that complete none are not progress, because busy
+    /// peers offer new files for ever.
+    checkpoints: BTreeSet<Position>,
+}
+
+/// The next step of a member after one attempt of a [`PieceRepair`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RepairStep {
+    /// Pieces were restored: retry the start.
+    Start,
+    /// Discard the log with [`Storage::start_over`](crate::Storage::start_over).
+    StartOver,
+    /// Keep the directory as it is, serve its pieces, and retry later.
+    Wait,
+}
+
+impl PieceRepair {
+    /// Restores all pieces that `peers` can supply, and decides how to continue. The caller holds
+    /// the directory's lock.
+    ///
+    /// # Errors
+    /// When the disk fails, or the directory belongs to another member.
+    pub fn attempt<D: Disk>(
+        &mut self,
+        disk: &D,
+        wanted: Identity,
+        peers: &[Source<'_>],
+        report: Report<'_>,
+    ) -> Result<RepairStep, StorageError> {
+        let found = wal::owner(disk)?;
+        if found != wanted {
+            return Err(StorageError::Foreign { found, wanted });
+        }
+        if is_outvoted(disk) {
+            return Ok(RepairStep::StartOver);
+        }
+        let (known, mut has_restored) = (self.batches.len(), false);
+        let Fetched { checkpoint, batches } = fetch_pieces(disk, peers, &mut |piece| {
+            has_restored = true;
+            report(piece);
+        })?;
+        self.batches.extend(batches);
+        let has_completed =
+            has_restored && checkpoint != Position::ORIGIN && self.checkpoints.insert(checkpoint);
+        if has_completed || self.batches.len() > known {
+            return Ok(RepairStep::Start);
+        }
+        let held = position(wal::lost_by_starting_over(disk, entry_id(checkpoint))?);
+        let mut voters = peers.iter().filter_map(|peer| peer(&PieceRequest::default())?.voter);
+        let can_be_replaced = voters.any(|voter| can_replace(&voter, held));
+        Ok(if can_be_replaced { RepairStep::StartOver } else { RepairStep::Wait })
+    }
+}
+
+/// Returns whether a voter has every committed entry of a log that ends at `held`.
+///
+/// After starting over, a member would follow or vote for such a voter only. So as long as none
+/// runs, waiting delays no election, and keeps the intact part of the log for the other members.
+fn can_replace(voter: &VoterStatus, held: Position) -> bool {
+    let last = voter.last.unwrap_or_default();
+    let last = Position::new(Term(last.term), Index(last.index));
+    last >= held || voter.is_in_every_quorum || voter.is_leader && last.term >= held.term
+}
