@@ -177,6 +177,14 @@ pub enum Mark {
     RepairedWhileHealthy,
     /// A checkpoint finds a file missing or corrupt before the log is cut.
     CheckpointFindsDamage,
+    /// A corrupt batch is rebuilt while there is no leader.
+    BatchRebuilt,
+    /// A corrupt data file is fetched while there is no leader.
+    DataFileFetched,
+    /// A member continues its log from a peer's checkpoint, because its own are corrupt.
+    ManifestAdopted,
+    /// No member can start without pieces from another.
+    AllCorrupt,
     /// A leader is removed from the cluster.
     LeaderRemoved,
     /// A member accepts a peer that has joined while it was away.
@@ -221,7 +229,7 @@ pub enum Mark {
 
 impl Mark {
     /// All marks. Every one of them is required of a set of runs.
-    pub const ALL: [Mark; 107] = [
+    pub const ALL: [Mark; 111] = [
         Mark::OldTail,
         Mark::Conflict,
         Mark::LongConflict,
@@ -309,6 +317,10 @@ impl Mark {
         Mark::DamageWrittenAnew,
         Mark::RepairedWhileHealthy,
         Mark::CheckpointFindsDamage,
+        Mark::BatchRebuilt,
+        Mark::DataFileFetched,
+        Mark::ManifestAdopted,
+        Mark::AllCorrupt,
         Mark::LeaderRemoved,
         Mark::UnknownPeerAccepted,
         Mark::ToldOfRemoval,

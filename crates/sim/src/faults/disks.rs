@@ -4,6 +4,7 @@ use crate::cluster::{Cluster, Event};
 use crate::faults::kind::Fault;
 use crate::marks::Mark;
 use crate::node::checkpoints::DATA_SUFFIX;
+use crate::rng::Rng;
 use crate::scenario::Micros;
 use raft::NodeId;
 use wal::MemoryDisk;
@@ -36,12 +37,16 @@ impl Cluster {
         true
     }
 
-    /// Damages a disk, unless promises do not survive that.
+    /// Corrupts a disk. Sectors rot at any number of members, because pieces restore them. Only a
+    /// minority loses writes, because a member cannot always name what such a write held.
     pub(crate) fn damage_disk(&mut self, fault: Fault, victim: NodeId) -> bool {
-        let machine = &self.nodes.machines[victim.0 as usize - 1];
-        if machine.faulty || machine.process.is_none() || !self.may_lack_promises(victim) {
+        let is_replaceable = self.may_lack_promises(victim);
+        let machine = &mut self.nodes.machines[victim.0 as usize - 1];
+        let is_allowed = is_replaceable || fault == Fault::LiveRot && machine.is_whole();
+        if machine.faulty || machine.process.is_none() || !is_allowed {
             return false;
         }
+        machine.must_keep_log = !is_replaceable;
         let disk = &machine.disk;
         let rng = &mut self.faults.rng;
         match fault {
@@ -75,7 +80,7 @@ impl Rot {
     /// Draws one of a sector that was written, if there is one. One of the last segment is not zeroed:
     /// a batch that lacks sectors and is the last looks torn, and a disk that takes back what it said
     /// it had synced is beyond what can be told.
-    pub(crate) fn draw(disk: &MemoryDisk, rng: &mut crate::rng::Rng) -> Option<Rot> {
+    pub(crate) fn draw(disk: &MemoryDisk, rng: &mut Rng) -> Option<Rot> {
         let names = wal::Disk::names(disk).unwrap_or_default();
         let suffix = rng.pick(&[".wal", ".wal", ".wal", ".wal", DATA_SUFFIX, ".checkpoint"]);
         let files: Vec<String> = names.into_iter().filter(|name| name.ends_with(suffix)).collect();
@@ -86,17 +91,29 @@ impl Rot {
             .filter(|at| bytes[*at..at + SECTOR].iter().any(|byte| *byte != 0))
             .collect();
         let offset = *written.get(rng.below(written.len() as u64) as usize)?;
+        let may_zero = suffix != ".wal" || Some(name) != files.last();
+        Some(Rot::of(name, &bytes, offset, may_zero, rng))
+    }
+
+    /// Draws a change of the sector at `offset` of a file with these bytes.
+    pub(crate) fn of(
+        name: &str,
+        bytes: &[u8],
+        offset: usize,
+        may_zero: bool,
+        rng: &mut Rng,
+    ) -> Rot {
         let mut sector = [0; SECTOR];
         sector.copy_from_slice(&bytes[offset..offset + SECTOR]);
         match rng.below(3) {
             0 => sector[rng.below(SECTOR as u64) as usize] ^= 1 << rng.below(8),
             1 => sector.iter_mut().for_each(|byte| *byte = rng.next() as u8),
-            _ if suffix != ".wal" || Some(name) != files.last() => sector.fill(0),
+            _ if may_zero => sector.fill(0),
             _ => sector.reverse(),
         }
-        Some(Rot { name: name.clone(), offset, sector })
+        Rot { name: name.to_owned(), offset, sector }
     }
 }
 
 /// Bytes of a sector of a disk.
-const SECTOR: usize = 512;
+pub(crate) const SECTOR: usize = 512;

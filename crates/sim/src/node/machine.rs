@@ -51,6 +51,11 @@ pub struct Machine {
     pub scarred: bool,
     /// Whether the member cannot start until its disk is repaired.
     pub waits_for_repair: bool,
+    /// Whether the member waits for pieces from its peers, and serves its own meanwhile.
+    pub waits_for_pieces: bool,
+    /// Whether its disk was corrupted although no quorum of the others could replace its log. If a
+    /// piece is then out of reach, an operator repairs the disk.
+    pub must_keep_log: bool,
     /// An operation of its disk was made to fail.
     pub faulty: bool,
     /// Files with sectors that recovery cleared in vain: they may come back, and mean nothing.
@@ -109,6 +114,8 @@ impl Machine {
             has_lost_file: false,
             scarred: false,
             waits_for_repair: false,
+            waits_for_pieces: false,
+            must_keep_log: false,
             faulty: false,
             tainted: BTreeSet::new(),
             copy: None,

@@ -9,6 +9,7 @@ pub(crate) mod expected_log;
 pub(crate) mod machine;
 pub(crate) mod nodes;
 pub(crate) mod observe;
+pub(crate) mod pieces;
 pub(crate) mod process;
 pub(crate) mod start;
 pub(crate) mod stop;

@@ -36,7 +36,8 @@ impl Cluster {
     /// Starts a member, unless it runs.
     pub(crate) fn start(&mut self, id: NodeId) {
         let is_kept_out = self.faults.is_held_down(id) || self.machine(id).waits_for_repair;
-        if self.is_alive(id) || is_kept_out || !self.may_start(id) {
+        self.machine(id).waits_for_pieces = false;
+        if self.is_alive(id) || is_kept_out || !self.restore_pieces(id) || !self.may_start(id) {
             return;
         }
         if self.faults.is_active() {
@@ -124,12 +125,17 @@ impl Cluster {
             }
         };
         self.marks.sometimes(Mark::LieUntold, true);
+        self.wait_for_operator(id, why);
+        false
+    }
+
+    /// Keeps a member down until an operator has repaired its disk.
+    pub(super) fn wait_for_operator(&mut self, id: NodeId, why: &str) {
         let now = self.events.now();
         self.trace.line(now, || format!("n{id} waits for repair: {why}"));
         self.machine(id).waits_for_repair = true;
         let later = 1 + self.timing.around(8 * self.scenario.members.election());
         self.events.add(later, Event::Repair(id));
-        false
     }
 
     pub(crate) fn options(&self) -> wal::Options {
@@ -139,7 +145,7 @@ impl Cluster {
         }
     }
 
-    fn start_failed(&mut self, id: NodeId, error: &StorageError) {
+    pub(super) fn start_failed(&mut self, id: NodeId, error: &StorageError) {
         let now = self.events.now();
         self.trace.line(now, || format!("n{id} does not start: {error}"));
         if self.machine(id).lost.is_some() && matches!(error, StorageError::OlderCopy { .. }) {

@@ -2,6 +2,7 @@
 
 pub(crate) mod catch_up;
 pub(crate) mod churn;
+pub(crate) mod corrupt_cluster;
 pub(crate) mod damaged_disk;
 pub(crate) mod figure_8;
 pub(crate) mod heal;
@@ -55,6 +56,7 @@ impl Cluster {
         self.healthy_cluster();
         self.writes_damage_anew();
         self.rewrites_lost_file();
+        self.recovers_from_corruption_everywhere();
         self.watchers_catch_up();
         self.replaces_member();
     }
