@@ -155,9 +155,15 @@ fn may_forget(cluster: &Cluster, id: NodeId) -> bool {
 
 /// Damages the log of a crashed member, if a quorum of the others is whole.
 fn damage_log(cluster: &mut Cluster, id: NodeId) {
-    // Of two members the other one has all that was committed.
-    let is_other_whole =
-        cluster.ids().len() == 2 && cluster.forgetful().iter().all(|one| *one == id);
+    // Of two members the other one has all that was committed. If its log is empty, it cannot be told
+    // from a wiped founder and gets no vote (see scripts/damage_vote_refuses_wiped_founder).
+    let has_entries = |other: &NodeId| {
+        let disk = &cluster.members[other].disk;
+        !disk.entries.is_empty() || disk.base.position.index > Index(0)
+    };
+    let is_other_whole = cluster.ids().len() == 2
+        && cluster.forgetful().iter().all(|one| *one == id)
+        && cluster.ids().iter().filter(|other| **other != id).all(has_entries);
     if !cluster.lost.contains(&id) && (may_forget(cluster, id) || is_other_whole) {
         cluster.damage(id);
         end_connections(cluster, id);
