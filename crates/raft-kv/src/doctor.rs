@@ -26,6 +26,9 @@ pub fn run(options: &Options) -> ExitCode {
         Ok(disk) => disk,
         Err(error) => return fail(format_args!("{dir}: {error}")),
     };
+    if wal::Wal::exists(&disk).is_ok_and(|exists| !exists) {
+        return fail(format_args!("{dir}: the directory holds no Raft-KV log; check the path"));
+    }
     let before = DirectoryState::of(&options.data_dir);
     let found = diagnose(&disk).map(|diagnosis| examine(&options.data_dir, diagnosis));
     let has_changed = before != DirectoryState::of(&options.data_dir);
@@ -59,6 +62,13 @@ pub fn examine(dir: &Path, mut diagnosis: Diagnosis) -> Examination {
             .push(format!("{error}; the next start rebuilds it from the checkpoint and the log"));
         None
     });
+    if let Some(why) = server::exclusion(dir) {
+        diagnosis.damages.push(why);
+        return Examination {
+            damages: diagnosis.damages,
+            outlook: "the member will refuse to start".to_owned(),
+        };
+    }
     let rebuilt = diagnosis.needs_others.then(|| after_local_repair(dir)).flatten();
     let outlook = match rebuilt {
         Some(rebuilt) if rebuilt.is_whole() => format!(

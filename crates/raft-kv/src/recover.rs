@@ -39,6 +39,8 @@ struct Survivor<'a> {
     diagnosis: Diagnosis,
     /// Whether the directory is corrupt and the others can complete it.
     is_completed: bool,
+    /// Whether its member was excluded as stale, or for having another history.
+    is_excluded: bool,
 }
 
 /// Prints how far each log reaches and what may be lost. With `--new-cluster`, creates the cluster.
@@ -164,7 +166,8 @@ impl Survivor<'_> {
         let locked = lock(path, may_write)?;
         let cluster = server::read_members_for_recovery(path)?;
         let diagnosis = diagnose(locked.disk())?;
-        Ok(Survivor { path, locked, cluster, diagnosis, is_completed: false })
+        let is_excluded = server::exclusion(path).is_some();
+        Ok(Survivor { path, locked, cluster, diagnosis, is_completed: false, is_excluded })
     }
 
     /// Diagnoses the directory as it would be with the pieces of the `others`. Changes no file.
@@ -183,6 +186,7 @@ impl Survivor<'_> {
         let has = self.diagnosis.has;
         let member = label(&self.cluster.known, self.cluster.own.into());
         let damage = match self.diagnosis {
+            _ if self.is_excluded => "; it was excluded from its cluster (see `raft-kv doctor`)",
             Diagnosis { refusal: Some(_), .. } => "; it cannot start (see `raft-kv doctor`)",
             Diagnosis { needs_others: true, .. } => {
                 "; later entries are corrupt or missing (see `raft-kv doctor`)"
@@ -223,15 +227,18 @@ fn lock(path: &Path, may_write: bool) -> Result<LockedDisk<FileDisk>, Box<dyn st
 fn what_may_be_lost(best: &Survivor<'_>, survivors: &[Survivor<'_>]) -> String {
     let members = &best.cluster.known;
     let is_whole = |id| {
-        let mut whole = survivors.iter().filter(|survivor| survivor.diagnosis.is_whole());
+        let mut whole = survivors.iter().filter(|it| it.diagnosis.is_whole() && !it.is_excluded);
         whole.any(|survivor| id == raft::NodeId::from(survivor.cluster.own))
     };
     let voters = members.present().filter(|member| !member.is_learner).map(|member| member.id);
     let missing: Vec<String> =
         voters.clone().filter(|id| !is_whole(*id)).map(|id| label(members, id)).collect();
-    if 2 * missing.len() < voters.count() {
+    if 2 * missing.len() < voters.clone().count() {
         return "These directories hold a majority of the voters in its member list, so start them \
                 normally. No new cluster is needed, and no data is lost.".to_owned();
+    }
+    if voters.count() == 1 && best.diagnosis.needs_others {
+        return format!("Any writes after index {} are lost.", best.diagnosis.has.index);
     }
     format!(
         "Writes after index {} are lost, if the other voters committed any. Missing or corrupt \

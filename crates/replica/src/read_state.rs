@@ -3,7 +3,7 @@
 use crate::peer::log_identities::LogIdentities;
 use crate::state::cluster::ClusterState;
 use crate::state::cluster::members::Members;
-use raft::{Membership, Status};
+use raft::{Membership, NodeId, Status};
 use std::sync::Arc;
 use store::View;
 
@@ -26,6 +26,8 @@ pub struct ReadState {
     pub logs: Arc<LogIdentities>,
     /// Whether this member hears a leader, and has applied an entry of that leader.
     pub has_quorum: bool,
+    /// The peers that were connected at the last tick.
+    pub connected: Arc<[NodeId]>,
     /// The reason why this member must stop at once, before this state reaches any reader.
     pub exclusion: Option<Exclusion>,
 }
@@ -35,7 +37,7 @@ pub struct ReadState {
 pub enum Exclusion {
     /// The cluster has a later log of this member: its directory was wiped, or is a stale copy.
     Stale,
-    /// The cluster has continued with another history. This member may hold acknowledged writes that
-    /// no other member has.
+    /// Another member has another history, and takes precedence. This member may hold acknowledged
+    /// writes that no other member has.
     Diverged,
 }

@@ -675,6 +675,7 @@ impl Replica {
             view: self.context.state.view(),
             status: self.status(),
             has_quorum: self.has_quorum(),
+            connected: Arc::clone(&self.histories.connected),
             exclusion: self.histories.exclusion,
             cluster: Arc::clone(self.context.state.cluster()),
             known_members: self.known_members().clone(),

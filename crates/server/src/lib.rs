@@ -51,6 +51,7 @@ mod threads;
 
 pub use api::API_VERSION;
 pub use process::data_dir::{read_members, read_members_for_recovery};
+pub use process::exclusion::refusal as exclusion;
 pub use process::new_cluster::{force_new_cluster, unchecked_members};
 pub use process::run::run;
 pub use process::running::Running;

@@ -78,6 +78,14 @@ pub fn owner<D: Disk>(disk: &D) -> Result<Identity, WalError> {
     Ok(meta::newest(&meta::read_copies(disk)?)?.identity)
 }
 
+/// Reads the incarnation of a log.
+///
+/// # Errors
+/// When no copy of META can be read.
+pub fn incarnation<D: Disk>(disk: &D) -> Result<crate::Incarnation, WalError> {
+    Ok(meta::newest(&meta::read_copies(disk)?)?.incarnation)
+}
+
 /// Reads a log as [`Wal::open`](crate::Wal::open) does, and changes nothing.
 ///
 /// # Errors

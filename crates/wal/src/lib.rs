@@ -74,7 +74,7 @@ pub use crate::disk::{Disk, DiskFile};
 pub use crate::entry_index::Reader;
 pub use crate::error::{WalError, is_damage};
 pub use crate::file_disk::{DiskFileHandle, FileDisk};
-pub use crate::inspect::{Fact, Finding, Outlook, Verdict, examine, inspect, owner};
+pub use crate::inspect::{Fact, Finding, Outlook, Verdict, examine, incarnation, inspect, owner};
 pub use crate::last_held::{UNKNOWN_END, lacks_entries, lost_by_starting_over};
 pub use crate::locked_disk::{Lockable, LockedDisk};
 pub use crate::memory_disk::{MemoryDisk, MemoryFile, MemoryLock};

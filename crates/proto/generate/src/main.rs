@@ -78,6 +78,8 @@ fn internal() -> Target {
     let builder = tonic_prost_build::configure()
         .build_client(false)
         .build_server(false)
+        // It is rare, and would make every peer message larger in memory.
+        .boxed(".raftkv.peer.v1.Hello.standing")
         // The public service `Members` uses this message too.
         .extern_path(".raftkv.checkpoint.v1.Member", "::proto::checkpoint::Member");
     (builder, INTERNAL_FILES)

@@ -38,7 +38,7 @@ async fn get_absent(cluster: &Cluster, at: usize) {
 async fn is_excluded(member: &mut Member, words: &str) -> String {
     assert_eq!(member.ends().await.code(), Some(1));
     let log = member.log();
-    let line = log.lines().last().unwrap();
+    let line = log.lines().rfind(|line| line.contains("--join=")).unwrap_or_default();
     assert!(line.contains(words), "{log}");
     let flag = line.split(' ').find(|word| word.starts_with("--join=http"));
     flag.unwrap_or_else(|| panic!("{line}")).trim_end_matches('.').to_owned()
@@ -140,7 +140,7 @@ fn wiped_majority_exits_when_the_member_with_the_data_returns() {
         // Even with nobody to tell it again.
         cluster.members[WHOLE].kill();
         cluster.members[0].start();
-        is_excluded(&mut cluster.members[0], "recorded at an earlier start").await;
+        is_excluded(&mut cluster.members[0], "excluded at an earlier start").await;
     });
 }
 
@@ -166,10 +166,13 @@ fn member_stops_when_a_restored_majority_has_another_history() {
         cluster.members[WHOLE].start();
         let join = is_excluded(&mut cluster.members[WHOLE], "another history").await;
         assert_eq!(get(&cluster, 1).await, "after the restore");
+        let mut doctor = std::process::Command::new(env!("CARGO_BIN_EXE_raft-kv"));
+        let report = doctor.arg("doctor").arg(cluster.members[WHOLE].data_dir()).output().unwrap();
+        assert!(String::from_utf8(report.stdout).unwrap().contains("will refuse to start"));
         // A --join that stayed in its flags must not discard the only copy of those writes.
         cluster.members[WHOLE].flags.push(join);
         cluster.members[WHOLE].start();
-        is_excluded(&mut cluster.members[WHOLE], "recorded at an earlier start").await;
+        is_excluded(&mut cluster.members[WHOLE], "excluded at an earlier start").await;
         cluster.members[..WHOLE].iter_mut().for_each(Member::kill);
         cluster.members[WHOLE].flags.pop();
         cluster.members[WHOLE].flags.push("--force-new-cluster".to_owned());
@@ -178,8 +181,53 @@ fn member_stops_when_a_restored_majority_has_another_history() {
     });
 }
 
+#[test]
+fn member_that_was_excluded_while_empty_starts_once_its_files_are_back() {
+    block_on(async {
+        let mut cluster = Cluster::start(Kind::RaftKv, 3, &[]).await;
+        put(&cluster, WHOLE, "first").await;
+        put(&cluster, WHOLE, "kept").await;
+        cluster.members.iter_mut().for_each(Member::kill);
+        back_up(&cluster.members[LOST]);
+        wipe(&mut cluster.members[LOST]);
+        let before = cluster.members[LOST].log().len();
+        cluster.members[LOST].start();
+        cluster.members[LOST].says("starting with an empty log", before).await;
+        cluster.members[WHOLE].start();
+        is_excluded(&mut cluster.members[LOST], "has none of its data").await;
+        let data = cluster.members[LOST].data_dir();
+        assert_eq!(std::fs::read_dir(&data).unwrap().count(), 1, "only the lock is left");
+        copy_files(&data.with_extension("copy"), &data);
+        start_serving(&mut cluster, &[LOST]).await;
+        assert_eq!(get(&cluster, LOST).await, "kept");
+    });
+}
+
+#[test]
+fn sole_founder_that_is_wiped_after_its_replacement_exits() {
+    block_on(async {
+        let mut cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
+        for number in 1..3 {
+            cluster.add().start();
+            cluster.members[number].says("this member became a voter", 0).await;
+        }
+        wipe(&mut cluster.members[0]);
+        let (before, join) = (cluster.members[0].log().len(), cluster.endpoints()[1].clone());
+        cluster.members[0].flags.push(format!("--join={join}"));
+        cluster.members[0].start();
+        cluster.members[0].says("this member became a voter", before).await;
+        cluster.members[0].flags.pop();
+        cluster.members.iter_mut().for_each(|member| _ = member.terminate());
+        wipe(&mut cluster.members[0]);
+        start_serving(&mut cluster, &[0]).await;
+        put(&cluster, 0, "apart").await;
+        cluster.members[1..].iter_mut().for_each(Member::start);
+        is_excluded(&mut cluster.members[0], "another history").await;
+    });
+}
+
 fn copy_files(from: &Path, to: &Path) {
-    std::fs::create_dir(to).unwrap();
+    std::fs::create_dir_all(to).unwrap();
     for entry in std::fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();
         std::fs::copy(entry.path(), to.join(entry.file_name())).unwrap();

@@ -8,7 +8,7 @@
 use crate::checkpoint::work::{CheckpointEvent, CheckpointWork};
 use crate::disk::diagnosis::diagnose;
 use crate::disk::storage::{Restored, Started, Storage, StorageError, entry_id, from_wal};
-use crate::state::cluster::members::{Member, Members};
+use crate::state::cluster::members::{Member, Members, VERSIONS_SKIPPED};
 use crate::state::feature_level::FeatureLevel;
 use crate::state::frozen::FrozenState;
 use crate::state::machine::StateMachine;
@@ -21,8 +21,6 @@ use wal::{Disk, Identity, LockedDisk, Options, Wal};
 
 /// Bytes of the log that are read at once.
 const READ_BYTES: usize = 4 << 20;
-/// More changes of members than the old cluster can have had that this member does not know.
-const VERSIONS_SKIPPED: u64 = 1 << 32;
 
 /// Makes `own` the only member of a new cluster, durably, and returns the new list and the revision of its store. `first`
 /// are the members with which its log begins, and `draw` is a number that nobody has drawn before. Of a damaged log all

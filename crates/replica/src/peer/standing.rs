@@ -5,6 +5,7 @@
 
 use crate::lineage;
 use crate::read_state::{Exclusion, ReadState};
+use crate::state::cluster::members::{MEMBERS_MAX, VERSIONS_SKIPPED};
 use raft::{Incarnation, Index, Lineage, Mark, NodeId};
 use std::cmp::Ordering;
 use std::fmt;
@@ -27,6 +28,11 @@ pub struct Standing {
     members_version: u64,
     /// The version of its applied list of members, if that has several voters.
     grown_version: Option<u64>,
+    voters: Vec<NodeId>,
+    /// This member, and the members in its list that are connected to it.
+    supporters: Vec<NodeId>,
+    /// Whether clients have written to its store.
+    has_writes: bool,
 }
 
 /// The reason why a peer is refused. `Display` is one line.
@@ -63,6 +69,8 @@ impl Standing {
     pub fn of(state: &ReadState, peer: NodeId) -> Standing {
         let is_settled = !state.membership.is_joint();
         let only_voter = state.membership.only_voter();
+        let supporters =
+            state.connected.iter().copied().filter(|id| state.known_members.get(*id).is_some());
         Standing {
             id: state.status.id,
             incarnation: state.logs.own,
@@ -77,6 +85,9 @@ impl Standing {
             members_version: state.known_members.version,
             grown_version: (is_settled && only_voter.is_none())
                 .then_some(state.cluster.members.version),
+            voters: state.membership.voters().collect(),
+            supporters: supporters.chain([state.status.id]).collect(),
+            has_writes: state.view.revision().0 > 1,
         }
     }
 
@@ -85,6 +96,7 @@ impl Standing {
         let standing = hello.standing.clone().unwrap_or_default();
         let admitted = Incarnation { start: standing.admitted_start, id: standing.admitted_id };
         let commit = Index(standing.commit);
+        let ids = |ids: &[u64]| ids.iter().take(2 * MEMBERS_MAX).copied().map(NodeId).collect();
         Standing {
             id: NodeId(hello.from),
             incarnation: Incarnation { start: hello.incarnation_start, id: hello.incarnation_id },
@@ -97,6 +109,9 @@ impl Standing {
             is_alone: hello.is_alone,
             members_version: hello.members_version,
             grown_version: standing.grown_version,
+            voters: ids(&standing.voters),
+            supporters: ids(&standing.supporters),
+            has_writes: standing.has_writes,
         }
     }
 
@@ -111,7 +126,7 @@ impl Standing {
             history: self.history,
             members_version: self.members_version,
             is_alone: self.is_alone,
-            standing: Some(pb::Standing {
+            standing: Some(Box::new(pb::Standing {
                 commit: self.commit.0,
                 marks,
                 mark_indexes,
@@ -121,19 +136,22 @@ impl Standing {
                 has_quorum: self.has_quorum,
                 grown_version: self.grown_version,
                 url,
-            }),
+                has_writes: self.has_writes,
+                voters: self.voters.iter().map(|id| id.0).collect(),
+                supporters: self.supporters.iter().map(|id| id.0).collect(),
+            })),
             ..pb::Hello::default()
         }
     }
 
     /// Returns an upper bound of its length on the wire, in bytes.
     pub(crate) fn bytes(&self) -> usize {
-        18 * self.lineage.marks().count() + 160
+        18 * self.lineage.marks().count() + 10 * (self.voters.len() + self.supporters.len()) + 160
     }
 
     /// Returns whether this member knows that the peer has had a log.
     pub fn knows_peer(&self) -> bool {
-        self.claim() > 0
+        self.is_peer_gone || self.admitted.is_some()
     }
 
     /// Returns whether the two members are known to have committed different entries.
@@ -148,7 +166,7 @@ impl Standing {
     /// Which of the two is at fault.
     pub fn check(&self, peer: &Standing) -> Result<(), Mismatch> {
         if self.is_alone_again(peer) && self.has_quorum {
-            return Err(Mismatch::Stop(Exclusion::Stale));
+            return Err(Mismatch::Stop(self.after_serving_apart()));
         }
         if peer.is_alone_again(self) {
             return Err(Mismatch::Refuse(ForeignLog::AloneAgain(peer.id)));
@@ -177,7 +195,9 @@ impl Standing {
     /// Returns whether this member runs on a copy from before the cluster grew. Incarnations cannot
     /// detect this, because a sole voter admits its own.
     fn is_alone_again(&self, peer: &Standing) -> bool {
-        self.is_alone && peer.grown_version.is_some_and(|grown| self.members_version <= grown)
+        self.is_alone
+            && !self.began_apart_from(peer)
+            && peer.grown_version.is_some_and(|grown| self.members_version <= grown)
     }
 
     /// Returns whether the two logs have different first entries: one was founded or forced later.
@@ -188,20 +208,36 @@ impl Standing {
     /// Returns why this member must stop in favour of a peer of another history, if it must.
     fn gives_way_to(&self, peer: &Standing) -> Option<Exclusion> {
         if self.began_apart_from(peer) {
-            match self.claim().cmp(&peer.claim()) {
-                Ordering::Less if peer.is_peer_gone => return Some(Exclusion::Diverged),
-                Ordering::Less => return Some(Exclusion::Stale),
+            match self.claim_on(peer).cmp(&peer.claim_on(self)) {
+                Ordering::Less => return Some(self.after_serving_apart()),
                 Ordering::Greater => return None,
                 Ordering::Equal => {}
             }
         }
-        (peer.has_quorum && self.rank() < peer.rank()).then_some(Exclusion::Diverged)
+        let has_no_chance = self.has_quorum || !self.may_get_quorum_beside(peer);
+        (peer.has_quorum && has_no_chance && self.rank() < peer.rank())
+            .then_some(Exclusion::Diverged)
     }
 
-    /// Returns how much this member knows of the peer: 2 if it has removed it, 1 if it has admitted
-    /// it, else 0.
-    fn claim(&self) -> u8 {
-        if self.is_peer_gone { 2 } else { u8::from(self.admitted.is_some()) }
+    /// Returns the exclusion of a member that has run as a cluster of its own. Only an operator may
+    /// discard the writes that it acknowledged.
+    fn after_serving_apart(&self) -> Exclusion {
+        if self.has_writes { Exclusion::Diverged } else { Exclusion::Stale }
+    }
+
+    /// Returns whether the voters that do not support the peer are a majority. Then the peer's
+    /// quorum is one of an older membership, and this history may yet outrank it.
+    fn may_get_quorum_beside(&self, peer: &Standing) -> bool {
+        let is_free = |id: &&NodeId| **id == self.id || !peer.supporters.contains(id);
+        2 * self.voters.iter().filter(is_free).count() > self.voters.len()
+    }
+
+    /// Returns the strength of this member's evidence that a peer which began apart is the outdated
+    /// one: 2 if it has removed the peer, 1 if it has admitted another log of the peer, else 0. A
+    /// peer that was forced into a new cluster was not wiped, so its other log proves nothing.
+    fn claim_on(&self, peer: &Standing) -> u8 {
+        let is_wiped = self.admitted.is_some() && peer.members_version < VERSIONS_SKIPPED;
+        if self.is_peer_gone { 2 } else { u8::from(is_wiped) }
     }
 
     /// Orders two histories. The members of one history agree on these values, so that the same

@@ -2,7 +2,7 @@
 //!
 //! Two histories can part after a handshake has passed. A leader's appends reveal that only to its
 //! own members, and a restored cluster does not know those that joined after the copy was made. So
-//! members also send their standing to every connected peer after each change of leader.
+//! members also send their standing to every connected peer after each change of leader or connections.
 
 use super::Replica;
 use crate::outbox::Outbox;
@@ -20,6 +20,8 @@ use std::sync::Arc;
 pub(super) struct Histories {
     pub(super) logs: Arc<LogIdentities>,
     pub(super) exclusion: Option<Exclusion>,
+    /// The peers that were connected at the last tick.
+    pub(super) connected: Arc<[NodeId]>,
     /// Whether this member had a quorum at the last tick.
     had_quorum: bool,
     /// The newest mark in the last standing that was sent on each peer's current stream.
@@ -59,6 +61,11 @@ impl Replica {
         let has_quorum = self.has_quorum();
         if std::mem::replace(&mut self.histories.had_quorum, has_quorum) != has_quorum {
             self.published = None;
+        }
+        let connected = || self.context.supported_levels.supporting(FeatureLevel::FIRST);
+        if !connected().eq(self.histories.connected.iter().copied()) {
+            (self.histories.connected, self.published) = (connected().collect(), None);
+            self.histories.announced.clear();
         }
         let newest = self.histories.logs.lineage.marks().next_back();
         let Some((_, mark)) = newest.filter(|_| has_quorum) else { return };

@@ -156,7 +156,7 @@ fn stored_cluster(
     let is_joining = given.value("force-new-cluster") != "true"
         && (!given.value("join").is_empty() || given.value("initial-cluster-state") == "existing");
     let has_log = matches!(data_dir::inspect(data_dir), Ok(Contents::Log));
-    if !has_log || exclusion::is_obsolete(data_dir, is_joining) {
+    if !has_log || is_joining && exclusion::is_stale(data_dir) {
         return None;
     }
     let fault = match data_dir::read_members(data_dir) {

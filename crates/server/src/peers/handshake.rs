@@ -91,7 +91,7 @@ impl Handshake {
         url: &Url,
         calls: h2::client::SendRequest<Bytes>,
     ) -> Result<(PeerIdentity, Frames, SendStream<Bytes>), String> {
-        match hello::send(self.hello(peer), url, calls).await? {
+        match hello::send(self.hello(peer), url, calls.clone()).await? {
             Response::Accepted(hello, ..) if hello.from != peer.0 => Err(format!(
                 "a different member, {}, listens at that address; check the peer URLs",
                 self.label(NodeId(hello.from))
@@ -104,7 +104,12 @@ impl Handshake {
                 if why == was_removed(self.config.cluster.own.0) {
                     self.is_removed.send_replace(true);
                 } else if let Some(hello) = hello.filter(|it| hello::is_for(&self.config, it)) {
-                    let _ = self.check_log(&self.published.load(), &hello);
+                    let is_foreign = self.check_log(&self.published.load(), &hello).is_err();
+                    if is_foreign && hello.from != peer.0 {
+                        // A wiped founder at its successor's address has no peer to dial, and
+                        // judges only a handshake that is meant for it.
+                        hello::send(self.hello(NodeId(hello.from)), url, calls).await?;
+                    }
                 }
                 Err(format!("refused: {why}"))
             }

@@ -138,7 +138,7 @@ fn prepare(
 /// change the cluster.
 fn check_data_dir(config: &Config, cancelled: &impl Fn() -> bool) -> Result<(), StartError> {
     let at = |error| StartError::DataDir { path: config.data_dir.clone(), error };
-    let is_obsolete = exclusion::is_obsolete(&config.data_dir, config.join.is_some());
+    let is_obsolete = config.join.is_some() && exclusion::is_stale(&config.data_dir);
     let found = data_dir::inspect(&config.data_dir).map_err(at)?;
     match if is_obsolete { Contents::Nothing } else { found } {
         Contents::Nothing if config.forces_new_cluster => Err(at(io::Error::other(
@@ -252,7 +252,7 @@ fn find_cluster(
 ) -> Result<bool, StartError> {
     let path = config.data_dir.clone();
     let at = |error| StartError::DataDir { path: path.clone(), error };
-    let is_obsolete = exclusion::is_obsolete(&path, config.join.is_some());
+    let is_obsolete = config.join.is_some() && exclusion::is_stale(&path);
     let has_log = !is_obsolete && data_dir::inspect(&path).map_err(at)? == Contents::Log;
     if let Some(mut join) = config.join.take() {
         let owner = has_log.then(|| data_dir::owner(&path)).transpose().map_err(at)?;
@@ -388,6 +388,7 @@ fn open_data(
     let started = started.map_err(storage_error)?;
     // Now the directory is known to be this member's.
     data_dir::write_members(&config.data_dir, &config.cluster).map_err(at)?;
+    exclusion::clear(&config.data_dir).map_err(at)?;
     for warning in &started.warnings {
         warn!("{warning}");
     }

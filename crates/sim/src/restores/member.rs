@@ -19,7 +19,7 @@ pub(super) struct Machine {
     pub(super) disk: MemoryDisk,
     /// The file `MEMBERS`.
     pub(super) members: Members,
-    /// The file `EXCLUDED`.
+    /// The marker file `EXCLUDED.*`.
     pub(super) excluded: Option<Exclusion>,
     pub(super) copies: Vec<(MemoryDisk, Members)>,
     pub(super) process: Option<Process>,

@@ -6,7 +6,8 @@
 //!
 //! - a follower's store is always one that a leader has had, never a mixture of two histories;
 //! - a linearizable read at a follower agrees with its leader;
-//! - once the network has healed, no running member contradicts a peer that serves clients.
+//! - once the network has healed, no running member contradicts a peer that serves clients, unless
+//!   it waits for a majority of its own voters.
 
 mod member;
 mod world;

@@ -172,12 +172,23 @@ impl<'a> World<'a> {
         }
     }
 
-    /// Checks that no running member contradicts a peer that serves clients.
+    /// Checks that no running member contradicts a peer that serves clients, unless it serves none
+    /// and can still get a quorum of its own.
     pub(super) fn check_agreement(&self) {
-        for (one, other) in self.pairs().filter(|(one, other)| self.would_dial(*one, *other)) {
-            let (Some(a), Some(b)) = (self.process(one), self.process(other)) else { continue };
-            let serves = a.published.has_quorum || b.published.has_quorum;
-            assert!(!serves || agree(a, b), "n{one} and n{other} both run, with two histories");
+        let dialling = self.pairs().filter(|(one, other)| self.would_dial(*one, *other));
+        for (one, other) in dialling.flat_map(|(one, other)| [(one, other), (other, one)]) {
+            let (Some(own), Some(peer)) = (self.process(one), self.process(other)) else {
+                continue;
+            };
+            let follows_peer = |voter| {
+                self.process(voter).is_some_and(|it| it.published.has_quorum && agree(it, peer))
+            };
+            let may_wait = !own.published.has_quorum
+                && own.published.membership.is_quorum(|voter| !follows_peer(voter));
+            assert!(
+                !peer.published.has_quorum || may_wait || agree(own, peer),
+                "n{one} and n{other} both run, with two histories"
+            );
         }
     }
 

@@ -107,8 +107,8 @@ pub struct Hello {
     #[prost(bool, tag = "12")]
     pub is_alone: bool,
     /// Releases before feature level 7 send none.
-    #[prost(message, optional, tag = "13")]
-    pub standing: ::core::option::Option<Standing>,
+    #[prost(message, optional, boxed, tag = "13")]
+    pub standing: ::core::option::Option<::prost::alloc::boxed::Box<Standing>>,
     /// The sender has no log yet, and only asks for the receiver's Hello.
     #[prost(bool, tag = "14")]
     pub is_probe: bool,
@@ -141,6 +141,15 @@ pub struct Standing {
     /// A peer URL of the sender, which the receiver can name as a value for --join.
     #[prost(string, tag = "9")]
     pub url: ::prost::alloc::string::String,
+    /// The voters of the sender's applied membership.
+    #[prost(uint64, repeated, tag = "10")]
+    pub voters: ::prost::alloc::vec::Vec<u64>,
+    /// The sender, and the members in its list that are connected to it.
+    #[prost(uint64, repeated, tag = "11")]
+    pub supporters: ::prost::alloc::vec::Vec<u64>,
+    /// Clients have written to the sender's store.
+    #[prost(bool, tag = "12")]
+    pub has_writes: bool,
 }
 /// Whole messages. They are short, and may overtake the message whose parts are
 /// being sent. What is lost is lost from the end of the stream on.

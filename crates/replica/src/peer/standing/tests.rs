@@ -15,7 +15,14 @@ fn member(id: u64) -> Standing {
         is_alone: false,
         members_version: 0,
         grown_version: Some(0),
+        voters: ids(&[1, 2, 3]),
+        supporters: ids(&[id, 3]),
+        has_writes: true,
     }
+}
+
+fn ids(ids: &[u64]) -> Vec<NodeId> {
+    ids.iter().copied().map(NodeId).collect()
 }
 
 fn marks(marks: &[(u64, u64)]) -> Lineage {
@@ -60,7 +67,8 @@ fn diverged_member_without_a_quorum_stops_whatever_the_incarnations() {
 #[test]
 fn wiped_majority_stops_although_it_has_a_quorum() {
     let wiped = Standing { history: 4, admitted: None, has_quorum: true, ..member(1) };
-    assert_eq!(stops(&wiped, &member(2)), [Some(Stale), None]);
+    assert_eq!(stops(&wiped, &member(2)), [Some(Diverged), None]);
+    assert_eq!(stops(&Standing { has_writes: false, ..wiped }, &member(2)), [Some(Stale), None]);
 }
 
 #[test]
@@ -76,7 +84,7 @@ fn copy_of_a_sole_founder_stops_when_the_cluster_has_grown() {
     let lineage = marks(&[(2, 5), (7, 6)]);
     let alone = Standing { lineage, is_alone: true, grown_version: None, ..member(1) };
     let grown = Standing { members_version: 2, grown_version: Some(2), ..member(2) };
-    assert_eq!(stops(&Standing { has_quorum: true, ..alone }, &grown), [Some(Stale), None]);
+    assert_eq!(stops(&Standing { has_quorum: true, ..alone }, &grown), [Some(Diverged), None]);
 }
 
 #[test]
@@ -84,4 +92,32 @@ fn older_release_is_refused_but_stops_no_member() {
     let hello = pb::Hello { standing: None, history: 4, ..member(2).encode(String::new()) };
     let refusal = Mismatch::Refuse(ForeignLog::OtherHistory(NodeId(2)));
     assert_eq!(member(1).check(&Standing::decode(&hello)), Err(refusal));
+}
+
+#[test]
+fn quorum_of_an_older_membership_does_not_stop_a_newer_majority() {
+    let grown = Standing { voters: ids(&[1, 2, 3, 4, 5]), members_version: 2, ..member(2) };
+    let restored = Standing { lineage: marks(&[(2, 5), (7, 6)]), has_quorum: true, ..member(1) };
+    assert_eq!(stops(&restored, &grown), [None, None]);
+    let elected = Standing { has_quorum: true, ..grown.clone() };
+    assert_eq!(stops(&restored, &elected), [Some(Diverged), None]);
+    let majority = Standing { supporters: ids(&[1, 3, 4]), ..restored };
+    assert_eq!(stops(&majority, &grown), [None, Some(Diverged)]);
+}
+
+#[test]
+fn member_of_an_earlier_recovery_does_not_stop_a_later_one() {
+    let (members_version, voters) = (VERSIONS_SKIPPED + 2, ids(&[1, 2]));
+    let first =
+        Standing { members_version, grown_version: Some(members_version), voters, ..member(2) };
+    let second = Standing {
+        history: 4,
+        admitted: None,
+        has_quorum: true,
+        is_alone: true,
+        members_version: VERSIONS_SKIPPED,
+        grown_version: None,
+        ..member(1)
+    };
+    assert_eq!(stops(&second, &first), [None, Some(Diverged)]);
 }

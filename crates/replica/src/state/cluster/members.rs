@@ -9,6 +9,10 @@ use wire::log::{AddMember, MemberAttributes, MemberChange, UpdateMember};
 /// The most members of a cluster. Each has a connection to every other one.
 pub const MEMBERS_MAX: usize = 32;
 
+/// The step by which a forced new cluster raises the version of its list: more changes than the old
+/// cluster can have had.
+pub(crate) const VERSIONS_SKIPPED: u64 = 1 << 32;
+
 /// A member of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
