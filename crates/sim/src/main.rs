@@ -8,6 +8,10 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::process::ExitCode;
 use std::time::Duration;
 
+/// The allocator of the `raft-kv` binary. With the system's, a run spends an eighth of its time there.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// The command that starts this program, for the `repeat:` lines.
 const COMMAND: &str = "cargo run --profile quick -p sim --";
 

@@ -106,6 +106,11 @@ impl MemoryDisk {
         names
     }
 
+    /// Returns a number that identifies the file with this name, and stays the same if it is renamed.
+    pub fn file_number(&self, name: &str) -> Option<usize> {
+        self.state().names.get(name).copied()
+    }
+
     /// Ends the process that used the disk: its lock is gone, and so is a scheduled fault. What it
     /// wrote can be read, and is as durable as it was.
     pub fn process_died(&self) {

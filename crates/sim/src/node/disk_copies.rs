@@ -2,7 +2,7 @@
 
 use crate::node::expected_log::{ExpectedLog, Write};
 use raft::Incarnation;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use wal::MemoryDisk;
 
 /// A disk as it once was.
@@ -18,6 +18,6 @@ pub struct LostDisk {
     pub(crate) disk: MemoryDisk,
     pub(crate) expected_log: ExpectedLog,
     pub(crate) interrupted: Vec<Write>,
-    pub(crate) tainted: BTreeSet<String>,
+    pub(crate) tainted: BTreeMap<String, Option<usize>>,
     pub(crate) scarred: bool,
 }

@@ -12,7 +12,7 @@ use crate::rng::Rng;
 use crate::scenario::Micros;
 use raft::{Incarnation, NodeId, Position, Restored};
 use replica::Members;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::time::Duration;
 use wal::{Loss, MemoryDisk};
 
@@ -58,8 +58,9 @@ pub struct Machine {
     pub must_keep_log: bool,
     /// An operation of its disk was made to fail.
     pub faulty: bool,
-    /// Files with sectors that recovery cleared in vain: they may come back, and mean nothing.
-    pub tainted: BTreeSet<String>,
+    /// Files with sectors that a start rewrote but failed to sync, so that the old content may come
+    /// back. Each has its [number](MemoryDisk::file_number), because a reused segment is renamed.
+    pub tainted: BTreeMap<String, Option<usize>>,
     /// An earlier copy of the disk.
     pub copy: Option<DiskCopy>,
     /// The machine's own disk, while it has another one.
@@ -117,7 +118,7 @@ impl Machine {
             waits_for_pieces: false,
             must_keep_log: false,
             faulty: false,
-            tainted: BTreeSet::new(),
+            tainted: BTreeMap::new(),
             copy: None,
             lost: None,
             disk_since: 0,
@@ -224,10 +225,16 @@ impl Machine {
         let (copies, files): (Vec<&String>, Vec<&String>) = unsynced
             .iter()
             .filter(|name| name.ends_with(".wal") || name.starts_with("META."))
-            .filter(|name| !name.ends_with(".tmp") && !self.tainted.contains(*name))
+            .filter(|name| !name.ends_with(".tmp") && !self.is_tainted(name))
             .partition(|name| name.starts_with("META."));
         let id = self.id;
         assert!(files.is_empty() && copies.len() < 2, "n{id}: {what}; unsynced: {unsynced:?}");
+    }
+
+    fn is_tainted(&self, name: &str) -> bool {
+        let number = self.disk.file_number(name);
+        self.tainted.contains_key(name)
+            || self.tainted.values().flatten().any(|it| Some(*it) == number)
     }
 
     /// Ends the process, and the machine with it if it loses power.

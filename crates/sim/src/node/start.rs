@@ -196,7 +196,8 @@ impl Cluster {
         machine.expected_log.found(id, &restored.log, &interrupted, committed);
         let is_incomplete_again = machine.note_incomplete(&restored.log, self.events.now());
         self.marks.sometimes(Mark::StartsIncomplete, is_incomplete_again);
-        machine.tainted = machine.disk.unsynced_files();
+        let numbered = |name: String| (name.clone(), machine.disk.file_number(&name));
+        machine.tainted = machine.disk.unsynced_files().into_iter().map(numbered).collect();
         machine.copy_disk(restored.log.incarnation);
         if machine.tainted.is_empty() {
             forget_damage(&machine.disk);
