@@ -192,7 +192,7 @@ fn inspect_tells_a_wrong_directory_from_a_damaged_log() {
 
         let sound = inspect(&data_dir, "");
         assert!(sound.status.success(), "{sound:?}");
-        assert!(stdout(&sound).contains("    entry at 2@1 kind noop bytes 0\n"), "{sound:?}");
+        assert!(stdout(&sound).contains("    entry at 2@1 kind noop bytes 8\n"), "{sound:?}");
         let json = inspect(&data_dir, "-w json");
         for line in stdout(&json).lines() {
             let found: serde_json::Value = serde_json::from_str(line).unwrap();

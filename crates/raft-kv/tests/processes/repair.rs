@@ -181,7 +181,7 @@ fn a_damaged_member_says_what_no_majority_can_give_it_and_waits() {
 }
 
 /// Changes the first byte of this text wherever a process has it in its memory.
-fn change_memory(process: u32, text: &[u8]) {
+fn change_memory(process: u32, text: &[u8], first: u8) {
     let memory = OpenOptions::new().read(true).write(true).open(format!("/proc/{process}/mem"));
     let (memory, mut piece) = (memory.unwrap(), vec![0; 1 << 20]);
     let maps = std::fs::read_to_string(format!("/proc/{process}/maps")).unwrap();
@@ -196,13 +196,13 @@ fn change_memory(process: u32, text: &[u8]) {
             }
             let places = piece[..len].windows(text.len()).zip(offset..);
             for (_, at) in places.filter(|(found, _)| *found == text) {
-                memory.write_all_at(b"?", at).unwrap();
+                memory.write_all_at(&[first], at).unwrap();
             }
         }
     }
 }
 
-/// No checksum tells of a bit that flips before its block is full.
+/// No checksum finds a bit that flips, decides a transaction, and flips back.
 #[test]
 fn a_member_whose_memory_changes_is_outvoted_and_serves_the_right_value_again() {
     run_alone(async {
@@ -218,8 +218,23 @@ fn a_member_whose_memory_changes_is_outvoted_and_serves_the_right_value_again() 
         let request = pb::PutRequest { key: "a".into(), value: VALUE.into(), ..Default::default() };
         writer.put(request).await.unwrap();
         assert_eq!(read().await, VALUE);
-        change_memory(cluster.members[faulty].process_id(), VALUE.as_bytes());
-        assert_ne!(read().await, VALUE);
+        change_memory(cluster.members[faulty].process_id(), VALUE.as_bytes(), b'?');
+        let changed = read().await;
+        assert_ne!(changed, VALUE);
+        let is_unchanged = pb::Compare {
+            key: "a".into(),
+            target: pb::compare::CompareTarget::Value.into(),
+            target_union: Some(pb::compare::TargetUnion::Value(VALUE.into())),
+            ..Default::default()
+        };
+        let put_b = pb::PutRequest { key: "b".into(), ..Default::default() };
+        let success =
+            vec![pb::RequestOp { request: Some(pb::request_op::Request::RequestPut(put_b)) }];
+        let txn = pb::TxnRequest { compare: vec![is_unchanged], success, failure: Vec::new() };
+        assert!(writer.txn(txn).await.unwrap().succeeded);
+        // This read also waits until the member has applied the transaction.
+        assert_eq!(read().await, changed);
+        change_memory(cluster.members[faulty].process_id(), &changed, VALUE.as_bytes()[0]);
 
         let mut revision = 0;
         for number in 0..PUTS {

@@ -6,7 +6,9 @@
 use crate::lineage;
 use crate::read_state::{Exclusion, ReadState};
 use crate::state::cluster::members::{MEMBERS_MAX, VERSIONS_SKIPPED};
-use raft::{Incarnation, Index, Lineage, Mark, NodeId};
+use raft::{
+    Incarnation, Index, Lineage, Mark, Membership, NodeId, decode_membership, encode_membership,
+};
 use std::cmp::Ordering;
 use std::fmt;
 use wire::peer as pb;
@@ -28,10 +30,10 @@ pub struct Standing {
     members_version: u64,
     /// The version of its applied list of members, if that has several voters.
     grown_version: Option<u64>,
-    voters: Vec<NodeId>,
+    membership: Option<Membership>,
     /// This member, and the members in its list that are connected to it.
     supporters: Vec<NodeId>,
-    /// Whether clients have written to its store.
+    /// Whether clients may have written to its store.
     has_writes: bool,
 }
 
@@ -85,9 +87,11 @@ impl Standing {
             members_version: state.known_members.version,
             grown_version: (is_settled && only_voter.is_none())
                 .then_some(state.cluster.members.version),
-            voters: state.membership.voters().collect(),
+            membership: Some(Membership::clone(&state.membership)),
             supporters: supporters.chain([state.status.id]).collect(),
-            has_writes: state.view.revision().0 > 1,
+            // After a start, the store does not show the log's writes until they are applied.
+            has_writes: state.view.revision().0 > 1
+                || state.status.applied < state.status.last.index,
         }
     }
 
@@ -96,7 +100,6 @@ impl Standing {
         let standing = hello.standing.clone().unwrap_or_default();
         let admitted = Incarnation { start: standing.admitted_start, id: standing.admitted_id };
         let commit = Index(standing.commit);
-        let ids = |ids: &[u64]| ids.iter().take(2 * MEMBERS_MAX).copied().map(NodeId).collect();
         Standing {
             id: NodeId(hello.from),
             incarnation: Incarnation { start: hello.incarnation_start, id: hello.incarnation_id },
@@ -109,8 +112,8 @@ impl Standing {
             is_alone: hello.is_alone,
             members_version: hello.members_version,
             grown_version: standing.grown_version,
-            voters: ids(&standing.voters),
-            supporters: ids(&standing.supporters),
+            membership: decode_membership(&standing.membership),
+            supporters: standing.supporters.into_iter().take(2 * MEMBERS_MAX).map(NodeId).collect(),
             has_writes: standing.has_writes,
         }
     }
@@ -137,7 +140,7 @@ impl Standing {
                 grown_version: self.grown_version,
                 url,
                 has_writes: self.has_writes,
-                voters: self.voters.iter().map(|id| id.0).collect(),
+                membership: self.membership.as_ref().map(encode_membership).unwrap_or_default(),
                 supporters: self.supporters.iter().map(|id| id.0).collect(),
             })),
             ..pb::Hello::default()
@@ -146,7 +149,8 @@ impl Standing {
 
     /// Returns an upper bound of its length on the wire, in bytes.
     pub(crate) fn bytes(&self) -> usize {
-        18 * self.lineage.marks().count() + 10 * (self.voters.len() + self.supporters.len()) + 160
+        let members = self.membership.iter().flat_map(Membership::members).count();
+        18 * self.lineage.marks().count() + 10 * (members + self.supporters.len()) + 160
     }
 
     /// Returns whether this member knows that the peer has had a log.
@@ -209,6 +213,7 @@ impl Standing {
     fn gives_way_to(&self, peer: &Standing) -> Option<Exclusion> {
         if self.began_apart_from(peer) {
             match self.claim_on(peer).cmp(&peer.claim_on(self)) {
+                Ordering::Less if peer.is_peer_gone => return Some(Exclusion::Diverged),
                 Ordering::Less => return Some(self.after_serving_apart()),
                 Ordering::Greater => return None,
                 Ordering::Equal => {}
@@ -228,8 +233,8 @@ impl Standing {
     /// Returns whether the voters that do not support the peer are a majority. Then the peer's
     /// quorum is one of an older membership, and this history may yet outrank it.
     fn may_get_quorum_beside(&self, peer: &Standing) -> bool {
-        let is_free = |id: &&NodeId| **id == self.id || !peer.supporters.contains(id);
-        2 * self.voters.iter().filter(is_free).count() > self.voters.len()
+        let is_free = |id| id == self.id || !peer.supporters.contains(&id);
+        self.membership.as_ref().is_some_and(|membership| membership.is_quorum(is_free))
     }
 
     /// Returns the strength of this member's evidence that a peer which began apart is the outdated

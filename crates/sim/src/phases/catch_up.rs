@@ -75,13 +75,21 @@ impl Cluster {
 
     /// Has a leader write so much that several checkpoints become due, one after the other.
     pub(super) fn take_checkpoints(&mut self, leader: NodeId) {
-        for _ in 0..CHECKPOINTS {
-            let bytes = self.scenario.members.checkpoint_bytes;
+        let last = |cluster: &Cluster| cluster.status(leader).map(|status| status.last);
+        let (mut accepted, end) = (0, self.events.now() + self.good_time());
+        while accepted < CHECKPOINTS && self.events.now() < end {
+            let (bytes, before) = (self.scenario.members.checkpoint_bytes, last(self));
             let asking = self.clients.put_long(leader, bytes, self.events.now());
             let operation = asking.operation;
             self.post(asking);
             while self.clients.waits_for(operation) {
                 self.let_pass(64);
+            }
+            // A leader refuses a long put while the previous one is not on its own disk.
+            if last(self) == before {
+                self.let_pass(16);
+            } else {
+                accepted += 1;
             }
         }
     }

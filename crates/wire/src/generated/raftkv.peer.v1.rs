@@ -141,13 +141,13 @@ pub struct Standing {
     /// A peer URL of the sender, which the receiver can name as a value for --join.
     #[prost(string, tag = "9")]
     pub url: ::prost::alloc::string::String,
-    /// The voters of the sender's applied membership.
-    #[prost(uint64, repeated, tag = "10")]
-    pub voters: ::prost::alloc::vec::Vec<u64>,
+    /// The sender's applied membership, in the encoding of entries.
+    #[prost(bytes = "bytes", tag = "10")]
+    pub membership: ::prost::bytes::Bytes,
     /// The sender, and the members in its list that are connected to it.
     #[prost(uint64, repeated, tag = "11")]
     pub supporters: ::prost::alloc::vec::Vec<u64>,
-    /// Clients have written to the sender's store.
+    /// Clients may have written to the sender's store.
     #[prost(bool, tag = "12")]
     pub has_writes: bool,
 }

@@ -15,7 +15,7 @@ fn member(id: u64) -> Standing {
         is_alone: false,
         members_version: 0,
         grown_version: Some(0),
-        voters: ids(&[1, 2, 3]),
+        membership: voters(&[1, 2, 3]),
         supporters: ids(&[id, 3]),
         has_writes: true,
     }
@@ -23,6 +23,10 @@ fn member(id: u64) -> Standing {
 
 fn ids(ids: &[u64]) -> Vec<NodeId> {
     ids.iter().copied().map(NodeId).collect()
+}
+
+fn voters(voters: &[u64]) -> Option<Membership> {
+    Some(Membership::new(ids(voters)))
 }
 
 fn marks(marks: &[(u64, u64)]) -> Lineage {
@@ -96,7 +100,7 @@ fn older_release_is_refused_but_stops_no_member() {
 
 #[test]
 fn quorum_of_an_older_membership_does_not_stop_a_newer_majority() {
-    let grown = Standing { voters: ids(&[1, 2, 3, 4, 5]), members_version: 2, ..member(2) };
+    let grown = Standing { membership: voters(&[1, 2, 3, 4, 5]), members_version: 2, ..member(2) };
     let restored = Standing { lineage: marks(&[(2, 5), (7, 6)]), has_quorum: true, ..member(1) };
     assert_eq!(stops(&restored, &grown), [None, None]);
     let elected = Standing { has_quorum: true, ..grown.clone() };
@@ -107,9 +111,9 @@ fn quorum_of_an_older_membership_does_not_stop_a_newer_majority() {
 
 #[test]
 fn member_of_an_earlier_recovery_does_not_stop_a_later_one() {
-    let (members_version, voters) = (VERSIONS_SKIPPED + 2, ids(&[1, 2]));
+    let (members_version, membership) = (VERSIONS_SKIPPED + 2, voters(&[1, 2]));
     let first =
-        Standing { members_version, grown_version: Some(members_version), voters, ..member(2) };
+        Standing { members_version, grown_version: Some(members_version), membership, ..member(2) };
     let second = Standing {
         history: 4,
         admitted: None,
