@@ -110,8 +110,10 @@ pub fn read_members_for_recovery(path: &Path) -> io::Result<Cluster> {
 
 /// Reads the peer URLs that an earlier start recorded, if it did.
 pub fn read_advertised(path: &Path) -> Option<Vec<Url>> {
-    let text = fs::read_to_string(path.join(ADVERTISED)).ok()?;
-    Url::parse_list(text.strip_prefix(ADVERTISED_TITLE)?).ok()
+    let bytes = fs::read(path.join(ADVERTISED)).ok()?;
+    let text = String::from_utf8_lossy(&bytes);
+    let urls = text.strip_prefix(ADVERTISED_TITLE).and_then(|urls| Url::parse_list(urls).ok());
+    Some(urls.unwrap_or_default())
 }
 
 /// Records the advertised peer URLs durably. A torn file is harmless: it counts as changed URLs,
@@ -219,6 +221,14 @@ mod tests {
             removed: BTreeSet::from([other.id]).into(),
         };
         Cluster { id: Id(7), own: Id(0xa), first: vec![own, other], known }
+    }
+
+    #[test]
+    fn torn_record_of_advertised_urls_differs_from_a_missing_one() {
+        let folder = tempfile::tempdir().unwrap();
+        assert_eq!(read_advertised(folder.path()), None);
+        fs::write(folder.path().join(ADVERTISED), "").unwrap();
+        assert_eq!(read_advertised(folder.path()), Some(Vec::new()));
     }
 
     #[test]
