@@ -30,6 +30,7 @@ pub struct Standing {
     members_version: u64,
     /// The version of its applied list of members, if that has several voters.
     grown_version: Option<u64>,
+    /// `None` while it replays its log, because its applied membership is then an older one.
     membership: Option<Membership>,
     /// This member, and the members in its list that are connected to it.
     supporters: Vec<NodeId>,
@@ -87,7 +88,8 @@ impl Standing {
             members_version: state.known_members.version,
             grown_version: (is_settled && only_voter.is_none())
                 .then_some(state.cluster.members.version),
-            membership: Some(Membership::clone(&state.membership)),
+            membership: (state.status.applied >= state.status.commit)
+                .then(|| Membership::clone(&state.membership)),
             supporters: supporters.chain([state.status.id]).collect(),
             // After a start, the store does not show the log's writes until they are applied.
             has_writes: state.view.revision().0 > 1
@@ -230,11 +232,11 @@ impl Standing {
         if self.has_writes { Exclusion::Diverged } else { Exclusion::Stale }
     }
 
-    /// Returns whether the voters that do not support the peer are a majority. Then the peer's
+    /// Returns whether the voters that do not support the peer may be a majority. Then the peer's
     /// quorum is one of an older membership, and this history may yet outrank it.
     fn may_get_quorum_beside(&self, peer: &Standing) -> bool {
         let is_free = |id| id == self.id || !peer.supporters.contains(&id);
-        self.membership.as_ref().is_some_and(|membership| membership.is_quorum(is_free))
+        self.membership.as_ref().is_none_or(|membership| membership.is_quorum(is_free))
     }
 
     /// Returns the strength of this member's evidence that a peer which began apart is the outdated

@@ -235,7 +235,8 @@ impl Waiting<'_> {
             %error,
             missing = self.missing(peers).join(", "),
             "waiting for a member that has the corrupt data; the log is kept. Start the missing \
-             members; if there are none, or they are permanently lost, run `raft-kv recover`"
+             members; if there are none, or they are permanently lost, stop all members and pass \
+             all directories to `raft-kv recover`"
         );
     }
 }

@@ -103,6 +103,7 @@ fn quorum_of_an_older_membership_does_not_stop_a_newer_majority() {
     let grown = Standing { membership: voters(&[1, 2, 3, 4, 5]), members_version: 2, ..member(2) };
     let restored = Standing { lineage: marks(&[(2, 5), (7, 6)]), has_quorum: true, ..member(1) };
     assert_eq!(stops(&restored, &grown), [None, None]);
+    assert_eq!(stops(&restored, &Standing { membership: None, ..member(2) }), [None, None]);
     let elected = Standing { has_quorum: true, ..grown.clone() };
     assert_eq!(stops(&restored, &elected), [Some(Diverged), None]);
     let majority = Standing { supporters: ids(&[1, 3, 4]), ..restored };
