@@ -47,13 +47,16 @@ pub async fn check_not_running(config: &Config) -> Result<(), StartError> {
 pub fn changed_urls(config: &Config, is_new: bool) -> Option<Vec<Url>> {
     let (advertised, id) = (config.advertise_peer_urls.as_ref()?, config.cluster.own.into());
     let listed = peer_urls(config.cluster.known.get(id)?);
-    if is_new || are_equal(advertised, &listed) {
+    let recorded = data_dir::read_advertised(&config.data_dir);
+    // After a crash the stored list may lack the last move, so it cannot settle a changed flag.
+    let has_changed = recorded.as_ref().is_some_and(|urls| !are_equal(urls, advertised));
+    if is_new || (are_equal(advertised, &listed) && !has_changed) {
         record(config, advertised);
         return None;
     }
     // Earlier releases kept no record, but a founder's first flags are known.
     let first = || config.cluster.first.iter().find(|member| member.id == id).map(peer_urls);
-    let previous = data_dir::read_advertised(&config.data_dir).or_else(first);
+    let previous = recorded.or_else(first);
     if !listed.is_empty() && previous.is_some_and(|previous| are_equal(&previous, advertised)) {
         warn_ignored(&listed);
         return None;
