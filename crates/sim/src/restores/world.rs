@@ -152,6 +152,8 @@ impl<'a> World<'a> {
             let forced = replica::force_new_cluster(&locked, log, members, draw);
             machine.members = forced.expect("the disk is sound").0;
         });
+        // Forcing commits the rest of the log, which no leader may have applied before.
+        self.check_history(id);
     }
 
     /// Starts a member as the server does, unless it runs or was excluded.
