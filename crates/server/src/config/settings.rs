@@ -5,7 +5,7 @@ use crate::config::cluster::{Cluster, Join};
 use crate::config::error::ConfigError;
 use crate::config::flags::Flags;
 use crate::config::membership::{Membership, advertise_peer_urls, read_membership};
-use crate::config::typed_values::{duration, invalid, number, urls};
+use crate::config::typed_values::{duration, invalid, millis, number, urls};
 use crate::config::urls::Url;
 use crate::limits::{
     CLIENT_PING_INTERVAL_MIN, ELECTION_MILLIS_MAX, HEARTBEATS_PER_ELECTION_MIN,
@@ -216,8 +216,8 @@ fn quota(given: &Flags) -> Result<i64, ConfigError> {
 }
 
 fn intervals(given: &Flags) -> Result<(Duration, Duration), ConfigError> {
-    let heartbeat = number(given, "heartbeat-interval", 1, ELECTION_MILLIS_MAX)?;
-    let election = number(given, "election-timeout", 1, ELECTION_MILLIS_MAX)?;
+    let heartbeat = millis(given, "heartbeat-interval", ELECTION_MILLIS_MAX)?;
+    let election = millis(given, "election-timeout", ELECTION_MILLIS_MAX)?;
     if election < HEARTBEATS_PER_ELECTION_MIN * heartbeat {
         return Err(ConfigError::Conflict(format!(
             "--election-timeout {election} is too short: it must be at least \
@@ -409,6 +409,7 @@ mod tests {
             ("--name=a\nb", "--name \"a\\nb\": a name"),
             ("--name=", "--name \"\": a name"),
             ("--election-timeout=60000", "expected a number from 1 to 50000"),
+            ("--election-timeout=1s", "milliseconds, without a unit"),
             ("--heartbeat-interval=-1", "expected a number"),
             ("--initial-cluster=a=http://h:1/x", "must end after its port"),
             ("--initial-cluster=a", "is not name=http://host:port"),

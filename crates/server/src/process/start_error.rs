@@ -92,7 +92,7 @@ impl fmt::Display for StartError {
             }
             StartError::DamagedAlone { path, error } => write!(
                 f,
-                "data directory {}: {error}; nothing was changed. There is no other member to \
+                "data directory {}: {error}; no data was discarded. There is no other member to \
                  repair it from: restore the directory from a copy, or run `raft-kv doctor`",
                 path.display()
             ),
@@ -107,7 +107,7 @@ impl fmt::Display for StartError {
             StartError::Excluded(why) => f.write_str(why),
             StartError::Removed(path) => write!(
                 f,
-                "this member was removed from its cluster. To rejoin as a new member, delete {} \
+                "this member was removed from its cluster. To rejoin as a new member, move {} away \
                  and start with --join",
                 path.display()
             ),
