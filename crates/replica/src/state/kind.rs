@@ -9,6 +9,23 @@ use crate::state::feature_level::FeatureLevel;
 use bytes::Bytes;
 use store::Command;
 
+/// Expands to a decoded request if it is for the wanted part of the state, and else to an early
+/// return. A table of function pointers would keep the compiler from inlining the decoders.
+macro_rules! decoded {
+    (Store for Store, $request:expr) => {
+        $request
+    };
+    (Cluster for Cluster, $request:expr) => {
+        $request
+    };
+    (Checkpoint for Checkpoint, $request:expr) => {
+        $request
+    };
+    ($part:ident for $wanted:ident, $request:expr) => {
+        return Err(Malformed)
+    };
+}
+
 /// Defines [`RequestKind`] and all of its properties from one list, so that a kind cannot be added
 /// without a feature level or a decoder.
 macro_rules! request_kinds {
@@ -45,26 +62,35 @@ macro_rules! request_kinds {
                 }
             }
 
-            /// Returns the decoder for the body of an entry of this kind.
-            #[inline(always)]
-            pub(crate) fn decoder(self) -> Decoder {
+            /// Returns the part of the replicated state that applies this kind.
+            pub(crate) fn part(self) -> Part {
                 match self {
-                    $(RequestKind::$kind => Decoder::$part(|body| Ok(($convert)(parse(body)?))),)*
+                    $(RequestKind::$kind => Part::$part,)*
                 }
             }
 
-            /// Decodes a command of the store. Unlike a call through [`RequestKind::decoder`], this
-            /// lets the compiler inline each decoder.
+            /// Decodes a command of the store.
             ///
             /// # Errors
             /// When the body is not a message of this kind, or the kind is not the store's.
             pub fn decode_command(self, body: Bytes) -> Result<Command, Malformed> {
-                match self {
-                    $(RequestKind::$kind => match RequestKind::$kind.decoder() {
-                        Decoder::Store(decode) => decode(body),
-                        Decoder::Cluster(_) | Decoder::Checkpoint(_) => Err(Malformed),
-                    },)*
-                }
+                Ok(match self {
+                    $(RequestKind::$kind => decoded!($part for Store, ($convert)(parse(body)?)),)*
+                })
+            }
+
+            /// Decodes a command of the cluster state, likewise.
+            pub(crate) fn decode_for_cluster(self, body: Bytes) -> Result<ClusterCommand, Malformed> {
+                Ok(match self {
+                    $(RequestKind::$kind => decoded!($part for Cluster, ($convert)(parse(body)?)),)*
+                })
+            }
+
+            /// Decodes a request for a checkpoint, likewise.
+            pub(crate) fn decode_for_checkpoint(self, body: Bytes) -> Result<(), Malformed> {
+                Ok(match self {
+                    $(RequestKind::$kind => decoded!($part for Checkpoint, ($convert)(parse(body)?)),)*
+                })
             }
         }
     };
@@ -101,19 +127,19 @@ enum Proposer {
     Leader,
 }
 
-/// The function that decodes a request, by the part of the replicated state that applies it.
-///
-/// One enum of all decoded requests would cost each put a copy of its command.
-pub(crate) enum Decoder {
-    Store(fn(Bytes) -> Result<Command, Malformed>),
-    Cluster(fn(Bytes) -> Result<ClusterCommand, Malformed>),
-    Checkpoint(fn(Bytes) -> Result<(), Malformed>),
+/// The parts of the replicated state. Each has its own decoder, because one enum of all decoded
+/// requests would cost each put a copy of its command.
+#[derive(PartialEq, Eq)]
+pub(crate) enum Part {
+    Store,
+    Cluster,
+    Checkpoint,
 }
 
 impl RequestKind {
     /// Returns whether this kind is a command of the store.
     pub fn is_of_store(self) -> bool {
-        matches!(self.decoder(), Decoder::Store(_))
+        self.part() == Part::Store
     }
 }
 

@@ -6,7 +6,7 @@ use crate::state::cluster::{ClusterCommand, ClusterState};
 use crate::state::entry::{Header, Origin, is_of_level};
 use crate::state::feature_level::FeatureLevel;
 use crate::state::frozen::FrozenState;
-use crate::state::kind::Decoder;
+use crate::state::kind::Part;
 use crate::state::schedule::Schedule;
 use crate::state::unsupported::Unsupported;
 use raft::{Entry, EntryKind, LogBase, Membership, Node, Position};
@@ -171,13 +171,15 @@ impl StateMachine {
         }
         self.advance_to(entry);
         let is_awaited = is_awaited(header.origin);
-        let effect = match header.kind.decoder() {
-            Decoder::Store(_) => match &header.kind.decode_command(body) {
+        let effect = match header.kind.part() {
+            Part::Store => match &header.kind.decode_command(body) {
                 Ok(command) => return Ok(self.apply_to_store(command, is_awaited)),
                 Err(malformed) => Err(*malformed),
             },
-            Decoder::Cluster(decode) => decode(body).map(|command| self.apply_to_cluster(command)),
-            Decoder::Checkpoint(decode) => decode(body).map(|()| {
+            Part::Cluster => {
+                header.kind.decode_for_cluster(body).map(|command| self.apply_to_cluster(command))
+            }
+            Part::Checkpoint => header.kind.decode_for_checkpoint(body).map(|()| {
                 self.schedule.note_request();
                 Effect::default()
             }),
