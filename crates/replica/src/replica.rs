@@ -109,7 +109,7 @@ impl Replica {
             members_changed: true,
             unsupported,
         };
-        replica.note_logs(replica.status().commit);
+        replica.note_logs();
         replica.note_members();
         replica.leases.restore(&replica.context);
         replica
@@ -660,7 +660,7 @@ impl Replica {
 
     fn publish(&mut self, outbox: &mut Outbox) {
         let now = (self.status(), self.context.state.revision(), self.context.state.is_sweeping());
-        self.note_logs(now.0.commit);
+        self.note_logs();
         if self.published == Some(now) && !self.members_changed {
             return;
         }

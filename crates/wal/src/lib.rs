@@ -80,7 +80,9 @@ pub use crate::locked_disk::{Lockable, LockedDisk};
 pub use crate::memory_disk::{MemoryDisk, MemoryFile, MemoryLock};
 pub use crate::memory_disk_state::{Fault, Loss, SilentFault};
 pub use crate::overlay_disk::{OverlayDisk, OverlayFile};
-pub use crate::readable::{WantedEntry, last_readable, read_wanted_entries};
+pub use crate::readable::{
+    ReadableBatch, WantedEntry, last_readable, read_wanted_entries, visit_readable_batches,
+};
 pub use crate::rebuild::rebuild_batches;
 pub use crate::scan::Scan;
 pub use crate::segment::{is_log_file, is_temporary};

@@ -97,6 +97,39 @@ pub fn last_readable<D: Disk>(disk: &D) -> Result<EntryId, WalError> {
     Ok(last)
 }
 
+/// What can be read of one batch.
+#[derive(Debug)]
+pub struct ReadableBatch {
+    /// The commit index that was recorded with it.
+    pub commit: u64,
+    /// Its last entry.
+    pub last: EntryId,
+    /// Its intact entries of the requested kind.
+    pub entries: Vec<Entry>,
+}
+
+/// Visits each batch that has entries and an intact entry table, oldest first.
+///
+/// # Errors
+/// When META or a segment cannot be read for another reason than corruption.
+pub fn visit_readable_batches<D: Disk>(
+    disk: &D,
+    kind: u8,
+    visit: &mut dyn FnMut(ReadableBatch),
+) -> Result<(), WalError> {
+    let (meta, numbers) = segments_in_use(disk)?;
+    for number in numbers {
+        let segment = SegmentBytes::read(disk, &meta, number)?;
+        for batch in segment.batches() {
+            let Some(row) = batch.rows.iter().flatten().last() else { continue };
+            let last = EntryId { term: row.term, index: batch.head.last_index() };
+            let entries = segment.entries(&batch).flatten().filter(|entry| entry.kind == kind);
+            visit(ReadableBatch { commit: batch.head.commit, last, entries: entries.collect() });
+        }
+    }
+    Ok(())
+}
+
 /// Returns META and the numbers of the log's segments, ascending. During a repair these include
 /// the segments of the corrupt log.
 pub(crate) fn segments_in_use<D: Disk>(disk: &D) -> Result<(Meta, Vec<u64>), WalError> {

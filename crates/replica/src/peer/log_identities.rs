@@ -1,4 +1,4 @@
-//! The identities of the members' logs, as one member's committed entries name them.
+//! The identities of the members' logs, as one member's log names them.
 
 use raft::{Admission, Incarnation, Index, Lineage, Node};
 
@@ -11,19 +11,18 @@ pub struct LogIdentities {
     pub admitted: Admission,
     /// Names the log that all of them share; 0 before its first entry is known to be committed.
     pub history: u64,
-    /// The newest committed marks.
+    /// The newest marks, including those that are not committed.
     pub lineage: Lineage,
 }
 
 impl LogIdentities {
-    /// Returns the identities in a node's log that is committed up to `commit`, if they differ from
-    /// these.
-    pub(crate) fn updated(&self, node: &Node, commit: Index) -> Option<LogIdentities> {
+    /// Returns the identities in a node's log, if they differ from these.
+    pub(crate) fn updated(&self, node: &Node) -> Option<LogIdentities> {
         let (own, admitted, history) = (node.incarnation(), node.admitted(), node.history());
         let is_current = (self.own, &self.admitted, self.history) == (own, admitted, history)
-            && self.lineage.at(commit) == node.lineage().at(commit);
+            && self.lineage.marks().next_back() == node.lineage().marks().next_back();
         (!is_current).then(|| {
-            let (admitted, lineage) = (admitted.clone(), node.lineage().up_to(commit));
+            let (admitted, lineage) = (admitted.clone(), node.lineage().up_to(Index(u64::MAX)));
             LogIdentities { own, admitted, history, lineage }
         })
     }

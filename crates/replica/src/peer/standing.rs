@@ -79,7 +79,7 @@ impl Standing {
             incarnation: state.logs.own,
             history: state.logs.history,
             commit: state.status.commit,
-            lineage: state.logs.lineage.clone(),
+            lineage: state.logs.lineage.up_to(state.status.commit),
             admitted: state.logs.admitted.get(&peer).copied(),
             is_peer_gone: state.known_members.is_gone(peer),
             has_quorum: state.has_quorum,

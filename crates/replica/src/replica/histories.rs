@@ -11,7 +11,7 @@ use crate::peer::message::PeerMessage;
 use crate::peer::standing::{Mismatch, Standing};
 use crate::read_state::Exclusion;
 use crate::state::feature_level::FeatureLevel;
-use raft::{Index, Mark, NodeId};
+use raft::{Mark, NodeId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -42,8 +42,8 @@ impl Replica {
     }
 
     /// Updates the identities of the logs, and has them published if they changed.
-    pub(super) fn note_logs(&mut self, commit: Index) {
-        let Some(logs) = self.histories.logs.updated(&self.context.node, commit) else {
+    pub(super) fn note_logs(&mut self) {
+        let Some(logs) = self.histories.logs.updated(&self.context.node) else {
             return;
         };
         let admitted = logs.admitted.get(&self.context.id);
@@ -67,8 +67,8 @@ impl Replica {
             (self.histories.connected, self.published) = (connected().collect(), None);
             self.histories.announced.clear();
         }
-        let newest = self.histories.logs.lineage.marks().next_back();
-        let Some((_, mark)) = newest.filter(|_| has_quorum) else { return };
+        let newest = self.histories.logs.lineage.at(self.status().commit);
+        let Some(mark) = newest.filter(|_| has_quorum) else { return };
         let peers: Vec<_> =
             self.context.supported_levels.supporting(FeatureLevel::STANDINGS).collect();
         for peer in peers {
@@ -90,10 +90,10 @@ impl Replica {
         }
     }
 
-    /// Returns the standing in the middle of a round, when the commit index may be ahead of the
-    /// marks that were last published.
+    /// Returns the standing in the middle of a round, when the log may be ahead of the marks that
+    /// were last published.
     fn standing(&mut self, peer: NodeId) -> Standing {
-        self.note_logs(self.status().commit);
+        self.note_logs();
         Standing::of(&self.read_state(), peer)
     }
 

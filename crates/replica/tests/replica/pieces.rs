@@ -66,7 +66,7 @@ fn attempt(cluster: &Cluster, member: NodeId, peers: &[NodeId]) -> RepairStep {
     let source = |peer: &NodeId| {
         let slot = &cluster.slots[peer];
         let voter = slot.life.as_ref().and_then(|life| voter_status(&life.published));
-        move |request: &PieceRequest| Some(serve_pieces(&slot.disk, voter, request))
+        move |request: &PieceRequest| Some(serve_pieces(&slot.disk, voter.clone(), request))
     };
     let sources: Vec<_> = peers.iter().map(source).collect();
     let sources: Vec<Source<'_>> = sources.iter().map(|source| source as Source<'_>).collect();
@@ -126,6 +126,42 @@ fn checkpoint_of_a_forced_cluster_is_not_adopted() {
     replica::force_new_cluster(&locked, log, (first, &own), 1).unwrap();
     corrupt_manifests(&disk(&cluster, leader));
     assert_eq!(attempt(&cluster, leader, &[follower]), RepairStep::Wait);
+}
+
+/// Returns a stopped member with 20 writes that the two others lack. Those were restored from
+/// copies, are running, and have since committed `writes` of their own.
+fn member_beside_restored_majority(writes: usize) -> (Cluster, NodeId, [NodeId; 2]) {
+    let (mut cluster, members @ [newer, one, other]) = stopped_cluster();
+    let copies = [one, other].map(|member| (member, disk(&cluster, member).copy()));
+    let run = |cluster: &mut Cluster, members: &[NodeId], (value, writes): (&str, usize)| {
+        members.iter().for_each(|member| cluster.start(*member));
+        cluster.connect_all();
+        let leader = cluster.elect();
+        for number in 0..writes {
+            cluster.put(leader, &format!("later {number}"), value);
+            cluster.settle();
+        }
+    };
+    run(&mut cluster, &members, ("new", 20));
+    members.into_iter().for_each(|member| cluster.crash(member, || true));
+    for (member, copy) in copies {
+        cluster.slots.get_mut(&member).unwrap().disk = copy;
+    }
+    run(&mut cluster, &[one, other], ("old", writes));
+    (cluster, newer, [one, other])
+}
+
+#[test]
+fn corrupt_member_keeps_its_history_beside_a_restored_majority() {
+    // The other history is shorter, longer, and long enough to offer a checkpoint.
+    for writes in [0, 25, 800] {
+        let (cluster, newer, restored) = member_beside_restored_majority(writes);
+        corrupt(&disk(&cluster, newer), ".wal", "later 18");
+        let before = disk(&cluster, newer).files();
+        let step = attempt(&cluster, newer, &restored);
+        assert_eq!(step, RepairStep::WaitBesideOtherHistory, "{writes} writes");
+        assert!(disk(&cluster, newer).files() == before, "{writes} writes");
+    }
 }
 
 #[test]

@@ -102,8 +102,8 @@ impl Waiting<'_> {
         Waiting { config, port, repair: PieceRepair::default(), unaskable: BTreeMap::new() }
     }
 
-    /// Waits until there is something to do; `None` if it is cancelled. Returns
-    /// [`RepairStep::Wait`] only for a sole voter that has asked all learners in vain.
+    /// Waits until there is something to do; `None` if it is cancelled. Returns a step that waits
+    /// only for a sole voter that has asked all learners in vain.
     fn next_step(
         &mut self,
         disk: &FileDisk,
@@ -111,6 +111,7 @@ impl Waiting<'_> {
         cancelled: &impl Fn() -> bool,
     ) -> Result<Option<RepairStep>, StartError> {
         let (mut asked, mut retry_at, mut warn_at) = (None, Instant::now(), Instant::now());
+        let mut meets_other_history = false;
         loop {
             let Some(peers) = unless_cancelled(self.poll(), cancelled)? else { return Ok(None) };
             // An attempt reads the whole directory, here and at the peers.
@@ -119,17 +120,21 @@ impl Waiting<'_> {
                 let is_futile = self.config.cluster.is_alone() && self.missing(&peers).is_empty();
                 match step {
                     _ if cancelled() => return Ok(None),
-                    RepairStep::Wait if !is_futile => {}
+                    RepairStep::Wait | RepairStep::WaitBesideOtherHistory if !is_futile => {}
                     step => return Ok(Some(step)),
                 }
+                meets_other_history = step == RepairStep::WaitBesideOtherHistory;
                 retry_at = Instant::now() + PIECE_RETRY_INTERVAL;
             }
-            if self.must_start_over_blindly(&peers) {
+            if self.must_start_over_blindly(&peers) && !meets_other_history {
                 return Ok(Some(RepairStep::StartOver));
             }
             if Instant::now() >= warn_at {
                 warn_at = Instant::now() + JOIN_WARNING_INTERVAL;
-                self.warn_of_waiting(&peers, error);
+                match meets_other_history {
+                    true => self.warn_of_other_history(error),
+                    false => self.warn_of_waiting(&peers, error),
+                }
             }
             asked = Some(peers);
             std::thread::sleep(PIECE_POLL_INTERVAL);
@@ -228,6 +233,17 @@ impl Waiting<'_> {
     fn missing(&self, peers: &Peers) -> Vec<String> {
         let missing = self.others().filter(|member| !peers.contains_key(&member.id));
         missing.map(|member| label(&self.config.cluster.known, member.id)).collect()
+    }
+
+    fn warn_of_other_history(&self, error: &StorageError) {
+        warn!(
+            %error,
+            data = %self.config.data_dir.display(),
+            "another member has another history of this cluster, and cannot repair this corrupt \
+             data directory, which holds acknowledged writes that the other history lacks. To \
+             adopt the other history, move the directory away and start with --join. To keep this \
+             one, stop all members and run `raft-kv recover` on the directories of this history"
+        );
     }
 
     fn warn_of_waiting(&self, peers: &Peers, error: &StorageError) {

@@ -26,7 +26,7 @@ impl Cluster {
                     return false;
                 }
                 Ok(RepairStep::StartOver) => return true,
-                Ok(RepairStep::Wait) => {
+                Ok(RepairStep::Wait | RepairStep::WaitBesideOtherHistory) => {
                     self.machine(id).waits_for_pieces = true;
                     let again = self.timing.around(self.scenario.members.election() / 2);
                     self.events.add(1 + again, Event::Start(id));
@@ -58,8 +58,8 @@ impl Cluster {
     ) -> Result<RepairStep, StorageError> {
         let peers = self.piece_servers(id);
         let has_leader = self.leader().is_some();
-        let source = |(disk, voter): (MemoryDisk, _)| {
-            move |request: &PieceRequest| Some(serve_pieces(&disk, voter, request))
+        let source = |(disk, voter): (MemoryDisk, Option<VoterStatus>)| {
+            move |request: &PieceRequest| Some(serve_pieces(&disk, voter.clone(), request))
         };
         let sources: Vec<_> = peers.into_iter().map(source).collect();
         let sources: Vec<Source<'_>> = sources.iter().map(|it| it as Source<'_>).collect();

@@ -39,7 +39,7 @@ pub struct PieceResponse {
     pub voter: ::core::option::Option<VoterStatus>,
 }
 /// Tells a corrupt member whether the sender can replace its log.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct VoterStatus {
     /// The last entry of the sender's log.
     #[prost(message, optional, tag = "1")]
@@ -49,6 +49,11 @@ pub struct VoterStatus {
     /// Nothing can have been committed without the sender.
     #[prost(bool, tag = "3")]
     pub is_in_every_quorum: bool,
+    /// The newest marks in the sender's log, committed or not, and the index of each.
+    #[prost(fixed64, repeated, tag = "4")]
+    pub marks: ::prost::alloc::vec::Vec<u64>,
+    #[prost(uint64, repeated, tag = "5")]
+    pub mark_indexes: ::prost::alloc::vec::Vec<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Frame {

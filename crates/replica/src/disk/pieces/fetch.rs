@@ -1,6 +1,7 @@
 //! Finds the pieces that a directory lacks, and fetches them.
 
 use crate::checkpoint::files::pieces::{Candidate, DataFileFetcher, is_outvoted};
+use crate::disk::pieces::committed_mark::CommittedMark;
 use crate::disk::pieces::serve::serve_pieces;
 use crate::disk::pieces::source::{Report, Source};
 use crate::disk::storage::{StorageError, check_log, entry_id, options_after};
@@ -57,9 +58,11 @@ pub(super) fn fetch_pieces<D: Disk>(
         return Ok(Fetched { checkpoint: complete, batches });
     }
     // Another member's checkpoint may cover what is still corrupt.
+    let committed = CommittedMark::read(disk, &own_checkpoints)?;
     for (index, source) in offered_after(complete, &sources) {
         let Some(offered) = Candidate::fetch(source, identity.cluster, index) else { continue };
         if is_of_same_history(&offered, identity, &own_checkpoints)
+            && !committed.is_contradicted_by(&offered.base.lineage, offered.base.position.index)
             && can_start_from(&offered, disk, &own_checkpoints)?
             && files.complete(&offered.manifest, report).map_err(of_files)?
         {
@@ -147,6 +150,6 @@ fn can_start_from<D: Disk>(
         && check_log(found, offered.base.clone()).is_ok())
 }
 
-fn of_files(source: io::Error) -> WalError {
+pub(super) fn of_files(source: io::Error) -> WalError {
     WalError::Io { what: "restoring checkpoint files".to_owned(), source }
 }

@@ -5,6 +5,7 @@
 //! state. The log is discarded only if a running voter can replace it.
 
 mod combine;
+mod committed_mark;
 mod fetch;
 mod serve;
 pub(crate) mod source;
@@ -12,10 +13,12 @@ pub(crate) mod source;
 pub use combine::{combine, readable_after};
 pub use serve::{serve_pieces, voter_status};
 
-use crate::checkpoint::files::pieces::is_outvoted;
-use crate::disk::pieces::fetch::{Fetched, fetch_pieces};
+use crate::checkpoint::files::pieces::{Candidate, is_outvoted};
+use crate::disk::pieces::committed_mark::CommittedMark;
+use crate::disk::pieces::fetch::{Fetched, fetch_pieces, of_files};
 use crate::disk::pieces::source::{Report, Source};
 use crate::disk::storage::{StorageError, entry_id, position};
+use crate::lineage;
 use raft::{Index, Position, Term};
 use std::collections::BTreeSet;
 use wal::{Disk, Identity};
@@ -41,6 +44,8 @@ pub enum RepairStep {
     StartOver,
     /// Keep the directory as it is, serve its pieces, and retry later.
     Wait,
+    /// Wait likewise. A running voter has another history, which would replace acknowledged writes.
+    WaitBesideOtherHistory,
 }
 
 impl PieceRepair {
@@ -75,18 +80,33 @@ impl PieceRepair {
             return Ok(RepairStep::Start);
         }
         let held = position(wal::lost_by_starting_over(disk, entry_id(checkpoint))?);
-        let mut voters = peers.iter().filter_map(|peer| peer(&PieceRequest::default())?.voter);
-        let can_be_replaced = voters.any(|voter| can_replace(&voter, held));
-        Ok(if can_be_replaced { RepairStep::StartOver } else { RepairStep::Wait })
+        let own = Candidate::read_own(disk, wanted.cluster).map_err(of_files)?;
+        let committed = CommittedMark::read(disk, &own)?;
+        let voters = peers.iter().filter_map(|peer| peer(&PieceRequest::default())?.voter);
+        let steps: Vec<_> = voters.map(|voter| step_beside(&voter, held, committed)).collect();
+        let preferred = [RepairStep::StartOver, RepairStep::WaitBesideOtherHistory];
+        Ok(preferred.into_iter().find(|step| steps.contains(step)).unwrap_or(RepairStep::Wait))
     }
 }
 
-/// Returns whether a voter has every committed entry of a log that ends at `held`.
+/// Returns [`RepairStep::StartOver`] if a voter has every committed entry of a log that ends at
+/// `held`.
 ///
 /// After starting over, a member would follow or vote for such a voter only. So as long as none
 /// runs, waiting delays no election, and keeps the intact part of the log for the other members.
-fn can_replace(voter: &VoterStatus, held: Position) -> bool {
+fn step_beside(voter: &VoterStatus, held: Position, committed: CommittedMark) -> RepairStep {
     let last = voter.last.unwrap_or_default();
     let last = Position::new(Term(last.term), Index(last.index));
-    last >= held || voter.is_in_every_quorum || voter.is_leader && last.term >= held.term
+    let is_complete =
+        last >= held || voter.is_in_every_quorum || voter.is_leader && last.term >= held.term;
+    if !is_complete {
+        return RepairStep::Wait;
+    }
+    // Those conditions prove nothing of a voter that was restored from a copy.
+    let lineage = lineage::decode(&voter.marks, &voter.mark_indexes, last.index);
+    if committed.is_reached_by(last.index) && !committed.is_contradicted_by(&lineage, last.index) {
+        RepairStep::StartOver
+    } else {
+        RepairStep::WaitBesideOtherHistory
+    }
 }

@@ -1,6 +1,7 @@
 //! Reads the intact pieces of a directory for another member.
 
 use crate::checkpoint::files::pieces::{is_outvoted, manifest_indexes, read_intact_chunk};
+use crate::lineage;
 use crate::read_state::ReadState;
 use wal::{Disk, EntryId, WantedEntry};
 use wire::peer::{self as pb, PieceRequest, PieceResponse, VoterStatus};
@@ -35,6 +36,7 @@ pub fn serve_pieces<D: Disk>(
 pub fn voter_status(state: &ReadState) -> Option<VoterStatus> {
     let (own, last) = (state.status.id, state.status.last);
     let membership = &state.membership;
+    let (marks, mark_indexes) = lineage::encode(&state.logs.lineage);
     membership.is_voter(own).then(|| VoterStatus {
         last: Some(pb::Position { term: last.term.0, index: last.index.0 }),
         is_leader: state.status.leader == Some(own),
@@ -42,6 +44,8 @@ pub fn voter_status(state: &ReadState) -> Option<VoterStatus> {
         is_in_every_quorum: last.index.0 > 0
             && !membership.is_joint()
             && !membership.is_quorum(|id| id != own),
+        marks,
+        mark_indexes,
     })
 }
 
