@@ -33,25 +33,32 @@ pub(crate) enum BatchError {
 
 /// Reads the batch that begins at `slot` of a segment's bytes, which end at a block's end.
 pub(crate) fn find(bytes: &[u8], salt: Salt, slot: usize) -> Result<DecodedBatch, BatchError> {
+    find_in(bytes.get(slot.max(BLOCK)..).unwrap_or_default(), salt, slot)
+}
+
+/// Does the same for bytes that begin with the batch's first sector.
+pub(crate) fn find_in(bytes: &[u8], salt: Salt, slot: usize) -> Result<DecodedBatch, BatchError> {
     let lead = if slot == 0 { BLOCK } else { 0 };
     let start = slot + lead;
-    if start >= bytes.len() {
+    if bytes.is_empty() {
         return Err(BatchError::Blank);
     }
-    let batch = match Sector::at(bytes, start, salt) {
+    let sector =
+        |offset: usize| Sector::classify(&bytes[offset - start..][..SECTOR], offset as u64, salt);
+    let batch = match sector(start) {
         Sector::Intact { batch, position } if position as usize == lead / SECTOR => batch,
         Sector::Blank { .. } | Sector::Earlier => return Err(BatchError::Blank),
         _ => return Err(BatchError::Bad),
     };
-    let head = Head::of_first(&bytes[start..]).ok_or(BatchError::Inconsistent)?;
+    let head = Head::of_first(bytes).ok_or(BatchError::Inconsistent)?;
     let end = start + head.sectors as usize * SECTOR;
-    if head.batch != batch || head.wal_id != salt.wal_id || end > bytes.len() {
+    if head.batch != batch || head.wal_id != salt.wal_id || end > start + bytes.len() {
         return Err(BatchError::Inconsistent);
     }
     let mut error = None;
     for (number, offset) in (start..end).step_by(SECTOR).enumerate() {
         let expected = Sector::Intact { batch, position: (lead / SECTOR + number) as u32 };
-        match Sector::at(bytes, offset, salt) {
+        match sector(offset) {
             sector if sector == expected => {}
             Sector::Blank { .. } | Sector::Earlier => error = error.or(Some(BatchError::Blank)),
             _ => error = Some(BatchError::Bad),
@@ -60,7 +67,7 @@ pub(crate) fn find(bytes: &[u8], salt: Salt, slot: usize) -> Result<DecodedBatch
     if let Some(error) = error {
         return Err(error);
     }
-    let rows = check(&bytes[start..end], &head).ok_or(BatchError::Inconsistent)?;
+    let rows = check(&bytes[..end - start], &head).ok_or(BatchError::Inconsistent)?;
     Ok(DecodedBatch { head, rows, start, end })
 }
 
@@ -98,14 +105,13 @@ pub(crate) fn check(sectors: &[u8], head: &Head) -> Option<Vec<Row>> {
     Some(rows)
 }
 
-/// Returns the entries of these kinds in a batch that was found in `bytes`, whose payloads were
-/// checked then.
+/// Returns the entries of these kinds in the `sectors` of a batch, whose payloads were checked
+/// when it was found.
 pub(crate) fn entries_of_kinds<'a>(
-    bytes: &'a [u8],
+    sectors: &'a [u8],
     found: &'a DecodedBatch,
     kinds: &'a [u8],
 ) -> impl Iterator<Item = Entry> + 'a {
-    let sectors = &bytes[found.start..found.end];
     let mut at = found.head.front_bytes();
     found.rows.iter().zip(found.head.first_index..).filter_map(move |(row, index)| {
         let start = at;
@@ -121,11 +127,10 @@ pub(crate) fn entries_of_kinds<'a>(
 
 /// Returns the index of the first entry of a batch that `check` refuses, and the reason.
 pub(crate) fn first_refused(
-    bytes: &[u8],
+    sectors: &[u8],
     found: &DecodedBatch,
     check: fn(u8, &[u8]) -> Result<(), String>,
 ) -> Option<(u64, String)> {
-    let sectors = &bytes[found.start..found.end];
     let (mut at, mut buffer) = (found.head.front_bytes(), [0; CHECKED_BYTES]);
     found.rows.iter().zip(found.head.first_index..).find_map(|(row, index)| {
         let start = &mut buffer[..CHECKED_BYTES.min(row.len as usize)];

@@ -60,6 +60,7 @@ mod scan;
 mod sector;
 mod segment;
 mod segment_header;
+mod segment_window;
 mod spare_segments;
 mod wal;
 

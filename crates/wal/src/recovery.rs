@@ -5,6 +5,7 @@
 //! (never written), a batch cut short by a crash, or damage. `docs/internals/formats.md` has the table and
 //! argues why a torn batch was never acknowledged.
 
+use std::io;
 use std::sync::Arc;
 
 use crate::batch::{Chain, Head};
@@ -16,6 +17,7 @@ use crate::meta::Meta;
 use crate::sector::{BLOCK, SECTOR, Salt, Sector};
 use crate::segment;
 use crate::segment_header::{SEGMENT_VERSION, SegmentHeader};
+use crate::segment_window::SegmentWindow;
 use crate::{Entry, EntryId, HardState, Options, Recovered};
 
 /// A segment that recovery has read.
@@ -230,9 +232,9 @@ impl<'a, D: Disk> Recovery<'a, D> {
         })
     }
 
-    /// Reads the beginning of a file. A disk that finds damage by itself gives a sector no more.
-    fn read(&self, file: &D::File, name: &str, bytes: &mut [u8]) -> Result<(), WalError> {
-        match file.read_at(bytes, 0) {
+    /// Converts the error of a read. A disk that detects corruption itself fails the read.
+    fn checked<T>(&self, name: &str, read: io::Result<T>) -> Result<T, WalError> {
+        match read {
             Err(error) if is_damage(&error) => Err(WalError::Damaged {
                 file: name.to_owned(),
                 offset: 0,
@@ -245,49 +247,50 @@ impl<'a, D: Disk> Recovery<'a, D> {
         }
     }
 
-    fn read_segment(&self, number: u64) -> Result<(D::File, Vec<u8>), WalError> {
-        let name = segment::name(number);
-        let file = io_context(|| format!("opening {name}"), self.disk.open(&name))?;
+    /// Returns the file of a segment and its length.
+    fn open(&self, name: &str) -> Result<(D::File, u64), WalError> {
+        let file = io_context(|| format!("opening {name}"), self.disk.open(name))?;
         let len = io_context(|| format!("reading the length of {name}"), file.len())?;
-        // What no batch could have been written to (a file cut short) is left out.
-        let mut bytes = vec![0; len as usize / BLOCK * BLOCK];
-        self.read(&file, &name, &mut bytes)?;
-        Ok((file, bytes))
+        Ok((file, len))
     }
 
     fn scan(&mut self, number: u64, later: &[u64]) -> Result<(), WalError> {
-        let (file, bytes) = self.read_segment(number)?;
-        let salt = self.meta.salt(number, &bytes);
-        // The newest batch may be in the system's memory alone, until it is written again.
-        if number < self.meta.newest_segment {
-            file.forget_cached();
-        }
-        let file_len =
-            io_context(|| format!("reading the length of segment {number}"), file.len())?;
-        let file = Arc::new(file);
-        let base = self.chain;
+        let name = segment::name(number);
+        let (file, file_len) = self.open(&name)?;
+        let (file, base) = (Arc::new(file), self.chain);
+        let mut window = SegmentWindow::new(&*file, file_len);
+        let salt = self.meta.salt(number, self.checked(&name, window.read(0..BLOCK))?);
         self.index.add_file(number, file.clone(), file_len, base.batch);
         let mut slot = 0;
         self.newest = 0..0;
         let error = loop {
-            match batch_decoder::find(&bytes, salt, slot) {
+            match self.checked(&name, window.find(salt, slot))? {
                 Ok(found) => {
-                    self.take_batch(&bytes, &found, salt)?;
+                    let sectors = self.checked(&name, window.read(found.start..found.end))?;
+                    self.take_batch(sectors, &found, salt)?;
                     self.newest = slot..found.end;
                     slot = found.end;
                 }
                 Err(error) => break error,
             }
         };
-        let (len, end) = (bytes.len() as u64, slot as u64);
-        self.segments.push(ScannedSegment { salt, file, len, end, base });
-        self.classify_tail(&bytes, salt, slot, error, later)
+        let (len, end) = (window.len() as u64, slot as u64);
+        self.segments.push(ScannedSegment { salt, file: file.clone(), len, end, base });
+        if !self.checked(&name, window.is_unused_from(salt, slot))? {
+            let bytes = self.checked(&name, window.read(0..usize::MAX))?;
+            self.classify_tail(bytes, salt, slot, error, later)?;
+        }
+        // The newest batch may be in the system's memory alone, until it is written again.
+        if number < self.meta.newest_segment {
+            file.forget_cached();
+        }
+        Ok(())
     }
 
     /// Adds an intact batch to the log, if it follows the one before.
     fn take_batch(
         &mut self,
-        bytes: &[u8],
+        sectors: &[u8],
         found: &DecodedBatch,
         salt: Salt,
     ) -> Result<(), WalError> {
@@ -316,10 +319,14 @@ impl<'a, D: Disk> Recovery<'a, D> {
                 self.whole_entries.partition_point(|entry| entry.id.index < head.first_index);
             self.whole_entries.truncate(kept);
             let Options { recover_kinds, check_entry, .. } = self.options;
-            self.whole_entries.extend(batch_decoder::entries_of_kinds(bytes, found, recover_kinds));
+            self.whole_entries.extend(batch_decoder::entries_of_kinds(
+                sectors,
+                found,
+                recover_kinds,
+            ));
             let earlier = self.refused.take().filter(|(index, _)| *index < head.first_index);
             self.refused =
-                earlier.or_else(|| batch_decoder::first_refused(bytes, found, check_entry));
+                earlier.or_else(|| batch_decoder::first_refused(sectors, found, check_entry));
         }
         let last = ids(found).last().unwrap_or(self.chain.last);
         self.chain = head.chain(last);
@@ -430,10 +437,13 @@ impl<'a, D: Disk> Recovery<'a, D> {
     /// Returns whether the next segment begins at the present end of the log.
     fn continues(&self, later: &[u64]) -> Result<bool, WalError> {
         let Some(next) = later.first() else { return Ok(false) };
-        let (_, bytes) = self.read_segment(*next)?;
-        let salt = self.meta.salt(*next, &bytes);
-        let header = SegmentHeader::find(&bytes).map(|(header, _)| header);
-        let batch = batch_decoder::find(&bytes, salt, 0).ok();
+        let name = segment::name(*next);
+        let (file, len) = self.open(&name)?;
+        let mut window = SegmentWindow::new(&file, len);
+        let block = self.checked(&name, window.read(0..BLOCK))?;
+        let salt = self.meta.salt(*next, block);
+        let header = SegmentHeader::find(block).map(|(header, _)| header);
+        let batch = self.checked(&name, window.find(salt, 0))?.ok();
         Ok(header.is_some_and(|header| header.salt == salt && header.previous == self.chain)
             || batch.is_some_and(|found| found.head.previous() == self.chain))
     }
@@ -442,10 +452,9 @@ impl<'a, D: Disk> Recovery<'a, D> {
     /// another length than it was made with.
     fn check_header(&self, number: u64) -> Result<(), WalError> {
         let file = segment::name(number);
-        let opened = io_context(|| format!("opening {file}"), self.disk.open(&file))?;
-        let len = io_context(|| format!("reading the length of {file}"), opened.len())?;
+        let (opened, len) = self.open(&file)?;
         let mut block = vec![0; (BLOCK as u64).min(len) as usize];
-        self.read(&opened, &file, &mut block)?;
+        self.checked(&file, opened.read_at(&mut block, 0))?;
         let mut made_with = (number == self.meta.newest_segment).then_some(self.meta.newest_len);
         if let Some((header, version)) = SegmentHeader::find(&block) {
             if !(1..=SEGMENT_VERSION).contains(&version) {
