@@ -163,6 +163,11 @@ impl Checkpoint {
         }
     }
 
+    /// Returns [`View::memory`] of a store that is restored from this checkpoint.
+    pub fn memory(&self) -> u64 {
+        self.0.memory()
+    }
+
     /// Returns false if the records of the [`Remainder`] have changed in memory since they were written.
     pub fn is_remainder_intact(&self) -> bool {
         self.0.history.tail().1.is_intact()

@@ -48,6 +48,8 @@ pub(crate) struct History {
     reachable: u64,
     /// Number of all tombstones ever pushed.
     deletions: u64,
+    /// Bytes of key and value of all records that were discarded from full blocks.
+    discarded_bytes: u64,
 }
 
 #[derive(Clone, Debug)]
@@ -108,6 +110,10 @@ impl History {
     /// Returns the bytes of key and value of all reachable records.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes
+    }
+
+    pub(crate) fn discarded_bytes(&self) -> u64 {
+        self.discarded_bytes
     }
 
     /// Returns the number of reachable records.
@@ -283,6 +289,7 @@ impl History {
         let Some(block) = self.block(at).filter(|block| block.is_reachable(at)) else { return 0 };
         let mut block = block.clone();
         block.discard(at);
+        self.discarded_bytes += len;
         self.bytes -= len;
         self.reachable -= 1;
         size_of::<Block>() + self.set(at.block(), Some(block)) + self.repack(at)

@@ -54,6 +54,7 @@ mod leases;
 mod model;
 mod outcome;
 mod preflight;
+mod quota;
 mod record;
 mod span;
 mod store;
@@ -63,6 +64,8 @@ mod versions;
 mod view;
 mod write_txn;
 
+pub use crate::quota::PUT_QUOTA_BYTES;
+pub use crate::store::{SWEEP_BYTES, Store};
 pub use changes::ChangeRef;
 pub use check::STEPS_MAX;
 pub use checkpoint::{
@@ -80,7 +83,6 @@ pub use model::{Model, Savepoint};
 pub use outcome::{Change, OpOutcome, Outcome, RangeResult, TxnOutcome};
 pub use record::Address;
 pub use span::Span;
-pub use store::{SWEEP_BYTES, Store};
 pub use view::View;
 
 /// Configures a property test to run `cases` cases, drawn from the seed of the test run.

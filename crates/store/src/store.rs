@@ -66,6 +66,16 @@ impl Store {
         self.total_cost
     }
 
+    /// Returns [`View::memory`] of the store as it is now.
+    pub fn memory(&self) -> u64 {
+        self.view.memory()
+    }
+
+    /// Returns [`View::compacted`] of the store as it is now.
+    pub fn compacted(&self) -> i64 {
+        self.view.compacted
+    }
+
     /// Returns the store as it is now. O(1).
     pub fn view(&self) -> View {
         self.view.clone()

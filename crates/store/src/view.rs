@@ -40,6 +40,9 @@ const VERSION_OVERHEAD: u64 = 16;
 /// Bytes of memory that a lease with one key takes.
 const LEASE_OVERHEAD: u64 = 50;
 
+/// Bytes of memory that an empty store takes: the block that is being filled.
+const EMPTY_STORE_BYTES: u64 = 16 << 10;
+
 /// Records for which there is room at once if a range asks for as many.
 const FOUND_AHEAD: usize = 128;
 
@@ -109,7 +112,26 @@ impl View {
         let besides = KEY_OVERHEAD * self.tree.keys()
             + VERSION_OVERHEAD * self.history.reachable()
             + LEASE_OVERHEAD * self.leases.len() as u64;
-        self.bytes() + besides
+        EMPTY_STORE_BYTES + self.bytes() + besides
+    }
+
+    /// Returns the part of [`View::memory`] that a compaction at the current revision would free.
+    /// Reads all keys.
+    pub fn history_memory(&self) -> u64 {
+        let mut live = 0;
+        self.scan_live(&Span::new(b"\0", b"\0"), &mut |record| {
+            live += record.payload_len();
+            ControlFlow::Continue(())
+        });
+        self.history.bytes().saturating_sub(live)
+            + VERSION_OVERHEAD * self.history.reachable().saturating_sub(self.keys())
+            + KEY_OVERHEAD * self.tree.keys().saturating_sub(self.keys())
+    }
+
+    /// Returns an upper bound of the bytes that sweeps have freed since an `older` view of the same
+    /// store, and that remain in memory as long as that view exists.
+    pub fn bytes_retained_by(&self, older: &View) -> u64 {
+        self.history.discarded_bytes().saturating_sub(older.history.discarded_bytes())
     }
 
     /// Returns a lease, if it exists.
@@ -160,6 +182,22 @@ impl View {
             return Err(Refusal::Compacted);
         }
         Ok(self.read(range))
+    }
+
+    /// Returns the first keys of a range that [`View::range`] accepts, at most `keys_max`, in key
+    /// order. Ignores its limit, order and filters, and does not count the other keys.
+    pub fn first_keys(&self, range: &Range, keys_max: usize) -> Vec<KeyValue> {
+        let (span, mut kvs) = (Span::new(&range.key, &range.range_end), Vec::new());
+        let mut visit = |record: Record<'_>| {
+            kvs.push(answer(&record, range));
+            if kvs.len() < keys_max { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        };
+        if range.revision > 0 && range.revision < self.revision {
+            self.scan_past(&span, range.revision, &mut visit);
+        } else {
+            self.scan_live(&span, &mut visit);
+        }
+        kvs
     }
 
     /// Answers a transaction that only reads.

@@ -1,0 +1,50 @@
+//! The bytes that commands count against a quota, by etcd's rules.
+
+use crate::command::{Command, Op, Put, Txn};
+
+/// Bytes that a put counts beside its key and value.
+pub const PUT_QUOTA_BYTES: u64 = 256;
+const LEASE_QUOTA_BYTES: u64 = 64;
+
+impl Command {
+    /// Returns the bytes that this command counts against a quota; 0 if it adds no data, so that a
+    /// full store still accepts it. A transaction counts its larger branch.
+    pub fn quota_bytes(&self) -> u64 {
+        match self {
+            Command::Put(put) => of_put(put),
+            Command::Txn(txn) => of_txn(txn),
+            Command::LeaseGrant(_) => LEASE_QUOTA_BYTES,
+            Command::DeleteRange(_) | Command::Compact(_) | Command::LeaseRevoke(_) => 0,
+        }
+    }
+}
+
+fn of_put(put: &Put) -> u64 {
+    PUT_QUOTA_BYTES + (put.key.len() + put.value.len()) as u64
+}
+
+fn of_txn(txn: &Txn) -> u64 {
+    let of_op = |op: &Op| match op {
+        Op::Put(put) => of_put(put),
+        Op::Txn(txn) => of_txn(txn),
+        Op::Range(_) | Op::DeleteRange(_) | Op::Empty => 0,
+    };
+    txn.success.iter().map(of_op).sum::<u64>().max(txn.failure.iter().map(of_op).sum())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::DeleteRange;
+
+    #[test]
+    fn transaction_counts_the_puts_of_its_larger_branch() {
+        let put =
+            |len| Op::Put(Put { key: "k".into(), value: vec![0; len].into(), ..Put::default() });
+        let txn = |success, failure| Txn { success, failure, ..Txn::default() };
+        let delete = Op::DeleteRange(DeleteRange::default());
+        let nested = Op::Txn(txn(vec![delete.clone()], vec![put(99)]));
+        assert_eq!(Command::Txn(txn(vec![put(300)], vec![put(9), nested])).quota_bytes(), 622);
+        assert_eq!(Command::Txn(txn(vec![delete], Vec::new())).quota_bytes(), 0);
+    }
+}
