@@ -310,8 +310,8 @@ fn damaged_members_come_back_whole() {
             }
             assert!(hashes.iter().all(|hash| *hash == hashes[0]), "{what}: {hashes:?}");
             let log = cluster.members[victim].log().split_off(logged);
-            let repairs =
-                foretold.contains("from the other members") || foretold.contains("rebuild");
+            let repairs = foretold.contains("from the other members")
+                || foretold.contains("rebuild the corrupt parts");
             assert_eq!(repairs, log.contains("directory is corrupt"), "{what}: {foretold}{log}");
         }
     });
