@@ -9,6 +9,7 @@ use wal::{Batch, Entry, EntryId, HardState, Identity, MemoryDisk, Options, Wal};
 
 const OPTIONS: Options = Options {
     segment_bytes: 32 << 10,
+    reserve_bytes: 0,
     recover_kinds: &[1],
     kept_elsewhere: 0,
     check_entry: |_, _| Ok(()),

@@ -35,9 +35,32 @@ pub struct Config {
     /// checkpoint. It bounds the replay at a start. Below feature level 7 each member applies this
     /// limit itself, so it must be the same at all members.
     pub checkpoint_bytes: usize,
+    /// Limits of the store and the disk.
+    pub space: SpaceLimits,
     /// The highest feature level that this member supports: that of its release. Only simulated members
     /// have a lower one, and stand for older releases.
     pub feature_level: FeatureLevel,
+}
+
+/// Limits of the space that a member uses. The default has none.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SpaceLimits {
+    /// The size of the store at which writes that add data are refused.
+    pub quota_bytes: Option<u64>,
+    /// The [reserve](wal::Options::reserve_bytes) of the disk. All thresholds of free space are
+    /// multiples of it.
+    pub reserve_bytes: u64,
+    /// The history that automatic compaction keeps; `None` turns it off.
+    pub retention: Option<HistoryRetention>,
+}
+
+/// The history that automatic compaction keeps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HistoryRetention {
+    /// The revisions of this last period.
+    Period(Duration),
+    /// This number of revisions before the current one.
+    Revisions(i64),
 }
 
 /// Limits of a member's times and work.

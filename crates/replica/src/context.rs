@@ -6,6 +6,7 @@ use crate::outbox::Outbox;
 use crate::peer::supported_levels::SupportedLevels;
 use crate::reply::{Reply, RequestId};
 use crate::requests::proposals::Proposals;
+use crate::state::entry::Proposal;
 use crate::state::machine::StateMachine;
 use raft::{NodeId, Status, Term};
 
@@ -21,6 +22,8 @@ pub(crate) struct Context {
     pub(crate) proposals: Proposals,
     pub(crate) supported_levels: SupportedLevels,
     pub(crate) invariants: Invariants,
+    /// Whether a write of [`Context::propose_own`] has not been answered yet.
+    pub(crate) has_own_proposal: bool,
 }
 
 impl Context {
@@ -48,6 +51,18 @@ impl Context {
     /// Replies to a request, and counts it as answered.
     pub(crate) fn reply(&mut self, outbox: &mut Outbox, request: RequestId, reply: Reply) {
         self.invariants.answered += 1;
-        outbox.replies.push((request, reply));
+        if request == RequestId::OWN {
+            self.has_own_proposal = false;
+        } else {
+            outbox.replies.push((request, reply));
+        }
+    }
+
+    /// Proposes a write of this member itself, like a client's. It may be lost, so the caller
+    /// proposes it again if the state does not show its effect.
+    pub(crate) fn propose_own(&mut self, proposal: Proposal) {
+        self.has_own_proposal = true;
+        self.invariants.taken += 1;
+        self.proposals.push(RequestId::OWN, proposal, self.deadline());
     }
 }

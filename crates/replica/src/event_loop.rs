@@ -22,8 +22,8 @@
 
 use crate::checkpoint::chunk::ChunkId;
 use crate::checkpoint::work::CheckpointWork;
+use crate::disk::log_write::Persisted;
 use crate::disk::release::Release;
-use crate::disk::storage::Persisted;
 use crate::input::Input;
 use crate::outbox::Outbox;
 use crate::peer::message::PeerMessage;

@@ -61,6 +61,13 @@ pub enum Input {
         /// The new leader.
         to: Option<NodeId>,
     },
+    /// An operator wants this member to free the disk space that it does not need.
+    Defragment {
+        /// The request that is answered.
+        request: RequestId,
+    },
+    /// A measurement of the disk's space.
+    DiskSpace(wal::Space),
     /// The files of checkpoints have changed.
     Checkpoints(CheckpointEvent),
     /// Something on this member's disk is damaged, as this line says. What is there is in memory, too, and is written

@@ -68,16 +68,20 @@ mod read_state;
 mod replica;
 mod reply;
 mod requests;
+mod space;
 mod state;
 
 pub use checkpoint::chunk::{Chunk, ChunkId};
 pub use checkpoint::digests::{Divergence, StateDigest, Verdict};
-pub use checkpoint::files::{CheckpointFiles, FileCheck, inspect_checkpoints, is_checkpoint_file};
-pub use checkpoint::work::{
-    CheckpointEvent, CheckpointWork, Pace, Progress, RestoredState, Written,
+pub use checkpoint::files::{
+    CheckpointFiles, FileCheck, inspect_checkpoints, is_checkpoint_file, memory_of_newest,
 };
-pub use config::{Config, RoundBudget};
+pub use checkpoint::work::{
+    CheckpointEvent, CheckpointWork, Misfit, Pace, Progress, RestoredState, Written,
+};
+pub use config::{Config, HistoryRetention, RoundBudget, SpaceLimits};
 pub use disk::diagnosis::{Diagnosis, LostEntries, diagnose, diagnose_by_checksums};
+pub use disk::log_write::Persisted;
 pub use disk::member_history::MemberHistory;
 pub use disk::new_cluster::force_new_cluster;
 pub use disk::pieces::source::{Report, Source};
@@ -87,7 +91,7 @@ pub use disk::pieces::{
 pub use disk::queue::{DiskReader, DiskWriter};
 pub use disk::release::Release;
 pub use disk::scrubber::Scrubber;
-pub use disk::storage::{OpenedLog, Persisted, Restored, Started, Storage, StorageError};
+pub use disk::storage::{OpenedLog, Restored, Started, Storage, StorageError};
 pub use event_loop::{EventLoop, NodeEvent, Ports, SWEEP_TURN_MAX, TURN_EVENTS_MAX, TURN_MAX};
 pub use input::Input;
 pub use leases::{LeaseAge, LeaseAges, LeaseAgesRequest, Remembers, Renew, RenewalId, Renewed};
@@ -102,8 +106,10 @@ pub use peer::queue::{NextFrame, PeerQueue, QueueLimits};
 pub use peer::standing::{ForeignLog, Mismatch, Standing};
 pub use read_state::{Exclusion, ReadState};
 pub use replica::Replica;
-pub use reply::{LeaseQuery, Reply, RequestId};
+pub use reply::{AlarmKind, LeaseQuery, Reply, RequestId};
+pub use space::disk::DiskLevel;
 pub use state::cluster::ClusterState;
+pub use state::cluster::alarms::{ALARMS_MAX, Alarm, AlarmCause, Alarms};
 pub use state::cluster::members::{MEMBERS_MAX, Member, MemberRefusal, Members, NoPeer};
 pub use state::command::{
     Malformed, compact, delete_range, lease_grant, lease_revoke, put, range, txn,

@@ -1,6 +1,7 @@
 //! The state that a member publishes after each round.
 
 use crate::peer::log_identities::LogIdentities;
+use crate::space::disk::DiskLevel;
 use crate::state::cluster::ClusterState;
 use crate::state::cluster::members::Members;
 use raft::{Membership, NodeId, Status};
@@ -28,6 +29,8 @@ pub struct ReadState {
     pub has_quorum: bool,
     /// The peers that were connected at the last tick.
     pub connected: Arc<[NodeId]>,
+    /// How full this member's disk is.
+    pub disk: DiskLevel,
     /// The reason why this member must stop at once, before this state reaches any reader.
     pub exclusion: Option<Exclusion>,
 }

@@ -2,6 +2,7 @@
 
 mod histories;
 mod member_changes;
+mod space;
 
 use crate::checkpoint::coordinator::Checkpoints;
 use crate::checkpoint::work::{CheckpointEvent, CheckpointWork, RestoredState};
@@ -36,6 +37,7 @@ use store::Revision;
 
 use histories::Histories;
 use member_changes::MemberChanges;
+use space::Space;
 
 /// One member. See the crate's documentation for what it promises.
 #[derive(Debug)]
@@ -58,6 +60,7 @@ pub struct Replica {
     published: Option<(Status, Revision, bool)>,
     members_changed: bool,
     histories: Histories,
+    space: Space,
     /// Set once this release cannot follow the log. Nothing is applied or written afterwards.
     unsupported: Option<Unsupported>,
 }
@@ -73,11 +76,11 @@ impl Replica {
     /// A member that starts with what was on its disk. Its store is filled by what is committed.
     pub fn new(config: Config, restored: Restored) -> Replica {
         let (id, limits) = (config.raft.id, Limits::of(&config));
-        let Restored { log, state } = restored;
+        let Restored { log, state, on_disk } = restored;
         let mut state = state.unwrap_or_else(|| StateMachine::new(config.members));
         assert!(state.applied().index == log.applied, "the log goes on where the state ends");
         state.set_cost_limits(config.cost_limits);
-        let checkpoints = Checkpoints::new(log.applied);
+        let checkpoints = Checkpoints::new(log.applied, on_disk);
         let leases = Leases::new(config.tick, config.boot_id, log.hard_state.term);
         let supported_levels = SupportedLevels::new(config.feature_level);
         let unsupported = supported_levels.check(state.feature_level()).err();
@@ -90,6 +93,7 @@ impl Replica {
             proposals: Proposals::new(id, config.boot_id),
             supported_levels,
             invariants: Invariants::default(),
+            has_own_proposal: false,
         };
         let mut replica = Replica {
             context,
@@ -106,6 +110,7 @@ impl Replica {
             after_sweep: Vec::new(),
             published: None,
             histories: Histories::default(),
+            space: Space::new(config.space, config.tick),
             members_changed: true,
             unsupported,
         };
@@ -131,13 +136,14 @@ impl Replica {
             self.take(input, outbox);
         }
         self.cancel();
+        self.update_disk();
         self.settle(outbox);
         if self.unsupported.is_some() {
             return self.publish(outbox);
         }
         self.sweep(outbox);
         outbox.more = self.wants_to_sweep() || !self.committed.is_empty() || self.leases.more;
-        self.checkpoints.dispatch(&mut self.context, outbox);
+        self.checkpoints.dispatch(&mut self.context, &self.space.disk, outbox);
         self.publish(outbox);
         self.check();
     }
@@ -207,6 +213,7 @@ impl Replica {
             + self.reads.len()
             + self.leases.renewals.len()
             + self.after_sweep.len()
+            + self.checkpoints.reclaiming.requests()
             + self.member_changes.requests.len()
             + usize::from(self.transfer.is_some())
     }
@@ -253,7 +260,7 @@ impl Replica {
                 if self.is_full(proposal.bytes()) {
                     self.context.reply(outbox, request, Reply::Busy);
                 } else {
-                    self.context.proposals.push(request, proposal, self.context.deadline());
+                    self.admit(request, proposal, outbox);
                 }
             }
             Input::Read { request } => {
@@ -269,11 +276,14 @@ impl Replica {
                 self.leases.durable.note_persisted(ticket);
             }
             Input::Fetched(fetch, entries) => self.on_fetched(fetch, entries),
+            Input::Defragment { request } => {
+                self.context.invariants.taken += 1;
+                self.checkpoints.reclaiming.push(request);
+            }
+            Input::DiskSpace(space) => self.space.disk.note_space(space),
             Input::Checkpoints(event) => self.on_checkpoint_event(event, outbox),
             Input::Damaged(what) => self.checkpoints.on_damage(&self.context, what),
-            Input::ChunkRead(peer, chunk) => {
-                outbox.peers.push((peer, PeerMessage::Chunk(chunk)));
-            }
+            Input::ChunkRead(peer, chunk) => outbox.peers.push((peer, PeerMessage::Chunk(chunk))),
             Input::Transfer { request, to } => self.on_transfer(request, to, outbox),
             Input::Cancel(request) => {
                 self.cancelled.insert(request);
@@ -317,6 +327,7 @@ impl Replica {
             self.context.node.fetched(fetch, entries);
         }
         self.checkpoints.tick(&self.context, outbox);
+        self.tend_space(outbox);
     }
 
     fn on_peer(&mut self, from: NodeId, message: PeerMessage, outbox: &mut Outbox) {
@@ -370,7 +381,8 @@ impl Replica {
         let level = self.context.state.feature_level();
         for proposal in self.forwards.take_new(from, term, proposals) {
             // A peer may have applied a higher level already. It asks again.
-            if leads && !self.is_full(proposal.len()) && is_of_level(&proposal, level) {
+            let has_room = !self.is_full(proposal.len()) && self.has_space_for(&proposal);
+            if leads && has_room && is_of_level(&proposal, level) {
                 self.forwards.accept(term, proposal);
             } else {
                 refused.push(proposal);
@@ -421,6 +433,7 @@ impl Replica {
         let cancelled = std::mem::take(&mut self.cancelled);
         self.context.proposals.cancel(&cancelled);
         self.reads.cancel(&cancelled);
+        self.checkpoints.reclaiming.cancel(&cancelled);
         self.leases.renewals.cancel(&cancelled);
         self.after_sweep.retain(|(waiter, _)| !cancelled.contains(waiter));
         self.member_changes.requests.retain(|waiter| !cancelled.contains(&waiter.request));
@@ -676,6 +689,7 @@ impl Replica {
             status: self.status(),
             has_quorum: self.has_quorum(),
             connected: Arc::clone(&self.histories.connected),
+            disk: self.space.disk.level(),
             exclusion: self.histories.exclusion,
             cluster: Arc::clone(self.context.state.cluster()),
             known_members: self.known_members().clone(),

@@ -8,6 +8,11 @@ use store::{Outcome, Revision};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestId(pub u64);
 
+impl RequestId {
+    /// Stands for a write of the member itself, whose reply is discarded. Drivers must not use it.
+    pub(crate) const OWN: RequestId = RequestId(u64::MAX);
+}
+
 /// A request about a lease that writes nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaseQuery {
@@ -31,6 +36,15 @@ pub enum Reply {
     Recorded,
     /// The members changed, and consensus counts them. Or nothing changed, for this reason.
     MembersChanged(Result<(), MemberRefusal>),
+    /// An alarm was raised or cleared, and the published state shows that.
+    AlarmChanged {
+        /// Whether the member had an alarm of this kind before.
+        was_active: bool,
+    },
+    /// Refused because of an alarm, or for lack of space. Nothing was applied.
+    Alarmed(AlarmKind),
+    /// This member has freed the disk space that it does not need.
+    Defragmented,
     /// The state that is published now may be read.
     Readable,
     /// The lease has its whole time-to-live from now on.
@@ -60,4 +74,13 @@ pub enum Reply {
     TimedOut,
     /// Rejected because too many requests are pending. Nothing was applied; safe to retry.
     Busy,
+}
+
+/// The type of an alarm, as etcd's API has it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum AlarmKind {
+    /// Writes that add data are refused.
+    NoSpace,
+    /// A member's data is wrong.
+    Corrupt,
 }

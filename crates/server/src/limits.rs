@@ -22,8 +22,27 @@ pub const PING_INTERVAL_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 /// The largest `--network-threads`. A request's id has 9 bits for its thread; the main thread and the node's make
 /// requests, too.
 pub const NETWORK_THREADS_MAX: u64 = 255;
-/// The quota that `--quota-backend-bytes=0` stands for.
-pub const QUOTA_BYTES_DEFAULT: i64 = 2 << 30;
+
+// Space. The memory budgets below are maxima; `config::memory` scales them to the memory limit.
+
+/// The smallest `--memory-limit`.
+pub const MEMORY_LIMIT_MIN: u64 = 64 << 20;
+/// Memory that a member needs beside its store and its budgets: code, threads and buffers.
+pub const MEMORY_BASE_BYTES: u64 = 32 << 20;
+/// The default quota, in percent of the memory beyond that base. The store takes up to half as much
+/// again as it counts, because of the allocator and of blocks that are partly compacted.
+pub const QUOTA_PERCENT: u64 = 44;
+/// The largest store that is loaded at all, in percent of the memory beyond that base.
+pub const STORE_PERCENT_MAX: u64 = 80;
+/// Percent of the quota from which the log warns.
+pub const QUOTA_WARNING_PERCENT: u64 = 80;
+/// Interval between two such warnings.
+pub const QUOTA_WARNING_INTERVAL: Duration = Duration::from_secs(3600);
+/// Disk space that is held back, so that deletes and compactions work on a full disk: some 4,000
+/// small writes, or the rewriting of two data files.
+pub const DISK_RESERVE_BYTES: u64 = 16 << 20;
+/// Interval at which the free space of the disk and the size of the store are looked at.
+pub const SPACE_INTERVAL: Duration = Duration::from_millis(200);
 
 // Consensus.
 
@@ -204,8 +223,11 @@ pub const REPAIRED_DEPTH_MAX: usize = 8;
 /// Fields that are looked at for that: a microsecond or two each, while the thread serves others.
 pub const REPAIRED_FIELDS_MAX: usize = 1000;
 
-/// The longest answer. gRPC clients take 2 GiB at most, if told to; this is a quarter, because the whole
-/// answer is in memory at both ends.
+/// The longest answer that is sent piece by piece: the most that gRPC clients take.
+pub const PIECEWISE_ANSWER_BYTES_MAX: usize = i32::MAX as usize;
+/// Memory that such an answer holds while it is sent: a page of keys, and a piece.
+pub const PIECEWISE_ANSWER_HELD_BYTES: usize = 192 << 10;
+/// The longest answer that is encoded as a whole.
 pub const ANSWER_BYTES_MAX: usize = 512 << 20;
 /// The longest answer that a network thread encodes itself: half a millisecond's work.
 pub const INLINE_ANSWER_BYTES_MAX: usize = 1 << 20;

@@ -9,7 +9,6 @@ use crate::connections::budget::{ConnectionBudget, SharedResources};
 use crate::grpc;
 use crate::http2::{self, ConnectionLimits};
 use crate::limits::CLIENT_HELD_BYTES_MAX;
-use crate::threads::readers::Readers;
 use bytes::Bytes;
 use coalescing_socket::Coalescing;
 use proto::etcdserverpb as pb;
@@ -46,7 +45,7 @@ pub fn serve(listener: TcpListener) -> io::Result<()> {
     runtime.block_on(async {
         let listener = tokio::net::TcpListener::from_std(listener)?;
         let (_never, stop) = watch::channel(false);
-        let shared = SharedResources::new(Readers::start()?);
+        let shared = SharedResources::start(&crate::config::memory::MemoryBudgets::largest())?;
         let service = Arc::new(Null);
         loop {
             let (socket, address) = accept::connection(&listener).await;

@@ -68,6 +68,8 @@ pub(crate) enum Event {
     Checkpointed(NodeId, u64),
     /// A member reads everything on its disk, to find damage.
     Scrub(NodeId, u64),
+    /// A member measures the space of its disk.
+    Measure(NodeId, u64),
     /// A chunk of a checkpoint is read for a peer.
     ChunkRead(NodeId, u64, NodeId, ChunkId),
     /// A machine starts its member.
@@ -199,6 +201,7 @@ impl Cluster {
             Event::Written(id, boot) => self.on_written(id, boot),
             Event::ReadBack(id, boot) => self.on_read_back(id, boot),
             Event::Checkpointed(id, boot) => self.on_checkpointed(id, boot),
+            Event::Measure(id, boot) => self.on_measure(id, boot),
             Event::Scrub(id, boot) => self.on_scrub(id, boot),
             Event::ChunkRead(id, boot, peer, chunk) => self.on_chunk_read(id, boot, peer, chunk),
             Event::Start(id) => self.start(id),

@@ -99,8 +99,16 @@ pub enum Mark {
     AllDead,
     /// A failed sync or write ends a member.
     DiskErrorEnds,
-    /// A full disk ends a member.
-    FullDiskEnds,
+    /// A write of the log waits for disk space.
+    LogWaitsForSpace,
+    /// A member raises NOSPACE because its disk is full.
+    AlarmedOfFullDisk,
+    /// A write is refused because of an alarm, or for lack of space.
+    AnsweredAlarmed,
+    /// A member on a low disk writes a checkpoint to free space.
+    SpaceReclaimed,
+    /// A checkpoint of a peer does not fit on the disk.
+    CheckpointMisfits,
     /// A member dies between asking for votes and the end of the election.
     CandidateDies,
     /// The log goes on in a new segment.
@@ -229,7 +237,7 @@ pub enum Mark {
 
 impl Mark {
     /// All marks. Every one of them is required of a set of runs.
-    pub const ALL: [Mark; 111] = [
+    pub const ALL: [Mark; 115] = [
         Mark::OldTail,
         Mark::Conflict,
         Mark::LongConflict,
@@ -278,7 +286,11 @@ impl Mark {
         Mark::TwoCrashesInRecovery,
         Mark::AllDead,
         Mark::DiskErrorEnds,
-        Mark::FullDiskEnds,
+        Mark::LogWaitsForSpace,
+        Mark::AlarmedOfFullDisk,
+        Mark::AnsweredAlarmed,
+        Mark::SpaceReclaimed,
+        Mark::CheckpointMisfits,
         Mark::CandidateDies,
         Mark::NewSegment,
         Mark::ReusedSegment,

@@ -55,6 +55,8 @@ pub struct MemberSettings {
     pub tail_bytes_max: usize,
     /// Bytes of a segment of the log.
     pub segment_bytes: u64,
+    /// Bytes that are held back for a full disk; 0 also turns off the member's thresholds.
+    pub reserve_bytes: u64,
     /// Bytes of entries between two checkpoints.
     pub checkpoint_bytes: usize,
     /// Bytes of requests that wait for a leader.
@@ -137,6 +139,7 @@ impl Scenario {
         let checkpoint_bytes = rng.pick(&[300, 3000, 20_000, usize::MAX]);
         let members = MemberSettings { checkpoint_bytes, ..members };
         let churn = rng.one_in(6).then(|| rng.pick(&[1, 3, 3]));
+        let members = MemberSettings { reserve_bytes: rng.pick(&[0, 0, 256 << 10]), ..members };
         let mut scenario = Scenario { size, churn, fault_time, members, load, delay, write, rates };
         // Drawn apart: the members do the same whether somebody watches or not.
         let watching = Rng::new(seed, RngStream::Watching).fork(0).pick(&[0, 0, 1, 3]);
@@ -191,6 +194,7 @@ impl MemberSettings {
             inflight_bytes_max: rng.pick(&[80, 2000, 1 << 20]),
             tail_bytes_max: rng.pick(&[1, 600, 1 << 20]),
             segment_bytes,
+            reserve_bytes: 0,
             checkpoint_bytes: usize::MAX,
             admitted_bytes_max: rng.pick(&[500, 1 << 20]),
             request_ticks_max: election_ticks * rng.pick(&[3, 8]),

@@ -58,6 +58,11 @@ pub trait Disk: Clone + Send + Sync + 'static {
     /// Makes all creations, renames and removals up to now durable.
     fn sync_directory(&self) -> io::Result<()>;
 
+    /// Returns the bytes that new files can take; `u64::MAX` if that is unknown.
+    fn free_bytes(&self) -> u64 {
+        u64::MAX
+    }
+
     /// Returns a number that was never given before, here or elsewhere: random on a real disk, drawn
     /// from the seed in a simulation. Called twice when a log is created: for its id, and for that of
     /// its first incarnation.
@@ -91,6 +96,10 @@ pub trait DiskFile: Send + Sync + 'static {
     /// Reserves room for `len` bytes, which read as zeros, and makes that the file's length. Only
     /// called on a file just created.
     fn allocate(&self, len: u64) -> io::Result<()>;
+
+    /// Asks a copy-on-write file system to overwrite this file in place, so that writes to it need
+    /// no free space. Only called on a file just created.
+    fn overwrite_in_place(&self) {}
 
     /// Makes all bytes written up to now, and the length, durable.
     fn sync(&self) -> io::Result<()>;

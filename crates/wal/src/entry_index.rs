@@ -141,9 +141,9 @@ impl<F> EntryIndex<F> {
         std::mem::replace(&mut self.files, kept)
     }
 
-    /// Returns the segment that holds the entry.
-    pub(crate) fn segment_of(&self, index: u64) -> Option<u64> {
-        self.row_of(index).map(|at| self.rows[at].segment)
+    /// Returns the segment and the offset of the batch that holds the entry.
+    pub(crate) fn place_of(&self, index: u64) -> Option<(u64, u64)> {
+        self.row_of(index).map(|at| (self.rows[at].segment, self.rows[at].offset))
     }
 
     /// Returns the lowest index that an entry of the log has or may have.

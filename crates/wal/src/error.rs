@@ -178,6 +178,11 @@ pub fn is_damage(error: &io::Error) -> bool {
         || error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error())
 }
 
+/// Returns whether an error says that the file system, or the user's share of it, is full.
+pub fn is_full(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
+
 /// Adds the operation to an error of the disk.
 pub(crate) fn io_context<T>(
     what: impl FnOnce() -> String,

@@ -32,6 +32,9 @@ const READ_AT_ONCE: usize = 256 << 10;
 /// millisecond for each MiB.
 const FREED_AT_ONCE: u64 = 1 << 20;
 
+/// A file system with fewer free inodes counts as full: a checkpoint and a segment need this many.
+const FREE_INODES_MIN: u64 = 16;
+
 /// A data directory of the operating system.
 #[derive(Clone, Debug)]
 pub struct FileDisk {
@@ -233,6 +236,15 @@ impl Disk for FileDisk {
         self.directory.handle.sync_all()
     }
 
+    fn free_bytes(&self) -> u64 {
+        match rustix::fs::fstatvfs(&self.directory.handle) {
+            Ok(found) if found.f_files > 0 && found.f_favail < FREE_INODES_MIN => 0,
+            // A file system without a size, such as ramfs, reports no blocks.
+            Ok(found) if found.f_blocks > 0 => found.f_bavail.saturating_mul(found.f_frsize),
+            _ => u64::MAX,
+        }
+    }
+
     fn unique_number(&self) -> io::Result<u64> {
         let mut bytes = [0; 8];
         File::open("/dev/urandom")?.read_exact(&mut bytes)?;
@@ -312,6 +324,14 @@ impl DiskFile for DiskFileHandle {
             FileCalls::Linux { .. } => linux::allocate(&self.file, len),
             // The file is sparse, so a full disk fails a later write instead of this call.
             FileCalls::Portable => self.file.set_len(len),
+        }
+    }
+
+    fn overwrite_in_place(&self) {
+        match self.calls {
+            #[cfg(target_os = "linux")]
+            FileCalls::Linux { .. } => linux::disable_copy_on_write(&self.file),
+            FileCalls::Portable => {}
         }
     }
 

@@ -56,6 +56,7 @@ mod overlay_disk;
 mod readable;
 mod rebuild;
 mod recovery;
+mod reserve;
 mod scan;
 mod sector;
 mod segment;
@@ -73,7 +74,7 @@ pub use crate::checked_file::{
 };
 pub use crate::disk::{Disk, DiskFile};
 pub use crate::entry_index::Reader;
-pub use crate::error::{WalError, is_damage};
+pub use crate::error::{WalError, is_damage, is_full};
 pub use crate::file_disk::{DiskFileHandle, FileDisk};
 pub use crate::inspect::{Fact, Finding, Outlook, Verdict, examine, incarnation, inspect, owner};
 pub use crate::last_held::{UNKNOWN_END, lacks_entries, lost_by_starting_over};
@@ -85,9 +86,10 @@ pub use crate::readable::{
     ReadableBatch, WantedEntry, last_readable, read_wanted_entries, visit_readable_batches,
 };
 pub use crate::rebuild::rebuild_batches;
+pub use crate::reserve::{release_reserve, reserve_len};
 pub use crate::scan::Scan;
 pub use crate::segment::{is_log_file, is_temporary};
-pub use crate::wal::Wal;
+pub use crate::wal::{Space, Wal, needs_space};
 
 /// Names one entry. `Display` is `2@1`: index 2 of term 1.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -160,8 +162,11 @@ pub struct HardState {
 pub struct Options {
     /// Bytes of a segment, rounded up to whole blocks of 4 KiB, at least two. A batch that is
     /// larger gets a segment of its own size. The default is 64 MiB: large enough that making one
-    /// is rare, small enough that released segments soon give their room back.
+    /// is rare, small enough that released segments soon give their room back. Segments are
+    /// shorter while less than eight times this is free.
     pub segment_bytes: u64,
+    /// Bytes that [`Wal::measure_space`] holds back for a full disk; none by default.
+    pub reserve_bytes: u64,
     /// Kinds of entries that [`Recovered::whole_entries`] has whole; none by default. Meant for the few
     /// that the caller must know before it does anything else: they are kept in memory.
     pub recover_kinds: &'static [u8],
@@ -178,6 +183,7 @@ impl Default for Options {
     fn default() -> Options {
         Options {
             segment_bytes: 64 << 20,
+            reserve_bytes: 0,
             recover_kinds: &[],
             kept_elsewhere: 0,
             check_entry: |_, _| Ok(()),

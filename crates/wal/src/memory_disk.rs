@@ -282,6 +282,11 @@ impl Disk for MemoryDisk {
         Ok(self.state().names.keys().cloned().collect())
     }
 
+    fn free_bytes(&self) -> u64 {
+        let state = self.state();
+        state.capacity.map_or(u64::MAX, |capacity| capacity.saturating_sub(state.len()))
+    }
+
     fn create(&self, name: &str) -> io::Result<MemoryFile> {
         let mut state = self.state();
         state.check_capacity(1)?;

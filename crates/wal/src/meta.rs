@@ -391,6 +391,7 @@ fn create_copy<D: Disk>(
     let temporary = format!("{name}.tmp");
     let create = || {
         let file = disk.create(&temporary)?;
+        file.overwrite_in_place();
         file.write_at(&meta.encode(), 0)?;
         file.sync()?;
         disk.rename(&temporary, &name)?;

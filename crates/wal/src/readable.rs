@@ -97,14 +97,14 @@ pub fn last_readable<D: Disk>(disk: &D) -> Result<EntryId, WalError> {
     Ok(last)
 }
 
-/// What can be read of one batch.
+/// The readable parts of one batch.
 #[derive(Debug)]
 pub struct ReadableBatch {
     /// The commit index that was recorded with it.
     pub commit: u64,
-    /// Its last entry.
+    /// The last entry of the batch.
     pub last: EntryId,
-    /// Its intact entries of the requested kind.
+    /// The intact entries of the requested kind.
     pub entries: Vec<Entry>,
 }
 

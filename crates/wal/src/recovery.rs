@@ -332,6 +332,13 @@ impl<'a, D: Disk> Recovery<'a, D> {
         self.chain = head.chain(last);
         self.index.push(BatchLocation::of(head, salt.segment, found.start as u64));
         self.commit = self.commit.max(head.commit);
+        self.adopt_hard_state(found, salt);
+        Ok(())
+    }
+
+    /// Takes term and vote from a batch if they are newer than those of META.
+    fn adopt_hard_state(&mut self, found: &DecodedBatch, salt: Salt) {
+        let head = &found.head;
         // META was synced before any batch that repeats it; if it knows less, its newest copies
         // are gone. A newer term, and a vote where none is known, are always safe to adopt.
         let copy = head.hard_state;
@@ -348,7 +355,6 @@ impl<'a, D: Disk> Recovery<'a, D> {
             ));
             self.hard_state = copy;
         }
-        Ok(())
     }
 
     /// Decides whether the log ends at `slot`, or a torn batch, or damage.

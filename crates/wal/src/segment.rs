@@ -37,9 +37,11 @@ pub(crate) fn numbers(names: &[String]) -> Vec<u64> {
     numbers
 }
 
-/// Returns whether this is the name of a segment or of a copy of META.
+/// Returns whether this is the name of a segment, of a copy of META or of the reserve.
 pub fn is_log_file(file_name: &str) -> bool {
-    number(file_name).is_some() || crate::meta::exists(&[file_name.to_owned()])
+    number(file_name).is_some()
+        || file_name == crate::reserve::NAME
+        || crate::meta::exists(&[file_name.to_owned()])
 }
 
 /// Returns whether this is the name of a log file that was being created when its process died.
@@ -51,7 +53,9 @@ pub fn is_temporary(file_name: &str) -> bool {
 /// Makes a segment of `len` bytes, durably: it is there with all its room, or not at all.
 pub(crate) fn make<D: Disk>(disk: &D, number: u64, len: u64) -> io::Result<D::File> {
     let file = disk.create(UNFINISHED)?;
-    file.allocate(len)?;
+    file.overwrite_in_place();
+    // A failed allocation may keep a part of the space.
+    file.allocate(len).inspect_err(|_| drop(disk.remove(UNFINISHED)))?;
     file.sync()?;
     disk.rename(UNFINISHED, &name(number))?;
     disk.sync_directory()?;

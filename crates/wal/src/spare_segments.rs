@@ -62,9 +62,9 @@ impl<F: DiskFile> SpareSegments<F> {
         is_kept
     }
 
-    /// Forgets all files, whose names are about to be removed.
-    pub(crate) fn clear(&mut self) {
-        self.files.clear();
+    /// Forgets all files, and returns them so that they can be removed.
+    pub(crate) fn take_all(&mut self) -> Vec<Spare<F>> {
+        std::mem::take(&mut self.files)
     }
 
     /// Returns the bytes of all files.

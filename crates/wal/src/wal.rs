@@ -1,8 +1,10 @@
 //! The log: append, read, release; `open.rs` has how it is created and opened.
 
 mod open;
+mod space;
 
 pub(crate) use open::recover;
+pub use space::{Space, needs_space};
 
 use std::collections::VecDeque;
 use std::io;
@@ -29,7 +31,8 @@ const BUFFER_BYTES_KEPT: usize = 4 << 20;
 ///
 /// Always holds: what [`append`](Wal::append) returned `Ok` for is found by the next
 /// [`open`](Wal::open), whatever happens to the process or the machine in between; after the first
-/// failed write or sync every later call fails.
+/// failed write or sync every later call fails. A disk without space for a new segment is no such
+/// failure: see [`needs_space`].
 pub struct Wal<D: Disk> {
     disk: D,
     _lock: LockedDisk<D>,
@@ -92,7 +95,7 @@ impl<D: Disk> Wal<D> {
     ///
     /// Fails with [`io::ErrorKind::InvalidInput`], changing nothing, if the entries are not
     /// contiguous, leave a gap to the log, reach below what it still has, or if the term would go
-    /// back. Any other error is final: what was written may or may not be found by the next
+    /// back. Apart from that and [`needs_space`], an error is final: what was written may or may not be found by the next
     /// [`open`](Wal::open), and this log accepts nothing more.
     pub fn append(&mut self, batch: &Batch) -> io::Result<()> {
         self.reader.with(EntryIndex::check)?;
@@ -142,8 +145,8 @@ impl<D: Disk> Wal<D> {
         if before < self.reader.with(EntryIndex::first_index) {
             return Ok(());
         }
-        let segment = self.reader.with(|index| index.segment_of(before));
-        let keep = self.joined_segment(segment.unwrap_or(self.active.number));
+        let segment = self.reader.with(|index| index.place_of(before));
+        let keep = self.joined_segment(segment.map_or(self.active.number, |(number, _)| number));
         let done = self.drop_segments(keep);
         self.latch(done)
     }
@@ -317,27 +320,19 @@ impl<D: Disk> Wal<D> {
     fn begin_anew(&mut self, base: EntryId) -> io::Result<()> {
         // Batches count on, so that none has a number that one before it had. One update of META says
         // all of this: until it is done, the new segment is an empty one at the end of the old log.
+        let segment = self.make_segment(0)?;
         self.chain.last = base;
         self.commit = base.index;
         self.meta.base = self.chain;
         self.meta.first_segment = self.active.number + 1;
-        self.next_segment(0)?;
+        self.begin_segment(segment)?;
         self.remove_segments()
     }
 
     /// Makes a segment with room for a batch of `len` bytes, of a released one if it can, and takes it into use.
     fn next_segment(&mut self, len: u64) -> io::Result<()> {
-        let number = self.active.number + 1;
-        let len = segment_len(&self.options, len);
-        let spare = self.spares.take(&self.disk, number, len, &mut self.syncs)?;
-        let (earlier, file) = match spare {
-            Some(spare) => (spare.number, spare.file),
-            None => {
-                self.syncs += 2;
-                (0, Arc::new(segment::make(&self.disk, number, len)?))
-            }
-        };
-        self.begin_segment(ActiveSegment::new((number, earlier), file, len, 0))
+        let segment = self.make_segment(len)?;
+        self.begin_segment(segment)
     }
 
     fn begin_segment(&mut self, next: ActiveSegment<D::File>) -> io::Result<()> {
@@ -386,7 +381,7 @@ impl<D: Disk> Wal<D> {
     fn remove_segments(&mut self) -> io::Result<()> {
         let (keep, base) = (self.meta.first_segment, self.meta.base.last.index);
         let mut files = self.reader.with_mut(|index| index.release(keep, base));
-        let needed_len = segment_len(&self.options, 0);
+        let needed_len = segment_len(self.options.segment_bytes, 0);
         while let Some(segment) = self.segments.pop_front_if(|segment| segment.number < keep) {
             let Segment { number, len, end, .. } = segment;
             let file = files.remove(&number).expect("a segment in use is open").file;
@@ -408,7 +403,7 @@ impl<D: Disk> Wal<D> {
     /// Removes the segments that were damaged, and with them all that are not in use. A crash leaves some, which the
     /// next open removes.
     fn remove_damaged_segments(&mut self) -> io::Result<()> {
-        self.spares.clear();
+        self.spares.take_all();
         let numbered = |name: &String| Some((segment::number(name)?, name.clone()));
         for (number, name) in self.disk.names()?.iter().filter_map(numbered) {
             if number < self.meta.first_segment {
@@ -428,6 +423,7 @@ impl<D: Disk> Wal<D> {
                 let now = self.numbers();
                 self.invariants.check(now);
             }
+            Err(error) if needs_space(error) => {}
             Err(error) => self.reader.with_mut(|index| index.fail(error)),
         }
         done
@@ -449,8 +445,8 @@ impl<D: Disk> Wal<D> {
     }
 }
 
-/// Returns the length of a segment that has room for a batch of `len` bytes.
-fn segment_len(options: &Options, len: u64) -> u64 {
+/// Returns the length of a segment of about `bytes` that has room for a batch of `len` bytes.
+fn segment_len(bytes: u64, len: u64) -> u64 {
     let block = BLOCK as u64;
-    options.segment_bytes.max(block + len).max(2 * block).next_multiple_of(block)
+    bytes.max(block + len).max(2 * block).next_multiple_of(block)
 }

@@ -102,7 +102,7 @@ fn listed(
 }
 
 async fn answers_of(kind: Kind) -> Vec<String> {
-    let members = Cluster::start(kind, 1, &[]).await;
+    let members = Cluster::start(kind, 1, &["--quota-backend-bytes=100000000"]).await;
     let member = &members.members[0];
     let endpoint = Endpoint::from_shared(format!("http://{}", member.endpoint())).unwrap();
     let channel = endpoint.timeout(START_LIMIT).connect_lazy();

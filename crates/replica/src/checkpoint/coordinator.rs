@@ -1,17 +1,22 @@
 //! Routes a member's inputs to the parts of checkpointing, and their decisions to the outbox.
 
 use crate::checkpoint::chunk::ChunkId;
-use crate::checkpoint::digests::{StateDigest, StateDigests};
+use crate::checkpoint::digests::{Agreement, StateDigest, StateDigests};
 use crate::checkpoint::log_growth::LogGrowth;
 use crate::checkpoint::receiving::Receiving;
+use crate::checkpoint::reclaiming::{Attempt, Reclaiming};
 use crate::checkpoint::repair::Repair;
 use crate::checkpoint::retention::Retention;
-use crate::checkpoint::work::{CheckpointEvent, CheckpointWork, RestoredState, Written};
+use crate::checkpoint::store_sizes::StoreSizes;
+use crate::checkpoint::work::{CheckpointEvent, CheckpointWork, Misfit, RestoredState, Written};
 use crate::checkpoint::writing::Writing;
 use crate::context::Context;
 use crate::disk::release::Release;
+use crate::disk::storage::BytesOnDisk;
 use crate::outbox::Outbox;
 use crate::peer::message::PeerMessage;
+use crate::reply::{AlarmKind, Reply};
+use crate::space::disk::{DiskLevel, DiskPressure};
 use crate::state::entry::Proposal;
 use crate::state::feature_level::FeatureLevel;
 use crate::state::kind::RequestKind;
@@ -23,6 +28,9 @@ const REPAIR_RETRY_ELECTIONS: u64 = 10;
 /// Election timeouts for which files and entries are kept after a peer's last request.
 const HOLD_ELECTIONS: u64 = 2;
 
+/// Election timeouts until a checkpoint for which the disk is too small is requested again.
+const MISFIT_RETRY_ELECTIONS: u64 = 2;
+
 /// The node thread's side of a member's checkpoints.
 #[derive(Debug)]
 pub(crate) struct Checkpoints {
@@ -30,7 +38,15 @@ pub(crate) struct Checkpoints {
     repair: Repair,
     retention: Retention,
     pub(crate) receiving: Receiving,
+    pub(crate) reclaiming: Reclaiming,
     digests: StateDigests,
+    sizes: StoreSizes,
+    /// The tick at which a checkpoint was last due.
+    due_at: u64,
+    /// Whether the leader should request a checkpoint although the log has not grown.
+    is_wanted: bool,
+    /// Whether the files of released segments are removed after the next checkpoint.
+    frees_spares: bool,
     /// The growth of the log since a checkpoint was last due or requested.
     log_growth: LogGrowth,
     /// The last `TakeCheckpoint` entry that this member proposed.
@@ -41,14 +57,19 @@ pub(crate) struct Checkpoints {
 
 impl Checkpoints {
     /// Creates the checkpoints of a member that starts with the state after this entry.
-    pub(crate) fn new(applied: Index) -> Checkpoints {
+    pub(crate) fn new(applied: Index, on_disk: BytesOnDisk) -> Checkpoints {
         Checkpoints {
             writing: Writing::default(),
             repair: Repair::default(),
             retention: Retention::new(applied),
             receiving: Receiving::new(),
             digests: StateDigests::default(),
-            log_growth: LogGrowth::default(),
+            reclaiming: Reclaiming::default(),
+            sizes: StoreSizes::new(on_disk.data_files, on_disk.log_after_checkpoint),
+            due_at: 0,
+            is_wanted: false,
+            frees_spares: false,
+            log_growth: LogGrowth::after_start(on_disk.log_after_checkpoint),
             requested: Position::ORIGIN,
             bytes: 0,
         }
@@ -56,14 +77,48 @@ impl Checkpoints {
 
     /// Notes a write of the log.
     pub(crate) fn note_write(&mut self, entries: &[Entry]) {
-        self.log_growth.note_write(entries);
+        let bytes = entries.iter().map(Entry::bytes).sum();
+        self.sizes.note_write(bytes as u64);
+        self.reclaiming.note_write(self.log_growth.note(bytes) as u64);
+    }
+
+    /// Returns an upper bound of the disk space that the next checkpoint needs, in bytes.
+    pub(crate) fn next_bytes(&self, store_bytes: u64) -> u64 {
+        self.sizes.next_bytes(store_bytes, !self.writing.is_idle())
+    }
+
+    /// Has this leader request a checkpoint, if none was due for this many election timeouts.
+    pub(crate) fn request_after(&mut self, elections: u64, context: &Context) {
+        let pause = elections * context.limits.election_ticks_max;
+        self.is_wanted |= self.writing.is_idle() && context.now >= self.due_at + pause;
+    }
+
+    /// Returns how each voter's newest digest compares with the others', and after which entry.
+    pub(crate) fn agreements(&self, context: &Context) -> Vec<(NodeId, Index, Agreement)> {
+        let voters: Vec<NodeId> = context.node.membership().voters().collect();
+        let expected: Vec<NodeId> =
+            voters.iter().copied().filter(|id| context.node.hears(*id)).collect();
+        let of_voter = |id: &NodeId| {
+            let (checkpoint, agreement) = self.digests.agreement(*id, &expected, voters.len())?;
+            // This member may have missed newer digests.
+            (checkpoint >= context.state.schedule().kept_from())
+                .then_some((*id, checkpoint, agreement))
+        };
+        voters.iter().filter_map(of_voter).collect()
     }
 
     /// Freezes the state if a checkpoint is due after the entry that was just applied.
     pub(crate) fn freeze_if_due(&mut self, context: &mut Context) {
         if let Some(state) = context.state.freeze(context.limits.checkpoint_bytes, &context.node) {
             self.writing.push(state);
-            self.log_growth = LogGrowth::default();
+            let (store_bytes, interval) =
+                (context.state.store_bytes(), context.limits.checkpoint_bytes);
+            // A busy log would need the files again at once.
+            self.frees_spares =
+                self.sizes.has_shrunk(store_bytes, interval) && self.log_growth.is_idle(interval);
+            self.sizes.note_frozen(store_bytes, false);
+            (self.log_growth, self.due_at, self.is_wanted) =
+                (LogGrowth::default(), context.now, false);
         }
     }
 
@@ -74,29 +129,34 @@ impl Checkpoints {
             let request = Proposal::encoded(RequestKind::TakeCheckpoint, &[]);
             let entry = request.encode(context.proposals.next_origin());
             if context.node.propose(vec![entry]).is_ok() {
-                self.log_growth = LogGrowth::default();
                 self.requested = context.node.status().last;
             }
         }
     }
 
-    /// Returns whether the log has grown enough, in entries or in padding, and no request is in
-    /// flight. Below feature level 7 each member counts the bytes of entries itself.
+    /// Returns whether a checkpoint is wanted or the log has grown enough, in entries or in padding,
+    /// and no request is in flight. Below feature level 7 each member counts the entries itself.
     fn needs_request(&self, context: &Context) -> bool {
         let (state, bytes) = (&context.state, context.limits.checkpoint_bytes);
-        let is_padded = self.log_growth.wants_checkpoint(bytes, self.bytes);
-        if state.feature_level() < FeatureLevel::ONLY_REQUESTED_CHECKPOINTS {
-            return is_padded && state.feature_level() >= FeatureLevel::REQUESTED_CHECKPOINTS;
-        }
-        (is_padded || state.schedule().has_reached(bytes)) && self.requested <= state.applied()
+        let level = state.feature_level();
+        let has_entries = level >= FeatureLevel::ONLY_REQUESTED_CHECKPOINTS
+            && state.schedule().has_reached(bytes);
+        (self.is_wanted || has_entries || self.log_growth.wants_checkpoint(bytes, self.bytes))
+            && level >= FeatureLevel::REQUESTED_CHECKPOINTS
+            && self.requested <= state.applied()
     }
 
     /// Gives the checkpoint thread its next write, at the end of a round. A repair comes first.
-    pub(crate) fn dispatch(&mut self, context: &mut Context, outbox: &mut Outbox) {
+    pub(crate) fn dispatch(
+        &mut self,
+        context: &mut Context,
+        disk: &DiskPressure,
+        outbox: &mut Outbox,
+    ) {
         let raft::Status { durable, last, applied, .. } = context.status();
         if self.repair.end_segment(last.index) {
             // The disk thread handles this after all writes so far, including this round's.
-            outbox.release(Release { up_to: Index(0), ends_segment: true });
+            outbox.release(Release { ends_segment: true, ..Release::default() });
         }
         if self.repair.is_due(context.now, applied, last.index, self.writing.has_queued())
             && self.writing.is_idle()
@@ -112,8 +172,77 @@ impl Checkpoints {
             let pinned = self.retention.pinned(context.now);
             outbox.checkpoints.push(CheckpointWork::Write(state, pinned));
         }
-        if (self.repair.is_waiting() || self.writing.has_queued()) && self.writing.hurry() {
+        self.reclaim(context, disk, outbox);
+        let is_urgent = self.repair.is_waiting()
+            || self.writing.has_queued()
+            || self.reclaiming.is_waiting()
+            || self.reclaiming.is_running();
+        if is_urgent && self.writing.hurry() {
             outbox.checkpoints.push(CheckpointWork::Hurry);
+        }
+    }
+
+    /// Begins to free disk space, if that is due. What needs no new checkpoint is freed first.
+    fn reclaim(&mut self, context: &mut Context, disk: &DiskPressure, outbox: &mut Outbox) {
+        if disk.level() == DiskLevel::Ample
+            && self.reclaiming.requests() == 0
+            && !self.reclaiming.is_waiting()
+        {
+            return;
+        }
+        let raft::Status { durable, applied, .. } = context.status();
+        let store_bytes = context.state.store_bytes();
+        let swept = (!context.state.is_sweeping()).then_some(store_bytes);
+        // The files that are arriving replace everything.
+        let is_obsolete = self.receiving.is_needed(context);
+        if self.reclaiming.becomes_due(disk, context.now, (applied, swept))
+            && disk.level() >= DiskLevel::Low
+        {
+            self.trim_log(context, outbox);
+            outbox.checkpoints.extend((!is_obsolete).then_some(CheckpointWork::Trim));
+        }
+        let is_ready = self.writing.is_idle() && !self.writing.has_queued() && applied <= durable;
+        if !self.reclaiming.is_waiting() || !is_ready {
+            return;
+        }
+        self.reclaiming.begin(Attempt {
+            applied,
+            store_bytes,
+            retry_at: context.after_elections(1),
+        });
+        if is_obsolete || context.state.feature_level() < FeatureLevel::CHECKPOINTS {
+            return self.end_reclaiming(context, Reply::Defragmented, outbox);
+        }
+        self.writing.begin();
+        self.sizes.note_frozen(store_bytes, true);
+        let (state, pinned) =
+            (context.state.freeze_now(&context.node), self.retention.pinned(context.now));
+        outbox.checkpoints.push(CheckpointWork::Reclaim(state, pinned));
+    }
+
+    /// Cuts the log up to the newest checkpoint, whatever peers need, and frees its spare files.
+    fn trim_log(&mut self, context: &mut Context, outbox: &mut Outbox) {
+        self.retention.release_all();
+        cut_log(context, self.retention.newest().unwrap_or_default(), outbox);
+        outbox.release(Release { frees_spares: true, ..Release::default() });
+    }
+
+    /// Cuts the log after the checkpoint that was written to free space.
+    fn on_reclaimed(&mut self, context: &mut Context, written: Written, outbox: &mut Outbox) {
+        self.end_write(context, written);
+        let removable = self.retention.removable(written.at.index, context.now);
+        cut_log(context, removable, outbox);
+        outbox.release(Release { frees_spares: true, ..Release::default() });
+        if written.can_free_more {
+            self.reclaiming.repeat();
+        } else {
+            self.end_reclaiming(context, Reply::Defragmented, outbox);
+        }
+    }
+
+    fn end_reclaiming(&mut self, context: &mut Context, reply: Reply, outbox: &mut Outbox) {
+        for request in self.reclaiming.end(reply != Reply::Defragmented) {
+            context.reply(outbox, request, reply.clone());
         }
     }
 
@@ -139,6 +268,9 @@ impl Checkpoints {
                 self.repair.on_written(at.index, context.node.status().last.index);
                 cut_log(context, at.index, outbox);
             }
+            CheckpointEvent::Written(written, _) if self.reclaiming.is_running() => {
+                self.on_reclaimed(context, written, outbox);
+            }
             CheckpointEvent::Written(written, digest) => {
                 self.on_written(context, written, digest, outbox);
             }
@@ -155,12 +287,21 @@ impl Checkpoints {
             CheckpointEvent::Damaged(damage) => {
                 self.writing.end();
                 self.on_damage(context, damage);
+                // The repair frees the same space.
+                self.end_reclaiming(context, Reply::Defragmented, outbox);
+            }
+            CheckpointEvent::Misfit(misfit) => {
+                let elections =
+                    if misfit == Misfit::DiskBeforeCut { 1 } else { MISFIT_RETRY_ELECTIONS };
+                self.receiving.end(context.after_elections(elections));
+                self.trim_log(context, outbox);
             }
             CheckpointEvent::GivenUp => {
                 // The event does not say whether a write or a transfer failed. The leader repeats
                 // its offer, but the cause, such as a full disk, may last a while.
                 self.writing.end();
                 self.receiving.end(context.after_elections(1));
+                self.end_reclaiming(context, Reply::Alarmed(AlarmKind::NoSpace), outbox);
             }
         }
         None
@@ -169,6 +310,8 @@ impl Checkpoints {
     /// Notes that the received checkpoint has replaced this member's state.
     pub(crate) fn on_installed(&mut self, context: &Context) {
         self.writing.clear();
+        self.sizes.note_frozen(context.state.store_bytes(), false);
+        self.sizes.note_written();
         self.note_checkpoint(context, context.state.applied().index);
         // The leader needs a moment to see that it can send entries again.
         self.receiving.pause(context.after_elections(1));
@@ -189,6 +332,7 @@ impl Checkpoints {
         }
         let voters = context.node.membership().voters().count();
         self.digests.retain(counts);
+        self.digests.note_voters(counts);
         let found = self.digests.note(context.id, voters, from, digest);
         outbox.checkpoints.extend(found.map(CheckpointWork::Judge));
     }
@@ -206,6 +350,14 @@ impl Checkpoints {
             }
         }
         self.receiving.tick(context, outbox);
+        let store_bytes = context.state.store_bytes();
+        self.sizes.note_store(store_bytes);
+        self.reclaiming.note_store(store_bytes);
+        if !context.state.is_sweeping()
+            && self.sizes.has_shrunk(store_bytes, context.limits.checkpoint_bytes)
+        {
+            self.request_after(1, context);
+        }
     }
 
     /// Keeps the log for a peer that is sent entries from the disk. Otherwise it could need one
@@ -236,13 +388,14 @@ impl Checkpoints {
         digest: StateDigest,
         outbox: &mut Outbox,
     ) {
-        self.bytes = written.bytes_in_all;
-        self.writing.end();
-        self.note_checkpoint(context, written.at.index);
+        self.end_write(context, written);
         // This member may have to restart from its older checkpoint.
         let own = context.state.schedule().kept_from().min(written.oldest.index);
         let removable = self.retention.removable(own, context.now);
         cut_log(context, removable, outbox);
+        if std::mem::take(&mut self.frees_spares) {
+            outbox.release(Release { frees_spares: true, ..Release::default() });
+        }
         // A release without checkpoints does not know the message.
         if context.state.feature_level() >= FeatureLevel::CHECKPOINTS {
             let members = context.state.members();
@@ -250,6 +403,15 @@ impl Checkpoints {
             outbox.peers.extend(peers.map(|peer| (peer, PeerMessage::StateDigest(digest.clone()))));
         }
         self.on_digest(context, context.id, digest, outbox);
+    }
+
+    fn end_write(&mut self, context: &Context, written: Written) {
+        self.bytes = written.bytes_in_all;
+        self.writing.end();
+        if !self.writing.has_queued() {
+            self.sizes.note_written();
+        }
+        self.note_checkpoint(context, written.at.index);
     }
 
     fn note_checkpoint(&mut self, context: &Context, index: Index) {
@@ -261,6 +423,6 @@ impl Checkpoints {
 fn cut_log(context: &mut Context, index: Index, outbox: &mut Outbox) {
     if context.state.feature_level() >= FeatureLevel::CHECKPOINTS {
         let up_to = context.node.purge(index).position.index;
-        outbox.release(Release { up_to, ends_segment: false });
+        outbox.release(Release { up_to, ..Release::default() });
     }
 }

@@ -47,6 +47,17 @@ pub enum Verdict {
     MemoryChanged,
 }
 
+/// How a member's digest compares with those of the others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Agreement {
+    /// A majority has the same.
+    Majority,
+    /// A majority has another.
+    Minority,
+    /// Digests differ, none has a majority, and no other is expected.
+    Undecided,
+}
+
 /// The digests that were heard of, newest last.
 #[derive(Debug, Default)]
 pub(crate) struct StateDigests {
@@ -90,6 +101,44 @@ impl StateDigests {
         self.of.retain(|member, _| counts(*member));
     }
 
+    /// Lets all members count again once a witness is no voter any more: an operator has decided.
+    pub(crate) fn note_voters(&mut self, is_voter: impl Fn(NodeId) -> bool) {
+        self.witnesses.take_if(|(_, witnesses)| !witnesses.iter().all(|id| is_voter(*id)));
+    }
+
+    /// Returns the newest checkpoint that shows how a member compares, and the result. `expected` are
+    /// the voters that will send digests, out of a number of `voters`.
+    pub(crate) fn agreement(
+        &self,
+        member: NodeId,
+        expected: &[NodeId],
+        voters: usize,
+    ) -> Option<(Index, Agreement)> {
+        self.of.get(&member)?.iter().rev().find_map(|own| {
+            let all = self.counted(own.checkpoint);
+            let has_majority =
+                |digest| 2 * all.iter().filter(|it| it.digest == digest).count() > voters;
+            let agreement = match all.iter().find(|it| has_majority(it.digest)) {
+                Some(majority) if majority.digest == own.digest => Agreement::Majority,
+                Some(_) => Agreement::Minority,
+                None if all.iter().all(|it| it.digest == own.digest) => return None,
+                None if expected.iter().any(|id| self.told(*id, own.checkpoint).is_none()) => {
+                    return None;
+                }
+                None => Agreement::Undecided,
+            };
+            Some((own.checkpoint, agreement))
+        })
+    }
+
+    /// Returns the digests of a checkpoint that count towards a majority.
+    fn counted(&self, checkpoint: Index) -> Vec<&StateDigest> {
+        let counts = |member: &&NodeId| {
+            self.witnesses.as_ref().is_none_or(|(_, witnesses)| witnesses.contains(member))
+        };
+        self.of.keys().filter(counts).filter_map(|member| self.told(*member, checkpoint)).collect()
+    }
+
     /// Returns what a member told of its state after this entry.
     fn told(&self, member: NodeId, checkpoint: Index) -> Option<&StateDigest> {
         self.of.get(&member)?.iter().find(|digest| digest.checkpoint == checkpoint)
@@ -115,12 +164,7 @@ impl StateDigests {
 
     fn judge(&self, own: NodeId, members: usize, checkpoint: Index) -> Option<Divergence> {
         let ours = self.told(own, checkpoint)?;
-        let counts = |member: &&NodeId| {
-            self.witnesses.as_ref().is_none_or(|(_, witnesses)| witnesses.contains(member))
-        };
-        let members_told = self.of.keys().filter(counts);
-        let all: Vec<&StateDigest> =
-            members_told.filter_map(|member| self.told(*member, checkpoint)).collect();
+        let all = self.counted(checkpoint);
         let votes = |for_digest: u64| all.iter().filter(|it| it.digest == for_digest).count();
         let other = all.iter().filter(|it| it.digest != ours.digest);
         let other = other.max_by_key(|it| votes(it.digest))?;

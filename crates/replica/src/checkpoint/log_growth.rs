@@ -3,8 +3,6 @@
 //! Each write of the log is padded to whole blocks, and with one client nine tenths are padding. A log that is cut sooner
 //! needs fewer files, and small writes to a new file cost twice their bytes (decision 7).
 
-use raft::Entry;
-
 /// Bytes of the log that each write takes at least.
 const BLOCK_BYTES: usize = 4096;
 
@@ -20,9 +18,15 @@ pub(crate) struct LogGrowth {
 }
 
 impl LogGrowth {
-    /// Notes a write of the log.
-    pub(crate) fn note_write(&mut self, entries: &[Entry]) {
-        self.note(entries.iter().map(Entry::bytes).sum());
+    /// Creates the growth of a log that has these bytes on the disk after its checkpoint. The
+    /// schedule counts their entries during the replay, so here they only stand for the padding.
+    pub(crate) fn after_start(padding: u64) -> LogGrowth {
+        LogGrowth { entries: 0, padding: padding as usize }
+    }
+
+    /// Returns whether the log has hardly grown, compared with the interval between checkpoints.
+    pub(crate) fn is_idle(&self, checkpoint_bytes: usize) -> bool {
+        self.entries + self.padding <= BYTES_MIN.max(checkpoint_bytes / 64)
     }
 
     /// Returns whether a checkpoint of a store of `store_bytes` is worth its cost, if one is due after `checkpoint_bytes` of
@@ -36,9 +40,12 @@ impl LogGrowth {
         all > BYTES_MIN && (is_padded || all > checkpoint_bytes.saturating_mul(3) / 2)
     }
 
-    fn note(&mut self, bytes: usize) {
+    /// Notes a write of entries with these bytes. Returns the bytes that it takes on the disk.
+    pub(crate) fn note(&mut self, bytes: usize) -> usize {
+        let padded = bytes.next_multiple_of(BLOCK_BYTES);
         self.entries += bytes;
-        self.padding += bytes.next_multiple_of(BLOCK_BYTES) - bytes;
+        self.padding += padded - bytes;
+        padded
     }
 }
 

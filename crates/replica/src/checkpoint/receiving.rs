@@ -54,6 +54,11 @@ impl Receiving {
             && context.now > self.wait.since + context.limits.election_ticks_max
     }
 
+    /// Returns whether this member was offered a checkpoint that it has not reached yet.
+    pub(crate) fn is_needed(&self, context: &Context) -> bool {
+        self.wait.offered > context.state.applied().index
+    }
+
     /// Accepts a leader's offer, unless a transfer is active. Any of `members` may send the files.
     pub(crate) fn on_offer(
         &mut self,

@@ -68,6 +68,11 @@ impl Retention {
         held.filter(|index| self.recent.contains(index)).collect()
     }
 
+    /// Drops all holds, because the disk has no space for them.
+    pub(super) fn release_all(&mut self) {
+        self.holds.clear();
+    }
+
     /// Returns the last entry that may be removed, if this member needs those after `own`.
     pub(super) fn removable(&mut self, own: Index, now: u64) -> Index {
         self.holds.retain(|_, hold| hold.until > now);

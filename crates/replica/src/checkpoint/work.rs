@@ -23,6 +23,10 @@ pub enum CheckpointWork {
     Hurry,
     /// Writes one that needs nothing which is damaged on the disk: see the line.
     Repair(FrozenState, String),
+    /// Writes one as `Write` does, and removes all others. It may use the disk's reserve.
+    Reclaim(FrozenState, Vec<Index>),
+    /// Removes all checkpoints but the newest, even if peers are receiving them.
+    Trim,
     /// Begins to receive the checkpoint of another member after this entry. Its state will share memory with
     /// this member's own store.
     Receive(Index, store::View),
@@ -55,8 +59,30 @@ pub enum CheckpointEvent {
     Diverged(Divergence),
     /// The checkpoint was aborted because a file is missing or corrupt, as the line says. A repair must follow.
     Damaged(String),
+    /// The checkpoint that was being received does not fit.
+    Misfit(Misfit),
     /// The work cannot be done now.
     GivenUp,
+}
+
+/// The reason why another member's checkpoint cannot be installed. Sizes are in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Misfit {
+    /// The disk lacks space, but may have enough once the log is cut.
+    DiskBeforeCut,
+    /// The disk lacks this much, even without the member's own checkpoints.
+    Disk {
+        /// The space that must be added.
+        lacking: u64,
+    },
+    /// The store would exceed the memory limit.
+    Memory {
+        /// The size of the store.
+        store_bytes: u64,
+    },
+    /// The store fits into memory, but not beside the one in use. The checkpoint is on the disk, so
+    /// the member must restart from it.
+    MemoryForBoth,
 }
 
 /// The result of a checkpoint.
@@ -72,6 +98,9 @@ pub struct Written {
     pub bytes_in_all: u64,
     /// Whether it was written because something on the disk is damaged: what was there before is needed no more.
     pub repairs: bool,
+    /// Whether another checkpoint would free more, because there was no space to rewrite all files
+    /// that are mostly unused.
+    pub can_free_more: bool,
 }
 
 /// The state of a checkpoint that was read from disk.

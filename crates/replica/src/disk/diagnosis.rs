@@ -98,6 +98,8 @@ fn diagnose_log<D: Disk>(
     let is_cut_short = last.index < starts_after.index && !is_received;
     if files.is_outvoted {
         damages.push(StorageError::Outvoted.to_string());
+    } else if lacks_checkpoint && files.is_obsolete {
+        damages.push(StorageError::Obsolete.to_string());
     } else if lacks_checkpoint {
         let why = damages.join("; ");
         damages.push(StorageError::NoCheckpoint { after: base, why }.to_string());

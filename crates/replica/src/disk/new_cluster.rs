@@ -47,7 +47,7 @@ pub fn force_new_cluster<D: Disk>(
         }
         started => started,
     };
-    let Started { storage, mut checkpoints, restored: Restored { log, state }, .. } =
+    let Started { storage, mut checkpoints, restored: Restored { log, state, .. }, .. } =
         started.map_err(io::Error::other)?;
     let mut state = state.unwrap_or_else(|| StateMachine::new(first));
     while state.applied().index.0 < last.index {
@@ -66,6 +66,7 @@ pub fn force_new_cluster<D: Disk>(
     let mut frozen = FrozenState { schedule: Schedule::default(), ..state.freeze_at(base) };
     let cluster = Arc::make_mut(&mut frozen.cluster);
     cluster.members = members.clone();
+    cluster.alarms.forget_removed(&members);
     cluster.feature_level = cluster.feature_level.max(FeatureLevel::MEMBERS);
     // As a repair, which leaves no earlier checkpoint.
     let written =

@@ -10,10 +10,11 @@
 
 use crate::checkpoint::chunk::{Chunk, ChunkId};
 use crate::checkpoint::files::read_chunk;
+use crate::disk::log_write::{LogWrite, Persisted};
 use crate::disk::release::Release;
-use crate::disk::storage::{Persisted, Storage, from_wal};
+use crate::disk::storage::{Storage, from_wal};
 use crate::input::Input;
-use raft::{Fetch, FetchFor, NodeId, Persist};
+use raft::{Fetch, FetchFor, Index, NodeId, Persist};
 use std::collections::VecDeque;
 use std::io;
 use wal::Disk;
@@ -28,6 +29,11 @@ pub struct DiskWriter<D: Disk> {
     /// The batch under way: these writes, and then this release.
     batch: Vec<Persist>,
     batch_release: Option<Release>,
+    /// The writes of the batch, if the log had no space for them.
+    blocked: Option<LogWrite>,
+    is_blocked: bool,
+    /// The newest segment at the last measurement of the space; `None` after a release.
+    measured_segment: Option<u64>,
 }
 
 impl<D: Disk> DiskWriter<D> {
@@ -39,6 +45,9 @@ impl<D: Disk> DiskWriter<D> {
             releases: VecDeque::new(),
             batch: Vec::new(),
             batch_release: None,
+            blocked: None,
+            is_blocked: false,
+            measured_segment: None,
         }
     }
 
@@ -77,7 +86,7 @@ impl<D: Disk> DiskWriter<D> {
 
     /// Returns whether a batch is under way.
     pub fn is_busy(&self) -> bool {
-        !self.batch.is_empty() || self.batch_release.is_some()
+        !self.batch.is_empty() || self.batch_release.is_some() || self.is_blocked
     }
 
     /// Returns how many writes the batch under way has.
@@ -86,6 +95,7 @@ impl<D: Disk> DiskWriter<D> {
     }
 
     /// Carries out the batch that was begun: one write and one sync, unless it only gives up entries.
+    /// If the writer [is blocked](DiskWriter::is_blocked) afterwards, call this again later.
     ///
     /// # Errors
     /// The first one ends the member: what is on the disk is not known any more.
@@ -95,17 +105,74 @@ impl<D: Disk> DiskWriter<D> {
     pub fn finish(&mut self) -> io::Result<Option<Persisted>> {
         assert!(self.is_busy(), "a batch was begun");
         let has_writes = !self.batch.is_empty();
-        let persisted = has_writes.then(|| self.storage.persist(self.batch.drain(..)));
-        let persisted = persisted.transpose()?;
-        if let Some(release) = self.batch_release.take() {
-            self.storage.release(release)?;
+        let mut write =
+            self.blocked.take().or_else(|| has_writes.then(|| LogWrite::new(self.batch.drain(..))));
+        if let Some(pending) = &mut write {
+            self.is_blocked = lacks_space(self.storage.write(pending))?;
+            if self.is_blocked {
+                self.blocked = write;
+                return self.release_early().map(|()| None);
+            }
         }
-        Ok(persisted)
+        if let Some(release) = self.batch_release {
+            self.measured_segment = None;
+            self.is_blocked = lacks_space(self.storage.release(release))?;
+            if self.is_blocked {
+                self.release_early()?;
+            } else {
+                self.batch_release = None;
+            }
+        }
+        Ok(write.map(|write| write.persisted))
+    }
+
+    /// Returns whether the batch waits for disk space. Nothing is lost meanwhile.
+    pub fn is_blocked(&self) -> bool {
+        self.is_blocked
+    }
+
+    /// Returns whether the log has taken or freed space since the last measurement.
+    pub fn has_changed_space(&self) -> bool {
+        self.measured_segment != Some(self.storage.segment_numbers().1)
+    }
+
+    /// Measures the disk's space for the member. A driver does this whenever the log has changed it,
+    /// and several times a second, because other programs change it too.
+    ///
+    /// # Errors
+    /// The disk's. It ends the member.
+    pub fn measure_space(&mut self) -> io::Result<Input> {
+        self.measured_segment = Some(self.storage.segment_numbers().1);
+        let none = wal::Space { free_bytes: 0, spare_bytes: 0, reserved_bytes: 0 };
+        Ok(Input::DiskSpace(if self.is_blocked { none } else { self.storage.measure_space()? }))
+    }
+
+    /// Carries out the releases that are queued behind a blocked write, as far as no pending write
+    /// replaces their entries. They may free the space that it waits for.
+    fn release_early(&mut self) -> io::Result<()> {
+        let blocked = self.blocked.iter().filter_map(|write| write.batch.entries.first());
+        let waiting = self.waiting.iter().filter_map(|persist| persist.entries.first());
+        let first = blocked
+            .map(|entry| Index(entry.id.index))
+            .chain(waiting.map(|entry| entry.at.index))
+            .min();
+        let queued = self.releases.iter().map(|(_, release)| release).chain(&self.batch_release);
+        let up_to = queued.map(|release| release.up_to).max().unwrap_or_default();
+        let up_to = first.map_or(up_to, |first| up_to.min(first.prev()));
+        self.storage.release(Release { up_to, ends_segment: false, frees_spares: true })
     }
 
     /// The log that is written to.
     pub fn storage(&self) -> &Storage<D> {
         &self.storage
+    }
+}
+
+/// Returns whether a call of the log must be retried once there is space.
+fn lacks_space(done: io::Result<()>) -> io::Result<bool> {
+    match done {
+        Err(error) if wal::needs_space(&error) => Ok(true),
+        done => done.map(|()| false),
     }
 }
 

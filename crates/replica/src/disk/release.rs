@@ -9,12 +9,18 @@ pub struct Release {
     pub up_to: Index,
     /// Ends the segment that is written first, so that a later release can give it up.
     pub ends_segment: bool,
+    /// Afterwards removes the files that are kept for the next segments.
+    pub frees_spares: bool,
 }
 
 impl Release {
     /// Returns what stands for both.
     pub(crate) fn and(self, other: Release) -> Release {
         let ends_segment = self.ends_segment || other.ends_segment;
-        Release { up_to: self.up_to.max(other.up_to), ends_segment }
+        Release {
+            up_to: self.up_to.max(other.up_to),
+            ends_segment,
+            frees_spares: self.frees_spares || other.frees_spares,
+        }
     }
 }

@@ -16,7 +16,6 @@ pub struct Scrubber<D: Disk> {
     scan: Option<Scan<D>>,
     /// Files of checkpoints that are still to be read.
     files: BTreeSet<String>,
-    buffer: Vec<u8>,
 }
 
 impl<D: Disk> Scrubber<D> {
@@ -24,7 +23,7 @@ impl<D: Disk> Scrubber<D> {
     pub fn new(storage: &Storage<D>) -> Scrubber<D> {
         let (log, disk) = (storage.log_reader(), storage.disk());
         let file_check = storage.file_check();
-        Scrubber { log, disk, file_check, scan: None, files: BTreeSet::new(), buffer: Vec::new() }
+        Scrubber { log, disk, file_check, scan: None, files: BTreeSet::new() }
     }
 
     /// Begins a pass. Returns about how many bytes it will read.
@@ -63,7 +62,8 @@ impl<D: Disk> Scrubber<D> {
             }
         }
         let Some(name) = self.files.pop_last() else { return Ok(None) };
-        match check_file(&self.disk, &name, &mut self.buffer) {
+        // A buffer that was kept would hold a data file's size of memory between the steps.
+        match check_file(&self.disk, &name, &mut Vec::new()) {
             Ok(content) => Ok(Some(content.len)),
             // The newest checkpoint may do without it, and earlier ones are removed file by file.
             Err(error)

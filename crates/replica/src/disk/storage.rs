@@ -2,12 +2,14 @@
 
 use crate::checkpoint::files::{CheckpointFiles, FileCheck, Opened};
 use crate::checkpoint::work::{Progress, RestoredState};
+pub(crate) use crate::disk::log_write::entry_id;
+use crate::disk::log_write::{LogWrite, Persisted};
 use crate::disk::release::Release;
 use crate::state::machine::StateMachine;
 use crate::state::unsupported::{Unsupported, check_stored_entry};
 use raft::{
-    Entry, EntryKind, HardState, Incarnation, Index, Lineage, LogBase, Mark, Message, NodeId,
-    Persist, Position, Term, Ticket, decode_admission, decode_membership,
+    Entry, EntryKind, HardState, Incarnation, Index, Lineage, LogBase, Mark, NodeId, Persist,
+    Position, Term, decode_admission, decode_membership,
 };
 use std::fmt;
 use std::io;
@@ -44,6 +46,10 @@ pub struct Started<D: Disk> {
 impl<D: Disk> Started<D> {
     /// Completes a start: lets the checkpoints check the log, and sets those aside that cannot be used.
     fn complete(mut self) -> Result<Started<D>, StorageError> {
+        self.restored.on_disk = BytesOnDisk {
+            data_files: self.checkpoints.data_bytes(),
+            log_after_checkpoint: self.storage.wal.bytes_from(self.restored.log.applied.next().0),
+        };
         self.checkpoints.check_log_with(self.storage.file_check());
         let what = || "setting corrupt checkpoints aside".to_owned();
         let done = self.checkpoints.set_useless_aside();
@@ -59,6 +65,14 @@ pub struct Restored {
     pub log: raft::Restored,
     /// The state of the newest checkpoint, if there is one.
     pub(crate) state: Option<StateMachine>,
+    pub(crate) on_disk: BytesOnDisk,
+}
+
+/// The bytes that a start finds, so that it does not postpone the next checkpoint.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct BytesOnDisk {
+    pub(crate) data_files: u64,
+    pub(crate) log_after_checkpoint: u64,
 }
 
 /// A log that is ready, and what was in it.
@@ -114,15 +128,8 @@ pub enum StorageError {
     OtherHistory(Position),
     /// A majority has contradicted the state that this log made.
     Outvoted,
-}
-
-/// Writes that are done.
-#[derive(Debug)]
-pub struct Persisted {
-    /// This one, and all before it.
-    pub ticket: Ticket,
-    /// Promises that are true now.
-    pub then_send: Vec<Message>,
+    /// The member has removed its checkpoints to make space for a peer's, which did not arrive.
+    Obsolete,
 }
 
 impl<D: Disk> Storage<D> {
@@ -164,6 +171,7 @@ impl<D: Disk> Storage<D> {
         };
         let opened = Storage::open_log(base, disk, identity, options, draw);
         let opened = opened.map_err(|error| match error {
+            StorageError::NoCheckpoint { .. } if checkpoints.is_obsolete => StorageError::Obsolete,
             StorageError::NoCheckpoint { after, .. } => {
                 StorageError::NoCheckpoint { after, why: warnings.join("; ") }
             }
@@ -171,7 +179,7 @@ impl<D: Disk> Storage<D> {
         });
         let OpenedLog { storage, restored, is_new, warnings: more } = opened?;
         warnings.extend(more);
-        let restored = Restored { log: restored, state };
+        let restored = Restored { log: restored, state, on_disk: BytesOnDisk::default() };
         let started = Started { storage, checkpoints, restored, is_new, warnings };
         started.complete()
     }
@@ -199,7 +207,8 @@ impl<D: Disk> Storage<D> {
         let (wal, mut found) =
             Wal::start_over(entry_id(base.position), disk, identity, options, draw)?;
         warnings.append(&mut found.warnings);
-        let restored = Restored { log: restored_log(found, base)?, state };
+        let restored =
+            Restored { log: restored_log(found, base)?, state, on_disk: BytesOnDisk::default() };
         let storage = Storage { wal };
         let started = Started { storage, checkpoints, restored, is_new: false, warnings };
         started.complete()
@@ -336,51 +345,43 @@ impl<D: Disk> Storage<D> {
     /// # Panics
     /// If nothing is queued.
     pub fn persist(&mut self, queued: impl IntoIterator<Item = Persist>) -> io::Result<Persisted> {
-        let mut ticket = None;
-        let mut then_send = Vec::new();
-        let mut batch = Batch::default();
-        let (mut restart_after, mut completes_log) = (None, false);
-        for persist in queued {
-            ticket = Some(persist.ticket);
-            if let Some(HardState { term, vote }) = persist.hard_state {
-                let vote = vote.map_or(0, |id| id.0);
-                batch.hard_state = Some(wal::HardState { term: term.0, vote });
-            }
-            if let Some(base) = persist.restart_after {
-                // What earlier writes of the same batch would have held is given up.
-                batch.entries.clear();
-                restart_after = Some(entry_id(base));
-            }
-            if let Some(first) = persist.entries.first() {
-                // A later write replaces what an earlier one of the same batch would have held.
-                let kept = batch.entries.partition_point(|old| old.id.index < first.at.index.0);
-                batch.entries.truncate(kept);
-            }
-            batch.entries.extend(persist.entries.into_iter().map(to_wal));
-            batch.commit = batch.commit.max(persist.commit.0);
-            completes_log |= persist.completes_log;
-            then_send.extend(persist.then_send);
-        }
-        let ticket = ticket.expect("something is queued");
-        if let Some(base) = restart_after {
+        let mut write = LogWrite::new(queued);
+        self.write(&mut write)?;
+        Ok(write.persisted)
+    }
+
+    /// Carries out a write. If the error is that the log [needs space](wal::needs_space), another
+    /// call continues it.
+    pub(crate) fn write(&mut self, write: &mut LogWrite) -> io::Result<()> {
+        let batch = &mut write.batch;
+        if let Some(base) = write.restart_after {
             self.restart_after(base, batch.hard_state.take())?;
+            write.restart_after = None;
         }
         // Promises alone need no disk: what they claim was written before.
         if batch.hard_state.is_some() || !batch.entries.is_empty() {
-            self.wal.append(&batch)?;
+            self.wal.append(batch)?;
         }
-        if completes_log {
+        if write.completes_log {
             self.wal.end_repair()?;
         }
-        Ok(Persisted { ticket, then_send })
+        Ok(())
     }
 
     /// Gives up entries, as far as they fill segments.
-    pub(crate) fn release(&mut self, Release { up_to, ends_segment }: Release) -> io::Result<()> {
-        if ends_segment {
+    pub(crate) fn release(&mut self, release: Release) -> io::Result<()> {
+        if release.ends_segment {
             self.wal.end_segment()?;
         }
-        self.wal.release(up_to.0 + 1)
+        self.wal.release(release.up_to.0 + 1)?;
+        if release.frees_spares {
+            self.wal.remove_spares()?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn measure_space(&mut self) -> io::Result<wal::Space> {
+        self.wal.measure_space()
     }
 
     pub(crate) fn disk(&self) -> D {
@@ -520,15 +521,6 @@ pub(crate) fn position(id: EntryId) -> Position {
     Position::new(Term(id.term), Index(id.index))
 }
 
-pub(crate) fn entry_id(at: Position) -> EntryId {
-    EntryId { term: at.term.0, index: at.index.0 }
-}
-
-fn to_wal(entry: Entry) -> wal::Entry {
-    let kind = entry.kind.number();
-    wal::Entry { id: entry_id(entry.at), kind, payload: entry.payload }
-}
-
 /// Converts an entry that was read back from the log.
 pub(crate) fn from_wal(entry: wal::Entry) -> io::Result<Entry> {
     let at = position(entry.id);
@@ -537,6 +529,11 @@ pub(crate) fn from_wal(entry: wal::Entry) -> io::Result<Entry> {
 }
 
 impl StorageError {
+    /// Returns whether the cause is a full disk.
+    pub fn is_full(&self) -> bool {
+        matches!(self, StorageError::Wal(WalError::Io { source, .. }) if wal::is_full(source))
+    }
+
     /// Returns whether other members can supply what is missing: see
     /// [`PieceRepair`](crate::PieceRepair).
     pub fn can_be_repaired(&self) -> bool {
@@ -544,7 +541,8 @@ impl StorageError {
             StorageError::Wal(error) => error.is_damage(),
             StorageError::NoCheckpoint { .. }
             | StorageError::EntriesLost { .. }
-            | StorageError::Outvoted => true,
+            | StorageError::Outvoted
+            | StorageError::Obsolete => true,
             _ => false,
         }
     }
@@ -603,6 +601,10 @@ impl fmt::Display for StorageError {
             StorageError::Outvoted => f.write_str(
                 "this member's data differed from the majority's, so its log and checkpoints \
                  must be replaced",
+            ),
+            StorageError::Obsolete => f.write_str(
+                "this member removed its obsolete checkpoints to make space for a peer's, and \
+                 stopped before that arrived",
             ),
             StorageError::Unreadable(at) => write!(
                 f,

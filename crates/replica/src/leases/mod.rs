@@ -69,6 +69,8 @@ pub(crate) struct Leases {
     pub(crate) expired: u64,
     /// No others are revoked for now: clients want to be served, too.
     pub(crate) is_expiry_paused: bool,
+    /// No lease is revoked, because the log has no space for the entry.
+    pub(crate) is_log_full: bool,
     /// The leader that this member last heard, and its term.
     heard: (Option<NodeId>, Term),
     /// The moment at which that was, or at which this member last took renewals as a leader.
@@ -97,6 +99,7 @@ impl Leases {
             expiring: BTreeSet::new(),
             expired: 0,
             is_expiry_paused: false,
+            is_log_full: false,
             heard: (None, Term(0)),
             led_at: None,
             leaderless: None,

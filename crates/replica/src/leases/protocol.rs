@@ -156,7 +156,7 @@ impl Leases {
                 outbox.peers.push((member, PeerMessage::Renewed(answer)));
             }
         }
-        if self.expiring.is_empty() && !self.is_expiry_paused {
+        if self.expiring.is_empty() && !self.is_expiry_paused && !self.is_log_full {
             self.revoke_expired(context);
         }
         // The only member has answered itself, and asked for the next ones.

@@ -42,6 +42,8 @@ pub(crate) struct Proposals {
     /// Bytes of writes under way to a leader; more wait until those are applied. Little after a refusal,
     /// and more with each write that is applied.
     window: usize,
+    /// Bytes of writes in flight for which this member's disk has space; more wait.
+    disk_window: usize,
 }
 
 /// The most bytes under way to a leader. So what a broken connection loses is not sent again by the
@@ -94,6 +96,7 @@ impl Proposals {
             lost: BTreeMap::new(),
             refused_by: None,
             window: WINDOW_MAX,
+            disk_window: usize::MAX,
         }
     }
 
@@ -166,7 +169,20 @@ impl Proposals {
 
     /// This member itself may have everything under way: it is in its memory anyway.
     fn window_of(&self, leader: NodeId) -> usize {
-        if leader == self.member { usize::MAX } else { self.window }
+        if leader == self.member { self.disk_window } else { self.window.min(self.disk_window) }
+    }
+
+    /// Sets the bytes of writes in flight for which the disk has space.
+    pub(crate) fn set_disk_window(&mut self, bytes: usize) {
+        self.disk_window = bytes;
+    }
+
+    /// Removes the waiting writes that are now refused, and returns their requests.
+    pub(crate) fn take_refused(
+        &mut self,
+        is_refused: impl Fn(&Proposal) -> bool,
+    ) -> Vec<RequestId> {
+        self.take_waiting_if(|waiting| is_refused(&waiting.proposal))
     }
 
     /// Copies of what this leader was given and has not decided about yet, as far as is known. Also of

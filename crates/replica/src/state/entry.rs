@@ -118,6 +118,11 @@ impl Proposal {
         self.buffer.len() - HEADER_BYTES
     }
 
+    /// Returns the request.
+    pub(crate) fn request(&self) -> &[u8] {
+        &self.buffer[HEADER_BYTES..]
+    }
+
     /// Completes the header.
     pub(crate) fn encode(mut self, origin: Origin) -> Bytes {
         let mut header = &mut self.buffer[..HEADER_BYTES];

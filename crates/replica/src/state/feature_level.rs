@@ -16,6 +16,7 @@
 //! | 5 | leases that are granted and revoked |
 //! | 6 | changes of members |
 //! | 7 | the same; checkpoints are taken only on request, and their digests cover the whole state |
+//! | 8 | alarms |
 
 /// A feature level; see the module's documentation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -25,7 +26,7 @@ impl FeatureLevel {
     /// The level at which every log starts.
     pub const FIRST: FeatureLevel = FeatureLevel(1);
     /// The highest level that this release supports.
-    pub const LATEST: FeatureLevel = FeatureLevel(7);
+    pub const LATEST: FeatureLevel = FeatureLevel(8);
     /// Since this level entries may have layout 2.
     pub(crate) const CALLERS: FeatureLevel = FeatureLevel(2);
     /// Since this level all members can take a checkpoint of another one, so logs may be cut.
@@ -40,6 +41,8 @@ impl FeatureLevel {
     pub(crate) const STANDINGS: FeatureLevel = FeatureLevel(7);
     /// Since this level a checkpoint is due only after a `TakeCheckpoint` entry.
     pub(crate) const ONLY_REQUESTED_CHECKPOINTS: FeatureLevel = FeatureLevel(7);
+    /// Since this level there may be alarms.
+    pub const ALARMS: FeatureLevel = FeatureLevel(8);
     /// Up to this level members compare digests of the store; above it, of the whole state.
     pub(crate) const LAST_WITH_STORE_DIGEST: FeatureLevel = FeatureLevel(6);
 }

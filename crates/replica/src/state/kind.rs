@@ -118,6 +118,8 @@ request_kinds! {
     LeaseRevoke = 9, LEASES, Any, Store, |request| Command::LeaseRevoke(lease_revoke(&request));
     /// `raftkv.log.v1.MemberChange`: adds, removes, updates or promotes a member.
     MemberChange = 10, MEMBERS, Any, Cluster, ClusterCommand::ChangeMembers;
+    /// `raftkv.log.v1.AlarmChange`: raises or clears an alarm.
+    AlarmChange = 11, ALARMS, Any, Cluster, ClusterCommand::ChangeAlarm;
 }
 
 /// The members that may propose a kind.

@@ -76,6 +76,16 @@ impl StateMachine {
         self.store.revision()
     }
 
+    /// Returns the oldest revision that can be read; -1 before the first compaction.
+    pub(crate) fn compacted(&self) -> i64 {
+        self.store.compacted()
+    }
+
+    /// Returns the size of the store that counts against the quota, in bytes.
+    pub(crate) fn store_bytes(&self) -> u64 {
+        self.store.memory()
+    }
+
     /// The store as it is now; later entries do not change it.
     pub(crate) fn view(&self) -> View {
         self.store.view()
@@ -199,6 +209,11 @@ impl StateMachine {
     }
 
     fn apply_to_store(&mut self, command: &Command, is_awaited: bool) -> Effect {
+        if !self.cluster.alarms.is_empty()
+            && let Some(kind) = self.cluster.alarms.refusal(command)
+        {
+            return Effect { reply: Some(Reply::Alarmed(kind)), ..Effect::default() };
+        }
         self.is_sweeping |= matches!(command, Command::Compact(_));
         let (reply, is_done) = if is_awaited {
             let outcome = self.store.apply(command);

@@ -16,5 +16,6 @@ mod member_changes;
 mod pieces;
 mod repair;
 mod requests;
+mod space;
 mod storage;
 mod sweep;

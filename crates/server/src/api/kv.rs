@@ -142,13 +142,17 @@ impl ApiService {
         let (mut pages, _permit) = self.streamed_range(message).await?;
         let mut keys_max = RANGE_STREAM_FIRST_KEYS;
         let bytes_max = self.config.request_bytes_max.min(RANGE_STREAM_PART_BYTES);
-        loop {
-            // A part is read only when there is room for it.
-            responses.room().await?;
-            let Some(part) = pages.next(keys_max, bytes_max) else { return Ok(()) };
-            responses.send(&pb::RangeStreamResponse { range_response: Some(part) }).await?;
-            keys_max = RANGE_PAGE_KEYS;
-        }
+        let view = pages.view().clone();
+        let sent = async {
+            loop {
+                // A part is read only when there is room for it.
+                responses.room().await?;
+                let Some(part) = pages.next(keys_max, bytes_max) else { return Ok(()) };
+                responses.send(&pb::RangeStreamResponse { range_response: Some(part) }).await?;
+                keys_max = RANGE_PAGE_KEYS;
+            }
+        };
+        self.while_affordable(&view, sent).await
     }
 
     async fn streamed_range(
@@ -175,11 +179,7 @@ impl ApiService {
         if consistency == Consistency::Linearizable {
             self.read_barrier().await?;
         }
-        let permit = if RangePages::is_paged(&range) {
-            None
-        } else {
-            Some(self.shared.unpaged_streams.try_acquire().map_err(|_| status::busy())?)
-        };
+        let permit = self.permit_for(&range).await;
         let published = self.published.load_full();
         let header = self.header_of(&published);
         let (length, _) = reads::estimate(&published.view, &Read::Range(range.clone()));

@@ -1,5 +1,6 @@
 //! The service `etcdserverpb.Maintenance`: state and leadership of this member.
 
+use super::alarms::alarm_type;
 use super::reads::check_wanted;
 use super::service::{API_VERSION, ApiService};
 use crate::call::{Call, Caller, LongMessage, Method, decode, status};
@@ -28,11 +29,9 @@ pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
         }),
         "HashKV" => Method::Unary(ApiService::hash_kv),
         "Hash" => Method::Unary(ApiService::hash),
-        // Memory that a compaction frees is used again at once.
-        "Defragment" => Method::Unary(|_, _, message, call| {
-            let request = decode::<pb::DefragmentRequest>(message);
-            call.answer(request.map(|_| pb::DefragmentResponse { header: None }));
-        }),
+        "Defragment" => {
+            Method::Unary(|_, _, message, call| call.answer_in_task(message, defragment))
+        }
         _ => return None,
     })
 }
@@ -47,6 +46,9 @@ impl ApiService {
         if status.leader.is_none() {
             errors.push("etcdserver: no leader".to_owned());
         }
+        errors.extend(published.cluster.alarms.iter().map(|alarm| {
+            format!("memberID:{} alarm:{}", alarm.member.0, alarm_type(&alarm).as_str_name())
+        }));
         Ok(pb::StatusResponse {
             header: Some(self.header(published.view.revision())),
             version: API_VERSION.to_owned(),
@@ -59,22 +61,9 @@ impl ApiService {
             db_size_in_use: bytes,
             is_learner: !published.membership.is_voter(status.id),
             storage_version: API_VERSION.to_owned(),
-            db_size_quota: self.config.quota_bytes,
+            db_size_quota: self.config.space.quota_bytes.map_or(-1, |bytes| bytes as i64),
             downgrade_info: Some(pb::DowngradeInfo::default()),
         })
-    }
-
-    /// Answers that there is no alarm: members raise none yet. To lift one is done at once, to raise one is
-    /// refused.
-    async fn alarm(
-        self: Arc<Self>,
-        request: pb::AlarmRequest,
-    ) -> Result<pb::AlarmResponse, Status> {
-        if request.action() == pb::alarm_request::AlarmAction::Activate {
-            return Err(Status::unimplemented("raft-kv does not support raising alarms yet"));
-        }
-        let revision = self.published.load().view.revision();
-        Ok(pb::AlarmResponse { header: Some(self.header(revision)), alarms: Vec::new() })
     }
 
     async fn move_leader(
@@ -128,6 +117,17 @@ impl ApiService {
             response.add(&answer(hash_of(header, &view, revision, is_wanted)?))?;
             Ok(response.finish())
         });
+    }
+}
+
+/// Frees the disk space that this member does not need. It serves reads and writes meanwhile.
+async fn defragment(_: pb::DefragmentRequest) -> Result<pb::DefragmentResponse, Status> {
+    match pending_requests::submit_and_wait(0, |request| Input::Defragment { request }).await {
+        Reply::Defragmented => Ok(pb::DefragmentResponse { header: None }),
+        Reply::Alarmed(_) => Err(Status::resource_exhausted(
+            "cannot write a checkpoint: the disk is full or failing; see the member's log",
+        )),
+        reply => Err(status::failed(&reply, status::Access::Read)),
     }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! Handlers use only [`crate::call`], so they work over any transport.
 
+mod alarms;
 mod claims;
 mod cluster;
 mod election;
@@ -14,6 +15,7 @@ mod maintenance;
 mod member_status;
 mod members;
 mod outcome;
+mod piecewise;
 mod range_pages;
 mod reads;
 mod router;
@@ -23,6 +25,7 @@ mod tests;
 mod watch;
 mod writes;
 
+pub use alarms::alarm_type;
 pub use lease_ids::LeaseIds;
 pub use router::{route, route_on_peer_port};
 pub use service::{API_VERSION, ApiService};

@@ -4,13 +4,14 @@ use crate::call::status;
 use crate::limits::RANGE_PAGE_KEYS;
 use bytes::{BufMut, Bytes, BytesMut};
 use proto::etcdserverpb as pb;
-use store::{KeyValue, Range, SortOrder, SortTarget, View};
+use store::{KeyValue, Range, RangeResult, SortOrder, SortTarget, View};
 use tonic::Status;
 
 /// The parts of one range. Merged, they are the whole response; the last one has header and count.
+#[derive(Clone)]
 pub(super) struct RangePages {
     view: View,
-    /// The range that is still to be read; none once all is read.
+    /// The range that is still to be read, with its number of keys as the limit; none once all is read.
     rest: Option<Range>,
     found: std::vec::IntoIter<KeyValue>,
     /// Header and count, for the last part; none once that was returned.
@@ -33,11 +34,11 @@ fn has_filters(range: &Range) -> bool {
 }
 
 impl RangePages {
-    /// Returns whether a range can be read page by page: ascending by key, at the newest revision.
+    /// Returns whether a range can be read page by page: ascending by key, and without filters.
     pub(super) fn is_paged(range: &Range) -> bool {
         range.sort_order != SortOrder::Descend
-            && is_plain(&Range { sort_order: SortOrder::None, ..range.clone() })
-            && !range.count_only
+            && range.sort_target == SortTarget::Key
+            && !has_filters(range)
     }
 
     /// Begins to read. A range that cannot be read page by page is found as a whole here, without copying
@@ -48,45 +49,37 @@ impl RangePages {
     pub(super) fn new(
         header: pb::ResponseHeader,
         view: View,
-        mut range: Range,
+        range: Range,
     ) -> Result<RangePages, Status> {
-        let (limit, is_paged) = (range.limit, RangePages::is_paged(&range));
-        if is_paged {
-            range.sort_order = SortOrder::None;
-        }
-        let mut pages =
-            RangePages { view, rest: Some(range), found: Vec::new().into_iter(), last: None };
-        let (count, more) = if is_paged {
-            let count = pages.read_page()?;
-            (count, limit > 0 && count > limit)
+        let read = |range: &Range| view.range(range).map_err(|refusal| status::refused(&refusal));
+        let (kvs, more, count, rest) = if RangePages::is_paged(&range) && !range.count_only {
+            let count = read(&Range { count_only: true, ..range.clone() })?.count;
+            let limit = if range.limit > 0 { range.limit.min(count) } else { count };
+            (Vec::new(), limit < count, count, (limit > 0).then_some(Range { limit, ..range }))
         } else {
-            let range = pages.rest.take().expect("it was put there above");
-            let result = pages.view.range(&range).map_err(|refusal| status::refused(&refusal))?;
-            pages.found = result.kvs.into_iter();
-            (result.count, result.more)
+            let RangeResult { kvs, more, count } = read(&range)?;
+            (kvs, more, count, None)
         };
         let last = pb::RangeResponse { header: Some(header), kvs: Vec::new(), more, count };
-        pages.last = Some(last);
-        Ok(pages)
+        Ok(RangePages { view, rest, found: kvs.into_iter(), last: Some(last) })
     }
 
-    /// Reads the next page. Returns how many keys there are from its first key on.
-    fn read_page(&mut self) -> Result<i64, Status> {
-        let Some(mut range) = self.rest.take() else { return Ok(0) };
-        let limit = range.limit;
-        let page = RANGE_PAGE_KEYS as i64;
-        range.limit = if limit > 0 { limit.min(page) } else { page };
-        let result = self.view.range(&range).map_err(|refusal| status::refused(&refusal))?;
-        let read = result.kvs.len() as i64;
-        if let Some(last) = result.kvs.last()
-            && result.more
-            && limit != read
-        {
-            let rest = if limit > 0 { limit - read } else { limit };
-            self.rest = Some(Range { key: after(&last.key), limit: rest, ..range });
-        }
-        self.found = result.kvs.into_iter();
-        Ok(result.count)
+    /// Returns the view that is read.
+    pub(super) fn view(&self) -> &View {
+        &self.view
+    }
+
+    /// Reads the next page.
+    fn read_page(&mut self) {
+        let Some(range) = self.rest.take() else { return };
+        let kvs = self.view.first_keys(&range, RANGE_PAGE_KEYS.min(range.limit as usize));
+        let limit = range.limit - kvs.len() as i64;
+        self.rest = kvs.last().filter(|_| limit > 0).map(|last| Range {
+            key: after(&last.key),
+            limit,
+            ..range
+        });
+        self.found = kvs.into_iter();
     }
 
     /// Returns the next part, with at most `keys_max` keys, and complete once it has `bytes_max` bytes;
@@ -109,9 +102,8 @@ impl RangePages {
 
     /// Reads the next page if it is needed. Returns whether there is one more key.
     fn fill(&mut self) -> bool {
-        if self.found.len() == 0 && self.rest.is_some() {
-            // The view does not change: what could be read at first can be read now.
-            let _ = self.read_page();
+        if self.found.len() == 0 {
+            self.read_page();
         }
         self.found.len() > 0
     }

@@ -31,18 +31,22 @@ impl ApiService {
         call.when_room(move |call| service.read_now(call, read, bytes));
     }
 
-    fn read_now(&self, call: Call, read: Read, bytes: usize) {
+    fn read_now(self: &Arc<Self>, mut call: Call, read: Read, bytes: usize) {
         let published = self.published.load();
         let header = self.header_of(&published);
         let view = &published.view;
         match &read {
-            Read::Range(range) => {
-                if let Some(found) = short_range(view, range) {
+            Read::Range(range) => match short_range(view, range) {
+                Some(Ok(found)) if call.prefers_pieces(payload_bytes(&found)) => {
+                    return self.answer_piecewise(call, (range.clone(), bytes), Length::Medium);
+                }
+                Some(found) => {
                     let found = found.map_err(|refusal| status::refused(&refusal));
                     return call
                         .answer_read(found.map(|found| outcome::range(Some(header), found)));
                 }
-            }
+                None => {}
+            },
             Read::Txn(txn) => {
                 if is_short_txn(view, txn) {
                     let found = view.txn(txn).map_err(|refusal| status::refused(&refusal));
@@ -50,17 +54,35 @@ impl ApiService {
                 }
             }
         }
-        let view = view.clone();
-        let (length, expected) = estimate(&view, &read);
-        call.answer_from_reader(bytes, expected, length, move |charge, is_wanted| match read {
-            Read::Range(range) => long_range(header, view, range, charge, is_wanted),
-            Read::Txn(txn) => long_txn(header, &view, txn, charge, is_wanted),
+        let (length, expected) = estimate(view, &read);
+        if let Read::Range(range) = &read
+            && call.prefers_pieces(expected)
+        {
+            return self.answer_piecewise(call, (range.clone(), bytes), length);
+        }
+        let (service, expected) =
+            (Arc::clone(self), expected.min(EXPECTED_ANSWER_BYTES_MAX as usize));
+        call.answer_from_reader(bytes, expected, length, move |charge, is_wanted| {
+            // Taken only now, so that a queued read retains no compacted data.
+            let published = service.published.load_full();
+            let (header, view) = (service.header_of(&published), &published.view);
+            match read {
+                Read::Range(range) => long_range(header, view.clone(), range, charge, is_wanted),
+                Read::Txn(txn) => long_txn(header, view, txn, charge, is_wanted),
+            }
         });
+    }
+
+    fn answer_piecewise(self: &Arc<Self>, call: Call, request: (Range, usize), length: Length) {
+        call.answer_piecewise(|responses| Arc::clone(self).send_range(request, length, responses));
     }
 }
 
-/// Estimates how long a read takes that is not short, and the bytes of its answer. Bytes beyond
-/// [`EXPECTED_ANSWER_BYTES_MAX`] are not counted.
+fn payload_bytes(found: &RangeResult) -> usize {
+    found.kvs.iter().map(|kv| kv.key.len() + kv.value.len()).sum()
+}
+
+/// Estimates how long a read takes that is not short, and the bytes of its answer.
 pub(super) fn estimate(view: &View, read: &Read) -> (Length, usize) {
     let Cost { keys, bytes, .. } = match read {
         Read::Range(range) => view.cost(range),
@@ -72,7 +94,7 @@ pub(super) fn estimate(view: &View, read: &Read) -> (Length, usize) {
     };
     let is_medium = keys <= MEDIUM_READ_KEYS_MAX && bytes <= EXPECTED_ANSWER_BYTES_MAX && !compares;
     let length = if is_medium { Length::Medium } else { Length::Long };
-    (length, bytes.min(EXPECTED_ANSWER_BYTES_MAX) as usize)
+    (length, usize::try_from(bytes).unwrap_or(usize::MAX))
 }
 
 /// Returns whether a range compares the bytes of many values, which may be a megabyte each and nearly equal.
@@ -187,7 +209,6 @@ fn long_txn(
 mod tests {
     use super::*;
     use crate::connections::budget::{ConnectionBudget, SharedResources};
-    use crate::threads::readers::Readers;
     use bytes::Bytes;
     use prost::Message;
     use store::{Command, Compare, CompareResult, Put, SortOrder, SortTarget, Store};
@@ -202,7 +223,10 @@ mod tests {
     }
 
     fn charge() -> Charge {
-        ConnectionBudget::new(SharedResources::new(Readers::start().unwrap())).charge(0)
+        ConnectionBudget::new(
+            SharedResources::start(&crate::config::memory::MemoryBudgets::largest()).unwrap(),
+        )
+        .charge(0)
     }
 
     fn ranges() -> Vec<Range> {

@@ -59,9 +59,12 @@ fn with_member(test: impl AsyncFnOnce(Member)) {
     let service = Arc::clone(&running.service);
     running.run_until(async {
         // The node does not wake this thread for new changes, so watchers here see only history.
-        let (published, bytes_max) =
-            (Arc::clone(&service.published), service.config.request_bytes_max);
-        watching::install(0, WatchingThreads::new(1), published, bytes_max);
+        watching::install(
+            0,
+            WatchingThreads::new(1),
+            Arc::clone(&service.published),
+            &service.config,
+        );
         let test = tokio::time::timeout(Duration::from_secs(60), test(Member(service)));
         test.await.expect("the test finishes in time");
     });

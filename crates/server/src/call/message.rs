@@ -14,7 +14,7 @@ use tonic::Status;
 pub const PREFIX_BYTES: usize = 5;
 
 /// Appends the prefix of a message of `len` bytes.
-pub(super) fn put_prefix(buffer: &mut impl BufMut, len: usize) {
+pub fn put_prefix(buffer: &mut impl BufMut, len: usize) {
     buffer.put_u8(0);
     buffer.put_u32(u32::try_from(len).expect("longer messages are refused before"));
 }

@@ -72,7 +72,10 @@ impl<S: Send + Sync + 'static> Method<S> {
 }
 
 /// Runs a streaming call until it ends, or the client is gone.
-async fn run(served: impl Future<Output = Result<(), Status>>, response: SharedResponse) {
+pub(super) async fn run(
+    served: impl Future<Output = Result<(), Status>>,
+    response: SharedResponse,
+) {
     let mut served = pin!(served);
     let result = poll_fn(|context| match response.poll_cancelled(context) {
         Poll::Ready(()) => Poll::Ready(None),

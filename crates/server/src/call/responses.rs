@@ -6,8 +6,8 @@ use crate::call::sink::{Closed, Converter, Response, ResponseSink};
 use crate::call::status;
 use crate::connections::budget::ConnectionBudget;
 use crate::limits::{
-    ALL_UNSENT_BYTES_MAX, ANSWER_BYTES_MAX, ANSWER_PIECE_BYTES, BATCH_BYTES,
-    CONNECTION_UNSENT_BYTES_MIN, INLINE_CONVERSION_BYTES_MAX, ROOM_INTERVAL, STREAM_STALL_TIMEOUT,
+    ANSWER_BYTES_MAX, ANSWER_PIECE_BYTES, BATCH_BYTES, CONNECTION_UNSENT_BYTES_MIN,
+    INLINE_CONVERSION_BYTES_MAX, ROOM_INTERVAL, STREAM_STALL_TIMEOUT,
 };
 use crate::threads::readers::Length;
 use bytes::Bytes;
@@ -147,9 +147,9 @@ impl Responses {
                     return Err(status::client_gone());
                 }
                 // Half of the room is for answers that are read.
-                Err(_) if self.budget.shared.has_room_for(ALL_UNSENT_BYTES_MAX / 2) => {}
+                Err(_) if self.budget.shared.has_ample_room_for(0) => {}
                 // It may come back for the rest.
-                Err(_) => return Err(Status::unavailable("etcdserver: client reads too slowly")),
+                Err(_) => return Err(status::too_slow()),
             }
         }
     }
@@ -172,7 +172,13 @@ impl Responses {
         self.send_bytes(bytes).await
     }
 
-    async fn send_bytes(&mut self, mut bytes: Bytes) -> Result<(), Status> {
+    /// Sends the next bytes of a message that is encoded piece by piece, starting with its prefix.
+    /// Waits only for flow control, because [`Call::answer_piecewise`](super::Call::answer_piecewise)
+    /// has charged their memory.
+    ///
+    /// # Errors
+    /// When the client is gone, or takes nothing for too long.
+    pub async fn send_bytes(&mut self, mut bytes: Bytes) -> Result<(), Status> {
         while !bytes.is_empty() {
             let mut piece = bytes.split_to(bytes.len().min(ANSWER_PIECE_BYTES));
             self.act(|sink, context| sink.poll_send(&mut piece, context)).await?;

@@ -1,6 +1,6 @@
 //! Errors of calls: the codes and texts that etcd's clients compare.
 
-use replica::{MEMBERS_MAX, MemberRefusal, Reply};
+use replica::{AlarmKind, MEMBERS_MAX, MemberRefusal, Reply};
 use store::Refusal;
 use tonic::{Code, Status};
 
@@ -48,6 +48,10 @@ pub fn failed(reply: &Reply, kind: Access) -> Status {
         Reply::TimedOut => Status::unavailable("etcdserver: request timed out"),
         Reply::CatchingUp => catching_up(),
         Reply::Busy => busy(),
+        Reply::Alarmed(AlarmKind::NoSpace) => {
+            Status::resource_exhausted("etcdserver: mvcc: database space exceeded")
+        }
+        Reply::Alarmed(AlarmKind::Corrupt) => Status::data_loss("etcdserver: corrupt cluster"),
         Reply::Malformed => Status::invalid_argument("etcdserver: malformed request"),
         Reply::TransferRefused(raft::RequestError::NotLeader { .. }) => {
             Status::failed_precondition("etcdserver: not leader")
@@ -58,6 +62,8 @@ pub fn failed(reply: &Reply, kind: Access) -> Status {
         Reply::MembersChanged(Err(refusal)) => members_refused(*refusal),
         Reply::Applied { .. }
         | Reply::Recorded
+        | Reply::AlarmChanged { .. }
+        | Reply::Defragmented
         | Reply::MembersChanged(Ok(()))
         | Reply::Readable
         | Reply::LeaseRenewed { .. }
@@ -141,6 +147,11 @@ pub fn client_gone() -> Status {
     Status::unavailable(
         "etcdserver: the client cancelled the call, disconnected or stopped reading",
     )
+}
+
+/// The error for a client whose unread response holds memory that the member needs.
+pub fn too_slow() -> Status {
+    Status::unavailable("etcdserver: client reads too slowly")
 }
 
 /// The error when a request is larger than `--max-request-bytes`.

@@ -2,12 +2,14 @@
 
 use crate::call::deadline::within;
 use crate::call::message::{Encoded, decode};
+use crate::call::method::run;
+use crate::call::responses::Responses;
 use crate::call::sink::{Converter, Response, Transport};
 use crate::call::status;
 use crate::connections::budget::{Charge, ConnectionBudget};
 use crate::limits::{
     ANSWER_BYTES_MAX, INLINE_ANSWER_BYTES_MAX, INLINE_CONVERSION_BYTES_MAX,
-    MEDIUM_ANSWER_BYTES_MAX, SMALL_ANSWER_BYTES,
+    MEDIUM_ANSWER_BYTES_MAX, PIECEWISE_ANSWER_HELD_BYTES, SMALL_ANSWER_BYTES,
 };
 use crate::threads::readers::{Busy, Length};
 use bytes::Bytes;
@@ -125,6 +127,29 @@ impl Call {
             Ok(answer) => self.send_later(answer, Call::send),
             Err(Busy) => self.refuse(&status::busy()),
         }
+    }
+
+    /// Returns whether an answer of about so many bytes should be sent piece by piece. That costs a
+    /// second pass over it, and is impossible if the transport converts whole messages.
+    pub fn prefers_pieces(&mut self, bytes: usize) -> bool {
+        bytes > PIECEWISE_ANSWER_HELD_BYTES
+            && (bytes > MEDIUM_ANSWER_BYTES_MAX || !self.budget.shared.has_ample_room_for(bytes))
+            && self.response.sink().converter().is_none()
+    }
+
+    /// Answers with one message that `send` encodes piece by piece, as fast as the client takes it.
+    pub fn answer_piecewise<F>(self, send: impl FnOnce(Responses) -> F)
+    where
+        F: Future<Output = Result<(), Status>> + Send + 'static,
+    {
+        let charge = self.budget.charge(PIECEWISE_ANSWER_HELD_BYTES);
+        let responses = Responses::new(self.response, self.budget);
+        let response = responses.response();
+        let sent = run(within(self.deadline, send(responses)), response);
+        tokio::spawn(async move {
+            sent.await;
+            drop(charge);
+        });
     }
 
     /// Passes a reader thread's result to `send`. If the client cancels first, the thread's work is

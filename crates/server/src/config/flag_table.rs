@@ -23,6 +23,8 @@ pub enum ValueType {
     Unsigned,
     /// A number.
     Integer,
+    /// A number of milliseconds.
+    Millis,
     /// A duration.
     Duration,
     /// One of these words.
@@ -36,6 +38,10 @@ impl ValueType {
             ValueType::Text => return None,
             ValueType::Switch => (go_values::parse_bool(value).is_some(), "true or false"),
             ValueType::Unsigned => (go_values::parse_unsigned(value).is_some(), "a number"),
+            ValueType::Millis => (
+                go_values::parse_unsigned(value).is_some(),
+                "a number of milliseconds, without a unit",
+            ),
             ValueType::Integer => {
                 (go_values::parse_integer(value).is_some(), "a number, with or without a sign")
             }
@@ -167,13 +173,13 @@ pub static FLAGS: &[Flag] = &[
         "100",
         "interval between the leader's heartbeats, in milliseconds",
     )
-    .of(ValueType::Unsigned),
+    .of(ValueType::Millis),
     served(
         "election-timeout",
         "1000",
         "time without a leader before an election starts, in milliseconds",
     )
-    .of(ValueType::Unsigned),
+    .of(ValueType::Millis),
     served(
         "pre-vote",
         "true",
@@ -206,9 +212,28 @@ pub static FLAGS: &[Flag] = &[
     served(
         "quota-backend-bytes",
         "0",
-        "storage quota in bytes; reported to clients but not enforced yet",
+        "size of the store, in bytes, at which puts are refused; 0 derives it from the memory \
+         limit, and a negative value turns it off",
     )
     .of(ValueType::Integer),
+    served(
+        "memory-limit",
+        "",
+        "memory that the member may use, such as 512MiB; all budgets derive from it [the \
+         cgroup's limit, or the machine's memory]",
+    ),
+    served(
+        "auto-compaction-mode",
+        "periodic",
+        "what --auto-compaction-retention counts: `periodic` for time, or `revision`",
+    )
+    .of(ValueType::OneOf(&["periodic", "revision"])),
+    served(
+        "auto-compaction-retention",
+        "0",
+        "history to keep: a duration or a number of hours, or a number of revisions; 0 turns \
+         automatic compaction off",
+    ),
     served(
         "corrupt-check-time",
         "0s",
@@ -285,8 +310,6 @@ pub static FLAGS: &[Flag] = &[
     ignored("backend-batch-interval", "0s").of(ValueType::Duration),
     ignored("backend-batch-limit", "0").of(ValueType::Integer),
     ignored("backend-bbolt-freelist-type", "map"),
-    ignored("auto-compaction-mode", "periodic").of(ValueType::OneOf(&["periodic", "revision"])),
-    ignored("auto-compaction-retention", "0"),
     ignored("compaction-batch-limit", "1000").of(ValueType::Integer),
     ignored("compaction-sleep-interval", "10ms").of(ValueType::Duration),
     ignored("self-signed-cert-validity", "1").of(ValueType::Unsigned),

@@ -8,8 +8,10 @@ pub mod flags;
 pub mod identity;
 mod local_member;
 mod membership;
+pub mod memory;
 pub(crate) mod rebuild;
 mod settings;
+mod space;
 mod typed_values;
 pub mod urls;
 

@@ -5,13 +5,15 @@ use crate::config::cluster::{Cluster, Join};
 use crate::config::error::ConfigError;
 use crate::config::flags::Flags;
 use crate::config::membership::{Membership, advertise_peer_urls, read_membership};
-use crate::config::typed_values::{duration, invalid, millis, number, urls};
+use crate::config::memory::MemoryBudgets;
+use crate::config::space::space_limits;
+use crate::config::typed_values::{duration, invalid, number, urls};
 use crate::config::urls::Url;
 use crate::limits::{
     CLIENT_PING_INTERVAL_MIN, ELECTION_MILLIS_MAX, HEARTBEATS_PER_ELECTION_MIN,
-    NETWORK_THREADS_MAX, PROGRESS_INTERVAL_MIN, QUOTA_BYTES_DEFAULT, REQUEST_BYTES_MAX,
-    SCRUB_INTERVAL,
+    NETWORK_THREADS_MAX, PROGRESS_INTERVAL_MIN, REQUEST_BYTES_MAX, SCRUB_INTERVAL,
 };
+use replica::SpaceLimits;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -69,8 +71,10 @@ pub struct Config {
     pub keepalive_interval: Duration,
     /// Time in which a client must answer a ping.
     pub keepalive_timeout: Duration,
-    /// The quota that clients are told, in bytes; not enforced.
-    pub quota_bytes: i64,
+    /// The memory limit and its shares.
+    pub memory: MemoryBudgets,
+    /// The quota, and the history that automatic compaction keeps.
+    pub space: SpaceLimits,
     /// Time in which the member reads everything on its disk once, to find damage.
     pub scrub_interval: Duration,
     /// Interval in which quiet watchers that ask for it are told how far they are.
@@ -125,13 +129,9 @@ impl Config {
         let Membership { join, cluster, addresses, urls_to_compare } =
             read_membership(given, &name, &data_dir, &mut warnings)?;
         let request_bytes_max = request_bytes_max(given, &mut warnings)?;
-        if given.given("quota-backend-bytes").is_some() {
-            warnings.push(
-                "--quota-backend-bytes is reported to clients but not enforced yet; the store can \
-                 grow beyond it"
-                    .to_owned(),
-            );
-        }
+        let network_threads = network_threads(given)?;
+        let memory = MemoryBudgets::of_flags(given, request_bytes_max, network_threads)?;
+        let space = space_limits(given, &memory, &mut warnings)?;
         Ok(Config {
             data_dir,
             listen_peer_urls: listen_urls(given, "listen-peer-urls")?,
@@ -162,11 +162,12 @@ impl Config {
             keepalive_interval: duration(given, "grpc-keepalive-interval")
                 .max(CLIENT_PING_INTERVAL_MIN),
             keepalive_timeout: duration(given, "grpc-keepalive-timeout"),
-            quota_bytes: quota(given)?,
+            memory,
+            space,
             scrub_interval: scrub_interval(given),
             progress_interval: duration(given, "watch-progress-notify-interval")
                 .max(PROGRESS_INTERVAL_MIN),
-            network_threads: network_threads(given)?,
+            network_threads,
             log: log_config(given)?,
             name,
         })
@@ -207,17 +208,9 @@ fn request_bytes_max(given: &Flags, warnings: &mut Vec<String>) -> Result<usize,
     Ok(bytes.min(REQUEST_BYTES_MAX) as usize)
 }
 
-fn quota(given: &Flags) -> Result<i64, ConfigError> {
-    match go_values::parse_integer(given.value("quota-backend-bytes")) {
-        Some(0) => Ok(QUOTA_BYTES_DEFAULT),
-        Some(bytes) => Ok(bytes),
-        None => Err(invalid(given, "quota-backend-bytes", "expected a number of bytes")),
-    }
-}
-
 fn intervals(given: &Flags) -> Result<(Duration, Duration), ConfigError> {
-    let heartbeat = millis(given, "heartbeat-interval", ELECTION_MILLIS_MAX)?;
-    let election = millis(given, "election-timeout", ELECTION_MILLIS_MAX)?;
+    let heartbeat = number(given, "heartbeat-interval", 1, ELECTION_MILLIS_MAX)?;
+    let election = number(given, "election-timeout", 1, ELECTION_MILLIS_MAX)?;
     if election < HEARTBEATS_PER_ELECTION_MIN * heartbeat {
         return Err(ConfigError::Conflict(format!(
             "--election-timeout {election} is too short: it must be at least \
@@ -335,7 +328,8 @@ mod tests {
         assert_eq!(config.cluster.id.to_string(), "cdf818194e3a8c32", "what etcd has by default");
         assert_eq!(config.request_timeout(), Duration::from_secs(7));
         assert_eq!(config.keepalive_interval, Duration::from_secs(7200));
-        assert_eq!(config.quota_bytes, 2 << 30);
+        assert_eq!(config.space.quota_bytes, Some(config.memory.store));
+        assert_eq!(config.space.retention, None);
         assert_eq!(config.streams_max, u32::MAX);
         assert_eq!(config.request_bytes_max, 1_572_864);
     }
@@ -404,12 +398,46 @@ mod tests {
     }
 
     #[test]
+    fn quota_follows_the_memory_limit_unless_it_is_given() {
+        let quota = |value: &str| {
+            let config =
+                config(&["--memory-limit=512MiB", &format!("--quota-backend-bytes={value}")])
+                    .unwrap();
+            (config.space.quota_bytes.map(|bytes| bytes >> 20), config.warnings.len())
+        };
+        let expected = [(Some(211), 0), (Some(1), 0), (Some(2048), 1), (None, 1)];
+        assert_eq!(["0", "1048576", "2147483648", "-1"].map(quota), expected);
+    }
+
+    #[test]
+    fn retention_is_read_as_etcd_reads_it() {
+        use replica::HistoryRetention::{Period, Revisions};
+        let minutes = |count: u64| Some(Period(Duration::from_secs(60 * count)));
+        for (mode, retention, expected, warnings) in [
+            ("periodic", "2", minutes(120), 0),
+            ("periodic", "1h30m", minutes(90), 0),
+            ("periodic", "0s", None, 0),
+            ("revision", "1000", Some(Revisions(1000)), 0),
+            ("revision", "0", None, 0),
+            ("revision", "1s", Some(Revisions(1_000_000_000)), 1),
+        ] {
+            let mode = format!("--auto-compaction-mode={mode}");
+            let config =
+                config(&[&mode, &format!("--auto-compaction-retention={retention}")]).unwrap();
+            assert_eq!((config.space.retention, config.warnings.len()), (expected, warnings));
+        }
+    }
+
+    #[test]
     fn bad_values_are_named() {
         for (argument, part) in [
             ("--name=a\nb", "--name \"a\\nb\": a name"),
             ("--name=", "--name \"\": a name"),
             ("--election-timeout=60000", "expected a number from 1 to 50000"),
             ("--election-timeout=1s", "milliseconds, without a unit"),
+            ("--memory-limit=512", "at least 64MiB"),
+            ("--auto-compaction-retention=1d", "such as 30m or 72h"),
+            ("--auto-compaction-retention=-1h", "such as 30m or 72h"),
             ("--heartbeat-interval=-1", "expected a number"),
             ("--initial-cluster=a=http://h:1/x", "must end after its port"),
             ("--initial-cluster=a", "is not name=http://host:port"),

@@ -16,12 +16,6 @@ pub fn number(given: &Flags, flag: &'static str, min: u64, max: u64) -> Result<u
     }
 }
 
-/// Reads a plain number of milliseconds, of at least 1.
-pub fn millis(given: &Flags, flag: &'static str, max: u64) -> Result<u64, ConfigError> {
-    let expected = format!("expected a number from 1 to {max}: milliseconds, without a unit");
-    number(given, flag, 1, max).map_err(|_| invalid(given, flag, expected))
-}
-
 /// Reads a duration; one that is not positive counts as the default, as with etcd.
 pub fn duration(given: &Flags, flag: &'static str) -> Duration {
     let positive = |text| go_values::parse_duration(text).filter(|nanos| *nanos > 0);

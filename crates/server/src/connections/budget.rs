@@ -6,15 +6,16 @@
 //! connection's calls wait; they go on as the client takes its answers. A client that takes nothing at all
 //! for a while loses its connection.
 
+use crate::config::memory::MemoryBudgets;
 use crate::limits::{
-    ALL_ARRIVING_BYTES_MAX, ALL_UNSENT_BYTES_MAX, ANSWER_OVERHEAD_BYTES,
-    CONNECTION_ARRIVING_BYTES_MAX, CONNECTION_UNSENT_BYTES_MAX, CONNECTION_UNSENT_BYTES_MIN,
-    COSTLY_WRITE_KEYS_MAX, UNPAGED_STREAMS_MAX,
+    ANSWER_OVERHEAD_BYTES, CONNECTION_ARRIVING_BYTES_MAX, CONNECTION_UNSENT_BYTES_MAX,
+    CONNECTION_UNSENT_BYTES_MIN, COSTLY_WRITE_KEYS_MAX,
 };
 use crate::threads::readers::Readers;
 use bytes::Bytes;
 use futures_util::task::AtomicWaker;
 use std::collections::VecDeque;
+use std::io;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
@@ -29,26 +30,36 @@ pub struct SharedResources {
     /// Permits for the keys that costly writes visit: [`COSTLY_WRITE_KEYS_MAX`].
     pub costly_write_keys: Arc<Semaphore>,
     unsent: AtomicUsize,
+    unsent_max: usize,
     arriving: AtomicUsize,
+    arriving_max: usize,
 }
 
 impl SharedResources {
     /// Creates the budgets of a member without connections.
-    pub fn new(readers: Readers) -> Arc<SharedResources> {
-        Arc::new(SharedResources {
-            readers,
-            unpaged_streams: Semaphore::new(UNPAGED_STREAMS_MAX),
+    ///
+    /// # Errors
+    /// When the system gives no thread.
+    pub fn start(memory: &MemoryBudgets) -> io::Result<Arc<SharedResources>> {
+        Ok(Arc::new(SharedResources {
+            readers: Readers::start(memory.reader_queue)?,
+            unpaged_streams: Semaphore::new(memory.unpaged_streams),
             costly_write_keys: Arc::new(Semaphore::new(COSTLY_WRITE_KEYS_MAX as usize)),
             unsent: AtomicUsize::new(0),
+            unsent_max: memory.unsent,
             arriving: AtomicUsize::new(0),
-        })
+            arriving_max: memory.arriving,
+        }))
     }
-}
 
-impl SharedResources {
+    /// Returns whether an answer of so many bytes leaves half of the bound of all connections free.
+    pub fn has_ample_room_for(&self, bytes: usize) -> bool {
+        self.has_room_for(bytes.saturating_add(self.unsent_max / 2))
+    }
+
     /// Returns whether an answer of so many bytes is within the bound of all connections.
     pub fn has_room_for(&self, bytes: usize) -> bool {
-        self.unsent.load(Ordering::Relaxed) + bytes <= ALL_UNSENT_BYTES_MAX
+        self.unsent.load(Ordering::Relaxed).saturating_add(bytes) <= self.unsent_max
     }
 }
 
@@ -103,7 +114,7 @@ impl ConnectionBudget {
         let unsent = self.unsent.load(Ordering::SeqCst).saturating_sub(parked);
         unsent < CONNECTION_UNSENT_BYTES_MIN
             || unsent < CONNECTION_UNSENT_BYTES_MAX
-                && self.shared.unsent.load(Ordering::Relaxed) < ALL_UNSENT_BYTES_MAX
+                && self.shared.unsent.load(Ordering::Relaxed) < self.shared.unsent_max
     }
 
     /// Returns the bytes of answers that the socket has not taken.
@@ -249,7 +260,7 @@ impl Charge {
         } else {
             let (own, all) = (&self.connection.unsent, &self.connection.shared.unsent);
             let more = bytes - self.bytes;
-            if all.fetch_add(more, Ordering::Relaxed) + more > ALL_UNSENT_BYTES_MAX {
+            if all.fetch_add(more, Ordering::Relaxed) + more > self.connection.shared.unsent_max {
                 all.fetch_sub(more, Ordering::Relaxed);
                 return false;
             }
@@ -294,7 +305,7 @@ impl ArrivingCharge {
         self.bytes += bytes;
         let own = self.connection.arriving.fetch_add(bytes, Ordering::Relaxed) + bytes;
         let all = self.connection.shared.arriving.fetch_add(bytes, Ordering::Relaxed) + bytes;
-        own <= CONNECTION_ARRIVING_BYTES_MAX && all <= ALL_ARRIVING_BYTES_MAX
+        own <= CONNECTION_ARRIVING_BYTES_MAX && all <= self.connection.shared.arriving_max
     }
 }
 
@@ -308,9 +319,10 @@ impl Drop for ArrivingCharge {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::limits::ALL_UNSENT_BYTES_MAX;
 
     fn shared() -> Arc<SharedResources> {
-        SharedResources::new(Readers::start().unwrap())
+        SharedResources::start(&crate::config::memory::MemoryBudgets::largest()).unwrap()
     }
 
     #[test]

@@ -10,7 +10,6 @@ use crate::limits::{
     ANSWER_PIECE_BYTES, CLIENT_HELD_BYTES_MAX, CONNECTION_ARRIVING_BYTES_MAX, PING_INTERVAL_MAX,
     STREAM_WINDOW_BYTES,
 };
-use crate::threads::readers::Readers;
 use bytes::{Bytes, BytesMut};
 use coalescing_socket::Coalescing;
 use h2::client::ResponseFuture;
@@ -93,7 +92,9 @@ fn route(_: &Echo, _: &Caller, path: &str) -> Result<Method<Echo>, Status> {
         }),
         "/Drop/Shutdown" => Method::Unary(|_, _, _, call| drop_with_runtime(call)),
         "/Drop/Queue" => Method::Unary(|_, _, _, call| {
-            let budget = ConnectionBudget::new(SharedResources::new(Readers::start().unwrap()));
+            let budget = ConnectionBudget::new(
+                SharedResources::start(&crate::config::memory::MemoryBudgets::largest()).unwrap(),
+            );
             let _full = budget.charge(1 << 30);
             budget.when_room(move || call.answer(Ok(Text::default())));
             budget.close();
@@ -140,7 +141,9 @@ async fn start() -> Server {
     let (stop, stopped) = watch::channel(false);
     let (sender, ended) = unbounded_channel();
     let echo = Arc::new(Echo { taken: AtomicUsize::new(0), ended: sender });
-    let budget = ConnectionBudget::new(SharedResources::new(Readers::start().unwrap()));
+    let budget = ConnectionBudget::new(
+        SharedResources::start(&crate::config::memory::MemoryBudgets::largest()).unwrap(),
+    );
     let (service, account) = (Arc::clone(&echo), Arc::clone(&budget));
     tokio::spawn(async move {
         let (socket, from) = listener.accept().await.unwrap();

@@ -1,8 +1,9 @@
 //! The pages over plain HTTP: health, version and status.
 
-use crate::api::{API_VERSION, ApiService};
+use crate::api::{API_VERSION, ApiService, alarm_type};
 use bytes::Bytes;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
+use replica::{Alarm, AlarmCause, AlarmKind};
 use serde::Serializer as _;
 use serde_json::Value;
 use std::fmt::Write as _;
@@ -35,8 +36,14 @@ impl Check {
 
     async fn run(self, service: &ApiService) -> Result<(), Status> {
         match self {
-            // Both always hold yet: no alarm is ever raised, and every member votes.
-            Check::DataCorruption | Check::NonLearner => Ok(()),
+            Check::DataCorruption => {
+                match find_alarm(service, |it| it.cause.kind() == AlarmKind::Corrupt) {
+                    Some(_) => Err(Status::data_loss("alarm activated: CORRUPT")),
+                    None => Ok(()),
+                }
+            }
+            // Learners serve all requests here.
+            Check::NonLearner => Ok(()),
             Check::SerializableRead => read(service),
             Check::LinearizableRead => {
                 if service.accepting.initialized() && !service.ready.initialized() {
@@ -47,6 +54,14 @@ impl Check {
             }
         }
     }
+}
+
+/// Finds an alarm that concerns this member. Another member's self-repair does not.
+fn find_alarm(service: &ApiService, is_wanted: impl Fn(&Alarm) -> bool) -> Option<Alarm> {
+    let published = service.published.load();
+    let concerns =
+        |alarm: &Alarm| alarm.cause != AlarmCause::Outvoted || alarm.member == published.status.id;
+    published.cluster.alarms.iter().filter(concerns).find(is_wanted)
 }
 
 /// Reads one key from the published state.
@@ -163,7 +178,10 @@ fn version() -> Response<Bytes> {
 }
 
 async fn health(service: &ApiService, query: &Query<'_>) -> Response<Bytes> {
-    let reason = if !query.serializable && service.published.load().status.leader.is_none() {
+    let name = |alarm: &Alarm| alarm_type(alarm).as_str_name();
+    let reason = if let Some(alarm) = find_alarm(service, |it| !query.exclude.contains(&name(it))) {
+        Some(format!("ALARM {}", name(&alarm)))
+    } else if !query.serializable && service.published.load().status.leader.is_none() {
         Some("RAFT NO LEADER".to_owned())
     } else {
         let check =

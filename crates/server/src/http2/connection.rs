@@ -264,7 +264,6 @@ mod tests {
     use crate::call::{Call, Caller, Method};
     use crate::connections::budget::SharedResources;
     use crate::limits::CLIENT_HELD_BYTES_MAX;
-    use crate::threads::readers::Readers;
     use tokio::net::TcpStream;
     use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
@@ -283,7 +282,9 @@ mod tests {
             let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
             let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
             let (socket, _) = listener.accept().await.unwrap();
-            let budget = ConnectionBudget::new(SharedResources::new(Readers::start().unwrap()));
+            let budget = ConnectionBudget::new(
+                SharedResources::start(&crate::config::memory::MemoryBudgets::largest()).unwrap(),
+            );
             let (taken, mut calls) = unbounded_channel();
             let (_stop, stopped) = watch::channel(false);
             let served = Arc::clone(&budget);

@@ -343,7 +343,6 @@ fn frame_header(len: usize, kind: u8, flags: u8, stream: [u8; 4]) -> [u8; FRAME_
 mod tests {
     use super::*;
     use crate::connections::budget::SharedResources;
-    use crate::threads::readers::Readers;
     use http::{HeaderMap, HeaderValue, Request};
 
     /// The fields of request `n`: some stay, some change, some are too long for the table.
@@ -370,7 +369,9 @@ mod tests {
     async fn requests_arrive(pipe_bytes: usize) {
         const REQUESTS: usize = 400;
         let (near, far) = tokio::io::duplex(pipe_bytes);
-        let budget = ConnectionBudget::new(SharedResources::new(Readers::start().unwrap()));
+        let budget = ConnectionBudget::new(
+            SharedResources::start(&crate::config::memory::MemoryBudgets::largest()).unwrap(),
+        );
         let server = tokio::spawn(async move {
             let socket = HeaderFilter::new(far, &budget);
             let mut connection = h2::server::handshake(socket).await.unwrap();

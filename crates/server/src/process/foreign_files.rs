@@ -67,6 +67,7 @@ pub fn warn_of_others(config: &Config) {
     let is_expected = |name: &String| {
         TEXT_FILES.contains(&name.as_str())
             || wal::is_temporary(name)
+            || wal::is_log_file(name)
             || ["LOCK", "lost+found"].contains(&name.as_str())
             || name.starts_with('.')
             || fs::metadata(config.data_dir.join(name))

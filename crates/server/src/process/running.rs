@@ -204,7 +204,7 @@ impl Running {
             self.networks.push(thread.spawn(move || {
                 runtime.block_on(async move {
                     pending_requests::install(handle);
-                    watching::install(number, watching, published, member.config.request_bytes_max);
+                    watching::install(number, watching, published, &member.config);
                     let runtime = tokio::runtime::Handle::current();
                     let own_tasks = runtime.metrics().num_alive_tasks();
                     dispatch::serve(member, accepted, stopped).await;
@@ -237,6 +237,7 @@ impl Running {
         // They end with their runtime.
         self.control.spawn(report_missing_members(Arc::clone(&self.service)));
         self.control.spawn(Arc::clone(&self.service).watch_leader());
+        self.control.spawn(super::space::warn_early(Arc::clone(&self.service)));
         let urls: Vec<String> =
             self.service.config.listen_client_urls.iter().map(Url::to_string).collect();
         info!(

@@ -10,8 +10,7 @@ use crate::connections::resolver;
 use crate::dispatch;
 use crate::http::http1;
 use crate::limits::{
-    ADMITTED_BYTES_MAX, APPEND_BYTES_MAX, CHECKPOINT_BYTES, INFLIGHT_BYTES_MAX, OWN_NAMES_TIMEOUT,
-    PROGRESS_INTERVAL, TAIL_BYTES_MAX, TICKS_PER_HEARTBEAT,
+    APPEND_BYTES_MAX, CHECKPOINT_BYTES, OWN_NAMES_TIMEOUT, TAIL_BYTES_MAX, TICKS_PER_HEARTBEAT,
 };
 use crate::os::exit::{fatal, start_again};
 use crate::os::open_files::{ConnectionKind, FileBudget};
@@ -20,7 +19,7 @@ use crate::os::service_manager::Watchdog;
 use crate::peers::{Handshake, Outgoing, Transport, founding};
 use crate::process::data_dir::{self, Contents};
 use crate::process::lock::DataDirLock;
-use crate::process::repair::{Repaired, repair};
+use crate::process::open_data::open_data;
 use crate::process::running::{Loss, Running};
 use crate::process::start_error::StartError;
 use crate::process::{exclusion, foreign_files, join, members, moving, new_cluster};
@@ -29,22 +28,20 @@ use crate::threads::disk;
 use crate::threads::inbox::{NodeInbox, NodeMessage};
 use crate::threads::node::{self, NodePorts};
 use crate::threads::pending_requests::{self, PendingHandle, ReplyRouter};
-use crate::threads::readers::Readers;
 use crate::threads::scrubbing;
 use crate::threads::watching::WatchingThreads;
 use arc_swap::ArcSwap;
-use replica::{FeatureLevel, Replica, Scrubber, Started, Storage, StorageError};
+use replica::{FeatureLevel, Replica, Scrubber, Started};
 use std::io;
 use std::net::TcpListener;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::sync::{SetOnce, watch};
-use tracing::{info, warn};
-use wal::FileDisk;
+use tracing::info;
 
 /// Starts a member. Returns once it serves clients; returns nothing if `cancelled` turns true before.
 ///
@@ -71,20 +68,26 @@ pub(super) fn start_with_lock(
     let control = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (stop, stopped) = watch::channel(false);
     let (inbox, messages) = unbounded_channel();
-    let (replies, mut handles) = ReplyRouter::new(config.network_threads + 2, &inbox);
+    let (replies, mut handles) =
+        ReplyRouter::new(config.network_threads + 2, config.memory.pending, &inbox);
     let replica = Replica::new(replica_config(&config)?, restored);
     let service = new_service(Arc::new(config), &replica, stopped.clone())?;
     let watching = WatchingThreads::new(service.config.network_threads);
     let outgoing = Arc::new(Outgoing::new(service.config.cluster.own.into()));
     let (scrubber, file_check) = (Scrubber::new(&storage), storage.file_check());
     let (disk_work, disk) = disk::start(storage, &inbox, disk_failed)?;
-    let (checkpoint_work, checkpoints) =
-        CheckpointThread::start(checkpoints, &inbox, Arc::clone(&service.missing_bytes))?;
+    let (checkpoint_work, checkpoints) = CheckpointThread::start(
+        checkpoints,
+        service.config.memory,
+        &inbox,
+        Arc::clone(&service.missing_bytes),
+    )?;
     let ports = NodePorts {
         config: Arc::clone(&service.config),
         published: Arc::clone(&service.published),
         watching: Arc::clone(&watching),
         is_news: false,
+        has_caught_up: false,
         peers: Arc::clone(&outgoing),
         disk: disk_work.clone(),
         checkpoints: checkpoint_work,
@@ -107,8 +110,17 @@ pub(super) fn start_with_lock(
     let (clients, pages) = ((listeners.clients, listeners.sockets), listeners.pages);
     let running = running.serve(clients, pages, &files, (handles, &watching), &stopped)?;
     moving::spawn(&running, new_urls);
+    wait_until_ready(running, &loss, cancelled)
+}
+
+/// Returns the member once it serves clients. Stops it if it is cancelled or removed before.
+fn wait_until_ready(
+    running: Running,
+    loss: &Loss,
+    cancelled: impl Fn() -> bool,
+) -> Result<Option<Running>, StartError> {
     let is_removed = running.service.is_removed.subscribe();
-    if !running.control.block_on(running.join(&loss, || cancelled() || *is_removed.borrow())) {
+    if !running.control.block_on(running.join(loss, || cancelled() || *is_removed.borrow())) {
         let removed = StartError::Removed(running.service.config.data_dir.clone());
         running.stop();
         return if *is_removed.borrow() { Err(removed) } else { Ok(None) };
@@ -182,7 +194,7 @@ fn new_service(
     replica: &Replica,
     stopped: watch::Receiver<bool>,
 ) -> io::Result<Arc<ApiService>> {
-    let Id(member) = config.cluster.own;
+    let (Id(member), shared) = (config.cluster.own, SharedResources::start(&config.memory)?);
     Ok(Arc::new(ApiService {
         config,
         published: Arc::new(ArcSwap::from_pointee(replica.read_state())),
@@ -192,7 +204,7 @@ fn new_service(
         missing_bytes: Arc::default(),
         member_change: tokio::sync::Mutex::default(),
         member_status: tokio::sync::Mutex::default(),
-        shared: SharedResources::new(Readers::start()?),
+        shared,
         accepting: SetOnce::new(),
         ready: SetOnce::new(),
         stopping: AtomicBool::new(false),
@@ -306,23 +318,6 @@ async fn check_not_founded(
     Err(StartError::Excluded(why))
 }
 
-/// Logs the identity of the member, and the log that it starts with.
-fn note_start(config: &Config, restored: &raft::Restored, is_new: bool) {
-    info!(
-        name = config.name,
-        member = %config.cluster.own,
-        cluster = %config.cluster.id,
-        members = config.cluster.known.all.len(),
-        data = %config.data_dir.display(),
-        entries = restored.positions.len(),
-        applied = restored.applied.0,
-        term = restored.hard_state.term.0,
-        incarnation = restored.incarnation.start,
-        "{}",
-        if is_new { "starting with an empty log" } else { "starting from the existing log" }
-    );
-}
-
 /// Prepares the main thread for requests to the node, and serves the pages that do not wait until the member
 /// has joined.
 fn serve_early(
@@ -343,71 +338,6 @@ fn serve_early(
     })
 }
 
-/// Opens the data directory, and repairs it if it is corrupt; `None` if it was cancelled meanwhile.
-fn open_data(
-    config: &Config,
-    mut lock: DataDirLock,
-    ports: (&Listeners, &FileBudget),
-    cancelled: &impl Fn() -> bool,
-) -> Result<Option<(Started<FileDisk>, Loss)>, StartError> {
-    let path = || config.data_dir.clone();
-    let at = |error| StartError::DataDir { path: path(), error };
-    let storage_error = |error| StartError::Storage { path: path(), error };
-    let disk = lock.take()?;
-    let identity = config.cluster.identity();
-    let draw = random_u64()?;
-    let options = wal::Options::default();
-    let start = || {
-        Storage::start_with_progress(
-            disk.clone(),
-            identity,
-            options.clone(),
-            draw,
-            &mut log_progress(),
-        )
-    };
-    let mut started = start();
-    if started.as_ref().is_err_and(StorageError::can_be_repaired) {
-        // Perhaps it was only a bad moment.
-        started = start();
-    }
-    let mut damage = None;
-    let started = match started {
-        Err(error) if error.can_be_repaired() => {
-            match repair((config, disk.disk()), ports, (start, error), cancelled)? {
-                Repaired::Started(started) => Ok(*started),
-                Repaired::StartOver(error) => {
-                    damage = Some(error.to_string());
-                    Storage::start_over(disk, identity, options, draw)
-                }
-                Repaired::Cancelled => return Ok(None),
-            }
-        }
-        started => started,
-    };
-    let started = started.map_err(storage_error)?;
-    // Now the directory is known to be this member's.
-    data_dir::write_members(&config.data_dir, &config.cluster).map_err(at)?;
-    exclusion::clear(&config.data_dir).map_err(at)?;
-    for warning in &started.warnings {
-        warn!("{warning}");
-    }
-    note_start(config, &started.restored.log, started.is_new);
-    let loss = Loss { held: started.restored.log.lost.index, damage };
-    Ok(Some((started, loss)))
-}
-
-/// Returns a function that logs how much of a checkpoint is read: at its beginning, at its end, and now and then between.
-fn log_progress() -> impl FnMut(usize, usize) {
-    let mut due = Instant::now();
-    move |read, files| {
-        if read == files || Instant::now() >= due {
-            due = Instant::now() + PROGRESS_INTERVAL;
-            info!(files_read = read, files, "loading the checkpoint");
-        }
-    }
-}
-
 fn tick(config: &Config) -> Duration {
     config.heartbeat / TICKS_PER_HEARTBEAT
 }
@@ -426,7 +356,7 @@ fn replica_config(config: &Config) -> Result<replica::Config, StartError> {
             pre_vote: config.pre_vote,
             check_quorum: true,
             append_bytes_max: APPEND_BYTES_MAX,
-            inflight_bytes_max: INFLIGHT_BYTES_MAX,
+            inflight_bytes_max: config.memory.inflight,
             tail_bytes_max: TAIL_BYTES_MAX,
         },
         boot_id: random_u64()?,
@@ -434,10 +364,11 @@ fn replica_config(config: &Config) -> Result<replica::Config, StartError> {
         known_members: config.cluster.known.clone(),
         tick,
         request_ticks_max: ticks(config.request_timeout()),
-        admitted_bytes_max: ADMITTED_BYTES_MAX,
+        admitted_bytes_max: config.memory.admitted,
         budget: replica::RoundBudget::default(),
         cost_limits: store::CostLimits::default(),
         checkpoint_bytes: CHECKPOINT_BYTES,
+        space: config.space,
         feature_level: FeatureLevel::LATEST,
     })
 }

@@ -1,11 +1,12 @@
 //! The thread that writes checkpoints, beside the log and never before it.
 
+use crate::config::memory::{MemoryBudgets, mebibytes};
 use crate::os::exit::{fatal, start_again};
 use crate::threads::checkpoint_pacer::Pacer;
 use crate::threads::inbox::NodeInbox;
 use replica::{
-    CheckpointEvent, CheckpointFiles, CheckpointWork, Divergence, Input, NodeEvent, Verdict,
-    Written,
+    CheckpointEvent, CheckpointFiles, CheckpointWork, Divergence, Input, Misfit, NodeEvent,
+    Verdict, Written,
 };
 use std::io;
 use std::sync::Arc;
@@ -29,16 +30,18 @@ impl CheckpointThread {
     /// # Errors
     /// When the system gives no thread.
     pub fn start<D: Disk>(
-        files: CheckpointFiles<D>,
+        mut files: CheckpointFiles<D>,
+        memory: MemoryBudgets,
         inbox: &NodeInbox,
         missing_bytes: Arc<AtomicU64>,
     ) -> io::Result<(Sender<CheckpointWork>, CheckpointThread)> {
+        files.limit_memory(memory.store_max);
         let (sender, work) = channel();
         let is_stopping = Arc::new(AtomicBool::new(false));
         let (stops, inbox) = (Arc::clone(&is_stopping), inbox.clone());
         let thread =
             std::thread::Builder::new().name("checkpoint".to_owned()).spawn(move || {
-                run(files, &work, &inbox, &stops, &missing_bytes);
+                run(files, &memory, &work, &inbox, &stops, &missing_bytes);
             })?;
         Ok((sender, CheckpointThread { thread, is_stopping }))
     }
@@ -54,18 +57,35 @@ impl CheckpointThread {
     }
 }
 
+/// Logs failed work, and exits if a received checkpoint needs a newer release.
+fn on_error(error: &io::Error, is_received: bool, is_full: &mut bool) {
+    if is_received && error.kind() == io::ErrorKind::Unsupported {
+        fatal(&format!("cannot install the checkpoint of a peer: {error}"));
+    }
+    let was_full = std::mem::replace(is_full, wal::is_full(error));
+    if !(was_full && *is_full) {
+        warn!(
+            %error,
+            "cannot write a checkpoint; no data is lost, but the log cannot be cut until a \
+             later checkpoint succeeds. Check the disk and its free space"
+        );
+    }
+}
+
 fn run<D: Disk>(
     mut files: CheckpointFiles<D>,
+    memory: &MemoryBudgets,
     queue: &Receiver<CheckpointWork>,
     inbox: &NodeInbox,
     is_stopping: &AtomicBool,
     missing_bytes: &AtomicU64,
 ) {
     let mut pacer = Pacer::new(queue, is_stopping);
-    let mut last_receive = None;
+    // A full disk is logged once, although the work is retried every few seconds.
+    let (mut last_receive, mut is_full) = (None, false);
     while let Some(work) = pacer.next_work() {
         match &work {
-            CheckpointWork::Receive(checkpoint, _) => {
+            CheckpointWork::Receive(checkpoint, _) if !is_full => {
                 // While no peer can send it, the same one is offered several times a second.
                 let (index, is_retry) = (checkpoint.0, files.missing_bytes() > 0);
                 if last_receive.replace((index, is_retry)) != Some((index, is_retry)) {
@@ -88,21 +108,17 @@ fn run<D: Disk>(
             return;
         }
         let event = done.unwrap_or_else(|error| {
-            if is_received && error.kind() == io::ErrorKind::Unsupported {
-                fatal(&format!("cannot install the checkpoint of a peer: {error}"));
-            }
-            warn!(
-                %error,
-                "cannot write a checkpoint; no data is lost, but the log grows until a later \
-                 checkpoint succeeds. Check the disk and its free space"
-            );
+            on_error(&error, is_received, &mut is_full);
             Some(CheckpointEvent::GivenUp)
         });
         missing_bytes.store(files.missing_bytes(), Ordering::Relaxed);
         let Some(event) = event else { continue };
         note(&event, began);
-        if let CheckpointEvent::Diverged(divergence) = &event {
-            on_divergence(divergence);
+        match &event {
+            CheckpointEvent::Diverged(divergence) => on_divergence(divergence),
+            CheckpointEvent::Misfit(misfit) => on_misfit(*misfit, memory, &mut is_full),
+            CheckpointEvent::Written(..) | CheckpointEvent::Received(_) => is_full = false,
+            _ => {}
         }
         let _ = inbox.send(NodeEvent::Inputs(vec![Input::Checkpoints(event)]).into());
     }
@@ -136,7 +152,29 @@ fn note(event: &CheckpointEvent, began: Instant) {
         }
         // The repair that follows logs the file.
         CheckpointEvent::Damaged(_) => {}
-        CheckpointEvent::Wants { .. } | CheckpointEvent::Diverged(_) | CheckpointEvent::GivenUp => {
+        CheckpointEvent::Wants { .. }
+        | CheckpointEvent::Diverged(_)
+        | CheckpointEvent::Misfit(_)
+        | CheckpointEvent::GivenUp => {}
+    }
+}
+
+/// Reports a peer's checkpoint that does not fit. Exits or restarts if memory is the reason.
+fn on_misfit(misfit: Misfit, memory: &MemoryBudgets, is_reported: &mut bool) {
+    match misfit {
+        Misfit::Disk { lacking } if !std::mem::replace(is_reported, true) => error!(
+            "cannot catch up: the disk needs {} more for the leader's checkpoint. Add that space \
+             and some for growth, or delete and compact; this member retries by itself",
+            mebibytes(lacking)
+        ),
+        Misfit::Disk { .. } | Misfit::DiskBeforeCut => {}
+        Misfit::Memory { store_bytes } => {
+            fatal(&format!("cannot catch up: {}", memory.too_large(store_bytes)));
+        }
+        Misfit::MemoryForBoth => {
+            start_again(
+                "received a checkpoint that does not fit into memory beside the obsolete store",
+            );
         }
     }
 }

@@ -1,12 +1,14 @@
 //! The disk's threads: one writes the log, and one reads entries back from it, so that a slow read delays
 //! only the peer that needs it, and no commit.
 
+use crate::limits::SPACE_INTERVAL;
 use crate::threads::inbox::NodeInbox;
 use raft::{Fetch, NodeId, Persist};
 use replica::{ChunkId, DiskReader, DiskWriter, NodeEvent, Release, Storage};
 use std::io;
-use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::JoinHandle;
+use std::time::Instant;
 use wal::Disk;
 
 /// A request to the disk.
@@ -89,22 +91,36 @@ fn write<D: Disk>(
     queue: &Receiver<Write>,
     inbox: &NodeInbox,
 ) -> io::Result<()> {
-    let mut stop = false;
-    while !stop && let Ok(first) = queue.recv() {
-        for write in std::iter::once(first).chain(queue.try_iter()) {
+    let (mut stop, mut measure_at) = (false, Instant::now());
+    loop {
+        if writer.has_changed_space() || Instant::now() >= measure_at {
+            measure_at = Instant::now() + SPACE_INTERVAL;
+            let _ = inbox.send(NodeEvent::Inputs(vec![writer.measure_space()?]).into());
+        }
+        // A blocked write is retried after each request, because that may be a release.
+        let first = match queue.recv_timeout(SPACE_INTERVAL) {
+            Err(RecvTimeoutError::Disconnected) => return Ok(()),
+            first => first.ok(),
+        };
+        for write in first.into_iter().chain(queue.try_iter()) {
             match write {
                 Write::Persist(persist) => writer.push(persist),
                 Write::Release(release) => writer.release(release),
                 Write::Stop => stop = true,
             }
         }
-        while writer.begin() {
+        while writer.is_blocked() || writer.begin() {
             if let Some(persisted) = writer.finish()? {
                 let _ = inbox.send(NodeEvent::Persisted(persisted).into());
             }
+            if writer.is_blocked() {
+                break;
+            }
+        }
+        if stop {
+            return Ok(());
         }
     }
-    Ok(())
 }
 
 fn read<D: Disk>(
@@ -140,7 +156,7 @@ mod tests {
     use raft::{Entry, EntryKind, FetchFor, HardState, Index, NodeId, Position, Term, Ticket};
     use replica::Input;
     use std::sync::Mutex;
-    use std::time::{Duration, Instant};
+    use std::time::Duration;
     use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
     use wal::{DiskFile, Fault, Identity, MemoryDisk, Options};
 
@@ -198,6 +214,7 @@ mod tests {
                 [Input::Fetched(fetch, entries)] => {
                     format!("{:?}: {} entries", fetch.purpose, entries.len())
                 }
+                [Input::DiskSpace(_)] => next(messages),
                 [Input::Damaged(_), Input::Fetched(..)] => "damaged".to_owned(),
                 other => panic!("{other:?}"),
             },
@@ -234,7 +251,8 @@ mod tests {
         wait(|| work.writes.send(Write::Persist(persist(3))).err());
         wait(|| work.reads.send(Read::Fetch(FETCH)).err());
         assert_eq!(*TOLD.lock().unwrap(), ["input/output error"]);
-        assert!(messages.try_recv().is_err(), "nothing more is reported done");
+        let mut rest = std::iter::from_fn(|| messages.try_recv().ok());
+        assert!(!rest.any(|it| matches!(it, NodeMessage::Event(NodeEvent::Persisted(_), _))));
     }
 
     #[test]

@@ -11,7 +11,7 @@ use crate::config::cluster::label;
 use crate::os::exit::fatal;
 use crate::os::service_manager::Watchdog;
 use crate::peers::Outgoing;
-use crate::process::exclusion;
+use crate::process::{exclusion, space};
 use crate::threads::disk::{DiskHandle, Work};
 use crate::threads::inbox::NodeMessage;
 use crate::threads::pending_requests::{Replies, ReplyRouter};
@@ -41,6 +41,8 @@ pub struct NodePorts {
     pub watching: Arc<WatchingThreads>,
     /// Whether there is one that they have not heard of.
     pub is_news: bool,
+    /// Whether the member has caught up with a leader since its start.
+    pub has_caught_up: bool,
     /// The queues to the peers.
     pub peers: Arc<Outgoing>,
     /// The disk's threads.
@@ -183,9 +185,14 @@ impl Ports for NodePorts {
             let url = leader.and_then(|leader| self.config.addresses.of(leader).into_iter().next());
             exclusion::exit(&self.config, &published, reason, url);
         }
+        self.has_caught_up |= published.has_quorum;
+        if !self.has_caught_up {
+            space::check_replay(&self.config, &published);
+        }
         let published = Arc::new(published);
         let before = self.published.swap(Arc::clone(&published));
         self.note_cluster(&before, &published);
+        space::note_changes(&before, &published);
         self.is_news = true;
     }
 

@@ -4,7 +4,6 @@
 //! network thread go to the node as one batch, and all replies of one round of the node come back as one
 //! batch for each thread. Everything else happens on the thread of the connection, without locks.
 
-use crate::limits::PENDING_BYTES_MAX;
 use crate::threads::inbox::NodeInbox;
 use replica::{Input, NodeEvent, Reply, RequestId};
 use std::cell::RefCell;
@@ -26,13 +25,21 @@ pub struct ReplyRouter {
 }
 
 impl ReplyRouter {
-    /// Creates the router, and a handle for each thread that takes requests.
-    pub fn new(routes: usize, inbox: &NodeInbox) -> (ReplyRouter, Vec<PendingHandle>) {
+    /// Creates the router, and a handle for each thread that takes requests. Requests of `bytes_max`
+    /// may wait on each.
+    pub fn new(
+        routes: usize,
+        bytes_max: usize,
+        inbox: &NodeInbox,
+    ) -> (ReplyRouter, Vec<PendingHandle>) {
         assert!(routes <= 512, "a request's id has 9 bits for its thread");
         let (senders, handles) = (0..routes as u64)
             .map(|number| {
                 let (sender, answers) = unbounded_channel();
-                ((sender, Vec::new()), PendingHandle { number, inbox: inbox.clone(), answers })
+                (
+                    (sender, Vec::new()),
+                    PendingHandle { number, bytes_max, inbox: inbox.clone(), answers },
+                )
             })
             .unzip();
         (ReplyRouter { routes: senders }, handles)
@@ -55,6 +62,7 @@ impl ReplyRouter {
 /// The end of a thread that takes requests: to be installed there.
 pub struct PendingHandle {
     number: u64,
+    bytes_max: usize,
     inbox: NodeInbox,
     answers: UnboundedReceiver<Replies>,
 }
@@ -65,6 +73,7 @@ struct PendingRequests {
     slots: Vec<Slot>,
     free: Vec<u32>,
     waiting_bytes: usize,
+    bytes_max: usize,
     outgoing: Vec<Input>,
     waker: Option<Waker>,
     /// Requests by their deadlines, if they have one.
@@ -115,12 +124,13 @@ fn with<T>(act: impl FnOnce(&mut PendingRequests) -> T) -> T {
 /// Lets this thread send requests. The tasks that serve them run on the current runtime, which must be of
 /// one thread.
 pub fn install(handle: PendingHandle) {
-    let PendingHandle { number, inbox, mut answers } = handle;
+    let PendingHandle { number, bytes_max, inbox, mut answers } = handle;
     PENDING.set(Some(PendingRequests {
         number: number << 55,
         slots: Vec::new(),
         free: Vec::new(),
         waiting_bytes: 0,
+        bytes_max,
         outgoing: Vec::new(),
         waker: None,
         deadlines: BTreeSet::new(),
@@ -278,7 +288,7 @@ impl Drop for PendingReply {
 
 impl PendingRequests {
     fn take_slot(&mut self, bytes: usize) -> Option<RequestId> {
-        if self.waiting_bytes.saturating_add(bytes) > PENDING_BYTES_MAX {
+        if self.waiting_bytes.saturating_add(bytes) > self.bytes_max {
             return None;
         }
         self.waiting_bytes += bytes;
@@ -358,12 +368,13 @@ impl PendingRequests {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::limits::PENDING_BYTES_MAX;
     use crate::threads::inbox::NodeMessage;
 
     /// Takes requests on this thread; the test stands for the node.
     fn run<T>(test: impl AsyncFnOnce(UnboundedReceiver<NodeMessage>, ReplyRouter) -> T) -> T {
         let (inbox, messages) = unbounded_channel();
-        let (router, mut handles) = ReplyRouter::new(1, &inbox);
+        let (router, mut handles) = ReplyRouter::new(1, PENDING_BYTES_MAX, &inbox);
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         runtime.block_on(async move {
             install(handles.remove(0));

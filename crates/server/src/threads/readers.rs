@@ -1,7 +1,7 @@
 //! Reader threads: they do long reads and encode long answers, so that network threads go on with other
 //! clients.
 
-use crate::limits::{READER_QUEUE_BYTES_MAX, READER_QUEUE_MAX};
+use crate::limits::READER_QUEUE_MAX;
 use std::collections::VecDeque;
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -27,6 +27,7 @@ type Work = Box<dyn FnOnce() + Send>;
 pub struct Readers {
     queue: Arc<Queue>,
     waiting: Arc<Waiting>,
+    queue_bytes_max: usize,
 }
 
 /// The work that no thread has taken.
@@ -55,12 +56,12 @@ struct Waiting {
 pub struct Busy;
 
 impl Readers {
-    /// Starts the threads.
+    /// Starts the threads. Requests of `queue_bytes_max` may wait for them.
     ///
     /// # Errors
     /// When the system gives no thread.
-    pub fn start() -> io::Result<Readers> {
-        let readers = Readers { queue: Arc::default(), waiting: Arc::default() };
+    pub fn start(queue_bytes_max: usize) -> io::Result<Readers> {
+        let readers = Readers { queue: Arc::default(), waiting: Arc::default(), queue_bytes_max };
         for (number, longest) in [Length::Medium, Length::Long].into_iter().enumerate() {
             let queue = Arc::clone(&readers.queue);
             let thread = std::thread::Builder::new().name(format!("read-{number}"));
@@ -84,7 +85,7 @@ impl Readers {
         length: Length,
         work: impl FnOnce(&dyn Fn() -> bool) -> T + Send + 'static,
     ) -> Result<oneshot::Receiver<T>, Busy> {
-        let queued = QueuedWork::new(&self.waiting, bytes).ok_or(Busy)?;
+        let queued = QueuedWork::new(&self.waiting, bytes, self.queue_bytes_max).ok_or(Busy)?;
         Ok(self.run_anyway(length, move |is_wanted| {
             drop(queued);
             work(is_wanted)
@@ -154,12 +155,11 @@ struct QueuedWork {
 }
 
 impl QueuedWork {
-    fn new(waiting: &Arc<Waiting>, bytes: usize) -> Option<QueuedWork> {
+    fn new(waiting: &Arc<Waiting>, bytes: usize, bytes_max: usize) -> Option<QueuedWork> {
         let count = waiting.count.fetch_add(1, Ordering::Relaxed);
         let before = waiting.bytes.fetch_add(bytes, Ordering::Relaxed);
         let queued = QueuedWork { waiting: Arc::clone(waiting), bytes };
-        let fits =
-            count < READER_QUEUE_MAX && before.saturating_add(bytes) <= READER_QUEUE_BYTES_MAX;
+        let fits = count < READER_QUEUE_MAX && before.saturating_add(bytes) <= bytes_max;
         fits.then_some(queued)
     }
 }
@@ -174,10 +174,11 @@ impl Drop for QueuedWork {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::limits::READER_QUEUE_BYTES_MAX;
 
     #[test]
     fn work_that_nobody_waits_for_is_not_done_and_too_much_is_refused() {
-        let readers = Readers::start().unwrap();
+        let readers = Readers::start(READER_QUEUE_BYTES_MAX).unwrap();
         let (release, blocked) = std::sync::mpsc::channel::<()>();
         let blocked = Arc::new(Mutex::new(blocked));
         let busy = [Length::Long, Length::Medium].map(|length| {
@@ -216,7 +217,7 @@ mod tests {
     }
     #[test]
     fn long_work_keeps_no_other_waiting_and_learns_that_nobody_wants_it() {
-        let readers = Readers::start().unwrap();
+        let readers = Readers::start(READER_QUEUE_BYTES_MAX).unwrap();
         let endless = |is_wanted: &dyn Fn() -> bool| {
             while is_wanted() {
                 std::thread::yield_now();

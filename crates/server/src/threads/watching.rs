@@ -3,9 +3,10 @@
 //! The node wakes a thread after it has published a new state, unless nobody watches there, and goes on. Everything else
 //! happens on the thread of the connection, without locks, and in steps between which the thread serves others.
 
+use crate::config::Config;
 use crate::limits::{
-    ALL_WATCHERS_BYTES_MAX, ANSWER_BYTES_MAX, REQUEST_SLACK_BYTES, WATCH_LONG_BYTES,
-    WATCH_RESPONSE_BYTES, WATCH_STALL_TIMEOUT, WATCH_WORK_MAX,
+    ANSWER_BYTES_MAX, REQUEST_SLACK_BYTES, WATCH_LONG_BYTES, WATCH_RESPONSE_BYTES,
+    WATCH_STALL_TIMEOUT, WATCH_WORK_MAX,
 };
 use arc_swap::ArcSwap;
 use futures_util::task::AtomicWaker;
@@ -56,15 +57,15 @@ pub fn install(
     number: usize,
     threads: Arc<WatchingThreads>,
     published: Arc<ArcSwap<ReadState>>,
-    request_bytes_max: usize,
+    config: &Config,
 ) {
     let hub = Hub::new(Limits {
         work_max: WATCH_WORK_MAX,
         response_bytes: WATCH_RESPONSE_BYTES,
         response_bytes_max: ANSWER_BYTES_MAX,
-        fragment_bytes: request_bytes_max + REQUEST_SLACK_BYTES,
+        fragment_bytes: config.request_bytes_max + REQUEST_SLACK_BYTES,
         long_bytes: WATCH_LONG_BYTES,
-        watchers_bytes_max: ALL_WATCHERS_BYTES_MAX / threads.0.len(),
+        watchers_bytes_max: config.memory.watchers / threads.0.len(),
     });
     WATCHING.set(Some(Watching { hub, streams: Vec::new(), task: None }));
     tokio::spawn(async move {

@@ -180,7 +180,7 @@ fn three_members_take_writes_anywhere_and_transfer_leadership() {
 }
 
 #[test]
-fn a_member_hashes_its_keys_and_has_nothing_to_defragment() {
+fn member_hashes_its_keys_and_defragments() {
     let places = Places::new(1);
     let member = places.start(0);
     run(async {

@@ -1,5 +1,6 @@
 //! Rules that every run is checked against.
 
+pub(crate) mod alarms;
 pub(crate) mod leases;
 pub mod linearizability;
 mod memberships;

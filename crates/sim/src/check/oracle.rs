@@ -32,6 +32,7 @@
 //! | a damaged log is refused, or all of it is found | `Cluster::may_start` |
 //! | a local read shows a state of the past, whole, or is refused for its revision | `check_local_range` |
 
+use crate::check::alarms::AlarmModel;
 use crate::check::leases::LeaseRecords;
 use crate::check::linearizability::{Answer, Makers, Operation, Request, changes};
 use crate::digest::Digest;
@@ -81,6 +82,7 @@ pub struct Oracle {
     pub(crate) unanswered_names: BTreeMap<NodeId, u64>,
     pub(crate) origins: BTreeSet<Origin>,
     pub(crate) leases: LeaseRecords,
+    pub(crate) alarms: AlarmModel,
     pub(crate) now: Micros,
     /// The digest of the checkpoint after each entry, of whoever wrote it first.
     checkpoints: BTreeMap<Index, u64>,
@@ -117,6 +119,7 @@ impl Oracle {
         let shortest = if has_fast_clocks { 850_000 / CLOCK_RATE_MAX } else { 1000 };
         let mut oracle = Oracle {
             leases: LeaseRecords::new(shortest),
+            alarms: AlarmModel::default(),
             now: 0,
             admitted_bytes_max: settings.admitted_bytes_max,
             leaders: BTreeMap::new(),
@@ -403,12 +406,20 @@ impl Oracle {
             };
             self.removed.insert(removed);
             self.names.remove(&NodeId(removed));
+            self.alarms.forget(NodeId(removed));
             return;
+        }
+        if kind == RequestKind::AlarmChange {
+            let change = prost::Message::decode(body).expect("members propose messages");
+            return self.alarms.apply(change, |member| self.removed.contains(&member));
         }
         if !kind.is_of_store() {
             return;
         }
         let command = kind.decode_command(body).expect("clients send messages");
+        if self.alarms.refuses(&command) {
+            return;
+        }
         let before = self.model.revision();
         // Refused or not: the model says what the state is.
         let outcome = self.model.apply(&command);

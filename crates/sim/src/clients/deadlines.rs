@@ -5,7 +5,7 @@ use crate::cluster::Cluster;
 use crate::node::machine::Machine;
 use crate::scenario::Micros;
 use raft::NodeId;
-use replica::Reply;
+use replica::{AlarmKind, Reply};
 use std::time::Duration;
 
 /// Election timeouts after the last disturbance by which everything that was asked before is
@@ -50,6 +50,13 @@ impl Cluster {
                 let may_be_full = given_bytes > settings.admitted_bytes_max;
                 assert!(may_be_full, "n{id} has room, and says that it has none: {asked:?}");
                 return;
+            }
+            Reply::Alarmed(kind) => {
+                let has_cause = match kind {
+                    AlarmKind::NoSpace => self.faults.has_filled_a_disk,
+                    AlarmKind::Corrupt => !self.faults.wrong_digests.is_empty(),
+                };
+                return assert!(has_cause, "n{id} answers {reply:?} without a cause: {asked:?}");
             }
             Reply::CatchingUp => {
                 // The status before this turn counts: a later input of the same turn may bring the

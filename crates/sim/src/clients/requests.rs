@@ -150,7 +150,9 @@ impl Cluster {
                 self.events.add(hop, Event::Serve(id, boot, operation));
                 return;
             }
-            Reply::NoLeader | Reply::Busy | Reply::CatchingUp => ClientOutcome::Nothing,
+            Reply::NoLeader | Reply::Busy | Reply::CatchingUp | Reply::Alarmed(_) => {
+                ClientOutcome::Nothing
+            }
             Reply::OutcomeUnknown | Reply::TimedOut => ClientOutcome::Unknown,
             other => panic!("n{id} answers {request:?} with {other:?}"),
         };
@@ -167,6 +169,7 @@ impl Cluster {
         mark(Mark::AnsweredLost, *reply == Reply::OutcomeUnknown);
         mark(Mark::AnsweredTimedOut, *reply == Reply::TimedOut);
         mark(Mark::AnsweredNoLeader, *reply == Reply::NoLeader);
+        mark(Mark::AnsweredAlarmed, matches!(reply, Reply::Alarmed(_)));
         mark(Mark::AnsweredBusy, *reply == Reply::Busy);
         mark(Mark::AnsweredCatchingUp, *reply == Reply::CatchingUp);
         mark(Mark::Transferred, matches!(reply, Reply::Transferred(_)));

@@ -29,7 +29,8 @@ impl Cluster {
                 machine.faulty = true;
             }
             Fault::FullDisk => {
-                machine.disk.set_capacity(Some(machine.disk.len() + room));
+                self.fill_disk(victim, room);
+                self.disturb_until(now + 2 * window);
                 self.events.add(2 * window, Event::MakeRoom(victim));
             }
             _ => return false,

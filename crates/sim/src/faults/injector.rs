@@ -31,6 +31,10 @@ pub(crate) struct FaultInjector {
     pub(crate) wrong_digests: BTreeMap<Index, u64>,
     /// The moment until which a fault may delay or lose something.
     pub(crate) disturbed_until: Micros,
+    /// Whether any disk has been full.
+    pub(crate) has_filled_a_disk: bool,
+    /// The last moment at which a member that has died starts again.
+    pub(crate) last_restart: Micros,
 }
 
 impl FaultInjector {
@@ -49,6 +53,8 @@ impl FaultInjector {
             old_meta: BTreeMap::new(),
             wrong_digests: BTreeMap::new(),
             disturbed_until: 0,
+            has_filled_a_disk: false,
+            last_restart: 0,
         }
     }
 

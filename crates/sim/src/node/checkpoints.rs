@@ -15,9 +15,13 @@ impl Cluster {
     /// Gives work to the thread that owns the checkpoints.
     pub(crate) fn on_checkpoint_work(&mut self, id: NodeId, work: CheckpointWork) {
         let takes = self.checkpoint_time(id);
-        if let CheckpointWork::Write(state, _) | CheckpointWork::Repair(state, _) = &work {
+        if let CheckpointWork::Write(state, _)
+        | CheckpointWork::Repair(state, _)
+        | CheckpointWork::Reclaim(state, _) = &work
+        {
             self.oracle.note_frozen(id, state);
         }
+        self.marks.sometimes(Mark::SpaceReclaimed, matches!(work, CheckpointWork::Reclaim(..)));
         // The state that another one took the place of.
         if matches!(work, CheckpointWork::Discard(_)) {
             self.requests.last_install = Some((id, self.events.now()));
@@ -115,6 +119,13 @@ impl Cluster {
                 let is_known = machine.has_bad_files() || machine.disk.had_silent_fault();
                 assert!(is_known, "n{id}: a sound disk has {damage}");
                 self.marks.sometimes(Mark::CheckpointFindsDamage, true);
+            }
+            CheckpointEvent::Misfit(misfit) => {
+                assert!(
+                    self.machine(id).disk.has_limited_capacity(),
+                    "n{id} has space: {misfit:?}"
+                );
+                self.marks.sometimes(Mark::CheckpointMisfits, true);
             }
             CheckpointEvent::GivenUp => {}
         }

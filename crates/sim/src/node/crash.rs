@@ -27,6 +27,7 @@ impl Cluster {
         self.marks.sometimes(Mark::AllDead, all_dead);
         let down = self.timing.around(2 * self.scenario.members.election());
         self.events.add(1 + down, Event::Start(id));
+        self.faults.last_restart = self.faults.last_restart.max(now + down);
         let alive = self.ids().into_iter().filter(|id| self.is_alive(*id)).count();
         if 2 * alive <= self.ids().len() {
             self.disturb_until(now + down);

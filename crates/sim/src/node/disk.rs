@@ -65,7 +65,8 @@ impl Cluster {
         let (oldest_now, newest_now) = process.writer.storage().segment_numbers();
         let (has_more, is_cut) = (newest_now > newest, oldest_now > oldest);
         let is_reused = has_more && process.writer.storage().writes_to_reused_file();
-        let is_read = process.reading.is_some();
+        let (is_read, is_blocked) = (process.reading.is_some(), process.writer.is_blocked());
+        let has_changed_space = process.writer.has_changed_space();
         let machine = self.machine(id);
         machine.newest_segment = newest_now;
         machine.has_late_segment &= !has_more;
@@ -73,9 +74,38 @@ impl Cluster {
         self.marks.sometimes(Mark::ReusedSegment, is_reused);
         self.marks.sometimes(Mark::LogCut, is_cut);
         self.marks.sometimes(Mark::WrittenDuringRead, is_read);
+        self.marks.sometimes(Mark::LogWaitsForSpace, is_blocked);
         match finished {
+            Ok(done) if is_blocked && done.persisted.is_none() => {}
             Ok(done) => self.on_done(id, done, lied),
-            Err(error) => self.disk_failed(id, &error),
+            Err(error) => return self.disk_failed(id, &error),
+        }
+        if is_blocked {
+            self.events.add(self.scenario.members.tick, Event::Written(id, boot));
+        }
+        if has_changed_space {
+            self.on_measure(id, boot);
+        }
+    }
+
+    /// Has a member measure its disk's space, and again soon as long as that is limited.
+    pub(crate) fn on_measure(&mut self, id: NodeId, boot: u64) {
+        let (now, interval) = (self.events.now(), self.scenario.members.election() / 5);
+        let Machine { process: Some(process), disk, .. } = self.machine(id) else { return };
+        if process.boot != boot {
+            return;
+        }
+        let repeats = disk.has_limited_capacity() || process.writer.is_blocked();
+        let is_next = repeats && process.measure_at <= now;
+        if is_next {
+            process.measure_at = now + interval;
+        }
+        match process.writer.measure_space() {
+            Ok(input) => self.push(id, input),
+            Err(error) => return self.disk_failed(id, &error),
+        }
+        if is_next {
+            self.events.add(interval, Event::Measure(id, boot));
         }
     }
 
@@ -139,13 +169,10 @@ impl Cluster {
     pub(crate) fn disk_failed(&mut self, id: NodeId, error: &std::io::Error) {
         let rotten = error.kind() == std::io::ErrorKind::InvalidData;
         let machine = self.machine(id);
-        let is_full = error.kind() == std::io::ErrorKind::StorageFull;
-        let full = is_full && machine.disk.has_limited_capacity();
         let may_fail = if rotten { machine.disk.is_damaged() } else { machine.faulty };
-        assert!(full || may_fail, "n{id}: a sound disk fails: {error}");
+        assert!(may_fail, "n{id}: a sound disk fails: {error}");
         self.marks.sometimes(Mark::RotReadBack, rotten);
-        self.marks.sometimes(Mark::DiskErrorEnds, !full && !rotten);
-        self.marks.sometimes(Mark::FullDiskEnds, full);
+        self.marks.sometimes(Mark::DiskErrorEnds, !rotten);
         let now = self.events.now();
         self.trace.line(now, || format!("n{id} ends: {error}"));
         self.die(id, Death { of_power: false, operations: None });

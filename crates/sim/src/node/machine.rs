@@ -173,7 +173,13 @@ impl Machine {
         self.lost.is_none()
             && self.disk.is_sound()
             && self.incomplete_since.is_none()
+            && !self.is_obsolete()
             && self.wrong_digest == WrongDigest::None
+    }
+
+    /// Returns whether the member has removed its checkpoints to make space for a peer's.
+    pub fn is_obsolete(&self) -> bool {
+        wal::Disk::open(&self.disk, "OBSOLETE").is_ok()
     }
 
     /// Returns the log that a member must find that starts with this one. One that was damaged may have begun

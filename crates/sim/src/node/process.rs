@@ -54,6 +54,8 @@ pub struct Process {
     pub queue: Vec<Write>,
     /// Writes that the disk's thread is at.
     pub current: Vec<Write>,
+    /// The time of the next measurement of the disk's space in the event queue.
+    pub measure_at: Micros,
     /// The read under way.
     pub reading: Option<Fetch>,
     /// The state that readers see.
@@ -97,7 +99,11 @@ impl Process {
     /// The first of the disk; it ends the member.
     pub fn finish_write(&mut self) -> io::Result<Done> {
         let persisted = self.writer.finish()?;
-        Ok(Done { persisted, writes: std::mem::take(&mut self.current) })
+        let is_written = persisted.is_some() || !self.writer.is_blocked();
+        Ok(Done {
+            persisted,
+            writes: if is_written { std::mem::take(&mut self.current) } else { Vec::new() },
+        })
     }
 
     /// Begins the next read, if the reading thread is free. Returns whether it has begun.

@@ -17,7 +17,7 @@ use raft::NodeId;
 use replica::{
     CheckpointFiles, Config, DiskReader, DiskWriter, EventLoop, FeatureLevel, Input, Member,
     Proposal, QueueLimits, Replica, RequestId, RequestKind, Restored, RoundBudget, Scrubber,
-    Started, Storage, StorageError,
+    SpaceLimits, Started, Storage, StorageError,
 };
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -68,7 +68,11 @@ impl Cluster {
                 let is_outvoted = matches!(machine.wrong_digest, WrongDigest::Told(_))
                     && matches!(error, StorageError::NoCheckpoint { .. } | StorageError::Outvoted);
                 let is_damaged = disk.is_damaged() && is_told(&error, machine);
-                assert!(is_damaged || is_outvoted, "n{id}: its disk is answered with {error}");
+                let is_obsolete = matches!(error, StorageError::Obsolete);
+                assert!(
+                    is_damaged || is_outvoted || is_obsolete,
+                    "n{id}: its disk is answered with {error}"
+                );
                 let now = self.events.now();
                 self.trace.line(now, || format!("n{id} begins its log anew: {error}"));
                 Storage::start_over(disk, identity(id), options, draw)
@@ -141,6 +145,7 @@ impl Cluster {
     pub(crate) fn options(&self) -> wal::Options {
         wal::Options {
             segment_bytes: self.scenario.members.segment_bytes,
+            reserve_bytes: self.scenario.members.reserve_bytes,
             ..wal::Options::default()
         }
     }
@@ -243,8 +248,8 @@ impl Cluster {
         self.disturb_until(now);
         // Some take little time for a lot, others a lot for little.
         let election = self.scenario.members.election();
-        let slices = [20, election / 2000, election / 200];
-        let slice_takes = Duration::from_micros(self.timing.pick(&slices));
+        let slice = self.timing.pick(&[20, election / 2000, election / 200]);
+        let slice_takes = Duration::from_micros(slice);
         let budget = self.timing.pick(&[RoundBudget::default(), SMALL_BUDGET]);
         let found = restored.log.positions.last().copied().unwrap_or_default().index;
         let replica = Replica::new(Config { budget, ..self.config(id, boot) }, restored);
@@ -279,6 +284,7 @@ impl Cluster {
             busy_until: now + effects.lasted().as_micros() as Micros,
             queue: Vec::new(),
             current: Vec::new(),
+            measure_at: 0,
             reading: None,
             published,
             watching: WatchingThread::new(&mut self.watching.rng),
@@ -288,6 +294,10 @@ impl Cluster {
         });
         self.connect_soon(id);
         self.carry_out(id, effects);
+        self.publish_name(id);
+    }
+
+    fn publish_name(&mut self, id: NodeId) {
         let (request, proposal) = self.name_to_publish(id);
         self.push(id, Input::Propose { request, proposal });
     }
@@ -295,6 +305,7 @@ impl Cluster {
     /// Has a member that starts connected to its peers, and its disk looked at for damage.
     fn connect_soon(&mut self, id: NodeId) {
         self.scrub_later(id, self.nodes.starts);
+        self.events.add(0, Event::Measure(id, self.nodes.starts));
         for peer in self.ids().into_iter().filter(|peer| *peer != id) {
             let soon = 1 + self.timing.around(self.scenario.delay);
             self.events.add(soon, Event::Connect(id, peer));
@@ -350,6 +361,7 @@ impl Cluster {
             budget,
             cost_limits,
             checkpoint_bytes: self.scenario.members.checkpoint_bytes,
+            space: SpaceLimits { reserve_bytes: settings.reserve_bytes, ..SpaceLimits::default() },
             feature_level: FeatureLevel::LATEST,
         }
     }

@@ -15,10 +15,14 @@ impl Cluster {
     /// Ends the faults of a quorum of members that reach each other; the others keep theirs.
     pub(crate) fn heal_quorum(&mut self) {
         self.faults.end();
+        // The quorum may need a member that is still down.
+        self.disturb_until(self.faults.last_restart);
         let ids = self.faults.shuffled(&self.ids());
         let core = ids.len() / 2 + 1;
         let core = if self.faults.rng.one_in(2) { ids.len() } else { core };
-        let core = if self.all_count(&ids[..core]) { core } else { ids.len() };
+        // Members whose data differed refuse writes until all of them have compared it again.
+        let agree = self.faults.wrong_digests.is_empty();
+        let core = if agree && self.all_count(&ids[..core]) { core } else { ids.len() };
         let (core, outsiders) = ids.split_at(core);
         self.marks.sometimes(Mark::Outsiders, !outsiders.is_empty());
         let mut cut = Vec::new();
@@ -46,8 +50,9 @@ impl Cluster {
         members.iter().all(|id| {
             let machine = machine(*id);
             // One that a majority contradicts gives up its checkpoints, and its log begins anew.
-            let keeps_all =
-                machine.incomplete_since.is_none() && machine.wrong_digest == WrongDigest::None;
+            let keeps_all = machine.incomplete_since.is_none()
+                && !machine.is_obsolete()
+                && machine.wrong_digest == WrongDigest::None;
             keeps_all && members.iter().all(|other| counts(*id, other))
         })
     }
@@ -148,6 +153,7 @@ impl Cluster {
             );
             self.let_pass(2);
         }
+        self.alarms_clear();
         self.answers_everything();
     }
 }

@@ -62,8 +62,9 @@ impl Cluster {
     /// Checks that an idle cluster keeps its leader and appends nothing to its log.
     fn keeps_leader_when_idle(&mut self) {
         let election = self.scenario.members.election();
-        // Lets the messages arrive that were in flight when the cluster became idle.
-        self.run_until(self.events.now() + election);
+        // Lets the messages arrive that were in flight when the cluster became idle, and the two
+        // checkpoints pass that follow a compaction.
+        self.run_until(self.events.now() + 8 * election);
         let before = self.leadership();
         assert!(before.is_some(), "an idle cluster has no leader");
         self.run_until(self.events.now() + 4 * election);

@@ -5,6 +5,7 @@ pub(crate) mod churn;
 pub(crate) mod corrupt_cluster;
 pub(crate) mod damaged_disk;
 pub(crate) mod figure_8;
+pub(crate) mod full_disk;
 pub(crate) mod heal;
 pub(crate) mod healthy_cluster;
 pub(crate) mod leases;
@@ -56,6 +57,7 @@ impl Cluster {
         self.healthy_cluster();
         self.writes_damage_anew();
         self.rewrites_lost_file();
+        self.serves_on_full_disks();
         self.recovers_from_corruption_everywhere();
         self.watchers_catch_up();
         self.replaces_member();

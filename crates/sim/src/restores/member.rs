@@ -157,6 +157,7 @@ fn config(id: NodeId, members: Vec<Member>, known_members: Members, draw: u64) -
         budget: replica::RoundBudget::default(),
         cost_limits: store::CostLimits::default(),
         checkpoint_bytes: 1000,
+        space: replica::SpaceLimits::default(),
         feature_level: FeatureLevel::LATEST,
     }
 }

@@ -5,7 +5,9 @@ use std::io::{self, IoSlice};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-use rustix::fs::{Advice, FallocateFlags, OFlags, fadvise, fallocate};
+use rustix::fs::{
+    Advice, FallocateFlags, IFlags, OFlags, fadvise, fallocate, ioctl_getflags, ioctl_setflags,
+};
 use rustix::io::{Errno, ReadWriteFlags, pwritev2};
 
 use crate::block_buffer::BlockBuffer;
@@ -51,6 +53,13 @@ pub(super) fn allocate(file: &File, len: u64) -> io::Result<()> {
         Err(Errno::OPNOTSUPP | Errno::NOSYS) => file.set_len(len),
         result => Ok(result?),
     }
+}
+
+/// Sets the `C` attribute of an empty file. Without it, btrfs needs free space for each overwrite,
+/// even of preallocated blocks.
+pub(super) fn disable_copy_on_write(file: &File) {
+    // Other file systems refuse the flag.
+    let _ = ioctl_getflags(file).and_then(|flags| ioctl_setflags(file, flags | IFlags::NOCOW));
 }
 
 /// Advises the kernel to drop the file from the page cache.

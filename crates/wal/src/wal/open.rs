@@ -1,8 +1,7 @@
 //! Creating and opening a log.
 
-use std::sync::Arc;
-
-use super::{ActiveSegment, Segment, Wal, segment_len};
+use super::space::create_segment;
+use super::{ActiveSegment, Segment, Wal};
 use crate::batch::{Chain, Head};
 use crate::block_buffer::BlockBuffer;
 use crate::disk::{Disk, DiskFile};
@@ -223,12 +222,10 @@ impl<D: Disk> Wal<D> {
         syncs: u64,
     ) -> Result<Wal<D>, WalError> {
         let number = meta.first_segment;
-        let len = segment_len(&options, 0);
-        let file = io_context(
+        let ActiveSegment { file, len, .. } = io_context(
             || "creating the first log segment".into(),
-            segment::make(&disk, number, len),
+            create_segment(&disk, &options, number, 0),
         )?;
-        let file = Arc::new(file);
         let first = || ActiveSegment::new((number, 0), file.clone(), len, 0);
         let mut wal = Wal::empty(disk, lock, options, meta, meta_files, first(), syncs + 2);
         io_context(

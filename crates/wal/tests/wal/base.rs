@@ -8,6 +8,7 @@ use wal::{Batch, Entry, EntryId, HardState, Identity, MemoryDisk, Options, Recov
 const IDENTITY: Identity = Identity { cluster: 1, member: 2 };
 const OPTIONS: Options = Options {
     segment_bytes: 3 * 4096,
+    reserve_bytes: 0,
     recover_kinds: &[1],
     kept_elsewhere: 0,
     check_entry: |_, _| Ok(()),

@@ -16,6 +16,7 @@ const IDENTITY: Identity = Identity { cluster: 1, member: 2 };
 /// Room for three small batches besides the header block.
 const OPTIONS: Options = Options {
     segment_bytes: 4 * 4096,
+    reserve_bytes: 0,
     recover_kinds: &[0],
     kept_elsewhere: 0,
     check_entry: |_, _| Ok(()),

@@ -9,6 +9,7 @@ use wal::{
 const IDENTITY: Identity = Identity { cluster: 1, member: 2 };
 const OPTIONS: Options = Options {
     segment_bytes: 3 * 4096,
+    reserve_bytes: 0,
     recover_kinds: &[],
     kept_elsewhere: 0,
     check_entry: |_, _| Ok(()),

@@ -7,6 +7,7 @@ const IDENTITY: Identity = Identity { cluster: 1, member: 2 };
 /// A header, and three batches.
 const OPTIONS: Options = Options {
     segment_bytes: 4 * BLOCK,
+    reserve_bytes: 0,
     recover_kinds: &[],
     kept_elsewhere: 0,
     check_entry: |_, _| Ok(()),

@@ -9,5 +9,6 @@ mod files;
 mod intact;
 mod model;
 mod rebuild;
+mod space;
 mod spare_segments;
 mod support;

@@ -165,7 +165,7 @@ proptest! {
         steps in prop::collection::vec(step(), 1..60),
     ) {
         let disk = MemoryDisk::default();
-        let options = Options { segment_bytes: blocks * 4096, recover_kinds: KINDS, kept_elsewhere: 0, check_entry: |_, _| Ok(()) };
+        let options = Options { segment_bytes: blocks * 4096, reserve_bytes: 0, recover_kinds: KINDS, kept_elsewhere: 0, check_entry: |_, _| Ok(()) };
         let wal = Some(Wal::create(disk.clone(), IDENTITY, options.clone()).unwrap());
         let hard_state = HardState::default();
         let mut pair =

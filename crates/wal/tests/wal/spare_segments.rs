@@ -12,6 +12,7 @@ const IDENTITY: Identity = Identity { cluster: 1, member: 2 };
 /// Room for seven batches of one block besides the header block.
 const OPTIONS: Options = Options {
     segment_bytes: 8 * BLOCK as u64,
+    reserve_bytes: 0,
     recover_kinds: &[],
     kept_elsewhere: 0,
     check_entry: |_, _| Ok(()),

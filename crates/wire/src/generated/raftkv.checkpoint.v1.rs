@@ -48,6 +48,9 @@ pub struct Manifest {
     pub marks: ::prost::alloc::vec::Vec<u64>,
     #[prost(uint64, repeated, tag = "17")]
     pub mark_indexes: ::prost::alloc::vec::Vec<u64>,
+    /// Each is an encoded `raftkv.log.v1.Alarm`. Ascending by member, then type.
+    #[prost(bytes = "bytes", repeated, tag = "18")]
+    pub alarms: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
 }
 /// When the next checkpoint is due: after the same entry at all members.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -102,6 +105,10 @@ pub struct Store {
     pub leases: ::prost::alloc::vec::Vec<i64>,
     #[prost(int64, repeated, tag = "11")]
     pub lease_ttls: ::prost::alloc::vec::Vec<i64>,
+    /// An estimate of the store's memory, in bytes. Releases before feature level 8
+    /// write none.
+    #[prost(uint64, tag = "12")]
+    pub memory_bytes: u64,
 }
 /// A file with blocks of the store. Its name is its digest.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -78,3 +78,22 @@ pub struct RefuseChange {
     #[prost(uint32, tag = "1")]
     pub reason: u32,
 }
+/// Raises or clears an alarm.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AlarmChange {
+    #[prost(message, optional, tag = "1")]
+    pub alarm: ::core::option::Option<Alarm>,
+    #[prost(bool, tag = "2")]
+    pub clears: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Alarm {
+    #[prost(uint64, tag = "1")]
+    pub member_id: u64,
+    /// The number of a `replica::AlarmCause`, which implies the type of the alarm.
+    #[prost(uint32, tag = "2")]
+    pub cause: u32,
+    /// For a quota: the bytes of it that must be free for the alarm to clear.
+    #[prost(uint64, tag = "3")]
+    pub free_bytes_wanted: u64,
+}

@@ -264,15 +264,28 @@ fn failed_checkpoint_leaves_nothing_on_the_disk() {
 }
 
 #[test]
-fn checkpoint_that_finds_no_room_when_it_arrives_leaves_nothing() {
-    let (stores, disk) = (stores(), MemoryDisk::new(1));
-    let (mut files, _, _) = open(&disk);
-    write(&mut files, &stores, 1, &mut Known::default()).unwrap();
-    let before = names(&disk);
-    disk.set_capacity(Some(disk.len() + (50 << 10)));
-    let received = receive(&mut files, &stores, (5, None), &mut Known::default());
-    assert!(received.is_err(), "it has more than one data file");
-    assert_eq!(names(&disk), before);
+fn arriving_checkpoint_leaves_nothing_if_the_disk_is_full_or_fills_meanwhile() {
+    let (stores, source) = (stores(), MemoryDisk::new(1));
+    for index in 1..=5 {
+        carry_out(&mut open(&source).0, freeze(&stores, index)).unwrap();
+    }
+    for fills_meanwhile in [false, true] {
+        let disk = MemoryDisk::new(1);
+        let (mut files, _, _) = open(&disk);
+        write(&mut files, &stores, 1, &mut Known::default()).unwrap();
+        let (before, capacity) = (names(&disk), disk.len() + (50 << 10));
+        let mut event = carry_out(&mut files, CheckpointWork::Receive(Index(5), stores[3].view()));
+        while let Ok(CheckpointEvent::Wants { chunk, .. }) = event {
+            disk.set_capacity((chunk.file.is_some() || !fills_meanwhile).then_some(capacity));
+            let chunk = read_chunk(&source, chunk).unwrap();
+            event = carry_out(&mut files, CheckpointWork::Take(chunk));
+        }
+        match event {
+            Ok(CheckpointEvent::Misfit(_)) => assert!(!fills_meanwhile),
+            other => assert!(fills_meanwhile && other.is_err(), "{other:?}"),
+        }
+        assert_eq!(names(&disk), before);
+    }
 }
 
 #[test]

@@ -10,7 +10,7 @@ use crate::checkpoint::files::{
     CheckpointFiles, check_file, damaged, data_name, in_file, manifest, newest_files,
     read_unless_removed,
 };
-use crate::checkpoint::work::{CheckpointEvent, Pace};
+use crate::checkpoint::work::{CheckpointEvent, Misfit, Pace};
 use raft::Index;
 use std::collections::BTreeSet;
 use std::io;
@@ -133,9 +133,12 @@ impl<D: Disk> CheckpointFiles<D> {
                 if manifest::position(&manifest).index != incoming.checkpoint {
                     return Err(damaged("the received manifest is for another checkpoint"));
                 }
-                incoming.manifest = Some(manifest);
+                incoming.manifest = Some(manifest.clone());
                 // A member that is too slow for one checkpoint after the other must not keep the files of all.
                 self.remove_unneeded(pace)?;
+                if let Some(misfit) = self.make_space_for(&manifest)? {
+                    return Ok(CheckpointEvent::Misfit(misfit));
+                }
             }
         }
         self.next_file(pace)
@@ -160,6 +163,9 @@ impl<D: Disk> CheckpointFiles<D> {
         // starts again from this one.
         let manifest = Manifest { is_received: true, ..manifest };
         self.write_manifest(&manifest)?;
+        if !self.fits_beside(&manifest, own.memory()) {
+            return Ok(CheckpointEvent::Misfit(Misfit::MemoryForBoth));
+        }
         match self.restore(&manifest, Some(&own), &mut Vec::new(), &mut |_, _| {}) {
             Ok(restored) => {
                 self.incoming = None;

@@ -61,6 +61,7 @@ pub(super) fn encode_store(store: &Checkpoint, digest: u64) -> pb::Store {
         record_ends: remainder.record_ends,
         reachable: remainder.reachable,
         digest,
+        memory_bytes: store.memory(),
         leases: remainder.leases.iter().map(|(id, _)| id.0).collect(),
         lease_ttls: remainder.leases.iter().map(|(_, ttl)| *ttl).collect(),
     }
@@ -113,6 +114,14 @@ pub(super) fn base(manifest: &pb::Manifest) -> LogBase {
     let membership = decode_membership(&manifest.membership);
     let lineage = lineage::decode(&manifest.marks, &manifest.mark_indexes, Index(manifest.index));
     LogBase { position: position(manifest), admitted, history, lineage, membership }
+}
+
+/// Returns the memory that the store takes, in bytes. For a manifest that does not record it, returns
+/// a lower bound: the data files are at least half in use.
+pub(super) fn memory_bytes(manifest: &pb::Manifest) -> u64 {
+    let files = manifest.files.iter().fold(0, |sum, file| file.len.saturating_add(sum));
+    let recorded = manifest.store.as_ref().map_or(0, |store| store.memory_bytes);
+    if recorded > 0 { recorded } else { files / 2 }
 }
 
 pub(super) fn schedule(manifest: &pb::Manifest) -> Schedule {

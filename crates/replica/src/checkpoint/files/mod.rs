@@ -3,6 +3,7 @@
 #[cfg(test)]
 mod crash_tests;
 mod file_check;
+mod fitting;
 mod incoming;
 mod inspect;
 mod manifest;
@@ -10,11 +11,13 @@ pub(crate) mod pieces;
 mod write;
 
 pub use file_check::FileCheck;
+pub use fitting::memory_of_newest;
 pub(crate) use incoming::read_chunk;
 pub use inspect::inspect_checkpoints;
 
 use crate::checkpoint::digests::{Divergence, Verdict};
 use crate::checkpoint::files::incoming::{ARRIVING, Incoming};
+use crate::checkpoint::files::write::Purpose;
 use crate::checkpoint::work::{CheckpointEvent, CheckpointWork, Pace, Progress, RestoredState};
 use crate::state::cluster::ClusterState;
 use crate::state::machine::StateMachine;
@@ -34,6 +37,9 @@ const SET_ASIDE: &str = ".damaged";
 const UNFINISHED: [&str; 3] = ["checkpoint.tmp", "data.tmp", ARRIVING];
 /// Name of an empty file that is there from when a majority contradicts the member's state until its log has begun anew.
 const OUTVOTED: &str = "OUTVOTED";
+/// Name of an empty file that is there from when a member removes its checkpoints to make space for a
+/// peer's, until it has a checkpoint or a new log.
+const OBSOLETE: &str = "OBSOLETE";
 /// Number of checkpoints that are kept.
 pub(crate) const KEPT: usize = 2;
 
@@ -56,6 +62,12 @@ pub struct CheckpointFiles<D: Disk> {
     useless: Vec<String>,
     /// Whether the member was outvoted before this start: neither its checkpoints nor its entries may be used.
     pub(crate) is_outvoted: bool,
+    /// Whether the directory has the file [`OBSOLETE`].
+    pub(crate) is_obsolete: bool,
+    /// Whether the last checkpoint of a peer did not fit on the disk, so that the log was cut.
+    lacked_space: bool,
+    /// The size of the largest store that fits into memory, in bytes.
+    store_bytes_max: u64,
 }
 
 /// The checkpoints in a member's directory, what was made of the newest that can be read, and a line for each that cannot.
@@ -106,6 +118,9 @@ impl<D: Disk> CheckpointFiles<D> {
             log_check: None,
             useless,
             is_outvoted,
+            is_obsolete: names.iter().any(|name| name == OBSOLETE),
+            lacked_space: false,
+            store_bytes_max: u64::MAX,
         };
         names.retain(|name| manifest::is_name(name));
         names.sort_unstable();
@@ -148,7 +163,14 @@ impl<D: Disk> CheckpointFiles<D> {
             self.disk.remove(OUTVOTED)?;
             self.disk.sync_directory()?;
         }
-        Ok(())
+        self.end_obsolete()
+    }
+
+    /// Returns the bytes of the data files of the kept checkpoints.
+    pub(crate) fn data_bytes(&self) -> u64 {
+        let files = self.kept.iter().flat_map(|manifest| &manifest.files);
+        let lens: BTreeMap<u64, u64> = files.map(|file| (file.digest, file.len)).collect();
+        lens.into_values().fold(0, u64::saturating_add)
     }
 
     /// Carries out what the member asks for.
@@ -166,14 +188,25 @@ impl<D: Disk> CheckpointFiles<D> {
             CheckpointWork::Write(state, _) if Some(state.at()) <= newest => {
                 Ok(CheckpointEvent::GivenUp)
             }
-            CheckpointWork::Repair(state, _) if Some(state.at()) < newest => {
+            CheckpointWork::Repair(state, _) | CheckpointWork::Reclaim(state, _)
+                if Some(state.at()) < newest =>
+            {
                 Ok(CheckpointEvent::GivenUp)
             }
             CheckpointWork::Write(state, pinned) => {
                 self.pin(&pinned);
-                self.write(state, false, pace)
+                self.write(state, Purpose::Ordinary, pace)
             }
-            CheckpointWork::Repair(state, _) => self.write(state, true, pace),
+            CheckpointWork::Reclaim(state, pinned) => {
+                self.pin(&pinned);
+                self.write(state, Purpose::Reclaim, pace)
+            }
+            CheckpointWork::Trim => {
+                // The checkpoint that follows meets the same error, and reports it.
+                let _ = self.trim();
+                return Ok(None);
+            }
+            CheckpointWork::Repair(state, _) => self.write(state, Purpose::Repair, pace),
             CheckpointWork::Receive(checkpoint, own) => Ok(self.receive(checkpoint, own)),
             CheckpointWork::Judge(divergence) => self.judge(divergence),
             CheckpointWork::Take(chunk) => {
@@ -245,6 +278,7 @@ impl<D: Disk> CheckpointFiles<D> {
         let place = self.kept.partition_point(|kept| manifest::position(kept) < position);
         self.kept.insert(place, manifest);
         self.kept.drain(..self.kept.len().saturating_sub(KEPT));
+        self.end_obsolete()?;
         self.remove_unneeded(pace)
     }
 
@@ -348,10 +382,10 @@ pub(crate) fn newest_files<D: Disk>(disk: &D, checkpoints: usize) -> io::Result<
     Ok(files)
 }
 
-/// Returns whether none of these files is the manifest of this entry or a later one. A member that is outvoted has removed them itself.
+/// Returns whether none of these files is the manifest of this entry or a later one. An outvoted or obsolete member has removed them itself.
 fn lacks_checkpoint_from(index: Index, names: &[String]) -> bool {
     let oldest = manifest::name(index);
-    !names.iter().any(|name| name == OUTVOTED || manifest::is_name(name) && *name >= oldest)
+    !names.iter().any(|name| is_marker(name) || manifest::is_name(name) && *name >= oldest)
 }
 
 /// Reads a file of a checkpoint from the disk, not from the system's memory, and leaves its content in `buffer`.
@@ -408,7 +442,11 @@ pub fn is_checkpoint_file(name: &str) -> bool {
         || is_set_aside(name)
         || is_numbered(name, DATA_SUFFIX)
         || UNFINISHED.contains(&name)
-        || name == OUTVOTED
+        || is_marker(name)
+}
+
+fn is_marker(name: &str) -> bool {
+    [OUTVOTED, OBSOLETE].contains(&name)
 }
 
 /// Returns whether a name is 16 hexadecimal digits and `suffix`. Other files are not a member's.

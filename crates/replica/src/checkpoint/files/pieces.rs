@@ -2,7 +2,7 @@
 //! completing a checkpoint with them.
 
 use crate::checkpoint::files::incoming::{ARRIVING, CHUNK_BYTES_MAX};
-use crate::checkpoint::files::{OUTVOTED, SET_ASIDE, check_file, data_name, manifest};
+use crate::checkpoint::files::{OBSOLETE, OUTVOTED, SET_ASIDE, check_file, data_name, manifest};
 use crate::disk::pieces::source::{Report, Source};
 use prost::Message as _;
 use raft::{Index, LogBase};
@@ -22,6 +22,11 @@ const FILE_BYTES_MAX: u64 = 2 << 30;
 /// Returns whether a majority has contradicted the state in this directory.
 pub(crate) fn is_outvoted<D: Disk>(disk: &D) -> bool {
     disk.open(OUTVOTED).is_ok()
+}
+
+/// Returns whether the member has removed its checkpoints to make space for a peer's.
+pub(crate) fn is_obsolete<D: Disk>(disk: &D) -> bool {
+    disk.open(OBSOLETE).is_ok()
 }
 
 /// Returns the indexes of a directory's manifests, including corrupt ones and those set aside.

@@ -6,6 +6,7 @@ use crate::checkpoint::files::{
 };
 use crate::checkpoint::work::{CheckpointEvent, Pace, Written};
 use crate::state::frozen::FrozenState;
+use prost::Message as _;
 use raft::Position;
 use std::collections::BTreeSet;
 use std::io;
@@ -33,15 +34,26 @@ enum Place {
     New,
 }
 
+/// The reason for a checkpoint.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// A regular checkpoint. The previous one is kept.
+    Ordinary,
+    /// Frees disk space, and replaces all others.
+    Reclaim,
+    /// Replaces all others, and uses no file that is corrupt.
+    Repair,
+}
+
 impl<D: Disk> CheckpointFiles<D> {
     /// Writes a checkpoint, durably, and removes what is needed no more.
     pub(super) fn write(
         &mut self,
         state: FrozenState,
-        repairs: bool,
+        purpose: Purpose,
         pace: Pace<'_>,
     ) -> io::Result<CheckpointEvent> {
-        let written = self.try_write(state, repairs, pace);
+        let written = self.try_write(state, purpose, pace);
         if matches!(written, Err(_) | Ok(CheckpointEvent::Damaged(_))) {
             // Room for the log, at once. Whether this succeeds does not matter: the next checkpoint does the same.
             self.pinned.clear();
@@ -53,7 +65,7 @@ impl<D: Disk> CheckpointFiles<D> {
     fn try_write(
         &mut self,
         state: FrozenState,
-        repairs: bool,
+        purpose: Purpose,
         pace: Pace<'_>,
     ) -> io::Result<CheckpointEvent> {
         let FrozenState { base, is_beyond_log, cluster, mut store, schedule } = state;
@@ -66,16 +78,22 @@ impl<D: Disk> CheckpointFiles<D> {
             return Ok(memory_changed(at));
         }
         let digest = store.digest_of(blocks.iter().map(|(_, block)| *block));
-        let mut files = self.place(&mut blocks, repairs, pace)?;
-        let kept = files.len();
+        let (mut files, can_free_more) = self.place(&mut blocks, purpose, pace)?;
+        let (kept, repairs) = (files.len(), purpose == Purpose::Repair);
         blocks.retain(|(place, _)| *place != Place::Kept);
+        self.claim_space(
+            blocks.iter().map(|(_, block)| block.encoded_len() as u64).sum(),
+            purpose,
+        )?;
         blocks.sort_by_key(|(place, _)| *place);
         for together in blocks.chunk_by(|(one, _), (other, _)| one == other) {
             if !self.write_blocks(together.iter().map(|(_, block)| block), &mut files, pace)? {
                 return Ok(memory_changed(at));
             }
         }
-        if repairs && !files[kept..].iter().all(|file| self.is_intact(file, &mut Vec::new())) {
+        // No older checkpoint will be left to fall back on.
+        let is_intact = |file| self.is_intact(file, &mut Vec::new());
+        if purpose != Purpose::Ordinary && !files[kept..].iter().all(is_intact) {
             return Err(damaged("a rewritten data file is corrupt; check the disk"));
         }
         let sum = |files: &[DataFile]| files.iter().map(|file| file.len).sum();
@@ -96,9 +114,9 @@ impl<D: Disk> CheckpointFiles<D> {
             checked => checked?,
         }
         self.write_manifest(&manifest)?;
-        self.keep_written(manifest, repairs, pace)?;
+        self.keep_written(manifest, purpose, pace)?;
         let oldest = self.kept.first().map_or(at, manifest::position);
-        let written = Written { at, oldest, bytes, bytes_in_all, repairs };
+        let written = Written { at, oldest, bytes, bytes_in_all, repairs, can_free_more };
         let digest = cluster.digest_with(digest);
         let digest = StateDigest { checkpoint: at.index, digest, files: digests };
         Ok(CheckpointEvent::Written(written, digest))
@@ -108,28 +126,53 @@ impl<D: Disk> CheckpointFiles<D> {
     fn keep_written(
         &mut self,
         manifest: Manifest,
-        repairs: bool,
+        purpose: Purpose,
         pace: Pace<'_>,
     ) -> io::Result<()> {
         let at = manifest::position(&manifest);
         self.incoming.take_if(|incoming| incoming.checkpoint <= at.index);
-        if repairs {
-            // Earlier ones may need the corrupt files.
+        if purpose != Purpose::Ordinary {
             self.kept.retain(|kept| manifest::position(kept) > at);
+        }
+        if purpose == Purpose::Repair {
+            // They may be the corrupt files.
             self.pinned.clear();
         }
         self.keep(manifest, pace)
     }
 
+    /// Returns the disk space that a checkpoint may take for blocks, in bytes. The rest is for
+    /// checksums, the manifest and the log.
+    fn usable_bytes(&self, purpose: Purpose) -> u64 {
+        let reserve = if purpose == Purpose::Ordinary { 0 } else { wal::reserve_len(&self.disk) };
+        usable_part(self.disk.free_bytes().saturating_add(reserve))
+    }
+
+    /// Fails before anything is written if blocks of these bytes do not fit. Releases the reserve if
+    /// they need it.
+    fn claim_space(&self, bytes: u64, purpose: Purpose) -> io::Result<()> {
+        let usable = self.usable_bytes(purpose);
+        if bytes > usable {
+            let why = format!("it needs {bytes} bytes, and the disk has {usable} for it");
+            return Err(io::Error::new(io::ErrorKind::StorageFull, why));
+        }
+        let manifest_bytes = self.kept.last().map_or(0, |kept| kept.encoded_len() as u64);
+        let needed = bytes + manifest_bytes + self.file_bytes / SMALL_FILE_PART;
+        if purpose != Purpose::Ordinary && needed > usable_part(self.disk.free_bytes()) {
+            wal::release_reserve(&self.disk);
+        }
+        Ok(())
+    }
+
     /// Finds the places of the blocks that the last checkpoint has, and returns those of its files of which enough is needed.
-    /// They are read before if `repairs`: those that are damaged are no use.
+    /// A repair reads them before. Also returns whether some were rewritten, and others kept for lack of space.
     fn place(
         &self,
         blocks: &mut [(Place, CheckpointBlock<'_>)],
-        repairs: bool,
+        purpose: Purpose,
         pace: Pace<'_>,
-    ) -> io::Result<Vec<DataFile>> {
-        let (mut files, mut buffer) = (Vec::new(), Vec::new());
+    ) -> io::Result<(Vec<DataFile>, bool)> {
+        let (mut files, mut buffer, repairs) = (Vec::new(), Vec::new(), purpose == Purpose::Repair);
         let before = self.kept.last().map_or(&[][..], |manifest| &manifest.files);
         let (mut found, mut uses) = (Vec::new(), Vec::new());
         for file in before {
@@ -152,7 +195,11 @@ impl<D: Disk> CheckpointFiles<D> {
             found.push(of_file);
             pace(0)?;
         }
-        let sparse = sparse_files(&uses);
+        let all: u64 = blocks.iter().map(|(_, block)| block.encoded_len() as u64).sum();
+        let new = all.saturating_sub(uses.iter().map(|file| file.needed).sum());
+        let sparse = sparse_files(&uses, self.usable_bytes(purpose).saturating_sub(new));
+        let can_free_more =
+            !sparse.is_empty() && sparse.len() < sparse_files(&uses, u64::MAX).len();
         for (nth, (file, found)) in before.iter().zip(found).enumerate() {
             let place = if !sparse.contains(&nth) && (!repairs || self.is_intact(file, &mut buffer))
             {
@@ -167,7 +214,7 @@ impl<D: Disk> CheckpointFiles<D> {
             found.iter().flatten().for_each(|at| blocks[*at].0 = place);
             pace(0)?;
         }
-        Ok(files)
+        Ok((files, can_free_more))
     }
 
     fn is_intact(&self, file: &DataFile, buffer: &mut Vec<u8>) -> bool {
@@ -232,6 +279,10 @@ fn blocks_of<'a>(
     Ok(blocks)
 }
 
+fn usable_part(free_bytes: u64) -> u64 {
+    free_bytes - free_bytes / 8
+}
+
 /// The bytes of a data file, and how many of them are still needed.
 #[derive(Clone, Copy)]
 struct FileUse {
@@ -244,7 +295,9 @@ struct FileUse {
 ///
 /// Where keys are overwritten at random the first rule suffices, and each byte is written 4/3 times; with a half in its place it
 /// would be twice. The second one bounds the room whatever is overwritten.
-fn sparse_files(files: &[FileUse]) -> BTreeSet<usize> {
+///
+/// The needed parts of these files have at most `bytes_max`, because the old files go only afterwards.
+fn sparse_files(files: &[FileUse], mut bytes_max: u64) -> BTreeSet<usize> {
     let dead_of = |file: &FileUse| file.len.saturating_sub(file.needed);
     let needed: u64 = files.iter().map(|file| file.needed).sum();
     let mut dead: u64 = files.iter().map(dead_of).sum();
@@ -252,7 +305,8 @@ fn sparse_files(files: &[FileUse]) -> BTreeSet<usize> {
     sparsest.sort_by_key(|(_, file)| 1024 * file.needed / file.len.max(1));
     let mut sparse = BTreeSet::new();
     for (nth, file) in sparsest {
-        if 4 * file.needed < file.len || dead > needed {
+        if (4 * file.needed < file.len || dead > needed) && file.needed <= bytes_max {
+            bytes_max -= file.needed;
             dead -= dead_of(file);
             sparse.insert(nth);
         }
@@ -267,10 +321,20 @@ mod tests {
     #[test]
     fn files_take_at_most_twice_what_is_needed() {
         let sparse = |needed: [u64; 4]| {
-            Vec::from_iter(sparse_files(&needed.map(|needed| FileUse { len: 100, needed })))
+            Vec::from_iter(sparse_files(
+                &needed.map(|needed| FileUse { len: 100, needed }),
+                u64::MAX,
+            ))
         };
         assert_eq!(sparse([100, 25, 24, 100]), [2]);
         assert_eq!(sparse([50, 50, 50, 50]), [0_usize; 0]);
         assert_eq!(sparse([45, 30, 40, 35]), [1, 3]);
+    }
+
+    #[test]
+    fn sparsest_files_are_rewritten_as_far_as_there_is_space() {
+        let files = [20, 0, 10, 15].map(|needed| FileUse { len: 100, needed });
+        let sparse = |bytes_max| Vec::from_iter(sparse_files(&files, bytes_max));
+        assert_eq!([0, 24, 25].map(sparse), [vec![1], vec![1, 2], vec![1, 2, 3]]);
     }
 }

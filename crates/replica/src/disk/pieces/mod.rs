@@ -13,7 +13,7 @@ pub(crate) mod source;
 pub use combine::{combine, readable_after};
 pub use serve::{serve_pieces, voter_status};
 
-use crate::checkpoint::files::pieces::{Candidate, is_outvoted};
+use crate::checkpoint::files::pieces::{Candidate, is_obsolete, is_outvoted};
 use crate::disk::pieces::committed_mark::CommittedMark;
 use crate::disk::pieces::fetch::{Fetched, fetch_pieces, of_files};
 use crate::disk::pieces::source::{Report, Source};
@@ -69,7 +69,9 @@ impl PieceRepair {
             return Ok(RepairStep::StartOver);
         }
         let (known, mut has_restored) = (self.batches.len(), false);
-        let Fetched { checkpoint, batches } = fetch_pieces(disk, peers, &mut |piece| {
+        // Only a running member manages the space for a whole checkpoint.
+        let sources = if is_obsolete(disk) { &[] } else { peers };
+        let Fetched { checkpoint, batches } = fetch_pieces(disk, sources, &mut |piece| {
             has_restored = true;
             report(piece);
         })?;

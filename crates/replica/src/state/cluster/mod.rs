@@ -1,20 +1,22 @@
 //! The replicated state outside the key-value store.
 //!
-//! A new part, such as alarms or users, is a file in this folder and a field of [`ClusterState`].
+//! A new part, such as users, is a file in this folder and a field of [`ClusterState`].
 //! The compiler then requires it in `encode` and `decode`. Checkpoints, transfers to peers, the
 //! digest and the view that readers see all carry the whole value, and need no change.
 
+pub(crate) mod alarms;
 pub(crate) mod members;
 
 use crate::reply::Reply;
 use crate::state::feature_level::FeatureLevel;
+use alarms::{Alarm, Alarms};
 use hash64::Hasher;
 use members::{Member, Members};
 use prost::Message as _;
 use raft::NodeId;
 use std::sync::Arc;
 use wire::checkpoint::Manifest;
-use wire::log::{MemberAttributes, MemberChange, RaiseFeatureLevel};
+use wire::log::{AlarmChange, MemberAttributes, MemberChange, RaiseFeatureLevel};
 
 /// The replicated state outside the key-value store: equal on all members at the same index.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,6 +25,8 @@ pub struct ClusterState {
     pub feature_level: FeatureLevel,
     /// The list of members.
     pub members: Members,
+    /// The active alarms.
+    pub alarms: Alarms,
 }
 
 /// A request that changes the [`ClusterState`].
@@ -31,12 +35,17 @@ pub(crate) enum ClusterCommand {
     SetAttributes(MemberAttributes),
     ChangeMembers(MemberChange),
     RaiseLevel(RaiseFeatureLevel),
+    ChangeAlarm(AlarmChange),
 }
 
 impl ClusterState {
     /// Creates the state with which a log begins.
     pub(crate) fn new(members: Vec<Member>) -> ClusterState {
-        ClusterState { feature_level: FeatureLevel::FIRST, members: Members::first(members) }
+        ClusterState {
+            feature_level: FeatureLevel::FIRST,
+            members: Members::first(members),
+            alarms: Alarms::default(),
+        }
     }
 
     /// Applies a committed command.
@@ -45,8 +54,10 @@ impl ClusterState {
             ClusterCommand::SetAttributes(attributes) => self.members.set_attributes(attributes),
             ClusterCommand::ChangeMembers(change) => {
                 let changed = self.members.after(&change).map(|members| self.members = members);
+                self.alarms.forget_removed(&self.members);
                 return Reply::MembersChanged(changed);
             }
+            ClusterCommand::ChangeAlarm(change) => return self.alarms.apply(change, &self.members),
             ClusterCommand::RaiseLevel(RaiseFeatureLevel { level }) => {
                 self.feature_level = self.feature_level.max(FeatureLevel(level));
             }
@@ -56,7 +67,7 @@ impl ClusterState {
 
     /// Returns a manifest that holds this state, and nothing else.
     pub(crate) fn encode(&self) -> Manifest {
-        let ClusterState { feature_level, members } = self;
+        let ClusterState { feature_level, members, alarms } = self;
         let Members { version, all, leaving, removed } = members;
         Manifest {
             feature_level: feature_level.0,
@@ -64,14 +75,17 @@ impl ClusterState {
             members: all.iter().map(Into::into).collect(),
             leaving_members: leaving.iter().map(Into::into).collect(),
             removed_members: removed.iter().map(|id| id.0).collect(),
+            alarms: alarms.iter().map(|alarm| alarm.encode().encode_to_vec().into()).collect(),
             ..Manifest::default()
         }
     }
 
     /// Reads the state from a checkpoint's manifest.
     pub(crate) fn decode(manifest: &Manifest) -> ClusterState {
+        let alarms = manifest.alarms.iter().map(|bytes| wire::log::Alarm::decode(&bytes[..]));
         ClusterState {
             feature_level: FeatureLevel(manifest.feature_level),
+            alarms: alarms.flatten().filter_map(Alarm::decode).collect(),
             members: Members {
                 version: manifest.members_version,
                 all: manifest.members.iter().map(Member::from).collect(),
@@ -120,7 +134,13 @@ mod tests {
             leaving: [member(3)].into(),
             removed: Arc::new([NodeId(3), NodeId(4)].into()),
         };
-        ClusterState { feature_level: FeatureLevel(level), members }
+        let alarm =
+            Alarm { member: NodeId(2), cause: alarms::AlarmCause::Quota, free_bytes_wanted: 9 };
+        ClusterState {
+            feature_level: FeatureLevel(level),
+            members,
+            alarms: Alarms::from_iter([alarm]),
+        }
     }
 
     fn first(state: &mut ClusterState) -> &mut Member {
@@ -134,7 +154,8 @@ mod tests {
 
     #[test]
     fn digest_covers_the_store_and_every_replicated_part() {
-        let changes: [fn(&mut ClusterState); 7] = [
+        let changes: [fn(&mut ClusterState); 8] = [
+            |state| state.alarms = Alarms::default(),
             |state| state.feature_level.0 += 1,
             |state| state.members.version += 1,
             |state| state.members.leaving = Arc::default(),

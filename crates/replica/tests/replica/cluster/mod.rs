@@ -46,6 +46,10 @@ pub struct Cluster {
     pub supports: BTreeMap<NodeId, FeatureLevel>,
     /// Members that start with another `Config::checkpoint_bytes` than 2000.
     pub checkpoint_bytes: BTreeMap<NodeId, usize>,
+    /// The limits with which members start.
+    pub space: replica::SpaceLimits,
+    /// The results of receiving checkpoints that did not fit.
+    pub misfits: Vec<replica::Misfit>,
     /// The state digest of each checkpoint that was written, by index and member.
     pub digests: BTreeMap<Index, BTreeMap<NodeId, u64>>,
     /// The work at checkpoints that is not carried out, if that hangs.
@@ -107,6 +111,8 @@ impl Cluster {
             seed,
             supports: BTreeMap::new(),
             checkpoint_bytes: BTreeMap::new(),
+            space: replica::SpaceLimits::default(),
+            misfits: Vec::new(),
             digests: BTreeMap::new(),
             hung: None,
             faulty: None,
@@ -165,6 +171,7 @@ impl Cluster {
             cost_limits,
             known_members: replica::Members::default(),
             checkpoint_bytes: self.checkpoint_bytes.get(&member).copied().unwrap_or(2000),
+            space: self.space,
             feature_level,
         }
     }
@@ -202,7 +209,11 @@ impl Cluster {
         let boot_id = config.boot_id;
         let slot = self.slots.get_mut(&member).unwrap();
         let identity = wal::Identity { cluster: CLUSTER, member: member.0 };
-        let options = wal::Options { segment_bytes: 16 << 10, ..wal::Options::default() };
+        let options = wal::Options {
+            segment_bytes: 16 << 10,
+            reserve_bytes: self.space.reserve_bytes,
+            ..wal::Options::default()
+        };
         let draw = self.seed ^ boot_id;
         let mut started = Storage::start(slot.disk.clone(), identity, options.clone(), draw);
         if started.as_ref().is_err_and(replica::StorageError::can_be_repaired) {
@@ -265,7 +276,10 @@ impl Cluster {
             hung.append(&mut outbox.checkpoints);
         }
         for work in outbox.checkpoints {
-            let event = life.checkpoints.carry_out(work, &mut |_| Ok(false)).unwrap();
+            let event = match life.checkpoints.carry_out(work, &mut |_| Ok(false)) {
+                Err(error) if wal::is_full(&error) => Some(CheckpointEvent::GivenUp),
+                event => event.unwrap(),
+            };
             let Some(mut event) = event else { continue };
             match &mut event {
                 // As if its memory had changed by itself.
@@ -278,6 +292,7 @@ impl Cluster {
                 CheckpointEvent::Diverged(divergence) => {
                     self.diverged.push((member, divergence.clone()));
                 }
+                CheckpointEvent::Misfit(misfit) => self.misfits.push(*misfit),
                 _ => {}
             }
             events.push(Input::Checkpoints(event));
@@ -285,12 +300,8 @@ impl Cluster {
         for (peer, chunk) in outbox.chunks {
             events.extend(life.reader.read_chunk(peer, chunk));
         }
-        if let Some(release) = outbox.release {
-            life.writer.release(release);
-        }
-        if let Some(published) = outbox.published {
-            life.published = published;
-        }
+        outbox.release.into_iter().for_each(|release| life.writer.release(release));
+        outbox.published.into_iter().for_each(|published| life.published = published);
         let status = life.published.status;
         let revision = life.published.view.revision().0;
         assert_eq!(status, life.replica.status(), "readers see the latest status");
@@ -322,7 +333,7 @@ impl Cluster {
     /// Writes all that is queued. False if the disk failed, which ends the member.
     pub fn run_disk(&mut self, member: NodeId) -> bool {
         let Some(life) = &mut self.slots.get_mut(&member).unwrap().life else { return true };
-        if !life.writer.begin() {
+        if !life.writer.is_blocked() && !life.writer.begin() {
             return true;
         }
         let Ok(persisted) = life.writer.finish() else { return false };
@@ -360,7 +371,10 @@ impl Cluster {
     pub fn tick(&mut self, ticks: u32) {
         for _ in 0..ticks {
             for member in self.alive() {
-                self.round(member, vec![Input::Tick]);
+                let writer =
+                    &mut self.slots.get_mut(&member).unwrap().life.as_mut().unwrap().writer;
+                let space = writer.measure_space().ok();
+                self.round(member, space.into_iter().chain([Input::Tick]).collect());
             }
             self.settle();
         }

@@ -1,0 +1,109 @@
+//! When a member frees all the disk space that it can: on request, or because its disk is low.
+//!
+//! It writes a checkpoint of its own, keeps no other, and cuts the log up to there.
+
+use crate::reply::RequestId;
+use crate::space::disk::{DiskLevel, DiskPressure};
+use raft::Index;
+use std::collections::BTreeSet;
+
+/// The requests to free space, and what a new attempt could gain.
+#[derive(Debug, Default)]
+pub(crate) struct Reclaiming {
+    /// Requests for the next attempt.
+    queued: Vec<RequestId>,
+    /// Requests for the attempt in progress, if there is one.
+    running: Option<Vec<RequestId>>,
+    /// Whether the next attempt is due, and waits for the checkpoint thread or the log.
+    is_waiting: bool,
+    last: Option<Attempt>,
+    /// Bytes that the log has taken on the disk since the last attempt.
+    log_bytes: u64,
+}
+
+/// The state of a member at an attempt.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Attempt {
+    pub(super) applied: Index,
+    pub(super) store_bytes: u64,
+    /// The tick from which a short disk is worth another attempt, however little has changed.
+    pub(super) retry_at: u64,
+}
+
+impl Reclaiming {
+    /// Queues a request, which is answered after the next attempt.
+    pub(crate) fn push(&mut self, request: RequestId) {
+        self.queued.push(request);
+    }
+
+    /// Counts the requests that have not been answered.
+    pub(crate) fn requests(&self) -> usize {
+        self.queued.len() + self.running.as_ref().map_or(0, Vec::len)
+    }
+
+    pub(crate) fn cancel(&mut self, cancelled: &BTreeSet<RequestId>) {
+        for requests in self.running.iter_mut().chain([&mut self.queued]) {
+            requests.retain(|request| !cancelled.contains(request));
+        }
+    }
+
+    pub(super) fn note_write(&mut self, bytes: u64) {
+        self.log_bytes += bytes;
+    }
+
+    /// Returns whether an attempt has just become due. `store_bytes` is `None` during a sweep.
+    pub(super) fn becomes_due(
+        &mut self,
+        disk: &DiskPressure,
+        now: u64,
+        (applied, store_bytes): (Index, Option<u64>),
+    ) -> bool {
+        let gains = |last: Attempt| {
+            let freed = store_bytes.map_or(0, |bytes| last.store_bytes.saturating_sub(bytes));
+            self.log_bytes + freed >= disk.worthwhile_bytes()
+                || disk.level() >= DiskLevel::Short
+                    && applied > last.applied
+                    && now >= last.retry_at
+        };
+        let is_due = !self.is_waiting
+            && self.running.is_none()
+            && (!self.queued.is_empty()
+                || disk.level() >= DiskLevel::Low && self.last.is_none_or(gains));
+        self.is_waiting |= is_due;
+        is_due
+    }
+
+    /// Notes the size of the store, from which a later shrinking is measured.
+    pub(super) fn note_store(&mut self, store_bytes: u64) {
+        self.last.iter_mut().for_each(|last| last.store_bytes = last.store_bytes.max(store_bytes));
+    }
+
+    pub(super) fn is_waiting(&self) -> bool {
+        self.is_waiting
+    }
+
+    pub(super) fn is_running(&self) -> bool {
+        self.running.is_some()
+    }
+
+    pub(super) fn begin(&mut self, attempt: Attempt) {
+        self.running = Some(std::mem::take(&mut self.queued));
+        (self.is_waiting, self.last, self.log_bytes) = (false, Some(attempt), 0);
+    }
+
+    /// Continues with another checkpoint, because there was only space to rewrite a part of the files.
+    pub(super) fn repeat(&mut self) {
+        self.queued.extend(self.running.take().unwrap_or_default());
+        self.is_waiting = true;
+    }
+
+    /// Ends the attempt in progress, if any, and returns its requests. One that `has_failed` is
+    /// retried as long as the disk is short.
+    pub(super) fn end(&mut self, has_failed: bool) -> Vec<RequestId> {
+        let Some(requests) = self.running.take() else { return Vec::new() };
+        if has_failed && let Some(last) = &mut self.last {
+            last.applied = Index(0);
+        }
+        requests
+    }
+}

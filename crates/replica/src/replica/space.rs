@@ -1,0 +1,269 @@
+//! Applies the decisions about space: refuses writes, and proposes alarms and compactions.
+//!
+//! Each member raises and clears its own NOSPACE alarm. The leader does so for CORRUPT, because a
+//! member with wrong data exits.
+
+use super::Replica;
+use crate::checkpoint::digests::Agreement;
+use crate::config::SpaceLimits;
+use crate::outbox::Outbox;
+use crate::reply::{AlarmKind, Reply, RequestId};
+use crate::space::auto_compaction::AutoCompaction;
+use crate::space::disk::{DiskLevel, DiskPressure};
+use crate::space::quota::Quota;
+use crate::state::cluster::alarms::{Alarm, AlarmCause, Alarms};
+use crate::state::entry::{Header, Proposal};
+use crate::state::feature_level::FeatureLevel;
+use crate::state::kind::RequestKind;
+use bytes::Bytes;
+use proto::etcdserverpb::CompactionRequest;
+use raft::{Index, NodeId};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use store::PUT_QUOTA_BYTES;
+use wire::log::AlarmChange;
+
+/// Election timeouts between two comparisons of the members' data while CORRUPT is active.
+const RECHECK_ELECTIONS: u64 = 5;
+
+/// Everything about space that is not replicated.
+#[derive(Debug)]
+pub(super) struct Space {
+    pub(super) disk: DiskPressure,
+    quota: Quota,
+    compaction: AutoCompaction,
+    tick: Duration,
+    /// For each member with a NOSPACE alarm that does not keep up with this leader: the tick at
+    /// which its alarm is cleared.
+    lagging: BTreeMap<NodeId, u64>,
+    /// The newest checkpoint by which each member's CORRUPT alarm was decided. An operator's
+    /// disarming therefore lasts until the next comparison.
+    judged: BTreeMap<NodeId, Index>,
+}
+
+impl Space {
+    pub(super) fn new(limits: SpaceLimits, tick: Duration) -> Space {
+        Space {
+            disk: DiskPressure::new(limits.reserve_bytes),
+            quota: Quota::new(limits.quota_bytes),
+            compaction: AutoCompaction::new(limits.retention),
+            tick,
+            lagging: BTreeMap::new(),
+            judged: BTreeMap::new(),
+        }
+    }
+}
+
+impl Replica {
+    /// Queues a client's write, unless there is no space for it.
+    pub(super) fn admit(&mut self, request: RequestId, proposal: Proposal, outbox: &mut Outbox) {
+        let bytes = proposal.request_bytes() as u64 + PUT_QUOTA_BYTES;
+        if self.space.disk.level() < DiskLevel::Full
+            && self.alarms().is_empty()
+            && self.space.quota.allows(self.context.state.store_bytes(), bytes)
+        {
+            return self.context.proposals.push(request, proposal, self.context.deadline());
+        }
+        match self.judge(proposal) {
+            Ok(proposal) => self.context.proposals.push(request, proposal, self.context.deadline()),
+            Err(kind) => self.context.reply(outbox, request, Reply::Alarmed(kind)),
+        }
+    }
+
+    /// Returns what to propose for a write near a limit. If a write only meets an alarm, the log
+    /// decides, because this member may not have applied the entry that clears it.
+    #[cold]
+    fn judge(&self, proposal: Proposal) -> Result<Proposal, AlarmKind> {
+        let (alarms, store_bytes) = (self.alarms(), self.context.state.store_bytes());
+        let is_corrupt = alarms.restrict(AlarmKind::Corrupt);
+        let refusal = if is_corrupt { AlarmKind::Corrupt } else { AlarmKind::NoSpace };
+        let bytes = quota_bytes(proposal.kind(), proposal.request());
+        if is_refused_at(self.strictest_disk(), proposal.kind(), proposal.request())
+            || is_corrupt && proposal.kind() == RequestKind::LeaseRevoke
+        {
+            return Err(refusal);
+        }
+        if bytes == 0 || self.space.quota.allows(store_bytes, bytes) {
+            return Ok(proposal);
+        }
+        let is_raised = alarms.get(self.context.id, AlarmKind::NoSpace).is_some();
+        if is_raised || is_corrupt || self.context.state.feature_level() < FeatureLevel::ALARMS {
+            return Err(refusal);
+        }
+        // In place of the write, so that its client finds the alarm active.
+        Ok(proposal_of(&self.space.quota.alarm(self.context.id, store_bytes).raising()))
+    }
+
+    /// Returns whether this leader's disk has space for a write that a peer forwards.
+    pub(super) fn has_space_for(&self, entry: &Bytes) -> bool {
+        let Some(disk) = Some(&self.space.disk).filter(|disk| disk.level() > DiskLevel::Ample)
+        else {
+            return true;
+        };
+        let in_flight = self.context.node.status().pinned_bytes + self.forwards.accepted_bytes();
+        in_flight < disk.write_window()
+            && (disk.level() < DiskLevel::Full
+                || Header::decode(entry).is_ok_and(|(header, request)| {
+                    !is_refused_at(disk.level(), header.kind, &request)
+                }))
+    }
+
+    /// Updates the level of the disk from its last measurement and the writes since.
+    pub(super) fn update_disk(&mut self) {
+        let (disk, context) = (&mut self.space.disk, &mut self.context);
+        let (before, leads) = (disk.level(), context.node.status().leader == Some(context.id));
+        let needed = self.checkpoints.next_bytes(context.state.store_bytes());
+        disk.update(needed, leads, (context.now, context.after_elections(1)));
+        context.proposals.set_disk_window(disk.write_window());
+        self.leases.is_log_full = disk.level() == DiskLevel::Exhausted;
+        if disk.level() != before {
+            self.published = None;
+        }
+    }
+
+    /// Refuses queued writes for which there is no space any more, and proposes the next alarm or
+    /// compaction that is due. Runs at each tick.
+    pub(super) fn tend_space(&mut self, outbox: &mut Outbox) {
+        let level = self.strictest_disk();
+        if level >= DiskLevel::Full {
+            let is_refused = |write: &Proposal| is_refused_at(level, write.kind(), write.request());
+            for request in self.context.proposals.take_refused(is_refused) {
+                self.context.reply(outbox, request, Reply::Alarmed(AlarmKind::NoSpace));
+            }
+        }
+        let compaction = self.due_compaction();
+        // During a replay the store's size and the alarms are those of the past.
+        let is_current = self.has_quorum() && !self.checkpoints.receiving.is_needed(&self.context);
+        if self.context.has_own_proposal || !is_current || level == DiskLevel::Exhausted {
+            return;
+        }
+        let has_alarms = self.context.state.feature_level() >= FeatureLevel::ALARMS;
+        let change = has_alarms.then(|| self.next_alarm_change()).flatten();
+        if let Some(proposal) = change.as_ref().map(proposal_of).or(compaction) {
+            self.context.propose_own(proposal);
+        }
+    }
+
+    fn alarms(&self) -> &Alarms {
+        &self.context.state.cluster().alarms
+    }
+
+    fn leads(&self) -> bool {
+        self.context.leads(self.context.state.applied().term)
+    }
+
+    /// Returns the level of this member's disk, and at least `Full` if another member's is. Refused
+    /// writes would still fill that member's log.
+    fn strictest_disk(&self) -> DiskLevel {
+        let is_any_full = self.alarms().iter().any(|alarm| alarm.cause == AlarmCause::Disk);
+        self.space.disk.level().max(if is_any_full { DiskLevel::Full } else { DiskLevel::Ample })
+    }
+
+    fn due_compaction(&mut self) -> Option<Proposal> {
+        let state = &self.context.state;
+        let is_short = self.space.quota.is_half_used(state.store_bytes())
+            || self.space.disk.level() > DiskLevel::Ample
+            || self.alarms().restrict(AlarmKind::NoSpace);
+        let now = Duration::from_micros(self.space.tick.as_micros() as u64 * self.context.now);
+        let revision = self.space.compaction.target(now, state.revision().0, is_short);
+        // Revision 1 has no history before it.
+        let is_due =
+            revision > state.compacted().max(1) && !self.alarms().restrict(AlarmKind::Corrupt);
+        let request = CompactionRequest { revision, physical: false };
+        (is_due && self.leads()).then(|| Proposal::new(RequestKind::Compact, &request))
+    }
+
+    fn next_alarm_change(&mut self) -> Option<AlarmChange> {
+        if !self.leads() {
+            self.space.lagging.clear();
+            return self.own_space_change();
+        }
+        self.own_space_change()
+            .or_else(|| self.abandoned_alarm())
+            .or_else(|| self.corruption_change())
+    }
+
+    fn own_space_change(&self) -> Option<AlarmChange> {
+        let (Space { disk, quota, .. }, id) = (&self.space, self.context.id);
+        let store_bytes = self.context.state.store_bytes();
+        let is_disk_full = disk.level() >= DiskLevel::Full;
+        match self.alarms().get(id, AlarmKind::NoSpace) {
+            Some(alarm) if alarm.cause.is_manual() => None,
+            Some(alarm) if is_disk_full && alarm.cause == AlarmCause::Disk => None,
+            _ if is_disk_full => Some(Alarm::new(id, AlarmCause::Disk).raising()),
+            Some(alarm) => {
+                let has_disk_space = alarm.cause != AlarmCause::Disk || disk.has_recovered();
+                (has_disk_space && quota.clears(alarm, store_bytes)).then(|| alarm.clearing())
+            }
+            None => (!quota.allows(store_bytes, 0)).then(|| quota.alarm(id, store_bytes).raising()),
+        }
+    }
+
+    /// Clears the NOSPACE alarm of a member that is down or stuck. It could not do so itself, and
+    /// further writes take none of its space.
+    fn abandoned_alarm(&mut self) -> Option<AlarmChange> {
+        let (context, lagging) = (&self.context, &mut self.space.lagging);
+        let is_abandoned = |alarm: &Alarm| {
+            matches!(alarm.cause, AlarmCause::Quota | AlarmCause::Disk)
+                && alarm.member != context.id
+                && !context.node.keeps_up(alarm.member)
+        };
+        let abandoned: Vec<Alarm> =
+            context.state.cluster().alarms.iter().filter(is_abandoned).collect();
+        lagging.retain(|member, _| abandoned.iter().any(|alarm| alarm.member == *member));
+        let mut deadline = |member| *lagging.entry(member).or_insert(context.after_elections(1));
+        abandoned
+            .into_iter()
+            .find(|alarm| deadline(alarm.member) <= context.now)
+            .map(Alarm::clearing)
+    }
+
+    /// Makes the CORRUPT alarms follow the newest digests.
+    fn corruption_change(&mut self) -> Option<AlarmChange> {
+        let context = &mut self.context;
+        let alarms = &context.state.cluster().alarms;
+        let needs_recheck = |alarm: Alarm| {
+            matches!(alarm.cause, AlarmCause::Disagreement | AlarmCause::Outvoted)
+                && context.node.keeps_up(alarm.member)
+        };
+        if alarms.iter().any(needs_recheck) {
+            self.checkpoints.request_after(RECHECK_ELECTIONS, context);
+        }
+        for (member, checkpoint, agreement) in self.checkpoints.agreements(context) {
+            if self.space.judged.get(&member) >= Some(&checkpoint) {
+                continue;
+            }
+            let active = alarms.get(member, AlarmKind::Corrupt);
+            let cause = match agreement {
+                Agreement::Majority => None,
+                Agreement::Minority => Some(AlarmCause::Outvoted),
+                Agreement::Undecided => Some(AlarmCause::Disagreement),
+            };
+            let is_manual = active.is_some_and(|alarm| alarm.cause.is_manual());
+            if !is_manual && active.map(|alarm| alarm.cause) != cause {
+                return cause
+                    .map(|cause| Alarm::new(member, cause).raising())
+                    .or(active.map(Alarm::clearing));
+            }
+            self.space.judged.insert(member, checkpoint);
+        }
+        None
+    }
+}
+
+/// Returns whether a disk at this level refuses a request.
+fn is_refused_at(level: DiskLevel, kind: RequestKind, request: &[u8]) -> bool {
+    match level {
+        DiskLevel::Ample | DiskLevel::Low | DiskLevel::Short => false,
+        DiskLevel::Full => quota_bytes(kind, request) > 0,
+        DiskLevel::Exhausted => kind.is_of_store(),
+    }
+}
+
+fn quota_bytes(kind: RequestKind, request: &[u8]) -> u64 {
+    kind.decode_command(Bytes::copy_from_slice(request)).map_or(0, |command| command.quota_bytes())
+}
+
+fn proposal_of(change: &AlarmChange) -> Proposal {
+    Proposal::new(RequestKind::AlarmChange, change)
+}

@@ -1,0 +1,84 @@
+//! Automatic compaction: the revision up to which the leader discards history, and when.
+
+use crate::config::HistoryRetention;
+use std::collections::VecDeque;
+use std::time::Duration;
+
+/// Interval between compactions that keep a number of revisions: etcd's. Each can cancel a slow
+/// watcher or a paged list, so they are frequent only when space is short.
+const REVISIONS_INTERVAL: Duration = Duration::from_secs(300);
+/// The same while space is short.
+const URGENT_INTERVAL: Duration = Duration::from_secs(1);
+/// The revision is sampled this often per period, or per hour if the period is longer.
+const SAMPLES: u32 = 10;
+const HOUR: Duration = Duration::from_secs(3600);
+
+/// The schedule of automatic compaction. Every member keeps it, so that a new leader continues.
+#[derive(Debug)]
+pub(crate) struct AutoCompaction {
+    retention: Option<HistoryRetention>,
+    /// The revision at earlier times, oldest first.
+    samples: VecDeque<(Duration, i64)>,
+    /// The time of the last sample, or of the last target by a number of revisions.
+    last: Duration,
+    target: i64,
+}
+
+impl AutoCompaction {
+    pub(crate) fn new(retention: Option<HistoryRetention>) -> AutoCompaction {
+        AutoCompaction { retention, samples: VecDeque::new(), last: Duration::ZERO, target: 0 }
+    }
+
+    /// Notes the store's `revision` at the time `now` since the start. Returns the revision up to
+    /// which the store should be compacted; 0 if none.
+    pub(crate) fn target(&mut self, now: Duration, revision: i64, is_space_short: bool) -> i64 {
+        match self.retention {
+            None => {}
+            Some(HistoryRetention::Period(period)) => {
+                if self.samples.is_empty() || now >= self.last + period.min(HOUR) / SAMPLES {
+                    self.last = now;
+                    self.samples.push_back((now, revision));
+                }
+                while let Some((_, old)) = self.samples.pop_front_if(|(at, _)| now - *at >= period)
+                {
+                    self.target = old;
+                }
+            }
+            Some(HistoryRetention::Revisions(kept)) => {
+                let interval = if is_space_short { URGENT_INTERVAL } else { REVISIONS_INTERVAL };
+                if now >= self.last + interval {
+                    (self.last, self.target) = (now, revision.saturating_sub(kept).max(0));
+                }
+            }
+        }
+        self.target
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the seconds at which the target changes, while the revision rises by one a second.
+    fn changes(retention: HistoryRetention, seconds: u64, is_short: bool) -> Vec<(u64, i64)> {
+        let mut schedule = AutoCompaction::new(Some(retention));
+        let target = |at| (at, schedule.target(Duration::from_secs(at), 1 + at as i64, is_short));
+        let mut targets: Vec<_> = (0..=seconds).map(target).collect();
+        targets.dedup_by_key(|(_, target)| *target);
+        targets.split_off(1)
+    }
+
+    #[test]
+    fn periodic_compaction_keeps_a_whole_period() {
+        let period = |seconds| HistoryRetention::Period(Duration::from_secs(seconds));
+        assert_eq!(changes(period(100), 125, true), [(100, 1), (110, 11), (120, 21)]);
+        assert_eq!(changes(period(7200), 7600, false), [(7200, 1), (7560, 361)]);
+    }
+
+    #[test]
+    fn compaction_by_revision_waits_five_minutes_unless_space_is_short() {
+        let kept = HistoryRetention::Revisions(50);
+        assert_eq!(changes(kept, 700, false), [(300, 251), (600, 551)]);
+        assert_eq!(changes(kept, 51, true), [(50, 1), (51, 2)]);
+    }
+}

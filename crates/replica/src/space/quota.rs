@@ -1,0 +1,39 @@
+//! The quota of the store, and the alarm that follows it.
+
+use crate::state::cluster::alarms::{Alarm, AlarmCause};
+use raft::NodeId;
+
+/// The alarm clears once the quota divided by this has been freed. Without such a margin it would
+/// clear at once, because the refused write took no space.
+const FREED_PART: u64 = 20;
+
+/// The maximum size of a store, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Quota(u64);
+
+impl Quota {
+    pub(crate) fn new(bytes: Option<u64>) -> Quota {
+        Quota(bytes.unwrap_or(u64::MAX))
+    }
+
+    /// Returns whether a store of this size may take `more` bytes.
+    pub(crate) fn allows(self, store_bytes: u64, more: u64) -> bool {
+        store_bytes + more < self.0
+    }
+
+    /// Returns whether a store of this size uses more than half of the quota.
+    pub(crate) fn is_half_used(self, store_bytes: u64) -> bool {
+        store_bytes > self.0 / 2
+    }
+
+    /// Returns the alarm of a member whose store of this size has no space for a write.
+    pub(crate) fn alarm(self, member: NodeId, store_bytes: u64) -> Alarm {
+        let free_bytes_wanted = self.0.saturating_sub(store_bytes) + self.0 / FREED_PART;
+        Alarm { member, cause: AlarmCause::Quota, free_bytes_wanted }
+    }
+
+    /// Returns whether enough was freed, or the quota raised, since the `alarm` was raised.
+    pub(crate) fn clears(self, alarm: Alarm, store_bytes: u64) -> bool {
+        self.0.saturating_sub(store_bytes) >= alarm.free_bytes_wanted.max(1)
+    }
+}

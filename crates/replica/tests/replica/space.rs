@@ -1,0 +1,390 @@
+//! Quotas, alarms, automatic compaction, and disks that are full or hold freed data.
+
+use bytes::Bytes;
+use proto::etcdserverpb::{DeleteRangeRequest, LeaseGrantRequest};
+use raft::NodeId;
+use replica::{
+    Alarm, AlarmCause, AlarmKind, DiskLevel, FeatureLevel, HistoryRetention, Input, Misfit,
+    Proposal, Reply, RequestKind, SpaceLimits,
+};
+use wal::{Disk, MemoryDisk};
+
+use crate::cluster::*;
+
+const NO_SPACE: Reply = Reply::Alarmed(AlarmKind::NoSpace);
+const QUOTA: SpaceLimits = SpaceLimits { quota_bytes: Some(100_000), ..NO_LIMITS };
+const RESERVE: SpaceLimits = SpaceLimits { reserve_bytes: 128 << 10, ..NO_LIMITS };
+const NO_LIMITS: SpaceLimits = SpaceLimits { quota_bytes: None, reserve_bytes: 0, retention: None };
+
+/// Returns a cluster at the latest feature level, and its leader.
+fn cluster_with(size: u64, space: SpaceLimits, checkpoint_bytes: usize) -> (Cluster, NodeId) {
+    let mut cluster = Cluster::new(size, 7);
+    cluster.space = space;
+    cluster.checkpoint_bytes =
+        cluster.alive().into_iter().map(|id| (id, checkpoint_bytes)).collect();
+    let leader = restart_all(&mut cluster);
+    (cluster, leader)
+}
+
+fn restart_all(cluster: &mut Cluster) -> NodeId {
+    let members = cluster.alive();
+    members.iter().for_each(|member| cluster.crash(*member, || true));
+    members.iter().for_each(|member| cluster.start(*member));
+    cluster.connect_all();
+    let leader = cluster.elect();
+    cluster.tick(5);
+    leader
+}
+
+/// Proposes a write, and waits for its reply.
+fn write(cluster: &mut Cluster, at: NodeId, proposal: Proposal) -> Reply {
+    let request = cluster.propose(at, proposal);
+    cluster.settle();
+    while cluster.reply(request).is_none() {
+        cluster.tick(1);
+    }
+    cluster.reply(request).unwrap().clone()
+}
+
+fn is_applied(reply: &Reply) -> bool {
+    matches!(reply, Reply::Applied { outcome: Ok(_), .. })
+}
+
+/// Puts keys of 3,000 bytes until one is refused for lack of space. Returns their number.
+fn fill(cluster: &mut Cluster, at: NodeId) -> usize {
+    for number in 0..2000 {
+        let reply = write(cluster, at, put(&format!("key {number:04}"), &"v".repeat(3000)));
+        if !is_applied(&reply) {
+            assert_eq!(reply, NO_SPACE);
+            return number;
+        }
+        cluster.tick(1);
+    }
+    panic!("no put is refused");
+}
+
+fn put_many(cluster: &mut Cluster, at: NodeId, count: usize, value: &str) {
+    for number in 0..count {
+        assert!(is_applied(&write(
+            cluster,
+            at,
+            put(&format!("key {number:04}"), &value.repeat(3000))
+        )));
+        cluster.tick(1);
+    }
+}
+
+/// Deletes the keys before this one, and compacts.
+fn free_before(cluster: &mut Cluster, at: NodeId, end: &str) {
+    let (key, range_end) = ("key".into(), Bytes::copy_from_slice(end.as_bytes()));
+    let delete = DeleteRangeRequest { key, range_end, prev_kv: false };
+    assert!(is_applied(&write(cluster, at, Proposal::new(RequestKind::DeleteRange, &delete))));
+    let revision = cluster.contents(at).0;
+    assert!(is_applied(&write(cluster, at, compact(revision, true))));
+}
+
+fn causes(cluster: &Cluster, at: NodeId) -> Vec<AlarmCause> {
+    cluster.life(at).published.cluster.alarms.iter().map(|alarm| alarm.cause).collect()
+}
+
+fn change_alarm(cluster: &mut Cluster, at: NodeId, change: &wire::log::AlarmChange) -> Reply {
+    write(cluster, at, Proposal::new(RequestKind::AlarmChange, change))
+}
+
+fn disk(cluster: &Cluster, member: NodeId) -> MemoryDisk {
+    cluster.slots[&member].disk.clone()
+}
+
+fn bytes_of(disk: &MemoryDisk, suffix: &str) -> usize {
+    disk.files().iter().filter(|(name, _)| name.ends_with(suffix)).map(|(_, it)| it.len()).sum()
+}
+
+#[test]
+fn quota_refuses_all_puts_until_space_is_freed_and_across_restarts() {
+    let (mut cluster, _) = cluster_with(3, QUOTA, 20_000);
+    let follower = cluster.follower();
+    assert_eq!(fill(&mut cluster, follower), 27);
+    assert_eq!(causes(&cluster, follower), [AlarmCause::Quota], "active when the client hears");
+    let leader = restart_all(&mut cluster);
+    cluster.tick(100);
+    let grant = || Proposal::new(RequestKind::LeaseGrant, &LeaseGrantRequest { id: 1, ttl: 9 });
+    for member in cluster.alive() {
+        assert_eq!(write(&mut cluster, member, put("small", "")), NO_SPACE);
+        assert_eq!(write(&mut cluster, member, grant()), NO_SPACE);
+    }
+    free_before(&mut cluster, leader, "key 0001");
+    cluster.tick(5);
+    assert_eq!(causes(&cluster, leader), [AlarmCause::Quota], "3 % is not enough");
+    free_before(&mut cluster, leader, "key 0002");
+    cluster.tick(5);
+    assert!(is_applied(&write(&mut cluster, leader, put("small", ""))));
+}
+
+#[test]
+fn store_above_its_quota_starts_with_an_alarm_that_a_higher_quota_clears() {
+    let (mut cluster, leader) = cluster_with(1, NO_LIMITS, 20_000);
+    put_many(&mut cluster, leader, 50, "v");
+    for (space, expected) in [(QUOTA, &[AlarmCause::Quota][..]), (NO_LIMITS, &[])] {
+        cluster.space = space;
+        restart_all(&mut cluster);
+        assert_eq!(
+            (&causes(&cluster, leader)[..], cluster.contents(leader).1.len()),
+            (expected, 50)
+        );
+    }
+}
+
+#[test]
+fn quota_holds_without_alarms_while_a_member_runs_an_older_release() {
+    let mut cluster = Cluster::new(3, 7);
+    cluster.space = QUOTA;
+    cluster.supports.insert(id(3), FeatureLevel::MEMBERS);
+    let leader = restart_all(&mut cluster);
+    assert_eq!((fill(&mut cluster, leader), causes(&cluster, leader)), (27, Vec::new()));
+}
+
+#[test]
+fn alarm_of_a_member_that_is_down_is_cleared_and_an_operators_is_not() {
+    let (mut cluster, leader) = cluster_with(3, NO_LIMITS, 20_000);
+    let small = cluster.follower();
+    cluster.crash(small, || true);
+    cluster.space = QUOTA;
+    cluster.start(small);
+    cluster.connect_all();
+    assert_eq!(fill(&mut cluster, leader), 28);
+    let manual = Alarm::new(id(99), AlarmCause::ManualNoSpace);
+    assert_eq!(
+        change_alarm(&mut cluster, leader, &manual.raising()),
+        Reply::AlarmChanged { was_active: false }
+    );
+    cluster.crash(small, || true);
+    cluster.tick(100);
+    assert_eq!(causes(&cluster, leader), [AlarmCause::ManualNoSpace]);
+    assert_eq!(
+        change_alarm(&mut cluster, leader, &manual.clearing()),
+        Reply::AlarmChanged { was_active: true }
+    );
+    assert!(is_applied(&write(&mut cluster, leader, put("small", ""))));
+}
+
+#[test]
+fn alarms_leave_with_their_member() {
+    use wire::log::{MemberChange, RemoveMember, member_change::Change};
+    let (mut cluster, leader) = cluster_with(3, NO_LIMITS, 20_000);
+    let leaving = cluster.follower();
+    for cause in [AlarmCause::ManualNoSpace, AlarmCause::ManualCorrupt] {
+        change_alarm(&mut cluster, leader, &Alarm::new(leaving, cause).raising());
+    }
+    let change = Some(Change::Remove(RemoveMember {}));
+    let remove = MemberChange { member_id: leaving.0, is_strict: false, change };
+    write(&mut cluster, leader, Proposal::new(RequestKind::MemberChange, &remove));
+    assert_eq!(causes(&cluster, leader), []);
+}
+
+#[test]
+fn differing_digests_raise_corrupt_until_they_agree_again() {
+    for (size, expected) in [(2, &[AlarmCause::Disagreement; 2][..]), (3, &[AlarmCause::Outvoted])]
+    {
+        let (mut cluster, leader) = cluster_with(size, NO_LIMITS, 2000);
+        cluster.faulty = Some(cluster.follower());
+        put_many(&mut cluster, leader, 1, "v");
+        cluster.tick(5);
+        assert_eq!(causes(&cluster, leader), expected);
+        let reply = write(&mut cluster, leader, put("small", ""));
+        assert_eq!(reply == Reply::Alarmed(AlarmKind::Corrupt), size == 2, "{reply:?}");
+        cluster.faulty = None;
+        restart_all(&mut cluster);
+        cluster.tick(150);
+        assert_eq!(causes(&cluster, leader), []);
+    }
+}
+
+#[test]
+fn new_leader_continues_periodic_compaction() {
+    let retention = Some(HistoryRetention::Period(100 * TICK));
+    let (mut cluster, leader) = cluster_with(3, SpaceLimits { retention, ..NO_LIMITS }, 20_000);
+    put_many(&mut cluster, leader, 50, "v");
+    let compacted = |cluster: &Cluster| cluster.life(cluster.follower()).published.view.compacted();
+    assert_eq!(compacted(&cluster), -1);
+    cluster.crash(leader, || true);
+    cluster.tick(75);
+    assert!((2..=26).contains(&compacted(&cluster)), "{}", compacted(&cluster));
+    cluster.tick(40);
+    assert_eq!(compacted(&cluster), 51);
+}
+
+#[test]
+fn compaction_frees_the_disk_without_further_writes() {
+    let (mut cluster, leader) = cluster_with(3, NO_LIMITS, 50_000);
+    put_many(&mut cluster, leader, 100, "v");
+    assert!(bytes_of(&disk(&cluster, leader), ".data") > 250_000);
+    free_before(&mut cluster, leader, "key 0099");
+    cluster.tick(100);
+    for member in cluster.alive() {
+        let disk = disk(&cluster, member);
+        let (data, log) = (bytes_of(&disk, ".data"), bytes_of(&disk, ".wal"));
+        assert!(data < 30_000 && log <= 32 << 10, "{data} bytes of data, {log} of log");
+    }
+    let checkpoints = cluster.digests.len();
+    cluster.tick(200);
+    assert_eq!(cluster.digests.len(), checkpoints, "an idle cluster writes no more");
+}
+
+#[test]
+fn defragmenting_needs_no_quorum_and_leaves_one_checkpoint_and_one_segment() {
+    let (mut cluster, leader) = cluster_with(3, NO_LIMITS, 50_000);
+    put_many(&mut cluster, leader, 45, "v");
+    let member = cluster.follower();
+    cluster.isolate(member);
+    let request = cluster.request();
+    cluster.round(member, vec![Input::Defragment { request }]);
+    cluster.settle();
+    assert_eq!(cluster.reply(request), Some(&Reply::Defragmented));
+    let names = disk(&cluster, member).names().unwrap();
+    let count = |suffix| names.iter().filter(|name| name.ends_with(suffix)).count();
+    assert_eq!((count(".checkpoint"), count(".wal")), (1, 1));
+    cluster.crash(member, || false);
+    cluster.start(member);
+    assert_eq!(cluster.contents(member), cluster.contents(leader));
+}
+
+#[test]
+fn restarts_do_not_postpone_checkpoints() {
+    let (mut cluster, leader) = cluster_with(1, NO_LIMITS, 300_000);
+    for _ in 0..20 {
+        (0..10).for_each(|_| drop(write(&mut cluster, leader, put("key", "v"))));
+        restart_all(&mut cluster);
+    }
+    assert!(bytes_of(&disk(&cluster, leader), ".wal") < 500_000);
+}
+
+#[test]
+fn disks_that_fill_refuse_puts_and_recover_by_deletes() {
+    for size in [1, 3] {
+        let (mut cluster, leader) = cluster_with(size, RESERVE, 1 << 20);
+        cluster
+            .alive()
+            .iter()
+            .for_each(|member| disk(&cluster, *member).set_capacity(Some(1 << 20)));
+        let keys = fill(&mut cluster, leader);
+        assert!(keys > 150, "only {keys} keys fit");
+        let leader = restart_all(&mut cluster);
+        assert!(causes(&cluster, leader).contains(&AlarmCause::Disk));
+        assert_eq!(write(&mut cluster, leader, put("small", "")), NO_SPACE);
+        free_before(&mut cluster, leader, "key 0100");
+        cluster.tick(50);
+        assert_eq!(causes(&cluster, leader), []);
+        assert!(is_applied(&write(&mut cluster, leader, put("small", ""))));
+        assert_eq!(cluster.contents(leader).1.len(), keys - 99);
+    }
+}
+
+#[test]
+fn member_keeps_log_space_for_restarts_when_another_program_takes_all_that_is_freed() {
+    let (mut cluster, leader) =
+        cluster_with(1, SpaceLimits { reserve_bytes: 1 << 20, ..NO_LIMITS }, 1 << 20);
+    let disk = disk(&cluster, leader);
+    let delete = DeleteRangeRequest { key: "key".into(), ..DeleteRangeRequest::default() };
+    let mut deletes = 0;
+    loop {
+        disk.set_capacity(Some(disk.len()));
+        cluster.tick(1);
+        if !is_applied(&write(
+            &mut cluster,
+            leader,
+            Proposal::new(RequestKind::DeleteRange, &delete),
+        )) {
+            break;
+        }
+        deletes += 1;
+        assert!(deletes < 1000, "the disk never runs out");
+    }
+    assert!(deletes > 0 && cluster.life(leader).published.disk == DiskLevel::Exhausted);
+    restart_all(&mut cluster);
+    let read = cluster.read(leader);
+    cluster.settle();
+    assert_eq!(cluster.reply(read), Some(&Reply::Readable));
+}
+
+/// Returns a stopped member whose keys were all overwritten since, and the leader.
+fn cluster_with_obsolete_member() -> (Cluster, NodeId, NodeId) {
+    let (mut cluster, leader) = cluster_with(3, NO_LIMITS, 30_000);
+    put_many(&mut cluster, leader, 100, "o");
+    let behind = cluster.follower();
+    cluster.crash(behind, || true);
+    put_many(&mut cluster, leader, 100, "n");
+    let revision = cluster.contents(leader).0;
+    write(&mut cluster, leader, compact(revision, true));
+    cluster.tick(100);
+    (cluster, behind, leader)
+}
+
+#[test]
+fn member_that_catches_up_drops_its_obsolete_checkpoint_if_that_is_enough() {
+    let (mut cluster, behind, leader) = cluster_with_obsolete_member();
+    let disk = disk(&cluster, behind);
+    disk.set_capacity(Some(disk.len() + 100_000));
+    cluster.start(behind);
+    cluster.connect_all();
+    cluster.tick(100);
+    assert_eq!(cluster.misfits, [Misfit::DiskBeforeCut]);
+    assert_eq!(cluster.contents(behind), cluster.contents(leader));
+    assert!(disk.open("OBSOLETE").is_err());
+}
+
+#[test]
+fn member_that_stops_without_its_obsolete_checkpoint_catches_up_later() {
+    let (mut cluster, behind, leader) = cluster_with_obsolete_member();
+    let disk = disk(&cluster, behind);
+    disk.set_capacity(Some(disk.len() + 100_000));
+    cluster.loses =
+        |it| matches!(it, replica::PeerMessage::Chunk(chunk) if chunk.id.file.is_some());
+    cluster.start(behind);
+    cluster.connect_all();
+    cluster.tick(100);
+    assert!(disk.open("OBSOLETE").is_ok() && bytes_of(&disk, ".data") == 0);
+    cluster.crash(behind, || false);
+    cluster.loses = |_| false;
+    cluster.start(behind);
+    cluster.connect_all();
+    cluster.tick(100);
+    assert_eq!(cluster.contents(behind), cluster.contents(leader));
+}
+
+#[test]
+fn member_whose_disk_is_too_small_keeps_its_data_and_says_what_it_lacks() {
+    let (mut cluster, behind, leader) = cluster_with_obsolete_member();
+    (100..200).for_each(|key| {
+        drop(write(&mut cluster, leader, put(&format!("{key}"), &"m".repeat(3000))))
+    });
+    let disk = disk(&cluster, behind);
+    disk.set_capacity(Some(disk.len()));
+    cluster.start(behind);
+    cluster.connect_all();
+    cluster.tick(100);
+    let Some(&Misfit::Disk { lacking }) = cluster.misfits.last() else {
+        panic!("{:?}", cluster.misfits)
+    };
+    assert!(bytes_of(&disk, ".data") > 250_000);
+    disk.set_capacity(Some(disk.len() + disk.free_bytes() + lacking));
+    cluster.tick(100);
+    assert_eq!(cluster.contents(behind), cluster.contents(leader));
+}
+
+#[test]
+fn checkpoint_that_exceeds_the_memory_is_not_received_or_needs_a_restart() {
+    for (store_bytes_max, is_stored) in [(300_000, false), (400_000, true)] {
+        let (mut cluster, behind, leader) = cluster_with_obsolete_member();
+        cluster.start(behind);
+        let life = cluster.slots.get_mut(&behind).unwrap().life.as_mut().unwrap();
+        life.checkpoints.limit_memory(store_bytes_max);
+        cluster.connect_all();
+        while cluster.misfits.is_empty() {
+            cluster.tick(1);
+        }
+        assert_eq!(cluster.misfits[0] == Misfit::MemoryForBoth, is_stored, "{:?}", cluster.misfits);
+        cluster.crash(behind, || false);
+        cluster.start(behind);
+        assert_eq!(cluster.contents(behind) == cluster.contents(leader), is_stored);
+    }
+}

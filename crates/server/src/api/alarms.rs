@@ -1,0 +1,78 @@
+//! The Alarm method of `etcdserverpb.Maintenance`.
+
+use super::service::ApiService;
+use crate::call::status;
+use crate::threads::pending_requests;
+use prost::Message as _;
+use proto::etcdserverpb::alarm_request::AlarmAction;
+use proto::etcdserverpb::{self as pb, AlarmType};
+use raft::NodeId;
+use replica::{Alarm, AlarmCause, AlarmKind, Input, Reply, RequestKind};
+use std::sync::Arc;
+use tonic::Status;
+use wire::log::AlarmChange;
+
+/// Returns the type of an alarm in the API.
+pub fn alarm_type(alarm: &Alarm) -> AlarmType {
+    match alarm.cause.kind() {
+        AlarmKind::NoSpace => AlarmType::Nospace,
+        AlarmKind::Corrupt => AlarmType::Corrupt,
+    }
+}
+
+impl ApiService {
+    pub(super) async fn alarm(
+        self: Arc<Self>,
+        request: pb::AlarmRequest,
+    ) -> Result<pb::AlarmResponse, Status> {
+        let cause = match request.alarm() {
+            AlarmType::None => None,
+            AlarmType::Nospace => Some(AlarmCause::ManualNoSpace),
+            AlarmType::Corrupt => Some(AlarmCause::ManualCorrupt),
+        };
+        let named = cause.map(|cause| Alarm::new(NodeId(request.member_id), cause));
+        let alarms: Vec<Alarm> = match (request.action(), named) {
+            (AlarmAction::Get, _) => self.list_alarms(cause.map(AlarmCause::kind)).await?,
+            (_, None) => Vec::new(),
+            (AlarmAction::Activate, Some(alarm)) => {
+                self.change_alarm(&alarm.raising()).await.map(|_| vec![alarm])?
+            }
+            (AlarmAction::Deactivate, Some(_))
+                if self.check_level(RequestKind::AlarmChange).is_err() =>
+            {
+                Vec::new()
+            }
+            (AlarmAction::Deactivate, Some(alarm)) => {
+                Vec::from_iter(self.change_alarm(&alarm.clearing()).await?.then_some(alarm))
+            }
+        };
+        let member = |alarm: &Alarm| pb::AlarmMember {
+            member_id: alarm.member.0,
+            alarm: alarm_type(alarm).into(),
+        };
+        let header = Some(self.header_of(&self.published.load()));
+        Ok(pb::AlarmResponse { header, alarms: alarms.iter().map(member).collect() })
+    }
+
+    /// Lists the alarms. Without a leader, lists those that this member knows: an operator needs
+    /// them most when the cluster is in trouble.
+    async fn list_alarms(&self, kind: Option<AlarmKind>) -> Result<Vec<Alarm>, Status> {
+        if self.published.load().has_quorum {
+            self.read_barrier().await?;
+        }
+        let published = self.published.load();
+        let is_wanted = |alarm: &Alarm| kind.is_none_or(|kind| alarm.cause.kind() == kind);
+        Ok(published.cluster.alarms.iter().filter(is_wanted).collect())
+    }
+
+    /// Returns whether the alarm was active before the change.
+    async fn change_alarm(&self, change: &AlarmChange) -> Result<bool, Status> {
+        let proposal = self.proposal(RequestKind::AlarmChange, &change.encode_to_vec())?;
+        match pending_requests::submit_and_wait(0, |request| Input::Propose { request, proposal })
+            .await
+        {
+            Reply::AlarmChanged { was_active } => Ok(was_active),
+            reply => Err(status::failed(&reply, status::Access::Write)),
+        }
+    }
+}

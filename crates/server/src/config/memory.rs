@@ -1,0 +1,162 @@
+//! The memory limit, and the budgets that derive from it.
+
+use crate::config::error::ConfigError;
+use crate::config::flags::Flags;
+use crate::config::typed_values::invalid;
+use crate::limits::{
+    ADMITTED_BYTES_MAX, ALL_ARRIVING_BYTES_MAX, ALL_UNSENT_BYTES_MAX, ALL_WATCHERS_BYTES_MAX,
+    INFLIGHT_BYTES_MAX, MEMORY_BASE_BYTES, MEMORY_LIMIT_MIN, PENDING_BYTES_MAX, QUOTA_PERCENT,
+    READER_QUEUE_BYTES_MAX, REQUEST_SLACK_BYTES, STORE_PERCENT_MAX, UNPAGED_STREAMS_MAX,
+};
+
+/// Memory of the limit for each concurrent range that is held as a whole.
+const BYTES_PER_UNPAGED_STREAM: u64 = 512 << 20;
+
+/// A member's memory limit, and the share of each use. Sizes are in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MemoryBudgets {
+    /// The limit of the process.
+    pub limit: u64,
+    /// Where the limit comes from.
+    pub source: &'static str,
+    /// The size of the store for which the other budgets leave room: the default quota.
+    pub store: u64,
+    /// The size of the largest store that is loaded at all.
+    pub store_max: u64,
+    /// Responses that clients have not taken.
+    pub unsent: usize,
+    /// Requests that have arrived in part.
+    pub arriving: usize,
+    /// Requests of one network thread that wait for the node.
+    pub pending: usize,
+    /// Writes that are not yet applied and on the disk.
+    pub admitted: usize,
+    /// Entries in flight to one peer.
+    pub inflight: usize,
+    /// Requests that wait for a reader thread.
+    pub reader_queue: usize,
+    /// Watchers.
+    pub watchers: usize,
+    /// The number of concurrent ranges that cannot be read page by page.
+    pub unpaged_streams: usize,
+}
+
+impl MemoryBudgets {
+    /// Reads `--memory-limit`, or asks the system, and divides the limit.
+    ///
+    /// # Errors
+    /// When the flag is no size, or too small.
+    pub fn of_flags(
+        given: &Flags,
+        request_bytes_max: usize,
+        network_threads: usize,
+    ) -> Result<MemoryBudgets, ConfigError> {
+        let (limit, source) = match parse_bytes(given.value("memory-limit")) {
+            Some(0) => crate::os::memory::limit(),
+            Some(bytes) if bytes >= MEMORY_LIMIT_MIN => (bytes, "--memory-limit"),
+            _ => {
+                let expected =
+                    "expected a size of at least 64MiB, such as 512MiB, 2GiB or 536870912";
+                return Err(invalid(given, "memory-limit", expected));
+            }
+        };
+        Ok(MemoryBudgets {
+            source,
+            ..MemoryBudgets::new(limit, request_bytes_max, network_threads)
+        })
+    }
+
+    /// Returns the budgets of a member with ample memory.
+    pub fn largest() -> MemoryBudgets {
+        MemoryBudgets::new(u64::MAX, 0, 1)
+    }
+
+    /// Returns the message for a store that exceeds [`MemoryBudgets::store_max`].
+    pub fn too_large(&self, store_bytes: u64) -> String {
+        format!(
+            "a store of {} does not fit into the memory limit of {} ({}). It needs at least {}, and \
+             {} to accept puts: add memory, or raise --memory-limit",
+            mebibytes(store_bytes),
+            mebibytes(self.limit),
+            self.source,
+            mebibytes(
+                (store_bytes / STORE_PERCENT_MAX + 1)
+                    .saturating_mul(100)
+                    .saturating_add(MEMORY_BASE_BYTES)
+            ),
+            mebibytes(
+                (store_bytes / QUOTA_PERCENT + 1)
+                    .saturating_mul(100)
+                    .saturating_add(MEMORY_BASE_BYTES)
+            ),
+        )
+    }
+
+    fn new(limit: u64, request_bytes_max: usize, network_threads: usize) -> MemoryBudgets {
+        let part = |of: usize, max: usize| {
+            usize::try_from(limit / of as u64).map_or(max, |it| it.min(max))
+        };
+        // Each budget for requests takes at least the largest one.
+        let request = request_bytes_max + REQUEST_SLACK_BYTES;
+        let percent = limit.max(MEMORY_LIMIT_MIN).saturating_sub(MEMORY_BASE_BYTES) / 100;
+        MemoryBudgets {
+            limit,
+            source: "",
+            store: percent * QUOTA_PERCENT,
+            store_max: percent * STORE_PERCENT_MAX,
+            unsent: part(8, ALL_UNSENT_BYTES_MAX).max(request),
+            arriving: part(16, ALL_ARRIVING_BYTES_MAX).max(request),
+            pending: part(16 * network_threads, PENDING_BYTES_MAX).max(request),
+            admitted: part(16, ADMITTED_BYTES_MAX),
+            inflight: part(64, INFLIGHT_BYTES_MAX),
+            reader_queue: part(64, READER_QUEUE_BYTES_MAX).max(request),
+            watchers: part(16, ALL_WATCHERS_BYTES_MAX),
+            unpaged_streams: (limit / BYTES_PER_UNPAGED_STREAM).clamp(1, UNPAGED_STREAMS_MAX as u64)
+                as usize,
+        }
+    }
+}
+
+/// Parses a number of bytes with an optional unit. As in Kubernetes, `Mi` is binary and `M` decimal.
+fn parse_bytes(text: &str) -> Option<u64> {
+    let text = text.trim().to_ascii_lowercase();
+    let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
+    let unit = unit.strip_suffix('b').unwrap_or(unit);
+    let (prefix, base) = unit.strip_suffix('i').map_or((unit, 1000_u32), |prefix| (prefix, 1024));
+    let power = ["", "k", "m", "g", "t"].iter().position(|known| *known == prefix)?;
+    let number: f64 = if text.is_empty() { 0.0 } else { number.trim().parse().ok()? };
+    let is_valid = number >= 0.0 && (power > 0 || base == 1000);
+    is_valid.then(|| (number * f64::from(base).powi(power as i32)).ceil() as u64)
+}
+
+/// Formats a size for a message.
+pub fn mebibytes(bytes: u64) -> String {
+    format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sizes_are_read_with_binary_and_decimal_units() {
+        let valid = ["536870912", "512MiB", "512Mi", "0.5 gib", "524288KiB"];
+        assert_eq!(valid.map(parse_bytes), [Some(512 << 20); 5]);
+        assert_eq!(
+            ["2G", "2000MB", ""].map(parse_bytes),
+            [2_000_000_000, 2_000_000_000, 0].map(Some)
+        );
+        assert_eq!(["MiB", "-1", "5X", "5i", "1e9", "inf", "50%"].map(parse_bytes), [None; 7]);
+    }
+
+    #[test]
+    fn budgets_and_store_fit_into_the_limit() {
+        for limit in [256 << 20, 512 << 20, 4 << 30, 64 << 30] {
+            let it = MemoryBudgets::new(limit, 1 << 20, 4);
+            let requests = it.arriving + 4 * it.pending + it.admitted + it.reader_queue;
+            let budgets = (requests + it.unsent + it.watchers + 2 * it.inflight) as u64;
+            assert!(MEMORY_BASE_BYTES + it.store + budgets < limit, "{it:?}");
+            assert!(3 * it.store > limit - MEMORY_BASE_BYTES, "{it:?}");
+        }
+    }
+}

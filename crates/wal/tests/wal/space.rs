@@ -1,0 +1,64 @@
+//! A log on a disk that fills.
+
+use bytes::Bytes;
+use wal::{Batch, Disk, Entry, EntryId, Identity, MemoryDisk, Options, Wal, needs_space};
+
+const BLOCK: u64 = 4096;
+
+fn options(reserve_blocks: u64) -> Options {
+    Options {
+        segment_bytes: 64 * BLOCK,
+        reserve_bytes: reserve_blocks * BLOCK,
+        ..Options::default()
+    }
+}
+
+fn create(reserve_blocks: u64) -> (MemoryDisk, Wal<MemoryDisk>) {
+    let disk = MemoryDisk::default();
+    let identity = Identity { cluster: 1, member: 2 };
+    (disk.clone(), Wal::create(disk, identity, options(reserve_blocks)).unwrap())
+}
+
+/// Appends batches of one block from `index` on until the disk is full. Returns the next index.
+fn fill(wal: &mut Wal<MemoryDisk>, mut index: u64) -> u64 {
+    loop {
+        let entry = Entry { id: EntryId { term: 1, index }, kind: 1, payload: Bytes::new() };
+        match wal.append(&Batch { entries: vec![entry], ..Batch::default() }) {
+            Ok(()) => index += 1,
+            Err(error) if needs_space(&error) => return index,
+            Err(error) => panic!("{error}"),
+        }
+    }
+}
+
+#[test]
+fn append_that_lacks_space_can_be_retried_and_loses_nothing() {
+    let (disk, mut wal) = create(0);
+    disk.set_capacity(Some(disk.len()));
+    assert_eq!(fill(&mut wal, 1), 64);
+    assert!(needs_space(&wal.restart_after(EntryId { term: 1, index: 99 }).unwrap_err()));
+    disk.set_capacity(Some(disk.len() + 100 * BLOCK));
+    let next = fill(&mut wal, 64);
+    assert!(disk.free_bytes() < 2 * BLOCK, "shorter segments use up the space");
+    drop(wal);
+    assert_eq!(Wal::open(disk, options(0)).unwrap().1.entry_ids.len() as u64, next - 1);
+}
+
+#[test]
+fn reserve_is_used_last_and_restored_when_there_is_space() {
+    let (disk, mut wal) = create(32);
+    assert_eq!(wal.measure_space().unwrap().reserved_bytes, (32 + 64) * BLOCK);
+    disk.set_capacity(Some(disk.len()));
+    assert!(fill(&mut wal, 1) > 64 + 20);
+    assert!(wal.measure_space().unwrap().reserved_bytes < 2 * BLOCK);
+    disk.set_capacity(None);
+    assert_eq!(wal.measure_space().unwrap().reserved_bytes, 32 * BLOCK);
+}
+
+#[test]
+fn bytes_from_an_entry_span_segments() {
+    let (disk, mut wal) = create(0);
+    disk.set_capacity(Some(disk.len() + 4 * BLOCK));
+    assert_eq!(fill(&mut wal, 1), 66);
+    assert_eq!([63, 65, 66].map(|index| wal.bytes_from(index) / BLOCK), [5, 1, 0]);
+}
