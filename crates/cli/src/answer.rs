@@ -1,7 +1,7 @@
 //! The answers that commands print, and the formats to print them in.
 
 use proto::etcdserverpb::{
-    DeleteRangeResponse, HashKvResponse, LeaseGrantResponse, LeaseKeepAliveResponse,
+    AlarmResponse, DeleteRangeResponse, HashKvResponse, LeaseGrantResponse, LeaseKeepAliveResponse,
     LeaseLeasesResponse, LeaseRevokeResponse, LeaseTimeToLiveResponse, MemberListResponse,
     PutResponse, RangeResponse, StatusResponse, TxnResponse, WatchResponse,
 };
@@ -43,6 +43,7 @@ pub(crate) enum Answer<'a> {
     /// The answer, and whether keys were asked for.
     TimeToLive(&'a LeaseTimeToLiveResponse, bool),
     Leases(&'a LeaseLeasesResponse),
+    Alarms(&'a AlarmResponse),
     Members(&'a MemberListResponse),
     Status(&'a [(String, StatusResponse)]),
     Health(&'a [Health]),

@@ -100,7 +100,10 @@ pub enum Command {
     /// Show the health, status or data hash of each endpoint
     #[command(subcommand)]
     Endpoint(Endpoint),
-    /// Defragment each endpoint; has no effect on Raft-KV, which does not need it
+    /// List or clear the alarms of the cluster
+    #[command(subcommand)]
+    Alarm(AlarmCommand),
+    /// Free the disk space that each endpoint does not need; members also do this by themselves
     Defrag(Endpoints),
     /// List, add and remove members, and show their replication lag
     #[command(subcommand)]
@@ -119,6 +122,15 @@ pub enum Command {
         /// Shell to generate the script for
         shell: clap_complete::Shell,
     },
+}
+
+/// The subcommands of `alarm`.
+#[derive(Clone, Copy, Debug, Subcommand)]
+pub enum AlarmCommand {
+    /// List the active alarms
+    List,
+    /// Clear all alarms, and list them; a member raises its alarm again if the cause persists
+    Disarm,
 }
 
 /// One line of a transaction.

@@ -5,7 +5,7 @@ use std::fmt::Write;
 use go_values::quote;
 use proto::etcdserverpb::response_op::Response;
 use proto::etcdserverpb::{
-    HashKvResponse, MemberListResponse, ResponseHeader, StatusResponse, WatchResponse,
+    HashKvResponse, MemberListResponse, ResponseHeader, StatusResponse, TxnResponse, WatchResponse,
 };
 use proto::mvccpb::KeyValue;
 
@@ -54,6 +54,22 @@ impl Fields {
         }
     }
 
+    fn txn(&mut self, txn: &TxnResponse) {
+        self.header(txn.header.as_ref());
+        self.field("Succeeded", txn.succeeded);
+        for op in &txn.responses {
+            match &op.response {
+                Some(Response::ResponseRange(range)) => self.answer(&Answer::Get(range)),
+                Some(Response::ResponsePut(put)) => self.answer(&Answer::Put(put)),
+                Some(Response::ResponseDeleteRange(delete)) => {
+                    self.answer(&Answer::Delete(delete));
+                }
+                Some(Response::ResponseTxn(txn)) => self.txn(txn),
+                None => {}
+            }
+        }
+    }
+
     fn answer(&mut self, answer: &Answer<'_>) {
         match answer {
             Answer::Get(range) => {
@@ -71,21 +87,7 @@ impl Fields {
                 self.field("Deleted", delete.deleted);
                 self.pairs("Prev", &delete.prev_kvs);
             }
-            Answer::Txn(txn) => {
-                self.header(txn.header.as_ref());
-                self.field("Succeeded", txn.succeeded);
-                for op in &txn.responses {
-                    match &op.response {
-                        Some(Response::ResponseRange(range)) => self.answer(&Answer::Get(range)),
-                        Some(Response::ResponsePut(put)) => self.answer(&Answer::Put(put)),
-                        Some(Response::ResponseDeleteRange(delete)) => {
-                            self.answer(&Answer::Delete(delete));
-                        }
-                        Some(Response::ResponseTxn(txn)) => self.answer(&Answer::Txn(txn)),
-                        None => {}
-                    }
-                }
-            }
+            Answer::Txn(txn) => self.txn(txn),
             Answer::Watch(response) => self.watch(response),
             Answer::Grant(lease) => self.lease(lease.header.as_ref(), lease.id, lease.ttl),
             Answer::Revoke(_, response) => self.header(response.header.as_ref()),
@@ -98,6 +100,14 @@ impl Fields {
             Answer::Leases(list) => {
                 self.header(list.header.as_ref());
                 list.leases.iter().for_each(|lease| self.lease_id(lease.id));
+            }
+            Answer::Alarms(list) => {
+                self.header(list.header.as_ref());
+                for alarm in &list.alarms {
+                    self.id("MemberID", alarm.member_id);
+                    self.field("AlarmType", alarm.alarm().as_str_name());
+                    self.out.push('\n');
+                }
             }
             Answer::Members(list) => self.members(list),
             Answer::Status(statuses) => {

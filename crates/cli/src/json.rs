@@ -34,6 +34,12 @@ pub(crate) fn render(answer: &Answer<'_>, hex: bool) -> String {
             let leases = list(&response.leases, |lease| Object::default().field("id", lease.id));
             flat_header(response.header).field("leases", leases)
         }
+        Answer::Alarms(response) => with_header(response.header).nonempty(
+            "alarms",
+            list(&response.alarms, |it| {
+                Object::default().nonempty("memberID", it.member_id).field("alarm", it.alarm)
+            }),
+        ),
         Answer::Members(response) => members(response, None, hex),
         Answer::Status(statuses) => return by_endpoint(statuses, "Status", status),
         Answer::Hashes(hashes) => return by_endpoint(hashes, "HashKV", hash),

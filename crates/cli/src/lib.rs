@@ -24,6 +24,7 @@
 //! Standard output carries results and nothing else; errors go to standard
 //! error as `Error: <text>`.
 
+mod alarm;
 mod answer;
 mod arguments;
 mod bench;
@@ -95,6 +96,7 @@ fn dispatch(command: Command, global: &Global, mut program: clap::Command) -> Re
             Command::Lock(command) => lock::lock(&session, command).await,
             Command::Elect(command) => lock::elect(&session, command).await,
             Command::Endpoint(command) => endpoint::run(&session, command).await,
+            Command::Alarm(command) => alarm::run(&session, command).await,
             Command::Defrag(endpoints) => endpoint::defrag(&session, &endpoints).await,
             Command::Member(command) => member::run(&session, command).await,
             Command::MoveLeader { member } => member::move_leader(&session, &member).await,

@@ -45,6 +45,12 @@ pub(crate) fn render(answer: &Answer<'_>, style: Style) -> Vec<u8> {
                 out.extend(format!("{:016x}\n", lease.id).bytes());
             }
         }
+        Answer::Alarms(list) => {
+            for alarm in &list.alarms {
+                let kind = alarm.alarm().as_str_name();
+                out.extend(format!("memberID:{} alarm:{kind}\n", alarm.member_id).bytes());
+            }
+        }
         Answer::Members(members) => lines(&table::members(members).rows, &mut out),
         Answer::Status(statuses) => lines(&table::statuses(statuses).rows, &mut out),
         Answer::Hashes(hashes) => lines(&table::hashes(hashes).rows, &mut out),

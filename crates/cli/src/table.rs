@@ -26,6 +26,7 @@ pub(crate) fn render(answer: &Answer<'_>) -> Result<String, Failure> {
         | Answer::Revoke(..)
         | Answer::KeepAlive(_)
         | Answer::TimeToLive(..)
+        | Answer::Alarms(_)
         | Answer::Leases(_) => Err(Failure::feature("table not supported as output format")),
     }
 }

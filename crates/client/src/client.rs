@@ -1,15 +1,17 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::kv_client::KvClient;
 use proto::etcdserverpb::lease_client::LeaseClient;
 use proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use proto::etcdserverpb::{
-    AlarmMember, AlarmRequest, CompactionRequest, CompactionResponse, DefragmentRequest,
-    DeleteRangeResponse, HashKvRequest, HashKvResponse, LeaseGrantRequest, LeaseGrantResponse,
-    LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesRequest, LeaseLeasesResponse,
-    LeaseRevokeRequest, LeaseRevokeResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
-    PutResponse, RangeResponse, StatusRequest, StatusResponse, TxnResponse,
+    AlarmMember, AlarmRequest, AlarmResponse, CompactionRequest, CompactionResponse,
+    DefragmentRequest, DeleteRangeResponse, HashKvRequest, HashKvResponse, LeaseGrantRequest,
+    LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesRequest,
+    LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseTimeToLiveRequest,
+    LeaseTimeToLiveResponse, PutResponse, RangeResponse, StatusRequest, StatusResponse,
+    TxnResponse,
 };
 use proto::health::HealthCheckRequest;
 use proto::health::health_check_response::ServingStatus;
@@ -242,8 +244,8 @@ impl Client {
         self.endpoints.call(Repeat::Safe, HashKvRequest { revision }, rpc).await
     }
 
-    /// Defragments the responding member. etcd blocks requests while it does so; on Raft-KV this
-    /// has no effect.
+    /// Defragments the responding member. etcd blocks requests while it does so; Raft-KV frees the
+    /// disk space that it does not need, and keeps serving.
     pub async fn defragment(&self) -> Result<(), Error> {
         let rpc = |channel, request| async move {
             MaintenanceClient::new(channel).defragment(request).await
@@ -253,10 +255,24 @@ impl Client {
 
     /// Lists the alarms that are active anywhere in the cluster.
     pub async fn alarms(&self) -> Result<Vec<AlarmMember>, Error> {
+        Ok(self.alarm_list().await?.alarms)
+    }
+
+    /// Does the same as [`Client::alarms`], and also returns the response's header.
+    pub async fn alarm_list(&self) -> Result<AlarmResponse, Error> {
         let rpc =
             |channel, request| async move { MaintenanceClient::new(channel).alarm(request).await };
-        let answer = self.endpoints.call(Repeat::Safe, AlarmRequest::default(), rpc).await?;
-        Ok(answer.alarms)
+        self.endpoints.call(Repeat::Safe, AlarmRequest::default(), rpc).await
+    }
+
+    /// Clears an alarm, and returns whether it was active. A member raises it again if its cause
+    /// persists.
+    pub async fn disarm(&self, alarm: AlarmMember) -> Result<bool, Error> {
+        let rpc =
+            |channel, request| async move { MaintenanceClient::new(channel).alarm(request).await };
+        let AlarmMember { member_id, alarm } = alarm;
+        let request = AlarmRequest { action: AlarmAction::Deactivate.into(), member_id, alarm };
+        Ok(!self.endpoints.call(Repeat::Safe, request, rpc).await?.alarms.is_empty())
     }
 
     /// Runs the gRPC health check, and returns whether the responding member is serving.

@@ -93,8 +93,8 @@ fn is_command(name: &str) -> bool {
 }
 
 /// The commands of etcdctl that are not supported yet, so that the error can say so.
-const UNSUPPORTED_COMMANDS: [&str; 9] =
-    ["alarm", "auth", "check", "downgrade", "hashkv", "make-mirror", "role", "snapshot", "user"];
+const UNSUPPORTED_COMMANDS: [&str; 8] =
+    ["auth", "check", "downgrade", "hashkv", "make-mirror", "role", "snapshot", "user"];
 
 /// The error text for an unknown command.
 fn unknown_command(name: &str) -> String {
