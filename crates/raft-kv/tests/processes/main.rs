@@ -6,6 +6,7 @@
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod bad_input;
+mod capacity;
 mod checkpoints;
 mod client;
 mod clients;
@@ -32,6 +33,7 @@ mod released;
 mod repair;
 mod service_manager;
 mod slow_link;
+mod space;
 mod stall;
 mod support;
 mod tutorial;

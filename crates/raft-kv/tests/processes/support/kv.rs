@@ -87,7 +87,7 @@ impl Connection {
         grpc.streaming(messages, path, Raw).await.map(tonic::Response::into_inner)
     }
 
-    async fn typed<A: Message + Default>(
+    pub async fn typed<A: Message + Default>(
         &self,
         path: &str,
         request: &impl Message,

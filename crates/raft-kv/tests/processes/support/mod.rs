@@ -11,6 +11,7 @@ pub mod peer;
 pub mod ports;
 pub mod program;
 pub mod sides;
+pub mod store;
 pub mod terminal;
 pub mod watches;
 

@@ -1,0 +1,223 @@
+//! A release build at the limits of its memory and of small file systems. `.ci/nightly space` runs
+//! these tests, and they print the figures of the sizing section in `docs/operations.md`.
+//!
+//! | variable | what |
+//! |---|---|
+//! | `RAFT_KV_BINARY` | the release build |
+//! | `RAFT_KV_SMALL_DISK` | an empty, mounted file system of a few hundred MiB |
+
+use std::fs::File;
+use std::io::Write as _;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use bytes::Bytes;
+use prost::Message as _;
+use proto::etcdserverpb as pb;
+use tonic::Code;
+
+use crate::support::cluster::{Cluster, Kind, Member, START_LIMIT, wait_until_member_serves};
+use crate::support::kv::{Connection, answers, status};
+use crate::support::store::{alarms, delete_and_compact, fill, put, until};
+use crate::support::{http2, print_note, run_alone};
+
+const MIB: usize = 1 << 20;
+const LIMIT: usize = 512 * MIB;
+
+fn path_from(variable: &str) -> PathBuf {
+    std::env::var_os(variable).unwrap_or_else(|| panic!("this test needs {variable}")).into()
+}
+
+async fn start(flags: &[&str]) -> Cluster {
+    let mut cluster = Cluster::new(Kind::RaftKv, 1, flags);
+    cluster.members[0].program = Some(path_from("RAFT_KV_BINARY"));
+    cluster.members[0].start();
+    cluster.wait_until_serving().await;
+    cluster
+}
+
+async fn restart(member: &mut Member) -> Connection {
+    member.kill();
+    member.start();
+    wait_until_member_serves(member).await;
+    Connection::new(&member.endpoint(), START_LIMIT)
+}
+
+fn disk_mib(directory: &Path) -> usize {
+    let files = std::fs::read_dir(directory).unwrap().filter_map(|it| it.ok()?.metadata().ok());
+    files.map(|file| file.blocks() as usize * 512).sum::<usize>() / MIB
+}
+
+/// Lists all keys on a connection of its own. Returns the bytes received; a client that `stalls`
+/// never reads.
+async fn list(endpoint: String, stalls: bool) -> usize {
+    let socket = tokio::net::TcpStream::connect(&endpoint).await.unwrap();
+    let mut builder = h2::client::Builder::new();
+    builder.initial_window_size(1 << 20).initial_connection_window_size(1 << 20);
+    let (mut calls, connection) = builder.handshake::<_, Bytes>(socket).await.unwrap();
+    tokio::spawn(connection);
+    let request = http::Request::post(format!("http://{endpoint}/etcdserverpb.KV/Range"));
+    let request = request.header("content-type", "application/grpc").body(()).unwrap();
+    let (response, mut body) = calls.send_request(request, false).unwrap();
+    let all = pb::RangeRequest { key: "key".into(), range_end: "kez".into(), ..Default::default() };
+    body.send_data(http2::framed(0, &all.encode_to_vec()), true).unwrap();
+    let (mut stream, mut bytes) = (response.await.unwrap().into_body(), 0);
+    if stalls {
+        std::future::pending::<()>().await;
+    }
+    while let Some(part) = stream.data().await {
+        let len = part.unwrap().len();
+        stream.flow_control().release_capacity(len).unwrap();
+        bytes += len;
+    }
+    bytes
+}
+
+#[test]
+#[ignore = "needs a release build"]
+fn memory_stays_below_its_limit() {
+    for (value_bytes, clients) in [(256, 256), (4096, 256), (20_000, 64), (MIB, 8)] {
+        run_alone(async {
+            let mut cluster = start(&["--memory-limit=512MiB"]).await;
+            let member = &mut cluster.members[0];
+            let payload = fill(&member.endpoint(), value_bytes, clients).await * (value_bytes + 10);
+            let filled = member.peak_memory();
+            let spawn = |stalls| {
+                (0..50).map(|_| tokio::spawn(list(member.endpoint(), stalls))).collect::<Vec<_>>()
+            };
+            let (stalled, reading) = (spawn(true), spawn(false));
+            let connection = Connection::new(&member.endpoint(), START_LIMIT);
+            let size = status(&member.endpoint()).await.unwrap().db_size as usize;
+            let disk = disk_mib(&member.data_dir());
+            let defragment = pb::DefragmentRequest {};
+            connection
+                .typed::<()>("/etcdserverpb.Maintenance/Defragment", &defragment)
+                .await
+                .unwrap();
+            for client in reading {
+                assert!(client.await.unwrap() > payload);
+            }
+            stalled.iter().for_each(tokio::task::JoinHandle::abort);
+            let listed = member.peak_memory();
+            restart(member).await;
+            let sizes = [payload, size, filled, listed, member.peak_memory()];
+            print_note(format!(
+                "values of {value_bytes} bytes; MiB of keys and values, dbSize, and peak memory \
+                 when filled, listed, restarted: {:?}; disk {disk} MiB",
+                sizes.map(|bytes| bytes / MIB)
+            ));
+            assert!(3 * payload >= LIMIT && sizes.iter().all(|bytes| *bytes < LIMIT));
+        });
+    }
+}
+
+/// Blocks that are partly compacted are the worst case for memory, and sparse files for the disk.
+#[test]
+#[ignore = "needs a release build"]
+fn memory_stays_below_its_limit_under_random_overwrites() {
+    run_alone(async {
+        let retention = ["--auto-compaction-mode=revision", "--auto-compaction-retention=1"];
+        let cluster = start(&["--memory-limit=512MiB", retention[0], retention[1]]).await;
+        let (member, keys) = (&cluster.members[0], 170_000);
+        let connection = Connection::new(&member.endpoint(), START_LIMIT);
+        let client = |client: u64| {
+            let (connection, mut rng) = (connection.clone(), splitmix64::SplitMix64::new(client));
+            tokio::spawn(async move {
+                for _ in 0..8 * keys / 64 {
+                    while let Err(status) =
+                        put(&connection, &format!("key{}", rng.below(keys)), 1024).await
+                    {
+                        assert_eq!(status.code(), Code::ResourceExhausted, "{status}");
+                        tokio::time::sleep(Duration::from_millis(20)).await;
+                    }
+                }
+            })
+        };
+        let (clients, mut disk): (Vec<_>, _) = ((0..64).map(client).collect(), 0);
+        while !clients.iter().all(tokio::task::JoinHandle::is_finished) {
+            disk = disk.max(disk_mib(&member.data_dir()));
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        for client in clients {
+            client.await.unwrap();
+        }
+        let size = status(&member.endpoint()).await.unwrap().db_size as usize / MIB;
+        let peak = member.peak_memory();
+        print_note(format!(
+            "overwrites: dbSize {size} MiB, peak memory {} MiB, peak disk {disk} MiB",
+            peak / MIB
+        ));
+        assert!(peak < LIMIT);
+    });
+}
+
+#[test]
+#[ignore = "needs a release build"]
+fn memory_and_disk_of_an_emptied_store_are_small() {
+    run_alone(async {
+        let mut cluster = start(&["--quota-backend-bytes=524288000"]).await;
+        let member = &mut cluster.members[0];
+        fill(&member.endpoint(), 64 << 10, 8).await;
+        let connection = Connection::new(&member.endpoint(), START_LIMIT);
+        delete_and_compact(&connection, "key0000001", "kez").await;
+        let cleared =
+            until("the alarm clears", async || alarms(&connection).await.is_empty()).await;
+        let freed = until("the disk is freed", async || disk_mib(&member.data_dir()) < 100).await;
+        restart(member).await;
+        let (disk, peak) = (disk_mib(&member.data_dir()), member.peak_memory());
+        print_note(format!(
+            "emptied: alarm cleared in {cleared:.1?}, {disk} MiB on disk after {freed:.1?}, {} MB \
+             of memory after a restart",
+            peak / 1_000_000
+        ));
+        assert!(peak < 25_000_000);
+    });
+}
+
+/// Takes all free space of a file system.
+fn fill_up(path: &Path) {
+    let mut file = File::options().create(true).append(true).open(path).unwrap();
+    for piece in [MIB, 4096] {
+        while file.write_all(&vec![0xa5; piece]).and_then(|()| file.sync_data()).is_ok() {}
+    }
+}
+
+#[test]
+#[ignore = "needs a release build and a small file system"]
+fn full_disk_serves_reads_and_deletes_and_resumes() {
+    run_alone(async {
+        let disk = path_from("RAFT_KV_SMALL_DISK");
+        let mut cluster = start(&[&format!("--data-dir={}", disk.join("data").display())]).await;
+        let member = &mut cluster.members[0];
+        let keys = fill(&member.endpoint(), 64 << 10, 8).await;
+        let connection = restart(member).await;
+        delete_and_compact(&connection, "key", &format!("key{:07}", keys * 2 / 3)).await;
+        let cleared =
+            until("puts resume", async || put(&connection, "small", 1).await.is_ok()).await;
+
+        fill_up(&disk.join("other"));
+        until("the alarm is raised", async || {
+            !alarms(&connection).await.is_empty() || {
+                fill_up(&disk.join("other"));
+                false
+            }
+        })
+        .await;
+        fill_up(&disk.join("other"));
+        assert!(member.is_running() && answers(&member.endpoint()).await);
+        let connection = restart(member).await;
+        delete_and_compact(&connection, "small", "").await;
+        std::fs::remove_file(disk.join("other")).unwrap();
+        let resumed =
+            until("puts resume", async || put(&connection, "small", 1).await.is_ok()).await;
+        print_note(format!(
+            "{} MiB fit; puts resume {cleared:.1?} after deletes, and {resumed:.1?} after another \
+             program frees space",
+            keys / 16
+        ));
+        let last =
+            pb::RangeRequest { key: format!("key{:07}", keys - 9).into(), ..Default::default() };
+        assert_eq!(connection.range(last).await.unwrap().count, 1);
+    });
+}
