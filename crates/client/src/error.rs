@@ -57,6 +57,8 @@ pub enum Error {
 
 /// The text that an etcd has for a revision that was compacted.
 const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
+/// The text for a write that a CORRUPT alarm refuses.
+const CORRUPT: &str = "etcdserver: corrupt cluster";
 const LOCK_LOST: &str = "the lock is lost";
 
 impl Error {
@@ -112,6 +114,7 @@ impl Error {
             | Code::OutOfRange
             | Code::Unimplemented
             | Code::Unauthenticated => Error::Refused { code, message },
+            Code::DataLoss if message == CORRUPT => Error::Refused { code, message },
             _ if changed_nothing => Error::Unavailable { code, message },
             _ => Error::OutcomeUnknown { code, message },
         }
@@ -189,4 +192,16 @@ pub(crate) fn innermost_cause<'a>(
         error = source;
     }
     error
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn write_under_a_corrupt_alarm_is_refused_for_certain() {
+        let of = |text| Error::of_status(&Status::data_loss(text), false);
+        assert!(matches!(of(CORRUPT), Error::Refused { .. }));
+        assert!(matches!(of("other"), Error::OutcomeUnknown { .. }));
+    }
 }
