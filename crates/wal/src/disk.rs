@@ -94,7 +94,7 @@ pub trait DiskFile: Send + Sync + 'static {
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
 
     /// Reserves room for `len` bytes, which read as zeros, and makes that the file's length. Only
-    /// called on a file just created.
+    /// called on a file that was never written, which may be longer.
     fn allocate(&self, len: u64) -> io::Result<()>;
 
     /// Asks a copy-on-write file system to overwrite this file in place, so that writes to it need

@@ -319,6 +319,9 @@ impl DiskFile for DiskFileHandle {
     }
 
     fn allocate(&self, len: u64) -> io::Result<()> {
+        if len <= self.len()? {
+            return self.file.set_len(len);
+        }
         match self.calls {
             #[cfg(target_os = "linux")]
             FileCalls::Linux { .. } => linux::allocate(&self.file, len),

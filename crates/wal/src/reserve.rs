@@ -1,6 +1,6 @@
 //! The reserve: a file that holds free space back from other users of the disk.
 //!
-//! On a full disk the log and the checkpoints remove it, so that deletes and compactions can still
+//! On a full disk the log and the checkpoints draw on it, so that deletes and compactions can still
 //! be written and can free more. Its content means nothing, and it is never synced.
 
 use std::io;
@@ -11,28 +11,41 @@ use crate::sector::BLOCK;
 
 pub(crate) const NAME: &str = "raft-kv.reserve";
 
-/// The reserve takes at most the free space divided by this.
-const PART_OF_FREE: u64 = 4;
+/// The reserve grows in steps of at least its full length divided by this.
+pub(crate) const STEPS: u64 = 16;
 
-/// Creates the reserve, or enlarges it towards `bytes_max` if it can at least double. Returns its
-/// length.
+/// Creates the reserve, or enlarges it towards `bytes_max` by up to half of the free space. Returns
+/// its length.
 ///
 /// # Errors
 /// The disk's, unless it is full.
 pub(crate) fn restore<D: Disk>(disk: &D, bytes_max: u64) -> io::Result<u64> {
     let len = reserve_len(disk);
-    let possible = disk.free_bytes().saturating_add(len) / PART_OF_FREE;
-    let wanted = bytes_max.min(possible) / BLOCK as u64 * BLOCK as u64;
-    if wanted <= len || wanted < bytes_max.min(2 * len) {
+    let wanted = whole_blocks(bytes_max.min(len + disk.free_bytes() / 2));
+    if wanted <= len || wanted < whole_blocks(bytes_max.min(len + bytes_max / STEPS)) {
         return Ok(len);
     }
-    match disk.create(NAME).and_then(|file| file.allocate(wanted)) {
-        Err(error) if is_full(&error) => {
-            release_reserve(disk);
-            Ok(0)
+    let file = if len == 0 { disk.create(NAME) } else { disk.open(NAME) };
+    // A failed allocation may keep a part of the space.
+    match file.and_then(|file| file.allocate(wanted).inspect_err(|_| drop(file.allocate(len)))) {
+        Err(error) if is_full(&error) || error.kind() == io::ErrorKind::NotFound => {
+            Ok(reserve_len(disk))
         }
         done => done.map(|()| wanted),
     }
+}
+
+/// Frees these bytes of the reserve, or all that it has. Another program may take whatever is not
+/// used at once.
+pub fn draw_on_reserve<D: Disk>(disk: &D, bytes: u64) {
+    let left = whole_blocks(reserve_len(disk).saturating_sub(bytes));
+    if bytes > 0 && (left == 0 || disk.open(NAME).and_then(|file| file.allocate(left)).is_err()) {
+        release_reserve(disk);
+    }
+}
+
+fn whole_blocks(bytes: u64) -> u64 {
+    bytes / BLOCK as u64 * BLOCK as u64
 }
 
 /// Returns the bytes that [`release_reserve`] would free.

@@ -118,6 +118,12 @@ pub(super) fn create_segment<D: Disk>(
         // A disk quota is not part of the free space.
         made = create(shortest);
     }
+    if is_refused(&made) && reserve::reserve_len(disk) > 0 {
+        let bytes = shortest.max(options.reserve_bytes / reserve::STEPS).min(options.segment_bytes);
+        // The surplus is for the file system's own records.
+        reserve::draw_on_reserve(disk, segment_len(bytes, len) + bytes / 16);
+        made = create(bytes);
+    }
     if is_refused(&made) && release_reserve(disk) {
         // More than the shortest, because another user of the disk may take the rest at once.
         made = create((disk.free_bytes() / 2).clamp(shortest, options.segment_bytes));

@@ -17,6 +17,9 @@ use wire::checkpoint::{DataFile, Manifest};
 /// The rest of a sparse file gets a file of its own, unless it is less than this part of a full one.
 const SMALL_FILE_PART: u64 = 32;
 
+/// Disk space that a small file takes beyond its content, at most.
+const FILE_OVERHEAD_BYTES: u64 = 32 << 10;
+
 /// Blocks that are looked at in one step: the clock costs as much as a block.
 const BLOCKS_PER_STEP: usize = 64;
 
@@ -81,13 +84,12 @@ impl<D: Disk> CheckpointFiles<D> {
         let (mut files, can_free_more) = self.place(&mut blocks, purpose, pace)?;
         let (kept, repairs) = (files.len(), purpose == Purpose::Repair);
         blocks.retain(|(place, _)| *place != Place::Kept);
-        self.claim_space(
-            blocks.iter().map(|(_, block)| block.encoded_len() as u64).sum(),
-            purpose,
-        )?;
+        let new_bytes = blocks.iter().map(|(_, block)| block.encoded_len() as u64).sum();
+        self.check_space(new_bytes, purpose)?;
         blocks.sort_by_key(|(place, _)| *place);
         for together in blocks.chunk_by(|(one, _), (other, _)| one == other) {
-            if !self.write_blocks(together.iter().map(|(_, block)| block), &mut files, pace)? {
+            let together = together.iter().map(|(_, block)| block);
+            if !self.write_blocks(together, &mut files, purpose, pace)? {
                 return Ok(memory_changed(at));
             }
         }
@@ -113,6 +115,7 @@ impl<D: Disk> CheckpointFiles<D> {
             }
             checked => checked?,
         }
+        self.draw_on_reserve(manifest.encoded_len() as u64, purpose);
         self.write_manifest(&manifest)?;
         self.keep_written(manifest, purpose, pace)?;
         let oldest = self.kept.first().map_or(at, manifest::position);
@@ -148,20 +151,26 @@ impl<D: Disk> CheckpointFiles<D> {
         usable_part(self.disk.free_bytes().saturating_add(reserve))
     }
 
-    /// Fails before anything is written if blocks of these bytes do not fit. Releases the reserve if
-    /// they need it.
-    fn claim_space(&self, bytes: u64, purpose: Purpose) -> io::Result<()> {
+    /// Fails before anything is written if blocks of these bytes do not fit.
+    fn check_space(&self, bytes: u64, purpose: Purpose) -> io::Result<()> {
         let usable = self.usable_bytes(purpose);
         if bytes > usable {
-            let why = format!("it needs {bytes} bytes, and the disk has {usable} for it");
+            let why = format!(
+                "a checkpoint needs {bytes} bytes of free space, and the disk has {usable}; add space"
+            );
             return Err(io::Error::new(io::ErrorKind::StorageFull, why));
         }
-        let manifest_bytes = self.kept.last().map_or(0, |kept| kept.encoded_len() as u64);
-        let needed = bytes + manifest_bytes + self.file_bytes / SMALL_FILE_PART;
-        if purpose != Purpose::Ordinary && needed > usable_part(self.disk.free_bytes()) {
-            wal::release_reserve(&self.disk);
-        }
         Ok(())
+    }
+
+    /// Takes from the reserve what the free space lacks for a write of these bytes. Anything freed
+    /// earlier could go to another program, or back to the reserve.
+    fn draw_on_reserve(&self, bytes: u64, purpose: Purpose) {
+        if purpose != Purpose::Ordinary {
+            // The surplus is for checksums, padding and the file system's own records.
+            let needed = bytes + bytes / 8 + FILE_OVERHEAD_BYTES;
+            wal::draw_on_reserve(&self.disk, needed.saturating_sub(self.disk.free_bytes()));
+        }
     }
 
     /// Finds the places of the blocks that the last checkpoint has, and returns those of its files of which enough is needed.
@@ -226,12 +235,14 @@ impl<D: Disk> CheckpointFiles<D> {
         &self,
         blocks: impl Iterator<Item = &'a CheckpointBlock<'a>>,
         files: &mut Vec<DataFile>,
+        purpose: Purpose,
         pace: Pace<'_>,
     ) -> io::Result<bool> {
         let mut blocks = blocks.peekable();
         let mut encoded = Vec::new();
         while blocks.peek().is_some() {
             let [_, name, _] = UNFINISHED;
+            self.draw_on_reserve(0, purpose);
             let mut writer = CheckedWriter::new(self.disk.create(name)?);
             let mut file = DataFile::default();
             while writer.len() < self.file_bytes
@@ -243,6 +254,7 @@ impl<D: Disk> CheckpointFiles<D> {
                 if !block.is_intact() {
                     return Ok(false);
                 }
+                self.draw_on_reserve((writer.buffered() + encoded.len()) as u64, purpose);
                 writer.write(&encoded)?;
                 if pace(encoded.len())? {
                     writer.hurry();
