@@ -47,6 +47,9 @@ pub struct Config {
 pub struct SpaceLimits {
     /// The size of the store at which writes that add data are refused.
     pub quota_bytes: Option<u64>,
+    /// The memory beyond the quota that deletes may take. If the keys are so long that their
+    /// tombstones would need more, the rest counts against the quota in advance.
+    pub tombstone_bytes_max: Option<u64>,
     /// The [reserve](wal::Options::reserve_bytes) of the disk. All thresholds of free space are
     /// multiples of it.
     pub reserve_bytes: u64,

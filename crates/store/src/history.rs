@@ -44,6 +44,8 @@ pub(crate) struct History {
     first: Address,
     /// Bytes of key and value of all reachable records.
     bytes: u64,
+    /// The part of those that is keys.
+    key_bytes: u64,
     /// Number of reachable records.
     reachable: u64,
     /// Number of all tombstones ever pushed.
@@ -112,6 +114,11 @@ impl History {
         self.bytes
     }
 
+    /// Returns the bytes of the keys of all reachable records.
+    pub(crate) fn key_bytes(&self) -> u64 {
+        self.key_bytes
+    }
+
     pub(crate) fn discarded_bytes(&self) -> u64 {
         self.discarded_bytes
     }
@@ -170,6 +177,7 @@ impl History {
         let tail = Arc::make_mut(&mut self.tail);
         tail.push(at, new);
         self.bytes += (new.key.len() + new.value.len()) as u64;
+        self.key_bytes += new.key.len() as u64;
         self.reachable += 1;
         self.deletions += u64::from(new.version == 0);
         if tail.is_full() {
@@ -275,12 +283,13 @@ impl History {
     /// history still has them or because a block was repacked.
     pub(crate) fn discard(&mut self, at: Address) -> usize {
         let Some(record) = self.get(at) else { return 0 };
-        let len = record.payload_len();
+        let (len, key_len) = (record.payload_len(), record.key.len() as u64);
         if at.block() == self.tail_number {
             if !self.tail.is_reachable(at) {
                 return 0;
             }
             self.bytes -= len;
+            self.key_bytes -= key_len;
             self.reachable -= 1;
             let copied = if Arc::get_mut(&mut self.tail).is_none() { self.tail.len() } else { 0 };
             Arc::make_mut(&mut self.tail).discard(at);
@@ -291,6 +300,7 @@ impl History {
         block.discard(at);
         self.discarded_bytes += len;
         self.bytes -= len;
+        self.key_bytes -= key_len;
         self.reachable -= 1;
         size_of::<Block>() + self.set(at.block(), Some(block)) + self.repack(at)
     }
@@ -362,6 +372,7 @@ impl History {
     /// Counts a reachable record of a tail or block that was added.
     pub(crate) fn count_reachable(&mut self, record: &Record<'_>) {
         self.bytes += record.payload_len();
+        self.key_bytes += record.key.len() as u64;
         self.reachable += 1;
     }
 

@@ -9,7 +9,7 @@ use crate::leases::{Lease, LeasedKeys, Leases};
 use crate::outcome::Outcome;
 use crate::record::{Address, KeyPointer};
 use crate::tree::Tree;
-use crate::view::View;
+use crate::view::{VERSION_OVERHEAD, View};
 use crate::write_txn::WriteTxn;
 
 /// Good value for the argument of [`Store::sweep`].
@@ -69,6 +69,12 @@ impl Store {
     /// Returns [`View::memory`] of the store as it is now.
     pub fn memory(&self) -> u64 {
         self.view.memory()
+    }
+
+    /// Returns an upper bound of the memory that deleting all keys would add, in bytes. Each
+    /// tombstone repeats its key.
+    pub fn tombstone_memory(&self) -> u64 {
+        self.view.history.key_bytes() + VERSION_OVERHEAD * self.view.keys()
     }
 
     /// Returns [`View::compacted`] of the store as it is now.

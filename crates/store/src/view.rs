@@ -35,7 +35,7 @@ pub struct View {
 /// Bytes of memory that a key takes in the tree, as `tests/store_memory.rs` measures it.
 const KEY_OVERHEAD: u64 = 20;
 /// Bytes of memory that a version takes beyond its key and value.
-const VERSION_OVERHEAD: u64 = 16;
+pub(crate) const VERSION_OVERHEAD: u64 = 16;
 
 /// Bytes of memory that a lease with one key takes.
 const LEASE_OVERHEAD: u64 = 50;

@@ -49,6 +49,11 @@ fn disk_mib(directory: &Path) -> usize {
     files.map(|file| file.blocks() as usize * 512).sum::<usize>() / MIB
 }
 
+/// Returns the disk space that the manual recommends.
+fn disk_mib_max(db_size_mib: usize) -> usize {
+    db_size_mib * 5 / 2 + 500
+}
+
 /// Lists all keys on a connection of its own. Returns the bytes received; a client that `stalls`
 /// never reads.
 async fn list(endpoint: String, stalls: bool) -> usize {
@@ -107,6 +112,8 @@ fn memory_stays_below_its_limit() {
                  when filled, listed, restarted: {:?}; disk {disk} MiB",
                 sizes.map(|bytes| bytes / MIB)
             ));
+            let by_formula = payload + 36 * payload / (value_bytes + 10);
+            assert!(size.abs_diff(by_formula) < size / 100 && disk <= disk_mib_max(size / MIB));
             assert!(3 * payload >= LIMIT && sizes.iter().all(|bytes| *bytes < LIMIT));
         });
     }
@@ -148,7 +155,7 @@ fn memory_stays_below_its_limit_under_random_overwrites() {
             "overwrites: dbSize {size} MiB, peak memory {} MiB, peak disk {disk} MiB",
             peak / MIB
         ));
-        assert!(peak < LIMIT);
+        assert!(peak < LIMIT && disk <= disk_mib_max(size));
     });
 }
 

@@ -197,3 +197,21 @@ fn lists_above_the_response_budget_are_served_and_a_store_above_the_limit_is_ref
         assert!(member.log().contains("does not fit into the memory limit of 64.0 MiB"));
     });
 }
+
+#[test]
+fn member_that_catches_up_from_the_log_exits_at_its_memory_limit() {
+    block_on(async {
+        let mut cluster = Cluster::start(Kind::RaftKv, 3, &[]).await;
+        let connection = Connection::new(&cluster.members[0].endpoint(), START_LIMIT);
+        let small = &mut cluster.members[2];
+        small.kill();
+        until("the others have a leader", async || put(&connection, "a", 1).await.is_ok()).await;
+        for number in 0..50 {
+            put(&connection, &format!("key{number}"), 1 << 20).await.unwrap();
+        }
+        small.flags.push("--memory-limit=64MiB".to_owned());
+        small.start();
+        assert_eq!(small.ends().await.code(), Some(1));
+        assert!(small.log().contains("cannot apply the log: a store of"));
+    });
+}

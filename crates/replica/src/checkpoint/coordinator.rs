@@ -299,6 +299,9 @@ impl Checkpoints {
             CheckpointEvent::GivenUp => {
                 // The event does not say whether a write or a transfer failed. The leader repeats
                 // its offer, but the cause, such as a full disk, may last a while.
+                if !self.writing.is_idle() {
+                    self.sizes.note_failed();
+                }
                 self.writing.end();
                 self.receiving.end(context.after_elections(1));
                 self.end_reclaiming(context, Reply::Alarmed(AlarmKind::NoSpace), outbox);

@@ -13,6 +13,8 @@ pub(super) struct StoreSizes {
     unfrozen: u64,
     /// Entries of frozen states that are not on the disk yet.
     unwritten: u64,
+    /// Whether the last attempt to write them failed.
+    has_failed: bool,
 }
 
 impl StoreSizes {
@@ -20,7 +22,12 @@ impl StoreSizes {
     /// its checkpoint.
     pub(super) fn new(file_bytes: u64, log_bytes: u64) -> StoreSizes {
         // Files are at least half in use, and two checkpoints share most of them.
-        StoreSizes { peaks: [file_bytes / 3, 0], unfrozen: log_bytes, unwritten: 0 }
+        StoreSizes {
+            peaks: [file_bytes / 3, 0],
+            unfrozen: log_bytes,
+            unwritten: 0,
+            has_failed: false,
+        }
     }
 
     pub(super) fn note_write(&mut self, entry_bytes: u64) {
@@ -39,13 +46,18 @@ impl StoreSizes {
 
     /// Notes that all frozen states are on the disk.
     pub(super) fn note_written(&mut self) {
-        self.unwritten = 0;
+        (self.unwritten, self.has_failed) = (0, false);
+    }
+
+    pub(super) fn note_failed(&mut self) {
+        self.has_failed = true;
     }
 
     /// Returns an upper bound of the new data that the next checkpoint will write. A checkpoint that
-    /// `is_writing` already shows in the free space.
+    /// `is_writing` already shows in the free space, unless it is a retry, which may fail at once.
     pub(super) fn next_bytes(&self, store_bytes: u64, is_writing: bool) -> u64 {
-        store_bytes.min(self.unfrozen + if is_writing { 0 } else { self.unwritten })
+        let is_shown = is_writing && !self.has_failed;
+        store_bytes.min(self.unfrozen + if is_shown { 0 } else { self.unwritten })
     }
 
     /// Returns whether a third or more of the store was freed, and is still on the disk. That ends

@@ -23,7 +23,8 @@ use std::time::Duration;
 use store::PUT_QUOTA_BYTES;
 use wire::log::AlarmChange;
 
-/// Election timeouts between two comparisons of the members' data while CORRUPT is active.
+/// Election timeouts between two comparisons of the members' data while CORRUPT is active, and
+/// between two attempts to transfer leadership.
 const RECHECK_ELECTIONS: u64 = 5;
 
 /// Everything about space that is not replicated.
@@ -31,6 +32,9 @@ const RECHECK_ELECTIONS: u64 = 5;
 pub(super) struct Space {
     pub(super) disk: DiskPressure,
     quota: Quota,
+    tombstone_bytes_max: Option<u64>,
+    /// The tick at which this member, which leads on an exhausted disk, transfers leadership.
+    transfer_at: Option<u64>,
     compaction: AutoCompaction,
     tick: Duration,
     /// For each member with a NOSPACE alarm that does not keep up with this leader: the tick at
@@ -46,6 +50,8 @@ impl Space {
         Space {
             disk: DiskPressure::new(limits.reserve_bytes),
             quota: Quota::new(limits.quota_bytes),
+            tombstone_bytes_max: limits.tombstone_bytes_max,
+            transfer_at: None,
             compaction: AutoCompaction::new(limits.retention),
             tick,
             lagging: BTreeMap::new(),
@@ -60,7 +66,7 @@ impl Replica {
         let bytes = proposal.request_bytes() as u64 + PUT_QUOTA_BYTES;
         if self.space.disk.level() < DiskLevel::Full
             && self.alarms().is_empty()
-            && self.space.quota.allows(self.context.state.store_bytes(), bytes)
+            && self.space.quota.allows(self.charged_bytes(), bytes)
         {
             return self.context.proposals.push(request, proposal, self.context.deadline());
         }
@@ -74,7 +80,7 @@ impl Replica {
     /// decides, because this member may not have applied the entry that clears it.
     #[cold]
     fn judge(&self, proposal: Proposal) -> Result<Proposal, AlarmKind> {
-        let (alarms, store_bytes) = (self.alarms(), self.context.state.store_bytes());
+        let (alarms, store_bytes) = (self.alarms(), self.charged_bytes());
         let is_corrupt = alarms.restrict(AlarmKind::Corrupt);
         let refusal = if is_corrupt { AlarmKind::Corrupt } else { AlarmKind::NoSpace };
         let bytes = quota_bytes(proposal.kind(), proposal.request());
@@ -131,16 +137,46 @@ impl Replica {
                 self.context.reply(outbox, request, Reply::Alarmed(AlarmKind::NoSpace));
             }
         }
-        let compaction = self.due_compaction();
+        self.leave_exhausted_disk();
+        let is_exhausted = level == DiskLevel::Exhausted;
+        let compaction = self.due_compaction().filter(|_| !is_exhausted);
         // During a replay the store's size and the alarms are those of the past.
         let is_current = self.has_quorum() && !self.checkpoints.receiving.is_needed(&self.context);
-        if self.context.has_own_proposal || !is_current || level == DiskLevel::Exhausted {
+        if self.context.has_own_proposal || !is_current {
             return;
         }
         let has_alarms = self.context.state.feature_level() >= FeatureLevel::ALARMS;
         let change = has_alarms.then(|| self.next_alarm_change()).flatten();
         if let Some(proposal) = change.as_ref().map(proposal_of).or(compaction) {
             self.context.propose_own(proposal);
+        }
+    }
+
+    fn charged_bytes(&self) -> u64 {
+        self.context.state.charged_bytes(self.space.tombstone_bytes_max)
+    }
+
+    /// Transfers leadership to a voter with disk space, because this member could append neither
+    /// deletes nor the revocations of expired leases. Waits for the others' alarms first, because
+    /// elections would use up the last space of a cluster whose disks are all full.
+    fn leave_exhausted_disk(&mut self) {
+        if self.space.disk.level() < DiskLevel::Exhausted || !self.leads() {
+            self.space.transfer_at = None;
+            return;
+        }
+        let has_space = |id: &NodeId| {
+            *id != self.context.id
+                && self.context.node.keeps_up(*id)
+                && self
+                    .alarms()
+                    .get(*id, AlarmKind::NoSpace)
+                    .is_none_or(|alarm| alarm.cause != AlarmCause::Disk)
+        };
+        let successor = self.context.node.membership().voters().find(has_space);
+        let due = *self.space.transfer_at.get_or_insert(self.context.after_elections(1));
+        if let Some(to) = successor.filter(|_| due <= self.context.now) {
+            self.space.transfer_at = Some(self.context.after_elections(RECHECK_ELECTIONS));
+            let _ = self.context.node.transfer(Some(to));
         }
     }
 
@@ -161,7 +197,7 @@ impl Replica {
 
     fn due_compaction(&mut self) -> Option<Proposal> {
         let state = &self.context.state;
-        let is_short = self.space.quota.is_half_used(state.store_bytes())
+        let is_short = self.space.quota.is_half_used(self.charged_bytes())
             || self.space.disk.level() > DiskLevel::Ample
             || self.alarms().restrict(AlarmKind::NoSpace);
         let now = Duration::from_micros(self.space.tick.as_micros() as u64 * self.context.now);
@@ -174,7 +210,7 @@ impl Replica {
     }
 
     fn next_alarm_change(&mut self) -> Option<AlarmChange> {
-        if !self.leads() {
+        if !self.leads() || self.space.disk.level() == DiskLevel::Exhausted {
             self.space.lagging.clear();
             return self.own_space_change();
         }
@@ -185,7 +221,7 @@ impl Replica {
 
     fn own_space_change(&self) -> Option<AlarmChange> {
         let (Space { disk, quota, .. }, id) = (&self.space, self.context.id);
-        let store_bytes = self.context.state.store_bytes();
+        let store_bytes = self.charged_bytes();
         let is_disk_full = disk.level() >= DiskLevel::Full;
         match self.alarms().get(id, AlarmKind::NoSpace) {
             Some(alarm) if alarm.cause.is_manual() => None,

@@ -34,6 +34,10 @@ impl Quota {
 
     /// Returns whether enough was freed, or the quota raised, since the `alarm` was raised.
     pub(crate) fn clears(self, alarm: Alarm, store_bytes: u64) -> bool {
-        self.0.saturating_sub(store_bytes) >= alarm.free_bytes_wanted.max(1)
+        let margin = self.0 / FREED_PART;
+        // Otherwise the quota was lowered since, and even an empty store could keep the alarm.
+        let is_of_this_quota = alarm.free_bytes_wanted <= self.0.saturating_add(margin);
+        let wanted = if is_of_this_quota { alarm.free_bytes_wanted } else { margin };
+        self.0.saturating_sub(store_bytes) >= wanted.max(1)
     }
 }

@@ -86,6 +86,12 @@ impl StateMachine {
         self.store.memory()
     }
 
+    /// Returns the store's size, plus the memory beyond `spare_bytes` that deleting all keys may add.
+    pub(crate) fn charged_bytes(&self, spare_bytes: Option<u64>) -> u64 {
+        let excess = |spare| self.store.tombstone_memory().saturating_sub(spare);
+        self.store.memory() + spare_bytes.map_or(0, excess)
+    }
+
     /// The store as it is now; later entries do not change it.
     pub(crate) fn view(&self) -> View {
         self.store.view()

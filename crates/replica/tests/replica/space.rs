@@ -14,7 +14,8 @@ use crate::cluster::*;
 const NO_SPACE: Reply = Reply::Alarmed(AlarmKind::NoSpace);
 const QUOTA: SpaceLimits = SpaceLimits { quota_bytes: Some(100_000), ..NO_LIMITS };
 const RESERVE: SpaceLimits = SpaceLimits { reserve_bytes: 128 << 10, ..NO_LIMITS };
-const NO_LIMITS: SpaceLimits = SpaceLimits { quota_bytes: None, reserve_bytes: 0, retention: None };
+const NO_LIMITS: SpaceLimits =
+    SpaceLimits { quota_bytes: None, tombstone_bytes_max: None, reserve_bytes: 0, retention: None };
 
 /// Returns a cluster at the latest feature level, and its leader.
 fn cluster_with(size: u64, space: SpaceLimits, checkpoint_bytes: usize) -> (Cluster, NodeId) {
@@ -304,6 +305,87 @@ fn member_keeps_log_space_for_restarts_when_another_program_takes_all_that_is_fr
     let read = cluster.read(leader);
     cluster.settle();
     assert_eq!(cluster.reply(read), Some(&Reply::Readable));
+}
+
+#[test]
+fn long_keys_leave_memory_for_their_tombstones() {
+    let space = SpaceLimits { tombstone_bytes_max: Some(30_000), ..QUOTA };
+    let (mut cluster, leader) = cluster_with(1, space, 20_000);
+    let long = |number| put(&format!("key {number:01000}"), "");
+    let keys =
+        (0..200).take_while(|number| is_applied(&write(&mut cluster, leader, long(*number))));
+    assert!((50..200).contains(&keys.count()));
+    let all = DeleteRangeRequest { key: "key".into(), range_end: "kez".into(), prev_kv: false };
+    assert!(is_applied(&write(
+        &mut cluster,
+        leader,
+        Proposal::new(RequestKind::DeleteRange, &all)
+    )));
+    assert!(cluster.life(leader).published.view.memory() < 133_000);
+    free_before(&mut cluster, leader, "kez");
+    cluster.tick(5);
+    assert!(is_applied(&write(&mut cluster, leader, long(0))));
+}
+
+#[test]
+fn alarm_clears_under_a_much_lower_quota() {
+    let quota = |bytes| SpaceLimits { quota_bytes: Some(bytes), ..NO_LIMITS };
+    let (mut cluster, leader) = cluster_with(1, quota(1_000_000), 200_000);
+    fill(&mut cluster, leader);
+    cluster.space = quota(40_000);
+    restart_all(&mut cluster);
+    free_before(&mut cluster, leader, "kez");
+    cluster.tick(5);
+    assert_eq!(causes(&cluster, leader), []);
+}
+
+#[test]
+fn disk_stays_full_while_a_checkpoint_that_cannot_fit_is_retried() {
+    let (mut cluster, leader) = cluster_with(1, RESERVE, 4 << 20);
+    put_many(&mut cluster, leader, 200, "v");
+    let disk = disk(&cluster, leader);
+    disk.set_capacity(Some(disk.len() + 300_000));
+    cluster.tick(50);
+    assert_eq!(causes(&cluster, leader), [AlarmCause::Disk]);
+    cluster.hung = Some(Vec::new());
+    cluster.tick(50);
+    assert!(cluster.hung.as_ref().is_some_and(|work| !work.is_empty()), "it retries");
+    assert_eq!(cluster.life(leader).published.disk, DiskLevel::Full);
+    assert_eq!(causes(&cluster, leader), [AlarmCause::Disk]);
+}
+
+#[test]
+fn deletes_free_the_disk_although_another_program_has_long_taken_all_free_space() {
+    let space = SpaceLimits { reserve_bytes: 2 << 20, ..NO_LIMITS };
+    let (mut cluster, leader) = cluster_with(1, space, 100_000);
+    put_many(&mut cluster, leader, 200, "v");
+    let disk = disk(&cluster, leader);
+    for end in ["key 0001", "key 0002", "key 0003", "key 0004", "key 0005", "kez"] {
+        disk.set_capacity(Some(disk.len()));
+        free_before(&mut cluster, leader, end);
+        for _ in 0..50 {
+            disk.set_capacity(Some(disk.len()));
+            cluster.tick(1);
+        }
+    }
+    assert!(bytes_of(&disk, ".data") < 50_000, "the values took 600 kB");
+    assert!(bytes_of(&disk, ".reserve") > 1 << 20);
+}
+
+#[test]
+fn leader_with_an_exhausted_disk_transfers_leadership_unless_all_disks_are_full() {
+    for are_all_full in [false, true] {
+        let (mut cluster, leader) = cluster_with(3, RESERVE, 1 << 20);
+        let full = if are_all_full { cluster.alive() } else { vec![leader] };
+        let term = cluster.status(leader).term;
+        // The last of the space is kept for alarms and elections, so the log is not blocked.
+        let space = wal::Space { free_bytes: 0, spare_bytes: 0, reserved_bytes: 0 };
+        cluster.reported_space = full.iter().map(|member| (*member, space)).collect();
+        cluster.tick(150);
+        assert_eq!(cluster.leader() == Some(leader), are_all_full);
+        assert_eq!(cluster.status(leader).term.0, term.0 + u64::from(!are_all_full));
+        assert_eq!(causes(&cluster, leader), vec![AlarmCause::Disk; full.len()]);
+    }
 }
 
 /// Returns a stopped member whose keys were all overwritten since, and the leader.

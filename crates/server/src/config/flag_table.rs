@@ -43,7 +43,7 @@ impl ValueType {
                 "a number of milliseconds, without a unit",
             ),
             ValueType::Integer => {
-                (go_values::parse_integer(value).is_some(), "a number, with or without a sign")
+                (go_values::parse_integer(value).is_some(), "a number, without a unit")
             }
             ValueType::Duration => (
                 go_values::parse_duration(value).is_some(),

@@ -38,7 +38,16 @@ pub fn space_limits(
              practically never compacts. Set the mode to periodic, or give a number of revisions"
         ));
     }
-    Ok(SpaceLimits { quota_bytes, reserve_bytes: DISK_RESERVE_BYTES, retention })
+    // Half the default quota again is the most that is safe.
+    let tombstone_bytes_max = quota_bytes
+        .and_then(|quota| memory.store.checked_sub(quota))
+        .map(|unused| unused + memory.store / 2);
+    Ok(SpaceLimits {
+        quota_bytes,
+        tombstone_bytes_max,
+        reserve_bytes: DISK_RESERVE_BYTES,
+        retention,
+    })
 }
 
 /// Reads the retention as etcd does: a plain number counts hours or revisions, depending on the mode.

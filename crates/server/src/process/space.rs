@@ -7,7 +7,7 @@ use crate::config::memory::mebibytes;
 use crate::limits::{QUOTA_WARNING_INTERVAL, QUOTA_WARNING_PERCENT, SPACE_INTERVAL};
 use crate::os::exit::fatal;
 use crate::threads::readers::Length;
-use replica::{AlarmCause, DiskLevel, ReadState};
+use replica::{AlarmCause, AlarmKind, Alarms, DiskLevel, ReadState};
 use std::sync::Arc;
 use std::time::Instant;
 use tracing::{error, info, warn};
@@ -30,24 +30,30 @@ pub(super) fn note_limits(config: &Config) {
     );
 }
 
-/// Exits if the log that a member replays at its start builds a store that cannot fit.
-pub fn check_replay(config: &Config, state: &ReadState) {
-    if state.view.memory() > config.memory.store_max {
-        fatal(&format!("cannot apply the log: {}", config.memory.too_large(state.view.memory())));
+/// Exits if the log builds a store that cannot fit: at the start, or later with puts that were
+/// accepted while this member lagged. Deletes during an alarm are applied, as the way out.
+pub fn check_memory(config: &Config, (before, now): (&ReadState, &ReadState), is_serving: bool) {
+    let (bytes, bytes_max) = (now.view.memory(), config.memory.store_max);
+    let was_bypassed = || {
+        config.space.quota_bytes.is_some_and(|quota| quota < bytes_max)
+            && bytes > before.view.memory()
+            && now.view.keys() >= before.view.keys()
+            && !now.cluster.alarms.restrict(AlarmKind::NoSpace)
+    };
+    if bytes > bytes_max && (!is_serving || was_bypassed()) {
+        fatal(&format!("cannot apply the log: {}", config.memory.too_large(bytes)));
     }
 }
 
-/// Logs what has changed between two published states.
-pub fn note_changes(before: &ReadState, now: &ReadState) {
-    if now.disk != before.disk {
-        note_disk(before.disk, now.disk);
-    }
-    if Arc::ptr_eq(&before.cluster, &now.cluster) {
+/// Logs the alarms that have changed since an earlier state, or all of them.
+pub fn note_alarms(before: Option<&ReadState>, now: &ReadState) {
+    if before.is_some_and(|before| Arc::ptr_eq(&before.cluster, &now.cluster)) {
         return;
     }
-    let (old, new) = (&before.cluster.alarms, &now.cluster.alarms);
+    let none = Alarms::default();
+    let (old, new) = (before.map_or(&none, |it| &it.cluster.alarms), &now.cluster.alarms);
     for alarm in old.iter().filter(|it| new.get(it.member, it.cause.kind()).is_none()) {
-        let member = label(&before.known_members, alarm.member);
+        let member = label(&before.unwrap_or(now).known_members, alarm.member);
         info!(member, alarm = alarm_type(&alarm).as_str_name(), "alarm cleared");
     }
     for alarm in new.iter().filter(|it| old.get(it.member, it.cause.kind()) != Some(*it)) {
@@ -85,9 +91,10 @@ fn advice(cause: AlarmCause) -> &'static str {
     }
 }
 
-/// A busy member alternates between neighbouring levels, so only the serious ones are logged.
-fn note_disk(before: DiskLevel, now: DiskLevel) {
+/// Logs a change of the disk's level, if it is serious: a busy member alternates between the others.
+pub fn note_disk(before: DiskLevel, now: DiskLevel) {
     match now {
+        _ if now == before => {}
         DiskLevel::Exhausted => error!(
             "the disk and its reserve are full; this member serves reads only. Add space, but \
              delete no file in the data directory"
@@ -106,7 +113,7 @@ pub(super) async fn warn_early(member: Arc<ApiService>) {
         |warned: Option<Instant>| warned.is_none_or(|at| at.elapsed() >= QUOTA_WARNING_INTERVAL);
     loop {
         let published = member.published.load_full();
-        if published.disk > DiskLevel::Ample && is_due(disk_warned) {
+        if matches!(published.disk, DiskLevel::Low | DiskLevel::Short) && is_due(disk_warned) {
             disk_warned = Some(Instant::now());
             warn!("disk space is low; keeping only one checkpoint and little log. Add space");
         }

@@ -185,14 +185,17 @@ impl Ports for NodePorts {
             let url = leader.and_then(|leader| self.config.addresses.of(leader).into_iter().next());
             exclusion::exit(&self.config, &published, reason, url);
         }
+        let had_caught_up = self.has_caught_up;
         self.has_caught_up |= published.has_quorum;
-        if !self.has_caught_up {
-            space::check_replay(&self.config, &published);
-        }
         let published = Arc::new(published);
         let before = self.published.swap(Arc::clone(&published));
+        space::check_memory(&self.config, (&before, &published), had_caught_up);
         self.note_cluster(&before, &published);
-        space::note_changes(&before, &published);
+        space::note_disk(before.disk, published.disk);
+        // The alarms of a replayed log are those of the past.
+        if self.has_caught_up {
+            space::note_alarms(had_caught_up.then_some(&before), &published);
+        }
         self.is_news = true;
     }
 

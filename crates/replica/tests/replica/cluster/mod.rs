@@ -50,6 +50,8 @@ pub struct Cluster {
     pub space: replica::SpaceLimits,
     /// The results of receiving checkpoints that did not fit.
     pub misfits: Vec<replica::Misfit>,
+    /// What members are told in place of the space of their disks.
+    pub reported_space: BTreeMap<NodeId, wal::Space>,
     /// The state digest of each checkpoint that was written, by index and member.
     pub digests: BTreeMap<Index, BTreeMap<NodeId, u64>>,
     /// The work at checkpoints that is not carried out, if that hangs.
@@ -113,6 +115,7 @@ impl Cluster {
             checkpoint_bytes: BTreeMap::new(),
             space: replica::SpaceLimits::default(),
             misfits: Vec::new(),
+            reported_space: BTreeMap::new(),
             digests: BTreeMap::new(),
             hung: None,
             faulty: None,
@@ -373,7 +376,8 @@ impl Cluster {
             for member in self.alive() {
                 let writer =
                     &mut self.slots.get_mut(&member).unwrap().life.as_mut().unwrap().writer;
-                let space = writer.measure_space().ok();
+                let reported = self.reported_space.get(&member).copied().map(Input::DiskSpace);
+                let space = reported.or(writer.measure_space().ok());
                 self.round(member, space.into_iter().chain([Input::Tick]).collect());
             }
             self.settle();
