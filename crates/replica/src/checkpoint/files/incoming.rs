@@ -137,6 +137,8 @@ impl<D: Disk> CheckpointFiles<D> {
                 // A member that is too slow for one checkpoint after the other must not keep the files of all.
                 self.remove_unneeded(pace)?;
                 if let Some(misfit) = self.make_space_for(&manifest)? {
+                    // A manifest can be large, and the next attempt fetches it again.
+                    self.disk.remove(ARRIVING)?;
                     return Ok(CheckpointEvent::Misfit(misfit));
                 }
             }
