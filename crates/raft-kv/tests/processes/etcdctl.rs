@@ -330,7 +330,8 @@ async fn a_follower(cluster: &Cluster) -> String {
 
 /// Runs the script with two programs, each at a fresh cluster of its own.
 async fn compare(ours: (&Program, Kind), theirs: (&Program, Kind), is_own_cli: bool) {
-    let our_cluster = Cluster::start(ours.1, 3, &[]).await;
+    // The default quota follows the machine's memory.
+    let our_cluster = Cluster::start(ours.1, 3, &["--quota-backend-bytes=2147483648"]).await;
     let their_cluster = Cluster::start(theirs.1, 3, &[]).await;
     let differences_in = |script: &[Line], clusters: [&Cluster; 2], mut ids: [String; 2]| {
         let difference = |line: &Line| {

@@ -46,13 +46,13 @@ fn append_that_lacks_space_can_be_retried_and_loses_nothing() {
 
 #[test]
 fn reserve_is_used_last_and_restored_when_there_is_space() {
-    let (disk, mut wal) = create(32);
-    assert_eq!(wal.measure_space().unwrap().reserved_bytes, (32 + 64) * BLOCK);
+    let (disk, mut wal) = create(128);
+    assert_eq!(wal.measure_space().unwrap().reserved_bytes, (128 + 64) * BLOCK);
     disk.set_capacity(Some(disk.len()));
-    assert!(fill(&mut wal, 1) > 64 + 20);
+    assert!(fill(&mut wal, 1) > 64 + 90);
     assert!(wal.measure_space().unwrap().reserved_bytes < 2 * BLOCK);
     disk.set_capacity(None);
-    assert_eq!(wal.measure_space().unwrap().reserved_bytes, 32 * BLOCK);
+    assert_eq!(wal.measure_space().unwrap().reserved_bytes, 128 * BLOCK);
 }
 
 #[test]
