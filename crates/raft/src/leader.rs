@@ -265,6 +265,11 @@ impl Leader {
         lacking.map(|(id, _)| *id).collect()
     }
 
+    pub(crate) fn held_by_live_peers(&self) -> Option<Index> {
+        let live = self.progress.values().filter(|it| it.is_alive() && !it.needs_checkpoint());
+        live.map(Progress::matched).min()
+    }
+
     pub(crate) fn on_contact(&mut self, peer: NodeId) {
         if let Some(progress) = self.progress.get_mut(&peer) {
             progress.active = true;

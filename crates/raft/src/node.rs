@@ -254,6 +254,15 @@ impl Node {
         }
     }
 
+    /// Returns the last entry that all live peers are known to hold, except those that need a
+    /// checkpoint. `None` if there is no such peer, or this member does not lead.
+    pub fn held_by_live_peers(&self) -> Option<Index> {
+        match &self.role {
+            Role::Leader(leader) => leader.held_by_live_peers(),
+            Role::Follower(_) | Role::Candidate(_) => None,
+        }
+    }
+
     /// Goes on from a checkpoint of the state machine that another member made at `base`. The driver
     /// calls this when the checkpoint is on disk, and puts it in the place of its own state machine
     /// before it applies anything more. Entries up to the base are never handed out from then on;

@@ -47,6 +47,8 @@ pub(crate) struct Checkpoints {
     is_wanted: bool,
     /// Whether the files of released segments are removed after the next checkpoint.
     frees_spares: bool,
+    /// A cut of the log that waits for peers, and the tick until which it does.
+    pending_cut: Option<(Index, u64)>,
     /// The growth of the log since a checkpoint was last due or requested.
     log_growth: LogGrowth,
     /// The last `TakeCheckpoint` entry that this member proposed.
@@ -69,6 +71,7 @@ impl Checkpoints {
             due_at: 0,
             is_wanted: false,
             frees_spares: false,
+            pending_cut: None,
             log_growth: LogGrowth::after_start(on_disk.log_after_checkpoint),
             requested: Position::ORIGIN,
             bytes: 0,
@@ -172,6 +175,7 @@ impl Checkpoints {
             let pinned = self.retention.pinned(context.now);
             outbox.checkpoints.push(CheckpointWork::Write(state, pinned));
         }
+        self.resume_cut(context, outbox);
         self.reclaim(context, disk, outbox);
         let is_urgent = self.repair.is_waiting()
             || self.writing.has_queued()
@@ -220,19 +224,42 @@ impl Checkpoints {
         outbox.checkpoints.push(CheckpointWork::Reclaim(state, pinned));
     }
 
-    /// Cuts the log up to the newest checkpoint, whatever peers need, and frees its spare files.
+    /// Cuts the log up to the newest checkpoint, even for peers that are catching up.
     fn trim_log(&mut self, context: &mut Context, outbox: &mut Outbox) {
         self.retention.release_all();
-        cut_log(context, self.retention.newest().unwrap_or_default(), outbox);
+        self.cut_soon(context, self.retention.newest().unwrap_or_default(), outbox);
+    }
+
+    /// Cuts the log up to a recent entry, and frees its spare files. A leader waits up to an election
+    /// timeout for peers that lack the entry, because they would need a whole checkpoint.
+    fn cut_soon(&mut self, context: &mut Context, index: Index, outbox: &mut Outbox) {
+        let held = context.node.held_by_live_peers().map_or(index, |held| held.min(index));
+        cut_log(context, held, outbox);
         outbox.release(Release { frees_spares: true, ..Release::default() });
+        if held < index {
+            let (pending, deadline) =
+                self.pending_cut.unwrap_or((index, context.after_elections(1)));
+            self.pending_cut = Some((pending.max(index), deadline));
+        }
+    }
+
+    /// Carries out the pending cut, if the peers have the entries or the time is up.
+    fn resume_cut(&mut self, context: &mut Context, outbox: &mut Outbox) {
+        let is_due = |(index, deadline): &mut (Index, u64)| {
+            *deadline <= context.now
+                || context.node.held_by_live_peers().is_none_or(|held| held >= *index)
+        };
+        if let Some((index, _)) = self.pending_cut.take_if(is_due) {
+            cut_log(context, index, outbox);
+            outbox.release(Release { frees_spares: true, ..Release::default() });
+        }
     }
 
     /// Cuts the log after the checkpoint that was written to free space.
     fn on_reclaimed(&mut self, context: &mut Context, written: Written, outbox: &mut Outbox) {
         self.end_write(context, written);
         let removable = self.retention.removable(written.at.index, context.now);
-        cut_log(context, removable, outbox);
-        outbox.release(Release { frees_spares: true, ..Release::default() });
+        self.cut_soon(context, removable, outbox);
         if written.can_free_more {
             self.reclaiming.repeat();
         } else {
@@ -313,6 +340,7 @@ impl Checkpoints {
     /// Notes that the received checkpoint has replaced this member's state.
     pub(crate) fn on_installed(&mut self, context: &Context) {
         self.writing.clear();
+        self.pending_cut = None;
         self.sizes.note_frozen(context.state.store_bytes(), false);
         self.sizes.note_written();
         self.note_checkpoint(context, context.state.applied().index);

@@ -250,6 +250,23 @@ fn defragmenting_needs_no_quorum_and_leaves_one_checkpoint_and_one_segment() {
 }
 
 #[test]
+fn defragmenting_leader_keeps_entries_for_a_peer_that_is_just_behind() {
+    let (mut cluster, leader) = cluster_with(3, NO_LIMITS, 1 << 20);
+    put_many(&mut cluster, leader, 45, "v");
+    let slow = cluster.follower();
+    cluster.isolate(slow);
+    assert!(is_applied(&write(&mut cluster, leader, put("last", ""))));
+    let request = cluster.request();
+    cluster.round(leader, vec![Input::Defragment { request }]);
+    cluster.settle();
+    assert_eq!(cluster.reply(request), Some(&Reply::Defragmented));
+    cluster.connect_all();
+    cluster.tick(10);
+    assert_eq!(cluster.contents(slow), cluster.contents(leader));
+    assert_eq!(bytes_of(&disk(&cluster, slow), ".checkpoint"), 0, "it was sent entries");
+}
+
+#[test]
 fn restarts_do_not_postpone_checkpoints() {
     let (mut cluster, leader) = cluster_with(1, NO_LIMITS, 300_000);
     for _ in 0..20 {

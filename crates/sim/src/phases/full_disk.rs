@@ -4,6 +4,7 @@ use crate::clients::workload::Probe;
 use crate::cluster::{Cluster, Event};
 use crate::marks::Mark;
 use crate::node::process::Death;
+use crate::scenario::Micros;
 use raft::NodeId;
 use replica::DiskLevel;
 
@@ -14,7 +15,7 @@ impl Cluster {
         if self.scenario.members.reserve_bytes == 0 {
             return;
         }
-        let (ids, deaths) = (self.ids(), self.nodes.deaths);
+        let (ids, deaths, began) = (self.ids(), self.nodes.deaths, self.events.now());
         for id in &ids {
             self.fill_disk(*id, 0);
         }
@@ -34,15 +35,29 @@ impl Cluster {
             }
             self.marks.sometimes(Mark::AlarmedOfFullDisk, true);
         }
-        self.gets_done(&ids, &[Probe::Read], "a cluster with full disks");
+        self.reads_since(began, "a cluster with full disks");
         let restarted = self.faults.rng.pick(&ids);
         self.die(restarted, Death { of_power: true, operations: None });
         self.start(restarted);
-        self.gets_done(&ids, &[Probe::Read], "a cluster that restarted on a full disk");
+        self.reads_since(began, "a cluster that restarted on a full disk");
         for id in &ids {
             self.machine(*id).disk.set_capacity(None);
         }
         self.gets_done(&ids, &[Probe::Write], "a cluster whose disks have space again");
+    }
+
+    /// Checks that all members serve reads. A member that has needed a checkpoint since the disks
+    /// `filled` is exempt, because it may have no space for it.
+    fn reads_since(&mut self, filled: Micros, who: &str) {
+        let end = self.events.now() + self.good_time();
+        for id in self.ids() {
+            while !(self.is_alive(id) && self.probe_once(id, Probe::Read))
+                && self.process(id).is_none_or(|process| process.receives_at < Some(filled))
+            {
+                assert!(self.events.now() <= end, "without faults {who} serves no read at n{id}");
+                self.let_pass(2);
+            }
+        }
     }
 
     /// Leaves a disk only so many free bytes.

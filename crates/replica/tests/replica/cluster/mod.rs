@@ -50,7 +50,7 @@ pub struct Cluster {
     pub space: replica::SpaceLimits,
     /// The results of receiving checkpoints that did not fit.
     pub misfits: Vec<replica::Misfit>,
-    /// What members are told in place of the space of their disks.
+    /// The space that members are told in place of that of their disks.
     pub reported_space: BTreeMap<NodeId, wal::Space>,
     /// The state digest of each checkpoint that was written, by index and member.
     pub digests: BTreeMap<Index, BTreeMap<NodeId, u64>>,
