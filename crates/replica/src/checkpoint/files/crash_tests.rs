@@ -288,6 +288,28 @@ fn arriving_checkpoint_leaves_nothing_if_the_disk_is_full_or_fills_meanwhile() {
     }
 }
 
+/// Another state stands in for the same one in other files, as after sparse files were rewritten.
+#[test]
+fn failed_rewrite_of_a_checkpoint_leaves_it_whole() {
+    let stores = stores();
+    for operations in 0.. {
+        let disk = MemoryDisk::new(1);
+        let (mut files, _, _) = open(&disk);
+        carry_out(&mut files, checkpoint_of(&stores[3], 1)).unwrap();
+        let CheckpointWork::Write(state, _) = checkpoint_of(&stores[9], 1) else { unreachable!() };
+        disk.schedule_fault(operations, wal::Fault::Error);
+        let before = disk.operations();
+        let _ = carry_out(&mut files, CheckpointWork::Repair(state, String::new()));
+        if disk.operations() - before < operations {
+            return assert!(operations > 5);
+        }
+        disk.cancel_fault();
+        assert_eq!(open(&disk.copy()).1, 1, "after {operations} operations");
+        let next = carry_out(&mut files, freeze(&stores, 10));
+        assert!(matches!(next, Ok(CheckpointEvent::Written(..))), "{operations}: {next:?}");
+    }
+}
+
 #[test]
 fn endless_file_or_short_chunk_of_a_peer_is_given_up() {
     let disk = MemoryDisk::new(1);

@@ -73,7 +73,8 @@ impl<D: Disk> CheckpointFiles<D> {
         }
         if let Some(previous) = previous {
             let name = manifest::name(Index(previous.index));
-            if read_manifest(&self.disk, &name)? != *previous {
+            let found = read_manifest(&self.disk, &name)?;
+            if found != *previous && !self.rewritten.contains(&found) {
                 return Err(damaged(&format!("{name} was replaced by another file")));
             }
         }

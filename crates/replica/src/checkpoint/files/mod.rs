@@ -62,6 +62,9 @@ pub struct CheckpointFiles<D: Disk> {
     useless: Vec<String>,
     /// Whether the member was outvoted before this start: neither its checkpoints nor its entries may be used.
     pub(crate) is_outvoted: bool,
+    /// Manifests that were to replace a kept one of the same index when the disk failed. Either may
+    /// be in the directory, so the data files of both stay.
+    rewritten: Vec<Manifest>,
     /// Whether the directory has the file [`OBSOLETE`].
     pub(crate) is_obsolete: bool,
     /// Whether the last checkpoint of a peer did not fit on the disk, so that the log was cut.
@@ -118,6 +121,7 @@ impl<D: Disk> CheckpointFiles<D> {
             log_check: None,
             useless,
             is_outvoted,
+            rewritten: Vec::new(),
             is_obsolete: names.iter().any(|name| name == OBSOLETE),
             lacked_space: false,
             store_bytes_max: u64::MAX,
@@ -258,13 +262,16 @@ impl<D: Disk> CheckpointFiles<D> {
         store::key_range(&buffer)
     }
 
-    fn write_manifest(&self, manifest: &Manifest) -> io::Result<()> {
+    fn write_manifest(&mut self, manifest: &Manifest) -> io::Result<()> {
         let [name, ..] = UNFINISHED;
         let mut writer = CheckedWriter::new(self.disk.create(name)?);
         writer.write(&manifest.encode_to_vec())?;
         writer.finish()?;
         // The names of data files first: a manifest whose files are missing is of no use.
         self.disk.sync_directory()?;
+        if self.kept.iter().any(|kept| kept.index == manifest.index) {
+            self.rewritten.push(manifest.clone());
+        }
         self.disk.rename(name, &manifest::name(manifest::position(manifest).index))?;
         self.disk.sync_directory()
     }
@@ -278,16 +285,18 @@ impl<D: Disk> CheckpointFiles<D> {
         let place = self.kept.partition_point(|kept| manifest::position(kept) < position);
         self.kept.insert(place, manifest);
         self.kept.drain(..self.kept.len().saturating_sub(KEPT));
+        self.rewritten.retain(|other| manifest::position(other) != position);
         self.end_obsolete()?;
         self.remove_unneeded(pace)
     }
 
     /// Removes data files that no checkpoint names, manifests set aside, and unfinished files.
     fn remove_unneeded(&mut self, pace: Pace<'_>) -> io::Result<()> {
+        self.rewritten.retain(|other| self.kept.iter().any(|kept| kept.index == other.index));
         let arriving = self.incoming.iter().filter_map(|incoming| incoming.manifest.as_ref());
         let names = self.disk.names()?;
         let mut needed: BTreeSet<String> =
-            self.kept.iter().chain(arriving).flat_map(data_names).collect();
+            self.kept.iter().chain(&self.rewritten).chain(arriving).flat_map(data_names).collect();
         needed.extend(self.kept.iter().map(|kept| manifest::name(manifest::position(kept).index)));
         needed.extend(self.pinned.values().flatten().map(|digest| data_name(*digest)));
         needed.extend(self.incoming.iter().map(|_| ARRIVING.to_owned()));
