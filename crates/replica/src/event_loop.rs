@@ -52,6 +52,9 @@ const SWEEP_REST: u32 = 3;
 /// The time from a compaction to the first sweep: much longer than it takes to tell watchers of a change.
 const SWEEP_DELAY: Duration = Duration::from_millis(20);
 
+/// The longest time for which further compactions postpone that sweep.
+const SWEEP_DELAY_MAX: Duration = Duration::from_millis(500);
+
 /// Once turns in which expired leases went have taken this part of a tick, the others wait for the next tick.
 const EXPIRY_SHARE: u32 = 10;
 
@@ -114,6 +117,8 @@ pub struct EventLoop {
     next_tick: Duration,
     /// Nothing is swept before.
     sweep_at: Duration,
+    /// The time beyond which a compaction does not postpone the sweep.
+    sweep_at_latest: Duration,
     /// The time of the turns since the last tick in which expired leases went.
     expiry_time: Duration,
     /// The last turn had many inputs, so the next one may have more if it waits. With few, that would
@@ -141,6 +146,7 @@ impl EventLoop {
             tick,
             next_tick: now + tick,
             sweep_at: now,
+            sweep_at_latest: Duration::ZERO,
             expiry_time: Duration::ZERO,
             is_busy: false,
             longest: LongestTurn::default(),
@@ -200,6 +206,7 @@ impl EventLoop {
         let expired = self.replica.expired_leases();
         self.replica.pause_sweep(true);
         let was_sweeping = self.replica.is_sweeping();
+        let compacted = self.replica.compacted();
         self.replica.handle(self.inputs.drain(..), &mut self.outbox);
         self.deliver(ports);
         let mut now = self.go_on(ports, began + TURN_MAX);
@@ -208,6 +215,9 @@ impl EventLoop {
         }
         if !was_sweeping {
             self.sweep_at = self.sweep_at.max(now + SWEEP_DELAY);
+            self.sweep_at_latest = now + SWEEP_DELAY_MAX;
+        } else if self.replica.compacted() > compacted {
+            self.sweep_at = self.sweep_at.max(self.sweep_at_latest.min(now + SWEEP_DELAY));
         }
         if self.replica.is_sweeping() && now >= self.sweep_at {
             now = self.sweep(ports, now);

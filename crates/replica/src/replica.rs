@@ -174,6 +174,11 @@ impl Replica {
         !self.committed.is_empty()
     }
 
+    /// Returns the revision of the last compaction.
+    pub(crate) fn compacted(&self) -> i64 {
+        self.context.state.compacted()
+    }
+
     /// Keeps what was compacted for now, or goes on to remove it.
     pub(crate) fn pause_sweep(&mut self, pause: bool) {
         self.is_sweep_paused = pause;

@@ -94,3 +94,33 @@ fn a_sweep_rests_most_of_the_time_and_ends() {
     assert!(turns > 5, "not in one go: {turns} turns");
     assert!(working * 2 < all, "{working:?} of {all:?} in {turns} turns");
 }
+
+#[test]
+fn each_compaction_postpones_the_sweep_but_not_for_ever() {
+    let (mut cluster, leader) = Cluster::led(1, 31);
+    for number in 0..100 {
+        cluster.put(leader, "k", &number.to_string());
+    }
+    cluster.settle();
+    let mut life = cluster.slots.get_mut(&leader).unwrap().life.take().unwrap();
+    let (step, persists, replies) = (Duration::from_micros(1), Vec::new(), Vec::new());
+    let mut ports = Recorder { now: Duration::ZERO, step, persists, replies };
+    let mut event_loop = EventLoop::new(life.replica, Duration::from_millis(25), ports.now);
+    // A physical compaction is answered after the sweep.
+    for revision in 2..100 {
+        let (request, proposal) = (cluster.request(), compact(revision, true));
+        let mut events = vec![NodeEvent::Inputs(vec![Input::Propose { request, proposal }])];
+        for _ in 0..15 {
+            event_loop.turn(std::mem::take(&mut events), &mut ports);
+            ports.persists.drain(..).for_each(|persist| life.writer.push(persist));
+            while life.writer.begin() {
+                events.extend(life.writer.finish().unwrap().map(NodeEvent::Persisted));
+            }
+            ports.now += Duration::from_millis(1);
+        }
+        if !ports.replies.is_empty() {
+            break;
+        }
+    }
+    assert!((500..550).contains(&ports.now.as_millis()), "first swept at {:?}", ports.now);
+}
