@@ -49,7 +49,10 @@ fn reserve_is_used_last_and_restored_when_there_is_space() {
     let (disk, mut wal) = create(128);
     assert_eq!(wal.measure_space().unwrap().reserved_bytes, (128 + 64) * BLOCK);
     disk.set_capacity(Some(disk.len()));
-    assert!(fill(&mut wal, 1) > 64 + 90);
+    let next = fill(&mut wal, 1);
+    assert!(next > 64 + 90);
+    // The reserve's last step is short, and is left to a retry.
+    fill(&mut wal, next);
     assert!(wal.measure_space().unwrap().reserved_bytes < 2 * BLOCK);
     disk.set_capacity(None);
     assert_eq!(wal.measure_space().unwrap().reserved_bytes, 128 * BLOCK);
