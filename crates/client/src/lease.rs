@@ -2,8 +2,9 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::sleep;
 
+use crate::deadline::Deadline;
 use crate::{Client, Error};
 
 /// Renewals in each time-to-live.
@@ -20,7 +21,7 @@ pub struct Lease {
     client: Client,
     id: i64,
     /// The time until which the lease certainly lives. Its sender is gone when the lease is.
-    lives_until: watch::Receiver<Instant>,
+    lives_until: watch::Receiver<Deadline>,
     renewals: AbortHandle,
 }
 
@@ -33,10 +34,14 @@ pub(crate) enum OnDrop {
 
 impl Lease {
     pub(crate) async fn grant(client: &Client, ttl: i64, on_drop: OnDrop) -> Result<Lease, Error> {
-        let sent = Instant::now();
+        let sent = Deadline::now();
         let granted = client.grant_lease(ttl).await?;
-        let (id, ttl) = (granted.id, seconds(granted.ttl));
-        let (lives_until, receiver) = watch::channel(sent + ttl);
+        Ok(Lease::keep(client, granted.id, sent.plus(seconds(granted.ttl)), on_drop))
+    }
+
+    /// Starts to renew a lease that was granted.
+    fn keep(client: &Client, id: i64, expires: Deadline, on_drop: OnDrop) -> Lease {
+        let (lives_until, receiver) = watch::channel(expires);
         let task_client = client.clone();
         let task = tokio::spawn(async move {
             tokio::select! {
@@ -48,7 +53,7 @@ impl Lease {
             }
         });
         let renewals = task.abort_handle();
-        Ok(Lease { client: client.clone(), id, lives_until: receiver, renewals })
+        Lease { client: client.clone(), id, lives_until: receiver, renewals }
     }
 
     /// Returns the lease ID, for [`Put::lease`](crate::Put::lease).
@@ -57,16 +62,17 @@ impl Lease {
     }
 
     /// Waits until the lease may have expired: the server reports that it is gone, or a full TTL
-    /// has passed on the local clock since the last acknowledged renewal was sent.
+    /// has passed on the local clock since the last acknowledged renewal was sent. Time during
+    /// which the machine was suspended counts, and is noticed within a second.
     pub async fn lost(&self) {
         let mut lives_until = self.lives_until.clone();
         while lives_until.changed().await.is_ok() {}
     }
 
     /// Returns whether the lease may have expired. It reads the clock, so the result is correct
-    /// even after the process was paused.
+    /// even after the process was paused or the machine was suspended.
     pub fn is_lost(&self) -> bool {
-        self.lives_until.has_changed().is_err() || *self.lives_until.borrow() <= Instant::now()
+        self.lives_until.has_changed().is_err() || self.lives_until.borrow().has_passed()
     }
 
     /// Revokes the lease and deletes its keys. If this fails, the lease still expires after its
@@ -78,27 +84,34 @@ impl Lease {
 }
 
 /// Renews a lease until it is lost, or may be.
-async fn renew(client: &Client, id: i64, lives_until: &watch::Sender<Instant>) {
+async fn renew(client: &Client, id: i64, lives_until: &watch::Sender<Deadline>) {
     loop {
         let expires = *lives_until.borrow();
         let renewal = async {
             // By the time that is left: the last answer may have taken most of the time-to-live.
-            sleep(expires.saturating_duration_since(Instant::now()) / RENEWALS).await;
+            Deadline::now().plus(expires.remaining() / RENEWALS).passed().await;
             renew_once(client, id).await
         };
-        let Ok(Some((sent, ttl))) = timeout_at(expires, renewal).await else { return };
+        let renewed = tokio::select! {
+            renewed = renewal => renewed,
+            () = expires.passed() => None,
+        };
+        // `is_lost` may have returned true already, and a lost lease stays lost.
+        let Some(renewed) = renewed.filter(|_| !expires.has_passed()) else { return };
         // A late answer names less time, and takes none away.
-        lives_until.send_replace(expires.max(sent + ttl));
+        if renewed.remaining() > expires.remaining() {
+            lives_until.send_replace(renewed);
+        }
     }
 }
 
-/// Renews a lease once, however often that must be tried. Returns when the request was sent, and the time that the lease has from
-/// then on; `None` if there is no such lease any more.
-async fn renew_once(client: &Client, id: i64) -> Option<(Instant, Duration)> {
+/// Renews a lease once, however often that must be tried. Returns the time until which it
+/// certainly lives, or `None` if there is no such lease any more.
+async fn renew_once(client: &Client, id: i64) -> Option<Deadline> {
     loop {
-        let sent = Instant::now();
+        let sent = Deadline::now();
         match client.renew_lease(id).await {
-            Ok(renewed) => return (renewed.ttl > 0).then(|| (sent, seconds(renewed.ttl))),
+            Ok(renewed) => return (renewed.ttl > 0).then(|| sent.plus(seconds(renewed.ttl))),
             Err(_) => sleep(RETRY_PAUSE).await,
         }
     }
@@ -108,4 +121,43 @@ async fn renew_once(client: &Client, id: i64) -> Option<(Instant, Duration)> {
 fn seconds(ttl: i64) -> Duration {
     const CENTURY: u64 = 100 * 365 * 24 * 60 * 60;
     Duration::from_secs(u64::try_from(ttl).unwrap_or(0).min(CENTURY))
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpListener;
+    use tokio::time::timeout;
+
+    use super::*;
+    use crate::deadline::SUSPENDED;
+
+    const TTL: Duration = Duration::from_secs(3600);
+    /// Longer than anything takes that does not wait for the TTL.
+    const LIMIT: Duration = Duration::from_secs(20);
+
+    /// Returns a lease whose renewal timer runs, and its server, which never responds.
+    async fn lease() -> (Lease, TcpListener) {
+        let server = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let client = Client::new(server.local_addr().unwrap().to_string()).unwrap();
+        let lease = Lease::keep(&client, 7, Deadline::now().plus(TTL), OnDrop::Expire);
+        tokio::task::yield_now().await;
+        (lease, server)
+    }
+
+    #[tokio::test]
+    async fn lease_is_lost_after_a_suspend_of_its_ttl() {
+        let (lease, _server) = lease().await;
+        assert!(!lease.is_lost());
+        SUSPENDED.set(TTL);
+        assert!(lease.is_lost());
+        timeout(LIMIT, lease.lost()).await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn lease_is_renewed_soon_after_a_shorter_suspend() {
+        let (lease, server) = lease().await;
+        SUSPENDED.set(TTL / 2);
+        timeout(LIMIT, server.accept()).await.unwrap().unwrap();
+        assert!(!lease.is_lost());
+    }
 }
