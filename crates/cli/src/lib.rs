@@ -48,6 +48,7 @@ mod table;
 mod transaction;
 mod watch;
 mod watch_stream;
+mod words;
 
 use std::process::ExitCode;
 

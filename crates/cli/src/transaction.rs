@@ -5,7 +5,7 @@ use std::io::{BufRead, BufReader, IsTerminal};
 use std::os::fd::AsFd;
 
 use clap::Parser;
-use go_values::{quote, unquote};
+use go_values::unquote;
 use raft_kv_client::{Compare, Comparison, Op, Txn};
 
 use crate::answer::Answer;
@@ -14,6 +14,7 @@ use crate::failure::Failure;
 use crate::keys;
 use crate::session::Session;
 use crate::stdio::print_error;
+use crate::words::{is_blank, without_bom, words};
 
 pub(crate) async fn txn(session: &Session, flags: arguments::Txn) -> Result<(), Failure> {
     if !flags.args.is_empty() {
@@ -45,28 +46,32 @@ fn read(
 ) -> Result<Txn, Failure> {
     let mut txn = Txn::new();
     prompt("compares:")?;
-    while let Some(line) = next_line(input)? {
+    while let Some(line) = next_line(input, "compares")? {
         txn = txn.when(compare(&line).map_err(Failure::input)?);
     }
     prompt("success requests (get, put, del):")?;
-    while let Some(line) = next_line(input)? {
+    while let Some(line) = next_line(input, "success requests")? {
         txn = txn.then(operation(&line)?);
     }
     prompt("failure requests (get, put, del):")?;
-    while let Some(line) = next_line(input)? {
+    while let Some(line) = next_line(input, "failure requests")? {
         txn = txn.or_else(operation(&line)?);
     }
     Ok(txn)
 }
 
 /// Reads the next line of a list; returns `None` at the empty line that ends it.
-fn next_line(input: &mut impl BufRead) -> Result<Option<String>, Failure> {
+fn next_line(input: &mut impl BufRead, list: &str) -> Result<Option<String>, Failure> {
     let mut line = String::new();
     input.read_line(&mut line).map_err(|error| Failure::input(error.to_string()))?;
+    // The input may be truncated, or aborted with Ctrl-D. A part of a transaction must not run.
     if !line.ends_with('\n') {
-        return Err(Failure::input("EOF"));
+        return Err(Failure::input(format!(
+            "EOF before the empty line that ends the {list}; nothing was sent. End each of the \
+             three lists with an empty line, also the last one and those without entries"
+        )));
     }
-    let line = line.trim();
+    let line = without_bom(&line).trim_ascii();
     Ok((!line.is_empty()).then(|| line.to_owned()))
 }
 
@@ -74,10 +79,10 @@ fn next_line(input: &mut impl BufRead) -> Result<Option<String>, Failure> {
 fn compare(line: &str) -> Result<Compare, String> {
     let malformed = || format!("malformed comparison: {line}");
     let (target, rest) = line.split_once('(').ok_or_else(malformed)?;
-    let (key, rest) = unquote(rest.trim_start()).ok_or_else(malformed)?;
-    let rest = rest.strip_prefix(')').ok_or_else(malformed)?.trim_start();
-    let (how, rest) = rest.split_once(char::is_whitespace).ok_or_else(malformed)?;
-    let (operand, _) = unquote(rest.trim_start()).ok_or_else(malformed)?;
+    let (key, rest) = unquote(rest.trim_ascii_start()).ok_or_else(malformed)?;
+    let rest = rest.strip_prefix(')').ok_or_else(malformed)?.trim_ascii_start();
+    let (how, rest) = rest.split_once(is_blank).ok_or_else(malformed)?;
+    let (operand, _) = unquote(rest.trim_ascii_start()).ok_or_else(malformed)?;
     let how = match how {
         "=" => Comparison::Equal,
         "!=" => Comparison::NotEqual,
@@ -115,28 +120,6 @@ fn operation(line: &str) -> Result<Op, Failure> {
     }
 }
 
-/// Splits a line at spaces, but not inside quotes; double quotes may contain escapes.
-pub(crate) fn words(line: &str) -> Result<Vec<std::ffi::OsString>, Failure> {
-    use std::os::unix::ffi::OsStringExt;
-    let wrong = |rest: &str| Failure::input(format!("invalid quotes: {}", quote(rest.as_bytes())));
-    let mut words = Vec::new();
-    let mut rest = line.trim_start();
-    while !rest.is_empty() {
-        let (word, after) = if rest.starts_with('"') {
-            unquote(rest).ok_or_else(|| wrong(rest))?
-        } else if let Some(quoted) = rest.strip_prefix('\'') {
-            let (word, after) = quoted.split_once('\'').ok_or_else(|| wrong(rest))?;
-            (word.as_bytes().to_vec(), after)
-        } else {
-            let end = rest.find(char::is_whitespace).unwrap_or(rest.len());
-            (rest.as_bytes()[..end].to_vec(), &rest[end..])
-        };
-        words.push(std::ffi::OsString::from_vec(word));
-        rest = after.trim_start();
-    }
-    Ok(words)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -163,11 +146,38 @@ mod tests {
     }
 
     #[test]
+    fn input_that_ends_early_is_refused_with_the_unfinished_list() {
+        let table = [
+            ("", "compares"),
+            ("mod(\"k\") > \"0\"", "compares"),
+            ("\nput k v\n", "success requests"),
+            ("\n\n", "failure requests"),
+            ("\n\nput k v\n", "failure requests"),
+        ];
+        for (text, list) in table {
+            let (message, cause) =
+                (parsed(text).unwrap_err(), "EOF before the empty line that ends");
+            assert!(message.starts_with(&format!("{cause} the {list};")), "{text:?}: {message}");
+        }
+    }
+
+    #[test]
+    fn unicode_spaces_belong_to_keys_and_values() {
+        let expected = Txn::new().then(Delete::key("a\u{3000}z")).then(Put::new("k", "1\u{a0}"));
+        assert_eq!(parsed("\ndel a\u{3000}z\nput k 1\u{a0}\n\n\n"), Ok(expected));
+    }
+
+    #[test]
+    fn file_saved_on_windows_is_the_same_transaction() {
+        for text in ["mod(\"k\") > \"0\"\n\nput k v\n\ndel k\n\n", "\nput k v\n\n\n"] {
+            let saved = format!("\u{feff}{}", text.replace('\n', "\r\n"));
+            assert_eq!(parsed(&saved).unwrap(), parsed(text).unwrap());
+        }
+    }
+
+    #[test]
     fn an_error_names_the_line() {
         let table = [
-            ("", "EOF"),
-            ("\n\n", "EOF"),
-            ("mod(\"k\") > \"0\"", "EOF"),
             ("mod k\n", "malformed comparison: mod k"),
             ("mod(k) > \"0\"\n", "malformed comparison: mod(k) > \"0\""),
             ("x(\"k\") > \"0\"\n", "malformed comparison: x(\"k\") > \"0\" (unknown target x)"),

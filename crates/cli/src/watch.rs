@@ -16,8 +16,8 @@ use crate::failure::Failure;
 use crate::keys::bytes;
 use crate::session::Session;
 use crate::stdio::{self, print_error};
-use crate::transaction::words;
 use crate::watch_stream::WatchStream;
+use crate::words::{without_bom, words};
 
 const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 
@@ -48,7 +48,7 @@ async fn interactive(session: &Session) -> Result<(), Failure> {
     while let Some(line) = lines.recv().await {
         let line = line.map_err(|error| Failure::input(error.to_string()))?;
         let wrong = |why: &str| print_error(format_args!("Invalid command {line} ({why})"));
-        match WatchLine::try_parse_from(words(&line)?) {
+        match WatchLine::try_parse_from(words(without_bom(&line))?) {
             Ok(WatchLine::Progress) => drop(progress.send(())),
             Ok(WatchLine::Watch(watch)) => {
                 let (command, style, asked) =
