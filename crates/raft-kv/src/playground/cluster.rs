@@ -269,7 +269,7 @@ impl MemberProcess {
 
     /// Reads a line of the file that lists the members.
     fn parse(line: &str) -> Option<MemberProcess> {
-        let mut words = line.split_whitespace();
+        let mut words = line.split_ascii_whitespace();
         let name = words.next()?.to_owned();
         let member =
             MemberProcess::new(name, words.next()?.parse().ok()?, words.next()?.parse().ok()?);

@@ -111,16 +111,17 @@ fn read_input(events: &Sender<Event>, may_go_on: &Receiver<()>) {
     }
 }
 
-/// Reads one line and not a byte more. Returns `None` at the end.
+/// Reads one line and not a byte more, and removes the byte order mark and the CR of a file that
+/// was saved on Windows. Returns `None` at the end.
 fn next_line(input: &mut impl Read) -> Option<Vec<u8>> {
     let (mut line, mut byte) = (Vec::new(), [0]);
-    while let Ok(1) = input.read(&mut byte) {
-        if byte == *b"\n" {
-            return Some(line);
-        }
+    while byte != *b"\n" && matches!(input.read(&mut byte), Ok(1)) {
         line.push(byte[0]);
     }
-    (!line.is_empty()).then_some(line)
+    let text = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&line);
+    let text = text.strip_suffix(b"\n").unwrap_or(text);
+    let text = text.strip_suffix(b"\r").unwrap_or(text);
+    (!line.is_empty()).then(|| text.to_vec())
 }
 
 /// Remembers whether the line that is being typed is empty.
