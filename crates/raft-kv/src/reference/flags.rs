@@ -1,6 +1,6 @@
 //! Renders docs/reference/flags.md from the server's flag table.
 
-use server::config::flag_table::{FLAGS, Flag, RETIRED, Use};
+use server::config::flag_table::{FLAGS, Flag, ONCE_EXPERIMENTAL, RETIRED, Use};
 
 use super::{code, split_default, table};
 
@@ -21,6 +21,7 @@ error. An empty variable counts as unset. An `ETCD_` variable that matches no fl
 pub fn page() -> String {
     let with = |usage| FLAGS.iter().filter(move |flag| flag.usage == usage);
     let served = table(["flag", "default", "description"], with(Use::Served).map(row));
+    let renamed = names(ONCE_EXPERIMENTAL.iter().copied());
     let refused = refused();
     let ignored = names(with(Use::Ignored).map(|flag| flag.name));
     let retired = names(RETIRED.iter().copied().chain(["experimental-*"]));
@@ -29,6 +30,9 @@ pub fn page() -> String {
 ## Supported flags
 
 {served}
+These flags also work with the prefix `experimental-` of older etcd releases; if both names are
+given, the current one wins: {renamed}.
+
 ## Refused flags
 
 The member does not start if one of these is set to anything but an empty value or `false`.
@@ -41,7 +45,7 @@ other than the default causes a warning in the log.
 
 {ignored}
 
-Flags of older etcd releases are also ignored, with a warning:
+Other flags of older etcd releases are also ignored, with a warning:
 
 {retired}
 "

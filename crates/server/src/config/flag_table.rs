@@ -355,6 +355,11 @@ pub static FLAGS: &[Flag] = &[
     ignored("proxy-read-timeout", "0"),
 ];
 
+/// Served flags whose names began with `experimental-` in older releases of etcd. The old names
+/// work too.
+pub const ONCE_EXPERIMENTAL: &[&str] =
+    &["corrupt-check-time", "max-learners", "watch-progress-notify-interval"];
+
 /// Flags of older releases of etcd that etcd still takes and ignores. Those without a value are switches.
 pub const RETIRED: &[&str] = &[
     "cluster-active-size",

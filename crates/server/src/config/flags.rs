@@ -2,7 +2,7 @@
 //!
 //! This file reads names and syntax; the meaning of a value is in [`crate::config`].
 
-use crate::config::flag_table::{FLAGS, Flag, RETIRED, Use, ValueType};
+use crate::config::flag_table::{FLAGS, Flag, ONCE_EXPERIMENTAL, RETIRED, Use, ValueType};
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -121,6 +121,7 @@ pub fn read(
     let mut given = Flags::default();
     let mut words = arguments.into_iter().peekable();
     let mut last_switch = None;
+    let mut by_old_name = BTreeMap::new();
     while let Some(word) = words.next() {
         if word == "--" {
             match words.next() {
@@ -145,10 +146,12 @@ pub fn read(
             let Some(known) = retired(name) else {
                 return Err(FlagError::Unknown { name: name.to_owned(), nearest: nearest(name) });
             };
-            if value.is_none() && !RETIRED.contains(&name) {
-                words.next_if(|next| !next.starts_with('-'));
+            let has_value = !RETIRED.contains(&name);
+            let value = value.or_else(|| words.next_if(|next| has_value && !next.starts_with('-')));
+            match current_name(name).zip(value) {
+                Some((current, value)) => drop(by_old_name.insert(current, value)),
+                None => given.warnings.push(known),
             }
-            given.warnings.push(known);
             continue;
         };
         let value = match value {
@@ -161,14 +164,16 @@ pub fn read(
         };
         given.values.insert(flag.name, value);
     }
-    read_environment(&mut given, environment)?;
+    read_environment(&mut given, &mut by_old_name, environment)?;
+    add_old_names(&mut given, by_old_name);
     validate(&mut given)?;
     Ok(Invocation::Run(given))
 }
 
-/// Adds the flags that the environment sets.
+/// Adds the flags that the environment sets, by their current or their old names.
 fn read_environment(
     given: &mut Flags,
+    by_old_name: &mut BTreeMap<&'static str, String>,
     environment: impl IntoIterator<Item = (String, String)>,
 ) -> Result<(), FlagError> {
     for (variable, value) in environment {
@@ -177,6 +182,10 @@ fn read_environment(
             continue;
         }
         let name = tail.to_ascii_lowercase().replace('_', "-");
+        if let Some(current) = current_name(&name) {
+            by_old_name.entry(current).or_insert(value);
+            continue;
+        }
         let Some(flag) = find(&name) else {
             given.warnings.push(format!("{variable} matches no flag and is ignored"));
             continue;
@@ -186,6 +195,19 @@ fn read_environment(
         }
     }
     Ok(())
+}
+
+/// Adds the flags that were given by their old names. The current name wins, because manifests for
+/// several etcd releases have both.
+fn add_old_names(given: &mut Flags, by_old_name: BTreeMap<&'static str, String>) {
+    for (name, value) in by_old_name {
+        let effect =
+            if given.values.contains_key(name) { "ignored in favour of" } else { "read as" };
+        given
+            .warnings
+            .push(format!("--experimental-{name} is an old name and is {effect} --{name}"));
+        given.values.entry(name).or_insert(value);
+    }
 }
 
 /// Checks the syntax of values, refuses flags that may not be ignored, and warns of those that are.
@@ -227,6 +249,12 @@ pub fn default_of(name: &str) -> &'static str {
 
 fn find(name: &str) -> Option<&'static Flag> {
     FLAGS.iter().find(|flag| flag.name == name)
+}
+
+/// Returns the current name of a served flag, if `name` is its old one.
+fn current_name(name: &str) -> Option<&'static str> {
+    let name = name.strip_prefix("experimental-")?;
+    ONCE_EXPERIMENTAL.iter().copied().find(|current| *current == name)
 }
 
 /// Returns a warning, if this is a flag of an older etcd: manifests still carry them.
@@ -376,6 +404,34 @@ mod tests {
         )
         .unwrap();
         assert_eq!(given.warnings.len(), 4, "{:?}", given.warnings);
+    }
+
+    #[test]
+    fn experimental_names_set_the_served_flags() {
+        for name in ONCE_EXPERIMENTAL {
+            let (old, value) = (format!("experimental-{name}"), "0");
+            assert_eq!(find(name).unwrap().usage, Use::Served);
+            for given in [
+                run(&[&format!("--{old}={value}")], &[]),
+                run(&[&format!("--{old}"), value], &[]),
+                run(&[], &[(&variable(&old), value)]),
+            ] {
+                assert_eq!(given.unwrap().given(name), Some(value), "{old}");
+            }
+        }
+        assert!(run(&["--experimental-max-learners=many"], &[]).is_err());
+    }
+
+    #[test]
+    fn current_name_wins_over_the_experimental_one() {
+        let old = "--experimental-max-learners=2";
+        for given in
+            [run(&["--max-learners=3", old], &[]), run(&[old], &[("ETCD_MAX_LEARNERS", "3")])]
+        {
+            let given = given.unwrap();
+            assert_eq!(given.value("max-learners"), "3");
+            assert!(given.warnings[0].contains("is ignored"), "{:?}", given.warnings);
+        }
     }
 
     #[test]
