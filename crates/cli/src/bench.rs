@@ -70,6 +70,11 @@ pub(crate) async fn run(session: &Session, bench: Bench) -> Result<(), Failure> 
     }
     if statistics.latencies.is_empty() {
         Err(Failure::error("no request succeeded; see the errors in the report"))
+    } else if run.is_aborted.get() {
+        let seconds = load::OUTAGE_MAX.as_secs();
+        Err(Failure::error(format!(
+            "aborted because all requests failed for {seconds} s; see the errors in the report"
+        )))
     } else {
         Ok(())
     }
@@ -93,6 +98,8 @@ async fn drive(
         statistics: RefCell::new(Statistics::new(measured)),
         issued: 0.into(),
         recorded: 0.into(),
+        failing_since: None.into(),
+        is_aborted: false.into(),
         bench,
     });
     let clients: Vec<_> = (0..run.bench.clients)

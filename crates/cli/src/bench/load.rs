@@ -19,6 +19,10 @@ use crate::arguments::Bench;
 /// A request without an answer after this time has failed.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// A run with `--total` is aborted when all requests have failed for this long. It has no other
+/// end in time, and failing a million requests one by one would take hours.
+pub(super) const OUTAGE_MAX: Duration = Duration::from_secs(10);
+
 /// State that all clients of a run share. One thread runs them.
 pub(super) struct Run {
     pub(super) bench: Bench,
@@ -34,6 +38,10 @@ pub(super) struct Run {
     pub(super) issued: Cell<u64>,
     /// Number of started requests that are counted.
     pub(super) recorded: Cell<u64>,
+    /// The time of the first failure since the last successful request.
+    pub(super) failing_since: Cell<Option<Instant>>,
+    /// Whether the run was aborted after [`OUTAGE_MAX`].
+    pub(super) is_aborted: Cell<bool>,
 }
 
 /// When the nth request of a fixed rate is due.
@@ -76,9 +84,19 @@ impl Run {
         Some(timing)
     }
 
+    /// Aborts a run with `--total` once all requests have failed for [`OUTAGE_MAX`].
+    fn track_outage(&self, has_failed: bool) {
+        let since = has_failed.then(|| self.failing_since.get().unwrap_or_else(Instant::now));
+        self.failing_since.set(since);
+        if self.bench.total.is_some() && since.is_some_and(|since| since.elapsed() >= OUTAGE_MAX) {
+            self.is_aborted.set(true);
+        }
+    }
+
     /// Whether requests due at this time are no longer sent.
     fn is_over(&self, due: Instant) -> bool {
-        self.end.get().is_some_and(|end| due >= end)
+        self.is_aborted.get()
+            || self.end.get().is_some_and(|end| due >= end)
             || self.bench.total.is_some_and(|total| self.recorded.get() >= total)
     }
 }
@@ -98,6 +116,7 @@ pub(super) async fn client(run: Rc<Run>, connection: Rc<Connection>, number: u64
                 None => Err("no answer in 10 s".to_owned()),
             }
         };
+        run.track_outage(answer.is_err());
         if timing.due >= run.measured {
             run.statistics.borrow_mut().record(&timing, Instant::now(), answer);
         }

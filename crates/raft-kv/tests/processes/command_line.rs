@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
-use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind, START_LIMIT};
+use crate::support::{block_on, terminal};
 
 fn raft_kv(words: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_raft-kv"));
@@ -170,6 +170,22 @@ fn a_load_that_nobody_answers_ends_and_counts_what_piled_up() {
         let load = format!("bench put --clients 1 --rate 20 --duration 1s --warm-up 0s {at}");
         let output = raft_kv(&load).output().unwrap();
         assert!(stdout(&output).contains("not sent by 10 s after the end"), "{output:?}");
+    });
+}
+
+#[test]
+fn load_with_a_total_fails_when_its_cluster_is_gone() {
+    block_on(async {
+        let mut cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
+        let at = format!("--endpoints={}", cluster.members[0].endpoint());
+        let mut load =
+            raft_kv(&format!("bench get --clients 1 --total 1000000000 --warm-up 0s {at}"));
+        let mut load = load.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
+        let mut errors = BufReader::new(load.stderr.take().unwrap()).lines().map(Result::unwrap);
+        errors.find(|line| !line.contains(" 0/s")).unwrap();
+        cluster.members[0].kill();
+        assert_eq!(terminal::wait(&mut load).code(), Some(1));
+        assert!(errors.any(|line| line.contains("all requests failed for 10 s")));
     });
 }
 
