@@ -39,8 +39,8 @@ pub struct Client {
 }
 
 impl Client {
-    /// Creates a client for the cluster at `endpoints`: one `host:port` or `http://host:port`, a
-    /// comma-separated string of them, or a list.
+    /// Creates a client for the cluster at `endpoints`: one `host:port`, `http://host:port` or
+    /// `unix://path`, a comma-separated string of them, or a list.
     ///
     /// Connects on first use. Must be called inside a tokio runtime, which drives the connections.
     pub fn new(endpoints: impl ToEndpoints) -> Result<Client, Error> {

@@ -11,9 +11,11 @@ pub struct Options {
     pub request_timeout: Duration,
     /// Idle time after which a connection with an open request or watch is pinged. Default: 6 s.
     ///
-    /// The connection is closed if the ping gets no response within this interval or 2 s, whichever
-    /// is shorter. etcd closes connections that ping more often than every 5 s.
+    /// etcd closes connections that ping more often than every 5 s.
     pub keep_alive_interval: Duration,
+    /// Time without a response to a ping after which the connection is closed. Default: `None`,
+    /// which means 2 s or [`Options::keep_alive_interval`], whichever is shorter.
+    pub keep_alive_timeout: Option<Duration>,
 }
 
 impl Default for Options {
@@ -22,6 +24,7 @@ impl Default for Options {
             connect_timeout: Duration::from_secs(2),
             request_timeout: Duration::from_secs(5),
             keep_alive_interval: Duration::from_secs(6),
+            keep_alive_timeout: None,
         }
     }
 }
@@ -42,6 +45,12 @@ impl Options {
     /// Sets [`Options::keep_alive_interval`].
     pub fn keep_alive_interval(mut self, interval: Duration) -> Options {
         self.keep_alive_interval = interval;
+        self
+    }
+
+    /// Sets [`Options::keep_alive_timeout`].
+    pub fn keep_alive_timeout(mut self, timeout: Duration) -> Options {
+        self.keep_alive_timeout = Some(timeout);
         self
     }
 }

@@ -5,6 +5,7 @@
 
 use std::future::Future;
 use std::io::{self, IoSlice};
+use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -13,6 +14,8 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
+#[cfg(unix)]
+use tokio::net::UnixStream;
 use tonic::codegen::Service;
 use tonic::transport::{Channel, Uri};
 
@@ -31,21 +34,33 @@ const PING_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct Endpoint {
     name: String,
     uri: Uri,
+    /// The path of a Unix socket. If it is set, `uri` only supplies the authority.
+    socket: Option<PathBuf>,
     options: Options,
 }
 
 impl Endpoint {
-    /// Parses `host:port` or `http://host:port`. Does not resolve the host or connect.
+    /// Parses `host:port`, `http://host:port`, or `unix://path` or `unix:path` for a Unix socket.
+    /// Does not resolve the host or connect.
     ///
     /// # Errors
     /// [`Error::Endpoint`] if `name` has another scheme, or is not a host and a port.
     pub fn new(name: &str, options: &Options) -> Result<Endpoint, Error> {
         let invalid = |reason: String| Error::Endpoint { endpoint: name.to_owned(), reason };
+        if let Some(path) = socket_path(name) {
+            if path.is_empty() {
+                return Err(invalid("the path is missing; expected unix://path".into()));
+            }
+            let (uri, socket) = (Uri::from_static("http://localhost"), Some(path.into()));
+            return Ok(Endpoint { name: name.to_owned(), uri, socket, options: options.clone() });
+        }
         let address = match name.split_once("://") {
             None => name,
             Some((scheme, address)) if scheme.eq_ignore_ascii_case("http") => address,
             Some((scheme, _)) => {
-                return Err(invalid(format!("scheme {scheme:?} is not supported, only http")));
+                return Err(invalid(format!(
+                    "scheme {scheme:?} is not supported, only http and unix"
+                )));
             }
         };
         let uri = Uri::try_from(format!("http://{address}"));
@@ -53,7 +68,7 @@ impl Endpoint {
         if uri.port().is_none() {
             return Err(invalid("the port is missing; expected host:port".into()));
         }
-        Ok(Endpoint { name: name.to_owned(), uri, options: options.clone() })
+        Ok(Endpoint { name: name.to_owned(), uri, socket: None, options: options.clone() })
     }
 
     /// Returns the endpoint as it was passed to [`Endpoint::new`].
@@ -61,9 +76,10 @@ impl Endpoint {
         &self.name
     }
 
-    /// Returns `host:port`, for the `:authority` header of a request.
+    /// Returns `host:port`, or `localhost` for a Unix socket, for the `:authority` header of a
+    /// request.
     pub fn authority(&self) -> &str {
-        self.uri.authority().expect("the URI has a port").as_str()
+        self.uri.authority().expect("the URI has a host").as_str()
     }
 
     /// Opens a byte stream within [`Options::connect_timeout`]. Channels connect through this
@@ -72,12 +88,15 @@ impl Endpoint {
     /// # Errors
     /// If the host cannot be resolved, or none of its addresses accepts the connection in time.
     pub async fn open_stream(&self) -> io::Result<Stream> {
+        if let Some(path) = &self.socket {
+            return connect_unix(path).await.map(Stream);
+        }
         // Unlike `TcpStream::connect`, this tries a host's other addresses when one hangs.
         let mut tcp = HttpConnector::new();
         tcp.set_nodelay(true);
         tcp.set_connect_timeout(Some(self.options.connect_timeout));
         match tcp.call(self.uri.clone()).await {
-            Ok(socket) => Ok(Stream(socket.into_inner())),
+            Ok(socket) => Ok(Stream(Socket::Tcp(socket.into_inner()))),
             Err(error) => {
                 let cause = innermost_cause(&error);
                 let kind = cause.downcast_ref().map_or(io::ErrorKind::Other, io::Error::kind);
@@ -107,11 +126,31 @@ impl Endpoint {
     // that type proves that a write was never sent.
     fn channel_settings(&self) -> tonic::transport::Endpoint {
         let interval = self.options.keep_alive_interval;
+        let timeout = self.options.keep_alive_timeout.unwrap_or(interval.min(PING_TIMEOUT));
         tonic::transport::Endpoint::from(self.uri.clone())
             .http2_keep_alive_interval(interval)
-            .keep_alive_timeout(interval.min(PING_TIMEOUT))
+            .keep_alive_timeout(timeout)
             .initial_connection_window_size(CONNECTION_WINDOW)
     }
+}
+
+/// Returns the path in an endpoint that names a Unix socket. `unix:2379` is a host and a port.
+fn socket_path(name: &str) -> Option<&str> {
+    let (scheme, rest) = name.split_once(':')?;
+    let is_port = rest.trim_end_matches('/').parse::<u16>().is_ok();
+    (scheme.eq_ignore_ascii_case("unix") && !is_port)
+        .then(|| rest.strip_prefix("//").unwrap_or(rest))
+}
+
+/// Connects to a Unix socket. It needs no timeout, because the kernel accepts or refuses at once.
+#[cfg(unix)]
+async fn connect_unix(path: &Path) -> io::Result<Socket> {
+    UnixStream::connect(path).await.map(Socket::Unix)
+}
+
+#[cfg(not(unix))]
+async fn connect_unix(_: &Path) -> io::Result<Socket> {
+    Err(io::Error::new(io::ErrorKind::Unsupported, "this system has no Unix sockets"))
 }
 
 /// Adapts [`Endpoint::open_stream`] to tonic's connector interface.
@@ -134,7 +173,14 @@ impl Service<Uri> for Connector {
 
 /// An open, unbuffered connection to an [`Endpoint`].
 #[derive(Debug)]
-pub struct Stream(TcpStream);
+pub struct Stream(Socket);
+
+#[derive(Debug)]
+enum Socket {
+    Tcp(TcpStream),
+    #[cfg(unix)]
+    Unix(UnixStream),
+}
 
 impl AsyncRead for Stream {
     #[inline]
@@ -143,7 +189,11 @@ impl AsyncRead for Stream {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(context, buffer)
+        match &mut self.0 {
+            Socket::Tcp(socket) => Pin::new(socket).poll_read(context, buffer),
+            #[cfg(unix)]
+            Socket::Unix(socket) => Pin::new(socket).poll_read(context, buffer),
+        }
     }
 }
 
@@ -154,7 +204,11 @@ impl AsyncWrite for Stream {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write(context, bytes)
+        match &mut self.0 {
+            Socket::Tcp(socket) => Pin::new(socket).poll_write(context, bytes),
+            #[cfg(unix)]
+            Socket::Unix(socket) => Pin::new(socket).poll_write(context, bytes),
+        }
     }
 
     #[inline]
@@ -163,19 +217,35 @@ impl AsyncWrite for Stream {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write_vectored(context, slices)
+        match &mut self.0 {
+            Socket::Tcp(socket) => Pin::new(socket).poll_write_vectored(context, slices),
+            #[cfg(unix)]
+            Socket::Unix(socket) => Pin::new(socket).poll_write_vectored(context, slices),
+        }
     }
 
     fn is_write_vectored(&self) -> bool {
-        self.0.is_write_vectored()
+        match &self.0 {
+            Socket::Tcp(socket) => socket.is_write_vectored(),
+            #[cfg(unix)]
+            Socket::Unix(socket) => socket.is_write_vectored(),
+        }
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_flush(context)
+        match &mut self.0 {
+            Socket::Tcp(socket) => Pin::new(socket).poll_flush(context),
+            #[cfg(unix)]
+            Socket::Unix(socket) => Pin::new(socket).poll_flush(context),
+        }
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_shutdown(context)
+        match &mut self.0 {
+            Socket::Tcp(socket) => Pin::new(socket).poll_shutdown(context),
+            #[cfg(unix)]
+            Socket::Unix(socket) => Pin::new(socket).poll_shutdown(context),
+        }
     }
 }
 
@@ -204,6 +274,17 @@ mod tests {
             assert_eq!((endpoint.name(), endpoint.authority()), (name, "db:2379"));
         }
         assert_eq!(parse("[::1]:2379").unwrap().authority(), "[::1]:2379");
+    }
+
+    #[test]
+    fn unix_endpoints_have_absolute_or_relative_paths() {
+        let path = |name| parse(name).unwrap().socket;
+        assert_eq!(path("unix:///run/a.sock"), Some("/run/a.sock".into()));
+        assert_eq!(path("unix:/run/a.sock"), Some("/run/a.sock".into()));
+        assert_eq!(path("unix://localhost:2379"), Some("localhost:2379".into()));
+        assert_eq!(path("unix:a.sock"), Some("a.sock".into()));
+        assert_eq!(path("unix:2379"), None);
+        assert!(parse("unix://").is_err() && parse("unixs:///run/a.sock").is_err());
     }
 
     #[test]
