@@ -1,3 +1,4 @@
+use std::future::{Future, pending};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -23,8 +24,8 @@ use crate::endpoints::{Endpoints, Repeat};
 use crate::lease::OnDrop;
 use crate::namespace::Namespace;
 use crate::{
-    Delete, Error, Get, Lease, Lock, LockGuard, Options, Put, ToBytes, ToEndpoints, Txn, Watch,
-    WatchStream, lock,
+    Delete, Error, Get, Lease, Lock, LockGuard, Observer, Options, Put, ToBytes, ToEndpoints, Txn,
+    Watch, WatchResponses, WatchStream, lock,
 };
 
 /// A client for one cluster. Cloning is cheap, and clones share their connections.
@@ -126,7 +127,13 @@ impl Client {
     /// Each watch uses one HTTP/2 stream. A member allows 8192 concurrent streams per connection,
     /// including other requests; create more clients if you need more watches.
     pub async fn watch(&self, watch: impl Into<Watch>) -> Result<WatchStream, Error> {
-        WatchStream::new(self.clone(), watch.into()).await
+        WatchStream::new(self.watch_responses(watch)).await
+    }
+
+    /// Watches like [`Client::watch`], but yields the protobuf responses. The watch is created when
+    /// its first response is awaited.
+    pub fn watch_responses(&self, watch: impl Into<Watch>) -> WatchResponses {
+        watch.into().responses(self)
     }
 
     /// Acquires a lock, or wins an election, waiting while another client holds it. See [`Lock`].
@@ -135,12 +142,28 @@ impl Client {
     /// leaves the queue in the background; if the program exits first, the queue entry expires with
     /// its lease.
     pub async fn lock(&self, lock: impl Into<Lock>) -> Result<LockGuard, Error> {
-        LockGuard::acquire(self, lock.into()).await
+        let guard = self.lock_until(lock, pending()).await?;
+        Ok(guard.expect("a pending future never cancels"))
+    }
+
+    /// Acquires a lock like [`Client::lock`], unless `cancel` completes first. Then it leaves the
+    /// queue before it returns `None`, so a program that exits next does not delay other clients.
+    pub async fn lock_until(
+        &self,
+        lock: impl Into<Lock>,
+        cancel: impl Future<Output = ()>,
+    ) -> Result<Option<LockGuard>, Error> {
+        LockGuard::acquire(self, lock.into(), cancel).await
     }
 
     /// Returns the key and value of a lock's holder or an election's leader, if there is one.
     pub async fn lock_owner(&self, name: impl ToBytes) -> Result<Option<KeyValue>, Error> {
-        lock::owner(self, &name.into_bytes()).await
+        Ok(self.get(lock::owner(&name.into_bytes())).await?.kvs.into_iter().next())
+    }
+
+    /// Follows the holder of a lock or the leader of an election. See [`Observer`].
+    pub fn observe(&self, name: impl ToBytes) -> Observer {
+        Observer::new(self.clone(), name.into_bytes())
     }
 
     /// Compacts the history before `revision`. If `physical`, waits until the space is freed.

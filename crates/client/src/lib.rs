@@ -8,6 +8,7 @@ mod lease;
 mod lock;
 mod members;
 mod namespace;
+mod observer;
 mod options;
 mod request;
 mod to_bytes;
@@ -15,17 +16,20 @@ mod to_endpoints;
 pub mod transport;
 mod txn;
 mod watch;
+mod watch_responses;
 
 pub use client::Client;
 pub use error::{Code, Error};
 pub use lease::Lease;
 pub use lock::{Lock, LockGuard};
+pub use observer::{Observer, Owner};
 pub use options::Options;
 pub use request::{Delete, Get, Put, SortOrder, SortTarget, prefix_range};
 pub use to_bytes::ToBytes;
 pub use to_endpoints::ToEndpoints;
 pub use txn::{Compare, Comparison, Op, Txn};
 pub use watch::{Changes, Event, Watch, WatchStream};
+pub use watch_responses::WatchResponses;
 
 /// The type of keys and values in responses: a byte string that is cheap to clone.
 pub use bytes::Bytes;

@@ -1,4 +1,5 @@
 use std::future::Future;
+use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -62,33 +63,50 @@ impl<K: ToBytes> From<K> for Lock {
 ///
 /// **A lock alone does not protect a resource**, because its holder can be paused, lose the lock,
 /// and continue without noticing. For writes to the store, add [`LockGuard::held`] to the
-/// transaction. For other systems, send [`LockGuard::revision`] as a fencing token, and have the
+/// transaction. For other systems, send [`LockGuard::fencing_token`], and have the
 /// receiver reject tokens older than the newest that it has seen.
 pub struct LockGuard {
     client: Client,
     lease: Lease,
     key: Bytes,
-    revision: i64,
+    create_revision: i64,
+    fencing_token: i64,
 }
 
 impl LockGuard {
-    pub(crate) async fn acquire(client: &Client, lock: Lock) -> Result<LockGuard, Error> {
-        // A lease of its own: it is what tells this owner from any other task of this program. If this future is dropped, the
-        // place in the queue goes with it.
-        let lease = Lease::grant(client, lock.ttl, OnDrop::Revoke).await?;
+    /// Waits for the lock. Returns `None` if `cancel` completes first.
+    pub(crate) async fn acquire(
+        client: &Client,
+        lock: Lock,
+        cancel: impl Future<Output = ()>,
+    ) -> Result<Option<LockGuard>, Error> {
+        let mut cancel = pin!(cancel);
+        // A lease of its own distinguishes this holder from other tasks of this program. If this
+        // future is dropped, the lease is revoked, which removes the key from the queue.
+        let lease = tokio::select! {
+            lease = Lease::grant(client, lock.ttl, OnDrop::Revoke) => lease?,
+            () = &mut cancel => return Ok(None),
+        };
         let queue = queue(&lock.name);
         let key = Bytes::from([&queue[..], format!("{:x}", lease.id()).as_bytes()].concat());
-        let place = async {
+        let turn = async {
             let put = Put::new(&key, lock.value).lease(lease.id());
-            let revision = enqueue(client, &key, put).await?;
-            wait_for_turn(client, queue, &key, revision).await?;
-            Ok(revision)
+            let created = enqueue(client, &key, put).await?;
+            Ok((created, wait_for_turn(client, queue, &key, created).await?))
         };
-        let revision = tokio::select! {
-            revision = place => revision?,
+        let turn = tokio::select! {
+            turn = turn => Some(turn?),
             () = lease.lost() => return Err(Error::LockLost),
+            () = cancel => None,
         };
-        Ok(LockGuard { client: client.clone(), lease, key, revision })
+        let Some((create_revision, fencing_token)) = turn else {
+            return lease.revoke().await.map(|()| None);
+        };
+        // The response may have waited in the socket while this process was paused.
+        if lease.is_lost() {
+            return Err(Error::LockLost);
+        }
+        Ok(Some(LockGuard { client: client.clone(), lease, key, create_revision, fencing_token }))
     }
 
     /// Returns this holder's key.
@@ -96,22 +114,36 @@ impl LockGuard {
         &self.key
     }
 
-    /// Returns the revision at which the key was created. It increases with each holder, so it can
-    /// be used as a fencing token.
+    /// Returns the revision at which the lock was acquired, which increases with each holder.
+    ///
+    /// `raft-kv lock` and `etcdctl lock` pass the same number as `ETCD_LOCK_REV`, and the Lock
+    /// service returns it in its response header, so all of them can share a lock.
+    pub fn fencing_token(&self) -> i64 {
+        self.fencing_token
+    }
+
+    /// Returns the revision at which this holder's key was created, that is, when it joined the
+    /// queue. It can be lower than the previous holder's [`LockGuard::fencing_token`].
+    pub fn create_revision(&self) -> i64 {
+        self.create_revision
+    }
+
+    /// Returns [`LockGuard::create_revision`].
+    #[deprecated(note = "use `fencing_token` in all holders of the lock, or `create_revision`")]
     pub fn revision(&self) -> i64 {
-        self.revision
+        self.create_revision
     }
 
     /// Returns a transaction condition that is true only while this lock is held.
     pub fn held(&self) -> Compare {
-        created_at(&self.key, self.revision)
+        created_at(&self.key, self.create_revision)
     }
 
     /// Waits until the lock may be lost: its lease may have expired (see [`Lease::lost`]), or its
     /// key was deleted.
     pub async fn lost(&self) {
         let deleted = async {
-            if until_deleted(&self.client, &self.key, self.revision).await.is_err() {
+            if until_deleted(&self.client, &self.key, self.create_revision).await.is_err() {
                 // Who may not watch the key still knows about the lease.
                 std::future::pending().await
             }
@@ -135,14 +167,13 @@ impl LockGuard {
     }
 }
 
-/// Reads the key of the owner of a lock.
-pub(crate) async fn owner(client: &Client, name: &Bytes) -> Result<Option<KeyValue>, Error> {
-    let oldest = Get::prefix(queue(name)).limit(1).sort(SortTarget::Create, SortOrder::Ascend);
-    Ok(client.get(oldest).await?.kvs.into_iter().next())
+/// Returns the request that reads the key of a lock's holder.
+pub(crate) fn owner(name: &Bytes) -> Get {
+    Get::prefix(queue(name)).limit(1).sort(SortTarget::Create, SortOrder::Ascend)
 }
 
 /// Returns the prefix of the keys of all who want a lock. The oldest one has it.
-fn queue(name: &Bytes) -> Bytes {
+pub(crate) fn queue(name: &Bytes) -> Bytes {
     [name, &b"/"[..]].concat().into()
 }
 
@@ -159,13 +190,13 @@ async fn enqueue(client: &Client, key: &Bytes, put: Put) -> Result<i64, Error> {
     Ok(existing.unwrap_or(revision(&answer.header)))
 }
 
-/// Waits until no older key is left in the queue.
+/// Waits until no older key is left in the queue. Returns the revision at which that was read.
 async fn wait_for_turn(
     client: &Client,
     queue: Bytes,
     key: &Bytes,
     created: i64,
-) -> Result<(), Error> {
+) -> Result<i64, Error> {
     // Each waits for the one before it: a lock that is given up wakes one.
     let older = Get::prefix(queue).created_between(0, created - 1).limit(1).keys_only();
     let previous = older.sort(SortTarget::Create, SortOrder::Descend);
@@ -175,7 +206,7 @@ async fn wait_for_turn(
         if !answer.succeeded {
             return Err(Error::LockLost);
         }
-        let Some(previous) = first_kv(&answer) else { return Ok(()) };
+        let Some(previous) = first_kv(&answer) else { return Ok(revision(&answer.header)) };
         until_deleted(client, &previous.key, previous.create_revision).await?;
     }
 }
@@ -199,7 +230,7 @@ async fn until_deleted(client: &Client, key: &Bytes, created: i64) -> Result<(),
 }
 
 /// Repeats a request, which must be safe, until the cluster answers it.
-async fn until_answered<T, F: Future<Output = Result<T, Error>>>(
+pub(crate) async fn until_answered<T, F: Future<Output = Result<T, Error>>>(
     request: impl Fn() -> F,
 ) -> Result<T, Error> {
     loop {

@@ -247,10 +247,10 @@ fn a_lock_goes_from_owner_to_owner_when_the_leader_is_killed() {
         cluster.members[leader].kill();
         assert_eq!(client.lock_owner("job").await.unwrap().unwrap().value, "first");
         assert!(!second.is_finished(), "two have the lock");
-        let (held, revision) = (first.held(), first.revision());
+        let (held, revision) = (first.held(), first.fencing_token());
         first.unlock().await.unwrap();
         let second = timeout(LIMIT, second).await.unwrap().unwrap().unwrap();
-        assert!(second.revision() > revision);
+        assert!(second.fencing_token() > revision);
         assert_eq!(client.lock_owner("job").await.unwrap().unwrap().value, "second");
 
         // A transaction of the first owner comes too late.
@@ -264,6 +264,33 @@ fn a_lock_goes_from_owner_to_owner_when_the_leader_is_killed() {
         timeout(LIMIT, second.lost()).await.unwrap();
         let error = second.set_value("gone").await.unwrap_err();
         assert!(matches!(error, Error::LockLost), "{error:?}");
+    });
+}
+
+#[test]
+fn observer_reports_each_holder_and_value_once() {
+    block_on(async {
+        let cluster = Cluster::start(Kind::under_test(), 1, &[]).await;
+        let client = client_of(&cluster, 0).namespace("app/");
+        let mut observer = client.observe("job");
+        assert!(timeout(WHILE, observer.changed()).await.is_err(), "the lock has no holder");
+        let mut next = async || timeout(LIMIT, observer.changed()).await.unwrap().unwrap().kv;
+        let first = client.lock(lock("job").value("first")).await.unwrap();
+        assert_eq!(next().await.key, first.key());
+
+        // The holder's watch is not open yet, so the compaction cancels it.
+        client.put("other", 1).await.unwrap();
+        let last = client.put("other", 2).await.unwrap().header.unwrap().revision;
+        client.compact(last, true).await.unwrap();
+        assert!(timeout(WHILE, next()).await.is_err(), "the holder is the same");
+
+        let waiting = client.clone();
+        let second = tokio::spawn(async move { waiting.lock(lock("job").value("second")).await });
+        first.set_value("changed").await.unwrap();
+        assert_eq!(next().await.value, "changed");
+        first.unlock().await.unwrap();
+        assert_eq!(next().await.value, "second");
+        second.await.unwrap().unwrap();
     });
 }
 
