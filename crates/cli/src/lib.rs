@@ -35,7 +35,6 @@ mod fields;
 mod json;
 mod keys;
 mod lease;
-mod lease_session;
 mod lock;
 mod member;
 mod member_status;
@@ -47,7 +46,6 @@ mod stdio;
 mod table;
 mod transaction;
 mod watch;
-mod watch_stream;
 mod words;
 
 use std::process::ExitCode;

@@ -77,11 +77,6 @@ impl Session {
         Ok(Endpoint::new(name, &self.options)?)
     }
 
-    /// Parses all endpoints, for long-lived calls that do their own failover.
-    pub(crate) fn parsed_endpoints(&self) -> Result<Vec<Endpoint>, Failure> {
-        self.endpoints.iter().map(|name| self.endpoint(name)).collect()
-    }
-
     /// Writes a result to standard output.
     pub(crate) fn print(&self, text: impl AsRef<[u8]>) -> Result<(), Failure> {
         stdio::print(text)

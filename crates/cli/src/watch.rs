@@ -5,9 +5,9 @@ use std::io::BufRead;
 
 use clap::Parser;
 use go_values::quote;
-use proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
+use proto::etcdserverpb::WatchResponse;
 use proto::mvccpb::Event;
-use raft_kv_client::prefix_range;
+use raft_kv_client::{self as client, Code, Error, WatchResponses};
 use tokio::sync::{mpsc, watch};
 
 use crate::answer::{Answer, Style};
@@ -16,7 +16,6 @@ use crate::failure::Failure;
 use crate::keys::bytes;
 use crate::session::Session;
 use crate::stdio::{self, print_error};
-use crate::watch_stream::WatchStream;
 use crate::words::{without_bom, words};
 
 const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
@@ -27,7 +26,7 @@ pub(crate) async fn watch(session: &Session, watch: Watch) -> Result<(), Failure
     }
     let (never, progress) = watch::channel(());
     let command = watch.command.clone();
-    let stream = WatchStream::new(session.parsed_endpoints()?, create_request(watch)?);
+    let stream = session.client()?.watch_responses(watch_request(watch)?);
     let result = follow(stream, session.style(), &command, progress).await;
     drop(never);
     result
@@ -35,6 +34,7 @@ pub(crate) async fn watch(session: &Session, watch: Watch) -> Result<(), Failure
 
 /// Follows the watches that are asked for on standard input, one a line, until it ends.
 async fn interactive(session: &Session) -> Result<(), Failure> {
+    let client = session.client()?;
     let (sender, mut lines) = mpsc::unbounded_channel();
     // A read of standard input cannot be cancelled.
     std::thread::spawn(move || {
@@ -53,9 +53,7 @@ async fn interactive(session: &Session) -> Result<(), Failure> {
             Ok(WatchLine::Watch(watch)) => {
                 let (command, style, asked) =
                     (watch.command.clone(), session.style(), asked.clone());
-                let stream = create_request(watch)
-                    .and_then(|request| Ok(WatchStream::new(session.parsed_endpoints()?, request)));
-                match stream {
+                match watch_request(watch).map(|request| client.watch_responses(request)) {
                     Ok(stream) => drop(tokio::spawn(async move {
                         // That a watch was cancelled is said, and the others go on.
                         follow(stream, style, &command, asked).await
@@ -69,40 +67,39 @@ async fn interactive(session: &Session) -> Result<(), Failure> {
     Err(Failure::input("error reading watch request line: EOF"))
 }
 
-fn create_request(watch: Watch) -> Result<WatchCreateRequest, Failure> {
+fn watch_request(watch: Watch) -> Result<client::Watch, Failure> {
     let mut args = watch.args.into_iter().map(bytes);
     let (key, end) = match (args.next(), args.next(), args.next()) {
         (Some(key), end, None) => (key, end),
         _ => return Err(Failure::arguments("bad number of arguments")),
     };
-    let (key, range_end) = match (end, watch.prefix) {
+    let mut request = match (end, watch.prefix) {
         (Some(_), true) => {
             let text = "`range_end` and `--prefix` are mutually exclusive";
             return Err(Failure::arguments(text));
         }
-        (None, true) => prefix_range(key),
-        (end, false) => (key, end.unwrap_or_default()),
+        (None, true) => client::Watch::prefix(key),
+        (end, false) => client::Watch::range(key, end.unwrap_or_default()),
     };
-    Ok(WatchCreateRequest {
-        key,
-        range_end,
-        start_revision: watch.rev,
-        prev_kv: watch.prev_kv,
-        progress_notify: watch.progress_notify,
-        ..WatchCreateRequest::default()
-    })
+    if watch.prev_kv {
+        request = request.prev_kv();
+    }
+    if watch.progress_notify {
+        request = request.progress_notify();
+    }
+    Ok(request.start_revision(watch.rev))
 }
 
 /// Prints what a watch is told, until the server cancels it.
 async fn follow(
-    mut stream: WatchStream,
+    mut stream: WatchResponses,
     style: Style,
     command: &[OsString],
     mut progress: watch::Receiver<()>,
 ) -> Result<(), Failure> {
     loop {
         let response = tokio::select! {
-            response = stream.next() => response?,
+            response = next_response(&mut stream) => response?,
             Ok(()) = progress.changed() => {
                 stream.request_progress();
                 continue;
@@ -126,6 +123,32 @@ async fn follow(
             return Err(Failure::interrupted("watch is canceled by the server"));
         }
     }
+}
+
+/// Waits for a response with events, progress or a cancellation. Warns once for each outage.
+async fn next_response(stream: &mut WatchResponses) -> Result<WatchResponse, Failure> {
+    let mut has_warned = false;
+    loop {
+        match stream.response().await {
+            Ok(response) if response.created && !response.canceled => has_warned = false,
+            Ok(response) => return Ok(response),
+            Err(error) if is_final(&error) => return Err(error.into()),
+            Err(_) if has_warned => {}
+            Err(error) => {
+                has_warned = true;
+                let why = error.message();
+                print_error(format_args!(
+                    "Warning: no endpoint can serve the watch, retrying: {why}"
+                ));
+            }
+        }
+    }
+}
+
+/// Returns whether a retry would fail in the same way.
+fn is_final(error: &Error) -> bool {
+    use Code::{InvalidArgument, PermissionDenied, Unauthenticated, Unimplemented};
+    matches!(error.code(), Unimplemented | PermissionDenied | Unauthenticated | InvalidArgument)
 }
 
 fn reason(response: &WatchResponse) -> &str {
@@ -169,7 +192,6 @@ mod tests {
             panic!("it is a watch")
         };
         assert_eq!(watch.command, ["echo", "--prefix"]);
-        let request = create_request(watch).unwrap();
-        assert_eq!((&request.range_end[..], request.start_revision), (&b"b"[..], 3));
+        assert_eq!(watch_request(watch).unwrap(), client::Watch::prefix("a").start_revision(3));
     }
 }

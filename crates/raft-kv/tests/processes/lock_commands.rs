@@ -5,6 +5,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use proto::etcdserverpb::RangeRequest;
+use raft_kv_client::{Client, Get};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -99,15 +100,7 @@ fn a_lock_is_kept_when_the_member_that_was_asked_first_awakes() {
         while queue().await.unwrap().count < 2 {
             sleep(WHILE / 10).await;
         }
-        let last = queue().await.unwrap().kvs.iter().map(|kv| kv.create_revision).max();
         cluster.members[first].pause();
-        // By then it waits at the other member, in another place if that is how it does it.
-        let start = Instant::now();
-        while start.elapsed() < LIMIT
-            && queue().await.unwrap().kvs.iter().map(|kv| kv.create_revision).max() == last
-        {
-            sleep(WHILE).await;
-        }
         drop(owner.stdin.take());
         let key = until_locked(&mut next).await;
         cluster.members[first].resume();
@@ -146,5 +139,68 @@ fn a_leader_resigns_when_its_terminal_is_closed_unless_it_ignores_that() {
             assert!(wait(&mut elect).success());
             assert_eq!(keys.range(key).await.unwrap().count, 0);
         }
+    });
+}
+
+/// Starts `raft-kv` with these words, and with the default endpoint replaced by `default`.
+fn spawn(default: &str, words: &[&str]) -> Child {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_raft-kv"));
+    command.env("RAFTKV_ENDPOINTS", default).args(words).stdout(Stdio::piped()).spawn().unwrap()
+}
+
+/// Waits until the queue of the lock `a` has this length.
+async fn until_queued(client: &Client, length: i64) {
+    let start = Instant::now();
+    while client.get(Get::prefix("a/")).await.unwrap().count != length {
+        assert!(start.elapsed() < LIMIT, "the queue never has {length} keys");
+        sleep(WHILE / 10).await;
+    }
+}
+
+#[test]
+fn fencing_tokens_rise_when_command_and_library_share_a_queue() {
+    block_on(async {
+        let cluster = Cluster::start(Kind::under_test(), 1, &[]).await;
+        let client = Client::new(cluster.endpoints()).unwrap();
+        let first = client.lock("a").await.unwrap();
+        let words = ["lock", "a", "--", "sh", "-c", "echo $ETCD_LOCK_REV"];
+        let mut second = spawn(&cluster.endpoints()[0], &words);
+        until_queued(&client, 2).await;
+        let waiter = client.clone();
+        let third = tokio::spawn(async move { waiter.lock("a").await.unwrap() });
+        until_queued(&client, 3).await;
+        let mut tokens = vec![first.fencing_token()];
+        first.unlock().await.unwrap();
+        tokens.push(until_locked(&mut second).await.parse().unwrap());
+        let third = timeout(LIMIT, third).await.unwrap().unwrap();
+        tokens.push(third.fencing_token());
+        // Three keys are created at revisions 2 to 4, and each release takes one more.
+        assert_eq!((tokens, third.create_revision()), (vec![2, 5, 6], 4));
+        assert!(wait(&mut second).success());
+    });
+}
+
+#[test]
+fn interrupted_waiter_leaves_the_queue_before_it_exits() {
+    block_on(async {
+        let cluster = Cluster::start(Kind::under_test(), 1, &[]).await;
+        let client = Client::new(cluster.endpoints()).unwrap();
+        let _guard = client.lock("a").await.unwrap();
+        let mut waiter = spawn(&cluster.endpoints()[0], &["lock", "--ttl=600", "a"]);
+        until_queued(&client, 2).await;
+        kill_process(Pid::from_child(&waiter), Signal::INT).unwrap();
+        assert_eq!(wait(&mut waiter).code(), Some(1));
+        assert_eq!(client.get(Get::prefix("a/")).await.unwrap().count, 1);
+    });
+}
+
+#[test]
+fn holder_exits_when_its_key_is_deleted() {
+    block_on(async {
+        let cluster = Cluster::start(Kind::under_test(), 1, &[]).await;
+        let mut holder = spawn(&cluster.endpoints()[0], &["elect", "a", "me"]);
+        let key = until_locked(&mut holder).await;
+        Client::new(cluster.endpoints()).unwrap().delete(key).await.unwrap();
+        assert_eq!(wait(&mut holder).code(), Some(1));
     });
 }

@@ -10,6 +10,7 @@ mod capacity;
 mod checkpoints;
 mod client;
 mod clients;
+mod command_failover;
 mod command_line;
 mod conformance;
 mod conformance_of_members;

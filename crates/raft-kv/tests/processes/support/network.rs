@@ -103,6 +103,15 @@ impl Network {
         Ok(())
     }
 
+    /// Cuts a member off from the other members. The test still reaches it.
+    ///
+    /// # Errors
+    /// When `ip` fails.
+    pub fn isolate(&self, member: usize) -> Result<(), String> {
+        let cut = |other| ip(&["-n", &self.name(member), "link", "set", &interface(other), "down"]);
+        (0..self.size).filter(|other| *other != member).try_for_each(cut)
+    }
+
     /// Joins two namespaces by a pair of interfaces, with a route at either end.
     fn link(&self, a: usize, b: usize) -> Result<(), String> {
         let (in_a, in_b) = (interface(b), interface(a));
