@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use clap::{CommandFactory, Parser};
 
 #[derive(Parser)]
-#[command(name = "raft-kv")]
+#[command(name = "raft-kv", args_override_self = true)]
 struct Program {
     #[command(flatten)]
     global: cli::Global,
@@ -14,6 +14,6 @@ struct Program {
 }
 
 fn main() -> ExitCode {
-    let program = Program::parse();
+    let program = Program::parse_from(cli::normalize(std::env::args_os()));
     cli::run(program.command, &program.global, Program::command())
 }

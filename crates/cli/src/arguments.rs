@@ -1,8 +1,10 @@
 //! Defines the arguments of all commands.
 
 mod member;
+mod rare;
 
 pub use member::MemberCommand;
+pub(crate) use rare::RareFlags;
 
 use std::ffi::OsString;
 use std::time::Duration;
@@ -13,8 +15,8 @@ use clap::{Arg, ArgAction, Args, Parser, Subcommand, ValueEnum};
 /// Flags of every command.
 #[derive(Args, Clone, Debug)]
 pub struct Global {
-    /// Comma-separated endpoints, as `host:port` [default: $RAFTKV_ENDPOINTS, $ETCDCTL_ENDPOINTS or
-    /// 127.0.0.1:2379]
+    /// Comma-separated endpoints, as `host:port` or `unix://path` [default: $RAFTKV_ENDPOINTS,
+    /// $ETCDCTL_ENDPOINTS or 127.0.0.1:2379]
     #[arg(long, global = true, value_delimiter = ',', help_heading = "Global options")]
     pub(crate) endpoints: Vec<String>,
 
@@ -43,6 +45,9 @@ pub struct Global {
         default_missing_value = "true", hide_possible_values = true,
         value_parser = BoolishValueParser::new(), value_name = "BOOL")]
     pub(crate) hex: Option<bool>,
+
+    #[command(flatten)]
+    pub(crate) rare: RareFlags,
 }
 
 impl Global {
@@ -59,8 +64,11 @@ pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
     nanos.map(Duration::from_nanos).ok_or_else(wrong)
 }
 
-/// Lets a switch have a value, as Go's flags may: `--prefix` is `--prefix=true`.
-fn with_optional_value(arg: Arg) -> Arg {
+/// Gives a flag Go's syntax: `--prefix` is `--prefix=true`, and `--rev -1` is `--rev=-1`.
+fn with_go_syntax(arg: Arg) -> Arg {
+    if matches!(arg.get_action(), ArgAction::Set) && !arg.is_positional() {
+        return arg.allow_negative_numbers(true);
+    }
     if !matches!(arg.get_action(), ArgAction::SetTrue) {
         return arg;
     }
@@ -135,7 +143,8 @@ pub enum AlarmCommand {
 
 /// One line of a transaction.
 #[derive(Debug, Parser)]
-#[command(no_binary_name = true, disable_help_flag = true)]
+#[command(no_binary_name = true, disable_help_flag = true, args_override_self = true)]
+#[command(infer_subcommands = true)]
 pub(crate) enum TxnLine {
     Put(Put),
     Get(Get),
@@ -144,14 +153,14 @@ pub(crate) enum TxnLine {
 
 /// One line of an interactive watch.
 #[derive(Debug, Parser)]
-#[command(no_binary_name = true, disable_help_flag = true)]
+#[command(no_binary_name = true, disable_help_flag = true, args_override_self = true)]
 pub(crate) enum WatchLine {
     Watch(Watch),
     Progress,
 }
 
 #[derive(Args, Clone, Debug)]
-#[command(mut_args(with_optional_value))]
+#[command(mut_args(with_go_syntax))]
 #[command(
     override_usage = "raft-kv put [OPTIONS] <KEY> [VALUE]",
     after_help = "Examples:
@@ -179,7 +188,7 @@ pub struct Put {
 }
 
 #[derive(Args, Clone, Debug)]
-#[command(mut_args(with_optional_value))]
+#[command(mut_args(with_go_syntax))]
 #[command(
     override_usage = "raft-kv get [OPTIONS] <KEY> [END]",
     after_help = "Examples:
@@ -236,10 +245,13 @@ pub struct Get {
     /// Return only keys last modified at or before this revision
     #[arg(long, default_value_t = 0)]
     pub(crate) max_mod_rev: i64,
+    /// Accepted without effect; the output is the same
+    #[arg(long)]
+    stream: bool,
 }
 
 #[derive(Args, Clone, Debug)]
-#[command(mut_args(with_optional_value))]
+#[command(mut_args(with_go_syntax))]
 #[command(
     override_usage = "raft-kv del [OPTIONS] <KEY> [END]",
     after_help = "Examples:
@@ -266,7 +278,7 @@ pub struct Del {
 }
 
 #[derive(Args, Clone, Debug)]
-#[command(mut_args(with_optional_value))]
+#[command(mut_args(with_go_syntax))]
 #[command(
     after_help = "The input has three lists, each ended by an empty line: compares, operations to run if all
 compares succeed, and operations to run otherwise.
@@ -295,7 +307,7 @@ pub struct Txn {
 }
 
 #[derive(Args, Clone, Debug)]
-#[command(mut_args(with_optional_value))]
+#[command(mut_args(with_go_syntax))]
 #[command(after_help = "Example:
   raft-kv compaction 1000")]
 pub struct Compaction {
@@ -308,7 +320,7 @@ pub struct Compaction {
 }
 
 #[derive(Args, Clone, Debug)]
-#[command(mut_args(with_optional_value))]
+#[command(mut_args(with_go_syntax))]
 #[command(
     override_usage = "raft-kv watch [OPTIONS] <KEY> [END] [-- <COMMAND>...]",
     after_help = "Examples:
@@ -368,7 +380,7 @@ pub enum Lease {
 }
 
 #[derive(Args, Clone, Debug)]
-#[command(mut_args(with_optional_value))]
+#[command(mut_args(with_go_syntax))]
 pub struct TimeToLive {
     /// Lease ID, in hexadecimal
     #[arg(value_name = "LEASE")]
@@ -379,7 +391,7 @@ pub struct TimeToLive {
 }
 
 #[derive(Args, Clone, Debug)]
-#[command(mut_args(with_optional_value))]
+#[command(mut_args(with_go_syntax))]
 pub struct KeepAlive {
     /// Lease ID, in hexadecimal
     #[arg(value_name = "LEASE")]
@@ -390,6 +402,7 @@ pub struct KeepAlive {
 }
 
 #[derive(Args, Clone, Debug)]
+#[command(mut_args(with_go_syntax))]
 #[command(
     override_usage = "raft-kv lock [OPTIONS] <NAME> [COMMAND]...",
     after_help = "Examples:
@@ -397,7 +410,10 @@ pub struct KeepAlive {
   raft-kv lock backup -- sh -c 'echo $ETCD_LOCK_REV'
 
 The command gets the environment variables ETCD_LOCK_KEY and ETCD_LOCK_REV. The revision increases
-with each holder, so use it as a fencing token: the protected resource should reject older ones."
+with each holder, so use it as a fencing token: the protected resource should reject older ones.
+
+Write -- before a command that has flags. Without it, --endpoints, --ttl and the timeout and
+keepalive flags apply to the lock wherever they stand, unless the line already has them."
 )]
 pub struct Lock {
     /// Lock name, optionally followed by a command to run while the lock is held
@@ -409,7 +425,7 @@ pub struct Lock {
 }
 
 #[derive(Args, Clone, Debug)]
-#[command(mut_args(with_optional_value))]
+#[command(mut_args(with_go_syntax))]
 #[command(
     override_usage = "raft-kv elect [OPTIONS] <NAME> [VALUE]",
     after_help = "Examples:
@@ -436,7 +452,7 @@ pub enum Endpoint {
 }
 
 #[derive(Args, Clone, Debug)]
-#[command(mut_args(with_optional_value))]
+#[command(mut_args(with_go_syntax))]
 #[command(after_help = "Examples:
   raft-kv endpoint health
   raft-kv endpoint status --cluster -w table")]
@@ -447,6 +463,7 @@ pub struct Endpoints {
 }
 
 #[derive(Args, Clone, Debug)]
+#[command(mut_args(with_go_syntax))]
 #[command(after_help = "Example:
   raft-kv endpoint hashkv --cluster")]
 pub struct HashKv {
@@ -475,6 +492,7 @@ pub enum Load {
 }
 
 #[derive(Args, Clone, Debug)]
+#[command(mut_args(with_go_syntax))]
 #[command(after_help = "Examples:
   raft-kv bench put --clients 64 --connections 8 --total 100000
   raft-kv bench get --serializable --duration 30s

@@ -8,6 +8,7 @@
 //! use clap::{CommandFactory, Parser};
 //!
 //! #[derive(Parser)]
+//! #[command(args_override_self = true)]
 //! struct Program {
 //!     #[command(flatten)]
 //!     global: cli::Global,
@@ -16,7 +17,7 @@
 //! }
 //!
 //! fn main() -> std::process::ExitCode {
-//!     let program = Program::parse();
+//!     let program = Program::parse_from(cli::normalize(std::env::args_os()));
 //!     cli::run(program.command, &program.global, Program::command())
 //! }
 //! ```
@@ -42,6 +43,7 @@ mod output;
 mod session;
 mod signals;
 mod simple;
+mod spelling;
 mod stdio;
 mod table;
 mod transaction;
@@ -53,6 +55,7 @@ use std::process::ExitCode;
 pub use arguments::{Command, Global};
 use failure::Failure;
 use session::Session;
+pub use spelling::{UNSUPPORTED_COMMANDS, full_command_name, normalize};
 pub use stdio::{print, print_error};
 
 /// Runs one command to its end and returns the exit code that etcdctl would have.

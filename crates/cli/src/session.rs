@@ -6,7 +6,7 @@ use raft_kv_client::transport::Endpoint;
 use raft_kv_client::{Client, Options};
 
 use crate::answer::{Format, Style};
-use crate::arguments::{Global, parse_duration};
+use crate::arguments::{Global, RareFlags, parse_duration};
 use crate::environment::{self, Environment};
 use crate::failure::Failure;
 use crate::stdio;
@@ -53,7 +53,10 @@ impl Session {
             endpoints: endpoints(&global.endpoints, environment.endpoints())?,
             format,
             hex,
-            options: Options::default().connect_timeout(connect).request_timeout(request),
+            options: with_keepalive(
+                usual.connect_timeout(connect).request_timeout(request),
+                &global.rare,
+            ),
         })
     }
 
@@ -82,6 +85,15 @@ impl Session {
         stdio::print(text)
             .map_err(|error| Failure::error(format!("cannot write to standard output: {error}")))
     }
+}
+
+/// Applies the keepalive flags. Like etcdctl, it raises a short interval, because etcd closes
+/// connections that ping often.
+fn with_keepalive(mut options: Options, flags: &RareFlags) -> Options {
+    options.keep_alive_interval =
+        options.keep_alive_interval.max(flags.keepalive_time.unwrap_or_default());
+    options.keep_alive_timeout = flags.keepalive_timeout.filter(|timeout| !timeout.is_zero());
+    options
 }
 
 /// Takes the endpoints from the flag, else from the environment, else the default one. Empty names

@@ -10,6 +10,7 @@ mod reference;
 
 use clap::error::{ContextKind, ContextValue};
 use clap::{CommandFactory, Parser, Subcommand};
+use cli::UNSUPPORTED_COMMANDS;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
@@ -21,7 +22,7 @@ const COMMIT: Option<&str> = option_env!("RAFT_KV_COMMIT");
 
 /// Raft-KV: a strongly consistent, crash-safe, replicated key-value store with etcd's v3 API.
 #[derive(Parser)]
-#[command(name = "raft-kv", version = version(), after_help = EXAMPLES)]
+#[command(name = "raft-kv", version = version(), after_help = EXAMPLES, args_override_self = true)]
 struct Program {
     #[command(flatten)]
     global: cli::Global,
@@ -75,8 +76,8 @@ fn main() -> ExitCode {
     if is_member {
         return if ends_with_playground { server::run(words, COMMIT) } else { ExitCode::FAILURE };
     }
-    let Program { global, command } =
-        Program::try_parse().unwrap_or_else(|error| exit_with(&error));
+    let Program { global, command } = Program::try_parse_from(cli::normalize(std::env::args_os()))
+        .unwrap_or_else(|error| exit_with(&error));
     match command {
         Command::Server { flags } => server::run(flags, COMMIT),
         Command::Playground(options) => playground::run(&options),
@@ -87,14 +88,11 @@ fn main() -> ExitCode {
     }
 }
 
-/// Whether the program has a command of this name.
+/// Whether the program has a command of this name or abbreviation.
 fn is_command(name: &str) -> bool {
+    let name = cli::full_command_name(name).unwrap_or_else(|| name.to_owned());
     name == "help" || Program::command().find_subcommand(name).is_some()
 }
-
-/// The commands of etcdctl that are not supported yet, so that the error can say so.
-const UNSUPPORTED_COMMANDS: [&str; 8] =
-    ["auth", "check", "downgrade", "hashkv", "make-mirror", "role", "snapshot", "user"];
 
 /// The error text for an unknown command.
 fn unknown_command(name: &str) -> String {

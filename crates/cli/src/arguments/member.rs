@@ -2,6 +2,8 @@
 
 use clap::Subcommand;
 
+use super::with_go_syntax;
+
 #[derive(Clone, Debug, Subcommand)]
 pub enum MemberCommand {
     /// List the ID, status, name and URLs of each member
@@ -18,6 +20,7 @@ pub enum MemberCommand {
         member: String,
     },
     /// Add a member before starting it; `raft-kv server --join` does both in one step
+    #[command(mut_args(with_go_syntax))]
     Add {
         /// Name of the new member
         name: String,

@@ -8,8 +8,13 @@ use crate::{Program, UNSUPPORTED_COMMANDS};
 const INTRODUCTION: &str = "\
 # Command line
 
-The client commands have etcdctl's arguments, output and exit codes. `raft-kv COMMAND --help` prints
-the same information as this page. `raft-kv server` has [its own flags](flags.md).
+The client commands have etcdctl's arguments, output and exit codes. `raft-kv COMMAND --help`
+describes a command. `raft-kv server` has [its own flags](flags.md).
+
+As in etcdctl, a unique prefix stands for a client command (`compact`, `mem l`), flags can stand
+before or after their command, and a boolean flag is `--flag` or `--flag=false`. The last value of a
+repeated flag counts, except that `--endpoints` and `--peer-urls` add to their lists. A global flag
+after the command replaces the same flag before it.
 ";
 
 pub fn page() -> String {

@@ -117,6 +117,44 @@ fn variables_of_etcdctl_are_honoured_or_named() {
 }
 
 #[test]
+fn spellings_of_etcdctl_are_accepted() {
+    block_on(async {
+        let mut cluster = Cluster::new(Kind::RaftKv, 1, &[]);
+        let member = &mut cluster.members[0];
+        let socket = format!("unix://{}/client.sock", member.folder.display());
+        member.flags.push(format!("--listen-client-urls=http://{},{socket}", member.endpoint()));
+        member.start();
+        cluster.wait_until_serving().await;
+        let run = |words: &str| raft_kv(words).env("RAFTKV_ENDPOINTS", &socket).output().unwrap();
+        let table = [
+            ("p a 1", "OK\n"),
+            ("compact 2", "compacted revision 2\n"),
+            ("endpoint --cluster health", "is healthy"),
+            ("--rev 2 get a", "a\n1\n"),
+            ("get a --rev -1 --stream", "a\n1\n"),
+            ("get a -w json -w simple --hex --hex=false --limit 2 --limit 1", "a\n1\n"),
+            ("--debug=true --keepalive-time=5s --keepalive-timeout 10s get a", "a\n1\n"),
+            ("get a --insecure-transport --insecure-skip-tls-verify=false", "a\n1\n"),
+            ("bench get --total 1 --warm-up 0s --quiet=true", "errors            0"),
+            ("lock job --ttl 5 echo -n locked", "locked"),
+            ("mem add x --learner=true --peer-urls=http://127.0.0.1:1", "as learner"),
+        ];
+        for (words, printed) in table {
+            let output = run(words);
+            assert!(
+                output.status.success() && stdout(&output).contains(printed),
+                "{words}: {output:?}"
+            );
+        }
+        for words in
+            ["get a --insecure-transport=false", "get a --insecure-skip-tls-verify", "snap"]
+        {
+            assert!(stderr(&run(words)).contains("is not supported yet"), "{words}");
+        }
+    });
+}
+
+#[test]
 fn an_endpoint_that_fails_is_named() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let silent = silent.local_addr().unwrap();

@@ -158,6 +158,22 @@ async fn until_queued(client: &Client, length: i64) {
 }
 
 #[test]
+fn endpoints_flag_behind_the_command_selects_the_cluster_of_the_lock() {
+    block_on(async {
+        let near = Cluster::start(Kind::under_test(), 1, &[]).await;
+        let far = Cluster::start(Kind::under_test(), 1, &[]).await;
+        let client = Client::new(far.endpoints()).unwrap();
+        let guard = client.lock("a").await.unwrap();
+        let flag = format!("--endpoints={}", far.endpoints()[0]);
+        let mut command = spawn(&near.endpoints()[0], &["lock", "a", "echo", "ran", &flag]);
+        until_queued(&client, 2).await;
+        guard.unlock().await.unwrap();
+        assert_eq!(until_locked(&mut command).await, "ran");
+        assert!(wait(&mut command).success());
+    });
+}
+
+#[test]
 fn fencing_tokens_rise_when_command_and_library_share_a_queue() {
     block_on(async {
         let cluster = Cluster::start(Kind::under_test(), 1, &[]).await;

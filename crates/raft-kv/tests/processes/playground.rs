@@ -96,8 +96,7 @@ fn lines_from_a_pipe_are_commands_with_their_input() {
 #[test]
 fn script_saved_on_windows_stores_the_same_values() {
     let folder = data_dir(1);
-    let lines =
-        "\u{feff}put a 1\u{a0}2\ntxn\n\nput ab 3\n\n\nget a --prefix\n".replace('\n', "\r\n");
+    let lines = "\u{feff}put a 1\u{a0}2\ntxn\n\nput ab 3\n\n\ng a --prefix\n".replace('\n', "\r\n");
     let output = run(playground(folder.path()), lines);
     assert!(text(&output.stdout).contains("--prefix\na\n1\u{a0}2\nab\n3\n"), "{output:?}");
 }

@@ -1,0 +1,56 @@
+//! The global flags of etcdctl that scripts carry but users rarely need. `--help` omits them.
+
+use std::time::Duration;
+
+use clap::Args;
+
+use super::parse_duration;
+use crate::environment::parse_bool;
+
+#[derive(Args, Clone, Debug)]
+pub(crate) struct RareFlags {
+    /// Idle time after which a connection is pinged; at least 6s [default: 6s]
+    #[arg(long, global = true, hide = true, value_parser = parse_duration, value_name = "DURATION")]
+    pub(crate) keepalive_time: Option<Duration>,
+
+    /// Time to wait for the response to a ping [default: 2s]
+    #[arg(long, global = true, hide = true, value_parser = parse_duration, value_name = "DURATION")]
+    pub(crate) keepalive_timeout: Option<Duration>,
+
+    /// Accepted if true, because TLS is not supported yet
+    #[arg(long, global = true, hide = true, num_args = 0..=1, require_equals = true,
+        default_missing_value = "true", value_parser = |text: &str| without_tls(text, true))]
+    insecure_transport: Option<bool>,
+
+    /// Accepted if false, because TLS is not supported yet
+    #[arg(long, global = true, hide = true, num_args = 0..=1, require_equals = true,
+        default_missing_value = "true", value_parser = |text: &str| without_tls(text, false))]
+    insecure_skip_tls_verify: Option<bool>,
+
+    /// Accepted without effect
+    #[arg(long, global = true, hide = true, num_args = 0..=1, require_equals = true,
+        default_missing_value = "true", value_parser = parse_bool)]
+    insecure_discovery: Option<bool>,
+
+    /// Accepted without effect
+    #[arg(long, global = true, hide = true, num_args = 0..=1, require_equals = true,
+        default_missing_value = "true", value_parser = parse_bool)]
+    debug: Option<bool>,
+
+    /// Accepted without effect; only the server limits a request
+    #[arg(long, global = true, hide = true, value_name = "BYTES")]
+    max_request_bytes: Option<u64>,
+
+    /// Accepted without effect; only the server limits a response
+    #[arg(long, global = true, hide = true, value_name = "BYTES")]
+    max_recv_bytes: Option<u64>,
+}
+
+/// Parses a switch that turns TLS on in etcdctl unless it has the value `plain_text`.
+fn without_tls(text: &str, plain_text: bool) -> Result<bool, String> {
+    if parse_bool(text)? == plain_text {
+        Ok(plain_text)
+    } else {
+        Err("TLS is not supported yet".to_owned())
+    }
+}
