@@ -38,8 +38,10 @@ impl Cluster {
         self.faults.end();
         self.network.heal_except(Vec::new());
         self.ids().into_iter().for_each(|id| self.make_well(id));
-        let end = self.events.now() + 4 * self.good_time();
-        while !self.has_completed_changes() {
+        // A delayed forward may still bring a change whose request has timed out.
+        let delayed_until = self.network.last_arrival.max(self.events.now());
+        let end = delayed_until + 4 * self.good_time();
+        while self.events.now() <= delayed_until || !self.has_completed_changes() {
             let (list, counted) = (self.newest_members(), self.oracle.committed_membership());
             assert!(
                 self.events.now() < end,
@@ -151,7 +153,6 @@ impl Cluster {
             let is_strict = self.faults.rng.one_in(4);
             let change = MemberChange { member_id: about.0, is_strict, change: Some(change) };
             let proposal = Proposal::new(RequestKind::MemberChange, &change);
-            self.requests.given_bytes += proposal.bytes();
             let request = self.request(asked, Purpose::MemberChange);
             self.push(asked, Input::Propose { request, proposal });
         }
