@@ -207,7 +207,7 @@ impl Endpoints {
                     self.record_answer(at);
                     return Ok(answer.into_inner());
                 }
-                Ok(Err(status)) if !is_timeout(&status) => status,
+                Ok(Err(status)) if never_sent(&status) || !is_timeout(&status) => status,
                 _ => {
                     let failures = BTreeMap::from([(at, NO_ANSWER.to_owned())]);
                     return Err(Error::deadline(false, &self.describe(&failures)));

@@ -1,5 +1,6 @@
 use std::fmt;
 
+use h2::Reason;
 use tonic::Status;
 
 /// A gRPC status code.
@@ -152,16 +153,26 @@ impl fmt::Display for Error {
 
 impl std::error::Error for Error {}
 
-/// Whether the request certainly never left this process: only a failure to connect proves that.
+/// Whether the server certainly never saw the request: there was no connection, or it was closing.
 pub(crate) fn never_sent(status: &Status) -> bool {
     let mut cause = std::error::Error::source(status);
     while let Some(error) = cause {
-        if error.is::<tonic::ConnectError>() {
+        if error.is::<tonic::ConnectError>()
+            || error.downcast_ref().is_some_and(is_unprocessed)
+            || error.downcast_ref().is_some_and(hyper::Error::is_canceled)
+        {
             return true;
         }
         cause = error.source();
     }
     false
+}
+
+/// Whether HTTP/2 guarantees that a stream was not processed (RFC 9113, section 8.7). `h2` reports a
+/// graceful GOAWAY only to the streams beyond its last id.
+fn is_unprocessed(error: &h2::Error) -> bool {
+    let reason = if error.is_go_away() { Reason::NO_ERROR } else { Reason::REFUSED_STREAM };
+    error.is_remote() && error.reason() == Some(reason)
 }
 
 /// Whether the server says that it did nothing, although its code alone leaves that open.

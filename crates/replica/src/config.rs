@@ -21,14 +21,13 @@ pub struct Config {
     pub tick: Duration,
     /// Timeout of requests, in ticks.
     pub request_ticks_max: u32,
-    /// The most bytes of writes that this member admits at once: from when they come in, its own
-    /// clients' and, while it leads, its peers', until they are applied and on its disk, whether
-    /// somebody still waits for them or not. Beyond, new ones are answered as busy; one is always
-    /// admitted.
+    /// The most bytes of writes that this member admits to its log while it leads, until they are
+    /// applied and on its disk, whether somebody still waits for them or not. Further ones wait; the
+    /// last one may exceed it. Its own clients get half, so that they cannot starve its peers' clients.
     pub admitted_bytes_max: usize,
     /// Limits of the work between two looks at the clock.
     pub budget: RoundBudget,
-    /// Limits of the cost of a command: the same at all members, for ever. Only simulated clusters have
+    /// Limits of the cost of one step: the same at all members, for ever. Only simulated clusters have
     /// others than the default.
     pub cost_limits: CostLimits,
     /// Bytes of entries, as [`raft::Entry::bytes`] counts them, after which the leader requests a
@@ -70,6 +69,7 @@ pub enum HistoryRetention {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
     pub(crate) request_ticks_max: u64,
+    pub(crate) election_ticks: u64,
     /// An election takes longer only when it has failed.
     pub(crate) election_ticks_max: u64,
     /// The time between two heartbeats.
@@ -87,6 +87,7 @@ impl Limits {
     pub(crate) fn of(config: &Config) -> Limits {
         Limits {
             request_ticks_max: u64::from(config.request_ticks_max),
+            election_ticks: u64::from(config.raft.election_ticks),
             election_ticks_max: 2 * u64::from(config.raft.election_ticks),
             heartbeat: config.tick * config.raft.heartbeat_ticks,
             forward_bytes_max: config.raft.append_bytes_max,

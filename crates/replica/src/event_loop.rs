@@ -15,8 +15,8 @@
 //!
 //! To sweep is in no hurry, and all members sweep at the same time: where they share processors, sweeps
 //! that never pause make each step of a write's way wait for them. So a turn sweeps no longer than
-//! [`SWEEP_TURN_MAX`], and then nothing is swept for some time ([`SWEEP_REST`]). Nor is anything swept just after a
-//! compaction ([`SWEEP_DELAY`]): it may be of changes that watchers have yet to read.
+//! [`SWEEP_TURN_MAX`], and then nothing is swept for some time ([`SWEEP_REST`]). A sweep
+//! also waits for the changes that watchers have yet to read ([`Watched`]).
 //!
 //! Leases that expire together get a share of the time, too ([`EXPIRY_SHARE`]), however many that are on this machine.
 
@@ -49,11 +49,11 @@ pub const SWEEP_TURN_MAX: Duration = Duration::from_millis(1);
 /// times as fast as clients write.
 const SWEEP_REST: u32 = 3;
 
-/// The time from a compaction to the first sweep: much longer than it takes to tell watchers of a change.
-const SWEEP_DELAY: Duration = Duration::from_millis(20);
+/// The time after which a sweep that waits for watchers checks them again.
+const SWEEP_RETRY: Duration = Duration::from_millis(1);
 
-/// The longest time for which further compactions postpone that sweep.
-const SWEEP_DELAY_MAX: Duration = Duration::from_millis(500);
+/// The time after a compaction for which its sweep waits for watchers that are behind.
+const SWEEP_GRACE: Duration = Duration::from_millis(500);
 
 /// Once turns in which expired leases went have taken this part of a tick, the others wait for the next tick.
 const EXPIRY_SHARE: u32 = 10;
@@ -73,6 +73,22 @@ pub enum NodeEvent {
     Peer(NodeId, Vec<PeerMessage>),
     /// Writes that are on disk now.
     Persisted(Persisted),
+}
+
+/// How far a member's watchers have come in the published history, in revisions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Watched {
+    /// The changes up to here were matched with all watchers. No sweep goes beyond it, because that
+    /// would cancel watchers that have missed nothing.
+    pub seen: i64,
+    /// All watchers have read their changes up to here. A sweep goes beyond it after a while, because
+    /// a stalled client must not keep memory from being freed.
+    pub caught_up: i64,
+}
+
+impl Watched {
+    /// The value for a member without watchers.
+    pub const UNWATCHED: Watched = Watched { seen: i64::MAX, caught_up: i64::MAX };
 }
 
 /// The world around the loop: takes the effects of a turn, in the order of the calls.
@@ -99,6 +115,10 @@ pub trait Ports {
     fn release(&mut self, release: Release);
     /// Makes this the state that readers see.
     fn publish(&mut self, published: ReadState);
+    /// Returns how far watchers have come in the published state. A driver without watchers keeps this.
+    fn watched(&mut self) -> Watched {
+        Watched::UNWATCHED
+    }
     /// Answers requests, and leaves the list empty. What they were promised is published.
     fn reply(&mut self, replies: &mut Vec<(RequestId, Reply)>);
     /// Tells an operator something.
@@ -117,8 +137,10 @@ pub struct EventLoop {
     next_tick: Duration,
     /// Nothing is swept before.
     sweep_at: Duration,
-    /// The time beyond which a compaction does not postpone the sweep.
-    sweep_at_latest: Duration,
+    /// A compacted revision, and the end of its [`SWEEP_GRACE`].
+    grace: Option<(i64, Duration)>,
+    /// The latest compacted revision whose grace has ended.
+    overdue: i64,
     /// The time of the turns since the last tick in which expired leases went.
     expiry_time: Duration,
     /// The last turn had many inputs, so the next one may have more if it waits. With few, that would
@@ -146,7 +168,8 @@ impl EventLoop {
             tick,
             next_tick: now + tick,
             sweep_at: now,
-            sweep_at_latest: Duration::ZERO,
+            grace: None,
+            overdue: -1,
             expiry_time: Duration::ZERO,
             is_busy: false,
             longest: LongestTurn::default(),
@@ -204,23 +227,21 @@ impl EventLoop {
         }
         self.replica.pause_expiry(self.expiry_time >= self.tick / EXPIRY_SHARE);
         let expired = self.replica.expired_leases();
-        self.replica.pause_sweep(true);
-        let was_sweeping = self.replica.is_sweeping();
-        let compacted = self.replica.compacted();
+        self.replica.allow_sweep(None);
         self.replica.handle(self.inputs.drain(..), &mut self.outbox);
         self.deliver(ports);
         let mut now = self.go_on(ports, began + TURN_MAX);
         if self.replica.expired_leases() > expired {
             self.expiry_time += now - began;
         }
-        if !was_sweeping {
-            self.sweep_at = self.sweep_at.max(now + SWEEP_DELAY);
-            self.sweep_at_latest = now + SWEEP_DELAY_MAX;
-        } else if self.replica.compacted() > compacted {
-            self.sweep_at = self.sweep_at.max(self.sweep_at_latest.min(now + SWEEP_DELAY));
+        if let Some((revision, _)) = self.grace.take_if(|(_, end)| *end <= now) {
+            self.overdue = revision;
+        }
+        if self.grace.is_none() && self.replica.compacted() > self.overdue {
+            self.grace = Some((self.replica.compacted(), now + SWEEP_GRACE));
         }
         if self.replica.is_sweeping() && now >= self.sweep_at {
-            now = self.sweep(ports, now);
+            now = self.sweep(ports, now, now.min(began + TURN_MAX) + SWEEP_TURN_MAX);
         }
         self.longest.note(now, now - began);
     }
@@ -237,15 +258,18 @@ impl EventLoop {
     }
 
     /// Sweeps for a moment, then rests from it; says what time it is.
-    fn sweep(&mut self, ports: &mut impl Ports, began: Duration) -> Duration {
-        self.replica.pause_sweep(false);
+    fn sweep(&mut self, ports: &mut impl Ports, began: Duration, until: Duration) -> Duration {
+        let Watched { seen, caught_up } = ports.watched();
+        self.replica.allow_sweep(Some(seen.min(caught_up.max(self.overdue))));
         // However late the clock says it is: else a member that gets little time never ends a sweep.
         self.replica.handle([], &mut self.outbox);
         self.deliver(ports);
-        let now = self.go_on(ports, began + SWEEP_TURN_MAX);
-        self.replica.pause_sweep(true);
+        let now = self.go_on(ports, until);
+        let is_waiting = self.replica.is_sweeping() && !self.replica.wants_to_sweep();
+        self.replica.allow_sweep(None);
         self.outbox.more = self.replica.has_committed();
-        self.sweep_at = now + SWEEP_REST * (now - began);
+        let retry = if is_waiting { SWEEP_RETRY } else { Duration::ZERO };
+        self.sweep_at = now + retry.max(SWEEP_REST * (now - began));
         now
     }
 

@@ -46,9 +46,9 @@
 //!
 //! # What it may cost
 //!
-//! The writes that a member has admitted have a bound in bytes, from when they come in until they are
-//! applied and on its disk, whether somebody waits for them or not; beyond, the answer is
-//! [`Reply::Busy`]. A round applies and sweeps a little; if there is more to do it says so
+//! The writes in a leader's log have a bound in bytes until they are applied and on its disk, whether
+//! somebody waits for them or not. Further writes wait at the member that took them, whose driver bounds
+//! their number. A round applies and sweeps a little; if there is more to do it says so
 //! ([`Outbox::more`]), and its driver comes back after a look at its peers and its clock.
 //!
 //! **Never**: spawns, sleeps, reads a clock, does IO by itself, draws random numbers.
@@ -92,9 +92,13 @@ pub use disk::queue::{DiskReader, DiskWriter};
 pub use disk::release::Release;
 pub use disk::scrubber::Scrubber;
 pub use disk::storage::{OpenedLog, Restored, Started, Storage, StorageError};
-pub use event_loop::{EventLoop, NodeEvent, Ports, SWEEP_TURN_MAX, TURN_EVENTS_MAX, TURN_MAX};
+pub use event_loop::{
+    EventLoop, NodeEvent, Ports, SWEEP_TURN_MAX, TURN_EVENTS_MAX, TURN_MAX, Watched,
+};
 pub use input::Input;
-pub use leases::{LeaseAge, LeaseAges, LeaseAgesRequest, Remembers, Renew, RenewalId, Renewed};
+pub use leases::{
+    LeaseAge, LeaseAges, LeaseAgesRequest, Relay, Remembers, Renew, RenewalId, Renewed,
+};
 pub use outbox::Outbox;
 pub use peer::frames::{
     FrameDecoder, PROTOCOL_VERSION, PROTOCOL_VERSION_MIN, Received, WRITE_BYTES_MAX, encode_batch,
@@ -104,7 +108,7 @@ pub use peer::log_identities::LogIdentities;
 pub use peer::message::{PIECE_BYTES_MAX, PeerMessage, Unreadable};
 pub use peer::queue::{NextFrame, PeerQueue, QueueLimits};
 pub use peer::standing::{ForeignLog, Mismatch, Standing};
-pub use read_state::{Exclusion, ReadState};
+pub use read_state::{Exclusion, LeaderContact, ReadState};
 pub use replica::Replica;
 pub use reply::{AlarmKind, LeaseQuery, Reply, RequestId};
 pub use space::disk::DiskLevel;

@@ -27,12 +27,38 @@ pub struct ReadState {
     pub logs: Arc<LogIdentities>,
     /// Whether this member hears a leader, and has applied an entry of that leader.
     pub has_quorum: bool,
+    /// Whether this member hears a leader, or for how long it has not.
+    pub leader_contact: LeaderContact,
     /// The peers that were connected at the last tick.
     pub connected: Arc<[NodeId]>,
     /// How full this member's disk is.
     pub disk: DiskLevel,
     /// The reason why this member must stop at once, before this state reaches any reader.
     pub exclusion: Option<Exclusion>,
+}
+
+/// A member's contact with a leader, as it concerns clients that ask to fail without one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LeaderContact {
+    /// The member leads, or hears its leader.
+    Present,
+    /// The leader has been missing for less than an election timeout. New calls wait.
+    Electing,
+    /// The leader has been missing for longer. New calls are refused.
+    Absent,
+    /// The leader has been missing for three election timeouts. Streams end too, as in etcd.
+    LongAbsent,
+}
+
+impl LeaderContact {
+    /// Returns the contact of a member that has had no leader for so many whole election timeouts.
+    pub(crate) fn after_elections(count: u64) -> LeaderContact {
+        match count {
+            0 => LeaderContact::Electing,
+            1 | 2 => LeaderContact::Absent,
+            _ => LeaderContact::LongAbsent,
+        }
+    }
 }
 
 /// The reason why a member must stop serving for good.

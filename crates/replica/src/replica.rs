@@ -1,5 +1,6 @@
 //! One member: inputs in, effects out.
 
+mod applying;
 mod histories;
 mod member_changes;
 mod space;
@@ -16,17 +17,17 @@ use crate::outbox::Outbox;
 use crate::peer::fetch_throttle::FetchThrottle;
 use crate::peer::message::PeerMessage;
 use crate::peer::supported_levels::SupportedLevels;
-use crate::read_state::{Exclusion, ReadState};
+use crate::read_state::{Exclusion, LeaderContact, ReadState};
 use crate::reply::{Reply, RequestId};
 use crate::requests::forwards::{Forwards, forward, refuse};
-use crate::requests::proposals::{Pending, Proposals};
+use crate::requests::proposals::Proposals;
 use crate::requests::reads::Reads;
 use crate::state::cluster::members::Member;
 use crate::state::committed::Committed;
 use crate::state::entry::{Proposal, is_of_level};
 use crate::state::feature_level::FeatureLevel;
 use crate::state::kind::RequestKind;
-use crate::state::machine::{Effect, StateMachine};
+use crate::state::machine::StateMachine;
 use crate::state::unsupported::Unsupported;
 use bytes::Bytes;
 use raft::{Entry, Fetch, Membership, Node, NodeId, Notice, Ready, RequestError, Status, Term};
@@ -35,6 +36,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use store::Revision;
 
+use applying::Waiter;
 use histories::Histories;
 use member_changes::MemberChanges;
 use space::Space;
@@ -53,11 +55,15 @@ pub struct Replica {
     member_changes: MemberChanges,
     /// Requests of this round that nobody waits for any more.
     cancelled: BTreeSet<RequestId>,
-    /// Compacted revisions stay in memory for now.
-    is_sweep_paused: bool,
+    /// The request whose entry is being applied; between rounds, that of a long command.
+    waiter: Option<Waiter>,
+    /// The revision up to which compacted ones may leave memory now.
+    sweep_until: Option<i64>,
     /// Answers that wait until all compacted revisions have left memory.
     after_sweep: Vec<(RequestId, Reply)>,
-    published: Option<(Status, Revision, bool)>,
+    published: Option<(Status, Revision, bool, LeaderContact)>,
+    /// The last tick at which this member had a leader.
+    led_at: u64,
     members_changed: bool,
     histories: Histories,
     space: Space,
@@ -81,7 +87,8 @@ impl Replica {
         assert!(state.applied().index == log.applied, "the log goes on where the state ends");
         state.set_cost_limits(config.cost_limits);
         let checkpoints = Checkpoints::new(log.applied, on_disk);
-        let leases = Leases::new(config.tick, config.boot_id, log.hard_state.term);
+        let election = config.tick * config.raft.election_ticks;
+        let leases = Leases::new((config.tick, election), config.boot_id, log.hard_state.term);
         let supported_levels = SupportedLevels::new(config.feature_level);
         let unsupported = supported_levels.check(state.feature_level()).err();
         let context = Context {
@@ -106,7 +113,9 @@ impl Replica {
             leases,
             transfer: None,
             member_changes: MemberChanges::new(config.known_members),
-            is_sweep_paused: false,
+            waiter: None,
+            sweep_until: Some(i64::MAX),
+            led_at: 0,
             after_sweep: Vec::new(),
             published: None,
             histories: Histories::default(),
@@ -179,32 +188,28 @@ impl Replica {
         self.context.state.compacted()
     }
 
-    /// Keeps what was compacted for now, or goes on to remove it.
-    pub(crate) fn pause_sweep(&mut self, pause: bool) {
-        self.is_sweep_paused = pause;
-    }
-
-    fn wants_to_sweep(&self) -> bool {
-        self.context.state.is_sweeping() && !self.is_sweep_paused
-    }
-
     /// The state of consensus, and how far the store has applied what is committed.
     pub fn status(&self) -> Status {
         self.context.status()
     }
 
-    /// Bytes of writes that this member has admitted. A write is here as long as its client waits, and
-    /// in the log as long as it is not applied and on disk, and often in both.
+    /// Returns the bytes of all writes that wait for a leader, for its verdict, or in this member's log.
     pub fn admitted_bytes(&self) -> usize {
-        let in_log = self.context.node.status().pinned_bytes + self.committed.bytes();
-        let waiting = self.context.proposals.waiting_bytes() + self.forwards.accepted_bytes();
-        waiting + self.context.proposals.pending_bytes().max(in_log)
+        let proposals = &self.context.proposals;
+        proposals.waiting_bytes() + proposals.pending_bytes().max(self.unfinished_bytes())
     }
 
-    /// Whether so many more bytes are more than may be admitted.
+    /// Returns the bytes of the writes that this member has accepted for its log, and that are not yet
+    /// applied and on its disk.
+    fn unfinished_bytes(&self) -> usize {
+        let in_log = self.context.node.status().pinned_bytes + self.committed.bytes();
+        in_log + self.forwards.accepted_bytes()
+    }
+
+    /// Returns whether this leader's log has no room for so many more bytes.
     fn is_full(&self, bytes: usize) -> bool {
-        let admitted = self.admitted_bytes();
-        admitted > 0 && admitted + bytes > self.context.limits.admitted_bytes_max
+        let unfinished = self.unfinished_bytes();
+        unfinished > 0 && unfinished + bytes > self.context.limits.admitted_bytes_max
     }
 
     /// Bytes of entries that the log holds in memory.
@@ -217,6 +222,7 @@ impl Replica {
         self.context.proposals.waiting_requests()
             + self.reads.len()
             + self.leases.renewals.len()
+            + usize::from(self.waiter.is_some())
             + self.after_sweep.len()
             + self.checkpoints.reclaiming.requests()
             + self.member_changes.requests.len()
@@ -262,11 +268,7 @@ impl Replica {
             }
             Input::Propose { request, proposal } => {
                 self.context.invariants.taken += 1;
-                if self.is_full(proposal.bytes()) {
-                    self.context.reply(outbox, request, Reply::Busy);
-                } else {
-                    self.admit(request, proposal, outbox);
-                }
+                self.admit(request, proposal, outbox);
             }
             Input::Read { request } => {
                 self.context.invariants.taken += 1;
@@ -440,6 +442,7 @@ impl Replica {
         self.reads.cancel(&cancelled);
         self.checkpoints.reclaiming.cancel(&cancelled);
         self.leases.renewals.cancel(&cancelled);
+        self.waiter.take_if(|waiter| cancelled.contains(&waiter.request));
         self.after_sweep.retain(|(waiter, _)| !cancelled.contains(waiter));
         self.member_changes.requests.retain(|waiter| !cancelled.contains(&waiter.request));
         self.transfer.take_if(|transfer| cancelled.contains(&transfer.request));
@@ -517,6 +520,12 @@ impl Replica {
     /// Gives what waits to the leader, whoever that is.
     fn propose(&mut self, outbox: &mut Outbox) {
         let Status { leader: Some(leader), term, .. } = self.status() else { return };
+        if leader == self.context.id {
+            let bytes_max = self.context.limits.admitted_bytes_max;
+            let room = bytes_max.saturating_sub(self.unfinished_bytes());
+            let proposals = &mut self.context.proposals;
+            proposals.set_own_window(bytes_max.div_ceil(2).min(proposals.pending_bytes() + room));
+        }
         let waits = self.context.proposals.is_waiting(leader, term);
         if leader != self.context.id {
             if waits {
@@ -582,64 +591,6 @@ impl Replica {
         }
     }
 
-    /// Applies what is committed, as far as there is room for it in this round.
-    fn apply_committed(&mut self, room: &mut RoundBudget, outbox: &mut Outbox) {
-        let before = self.context.state.applied().index;
-        while room.entries > 0
-            && room.bytes > 0
-            && room.keys > 0
-            && self.unsupported.is_none()
-            && let Some(entry) = self.committed.pop()
-        {
-            room.entries -= 1;
-            room.bytes = room.bytes.saturating_sub(entry.bytes());
-            self.fetches.note_applied(entry.bytes());
-            let before = self.context.state.total_cost();
-            if let Err(unsupported) = self.apply(entry, outbox) {
-                self.unsupported = Some(unsupported);
-            }
-            room.keys = room.keys.saturating_sub(self.context.state.total_cost() - before);
-        }
-        if self.context.state.applied().index > before {
-            self.serve_reads(outbox);
-        }
-    }
-
-    fn apply(&mut self, entry: Entry, outbox: &mut Outbox) -> Result<(), Unsupported> {
-        if entry.at.term > self.context.state.applied().term {
-            self.context.proposals.reached(entry.at.term);
-            self.leases.end_term(self.context.state.applied().term);
-        }
-        let mut waiter = None;
-        let Effect { reply, members_changed, lease } =
-            self.context.state.apply(&entry, |origin| {
-                let pending = self.context.proposals.applied(origin);
-                waiter = pending
-                    .and_then(|Pending { request, physical, .. }| Some((request?, physical)));
-                waiter.is_some()
-            })?;
-        self.context.supported_levels.check(self.context.state.feature_level())?;
-        if members_changed {
-            self.on_members_changed(&entry);
-        }
-        if let Some(lease) = lease {
-            self.leases.on_applied(&self.context, lease);
-        }
-        self.checkpoints.freeze_if_due(&mut self.context);
-        let (Some((request, physical)), Some(reply)) = (waiter, reply) else { return Ok(()) };
-        if reply == Reply::MembersChanged(Ok(())) {
-            self.wait_for_members(request, &entry);
-            return Ok(());
-        }
-        let is_compacted = matches!(reply, Reply::Applied { outcome: Ok(_), .. });
-        if physical && is_compacted && self.context.state.is_sweeping() {
-            self.after_sweep.push((request, reply));
-        } else {
-            self.context.reply(outbox, request, reply);
-        }
-        Ok(())
-    }
-
     /// Replaces this member's state by that of another member's checkpoint.
     fn install(&mut self, received: RestoredState, outbox: &mut Outbox) {
         let RestoredState { base, state, .. } = received;
@@ -658,26 +609,29 @@ impl Replica {
         self.note_members();
         self.leases.restore(&self.context);
         // The checkpoint may already include these proposals, so their outcome is unknown.
-        for request in self.context.proposals.take_pending() {
+        let unfinished = self.waiter.take().map(|waiter| waiter.request);
+        for request in self.context.proposals.take_pending().into_iter().chain(unfinished) {
             self.context.reply(outbox, request, Reply::OutcomeUnknown);
         }
         self.serve_reads(outbox);
     }
 
-    /// Removes a little of what was compacted.
-    fn sweep(&mut self, outbox: &mut Outbox) {
-        if self.wants_to_sweep() {
-            self.context.state.sweep(self.context.limits.round.sweep_bytes);
+    /// Returns whether this member has a leader, or for how long it has had none.
+    fn leader_contact(&self) -> LeaderContact {
+        if self.context.node.hears_leader() {
+            return LeaderContact::Present;
         }
-        if !self.context.state.is_sweeping() {
-            for (request, reply) in std::mem::take(&mut self.after_sweep) {
-                self.context.reply(outbox, request, reply);
-            }
-        }
+        // The first tick may have come at once.
+        let ticks = (self.context.now - self.led_at).saturating_sub(1);
+        LeaderContact::after_elections(ticks / self.context.limits.election_ticks)
     }
 
     fn publish(&mut self, outbox: &mut Outbox) {
-        let now = (self.status(), self.context.state.revision(), self.context.state.is_sweeping());
+        let (state, contact) = (&self.context.state, self.leader_contact());
+        let now = (self.status(), state.revision(), state.is_sweeping(), contact);
+        if contact == LeaderContact::Present {
+            self.led_at = self.context.now;
+        }
         self.note_logs();
         if self.published == Some(now) && !self.members_changed {
             return;
@@ -693,6 +647,7 @@ impl Replica {
             view: self.context.state.view(),
             status: self.status(),
             has_quorum: self.has_quorum(),
+            leader_contact: self.leader_contact(),
             connected: Arc::clone(&self.histories.connected),
             disk: self.space.disk.level(),
             exclusion: self.histories.exclusion,

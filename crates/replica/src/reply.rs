@@ -2,7 +2,7 @@
 
 use crate::state::cluster::members::MemberRefusal;
 use raft::NodeId;
-use store::{Outcome, Revision};
+use store::{LazyOutcome, Outcome, Revision};
 
 /// Names a client's request; the driver's own handle, given back in the reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -29,6 +29,13 @@ pub enum Reply {
     Applied {
         /// The result.
         outcome: Result<Outcome, store::Refusal>,
+        /// The store's revision after it.
+        revision: Revision,
+    },
+    /// The request was applied here in slices. Its keys are still to be read, which may take long.
+    AppliedLazily {
+        /// The result.
+        outcome: Box<LazyOutcome>,
         /// The store's revision after it.
         revision: Revision,
     },
@@ -68,12 +75,24 @@ pub enum Reply {
     CatchingUp,
     /// The request was no message of its kind. It did nothing.
     Malformed,
-    /// There was no leader for as long as a request may wait. It did nothing.
+    /// No leader took the request for as long as it may wait. It did nothing.
     NoLeader,
     /// The request took longer than a request may take. If it was a write, it may still happen.
     TimedOut,
-    /// Rejected because too many requests are pending. Nothing was applied; safe to retry.
+    /// Rejected because too many alarms are active. Nothing was applied.
     Busy,
+}
+
+impl Reply {
+    /// Reads the keys of [`Reply::AppliedLazily`], which makes it [`Reply::Applied`].
+    pub fn evaluated(self) -> Reply {
+        match self {
+            Reply::AppliedLazily { outcome, revision } => {
+                Reply::Applied { outcome: Ok(outcome.evaluate()), revision }
+            }
+            other => other,
+        }
+    }
 }
 
 /// The type of an alarm, as etcd's API has it.

@@ -10,7 +10,8 @@ use crate::grpc;
 use crate::http::{http1, pages};
 use crate::http2::{self, ConnectionLimits};
 use crate::limits::{
-    CLIENT_HANDSHAKE_TIMEOUT, CLIENT_HELD_BYTES_MAX, PEER_URLS_BYTES_MAX, REQUEST_SLACK_BYTES,
+    CLIENT_HANDSHAKE_TIMEOUT, CLIENT_HELD_BYTES_MAX, CLIENT_UNSENT_BYTES_MAX, PEER_URLS_BYTES_MAX,
+    REQUEST_SLACK_BYTES,
 };
 use crate::peers::OtherCalls;
 use crate::peers::pieces::{FETCH_PIECES, PieceServer};
@@ -18,7 +19,7 @@ use bytes::Bytes;
 use coalescing_socket::Coalescing;
 use h2::RecvStream;
 use h2::server::SendResponse;
-use http::{HeaderMap, HeaderValue, Request, header};
+use http::{HeaderMap, HeaderValue, Method, Request, header};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
@@ -89,6 +90,8 @@ pub fn peer_port_calls(service: &Arc<ApiService>) -> OtherCalls {
 
 async fn connection(service: Arc<ApiService>, socket: Socket, stop: watch::Receiver<bool>) {
     let address = socket.remote_address();
+    // Not every socket and system has this option.
+    let _ = crate::os::tcp::limit_unsent_bytes(&socket, CLIENT_UNSENT_BYTES_MAX);
     let mut socket = Coalescing::new(socket, CLIENT_HELD_BYTES_MAX);
     match tokio::time::timeout(CLIENT_HANDSHAKE_TIMEOUT, socket.announces_http2()).await {
         Ok(Ok(true)) => {
@@ -131,7 +134,7 @@ async fn is_to_be_answered(
 
 fn connection_limits(config: &Config) -> ConnectionLimits {
     ConnectionLimits {
-        streams_max: config.streams_max,
+        streams_max: config.streams_max.min(config.memory.streams_max()),
         keepalive_interval: config.keepalive_interval,
         keepalive_timeout: config.keepalive_timeout,
     }
@@ -150,7 +153,11 @@ fn serve_request(
     let service = Arc::clone(&server.service);
     tokio::spawn(async move {
         let (head, page) = pages::answer(&service, &request).await.into_parts();
-        if let Ok(mut stream) = respond.send_response(http::Response::from_parts(head, ()), false) {
+        let (head, is_head) =
+            (http::Response::from_parts(head, ()), request.method() == Method::HEAD);
+        if let Ok(mut stream) = respond.send_response(head, is_head)
+            && !is_head
+        {
             let _ = stream.send_data(page, true);
         }
     });

@@ -11,8 +11,8 @@ use std::time::Duration;
 pub const ELECTION_MILLIS_MAX: u64 = 50_000;
 /// The shortest election timeout, in heartbeat intervals: etcd's rule.
 pub const HEARTBEATS_PER_ELECTION_MIN: u64 = 5;
-/// The largest `--max-request-bytes`. A request has to fit into [`CONNECTION_ARRIVING_BYTES_MAX`] and into
-/// one message between members, with room to spare.
+/// The largest `--max-request-bytes`. A request has to fit into one message between members, with
+/// room to spare.
 pub const REQUEST_BYTES_MAX: u64 = 60 << 20;
 /// The shortest `--grpc-keepalive-interval`: grpc-go's bound.
 pub const CLIENT_PING_INTERVAL_MIN: Duration = Duration::from_secs(1);
@@ -55,7 +55,7 @@ pub const APPEND_BYTES_MAX: usize = 1 << 20;
 pub const INFLIGHT_BYTES_MAX: usize = 16 << 20;
 /// Bytes of the newest entries that are kept in memory, for peers that are a little behind.
 pub const TAIL_BYTES_MAX: usize = 4 << 20;
-/// Bytes of writes that a member has admitted and that are not yet applied and on its disk.
+/// Bytes of writes in a leader's log that are not yet applied and on its disk. Further ones wait.
 pub const ADMITTED_BYTES_MAX: usize = 64 << 20;
 
 // Checkpoints.
@@ -105,7 +105,8 @@ pub const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 pub const LOOKUP_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between log lines that say why a starting member does not serve clients yet.
 pub const JOIN_WARNING_INTERVAL: Duration = Duration::from_secs(5);
-/// Time in which requests under way may finish when the member stops.
+/// Time in which calls in flight may finish when the member stops. Those that wait for a working
+/// cluster get the request timeout in addition.
 pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 // Log lines.
@@ -150,24 +151,31 @@ pub const TCP_KEEPALIVE_RETRIES: u32 = 3;
 pub const CLIENT_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Bytes that a client's socket holds back to send them with one system call.
 pub const CLIENT_HELD_BYTES_MAX: usize = 64 << 10;
-/// Calls at once on one connection, whatever `--max-concurrent-streams` says: each costs a kilobyte or two,
-/// more while its message arrives.
-pub const CONNECTION_STREAMS_MAX: u32 = 8192;
-/// Calls of one connection that are taken and not done, cancelled ones among them: HTTP/2 does not bound
-/// these. More are refused until some are done.
-pub const CONNECTION_CALLS_MAX: usize = 4 * CONNECTION_STREAMS_MAX as usize;
-/// Calls of one connection that wait for room before the cancelled ones among them are dropped.
-pub const WAITING_CALLS_MAX: usize = 2 * CONNECTION_STREAMS_MAX as usize;
+/// Bytes that the kernel takes for a client without having sent them. A lease renewal's response
+/// cannot pass these.
+pub const CLIENT_UNSENT_BYTES_MAX: u32 = 256 << 10;
+/// Calls that a connection may have beside all lasting ones, so that those can never block it. Further
+/// calls wait at the client.
+pub const SHORT_CALLS_MIN: u32 = 8192;
+/// Memory of a call that lasts until its client ends it, such as a watch stream or a Lock call.
+pub const LASTING_CALL_BYTES: usize = 4 << 10;
+/// Memory of all such calls.
+pub const ALL_LASTING_BYTES_MAX: usize = 1 << 30;
+/// The fewest calls of one connection that wait for room before the cancelled ones among them are dropped.
+pub const WAITING_CALLS_MIN: usize = 16 << 10;
 /// Calls that a client cancelled before they were taken; more at a time end the connection. They are taken
 /// in each turn, and a turn reads about 1 MiB at most, which holds fewer calls than this.
 pub const UNACCEPTED_RESETS_MAX: usize = 32 << 10;
 /// Streams reset for what the client sent on them, in a connection's life; more end it. A client that is
 /// refused before all of a long request arrived sends the rest, and is counted here.
 pub const LOCAL_RESETS_MAX: usize = 100_000;
-/// Bytes that a client may send on one stream before they are read.
-pub const STREAM_WINDOW_BYTES: u32 = 1 << 20;
+/// Bytes that a client may send on one stream before they are read: the memory of a large request
+/// that waits for its turn, and what it transfers in each round trip afterwards.
+pub const STREAM_WINDOW_BYTES: u32 = 256 << 10;
 /// Bytes that a client may send on all streams of a connection before they are read.
 pub const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
+/// Bytes that HTTP/2 may spend on short frames that wait for a stream that does not read them now.
+pub const UNREAD_FRAMES_BYTES_MAX: usize = 64 << 20;
 /// Bytes of one request's metadata; more is refused. Much more than anybody sends, and much less than etcd's
 /// 16 MiB, which each connection could make a member hold.
 pub const METADATA_BYTES_MAX: usize = 1 << 20;
@@ -185,15 +193,28 @@ pub const CONNECTION_UNSENT_BYTES_MAX: usize = 16 << 20;
 /// The bound on these bytes while all connections together are at [`ALL_UNSENT_BYTES_MAX`]: enough to go on
 /// with small answers.
 pub const CONNECTION_UNSENT_BYTES_MIN: usize = 256 << 10;
-/// Bytes of answers that all connections have not taken: two of the largest. Beyond, long reads are refused,
-/// and each connection has the smaller budget.
+/// Bytes of answers that all connections have not taken: two of the largest. Beyond, each connection has
+/// the smaller budget.
 pub const ALL_UNSENT_BYTES_MAX: usize = 2 * ANSWER_BYTES_MAX;
 /// Bytes that an answer costs beside its message: its stream, head and trailers.
 pub const ANSWER_OVERHEAD_BYTES: usize = 1 << 10;
-/// Bytes of one connection's requests that have arrived in part, or wait for their turn.
-pub const CONNECTION_ARRIVING_BYTES_MAX: usize = 64 << 20;
-/// Bytes of all connections' requests that have arrived in part, or wait for their turn.
-pub const ALL_ARRIVING_BYTES_MAX: usize = 512 << 20;
+/// Bytes of a connection's unsent answers beyond which further long ones are sent piece by piece, so
+/// that short ones still find room.
+pub const CONNECTION_WHOLE_BYTES_MAX: usize = CONNECTION_UNSENT_BYTES_MAX / 4 * 3;
+
+/// Memory of all connections' requests, from their first byte until their response.
+pub const ALL_REQUEST_BYTES_MAX: usize = 2 << 30;
+/// Bytes of requests that a connection may have even when that memory is exhausted.
+pub const CONNECTION_REQUEST_BYTES_MIN: usize = 64 << 10;
+/// Memory of a call beside its message.
+pub const CALL_BYTES: usize = 1 << 10;
+/// The longest message that is charged together with its call.
+pub const SMALL_REQUEST_BYTES: usize = 1 << 10;
+/// Bytes of one connection's complete requests at which its window is closed until some are answered:
+/// enough to fill several writes of the log.
+pub const CONNECTION_IN_PROGRESS_BYTES_MAX: usize = 16 << 20;
+/// The same while more than half of the memory for requests is in use.
+pub const CONNECTION_IN_PROGRESS_BYTES_MIN: usize = 256 << 10;
 /// Time after which a connection that has answers to take, and takes none, is closed. It is looked at once in
 /// this time, so it may take twice as long; longer than [`STREAM_STALL_TIMEOUT`].
 pub const CONNECTION_STALL_TIMEOUT: Duration = Duration::from_secs(90);
@@ -204,12 +225,8 @@ pub const CONNECTION_STALL_TIMEOUT: Duration = Duration::from_secs(90);
 pub const REQUEST_ENVELOPE_BYTES: usize = 17;
 /// Bytes by which a message may exceed `--max-request-bytes` on the wire: etcd's slack.
 pub const REQUEST_SLACK_BYTES: usize = 512 << 10;
-/// Time in which a message that began to arrive must be complete.
+/// Time in which a message that began to arrive must be complete, including the wait for its turn.
 pub const REQUEST_ARRIVAL_TIMEOUT: Duration = Duration::from_secs(120);
-/// Bytes of the requests of one network thread that wait for the node.
-pub const PENDING_BYTES_MAX: usize = 256 << 20;
-/// Bytes that a read counts as while it waits for the node, beside its message.
-pub const WAITING_READ_BYTES: usize = 512;
 /// Compressed streams that one gzip message may consist of. Nobody sends more than one, and an empty one costs
 /// microseconds for 20 bytes: 2 MiB of them took half a second.
 pub const GZIP_MEMBERS_MAX: usize = 16;
@@ -233,8 +250,6 @@ pub const ANSWER_BYTES_MAX: usize = 512 << 20;
 pub const INLINE_ANSWER_BYTES_MAX: usize = 1 << 20;
 /// The longest answer whose encoding counts as medium work for a reader thread.
 pub const MEDIUM_ANSWER_BYTES_MAX: usize = CONNECTION_UNSENT_BYTES_MAX;
-/// Reads with shorter answers are answered even beyond [`ALL_UNSENT_BYTES_MAX`].
-pub const SMALL_ANSWER_BYTES: usize = 64 << 10;
 /// Bytes of a streamed message that are handed to HTTP/2 at once.
 pub const ANSWER_PIECE_BYTES: usize = 64 << 10;
 /// Bytes of short messages after which a batch of them is sent.
@@ -245,6 +260,9 @@ pub const SHARED_FIELDS_BYTES_MIN: usize = 4 << 10;
 pub const STREAM_STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval in which a stream that may last looks for room, while the answers to all clients take it all.
 pub const ROOM_INTERVAL: Duration = Duration::from_millis(100);
+/// How often a call that holds an old view checks its cost, at least, while the store grows or is swept
+/// by the size of the memory limit.
+pub const RETENTION_CHECKS: u64 = 128;
 /// Interval in which the health of the member is looked at for clients that watch it.
 pub const HEALTH_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -256,9 +274,6 @@ pub const RANGE_PAGE_KEYS: usize = 1000;
 pub const SHORT_READ_KEYS_MAX: usize = RANGE_PAGE_KEYS;
 /// Keys of the longest read that counts as medium work for a reader thread: some 15 ms.
 pub const MEDIUM_READ_KEYS_MAX: u64 = 50_000;
-/// Bytes of a long read's estimated answer that count before it is made; the rest counts as it is made. All
-/// that one connection may have unsent, so that its largest reads come one after the other.
-pub const EXPECTED_ANSWER_BYTES_MAX: u64 = CONNECTION_UNSENT_BYTES_MAX as u64;
 /// Operations and conditions of a nested transaction of ranges that is answered as a read, as a whole. A
 /// larger one is a write, and bounded by what a write may cost.
 pub const NESTED_READ_OPS_MAX: usize = 1000;
@@ -271,16 +286,15 @@ pub const RANGE_STREAM_PART_BYTES: usize = 256 << 10;
 /// Streamed ranges at once that cannot be read page by page: all their keys are found before the first is
 /// sent, some hundred bytes each.
 pub const UNPAGED_STREAMS_MAX: usize = 8;
-/// Work that waits for a reader thread.
-pub const READER_QUEUE_MAX: usize = 1024;
-/// Bytes of the requests that this work is for.
-pub const READER_QUEUE_BYTES_MAX: usize = 64 << 20;
+/// Keys that the sorted or filtered ranges of one transaction may hold, if that is more than twice the
+/// keys of the store.
+pub const HELD_KEYS_MIN: u64 = 200_000;
 
 // Writes.
 
-/// Conditions, operations and nested transactions of a transaction that is decoded at all. Decoding takes a
-/// hundred times the memory of its bytes, and the time of a network thread. More than any may have.
-pub const TXN_STEPS_DECODED_MAX: usize = 5 * store::STEPS_MAX / 2;
+/// Maximum number of compares and operations in a transaction. Checked before decoding, which takes a
+/// hundred times the memory of its bytes.
+pub const TXN_STEPS_DECODED_MAX: usize = store::CostLimits::SLICED_STEPS_MAX;
 /// Keys that a write may visit without waiting for its turn: some 50 us of every member's time.
 pub const COSTLY_WRITE_KEYS_MIN: u64 = 256;
 /// Keys that costly writes in the log may visit together, or one of them alone. One may take 10 ms or so of
@@ -297,21 +311,20 @@ pub const WATCH_WORK_MAX: usize = 1000;
 pub const WATCH_BURST: Duration = Duration::from_millis(1);
 /// Bytes of events of several revisions after which a response is complete.
 pub const WATCH_RESPONSE_BYTES: usize = BATCH_BYTES;
-/// Bytes of one revision's events from which on a thread reads them for one stream at a time: all together might hold any
-/// amount of memory.
-pub const WATCH_LONG_BYTES: usize = 1 << 20;
-/// Time for which that one stream may wait for its client, before it lets the others read and begins anew later.
-pub const WATCH_STALL_TIMEOUT: Duration = Duration::from_millis(20);
+/// Bytes of one revision's events beyond which they are sent piece by piece, instead of being collected.
+pub const WATCH_LONG_BYTES: usize = 128 << 10;
+/// Interval at which a thread checks whether its watchers have read the changes that are to be swept.
+pub const WATCH_CAUGHT_UP_INTERVAL: Duration = Duration::from_millis(2);
 /// Bytes of all watchers: some three million of them.
 pub const ALL_WATCHERS_BYTES_MAX: usize = 1 << 30;
 /// Requests of a stream that are taken together, if they came together.
 pub const WATCH_REQUESTS_MAX: usize = 100;
 /// The shortest `--watch-progress-notify-interval`: etcd's bound.
 pub const PROGRESS_INTERVAL_MIN: Duration = Duration::from_millis(100);
-/// Election timeouts without a leader after which streams that need one are ended: etcd's number.
-pub const LEADERLESS_ELECTIONS: u32 = 3;
 /// Renewals of one stream that are answered together.
 pub const LEASE_REQUESTS_MAX: usize = 256;
+/// Renewals of one connection that are recorded while their responses wait: about 100 bytes each.
+pub const UNANSWERED_RENEWALS_MAX: usize = 32 << 10;
 
 // Between members.
 

@@ -30,7 +30,7 @@ const KEYS_MAX: i64 = 1000;
 const RECEIVE_BYTES_MAX: usize = 2 << 20;
 /// A member's defaults.
 const LIMITS: ConnectionLimits = ConnectionLimits {
-    streams_max: u32::MAX,
+    streams_max: crate::limits::SHORT_CALLS_MIN,
     keepalive_interval: Duration::from_secs(7200),
     keepalive_timeout: Duration::from_secs(20),
 };

@@ -59,8 +59,8 @@ pub enum Mark {
     AnsweredTimedOut,
     /// A write waits too long for a leader.
     AnsweredNoLeader,
-    /// Too much waits.
-    AnsweredBusy,
+    /// A command is applied in slices.
+    AnsweredAfterSlices,
     /// A member that receives a checkpoint refuses a request.
     AnsweredCatchingUp,
     /// A sector of a data file or of a manifest rots.
@@ -217,8 +217,8 @@ pub enum Mark {
     WatchOverCheckpoint,
     /// A watcher is refused: another one of its stream has the id that its client chose.
     WatchIdTaken,
-    /// A watcher waits until another one has read a long revision.
-    WatchWaitsForMemory,
+    /// A revision is sent to a watcher piece by piece.
+    WatchLongResponse,
     /// A write is refused to a client that has lost its lock.
     LockOwnerFenced,
     /// A lease is renewed.
@@ -266,7 +266,7 @@ impl Mark {
         Mark::AnsweredLost,
         Mark::AnsweredTimedOut,
         Mark::AnsweredNoLeader,
-        Mark::AnsweredBusy,
+        Mark::AnsweredAfterSlices,
         Mark::AnsweredCatchingUp,
         Mark::CheckpointRots,
         Mark::UnknownHappened,
@@ -345,7 +345,7 @@ impl Mark {
         Mark::WatchLagsBehindCompaction,
         Mark::WatchOverCheckpoint,
         Mark::WatchIdTaken,
-        Mark::WatchWaitsForMemory,
+        Mark::WatchLongResponse,
         Mark::LockOwnerFenced,
         Mark::LeaseRenewed,
         Mark::LeaseOutlivesLeader,

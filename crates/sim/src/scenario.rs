@@ -59,11 +59,11 @@ pub struct MemberSettings {
     pub reserve_bytes: u64,
     /// Bytes of entries between two checkpoints.
     pub checkpoint_bytes: usize,
-    /// Bytes of requests that wait for a leader.
+    /// Bytes of unfinished writes in a leader's log.
     pub admitted_bytes_max: usize,
     /// Ticks that a request may take.
     pub request_ticks_max: u32,
-    /// Limits of the cost of a command.
+    /// Limits of the cost of one step. No command of a run is too costly for slices.
     pub cost_limits: CostLimits,
     /// Members refuse connections to logs that do not count. That spares members much; all promises
     /// must hold without it.
@@ -120,9 +120,11 @@ impl Scenario {
         let load = Load::draw(&mut rng, fault_time, election, heavy);
         let tiny = load.in_bursts && rng.one_in(2);
         let admitted_bytes_max = if tiny { 2500 } else { members.admitted_bytes_max };
-        // A few steps that come to a few keys, and two of the longest values.
+        // A few steps that touch a few keys, and two of the longest values. The rest takes slices.
         let bytes_max = 2 * load.value_bytes_max + 100;
-        let tight = CostLimits { keys_max: 150, bytes_max, lease_keys_max: 3, leases_max: 5 };
+        let keys_max = if seed.is_multiple_of(2) { 150 } else { 26 };
+        let limits = CostLimits { slice_keys: 1, leases_max: 5, ..CostLimits::default() };
+        let tight = CostLimits { keys_max, bytes_max, ..limits };
         let cost_limits = if rng.one_in(3) { tight } else { CostLimits::default() };
         let members = MemberSettings { admitted_bytes_max, cost_limits, ..members };
         let delay = election / rng.pick(&[2000, 500, 100]);

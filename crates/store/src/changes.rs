@@ -3,22 +3,39 @@
 use std::ops::ControlFlow;
 
 use crate::command::{KeyValue, Revision};
+use crate::history::History;
 use crate::outcome::Change;
 use crate::record::{Address, KeyPointer, Record};
 use crate::span::Span;
 use crate::view::{View, change};
 
-/// Keys that [`View::seek`] looks at before it gives up: a few microseconds' work.
-const SEEK_KEYS_MAX: usize = 256;
+/// The work of [`View::seek`] for a key that has changed, as a multiple of that for any other key.
+const CHANGED_KEY_WORK: usize = 16;
+
+/// The changes of a view without its index of keys, for a reader that keeps them for long.
+#[derive(Clone, Debug)]
+pub struct Changes(History);
+
+impl Changes {
+    /// Returns the change at an address, as [`View::change`] does.
+    pub fn get(&self, at: Address) -> Option<ChangeRef<'_>> {
+        ChangeRef::at(&self.0, at)
+    }
+}
 
 /// A change as it lies in the history: nothing of it is copied before somebody asks for it.
 #[derive(Clone, Copy, Debug)]
 pub struct ChangeRef<'a> {
-    view: &'a View,
+    history: &'a History,
     record: Record<'a>,
 }
 
 impl<'a> ChangeRef<'a> {
+    fn at(history: &'a History, at: Address) -> Option<ChangeRef<'a>> {
+        let record = history.get(at).filter(|_| at >= history.first())?;
+        Some(ChangeRef { history, record })
+    }
+
     /// Returns the key that changed.
     pub fn key(&self) -> &'a [u8] {
         self.record.key
@@ -36,7 +53,7 @@ impl<'a> ChangeRef<'a> {
 
     /// Returns the address of the change after this one, whether that was made already or not.
     pub fn next(&self) -> Address {
-        self.view.history.next(self.record.at)
+        self.history.next(self.record.at)
     }
 
     /// Returns the change with its key and value.
@@ -53,7 +70,7 @@ impl<'a> ChangeRef<'a> {
         }
         let mut prev = self.record;
         while prev.mod_revision == mod_revision {
-            prev = self.view.history.get(prev.link?.prev)?;
+            prev = self.history.get(prev.link?.prev)?;
         }
         (!prev.is_tombstone()).then(|| prev.key_value())
     }
@@ -73,25 +90,30 @@ impl View {
     /// Returns the change at an address before [`View::end`]; nothing if it was compacted and swept. So who reads the
     /// newest changes misses none of them when one is compacted at once.
     pub fn change(&self, at: Address) -> Option<ChangeRef<'_>> {
-        let record = self.history.get(at).filter(|_| at >= self.history.first())?;
-        Some(ChangeRef { view: self, record })
+        ChangeRef::at(&self.history, at)
     }
 
-    /// Looks for the first change of these keys from one on, without a look at those of other keys. Returns the address
-    /// that was given if the range has many keys.
-    pub fn seek(&self, span: &Span<'_>, from: Address) -> Address {
+    /// Returns the changes of this view. O(1).
+    pub fn keep_changes(&self) -> Changes {
+        Changes(self.history.clone())
+    }
+
+    /// Looks for the first change of these keys from an address on, without a look at the changes of
+    /// other keys. Returns `from` if that needs more `work`: a few nanoseconds for each unit.
+    pub fn seek(&self, span: &Span<'_>, from: Address, mut work: usize) -> Address {
         // Later versions are not linked to deletions up to the compacted revision.
         let is_linked = |record: Record<'_>| record.mod_revision > self.compacted;
         if !self.history.get(from).is_some_and(is_linked) {
             return from;
         }
-        let (mut first, mut keys) = (self.end(), 0);
+        let mut first = self.end();
         let mut visit = |newest: KeyPointer| {
-            keys += 1;
-            if newest.at() >= from {
+            let has_changed = newest.at() >= from;
+            if has_changed {
                 first = first.min(self.history.first_version_from(newest.at(), from));
             }
-            if keys < SEEK_KEYS_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            work = work.saturating_sub(if has_changed { CHANGED_KEY_WORK } else { 1 });
+            if work > 0 { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         };
         match *span {
             Span::One(key) => {
@@ -101,7 +123,7 @@ impl View {
                 self.tree.scan(&self.history, start, end, false, &mut visit);
             }
         }
-        if keys < SEEK_KEYS_MAX { first } else { from }
+        if work > 0 { first } else { from }
     }
 }
 
@@ -144,7 +166,7 @@ mod tests {
             assert!(prev == known || may_be_gone, "{change:?}: {prev:?}");
             for (key, range_end) in spans {
                 let span = Span::new(key.as_bytes(), range_end.as_bytes());
-                let sought = view.seek(&span, at);
+                let sought = view.seek(&span, at, 1000);
                 let mut skipped = expected[nth..].iter();
                 let mut next = at;
                 while next < sought {

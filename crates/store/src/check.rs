@@ -17,11 +17,6 @@ use crate::command::{
 /// Maximum depth of nested transactions. The default limit of operations allows no deeper nesting and
 /// no client's decoder comes near; it bounds the stack whatever limit is configured.
 pub(crate) const DEPTH_MAX: usize = 128;
-/// Maximum number of conditions and operations of a transaction, those of both branches and of nested
-/// transactions counted in, whatever limit is configured: each costs something before anything is
-/// known of what it does. [`crate::CostLimits::STEP_KEYS`] lets no more through, so what is too long
-/// is refused before it is in the log.
-pub const STEPS_MAX: usize = 2_000;
 
 impl Command {
     /// Checks whether the command makes sense by itself, in etcd's order of checks.
@@ -102,27 +97,24 @@ impl Txn {
     /// # Errors
     /// The first rule that it breaks.
     pub fn check(&self, limits: &Limits) -> Result<(), Refusal> {
-        let mut steps_left = STEPS_MAX;
-        self.check_ops(limits.txn_ops_max, 0, &mut steps_left)?;
+        self.check_ops(limits.txn_ops_max, 0)?;
         Writes::of(&self.success)?;
         Writes::of(&self.failure)?;
         Ok(())
     }
 
-    /// Checks the lists of operations. `steps_left` is what is left for this transaction and for
-    /// those that are checked after it.
-    fn check_ops(
-        &self,
-        ops_max: usize,
-        depth: usize,
-        steps_left: &mut usize,
-    ) -> Result<(), Refusal> {
+    /// Counts the compares and operations of both branches, nested ones included.
+    pub fn steps(&self) -> usize {
+        let of_op = |op: &Op| 1 + if let Op::Txn(txn) = op { txn.steps() } else { 0 };
+        self.compare.len() + self.success.iter().chain(&self.failure).map(of_op).sum::<usize>()
+    }
+
+    /// Checks the lists of operations.
+    fn check_ops(&self, ops_max: usize, depth: usize) -> Result<(), Refusal> {
         let ops = self.compare.len().max(self.success.len()).max(self.failure.len());
-        let steps = self.compare.len() + self.success.len() + self.failure.len();
-        if ops > ops_max || depth > DEPTH_MAX || steps > *steps_left {
+        if ops > ops_max || depth > DEPTH_MAX {
             return Err(Refusal::TooManyOps);
         }
-        *steps_left -= steps;
         for compare in &self.compare {
             provided(&compare.key)?;
         }
@@ -131,7 +123,7 @@ impl Txn {
                 Op::Range(range) => range.check()?,
                 Op::Put(put) => put.check()?,
                 Op::DeleteRange(delete) => delete.check()?,
-                Op::Txn(txn) => txn.check_ops(ops_max - ops, depth + 1, steps_left)?,
+                Op::Txn(txn) => txn.check_ops(ops_max - ops, depth + 1)?,
                 Op::Empty => return Err(Refusal::KeyNotFound),
             }
         }

@@ -17,7 +17,7 @@ use crate::block::{Block, EncodedBlock, Tail};
 use crate::command::{LeaseGrant, LeaseId};
 use crate::cost_limits::CostLimits;
 use crate::history::History;
-use crate::leases::{Lease, LeasedKeys, Leases};
+use crate::leases::Leases;
 use crate::record::{Address, KeyPointer, Record};
 use crate::store::Store;
 use crate::tree::Tree;
@@ -249,7 +249,7 @@ impl Restore {
         let mut leases = Leases::default();
         for &(id, ttl) in &remainder.leases {
             let is_sound = id != LeaseId(0) && (1..=LeaseGrant::TTL_MAX).contains(&ttl);
-            if !is_sound || !leases.add(Lease { id, ttl, keys: 0 }) {
+            if !is_sound || !leases.add(id, ttl) {
                 return Err(Malformed);
             }
         }
@@ -331,16 +331,16 @@ impl Restore {
             superseded.peek() != Some(&version.at())
         });
         let tree = Tree::build(&history, &versions).ok_or(Malformed)?;
-        let (mut leases, mut leased) = (self.leases, LeasedKeys::default());
+        let mut leases = self.leases;
         for (lease, at) in self.leased {
             if versions.binary_search_by_key(&at, |version| version.at()).is_ok() {
                 leases.get(lease).ok_or(Malformed)?;
-                leased.attach(&mut leases, lease, at);
+                leases.attach(lease, at);
             }
         }
         let cost_limits = CostLimits::default();
         let view = View { tree, history, leases, revision, compacted, cost_limits };
-        Ok(Store::restored(view, leased))
+        Ok(Store::restored(view))
     }
 }
 

@@ -10,19 +10,27 @@ use std::collections::BTreeMap;
 use crate::command::Refusal;
 use crate::span::Span;
 
-/// Limits of the cost of one command. All members of a cluster must have the same ones.
+/// Limits of the cost of one command. All members of a cluster must have the same ones. The default
+/// refuses what does not fit into one step; [`CostLimits::sliced`] accepts it.
 ///
 /// The cost is counted in keys that a condition visits or that are deleted, and in bytes. What takes
 /// longer counts as more: the constants have the factors. Measured by `examples/worst_cases`: a key is
 /// some 0.2 us where nothing is in a cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CostLimits {
-    /// Maximum number of keys.
+    /// Maximum number of keys in one step.
     pub keys_max: u64,
     /// Maximum bytes of keys and values that are answered, compared, or kept by a put that ignores
     /// its own value. Bytes that came with the request do not count.
     pub bytes_max: u64,
-    /// Maximum number of keys of a lease: all go at once, at the cost of some 2 us each.
+    /// Maximum number of compares and operations of a transaction, in both branches and nested.
+    pub steps_max: usize,
+    /// How often a command beyond `keys_max` or `bytes_max` may scan all keys of the store. With
+    /// `None` such a command is refused.
+    pub scans_max: Option<u64>,
+    /// Keys of one slice of a long command. This affects no outcome.
+    pub slice_keys: u64,
+    /// Maximum number of keys of a lease.
     pub lease_keys_max: u64,
     /// Maximum number of leases: a checkpoint names all of them in one file.
     pub leases_max: usize,
@@ -42,6 +50,25 @@ impl CostLimits {
     pub const KEPT_BYTES: u64 = 2;
     /// Keys that each key of a revoked lease counts as, for it is searched for.
     pub const REVOKED_KEYS: u64 = 4;
+    /// The value of `steps_max` with slices: a transaction is decoded and checked in one step.
+    pub const SLICED_STEPS_MAX: usize = 100_000;
+
+    /// Returns the limits under which costly commands are applied in slices, and only multiplied
+    /// work is refused.
+    pub fn sliced(self) -> CostLimits {
+        CostLimits { steps_max: Self::SLICED_STEPS_MAX, scans_max: Some(8), ..self.unlimited() }
+    }
+
+    /// Returns the limits under which no command is refused for its cost.
+    pub fn unlimited(self) -> CostLimits {
+        let (steps_max, lease_keys_max) = (usize::MAX, u64::MAX);
+        CostLimits { steps_max, scans_max: Some(u64::MAX), lease_keys_max, ..self }
+    }
+
+    /// Returns how many keys a long command may compare and read in a store with so many keys.
+    pub(crate) fn scanned_keys_max(&self, scans_max: u64, keys: u64) -> u64 {
+        scans_max.saturating_mul(keys.max(self.keys_max))
+    }
 }
 
 impl Default for CostLimits {
@@ -49,6 +76,9 @@ impl Default for CostLimits {
         CostLimits {
             keys_max: 50_000,
             bytes_max: 32 << 20,
+            steps_max: 2_000,
+            scans_max: None,
+            slice_keys: 4096,
             lease_keys_max: 100_000,
             leases_max: 5_000_000,
         }

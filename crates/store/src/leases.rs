@@ -1,13 +1,8 @@
 //! The leases that exist, and the keys that go with them.
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
-
 use crate::command::LeaseId;
 use crate::record::{Address, Record};
-
-/// Leases in a part of the list: few, so that a copy costs little.
-const PART_MAX: usize = if cfg!(test) { 4 } else { 1024 };
+use crate::sorted_map::SortedMap;
 
 /// A lease. Its keys are deleted when it is revoked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,142 +15,65 @@ pub struct Lease {
     pub keys: u64,
 }
 
-/// All leases, ascending by id, in parts that are copied only to be changed.
+/// All leases and their keys. A clone is O(1).
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Leases {
-    /// None of them is empty.
-    parts: Arc<Vec<Arc<Vec<Lease>>>>,
-    len: usize,
+    /// The time-to-live and the number of keys of each lease.
+    leases: SortedMap<LeaseId, (i64, u64)>,
+    /// The address of the newest version of each key that has a lease.
+    keys: SortedMap<(LeaseId, Address), ()>,
 }
-
-/// The keys that have a lease, by lease: the addresses of their newest versions.
-#[derive(Debug, Default)]
-pub(crate) struct LeasedKeys(BTreeSet<(LeaseId, Address)>);
 
 impl Leases {
     pub(crate) fn len(&self) -> usize {
-        self.len
+        self.leases.len()
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &Lease> {
-        self.parts.iter().flat_map(|part| part.iter())
+    /// Yields all leases, ascending by id.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = Lease> {
+        self.leases.from(LeaseId(i64::MIN)).map(|(id, (ttl, keys))| Lease { id, ttl, keys })
     }
 
-    pub(crate) fn get(&self, id: LeaseId) -> Option<&Lease> {
-        let part = self.parts.get(self.part_of(id))?;
-        part.binary_search_by_key(&id, |lease| lease.id).ok().map(|at| &part[at])
+    pub(crate) fn get(&self, id: LeaseId) -> Option<Lease> {
+        self.leases.get(id).map(|(ttl, keys)| Lease { id, ttl, keys })
     }
 
-    fn get_mut(&mut self, id: LeaseId) -> Option<&mut Lease> {
-        let part = self.part_of(id);
-        let part = Arc::make_mut(Arc::make_mut(&mut self.parts).get_mut(part)?);
-        part.binary_search_by_key(&id, |lease| lease.id).ok().map(|at| &mut part[at])
-    }
-
-    /// Adds a lease, unless there is one with its id. Returns whether it was added.
-    pub(crate) fn add(&mut self, lease: Lease) -> bool {
-        let nth = self.part_of(lease.id);
-        let parts = Arc::make_mut(&mut self.parts);
-        if parts.is_empty() {
-            parts.push(Arc::default());
+    /// Adds a lease without keys, unless its id is in use. Returns whether it was added.
+    pub(crate) fn add(&mut self, id: LeaseId, ttl: i64) -> bool {
+        let is_new = self.get(id).is_none();
+        if is_new {
+            self.leases.insert(id, (ttl, 0));
         }
-        let part = Arc::make_mut(&mut parts[nth]);
-        let Err(at) = part.binary_search_by_key(&lease.id, |lease| lease.id) else { return false };
-        part.insert(at, lease);
-        if part.len() > PART_MAX {
-            // Ids mostly ascend: leave a full part behind, not two halves.
-            let middle = if at == PART_MAX { PART_MAX } else { PART_MAX / 2 };
-            let upper = part.split_off(middle);
-            parts.insert(nth + 1, Arc::new(upper));
-        }
-        self.len += 1;
-        true
+        is_new
     }
 
-    /// Removes a lease, if it is there.
+    /// Removes a lease whose keys were all deleted.
     pub(crate) fn remove(&mut self, id: LeaseId) {
-        let nth = self.part_of(id);
-        let parts = Arc::make_mut(&mut self.parts);
-        let Some(part) = parts.get_mut(nth) else { return };
-        let Ok(at) = part.binary_search_by_key(&id, |lease| lease.id) else { return };
-        Arc::make_mut(part).remove(at);
-        self.len -= 1;
-        let left = part.len();
-        if left == 0 {
-            parts.remove(nth);
-        } else if parts.get(nth + 1).is_some_and(|next| left + next.len() <= PART_MAX / 2) {
-            let next = parts.remove(nth + 1);
-            Arc::make_mut(&mut parts[nth]).extend_from_slice(&next);
+        assert!(self.get(id).is_none_or(|lease| lease.keys == 0), "keys go before their lease");
+        self.leases.remove(id);
+    }
+
+    /// Yields the addresses of a lease's keys, ascending from `first` on.
+    pub(crate) fn keys(&self, id: LeaseId, first: Address) -> impl Iterator<Item = Address> {
+        self.keys.from((id, first)).map_while(move |((lease, at), ())| (lease == id).then_some(at))
+    }
+
+    /// Attaches the key whose newest version is at this address to a lease.
+    pub(crate) fn attach(&mut self, id: LeaseId, at: Address) {
+        if let Some((ttl, keys)) = self.leases.get(id) {
+            self.leases.insert(id, (ttl, keys + 1));
+            self.keys.insert((id, at), ());
         }
     }
 
-    /// Returns the part that a lease is in, or would be.
-    fn part_of(&self, id: LeaseId) -> usize {
-        self.parts.partition_point(|part| part[0].id <= id).saturating_sub(1)
-    }
-}
-
-impl LeasedKeys {
-    /// Gives the key whose newest version is at this address to a lease.
-    pub(crate) fn attach(&mut self, leases: &mut Leases, lease: LeaseId, at: Address) {
-        if let Some(found) = leases.get_mut(lease)
-            && self.0.insert((lease, at))
+    /// Detaches the key whose newest version this was from its lease, if it has one.
+    pub(crate) fn detach(&mut self, version: &Record<'_>) {
+        let id = LeaseId(version.lease);
+        if id != LeaseId(0)
+            && let Some((ttl, keys)) = self.leases.get(id)
         {
-            found.keys += 1;
-        }
-    }
-
-    /// Takes the key whose newest version this was from its lease, if it has one.
-    pub(crate) fn detach(&mut self, leases: &mut Leases, version: &Record<'_>) {
-        let lease = LeaseId(version.lease);
-        if lease != LeaseId(0)
-            && self.0.remove(&(lease, version.at))
-            && let Some(found) = leases.get_mut(lease)
-        {
-            found.keys -= 1;
-        }
-    }
-
-    /// Takes all keys from a lease.
-    pub(crate) fn take(&mut self, lease: LeaseId) -> impl Iterator<Item = Address> {
-        let all = (lease, Address(0))..=(lease, Address(u64::MAX));
-        self.0.extract_if(all, |_| true).map(|(_, at)| at)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeMap;
-
-    use proptest::prelude::*;
-
-    use super::*;
-
-    proptest! {
-        #![proptest_config(crate::seeded_cases(256))]
-        #[test]
-        fn leases_are_a_sorted_map(
-            steps in prop::collection::vec((any::<bool>(), -20i64..20), 0..200),
-        ) {
-            let (mut leases, mut map) = (Leases::default(), BTreeMap::new());
-            let mut kept = Vec::new();
-            for (ttl, (adds, id)) in (0..).zip(steps) {
-                let lease = Lease { id: LeaseId(id), ttl, keys: 0 };
-                if adds {
-                    let is_new = !map.contains_key(&id);
-                    prop_assert_eq!(leases.add(lease), is_new);
-                    map.entry(id).or_insert(lease);
-                } else {
-                    leases.remove(lease.id);
-                    map.remove(&id);
-                }
-                prop_assert_eq!(leases.get(lease.id), map.get(&id));
-                prop_assert_eq!(leases.len(), map.len());
-                kept.push((leases.clone(), map.clone()));
-            }
-            for (leases, map) in kept {
-                prop_assert!(leases.iter().eq(map.values()));
-            }
+            self.leases.insert(id, (ttl, keys - 1));
+            self.keys.remove((id, version.at));
         }
     }
 }

@@ -21,8 +21,8 @@
 //!
 //! - Applying is a total function of the state and the command: nothing panics it, and every
 //!   member that applies the same commands answers the same, refusals included.
-//! - A command that is refused has changed nothing. All that can refuse a transaction is looked
-//!   for before its first change; carrying it out cannot fail.
+//! - A command that is refused has changed nothing. A short one is checked before its first change.
+//!   A long one is applied in slices to a copy of the store ([`Store::begin`]).
 //! - What a command may cost is bounded ([`CostLimits`]), by what the store holds and not by how a member
 //!   holds it, so that all refuse alike. Whether its answer is wanted changes nothing but the answer.
 //! - All changes of one command have one revision. Of those of one key reads show the last; the history
@@ -50,12 +50,15 @@ mod cost;
 mod cost_limits;
 mod history;
 mod invariants;
+mod lazy;
 mod leases;
+mod long_command;
 mod model;
 mod outcome;
 mod preflight;
 mod quota;
 mod record;
+mod sorted_map;
 mod span;
 mod store;
 mod tree;
@@ -66,8 +69,7 @@ mod write_txn;
 
 pub use crate::quota::PUT_QUOTA_BYTES;
 pub use crate::store::{SWEEP_BYTES, Store};
-pub use changes::ChangeRef;
-pub use check::STEPS_MAX;
+pub use changes::{ChangeRef, Changes};
 pub use checkpoint::{
     Checkpoint, CheckpointBlock, Frozen, Malformed, Remainder, Restore, key_range,
 };
@@ -78,7 +80,9 @@ pub use command::{
 };
 pub use cost::Cost;
 pub use cost_limits::{BYTES_PER_KEY, CostLimits};
+pub use lazy::{LazyKeys, LazyOutcome};
 pub use leases::Lease;
+pub use long_command::LongOutcome;
 pub use model::{Model, Savepoint};
 pub use outcome::{Change, OpOutcome, Outcome, RangeResult, TxnOutcome};
 pub use record::Address;

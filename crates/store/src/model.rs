@@ -70,6 +70,11 @@ impl Model {
         Model { states, compacted, leases, lease_changes, cost_limits }
     }
 
+    /// Sets the cost limits of later commands.
+    pub fn set_cost_limits(&mut self, cost_limits: CostLimits) {
+        self.cost_limits = cost_limits;
+    }
+
     /// Returns the revision of the last change.
     pub fn revision(&self) -> Revision {
         Revision(self.states.len() as i64)
@@ -186,14 +191,17 @@ impl Model {
             Command::DeleteRange(delete) => {
                 provided(&delete.key)?;
                 if !delete.range_end.is_empty() {
-                    self.can_delete(delete, &mut self.meter())?;
+                    self.can_afford_command(0, |meter| self.can_delete(delete, meter))?;
                 }
                 let (deleted, prevs) = writes.delete(delete);
                 Outcome::DeleteRange { deleted, prevs }
             }
             Command::Txn(txn) => {
                 well_formed_txn(txn)?;
-                self.can_txn(txn, &mut self.meter())?;
+                if txn.steps() > self.cost_limits.steps_max {
+                    return Err(Refusal::TooManyOps);
+                }
+                self.can_afford_command(self.scanned_keys(txn), |meter| self.can_txn(txn, meter))?;
                 Outcome::Txn(self.carry_out(txn, &mut writes))
             }
             Command::Compact(compact) => {

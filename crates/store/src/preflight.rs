@@ -16,9 +16,8 @@ use crate::view::{View, has_filters, holds_for};
 pub(crate) type Path = VecDeque<bool>;
 
 impl View {
-    /// Checks the cost of a command as far as this view knows, so that one that costs too much need
-    /// not be proposed. Visits at most [`CostLimits::keys_max`] keys. What else refuses the command
-    /// is found when it is applied.
+    /// Checks whether a command can be applied in one step. Visits at most
+    /// [`CostLimits::keys_max`] keys.
     ///
     /// # Errors
     /// [`Refusal::TooManyKeys`] or [`Refusal::TooManyBytes`].
@@ -51,11 +50,13 @@ impl View {
             // One key costs less than the request that names it.
             Command::DeleteRange(delete) if delete.range_end.is_empty() => {}
             Command::DeleteRange(delete) => self.preflight_delete(delete, meter)?,
+            Command::Txn(txn) if txn.steps() > self.cost_limits.steps_max => {
+                return Err(Refusal::TooManyOps);
+            }
             Command::Txn(txn) => self.preflight_txn(txn, meter, &mut path)?,
             Command::LeaseRevoke(revoke) => {
                 let lease = self.leases.get(revoke.id).ok_or(Refusal::LeaseNotFound)?;
-                // It counts as work, and is no reason to refuse.
-                let _ = meter.charge_keys(lease.keys.saturating_mul(CostLimits::REVOKED_KEYS));
+                meter.charge_keys(lease.keys.saturating_mul(CostLimits::REVOKED_KEYS))?;
             }
             Command::Compact(_) | Command::LeaseGrant(_) => {}
         }
@@ -109,7 +110,7 @@ impl View {
         Ok(if any { all } else { holds_for(compare, None) })
     }
 
-    fn preflight_put(&self, put: &Put) -> Result<(), Refusal> {
+    pub(crate) fn preflight_put(&self, put: &Put) -> Result<(), Refusal> {
         if put.lease != LeaseId(0) {
             let lease = self.leases.get(put.lease).ok_or(Refusal::LeaseNotFound)?;
             let max = self.cost_limits.lease_keys_max;
@@ -238,7 +239,7 @@ impl View {
         outcome
     }
 
-    fn live_in(&self, span: &Span<'_>) -> u64 {
+    pub(crate) fn live_in(&self, span: &Span<'_>) -> u64 {
         match *span {
             Span::One(key) => u64::from(self.live_version(key).is_some()),
             Span::From(from, to) => self.tree.count_live(&self.history, from, to),
@@ -256,7 +257,7 @@ fn len(record: &Record<'_>, with_values: bool) -> u64 {
 }
 
 /// Returns the bytes that a condition compares.
-fn compared(compare: &Compare, record: &Record<'_>) -> u64 {
+pub(crate) fn compared(compare: &Compare, record: &Record<'_>) -> u64 {
     match (compare.target, &compare.operand) {
         (CompareTarget::Value, Operand::Value(given)) => {
             given.len().min(record.value().len()) as u64

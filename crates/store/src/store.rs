@@ -5,7 +5,8 @@ use crate::command::{Command, Compact, LeaseGrant, LeaseId, Limits, Refusal, Rev
 use crate::cost_limits::{CostLimits, CostMeter};
 use crate::history::{History, RECORD_BYTES};
 use crate::invariants::Invariants;
-use crate::leases::{Lease, LeasedKeys, Leases};
+use crate::leases::{Lease, Leases};
+use crate::long_command::{LongCommand, LongOutcome};
 use crate::outcome::Outcome;
 use crate::record::{Address, KeyPointer};
 use crate::tree::Tree;
@@ -25,7 +26,8 @@ pub struct Store {
     swept: Address,
     /// See [`Store::total_cost`].
     total_cost: u64,
-    leased: LeasedKeys,
+    /// The command that is being applied in slices.
+    long: Option<Box<LongCommand>>,
     invariants: Invariants,
 }
 
@@ -46,7 +48,7 @@ impl Store {
         let (tree, history) = (Tree::default(), History::default());
         let leases = Leases::default();
         let view = View { tree, history, leases, revision: 1, compacted: -1, cost_limits };
-        Store::restored(view, LeasedKeys::default())
+        Store::restored(view)
     }
 
     /// Sets the cost limits, which are the same for all stores that apply the same commands.
@@ -89,16 +91,14 @@ impl Store {
 
     /// Returns the store as it is now, to make a checkpoint of it. O(1).
     pub fn freeze(&self) -> Frozen {
-        // Nothing is applied to it, so it needs to know of no lease's keys.
-        let frozen = Store::restored(self.view(), LeasedKeys::default());
-        Frozen::new(Store { swept: self.swept, ..frozen })
+        Frozen::new(Store { swept: self.swept, ..Store::restored(self.view()) })
     }
 
     /// Returns a store that holds this, without anything that was compacted.
-    pub(crate) fn restored(view: View, leased: LeasedKeys) -> Store {
+    pub(crate) fn restored(view: View) -> Store {
         let swept = view.history.find(view.compacted.saturating_add(1));
         let invariants = Invariants::new(&view);
-        Store { view, swept, total_cost: 0, leased, invariants }
+        Store { view, swept, total_cost: 0, long: None, invariants }
     }
 
     /// Returns a lease, if it exists.
@@ -114,7 +114,13 @@ impl Store {
     /// the same on every member. [`Refusal::TooManyKeys`] or [`Refusal::TooManyBytes`] if it costs
     /// more than one command may, see [`CostLimits`].
     pub fn apply(&mut self, command: &Command) -> Result<Outcome, Refusal> {
-        self.carry_out(command, true)
+        if let Some(outcome) = self.begin(command, true)? {
+            return Ok(outcome);
+        }
+        Ok(match self.finish()? {
+            LongOutcome::Whole(outcome) => outcome,
+            LongOutcome::Lazy(outcome) => outcome.evaluate(),
+        })
     }
 
     /// Applies a command whose answer nobody waits for: as [`Store::apply`], but no range is
@@ -123,17 +129,75 @@ impl Store {
     /// # Errors
     /// Just those of [`Store::apply`].
     pub fn apply_unanswered(&mut self, command: &Command) -> Result<(), Refusal> {
-        self.carry_out(command, false).map(drop)
+        if self.begin(command, false)?.is_none() {
+            self.finish()?;
+        }
+        Ok(())
     }
 
-    /// Applies a command, then checks the invariants.
-    fn carry_out(&mut self, command: &Command, wants_result: bool) -> Result<Outcome, Refusal> {
+    /// Applies a command if it fits into one step; the outcome is incomplete unless `wants_result`.
+    /// Otherwise returns `None`, and the store is unchanged until [`Store::resume`] has finished.
+    ///
+    /// # Errors
+    /// Those of [`Store::apply`].
+    ///
+    /// # Panics
+    /// If the previous command is unfinished.
+    pub fn begin(
+        &mut self,
+        command: &Command,
+        wants_result: bool,
+    ) -> Result<Option<Outcome>, Refusal> {
+        assert!(self.long.is_none(), "commands are applied one after the other");
         let outcome = self.execute(command, wants_result);
         self.invariants.check(&self.view, outcome.is_err());
-        outcome
+        match outcome {
+            Ok(outcome) => Ok(Some(outcome)),
+            Err(refusal) => self.begin_long(command, refusal).map(|()| None),
+        }
     }
 
-    /// Applies a command. The outcome is incomplete unless `wants_result`.
+    /// Returns whether a command has begun and is unfinished.
+    pub fn is_applying(&self) -> bool {
+        self.long.is_some()
+    }
+
+    /// Applies the next slice of the unfinished command. Returns its result after the last one.
+    ///
+    /// # Panics
+    /// If no command is unfinished.
+    pub fn resume(&mut self) -> Option<Result<LongOutcome, Refusal>> {
+        let result = self.long.as_mut().expect("a command has begun").resume(&self.view)?;
+        self.long = None;
+        Some(result.map(|(outcome, view)| {
+            self.view = view;
+            self.invariants.check(&self.view, false);
+            outcome
+        }))
+    }
+
+    fn finish(&mut self) -> Result<LongOutcome, Refusal> {
+        loop {
+            if let Some(result) = self.resume() {
+                return result;
+            }
+        }
+    }
+
+    /// Begins to apply a command in slices, if it was refused only as too costly for one step.
+    #[cold]
+    fn begin_long(&mut self, command: &Command, refusal: Refusal) -> Result<(), Refusal> {
+        let is_costly =
+            matches!(refusal, Refusal::TooManyKeys { .. } | Refusal::TooManyBytes { .. });
+        // No limit ever refuses a revocation.
+        let of_revocation = matches!(command, Command::LeaseRevoke(_)).then_some(0);
+        let scans_max = self.view.cost_limits.scans_max.or(of_revocation).filter(|_| is_costly);
+        let long = LongCommand::new(&self.view, command, scans_max.ok_or(refusal)?)?;
+        self.long = Some(Box::new(long));
+        Ok(())
+    }
+
+    /// Applies a command in one step. The outcome is incomplete unless `wants_result`.
     fn execute(&mut self, command: &Command, wants_result: bool) -> Result<Outcome, Refusal> {
         command.check(&Limits { txn_ops_max: usize::MAX })?;
         match command {
@@ -145,7 +209,7 @@ impl Store {
         let path = self.view.preflight(command, &mut meter);
         self.total_cost += meter.cost_in_keys();
         let path = path?;
-        let mut write = WriteTxn::begin(&mut self.view, &mut self.leased, wants_result);
+        let mut write = WriteTxn::begin(&mut self.view, wants_result);
         let outcome = match command {
             Command::Put(put) => Outcome::Put { prev: write.put(put) },
             Command::DeleteRange(delete) => {
@@ -169,7 +233,16 @@ impl Store {
     /// nodes that a view still has, and half a KiB for each record that is looked at. The last change
     /// may exceed it a little. With [`SWEEP_BYTES`] a call takes about a millisecond at most.
     pub fn sweep(&mut self, bytes_max: usize) -> bool {
-        let compacted = self.view.compacted;
+        self.sweep_until(i64::MAX, bytes_max)
+    }
+
+    /// Sweeps as if no revision above this one were compacted.
+    ///
+    /// # Panics
+    /// If a command is unfinished, whose copy of the store would not be swept.
+    pub fn sweep_until(&mut self, revision: i64, bytes_max: usize) -> bool {
+        assert!(self.long.is_none(), "sweeps run between commands");
+        let compacted = self.view.compacted.min(revision);
         let mut moved = 0;
         while moved < bytes_max {
             moved += RECORD_BYTES;
@@ -191,11 +264,11 @@ impl Store {
                 moved += self.view.history.pop();
             }
         }
-        self.view.compacted > 0 && self.has_garbage()
+        compacted > 0 && self.has_garbage(compacted)
     }
 
-    fn has_garbage(&self) -> bool {
-        let (history, compacted) = (&self.view.history, self.view.compacted);
+    fn has_garbage(&self, compacted: i64) -> bool {
+        let history = &self.view.history;
         let at = self.swept.max(history.first());
         history.get(at).is_some_and(|next| next.mod_revision <= compacted)
             || history.get(history.first()).is_some_and(|oldest| oldest.mod_revision < compacted)
@@ -243,7 +316,7 @@ impl Store {
             return Err(Refusal::TooManyLeases { max });
         }
         let lease = Lease { id: grant.id, ttl: grant.ttl.max(1), keys: 0 };
-        self.view.leases.add(lease);
+        self.view.leases.add(lease.id, lease.ttl);
         Ok(lease)
     }
 }
@@ -330,8 +403,12 @@ pub(crate) mod tests {
                 3 => (0usize..12).prop_map(Step::Sweep),
                 1 => Just(Step::Keep),
             ], 1..150),
+            keys_max in prop::sample::select(vec![1, 50_000]),
         ) {
-            let (mut store, mut model, mut kept) = (Store::new(), Model::new(), Vec::new());
+            // A low limit makes deletes, transactions and revocations long commands.
+            let limits = CostLimits { keys_max, slice_keys: 1, ..CostLimits::default() }.sliced();
+            let (mut store, mut model) = (Store::with_cost_limits(limits), Model::new());
+            let mut kept = Vec::new();
             for step in &steps {
                 match step {
                     Step::Apply(command) => {
@@ -363,7 +440,7 @@ pub(crate) mod tests {
     /// Carries out operations that `check` refuses.
     fn unchecked(store: &mut Store, ops: Vec<Op>) -> TxnOutcome {
         let revision = store.revision();
-        let mut write = WriteTxn::begin(&mut store.view, &mut store.leased, true);
+        let mut write = WriteTxn::begin(&mut store.view, true);
         let txn = Txn { success: ops, ..Txn::default() };
         let outcome = write.txn(&txn, &mut [true].into_iter());
         write.commit();

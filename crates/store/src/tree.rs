@@ -24,6 +24,7 @@ use bytes::Bytes;
 use crate::history::{History, RECORD_BYTES};
 use crate::record::{Address, KeyPointer};
 use crate::span::Span;
+pub(crate) use fences::sort;
 use fences::{Fences, Separator, between, counted};
 use leaf::Leaf;
 use node::{Branch, Child, Node};
@@ -115,16 +116,15 @@ impl Tree {
         }
     }
 
-    /// Has a tombstone made for each of these live keys, in order, and points the key to it. They are given with the
-    /// addresses of their newest versions, and no leaf is searched for twice. Returns the number of keys.
+    /// Has a tombstone made for each of these live keys, and points the key to it. They are given in
+    /// ascending order, with the addresses of their newest versions. Returns the number of keys.
     pub(crate) fn delete_each(
         &mut self,
         history: &mut History,
-        mut keys: Vec<(Bytes, Address)>,
+        mut keys: &[(Bytes, Address)],
         tombstone: MakeTombstone<'_>,
     ) -> u64 {
-        fences::sort(&mut keys);
-        self.root.delete_each(history, &mut &keys[..], None, tombstone)
+        self.root.delete_each(history, &mut keys, None, tombstone)
     }
 
     /// Removes a key. Returns the bytes of memory that this moved.

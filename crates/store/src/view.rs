@@ -128,15 +128,15 @@ impl View {
             + KEY_OVERHEAD * self.tree.keys().saturating_sub(self.keys())
     }
 
-    /// Returns an upper bound of the bytes that sweeps have freed since an `older` view of the same
-    /// store, and that remain in memory as long as that view exists.
-    pub fn bytes_retained_by(&self, older: &View) -> u64 {
-        self.history.discarded_bytes().saturating_sub(older.history.discarded_bytes())
+    /// Returns the bytes that sweeps have freed so far. An older view of the same store keeps at most
+    /// the difference in memory.
+    pub fn swept_bytes(&self) -> u64 {
+        self.history.discarded_bytes()
     }
 
     /// Returns a lease, if it exists.
     pub fn lease(&self, id: LeaseId) -> Option<Lease> {
-        self.leases.get(id).copied()
+        self.leases.get(id)
     }
 
     /// Returns the number of leases.
@@ -146,25 +146,23 @@ impl View {
 
     /// Returns all leases, ascending by id.
     pub fn leases(&self) -> impl Iterator<Item = Lease> {
-        self.leases.iter().copied()
+        self.leases.iter()
     }
 
-    /// Returns the keys that go with a lease, in order. Looks at each key up to the last one of them.
+    /// Returns the keys of a lease, in order. Looks at no other key.
     pub fn lease_keys(&self, id: LeaseId) -> Vec<Bytes> {
-        let count = self.lease(id).map_or(0, |lease| lease.keys);
-        let mut keys = Vec::new();
-        if count > 0 {
-            self.scan_live(&Span::From(b"", None), &mut |record| {
-                if record.lease == id.0 {
-                    keys.push(record.share_key());
-                }
-                if keys.len() as u64 == count {
-                    ControlFlow::Break(())
-                } else {
-                    ControlFlow::Continue(())
-                }
-            });
-        }
+        let keys = self.sorted_keys(self.leases.keys(id, Address::default()));
+        keys.into_iter().map(|(key, _)| key).collect()
+    }
+
+    /// Returns the keys of these versions in ascending order, each with its address.
+    pub(crate) fn sorted_keys(
+        &self,
+        versions: impl Iterator<Item = Address>,
+    ) -> Vec<(Bytes, Address)> {
+        let key = |at| Some((self.history.get(at)?.share_key(), at));
+        let mut keys: Vec<_> = versions.filter_map(key).collect();
+        crate::tree::sort(&mut keys);
         keys
     }
 

@@ -6,7 +6,6 @@ use bytes::Bytes;
 
 use crate::command::{DeleteRange, KeyValue, LeaseId, Op, Put, Revision, Txn};
 use crate::history::History;
-use crate::leases::LeasedKeys;
 use crate::outcome::{OpOutcome, TxnOutcome};
 use crate::record::{Address, KeyPointer, NewRecord, Record};
 use crate::span::Span;
@@ -22,16 +21,21 @@ pub(crate) struct WriteTxn<'a> {
     changes: u64,
     /// Whether somebody waits for the answer.
     wants_result: bool,
-    leased: &'a mut LeasedKeys,
 }
 
 impl<'a> WriteTxn<'a> {
-    pub(crate) fn begin(
-        view: &'a mut View,
-        leased: &'a mut LeasedKeys,
-        wants_result: bool,
-    ) -> WriteTxn<'a> {
-        WriteTxn { revision: view.revision + 1, view, changes: 0, wants_result, leased }
+    pub(crate) fn begin(view: &'a mut View, wants_result: bool) -> WriteTxn<'a> {
+        WriteTxn { revision: view.revision + 1, view, changes: 0, wants_result }
+    }
+
+    /// Continues a command that has made so many changes, and was not committed.
+    pub(crate) fn resume(view: &'a mut View, changes: u64) -> WriteTxn<'a> {
+        WriteTxn { changes, ..WriteTxn::begin(view, true) }
+    }
+
+    /// Returns the number of changes so far.
+    pub(crate) fn changes(&self) -> u64 {
+        self.changes
     }
 
     /// Moves the view to the revision of the changes, if there were any.
@@ -58,10 +62,10 @@ impl<'a> WriteTxn<'a> {
         let kept = prev.filter(|_| put.ignore_value).map(|prev| prev.value().share());
         let lease = if put.ignore_lease { prev.map_or(0, |prev| prev.lease) } else { put.lease.0 };
         if let Some(prev) = &prev {
-            self.leased.detach(leases, prev);
+            leases.detach(prev);
         }
         if lease != 0 {
-            self.leased.attach(leases, LeaseId(lease), at);
+            leases.attach(LeaseId(lease), at);
         }
         // A tombstone that a sweep removes is none, whether it is still there or not.
         let is_compacted =
@@ -90,19 +94,28 @@ impl<'a> WriteTxn<'a> {
                 ControlFlow::Continue(())
             });
         }
-        let deleted = self
-            .delete_with(|tree, history, tombstone| tree.delete_live(history, &span, tombstone));
-        (deleted as i64, prevs)
+        (self.delete_span(&span), prevs)
     }
 
-    /// Removes a lease, and deletes its keys in their order. Returns their number.
-    pub(crate) fn revoke(&mut self, lease: LeaseId) -> i64 {
-        let View { history, leases, .. } = &mut *self.view;
-        leases.remove(lease);
-        let key = |at| Some((history.get(at)?.share_key(), at));
-        let keys: Vec<(Bytes, Address)> = self.leased.take(lease).filter_map(key).collect();
-        self.delete_with(|tree, history, tombstone| tree.delete_each(history, keys, tombstone))
+    /// Deletes all keys of a range. Returns their number.
+    pub(crate) fn delete_span(&mut self, span: &Span<'_>) -> i64 {
+        self.delete_with(|tree, history, tombstone| tree.delete_live(history, span, tombstone))
             as i64
+    }
+
+    /// Deletes the keys of a lease in their order, and removes it. Returns the number of keys.
+    pub(crate) fn revoke(&mut self, lease: LeaseId) -> i64 {
+        let keys = self.view.sorted_keys(self.view.leases.keys(lease, Address::default()));
+        self.delete_keys(&keys);
+        self.view.leases.remove(lease);
+        keys.len() as i64
+    }
+
+    /// Deletes live keys, given in ascending order with the addresses of their newest versions.
+    pub(crate) fn delete_keys(&mut self, keys: &[(Bytes, Address)]) {
+        if !keys.is_empty() {
+            self.delete_with(|tree, history, tombstone| tree.delete_each(history, keys, tombstone));
+        }
     }
 
     /// Deletes the keys for which `delete` has a tombstone made. Returns their number.
@@ -111,14 +124,14 @@ impl<'a> WriteTxn<'a> {
         delete: impl FnOnce(&mut Tree, &mut History, MakeTombstone<'_>) -> u64,
     ) -> u64 {
         let View { tree, history, compacted, leases, .. } = &mut *self.view;
-        let (revision, compacted, leased) = (self.revision, *compacted, &mut *self.leased);
+        let (revision, compacted) = (self.revision, *compacted);
         let (mut key, mut sub_revision) = (Vec::new(), self.changes);
         let deleted = delete(tree, history, &mut |history, newest| {
             let at = history.end();
             key.clear();
             let link = history.get(newest.at()).map(|before| {
                 key.extend_from_slice(before.key);
-                leased.detach(leases, &before);
+                leases.detach(&before);
                 history.link(&before, compacted)
             });
             history.push(&NewRecord::tombstone(&key, revision, sub_revision, link));

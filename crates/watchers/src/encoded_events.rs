@@ -1,12 +1,13 @@
 //! Events in the form in which clients get them, shared by all who want them at about the same time.
 
 use bytes::Bytes;
-use prost::Message;
-use proto::etcdserverpb::WatchResponse;
+use prost::encoding::message::{encode, encoded_len};
 use proto::mvccpb::{self, event::EventType};
 use std::collections::BTreeMap;
 use store::{Address, Change, ChangeRef, KeyValue};
 
+/// The number of the field `WatchResponse.events`.
+pub(crate) const EVENTS_FIELD: u32 = 11;
 /// Bytes of events that are kept for others: more than is written while the watchers of a change are told.
 const KEPT_BYTES_MAX: usize = 4 << 20;
 
@@ -19,12 +20,23 @@ pub(crate) struct EncodedEvents {
 }
 
 impl EncodedEvents {
-    /// Returns the event of the change at this address, as a field of a [`WatchResponse`].
-    pub(crate) fn get(&mut self, at: Address, change: &ChangeRef<'_>, with_prev: bool) -> Bytes {
+    /// Returns the event of the change at this address, as a field of a `WatchResponse`, unless it is
+    /// longer than `bytes_max`.
+    pub(crate) fn get(
+        &mut self,
+        at: Address,
+        change: &ChangeRef<'_>,
+        with_prev: bool,
+        bytes_max: usize,
+    ) -> Option<Bytes> {
         if let Some(event) = self.events.get(&(at, with_prev)) {
-            return event.clone();
+            return (event.len() <= bytes_max).then(|| event.clone());
         }
-        let event = encode(change, with_prev);
+        let message = event(change, with_prev);
+        let len = Some(encoded_len(EVENTS_FIELD, &message)).filter(|len| *len <= bytes_max)?;
+        let mut event = Vec::with_capacity(len);
+        encode(EVENTS_FIELD, &message, &mut event);
+        let event = Bytes::from(event);
         self.bytes += event.len();
         self.events.insert((at, with_prev), event.clone());
         // Who reads old changes reads them alone.
@@ -33,11 +45,12 @@ impl EncodedEvents {
         {
             self.bytes -= oldest.len();
         }
-        event
+        Some(event)
     }
 }
 
-fn encode(change: &ChangeRef<'_>, with_prev: bool) -> Bytes {
+/// Returns the event of a change. It shares keys and values with the store.
+pub(crate) fn event(change: &ChangeRef<'_>, with_prev: bool) -> mvccpb::Event {
     let (kind, kv) = match change.change() {
         Change::Put(kv) => (EventType::Put, key_value(kv)),
         Change::Delete { key, revision } => (
@@ -46,8 +59,7 @@ fn encode(change: &ChangeRef<'_>, with_prev: bool) -> Bytes {
         ),
     };
     let prev_kv = if with_prev { change.prev().map(key_value) } else { None };
-    let event = mvccpb::Event { r#type: kind.into(), kv: Some(kv), prev_kv };
-    WatchResponse { events: vec![event], ..WatchResponse::default() }.encode_to_vec().into()
+    mvccpb::Event { r#type: kind.into(), kv: Some(kv), prev_kv }
 }
 
 /// Makes the message of a key-value pair.

@@ -1,15 +1,15 @@
 //! All watchers of one thread.
 
-mod long_reads;
 mod progress;
+mod sweeping;
 
-use crate::encoded_events::EncodedEvents;
 use crate::index::Index;
 use crate::key_range::KeyRange;
+use crate::long_response::LongResponse;
 use crate::response::Response;
 use crate::slots::Slots;
 use crate::stream::Stream;
-use crate::watcher::{Options, Stop, Watcher};
+use crate::watcher::{Caches, Options, Read, Watcher};
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::watch_create_request::FilterType;
 use proto::etcdserverpb::watch_request::RequestUnion;
@@ -47,10 +47,9 @@ pub struct Hub {
     unanswered: BTreeSet<u32>,
     /// Streams that waited, and have something to send now.
     ready: Vec<StreamId>,
-    /// The stream that reads a revision of more than [`Limits::long_bytes`], and those that wait to do so, perhaps twice.
-    long_reader: Option<u32>,
-    long_waiting: Vec<u32>,
-    encoded: EncodedEvents,
+    /// The last result of [`Hub::caught_up`].
+    caught_up: i64,
+    caches: Caches,
 }
 
 /// Bounds on the work and the memory of a [`Hub`].
@@ -64,7 +63,8 @@ pub struct Limits {
     pub response_bytes_max: usize,
     /// The length from which a response is sent in fragments to those who want that.
     pub fragment_bytes: usize,
-    /// Bytes of one revision from which on only one stream at a time reads on.
+    /// Bytes of one revision's events beyond which they are sent as a [`LongResponse`]. So are the
+    /// events of a revision with more than `work_max` changes.
     pub long_bytes: usize,
     /// Bytes of all watchers.
     pub watchers_bytes_max: usize,
@@ -88,8 +88,10 @@ pub struct StreamId(pub u32);
 pub enum Next {
     /// To send this response.
     Response(Response),
-    /// To ask again: there is more to read. The next response has so many bytes already.
-    Working(usize),
+    /// To send this response, piece by piece.
+    Long(Box<LongResponse>),
+    /// To ask again: there is more to read.
+    Working,
     /// To wait until [`Hub::pop_ready`] names it.
     Idle,
 }
@@ -111,15 +113,19 @@ impl Hub {
             closed: Vec::new(),
             unanswered: BTreeSet::new(),
             ready: Vec::new(),
-            long_reader: None,
-            long_waiting: Vec::new(),
-            encoded: EncodedEvents::default(),
+            caught_up: -1,
+            caches: Caches::default(),
         }
     }
 
     /// Returns whether there are no watchers. New changes concern nobody then.
     pub fn is_empty(&self) -> bool {
         self.watchers.is_empty()
+    }
+
+    /// Returns whether a stream is open, or still has watchers.
+    pub fn has_streams(&self) -> bool {
+        !self.streams.is_empty()
     }
 
     /// Returns whether [`Hub::advance`] has something to do.
@@ -134,10 +140,6 @@ impl Hub {
 
     /// Closes a stream. [`Hub::advance`] removes its watchers.
     pub fn close(&mut self, StreamId(id): StreamId) {
-        if let Some(stream) = self.streams.get_mut(id) {
-            stream.unsent = None;
-        }
-        self.end_long_read(id);
         self.closed.push(id);
     }
 
@@ -218,6 +220,7 @@ impl Hub {
             id,
             stream: stream_id,
             place: 0,
+            unread: 0,
             start: if start == 0 { view.revision().0 } else { start },
             next: if is_past { view.address(Revision(start)) } else { view.end() },
             until: self.informed,
@@ -226,12 +229,38 @@ impl Hub {
         let number = self.watchers.insert(watcher);
         let watcher = self.watchers.get_mut(number).expect("it was added just now");
         stream.add(watcher, number, view.revision().0);
+        self.enter_index(number);
+        Ok(id)
+    }
+
+    /// Adds a watcher to the index whose `until` is not before the changes that were informed of.
+    fn enter_index(&mut self, number: u32) {
+        let Some(watcher) = self.watchers.get_mut(number) else { return };
         watcher.place = self.index.insert(&watcher.range, number);
         if self.next > self.informed {
             // Its range may have been found already, for the revision that is being looked at.
             self.uninformed.push(number);
         }
-        Ok(id)
+    }
+
+    fn leave_index(&mut self, range: &KeyRange, place: u32) {
+        let moved = self.index.remove(range, place);
+        if let Some(moved) = moved.and_then(|moved| self.watchers.get_mut(moved)) {
+            moved.place = place;
+        }
+    }
+
+    /// Cancels the watcher of a [`Step::TooLarge`](crate::Step::TooLarge). Returns the response
+    /// that reports this.
+    pub fn cancel_too_large(
+        &mut self,
+        StreamId(id): StreamId,
+        watch_id: i64,
+        header: pb::ResponseHeader,
+    ) -> Option<pb::WatchResponse> {
+        let number = *self.streams.get(id)?.watchers.get(&watch_id)?;
+        let cancel_reason = TOO_LARGE.to_owned();
+        Some(pb::WatchResponse { cancel_reason, ..self.cancel(number, header) })
     }
 
     /// Removes a watcher of an open stream. Returns the response that says so.
@@ -241,8 +270,6 @@ impl Hub {
         stream.watchers.remove(&watcher.id);
         stream.notified.remove(&watcher.id);
         stream.future.remove(&(watcher.start, number));
-        stream.unsent.take_if(|_| stream.due.front() == Some(&number));
-        self.end_long_read(watcher.stream);
         pb::WatchResponse {
             header: Some(header),
             watch_id: watcher.id,
@@ -254,9 +281,8 @@ impl Hub {
     fn remove(&mut self, number: u32) -> Option<Watcher> {
         let watcher = self.watchers.remove(number)?;
         self.bytes -= WATCHER_BYTES + watcher.range.len();
-        let moved = self.index.remove(&watcher.range, watcher.place);
-        if let Some(moved) = moved.and_then(|moved| self.watchers.get_mut(moved)) {
-            moved.place = watcher.place;
+        if !watcher.lags() {
+            self.leave_index(&watcher.range, watcher.place);
         }
         Some(watcher)
     }
@@ -347,13 +373,17 @@ impl Hub {
             return;
         }
         let was_due = watcher.is_due();
-        if !was_due {
-            watcher.next = watcher.next.max(self.informed);
-        }
         watcher.until = self.next;
         if !was_due {
+            watcher.next = watcher.next.max(self.informed);
             let stream = watcher.stream;
             self.add_due(stream, number);
+        } else if !watcher.lags() {
+            watcher.unread += 1;
+            if watcher.lags() {
+                let (range, place) = (watcher.range.clone(), watcher.place);
+                self.leave_index(&range, place);
+            }
         }
     }
 
@@ -393,15 +423,12 @@ impl Hub {
     pub fn next(&mut self, StreamId(id): StreamId, now: &Now<'_>, work: &mut usize) -> Next {
         loop {
             let stream = self.streams.get_mut(id).expect("the stream is open");
-            let response = if stream.notify_next.is_some() {
-                self.notify(id, now)
-            } else if let Some(&watcher) = stream.due.front() {
-                if self.waits_for_memory(id) {
-                    return Next::Idle;
-                }
-                let response = self.read(id, watcher, now, work);
-                self.end_long_read(id);
-                response
+            stream.is_turn_of_events ^= true;
+            let may_read = stream.is_turn_of_events || stream.to_notify.is_empty();
+            let next = if let Some(watcher) = stream.due.pop_front_if(|_| may_read) {
+                self.read(id, watcher, now, work)
+            } else if !stream.to_notify.is_empty() {
+                self.notify(id, now).map(Next::Response)
             } else {
                 if let Some(progress) = self.progress(id, now) {
                     return Next::Response(progress.into());
@@ -409,60 +436,60 @@ impl Hub {
                 self.streams.get_mut(id).expect("the stream is open").is_waiting = true;
                 return Next::Idle;
             };
-            if let Some(response) = response {
-                return Next::Response(response);
+            if let Some(next) = next {
+                return next;
             }
             if *work == 0 {
-                let unsent = self.streams.get(id).and_then(|stream| stream.unsent.as_ref());
-                return Next::Working(unsent.map_or(0, |unsent| unsent.bytes));
+                return Next::Working;
             }
             *work -= 1;
         }
     }
 
-    /// Reads on for the first watcher of a stream that is due.
+    /// Reads for a watcher that was taken from those of a stream that are due.
     fn read(
         &mut self,
         stream_id: u32,
         number: u32,
         now: &Now<'_>,
         work: &mut usize,
-    ) -> Option<Response> {
+    ) -> Option<Next> {
         let stream = self.streams.get_mut(stream_id)?;
         let watcher = self.watchers.get_mut(number);
-        let Some(watcher) = watcher.filter(|one| one.stream == stream_id && one.is_due()) else {
-            stream.due.pop_front();
-            return None;
+        let watcher = watcher.filter(|one| one.stream == stream_id && one.is_due())?;
+        if watcher.lags() {
+            watcher.until = watcher.until.max(self.informed);
+        }
+        // At least one change, or a stream that alternates could never read.
+        *work = (*work).max(1);
+        let next = match watcher.read(now.view, &mut self.caches, &self.limits, work) {
+            Read::Compacted => {
+                return Some(Next::Response(self.cancel_compacted(number, now).into()));
+            }
+            Read::Events(events, _) if events.is_empty() => None,
+            Read::Events(events, revision) => {
+                let head = response(watcher.id, revision, now);
+                let fragment_bytes = watcher.options.fragment.then_some(self.limits.fragment_bytes);
+                Some(Next::Response(Response { head, events, fragment_bytes }))
+            }
+            Read::Long(revision) => {
+                let until = now.view.address(Revision(revision + 1));
+                let copy = Watcher { until, ..watcher.clone() };
+                watcher.next = until;
+                let (head, changes) =
+                    (response(watcher.id, revision, now), now.view.keep_changes());
+                Some(Next::Long(Box::new(LongResponse::new(head, changes, copy, self.limits))))
+            }
         };
-        let mut unsent = stream.unsent.take().unwrap_or_default();
-        let Limits { response_bytes, response_bytes_max, fragment_bytes, .. } = self.limits;
-        let encoded = &mut self.encoded;
-        match watcher.read(now.view, encoded, &mut unsent, response_bytes, work) {
-            Stop::Compacted => return Some(self.cancel_compacted(number, now).into()),
-            _ if unsent.bytes > response_bytes_max => {
-                let cancel_reason = TOO_LARGE.to_owned();
-                let canceled = self.cancel(number, now.header);
-                return Some(pb::WatchResponse { cancel_reason, ..canceled }.into());
-            }
-            Stop::WithinRevision => {
-                stream.unsent = Some(unsent);
-                return None;
-            }
-            Stop::Complete => {}
-        }
-        stream.due.pop_front();
-        if watcher.is_due() {
-            stream.due.push_back(number);
-        }
-        if unsent.events.is_empty() {
-            return None;
-        }
-        if watcher.options.progress_notify {
+        if next.is_some() && watcher.options.progress_notify {
             stream.notified.insert(watcher.id, false);
         }
-        let fragment_bytes = watcher.options.fragment.then_some(fragment_bytes);
-        let head = response(watcher.id, unsent.revision, now);
-        Some(Response { head, events: unsent.events, fragment_bytes })
+        if watcher.is_due() {
+            stream.due.push_back(number);
+        } else if std::mem::take(&mut watcher.unread) == Watcher::UNREAD_MAX {
+            self.enter_index(number);
+        }
+        next
     }
 
     /// Cancels a watcher that needs compacted changes. As with etcd, the response has no revision.

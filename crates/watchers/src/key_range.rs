@@ -44,12 +44,17 @@ impl KeyRange {
     pub(crate) fn len(&self) -> usize {
         match self {
             KeyRange::Key(key) => key.len(),
-            KeyRange::Keys(keys) => keys.first.len() + keys.end.as_ref().map_or(0, |end| end.len()),
+            KeyRange::Keys(keys) => keys.len(),
         }
     }
 }
 
 impl KeySpan {
+    /// Returns the bytes of its keys.
+    pub(crate) fn len(&self) -> usize {
+        self.first.len() + self.end.as_ref().map_or(0, |end| end.len())
+    }
+
     /// Returns whether keys at or behind this one may still be in the range.
     pub(crate) fn ends_after(&self, key: &[u8]) -> bool {
         self.end.as_deref().is_none_or(|end| key < end)

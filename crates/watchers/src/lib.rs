@@ -11,6 +11,10 @@
 //! watcher starts in the past, has a client that reads slowly, or is told of everything at once: it reads on from its
 //! cursor. An event is encoded once for all who want it at about the same time.
 //!
+//! A watcher that stays due for many revisions leaves the index until it has caught up, so a stalled
+//! client costs the others nothing. A revision with many or large events is not collected, but sent
+//! piece by piece from the history ([`LongResponse`]).
+//!
 //! That a watcher is due is a hint. It may be due for nothing, but never misses anything: whoever reads looks at each
 //! change once more.
 //!
@@ -28,9 +32,12 @@
 //! Reads a clock, waits, draws random numbers, or keeps a view.
 
 mod encoded_events;
+mod gaps;
 mod hub;
 mod index;
 mod key_range;
+mod long_response;
+mod pieces;
 mod response;
 mod slots;
 mod span_tree;
@@ -39,4 +46,6 @@ mod watcher;
 
 pub use encoded_events::key_value;
 pub use hub::{Hub, Limits, Next, Now, StreamId};
+pub use long_response::{LongResponse, Step};
+pub use pieces::{Piece, Pieces};
 pub use response::Response;

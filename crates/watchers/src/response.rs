@@ -22,6 +22,16 @@ impl From<WatchResponse> for Response {
 }
 
 impl Response {
+    /// Returns all messages, as a client decodes them.
+    pub fn decode(self) -> Vec<WatchResponse> {
+        let mut messages = Vec::new();
+        self.messages(|head, events| {
+            let message = Bytes::from([head.encode_to_vec(), events.concat()].concat());
+            messages.push(WatchResponse::decode(message).expect("it was encoded here"));
+        });
+        messages
+    }
+
     /// Visits the messages of the response, which must be sent one after the other with nothing between. Each has the
     /// fields of a [`WatchResponse`], and those of its events behind them, encoded.
     pub fn messages(mut self, mut visit: impl FnMut(&WatchResponse, &[Bytes])) {

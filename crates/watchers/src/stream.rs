@@ -1,7 +1,8 @@
 //! One stream of a client, with any number of watchers.
 
-use crate::watcher::{Unsent, Watcher};
+use crate::watcher::Watcher;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::RangeInclusive;
 
 /// The watchers of a stream, and what its client has still to be told.
 #[derive(Debug, Default)]
@@ -12,12 +13,12 @@ pub(crate) struct Stream {
     next_id: i64,
     /// Watchers that are due, in the order in which they read. One that was removed may be among them.
     pub(crate) due: VecDeque<u32>,
-    /// The events of the first one of these, if its last revision was not read to the end.
-    pub(crate) unsent: Option<Unsent>,
     /// Watchers that are told of their progress now and then, and whether they got nothing since the last time.
     pub(crate) notified: BTreeMap<i64, bool>,
-    /// The first of these whose turn it is, while they are told.
-    pub(crate) notify_next: Option<i64>,
+    /// The ids among these that are still to be told in this round. The last range comes first.
+    pub(crate) to_notify: Vec<RangeInclusive<i64>>,
+    /// Whether events come before the next notification. They alternate, so that neither starves.
+    pub(crate) is_turn_of_events: bool,
     /// The revision that the stream must have reached for the answer to a progress request.
     pub(crate) progress_wanted: Option<i64>,
     /// Watchers that had to begin later when they were created, by the revision from which on they want changes.

@@ -1,28 +1,33 @@
 //! One watcher: a cursor into the history.
 
 use crate::encoded_events::EncodedEvents;
+use crate::gaps::Gaps;
+use crate::hub::Limits;
 use crate::key_range::KeyRange;
 use bytes::Bytes;
 use store::{Address, ChangeRef, View};
 
-/// Changes of other keys in a row after which a watcher's next change is looked for in the index of keys.
-const SEEK_AFTER: u32 = 16;
+/// Numbers of consecutive changes of other keys after which a watcher's next change is looked for in
+/// the index of keys, and the work that this may take: about as much as those changes took.
+const SEEKS: [(usize, usize); 2] = [(16, 512), (512, 16 << 10)];
 
 /// A watcher, and how far it has read. There may be millions.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Watcher {
     pub(crate) range: KeyRange,
     /// The number by which client and server name it.
     pub(crate) id: i64,
     pub(crate) stream: u32,
-    /// The place among all watchers of the same range.
+    /// The place among all watchers of the same range, while it is in the index.
     pub(crate) place: u32,
+    /// How often it was informed of a revision since it was last up to date.
+    pub(crate) unread: u8,
     /// No change before this revision is for it.
     pub(crate) start: i64,
     /// The first change that it may still need.
     pub(crate) next: Address,
-    /// The end of the changes among which there may be some for it: the end of a revision. The watcher is *due* while that
-    /// is behind `next`.
+    /// The end of the changes among which there may be some for it: the end of a revision. The
+    /// watcher is *due* while that is behind `next`.
     pub(crate) until: Address,
     pub(crate) options: Options,
 }
@@ -41,101 +46,144 @@ pub(crate) struct Options {
     pub(crate) is_lost: bool,
 }
 
-/// The events for one watcher that are not sent yet.
+/// The results of earlier reads that other watchers can use.
 #[derive(Debug, Default)]
-pub(crate) struct Unsent {
-    pub(crate) events: Vec<Bytes>,
-    pub(crate) bytes: usize,
-    /// The change of the first event.
-    pub(crate) from: Address,
-    /// The revision of the last event.
-    last_event: i64,
-    /// The last revision that was read to its end, once they can be sent.
-    pub(crate) revision: i64,
+pub(crate) struct Caches {
+    encoded: EncodedEvents,
+    gaps: Gaps,
 }
 
-/// The reason why a watcher reads no further now.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Stop {
-    /// The events can be sent, if there are any: no revision is split.
-    Complete,
-    /// More events of the last revision may follow.
-    WithinRevision,
+/// The result of [`Watcher::read`].
+#[derive(Debug)]
+pub(crate) enum Read {
+    /// All events up to this revision, each as a field of a response. There may be none.
+    Events(Vec<Bytes>, i64),
+    /// The next change is an event of this revision, which is too long to be collected.
+    Long(i64),
     /// The next change was compacted.
     Compacted,
 }
 
+/// The revision that is being read, from its first event on.
+struct OpenRevision {
+    revision: i64,
+    first: Address,
+    /// The number of events before it.
+    earlier_events: usize,
+    bytes: usize,
+    changes: usize,
+}
+
 impl Watcher {
+    /// The value of `unread` at which a watcher *lags*. It then leaves the index, so that it costs
+    /// nothing for each further change, and looks at all changes itself until it has caught up.
+    pub(crate) const UNREAD_MAX: u8 = 16;
+
     pub(crate) fn is_due(&self) -> bool {
         self.next < self.until || self.options.is_lost
     }
 
-    fn wants(&self, change: &ChangeRef<'_>) -> bool {
-        let Options { no_puts, no_deletes, .. } = self.options;
-        let is_filtered = if change.is_delete() { no_deletes } else { no_puts };
-        !is_filtered
-            && self.start <= change.revision().0
-            && self.range.span().contains(change.key())
+    pub(crate) fn lags(&self) -> bool {
+        self.unread == Watcher::UNREAD_MAX
     }
 
-    /// Reads on, and collects events in `unsent` until they have about `bytes_max` bytes. Ends at a revision's end, unless
-    /// no `work` is left within one; each change and each KiB is a unit.
+    pub(crate) fn wants(&self, change: &ChangeRef<'_>) -> bool {
+        self.range.span().contains(change.key()) && self.passes(change)
+    }
+
+    pub(crate) fn wants_prev(&self, change: &ChangeRef<'_>) -> bool {
+        let Options { prev_kv, starts_compacted, .. } = self.options;
+        prev_kv && !(starts_compacted && change.revision().0 == self.start)
+    }
+
+    fn passes(&self, change: &ChangeRef<'_>) -> bool {
+        let Options { no_puts, no_deletes, .. } = self.options;
+        let is_filtered = if change.is_delete() { no_deletes } else { no_puts };
+        !is_filtered && self.start <= change.revision().0
+    }
+
+    /// Collects the events of whole revisions, until they fill a response or no `work` is left. Each
+    /// change and each KiB is a unit of work.
     pub(crate) fn read(
         &mut self,
         view: &View,
-        encoded: &mut EncodedEvents,
-        unsent: &mut Unsent,
-        bytes_max: usize,
+        caches: &mut Caches,
+        limits: &Limits,
         work: &mut usize,
-    ) -> Stop {
-        if self.options.is_lost {
-            return Stop::Compacted;
-        }
-        let (mut others, mut seek_after) = (0, SEEK_AFTER);
-        while self.next < self.until {
+    ) -> Read {
+        let (mut events, mut bytes, mut read_to) = (Vec::new(), 0, 0);
+        let (mut open, mut gap): (Option<OpenRevision>, _) = (None, (self.next, 0));
+        while self.next < self.until && !self.options.is_lost {
             let (at, Some(change)) = (self.next, view.change(self.next)) else {
-                return Stop::Compacted;
+                return Read::Compacted;
             };
             let revision = change.revision().0;
-            let is_split = unsent.last_event == revision;
-            if !is_split && (unsent.bytes >= bytes_max || *work == 0) {
-                // Other changes of the next revision may have been read, and none was for the watcher.
-                unsent.revision = unsent.revision.min(revision - 1);
-                return Stop::Complete;
+            open.take_if(|open| open.revision != revision);
+            if open.is_none() && (bytes >= limits.response_bytes || *work == 0) {
+                // Other changes of this revision may have been read, and none was for the watcher.
+                read_to = read_to.min(revision - 1);
+                break;
             }
-            if *work == 0 {
-                return Stop::WithinRevision;
+            (self.next, read_to, *work) = (change.next(), revision, work.saturating_sub(1));
+            if !self.range.span().contains(change.key()) {
+                gap.1 += 1;
+                self.skip_others(view, &caches.gaps, gap.1);
+            } else {
+                self.note_gap(&mut caches.gaps, std::mem::replace(&mut gap, (self.next, 0)), at);
+                if self.passes(&change) {
+                    let (first, earlier_events) = (at, events.len());
+                    let new =
+                        OpenRevision { revision, first, earlier_events, bytes: 0, changes: 0 };
+                    let open = open.get_or_insert(new);
+                    let room = limits.long_bytes - open.bytes;
+                    let with_prev = self.wants_prev(&change);
+                    let Some(event) = caches.encoded.get(at, &change, with_prev, room) else {
+                        return self.stop_before(open, events);
+                    };
+                    *work = work.saturating_sub(event.len() >> 10);
+                    (bytes, open.bytes) = (bytes + event.len(), open.bytes + event.len());
+                    events.push(event);
+                }
             }
-            *work -= 1;
-            (self.next, unsent.revision) = (change.next(), revision);
-            if self.wants(&change) {
-                let Options { prev_kv, starts_compacted, .. } = self.options;
-                let with_prev = prev_kv && !(starts_compacted && revision == self.start);
-                let event = encoded.get(at, &change, with_prev);
-                *work = work.saturating_sub(event.len() >> 10);
-                unsent.push(at, event, revision);
-                others = 0;
-                continue;
-            }
-            others += 1;
-            if others == seek_after {
-                let sought = view.seek(&self.range.span(), self.next);
-                // A range of many keys is not asked for again soon.
-                seek_after = if sought > self.next { SEEK_AFTER } else { u32::MAX };
-                (self.next, others) = (sought, 0);
+            if let Some(open) = &mut open {
+                open.changes += 1;
+                if open.changes > limits.work_max {
+                    return self.stop_before(open, events);
+                }
             }
         }
-        Stop::Complete
+        self.note_gap(&mut caches.gaps, gap, self.next);
+        if self.options.is_lost { Read::Compacted } else { Read::Events(events, read_to) }
     }
-}
 
-impl Unsent {
-    fn push(&mut self, at: Address, event: Bytes, revision: i64) {
-        if self.events.is_empty() {
-            self.from = at;
+    /// Goes back to the first event of a long revision. Earlier events are a response of their own.
+    fn stop_before(&mut self, long: &OpenRevision, mut events: Vec<Bytes>) -> Read {
+        self.next = long.first;
+        events.truncate(long.earlier_events);
+        match events.is_empty() {
+            true => Read::Long(long.revision),
+            false => Read::Events(events, long.revision - 1),
         }
-        self.bytes += event.len();
-        self.events.push(event);
-        self.last_event = revision;
+    }
+
+    /// Moves the cursor beyond changes of other keys if that is cheap, after so many of them.
+    fn skip_others(&mut self, view: &View, gaps: &Gaps, others: usize) {
+        let Some((_, work)) = SEEKS.iter().find(|(after, _)| *after == others) else { return };
+        if let KeyRange::Keys(span) = &self.range {
+            self.next = gaps.skip(span, self.next);
+        }
+        if self.next < self.until {
+            self.next = view.seek(&self.range.span(), self.next, *work);
+        }
+    }
+
+    /// Records a gap, given by its start and the changes that were scanned in it, unless the first
+    /// seek has crossed it.
+    fn note_gap(&self, gaps: &mut Gaps, (start, scanned): (Address, usize), end: Address) {
+        if let KeyRange::Keys(span) = &self.range
+            && scanned > 2 * SEEKS[0].0
+        {
+            gaps.add(span, start, end);
+        }
     }
 }

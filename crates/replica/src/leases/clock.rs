@@ -15,11 +15,14 @@ pub(crate) fn micros(span: Duration) -> Micros {
 
 /// The time in which the member ran.
 ///
-/// A member looks at the system's clock once a tick at least. A longer gap is a pause of the process or a jump of that clock,
-/// and nothing tells one from the other. A jump must not take leases away, so a gap counts as one tick.
+/// A member reads the system's clock at least once a tick. A gap of up to an election timeout counts:
+/// a CPU quota causes many of them, and the member serves renewals in between. A longer gap is a pause
+/// of the process or a jump of that clock. Neither may take leases away, so it counts as one tick.
 #[derive(Debug)]
 pub(crate) struct LeaseClock {
     tick: Duration,
+    /// The longest gap that counts in full.
+    gap_max: Duration,
     /// The last reading of the system's clock.
     read: Option<Duration>,
     now: Duration,
@@ -28,14 +31,14 @@ pub(crate) struct LeaseClock {
 }
 
 impl LeaseClock {
-    pub(crate) fn new(tick: Duration) -> LeaseClock {
-        LeaseClock { tick, read: None, now: Duration::ZERO, skipped: Duration::ZERO }
+    pub(crate) fn new(tick: Duration, gap_max: Duration) -> LeaseClock {
+        LeaseClock { tick, gap_max, read: None, now: Duration::ZERO, skipped: Duration::ZERO }
     }
 
     /// Takes a reading of the system's clock.
     pub(crate) fn set(&mut self, read: Duration) {
         let gap = read.saturating_sub(self.read.unwrap_or(read));
-        let counted = if gap > 2 * self.tick { self.tick } else { gap };
+        let counted = if gap > self.gap_max { self.tick } else { gap };
         self.read = self.read.max(Some(read));
         self.now += counted;
         self.skipped += gap - counted;

@@ -6,11 +6,13 @@
 //! - A member that takes renewals from clients has the leader note them, then itself, then the others. A renewal counts when
 //!   the leader and a majority have noted it in one term; then its client is answered. The same answers confirm that the
 //!   leader still leads, as those to a heartbeat do for a read ([`Renewals`]).
+//!   If too few respond, the leader relays the request to the others, and their responses back.
 //! - Only the leader has expired leases revoked, by entries of its own. From the proposal until the entry is applied it
 //!   renews no such lease: whoever asks is to ask again. So a leader that was deposed revokes nothing: its entries are
 //!   never committed, or they are applied before the next leader takes renewals.
 //! - A new leader first asks the others what they noted, until one of each majority has told it everything: then it has heard of
 //!   each renewal that ever counted ([`LeaseAges`]). Then the others ask it in turn, so that all know the same.
+//!   Expiry and the remaining time wait for this *recovery*. Renewals do not, because their ids supersede all earlier ones.
 //! - The leader numbers renewals ([`RenewalId`]). Of all that members tell the last renewal counts, and the first moment at which
 //!   anybody noted that. So a member that was late makes no lease longer.
 //! - A member that starts has forgotten what it noted ([`Remembers`]). It does not count until a leader has told it all, and
@@ -29,12 +31,12 @@ mod times;
 mod wire;
 
 pub use ages::{LeaseAge, LeaseAges, LeaseAgesRequest, Remembers};
-pub use renewals::{Renew, Renewed};
+pub use renewals::{Relay, Renew, Renewed};
 pub use times::RenewalId;
 
 use ages::{AGES_MAX, Knowledge};
 use clock::{LeaseClock, Micros, micros};
-use renewals::{Answered, NONE, REVOKING, Renewals};
+use renewals::{Answered, NONE, Recipients, Renewals, UNDECIDED};
 use times::{LeaseTimes, Renewal};
 
 use raft::{Index, NodeId, Persist, Term, Ticket};
@@ -54,8 +56,10 @@ pub(crate) struct Leases {
     leadership: (Option<NodeId>, Term),
     /// The moment since which that is so.
     led_since: Micros,
-    /// The last grant or renewal of this leader, once it knows of each renewal that ever counted.
+    /// The last grant or renewal of this leader, once it has applied an entry of its term.
     last: Option<RenewalId>,
+    /// The moment from which this leader has taken renewals, while it recovers the earlier ones.
+    recovers_since: Option<Micros>,
     /// Renewals that this leader has yet to answer, by the member that sent them; each once the entry is applied.
     held: BTreeMap<NodeId, (Index, Renew)>,
     /// Members that asked what this one knows, and are yet to be told.
@@ -82,10 +86,11 @@ pub(crate) struct Leases {
 }
 
 impl Leases {
-    /// Creates the memory of a member that starts in this term, with ticks of this length.
-    pub(crate) fn new(tick: Duration, boot_id: u64, term: Term) -> Leases {
+    /// Creates the memory of a member that starts in this term, with ticks and an election
+    /// timeout of these lengths.
+    pub(crate) fn new((tick, election): (Duration, Duration), boot_id: u64, term: Term) -> Leases {
         Leases {
-            clock: LeaseClock::new(tick),
+            clock: LeaseClock::new(tick, election),
             times: LeaseTimes::new(tick),
             renewals: Renewals::new(boot_id),
             knowledge: Knowledge::new(boot_id),
@@ -93,6 +98,7 @@ impl Leases {
             leadership: (None, Term(0)),
             led_since: 0,
             last: None,
+            recovers_since: None,
             held: BTreeMap::new(),
             asked_by: BTreeMap::new(),
             revoking: BTreeMap::new(),
@@ -107,7 +113,7 @@ impl Leases {
         }
     }
 
-    /// Renews those of these leases that exist and are not being revoked, if this member leads and knows enough.
+    /// Renews those of these leases that exist and are not being revoked, if this member leads.
     fn renew(&mut self, leases: &[LeaseId]) {
         let Some(last) = &mut self.last else { return };
         last.sequence += 1;

@@ -2,8 +2,8 @@
 
 use crate::context::Context;
 use crate::leases::{
-    AGES_MAX, Answered, LeaseAge, LeaseAges, LeaseAgesRequest, Leases, NONE, REVOKING, Remembers,
-    Renew, Renewal, RenewalId, Renewed, micros,
+    AGES_MAX, Answered, LeaseAge, LeaseAges, LeaseAgesRequest, Leases, NONE, Recipients, Relay,
+    Remembers, Renew, Renewal, RenewalId, Renewed, UNDECIDED, micros,
 };
 use crate::outbox::Outbox;
 use crate::peer::message::PeerMessage;
@@ -39,7 +39,7 @@ impl Leases {
 
     /// Returns whether this member leads and has completed lease recovery.
     pub(crate) fn is_ready(&self) -> bool {
-        self.last.is_some()
+        self.last.is_some() && self.recovers_since.is_none()
     }
 
     /// Notes that a lease was granted, or that an entry that revokes it was applied.
@@ -90,9 +90,9 @@ impl Leases {
     /// afterwards.
     pub(crate) fn on_other_voters(&mut self, context: &Context, counted: &Membership) {
         let (leader, term) = self.leadership;
-        let takes_renewals = context.leads(term) && self.last.is_some();
+        let knows_all = context.leads(term) && self.is_ready();
         let knowledge = &mut self.knowledge;
-        if !takes_renewals {
+        if !knows_all {
             knowledge.remembers.note_change(counted);
         }
         if leader != Some(context.id) {
@@ -142,11 +142,18 @@ impl Leases {
 
     /// Does what only a leader does, which has applied an entry of its term.
     fn lead(&mut self, context: &mut Context, outbox: &mut Outbox) {
-        if self.last.is_none() && !self.become_ready(context) {
-            return;
-        }
-        self.led_at = Some(self.clock.now());
         let applied = context.state.applied().index;
+        if self.last.is_none() {
+            self.last = Some(RenewalId { index: applied, sequence: 0 });
+            self.recovers_since = Some(self.clock.now());
+            let waiting = self.held.values().flat_map(|(_, renew)| &renew.leases);
+            self.renew(&waiting.copied().collect::<Vec<LeaseId>>());
+        }
+        self.finish_recovery(context);
+        let is_ready = self.is_ready();
+        if is_ready {
+            self.led_at = Some(self.clock.now());
+        }
         let served = self.held.extract_if(.., |_, (index, _)| *index <= applied);
         for (member, (_, renew)) in served.collect::<Vec<_>>() {
             let answer = self.serve_renewals(context, renew);
@@ -156,34 +163,31 @@ impl Leases {
                 outbox.peers.push((member, PeerMessage::Renewed(answer)));
             }
         }
-        if self.expiring.is_empty() && !self.is_expiry_paused && !self.is_log_full {
+        if is_ready && self.expiring.is_empty() && !self.is_expiry_paused && !self.is_log_full {
             self.revoke_expired(context);
         }
         // The only member has answered itself, and asked for the next ones.
         self.more |= self.held.values().any(|(index, _)| *index <= applied);
     }
 
-    /// Completes lease recovery on a new leader. If an acknowledged renewal may be missing, resets
-    /// every lease to its full TTL. Returns false while still waiting for peers.
-    fn become_ready(&mut self, context: &Context) -> bool {
-        let Leases { clock, times, knowledge, led_at, last, held, .. } = self;
+    /// Completes lease recovery on a new leader, unless it still waits for peers. If an acknowledged
+    /// renewal may be missing, resets every lease to its full TTL.
+    fn finish_recovery(&mut self, context: &Context) {
+        let Leases { clock, times, knowledge, led_at, last, recovers_since, .. } = self;
+        let (Some(since), Some(last)) = (*recovers_since, last) else { return };
         // Where there is no lease there is nothing to know.
         let knows_all = times.is_empty() || knowledge.is_complete(context.id);
         let ticks_max = context.limits.election_ticks_max;
         if !knows_all && !knowledge.is_over(context.node.membership(), context.now, ticks_max) {
-            return false;
+            return;
         }
-        let applied = context.state.applied();
-        knowledge.remembers = Remembers::All(applied.term);
+        *recovers_since = None;
+        knowledge.remembers = Remembers::All(context.state.applied().term);
         knowledge.ask(None);
-        let without_leader = led_at.map_or(Duration::ZERO, |at| clock.since(at));
-        let uncounted = if knows_all { without_leader } else { Duration::MAX };
-        let id = *last.insert(RenewalId { index: applied.index, sequence: 1 });
-        times.extend_all(uncounted, Renewal { id, at: clock.now() });
-        let waiting = held.values().flat_map(|(_, renew)| &renew.leases);
-        let waiting: Vec<LeaseId> = waiting.copied().collect();
-        self.renew(&waiting);
-        true
+        let without_leader = led_at.map_or(0, |at| (since - at).max(0));
+        let uncounted = if knows_all { without_leader } else { micros(Duration::MAX) };
+        last.sequence += 1;
+        times.extend_all(uncounted, Renewal { id: *last, at: clock.now() });
     }
 
     /// Proposes to revoke leases that have expired, some at a time.
@@ -212,19 +216,24 @@ impl Leases {
     /// Sends what this member's clients ask, first to the leader, then to the others.
     fn send_renewals(&mut self, context: &Context, outbox: &mut Outbox) {
         let Status { leader: Some(leader), term, .. } = context.status() else { return };
-        let Some((renew, to_leader)) = self.renewals.next(term, context.now) else { return };
-        if to_leader && leader == context.id {
-            self.on_renew(context, context.id, renew, outbox);
-            return;
+        let Some((renew, recipients)) = self.renewals.next(term, context.now) else { return };
+        if recipients == Recipients::Leader && leader == context.id {
+            return self.on_renew(context, context.id, renew, outbox);
         }
+        let is_relayed = recipients == Recipients::OthersAgain
+            && context.state.feature_level() >= FeatureLevel::RELAYED_RENEWALS;
         for peer in peers(context) {
-            if to_leader == (peer == leader) {
+            if (recipients == Recipients::Leader) == (peer == leader) {
                 outbox.peers.push((peer, PeerMessage::Renew(renew.clone())));
+            } else if is_relayed {
+                let relayed = Renew { origin: Some(context.id), ..renew.clone() };
+                outbox.peers.push((leader, PeerMessage::Renew(relayed)));
             }
         }
     }
 
-    /// Notes renewals, and answers: at once, or, if this member leads, when it knows enough.
+    /// Notes renewals, and answers: at once, or, if this member leads, when it has applied
+    /// what was committed before.
     pub(crate) fn on_renew(
         &mut self,
         context: &Context,
@@ -235,6 +244,12 @@ impl Leases {
         let Status { term, leader, commit, .. } = context.status();
         if renew.term != term {
             return;
+        }
+        if leader == Some(context.id) && renew.origin.is_some() {
+            let others = peers(context).into_iter().filter(|peer| *peer != from);
+            return outbox
+                .peers
+                .extend(others.map(|peer| (peer, PeerMessage::Renew(renew.clone()))));
         }
         if leader == Some(context.id) {
             // At once, so that nobody's lease expires while its renewal waits.
@@ -251,7 +266,8 @@ impl Leases {
         }
         self.note(&renew, context.state.applied().index);
         if self.durable.term == term {
-            let answer = Renewed { term, round: renew.round, ..Renewed::default() };
+            let relay = renew.origin.map(|origin| Relay { origin, noted_by: context.id });
+            let answer = Renewed { term, round: renew.round, relay, ..Renewed::default() };
             outbox.peers.push((from, PeerMessage::Renewed(answer)));
         }
     }
@@ -263,14 +279,17 @@ impl Leases {
         let Leases { clock, times, revoking, last, .. } = &*self;
         let renewed = leases.into_iter().map(|lease| match context.state.lease(lease) {
             None => NONE,
-            Some(_) if revoking.contains_key(&lease) => REVOKING,
+            Some(_) if revoking.contains_key(&lease) => UNDECIDED,
             Some(found) => found.ttl,
         });
-        let millis_left =
-            |lease| times.remaining(lease, clock.now()).map_or(NONE, |left| left / 1000);
+        let millis_left = |lease| match times.remaining(lease, clock.now()) {
+            None => NONE,
+            Some(_) if !self.is_ready() => UNDECIDED,
+            Some(left) => left / 1000,
+        };
         let statuses = Some(renewed.chain(asked.into_iter().map(millis_left)).collect());
         let membership = Some(context.node.membership().clone());
-        Renewed { term, round, statuses, membership, renewal: *last }
+        Renewed { term, round, statuses, membership, renewal: *last, relay: None }
     }
 
     /// Takes an answer to renewals of this member's clients.
@@ -284,6 +303,16 @@ impl Leases {
         if answer.term != context.status().term {
             return;
         }
+        let from = match answer.relay {
+            None => from,
+            Some(Relay { origin, noted_by }) if origin == context.id => noted_by,
+            Some(Relay { origin, .. }) => {
+                if context.leads(answer.term) && peers(context).contains(&origin) {
+                    outbox.peers.push((origin, PeerMessage::Renewed(answer)));
+                }
+                return;
+            }
+        };
         if let Some(renewed) = self.renewals.answered(from, answer) {
             self.note(&renewed, context.state.applied().index);
             // Also if these two are a quorum: this member may stand still, and then not know for how long.
@@ -330,7 +359,7 @@ impl Leases {
     /// Tells those who asked what this member knows, as soon as it can.
     fn tell_ages(&mut self, context: &Context, outbox: &mut Outbox) {
         let (applied, term) = (context.state.applied().index, context.status().term);
-        if self.durable.term != term || context.leads(term) && self.last.is_none() {
+        if self.durable.term != term || context.leads(term) && !self.is_ready() {
             return;
         }
         let can_be_told = |_: &_, asked: &mut LeaseAgesRequest| asked.applied <= applied;

@@ -13,8 +13,9 @@ const RESEND_TICKS: u64 = 4;
 
 /// The status of a lease that does not exist.
 pub(crate) const NONE: i64 = -1;
-/// The status of a lease that is being revoked: whoever asks again soon learns that it is gone.
-pub(crate) const REVOKING: i64 = -2;
+/// The status of a lease that is being revoked, or whose age a new leader does not know yet. The
+/// request is repeated at the next tick.
+pub(crate) const UNDECIDED: i64 = -2;
 
 /// A request to note that leases were renewed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -29,6 +30,8 @@ pub struct Renew {
     pub asked: Vec<LeaseId>,
     /// The id that the leader gave these renewals, once it has answered.
     pub renewal: Option<RenewalId>,
+    /// The member for which the leader relays this request to the others.
+    pub origin: Option<NodeId>,
 }
 
 /// The answer to [`Renew`]: the renewals are noted.
@@ -44,6 +47,26 @@ pub struct Renewed {
     pub membership: Option<Membership>,
     /// The id that the leader gave the renewals.
     pub renewal: Option<RenewalId>,
+    /// Set if the request was relayed, and the leader is to relay this response.
+    pub relay: Option<Relay>,
+}
+
+/// The two ends of a response that passes through the leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Relay {
+    /// The member whose clients renew the leases.
+    pub origin: NodeId,
+    /// The member that has noted the renewals.
+    pub noted_by: NodeId,
+}
+
+/// The members to which a round is sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Recipients {
+    Leader,
+    Others,
+    /// The others again, because too few of them have responded.
+    OthersAgain,
 }
 
 /// A request that is answered, with the status of its lease: its time-to-live in seconds if it was renewed, or the
@@ -112,8 +135,8 @@ impl Renewals {
         self.waiting.push(Waiter { request: Some(request), lease, query, deadline });
     }
 
-    /// Returns what is to be sent now, again if an answer did not come, and whether the leader is to have it or all others.
-    pub(crate) fn next(&mut self, term: Term, now: u64) -> Option<(Renew, bool)> {
+    /// Returns what is to be sent now, again if an answer did not come, and to whom.
+    pub(crate) fn next(&mut self, term: Term, now: u64) -> Option<(Renew, Recipients)> {
         // What was noted in an earlier term says nothing in this one.
         let is_useless = |round: &Round| {
             round.term != term
@@ -128,8 +151,12 @@ impl Renewals {
             self.begin(term, waiters);
         }
         let round = self.round.as_mut().filter(|round| round.is_due(now))?;
-        round.sent_at = Some(now);
-        Some((round.message(), round.statuses.is_none()))
+        let recipients = match (&round.statuses, round.sent_at.replace(now)) {
+            (None, _) => Recipients::Leader,
+            (Some(_), None) => Recipients::Others,
+            (Some(_), Some(_)) => Recipients::OthersAgain,
+        };
+        Some((round.message(), recipients))
     }
 
     /// Gives the round up. Its requests are the first of the next one.
@@ -158,7 +185,7 @@ impl Renewals {
         });
     }
 
-    /// Lets those ask again whose lease was being revoked.
+    /// Repeats the requests whose status was undecided.
     pub(crate) fn tick(&mut self) {
         self.waiting.append(&mut self.postponed);
     }
@@ -201,7 +228,7 @@ impl Renewals {
         {
             let Waiter { request, query, .. } = waiter;
             match request {
-                Some(_) if status == REVOKING => self.postponed.push(waiter),
+                Some(_) if status == UNDECIDED => self.postponed.push(waiter),
                 Some(request) => answered.push(Answered { request, query, status }),
                 None => {}
             }
@@ -266,7 +293,14 @@ impl Round {
             None => (leases(true), leases(false)),
             Some(_) => (self.renewed().collect(), Vec::new()),
         };
-        Renew { term: self.term, round: self.number, leases, asked, renewal: self.renewal }
+        Renew {
+            term: self.term,
+            round: self.number,
+            leases,
+            asked,
+            renewal: self.renewal,
+            origin: None,
+        }
     }
 
     /// Yields the leases that the leader has renewed.

@@ -159,9 +159,9 @@ impl LeaseTimes {
 
     /// Gives all leases so much more time, though no more than `renewal` would. Its id lets the new times replace those
     /// that others have noted.
-    pub(crate) fn extend_all(&mut self, by: Duration, renewal: Renewal) {
+    pub(crate) fn extend_all(&mut self, by: Micros, renewal: Renewal) {
         // All at once: there may be a million.
-        let (by, mut due) = (micros(by), Vec::new());
+        let mut due = Vec::new();
         for (lease, times) in &mut self.leases {
             times.last = Renewal { at: renewal.at.min(times.last.at + by), ..renewal };
             if times.due == Micros::MAX {
@@ -258,10 +258,10 @@ mod tests {
     #[test]
     fn time_without_a_leader_does_not_count() {
         let mut times = with_lease();
-        times.extend_all(Duration::from_secs(45), renewal(2, 1, 50));
+        times.extend_all(45 * SECOND, renewal(2, 1, 50));
         assert_eq!(expired(&mut times, 65), []);
         assert_eq!(expired(&mut times, 66), [LEASE]);
-        times.extend_all(Duration::MAX, renewal(3, 1, 70));
+        times.extend_all(micros(Duration::MAX), renewal(3, 1, 70));
         assert_eq!(times.remaining(LEASE, 70 * SECOND), Some(20 * SECOND), "never more than all");
     }
 

@@ -1,10 +1,10 @@
 //! The messages about leases, as they are on the wire.
 
 use super::ages::{CHANGES_MAX, LeaseAge, LeaseAges, LeaseAgesRequest, Remembers};
-use super::renewals::{Renew, Renewed};
+use super::renewals::{Relay, Renew, Renewed};
 use super::times::RenewalId;
 use bytes::Bytes;
-use raft::{Index, Membership, Term, decode_membership, encode_membership};
+use raft::{Index, Membership, NodeId, Term, decode_membership, encode_membership};
 use std::time::Duration;
 use store::LeaseId;
 use wire::peer as pb;
@@ -12,21 +12,21 @@ use wire::peer as pb;
 impl Renew {
     /// Returns a bound of the message's length.
     pub(crate) fn bytes(&self) -> usize {
-        8 * (self.leases.len() + self.asked.len()) + 64
+        8 * (self.leases.len() + self.asked.len()) + 80
     }
 
     pub(crate) fn encode(self) -> pb::Renew {
         let ids = |leases: Vec<LeaseId>| leases.into_iter().map(|lease| lease.0).collect();
-        let Renew { term, round, leases, asked, renewal } = self;
-        let renewal = renewal.map(encode_id);
-        pb::Renew { term: term.0, round, leases: ids(leases), asked: ids(asked), renewal }
+        let Renew { term, round, leases, asked, renewal, origin } = self;
+        let (renewal, origin) = (renewal.map(encode_id), origin.map_or(0, |id| id.0));
+        pb::Renew { term: term.0, round, leases: ids(leases), asked: ids(asked), renewal, origin }
     }
 
     pub(crate) fn decode(message: pb::Renew) -> Renew {
         let ids = |leases: Vec<i64>| leases.into_iter().map(LeaseId).collect();
-        let pb::Renew { term, round, leases, asked, renewal } = message;
-        let renewal = renewal.map(decode_id);
-        Renew { term: Term(term), round, leases: ids(leases), asked: ids(asked), renewal }
+        let pb::Renew { term, round, leases, asked, renewal, origin } = message;
+        let (renewal, origin) = (renewal.map(decode_id), member(origin));
+        Renew { term: Term(term), round, leases: ids(leases), asked: ids(asked), renewal, origin }
     }
 }
 
@@ -34,7 +34,7 @@ impl Renewed {
     /// Returns a bound of the message's length.
     pub(crate) fn bytes(&self) -> usize {
         let statuses = self.statuses.as_ref().map_or(0, Vec::len);
-        10 * statuses + self.membership.as_ref().map_or(0, membership_bytes) + 64
+        10 * statuses + self.membership.as_ref().map_or(0, membership_bytes) + 96
     }
 
     pub(crate) fn encode(self) -> pb::Renewed {
@@ -45,6 +45,8 @@ impl Renewed {
             statuses: self.statuses.unwrap_or_default(),
             membership: self.membership.as_ref().map_or_else(Bytes::new, encode_membership),
             renewal: self.renewal.map(encode_id),
+            origin: self.relay.map_or(0, |relay| relay.origin.0),
+            noted_by: self.relay.map_or(0, |relay| relay.noted_by.0),
         }
     }
 
@@ -55,6 +57,8 @@ impl Renewed {
             statuses: message.leads.then_some(message.statuses),
             membership: decode_membership(&message.membership),
             renewal: message.renewal.map(decode_id),
+            relay: member(message.origin)
+                .map(|origin| Relay { origin, noted_by: NodeId(message.noted_by) }),
         }
     }
 }
@@ -135,6 +139,10 @@ impl LeaseAges {
             leaderless: message.leaderless.map(Duration::from_millis),
         }
     }
+}
+
+fn member(id: u64) -> Option<NodeId> {
+    (id != 0).then_some(NodeId(id))
 }
 
 fn membership_bytes(membership: &Membership) -> usize {

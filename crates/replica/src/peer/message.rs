@@ -376,7 +376,7 @@ fn decode_entry(entry: pb::Entry) -> Result<Entry, Unreadable> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::leases::{LeaseAge, Remembers, RenewalId};
+    use crate::leases::{LeaseAge, Relay, Remembers, RenewalId};
     use std::time::Duration;
     use store::LeaseId;
 
@@ -422,6 +422,7 @@ mod tests {
                 leases: leases.clone(),
                 asked: leases,
                 renewal,
+                origin: Some(NodeId(u64::MAX)),
             }),
             PeerMessage::Renewed(Renewed {
                 term,
@@ -429,6 +430,7 @@ mod tests {
                 statuses: Some(vec![i64::MIN; len]),
                 membership: Some(voters.clone()),
                 renewal,
+                relay: Some(Relay { origin: NodeId(u64::MAX), noted_by: NodeId(u64::MAX - 1) }),
             }),
             PeerMessage::LeaseAgesRequest(LeaseAgesRequest { term, round, applied, after }),
             PeerMessage::LeaseAges(LeaseAges {

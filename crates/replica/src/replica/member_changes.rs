@@ -9,6 +9,7 @@
 //! looks at each request before it proposes it, and proposes its refusal in its place.
 
 use super::Replica;
+use crate::context::Context;
 use crate::outbox::Outbox;
 use crate::reply::{Reply, RequestId};
 use crate::state::cluster::members::{Member, MemberRefusal, Members};
@@ -35,6 +36,8 @@ pub(super) struct MemberChanges {
     proposed: Position,
     /// The last term in which this member tried to transfer leadership because it is leaving.
     transferred_in: Term,
+    /// The tick at which this member last applied a removal.
+    removed_at: u64,
 }
 
 /// A request whose change is in the list of members, and not complete.
@@ -76,6 +79,10 @@ impl Replica {
     /// Follows an entry that has changed the list, or whom consensus counts.
     pub(super) fn on_members_changed(&mut self, entry: &Entry) {
         self.note_members();
+        if entry.kind == EntryKind::Command && !self.context.state.member_list().leaving.is_empty()
+        {
+            self.member_changes.removed_at = self.context.now;
+        }
         if entry.kind == EntryKind::Membership && self.member_changes.counted.is_joint() {
             self.leases.on_other_voters(&self.context, &self.member_changes.counted);
         }
@@ -143,12 +150,23 @@ impl Replica {
         if !voters.contains(&self.context.id) {
             self.transfer_before_leaving(&voters);
         }
+        if self.is_removed_member_draining() {
+            return;
+        }
         while let Err(ChangeError::Behind(id)) =
             self.context.node.change_members(voters.iter().copied(), learners.iter().copied())
         {
             voters.remove(&id);
             learners.insert(id);
         }
+    }
+
+    /// Returns whether a removed member may still have writes in flight. It sends its clients away when
+    /// it applies its removal, and can answer their last writes only while it receives the log.
+    fn is_removed_member_draining(&self) -> bool {
+        let Context { now, limits, state, node, .. } = &self.context;
+        *now < self.member_changes.removed_at + limits.election_ticks
+            && state.member_list().leaving.iter().any(|member| node.hears(member.id))
     }
 
     /// Transfers leadership to one who stays, once in a term. Consensus would do that in the middle of the change,

@@ -44,6 +44,8 @@ pub(crate) struct Proposals {
     window: usize,
     /// Bytes of writes in flight for which this member's disk has space; more wait.
     disk_window: usize,
+    /// Bytes of writes in flight for which this member's log has room while it leads; more wait.
+    own_window: usize,
 }
 
 /// The most bytes under way to a leader. So what a broken connection loses is not sent again by the
@@ -97,6 +99,7 @@ impl Proposals {
             refused_by: None,
             window: WINDOW_MAX,
             disk_window: usize::MAX,
+            own_window: usize::MAX,
         }
     }
 
@@ -167,9 +170,13 @@ impl Proposals {
         Origin { member: self.member, boot_id: self.boot_id, sequence: self.last_sequence }
     }
 
-    /// This member itself may have everything under way: it is in its memory anyway.
     fn window_of(&self, leader: NodeId) -> usize {
-        if leader == self.member { self.disk_window } else { self.window.min(self.disk_window) }
+        self.disk_window.min(if leader == self.member { self.own_window } else { self.window })
+    }
+
+    /// Sets the bytes of writes in flight for which this leader's log has room.
+    pub(crate) fn set_own_window(&mut self, bytes: usize) {
+        self.own_window = bytes;
     }
 
     /// Sets the bytes of writes in flight for which the disk has space.

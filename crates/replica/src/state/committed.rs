@@ -37,6 +37,12 @@ impl Committed {
         Some(entry)
     }
 
+    /// Takes back the entry that was just removed, because it is not applied completely.
+    pub(crate) fn put_back(&mut self, entry: Entry) {
+        self.bytes += entry.bytes();
+        self.entries.push_front(entry);
+    }
+
     pub(crate) fn assert_invariants(&self) {
         assert!(self.entries.is_empty() == (self.bytes == 0), "what is handed out has bytes");
     }

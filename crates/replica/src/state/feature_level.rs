@@ -17,6 +17,9 @@
 //! | 6 | changes of members |
 //! | 7 | the same; checkpoints are taken only on request, and their digests cover the whole state |
 //! | 8 | alarms |
+//! | 9 | the same; costly commands are applied in slices instead of being refused |
+
+use store::CostLimits;
 
 /// A feature level; see the module's documentation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,7 +29,7 @@ impl FeatureLevel {
     /// The level at which every log starts.
     pub const FIRST: FeatureLevel = FeatureLevel(1);
     /// The highest level that this release supports.
-    pub const LATEST: FeatureLevel = FeatureLevel(8);
+    pub const LATEST: FeatureLevel = FeatureLevel(9);
     /// Since this level entries may have layout 2.
     pub(crate) const CALLERS: FeatureLevel = FeatureLevel(2);
     /// Since this level all members can take a checkpoint of another one, so logs may be cut.
@@ -45,4 +48,18 @@ impl FeatureLevel {
     pub const ALARMS: FeatureLevel = FeatureLevel(8);
     /// Up to this level members compare digests of the store; above it, of the whole state.
     pub(crate) const LAST_WITH_STORE_DIGEST: FeatureLevel = FeatureLevel(6);
+    /// Since this level only multiplied work is too costly.
+    const SLICED_COMMANDS: FeatureLevel = FeatureLevel(9);
+    /// Since this level a leader relays lease renewals.
+    pub(crate) const RELAYED_RENEWALS: FeatureLevel = FeatureLevel(9);
+
+    /// Returns the limits of a command's cost at this level, given those of one step.
+    pub fn cost_limits(self, one_step: CostLimits) -> CostLimits {
+        match self {
+            // The release of this level had no limits, and its logs must replay as it applied them.
+            FeatureLevel::FIRST => one_step.unlimited(),
+            level if level < FeatureLevel::SLICED_COMMANDS => one_step,
+            _ => one_step.sliced(),
+        }
+    }
 }

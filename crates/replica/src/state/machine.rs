@@ -11,7 +11,7 @@ use crate::state::schedule::Schedule;
 use crate::state::unsupported::Unsupported;
 use raft::{Entry, EntryKind, LogBase, Membership, Node, Position};
 use std::sync::Arc;
-use store::{Command, CostLimits, Lease, LeaseId, Revision, Store, View};
+use store::{Command, CostLimits, Lease, LeaseId, LongOutcome, Revision, Store, View};
 
 /// The store, the cluster's state, and the position up to which the log was applied to them.
 ///
@@ -25,6 +25,10 @@ pub struct StateMachine {
     /// Compacted revisions are still in memory.
     is_sweeping: bool,
     schedule: Schedule,
+    /// The limits of one step, from which the feature level derives those of the store.
+    cost_limits: CostLimits,
+    /// The lease that the unfinished command revokes.
+    revoked: Option<LeaseId>,
 }
 
 /// The result of an applied entry.
@@ -52,7 +56,18 @@ impl StateMachine {
         cluster: ClusterState,
         schedule: Schedule,
     ) -> StateMachine {
-        StateMachine { applied, store, cluster: Arc::new(cluster), is_sweeping: false, schedule }
+        let (cluster, cost_limits) = (Arc::new(cluster), CostLimits::default());
+        let mut state = StateMachine {
+            applied,
+            store,
+            cluster,
+            is_sweeping: false,
+            schedule,
+            cost_limits,
+            revoked: None,
+        };
+        state.set_cost_limits(cost_limits);
+        state
     }
 
     pub(crate) fn cluster(&self) -> &Arc<ClusterState> {
@@ -149,7 +164,8 @@ impl StateMachine {
     }
 
     pub(crate) fn set_cost_limits(&mut self, cost_limits: CostLimits) {
-        self.store.set_cost_limits(cost_limits);
+        self.cost_limits = cost_limits;
+        self.store.set_cost_limits(self.feature_level().cost_limits(cost_limits));
     }
 
     /// Whether compacted revisions are still in memory.
@@ -157,13 +173,22 @@ impl StateMachine {
         self.is_sweeping
     }
 
-    /// Removes compacted revisions from memory: about so many bytes of them.
-    pub(crate) fn sweep(&mut self, bytes_max: usize) {
-        self.is_sweeping = self.store.sweep(bytes_max);
+    /// Removes about so many bytes of compacted revisions from memory, up to the revision `until`.
+    /// Returns whether more of these are left.
+    pub(crate) fn sweep(&mut self, until: i64, bytes_max: usize) -> bool {
+        let has_more = self.store.sweep_until(until, bytes_max);
+        self.is_sweeping = has_more || until < self.compacted();
+        has_more
+    }
+
+    /// Returns whether an entry has been applied in part. No other method shows that part.
+    pub(crate) fn is_applying(&self) -> bool {
+        self.store.is_applying()
     }
 
     /// Applies the next entry of the log. `is_awaited` tells whether somebody waits for the answer to
     /// the request of this origin: an answer may be as large as a client likes, so no other is made.
+    /// Returns `None` for a long command, which [`StateMachine::resume`] continues.
     ///
     /// # Errors
     /// When this release cannot apply the entry. The state is unchanged, and no later entry may be applied.
@@ -174,22 +199,24 @@ impl StateMachine {
         &mut self,
         entry: &Entry,
         is_awaited: impl FnOnce(Origin) -> bool,
-    ) -> Result<Effect, Unsupported> {
+    ) -> Result<Option<Effect>, Unsupported> {
         assert!(entry.at.index == self.applied.index.next(), "entries are applied in order");
         if entry.kind != EntryKind::Command {
             self.advance_to(entry);
             let members_changed = entry.kind == EntryKind::Membership;
-            return Ok(Effect { members_changed, ..Effect::default() });
+            return Ok(Some(Effect { members_changed, ..Effect::default() }));
         }
         let (header, body) = Header::decode(&entry.payload).map_err(Unsupported::Command)?;
         if !is_of_level(&entry.payload, self.cluster.feature_level) {
             return Err(Unsupported::EarlyCommand(self.cluster.feature_level));
         }
-        self.advance_to(entry);
         let is_awaited = is_awaited(header.origin);
         let effect = match header.kind.part() {
             Part::Store => match &header.kind.decode_command(body) {
-                Ok(command) => return Ok(self.apply_to_store(command, is_awaited)),
+                Ok(command) => {
+                    let effect = self.apply_to_store(command, is_awaited);
+                    return Ok(effect.inspect(|_| self.advance_to(entry)));
+                }
                 Err(malformed) => Err(*malformed),
             },
             Part::Cluster => {
@@ -200,7 +227,25 @@ impl StateMachine {
                 Effect::default()
             }),
         };
-        Ok(effect.unwrap_or_else(|_| Effect { reply: Some(Reply::Malformed), ..Effect::default() }))
+        self.advance_to(entry);
+        let malformed = |_| Effect { reply: Some(Reply::Malformed), ..Effect::default() };
+        Ok(Some(effect.unwrap_or_else(malformed)))
+    }
+
+    /// Applies the next slice of the entry that [`StateMachine::apply`] has begun. Returns its effect
+    /// after the last one.
+    pub(crate) fn resume(&mut self, entry: &Entry) -> Option<Effect> {
+        let result = self.store.resume()?;
+        self.advance_to(entry);
+        let revision = self.store.revision();
+        let reply = match result {
+            Ok(LongOutcome::Lazy(outcome)) => {
+                Reply::AppliedLazily { outcome: Box::new(outcome), revision }
+            }
+            Ok(LongOutcome::Whole(outcome)) => Reply::Applied { outcome: Ok(outcome), revision },
+            Err(refusal) => Reply::Applied { outcome: Err(refusal), revision },
+        };
+        Some(Effect { reply: Some(reply), members_changed: false, lease: self.revoked.take() })
     }
 
     fn advance_to(&mut self, entry: &Entry) {
@@ -211,28 +256,28 @@ impl StateMachine {
     fn apply_to_cluster(&mut self, command: ClusterCommand) -> Effect {
         let before = self.cluster.members.clone();
         let reply = Arc::make_mut(&mut self.cluster).apply(command);
+        self.set_cost_limits(self.cost_limits);
         Effect { reply: Some(reply), members_changed: self.cluster.members != before, lease: None }
     }
 
-    fn apply_to_store(&mut self, command: &Command, is_awaited: bool) -> Effect {
+    fn apply_to_store(&mut self, command: &Command, is_awaited: bool) -> Option<Effect> {
         if !self.cluster.alarms.is_empty()
             && let Some(kind) = self.cluster.alarms.refusal(command)
         {
-            return Effect { reply: Some(Reply::Alarmed(kind)), ..Effect::default() };
+            return Some(Effect { reply: Some(Reply::Alarmed(kind)), ..Effect::default() });
         }
         self.is_sweeping |= matches!(command, Command::Compact(_));
-        let (reply, is_done) = if is_awaited {
-            let outcome = self.store.apply(command);
-            let is_done = outcome.is_ok();
-            (Some(Reply::Applied { outcome, revision: self.store.revision() }), is_done)
-        } else {
-            (None, self.store.apply_unanswered(command).is_ok())
-        };
+        let outcome = self.store.begin(command, is_awaited).transpose();
         let lease = match command {
-            Command::LeaseGrant(grant) if is_done => Some(grant.id),
+            Command::LeaseGrant(grant) if matches!(outcome, Some(Ok(_))) => Some(grant.id),
             Command::LeaseRevoke(revoke) => Some(revoke.id),
             _ => None,
         };
-        Effect { reply, members_changed: false, lease }
+        let Some(outcome) = outcome else {
+            self.revoked = lease;
+            return None;
+        };
+        let reply = is_awaited.then(|| Reply::Applied { outcome, revision: self.store.revision() });
+        Some(Effect { reply, members_changed: false, lease })
     }
 }

@@ -561,3 +561,41 @@ fn a_follower_asks_again_after_a_renewal_without_an_id() {
     let next = cluster.elect();
     assert_lived(30 + ticks_until_gone(&mut cluster, next), TTL_TICKS);
 }
+
+#[test]
+fn new_leader_renews_at_once_and_tells_the_remaining_time_after_its_recovery() {
+    let (mut cluster, old) = with_lease(3, 40);
+    cluster.loses = |message| matches!(message, PeerMessage::LeaseAges(_));
+    cluster.crash(old, || true);
+    let leader = cluster.elect();
+    cluster.tick(2);
+    let follower = cluster.follower();
+    let asked = ask(&mut cluster, follower, LeaseQuery::TimeToLive);
+    for member in [leader, follower] {
+        renew(&mut cluster, member);
+    }
+    cluster.tick(10);
+    assert_eq!(cluster.reply(asked), None);
+    cluster.loses = |_| false;
+    cluster.tick(10);
+    assert!(matches!(cluster.reply(asked), Some(Reply::LeaseTimeToLive { remaining: Some(1..) })));
+    let lived = 20 + ticks_until_gone(&mut cluster, leader);
+    assert!((TTL_TICKS..TTL_TICKS + 20).contains(&lived), "{lived} ticks");
+}
+
+#[test]
+fn member_that_reaches_only_the_leader_renews_through_it() {
+    let (mut cluster, leader) = with_lease(5, 41);
+    let lone = cluster.follower();
+    cluster.isolate(lone);
+    cluster.cut.retain(|link| ![(lone, leader), (leader, lone)].contains(link));
+    let renewed = ask(&mut cluster, lone, LeaseQuery::Renew);
+    cluster.tick(5);
+    assert_eq!(cluster.reply(renewed), Some(&Reply::LeaseRenewed { ttl: TTL }));
+
+    // The leader's own word is no quorum.
+    cluster.loses = |message| matches!(message, PeerMessage::Renewed(it) if it.relay.is_some());
+    let renewed = ask(&mut cluster, lone, LeaseQuery::Renew);
+    cluster.tick(20);
+    assert_eq!(cluster.reply(renewed), None);
+}

@@ -11,6 +11,7 @@ mod event_loop;
 mod feature_level;
 mod lease_bounds;
 mod leases;
+mod long_commands;
 mod lost_files;
 mod member_changes;
 mod pieces;

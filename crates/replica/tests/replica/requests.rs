@@ -193,13 +193,15 @@ fn what_waits_for_a_leader_is_served_when_there_is_one() {
 }
 
 #[test]
-fn what_waits_for_a_leader_is_bounded() {
-    let mut cluster = Cluster::new(3, 9);
-    let value = "v".repeat(1000);
-    let requests: Vec<RequestId> = (0..6).map(|_| cluster.put(id(1), "k", &value)).collect();
-    let busy = |request: &&RequestId| cluster.reply(**request) == Some(&Reply::Busy);
-    assert_eq!(requests.iter().filter(busy).count(), 3, "three of them fit");
-    assert_eq!(cluster.reply(requests[0]), None, "the oldest keep their place");
+fn burst_beyond_the_admitted_bytes_waits_and_starves_no_follower() {
+    let (mut cluster, leader) = Cluster::led(3, 9);
+    let (follower, value) = (cluster.follower(), "v".repeat(1000));
+    let burst: Vec<RequestId> = (0..50).map(|_| cluster.put(leader, "k", &value)).collect();
+    let forwarded = cluster.put(follower, "k", &value);
+    cluster.settle();
+    let revisions: Vec<_> = burst.iter().map(|it| put_at(cluster.reply(*it)).unwrap()).collect();
+    assert!(revisions.is_sorted());
+    assert!(put_at(cluster.reply(forwarded)).unwrap() < revisions[10]);
 }
 
 #[test]
@@ -360,7 +362,9 @@ fn writes_count_until_they_are_applied_whether_somebody_waits_or_not() {
         }
     }
     let count = |reply| requests.iter().filter(|r| cluster.reply(**r) == Some(&reply)).count();
-    assert!(count(Reply::Busy) > 200 && count(Reply::TimedOut) + count(Reply::OutcomeUnknown) > 5);
+    assert!(
+        count(Reply::NoLeader) > 200 && count(Reply::TimedOut) + count(Reply::OutcomeUnknown) > 5
+    );
     cluster.settle();
     cluster.elect();
     cluster.tick(80);
@@ -761,7 +765,8 @@ fn forwards_and_own_writes_of_one_round_share_the_bound() {
     }
     cluster.round(leader, inputs);
     let bytes = cluster.status(leader).pinned_bytes;
-    assert!(bytes <= 4096, "{bytes} bytes");
+    // The last own write may exceed the bound, or small forwards could starve a large one.
+    assert!(bytes <= 4096 + 600, "{bytes} bytes");
 }
 
 /// Also where the leader had nothing before.

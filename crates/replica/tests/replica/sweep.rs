@@ -2,10 +2,11 @@
 
 use raft::{Fetch, NodeId, Notice, Persist};
 use replica::{
-    CheckpointWork, ChunkId, EventLoop, Input, NodeEvent, PeerMessage, Ports, ReadState, Release,
-    Reply, RequestId,
+    CheckpointWork, ChunkId, DiskWriter, EventLoop, Input, NodeEvent, PeerMessage, Ports,
+    ReadState, Release, Reply, RequestId, Watched,
 };
 use std::time::Duration;
+use wal::MemoryDisk;
 
 use crate::cluster::{Cluster, compact};
 
@@ -15,6 +16,7 @@ struct Recorder {
     step: Duration,
     persists: Vec<Persist>,
     replies: Vec<(RequestId, Reply)>,
+    watched: Watched,
 }
 
 impl Ports for Recorder {
@@ -43,6 +45,10 @@ impl Ports for Recorder {
 
     fn publish(&mut self, _: ReadState) {}
 
+    fn watched(&mut self) -> Watched {
+        self.watched
+    }
+
     fn reply(&mut self, replies: &mut Vec<(RequestId, Reply)>) {
         self.replies.append(replies);
     }
@@ -50,77 +56,84 @@ impl Ports for Recorder {
     fn notice(&mut self, _: Notice) {}
 }
 
+/// A physical compaction, which is answered after its sweep.
+struct Compaction {
+    event_loop: EventLoop,
+    writer: DiskWriter<MemoryDisk>,
+    ports: Recorder,
+    turns: u32,
+    working: Duration,
+}
+
+impl Compaction {
+    /// Compacts so many versions of one key, at a member whose clock advances by `step`.
+    fn start(versions: i64, step: Duration, watched: Watched) -> Compaction {
+        let (mut cluster, leader) = Cluster::led(1, 31);
+        for number in 0..versions {
+            cluster.put(leader, "k", &number.to_string());
+            if number % 10 == 0 {
+                cluster.settle();
+            }
+        }
+        cluster.settle();
+        let (request, proposal) = (cluster.request(), compact(versions, true));
+        let life = cluster.slots.get_mut(&leader).unwrap().life.take().unwrap();
+        let (persists, replies) = (Vec::new(), Vec::new());
+        let mut ports = Recorder { now: Duration::ZERO, step, persists, replies, watched };
+        let mut event_loop = EventLoop::new(life.replica, Duration::from_millis(25), ports.now);
+        event_loop
+            .turn([NodeEvent::Inputs(vec![Input::Propose { request, proposal }])], &mut ports);
+        Compaction { event_loop, writer: life.writer, ports, turns: 0, working: Duration::ZERO }
+    }
+
+    /// Runs turns until the response, or for so many seconds. Returns the time of the response.
+    fn run(&mut self, seconds: u64) -> Option<Duration> {
+        let Compaction { event_loop, writer, ports, turns, working } = self;
+        let end = ports.now + Duration::from_secs(seconds);
+        while ports.replies.is_empty() && ports.now < end {
+            let mut events = Vec::new();
+            if !ports.persists.is_empty() {
+                ports.persists.drain(..).for_each(|persist| writer.push(persist));
+                while writer.begin() {
+                    events.extend(writer.finish().unwrap().map(NodeEvent::Persisted));
+                }
+            } else if !event_loop.has_work() {
+                ports.now = ports.now.max(event_loop.wake_at());
+            }
+            let turn = ports.now;
+            event_loop.turn(events, ports);
+            *working += ports.now - turn;
+            *turns += 1;
+        }
+        matches!(&ports.replies[..], [(_, Reply::Applied { outcome: Ok(_), .. })])
+            .then_some(ports.now)
+    }
+}
+
 #[test]
 fn a_sweep_rests_most_of_the_time_and_ends() {
-    let (mut cluster, leader) = Cluster::led(1, 31);
-    for number in 0..20_000 {
-        cluster.put(leader, "k", &number.to_string());
-        if number % 10 == 0 {
-            cluster.settle();
-        }
-    }
-    cluster.settle();
-    let request = cluster.request();
-    let mut life = cluster.slots.get_mut(&leader).unwrap().life.take().unwrap();
-    let step = Duration::from_micros(300);
-    let (persists, replies) = (Vec::new(), Vec::new());
-    let mut ports = Recorder { now: Duration::ZERO, step, persists, replies };
-    let mut event_loop = EventLoop::new(life.replica, Duration::from_millis(25), ports.now);
-    let proposal = compact(20_000, true);
-    event_loop.turn([NodeEvent::Inputs(vec![Input::Propose { request, proposal }])], &mut ports);
-    let (mut working, mut turns) = (Duration::ZERO, 0);
-    let began = ports.now;
-    while ports.replies.is_empty() {
-        let mut events = Vec::new();
-        if !ports.persists.is_empty() {
-            ports.persists.drain(..).for_each(|persist| life.writer.push(persist));
-            while life.writer.begin() {
-                events.extend(life.writer.finish().unwrap().map(NodeEvent::Persisted));
-            }
-        } else if !event_loop.has_work() {
-            ports.now = ports.now.max(event_loop.wake_at());
-        }
-        let turn = ports.now;
-        event_loop.turn(events, &mut ports);
-        working += ports.now - turn;
-        turns += 1;
-        assert!(turns < 10_000, "it ends");
-    }
-    let answer = &ports.replies[..];
-    assert!(matches!(answer, [(_, Reply::Applied { outcome: Ok(_), .. })]), "{answer:?}");
+    let mut compaction = Compaction::start(20_000, Duration::from_micros(300), Watched::UNWATCHED);
+    let all = compaction.run(60).unwrap();
+    let Compaction { event_loop, turns, working, .. } = compaction;
     let longest = event_loop.longest_turn();
     assert!(longest <= Duration::from_millis(3), "a turn took {longest:?}");
-    let all = ports.now - began;
     assert!(turns > 5, "not in one go: {turns} turns");
     assert!(working * 2 < all, "{working:?} of {all:?} in {turns} turns");
 }
 
 #[test]
-fn each_compaction_postpones_the_sweep_but_not_for_ever() {
-    let (mut cluster, leader) = Cluster::led(1, 31);
-    for number in 0..100 {
-        cluster.put(leader, "k", &number.to_string());
-    }
-    cluster.settle();
-    let mut life = cluster.slots.get_mut(&leader).unwrap().life.take().unwrap();
-    let (step, persists, replies) = (Duration::from_micros(1), Vec::new(), Vec::new());
-    let mut ports = Recorder { now: Duration::ZERO, step, persists, replies };
-    let mut event_loop = EventLoop::new(life.replica, Duration::from_millis(25), ports.now);
-    // A physical compaction is answered after the sweep.
-    for revision in 2..100 {
-        let (request, proposal) = (cluster.request(), compact(revision, true));
-        let mut events = vec![NodeEvent::Inputs(vec![Input::Propose { request, proposal }])];
-        for _ in 0..15 {
-            event_loop.turn(std::mem::take(&mut events), &mut ports);
-            ports.persists.drain(..).for_each(|persist| life.writer.push(persist));
-            while life.writer.begin() {
-                events.extend(life.writer.finish().unwrap().map(NodeEvent::Persisted));
-            }
-            ports.now += Duration::from_millis(1);
-        }
-        if !ports.replies.is_empty() {
-            break;
-        }
-    }
-    assert!((500..550).contains(&ports.now.as_millis()), "first swept at {:?}", ports.now);
+fn sweep_waits_for_unseen_changes_as_long_as_it_takes() {
+    let step = Duration::from_micros(1);
+    let mut compaction = Compaction::start(100, step, Watched { seen: 50, caught_up: -1 });
+    assert_eq!(compaction.run(5), None);
+    assert!(compaction.working < Duration::from_millis(100), "it does not spin");
+    compaction.ports.watched = Watched { seen: 101, caught_up: 100 };
+    assert_eq!(compaction.run(1).map(|at| at.as_secs()), Some(5));
+}
+
+#[test]
+fn sweep_waits_for_watchers_that_are_behind_for_half_a_second() {
+    let step = Duration::from_micros(1);
+    let answered = Compaction::start(100, step, Watched { seen: 101, caught_up: -1 }).run(5);
+    assert!((500..550).contains(&answered.unwrap().as_millis()), "swept at {answered:?}");
 }

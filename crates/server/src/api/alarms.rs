@@ -68,7 +68,7 @@ impl ApiService {
     /// Returns whether the alarm was active before the change.
     async fn change_alarm(&self, change: &AlarmChange) -> Result<bool, Status> {
         let proposal = self.proposal(RequestKind::AlarmChange, &change.encode_to_vec())?;
-        match pending_requests::submit_and_wait(0, |request| Input::Propose { request, proposal })
+        match pending_requests::submit_and_wait(|request| Input::Propose { request, proposal })
             .await
         {
             Reply::AlarmChanged { was_active } => Ok(was_active),

@@ -8,10 +8,9 @@ use super::service::ApiService;
 use super::writes::unexpected;
 use crate::call::status;
 use crate::limits::WATCH_WORK_MAX;
-use crate::threads::readers::Busy;
+use crate::threads::readers::Length;
 use crate::threads::watching::WatchStream;
 use bytes::Bytes;
-use prost::Message;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use proto::etcdserverpb::request_op::Request;
@@ -136,27 +135,26 @@ impl ApiService {
     }
 
     /// Waits for the next response on a stream that [`ApiService::watch_claims`] has opened.
-    pub(super) async fn next_changes(
-        &self,
-        stream: &WatchStream,
-    ) -> Result<pb::WatchResponse, Status> {
+    pub(super) async fn next_changes(&self, stream: &WatchStream) -> pb::WatchResponse {
         loop {
             poll_fn(|context| stream.poll_ready(context)).await;
             let published = self.published.load_full();
             let now = Now { view: &published.view, header: self.header_of(&published) };
-            match stream.next(&now, &mut WATCH_WORK_MAX.clone()) {
-                Next::Response(response) => {
-                    let mut message = Vec::new();
-                    response.messages(|head, events| {
-                        message.extend(head.encode_to_vec());
-                        events.iter().for_each(|event| message.extend_from_slice(event));
-                    });
-                    return pb::WatchResponse::decode(&message[..])
-                        .map_err(|error| Status::internal(error.to_string()));
+            let messages = match stream.next(&now, &mut WATCH_WORK_MAX.clone()) {
+                Next::Response(response) => response.decode(),
+                // Any keys may be below a name, a million too.
+                Next::Long(response) => {
+                    self.shared.readers.run(Length::Long, |_| response.decode()).await
                 }
-                Next::Working(_) => tokio::task::yield_now().await,
-                Next::Idle => {}
-            }
+                Next::Working => {
+                    tokio::task::yield_now().await;
+                    continue;
+                }
+                Next::Idle => continue,
+            };
+            // There is none only for 2 GiB of events; the callers then read the claims again.
+            let canceled = pb::WatchResponse { canceled: true, ..Default::default() };
+            return messages.into_iter().next().unwrap_or(canceled);
         }
     }
 
@@ -174,8 +172,7 @@ impl ApiService {
                 let (length, _) = reads::estimate(view, &Read::Range(range.clone()));
                 let view = view.clone();
                 let work = move |_: &dyn Fn() -> bool| view.range(&range);
-                let found = self.shared.readers.run(0, length, work);
-                found.map_err(|Busy| status::busy())?.await.map_err(|_| status::stopped())?
+                self.shared.readers.run(length, work).await
             }
         };
         let found = found.map_err(|refusal| status::refused(&refusal))?;
@@ -244,7 +241,7 @@ impl Claim {
                 ..Default::default()
             })?;
             drop(published);
-            self.service.next_changes(&stream).await?;
+            self.service.next_changes(&stream).await;
         }
     }
 

@@ -133,14 +133,12 @@ impl ApiService {
         }
         let _turn = tokio::time::timeout(timeout, self.member_change.lock())
             .await
-            .map_err(|_| status::busy())?;
+            .map_err(|_| status::failed(&Reply::TimedOut, status::Access::Write))?;
         loop {
             let proposal = Proposal::new(RequestKind::MemberChange, &change);
-            let reply = pending_requests::submit_and_wait(0, |request| Input::Propose {
-                request,
-                proposal,
-            })
-            .await;
+            let reply =
+                pending_requests::submit_and_wait(|request| Input::Propose { request, proposal })
+                    .await;
             let retried_for = match reply {
                 Reply::MembersChanged(Ok(())) => return Ok(()),
                 Reply::MembersChanged(Err(MemberRefusal::InProgress | MemberRefusal::Alive)) => {

@@ -139,7 +139,7 @@ impl ApiService {
             let stream = self.watch_claims(watch)?;
             let mut leads = true;
             while leads {
-                let changes = self.next_changes(&stream).await?;
+                let changes = self.next_changes(&stream).await;
                 // A watch that ended, too, is a reason to look who leads.
                 leads = !changes.canceled;
                 for event in changes.events {
@@ -164,7 +164,8 @@ impl ApiService {
             filters: vec![FilterType::Nodelete.into()],
             ..Default::default()
         })?;
-        self.next_changes(&stream).await.map(drop)
+        self.next_changes(&stream).await;
+        Ok(())
     }
 }
 

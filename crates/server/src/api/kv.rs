@@ -8,10 +8,8 @@ use super::writes::{Answer, unexpected};
 use crate::call::{Call, Caller, Method, Requests, Responses, decode, decode_sound, status};
 use crate::limits::{
     RANGE_PAGE_KEYS, RANGE_STREAM_FIRST_KEYS, RANGE_STREAM_PART_BYTES, TXN_STEPS_DECODED_MAX,
-    WAITING_READ_BYTES,
 };
 use crate::threads::pending_requests::{self, DeadlinePassed};
-use crate::threads::readers::Busy;
 use bytes::Bytes;
 use proto::etcdserverpb as pb;
 use replica::{Input, Reply, RequestKind};
@@ -37,11 +35,10 @@ pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
 
 impl ApiService {
     fn range(self: &Arc<Self>, _: &Caller, message: Bytes, call: Call) {
-        let bytes = message.len();
         match checked_range(message) {
-            Ok((range, Consistency::Serializable)) => self.read(call, Read::Range(range), bytes),
+            Ok((range, Consistency::Serializable)) => self.read(call, Read::Range(range)),
             Ok((range, Consistency::Linearizable)) => {
-                self.read_linearizable(call, Read::Range(range), bytes)
+                self.read_linearizable(call, Read::Range(range))
             }
             Err(status) => call.refuse(&status),
         }
@@ -95,10 +92,8 @@ impl ApiService {
             return self.propose_costly(call, proposal, cost, answer);
         }
         match consistency {
-            Consistency::Serializable => self.read(call, Read::Txn(txn), message.len()),
-            Consistency::Linearizable => {
-                self.read_linearizable(call, Read::Txn(txn), message.len())
-            }
+            Consistency::Serializable => self.read(call, Read::Txn(txn)),
+            Consistency::Linearizable => self.read_linearizable(call, Read::Txn(txn)),
         }
     }
 
@@ -139,10 +134,9 @@ impl ApiService {
         mut responses: Responses,
     ) -> Result<(), Status> {
         let message = requests.only().await?;
-        let (mut pages, _permit) = self.streamed_range(message).await?;
+        let (mut pages, swept, _permit) = self.streamed_range(message).await?;
         let mut keys_max = RANGE_STREAM_FIRST_KEYS;
         let bytes_max = self.config.request_bytes_max.min(RANGE_STREAM_PART_BYTES);
-        let view = pages.view().clone();
         let sent = async {
             loop {
                 // A part is read only when there is room for it.
@@ -152,13 +146,13 @@ impl ApiService {
                 keys_max = RANGE_PAGE_KEYS;
             }
         };
-        self.while_affordable(&view, sent).await
+        self.while_affordable(swept, sent).await
     }
 
     async fn streamed_range(
         &self,
         message: Bytes,
-    ) -> Result<(RangePages, Option<SemaphorePermit<'_>>), Status> {
+    ) -> Result<(RangePages, u64, Option<SemaphorePermit<'_>>), Status> {
         let request: pb::RangeRequest = decode(message.clone())?;
         let ascending = matches!((request.sort_order, request.sort_target), (0, _) | (1, 0));
         let filtered = request.min_mod_revision != 0
@@ -174,32 +168,29 @@ impl ApiService {
             let why = "RangeStream does not support revision filters";
             return Err(Status::unimplemented(why));
         }
-        let bytes = message.len();
         let (range, consistency) = checked_range(message)?;
         if consistency == Consistency::Linearizable {
             self.read_barrier().await?;
         }
-        let permit = self.permit_for(&range).await;
+        let permit = self.permit_if(RangePages::is_held_whole(&range)).await;
         let published = self.published.load_full();
-        let header = self.header_of(&published);
+        let (header, swept) = (self.header_of(&published), published.view.swept_bytes());
         let (length, _) = reads::estimate(&published.view, &Read::Range(range.clone()));
         let pages =
             move |_: &dyn Fn() -> bool| RangePages::new(header, published.view.clone(), range);
-        let pages = self.shared.readers.run(bytes, length, pages).map_err(|Busy| status::busy())?;
-        Ok((pages.await.expect("a reader thread answers, or the process ends")?, permit))
+        Ok((self.shared.readers.run(length, pages).await?, swept, permit))
     }
 
     /// Reads after the published state holds every write that was acknowledged before the call.
-    fn read_linearizable(self: &Arc<Self>, call: Call, read: Read, bytes: usize) {
+    fn read_linearizable(self: &Arc<Self>, call: Call, read: Read) {
         let service = Arc::clone(self);
         let deadline = call.deadline;
         let next = move |reply| match reply {
-            Ok(Reply::Readable) => service.read(call, read, bytes),
+            Ok(Reply::Readable) => service.read(call, read),
             Ok(reply) => call.refuse(&status::failed(&reply, status::Access::Read)),
             Err(DeadlinePassed) => call.refuse(&status::deadline()),
         };
-        let held = bytes + WAITING_READ_BYTES;
-        pending_requests::submit(held, deadline, |request| Input::Read { request }, next);
+        pending_requests::submit(deadline, |request| Input::Read { request }, next);
     }
 }
 
@@ -233,10 +224,10 @@ fn steps(txn: &[u8]) -> usize {
             steps += 1;
             if number != COMPARE {
                 let nested = proto::fields(step).filter(|(number, _)| *number == TXN);
-                txns.extend(nested.map(|(_, txn)| txn).take(TXN_STEPS_DECODED_MAX));
+                txns.extend(nested.map(|(_, txn)| txn).take(TXN_STEPS_DECODED_MAX + 1));
             }
-            if steps + txns.len() > TXN_STEPS_DECODED_MAX {
-                return steps + txns.len();
+            if steps.max(txns.len()) > TXN_STEPS_DECODED_MAX {
+                return steps.max(txns.len());
             }
         }
     }

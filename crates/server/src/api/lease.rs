@@ -1,23 +1,17 @@
 //! The service `etcdserverpb.Lease`: keys that are deleted when nobody renews their lease any more.
 
-use super::reads::{self, Read};
 use super::service::ApiService;
 use super::writes::unexpected;
-use crate::call::{
-    Call, Caller, LongMessage, Method, Requests, Responses, decode, decode_sound, status,
-};
-use crate::limits::{LEASE_REQUESTS_MAX, WAITING_READ_BYTES};
+use crate::call::{Call, Caller, LongMessage, Method, decode, decode_sound, status};
+use crate::limits::{MEDIUM_READ_KEYS_MAX, SHORT_READ_KEYS_MAX};
 use crate::threads::pending_requests::submit_and_wait;
-use crate::threads::readers::{Busy, Length};
+use crate::threads::readers::Length;
 use bytes::Bytes;
-use futures_util::FutureExt;
-use futures_util::future::join_all;
 use prost::Message;
 use proto::etcdserverpb as pb;
 use replica::{Input, LeaseQuery, Reply, RequestKind};
 use std::sync::Arc;
-use std::time::Instant;
-use store::{Command, Cost, LeaseId, Outcome, Range};
+use store::{Command, Cost, LeaseId, Outcome};
 use tonic::Status;
 
 /// Bytes of a lease in the list of all.
@@ -81,63 +75,6 @@ impl ApiService {
         });
     }
 
-    /// Answers each request of a stream, in order. Those that came together are renewed together.
-    async fn keep_alive(
-        self: Arc<Self>,
-        mut requests: Requests,
-        mut responses: Responses,
-    ) -> Result<(), Status> {
-        self.check_leases()?;
-        let mut has_more = true;
-        while has_more {
-            let Some(first) = requests.next().await? else { return Ok(()) };
-            let mut renewals = vec![self.renew(first)];
-            while renewals.len() < LEASE_REQUESTS_MAX
-                && let Some(next) = requests.next().now_or_never()
-            {
-                let Some(next) = next? else {
-                    has_more = false;
-                    break;
-                };
-                renewals.push(self.renew(next));
-            }
-            let mut answers = join_all(renewals).await.into_iter().peekable();
-            while answers.peek().is_some() {
-                let mut batch = responses.batch();
-                let mut failed = Ok(());
-                while !batch.is_full()
-                    && failed.is_ok()
-                    && let Some(answer) = answers.next()
-                {
-                    failed = answer.map(|answer| batch.push(&answer, &[]));
-                }
-                if !batch.is_empty() {
-                    responses.room().await?;
-                    responses.send_batch(batch).await?;
-                }
-                failed?;
-            }
-        }
-        Ok(())
-    }
-
-    async fn renew(&self, message: Bytes) -> Result<pb::LeaseKeepAliveResponse, Status> {
-        let pb::LeaseKeepAliveRequest { id } = decode(message)?;
-        // As etcd does, which names the revision before the renewal.
-        let header = Some(self.header_of(&self.published.load()));
-        loop {
-            let asked_at = Instant::now();
-            let reply = self.ask_of_lease(LeaseId(id), LeaseQuery::Renew).await?;
-            let Reply::LeaseRenewed { ttl } = reply else { return Err(unexpected(&reply)) };
-            // The client counts from the answer, the members from when they were asked.
-            let late = asked_at.elapsed().as_secs().cast_signed();
-            if ttl <= 0 || late < ttl {
-                let ttl = if ttl <= 0 { 0 } else { ttl - late };
-                return Ok(pb::LeaseKeepAliveResponse { header, id, ttl });
-            }
-        }
-    }
-
     async fn time_to_live(
         self: Arc<Self>,
         request: pb::LeaseTimeToLiveRequest,
@@ -157,23 +94,27 @@ impl ApiService {
                 ..pb::LeaseTimeToLiveResponse::default()
             });
         };
-        let keys = if request.keys && found.keys > 0 {
-            // All keys are looked at.
-            let (length, _) = reads::estimate(&published.view, &Read::Range(everything()));
-            let view = published.view.clone();
-            let work = move |_: &dyn Fn() -> bool| view.lease_keys(lease);
-            let keys = self.shared.readers.run(0, length, work);
-            keys.map_err(|Busy| status::busy())?.await.map_err(|_| status::stopped())?
-        } else {
-            Vec::new()
+        let keys = match found.keys {
+            _ if !request.keys => Vec::new(),
+            count if count <= SHORT_READ_KEYS_MAX as u64 => published.view.lease_keys(lease),
+            count => {
+                let length =
+                    if count <= MEDIUM_READ_KEYS_MAX { Length::Medium } else { Length::Long };
+                self.shared.readers.run(length, move |_| published.view.lease_keys(lease)).await
+            }
         };
         let (ttl, granted_ttl) = (remaining / 1000, found.ttl);
         Ok(pb::LeaseTimeToLiveResponse { header, id: lease.0, ttl, granted_ttl, keys })
     }
 
-    async fn ask_of_lease(&self, lease: LeaseId, query: LeaseQuery) -> Result<Reply, Status> {
+    /// Passes a query to the node, and returns its reply unless that is a failure.
+    pub(super) async fn ask_of_lease(
+        &self,
+        lease: LeaseId,
+        query: LeaseQuery,
+    ) -> Result<Reply, Status> {
         let ask = |request| Input::Lease { request, lease, query };
-        match submit_and_wait(WAITING_READ_BYTES, ask).await {
+        match submit_and_wait(ask).await {
             reply @ (Reply::LeaseRenewed { .. } | Reply::LeaseTimeToLive { .. }) => Ok(reply),
             reply => Err(status::failed(&reply, status::Access::Read)),
         }
@@ -186,28 +127,24 @@ impl ApiService {
         }
         let published = self.published.load();
         let (header, view) = (self.header_of(&published), published.view.clone());
-        let expected = LISTED_BYTES * view.lease_count();
-        call.answer_from_reader(0, expected, Length::Medium, move |charge, _| {
+        let charge = call.charge(LISTED_BYTES * view.lease_count());
+        let encode = move |_: &dyn Fn() -> bool| {
             let mut response = LongMessage::new(charge);
-            response.add(&pb::LeaseLeasesResponse { header: Some(header), leases: Vec::new() })?;
+            response.add(&pb::LeaseLeasesResponse { header: Some(header), leases: Vec::new() });
             let mut leases = view.leases().map(|lease| pb::LeaseStatus { id: lease.id.0 });
             loop {
                 let part: Vec<_> = leases.by_ref().take(LIST_PART).collect();
                 if part.is_empty() {
                     return Ok(response.finish());
                 }
-                response.add(&pb::LeaseLeasesResponse { header: None, leases: part })?;
+                response.add(&pb::LeaseLeasesResponse { header: None, leases: part });
             }
-        });
+        };
+        call.after_reader(Length::Medium, encode, Call::send);
     }
 
     /// Refuses what needs leases while a member runs a release without them.
     pub(super) fn check_leases(&self) -> Result<(), Status> {
         self.check_level(RequestKind::LeaseGrant)
     }
-}
-
-fn everything() -> Range {
-    let all = Bytes::from_static(b"\0");
-    Range { key: all.clone(), range_end: all, ..Range::default() }
 }

@@ -3,7 +3,7 @@
 use super::alarms::alarm_type;
 use super::reads::check_wanted;
 use super::service::{API_VERSION, ApiService};
-use crate::call::{Call, Caller, LongMessage, Method, decode, status};
+use crate::call::{Call, Caller, Method, decode, status};
 use crate::threads::pending_requests;
 use crate::threads::readers::Length;
 use bytes::Bytes;
@@ -75,8 +75,7 @@ impl ApiService {
         if status.leader == Some(status.id) && to == status.leader {
             return Ok(pb::MoveLeaderResponse { header: None });
         }
-        match pending_requests::submit_and_wait(0, |request| Input::Transfer { request, to }).await
-        {
+        match pending_requests::submit_and_wait(|request| Input::Transfer { request, to }).await {
             Reply::Transferred(_) => Ok(pb::MoveLeaderResponse { header: None }),
             Reply::TimedOut => {
                 Err(Status::unknown("etcdserver: request timed out, leader transfer took too long"))
@@ -112,17 +111,14 @@ impl ApiService {
     ) {
         let published = self.published.load();
         let (header, view) = (self.header_of(&published), published.view.clone());
-        call.answer_from_reader(0, 0, Length::Long, move |charge, is_wanted| {
-            let mut response = LongMessage::new(charge);
-            response.add(&answer(hash_of(header, &view, revision, is_wanted)?))?;
-            Ok(response.finish())
-        });
+        let hash = move |is_wanted: &dyn Fn() -> bool| hash_of(header, &view, revision, is_wanted);
+        call.after_reader(Length::Long, hash, move |call, hash| call.answer(Ok(answer(hash))));
     }
 }
 
 /// Frees the disk space that this member does not need. It serves reads and writes meanwhile.
 async fn defragment(_: pb::DefragmentRequest) -> Result<pb::DefragmentResponse, Status> {
-    match pending_requests::submit_and_wait(0, |request| Input::Defragment { request }).await {
+    match pending_requests::submit_and_wait(|request| Input::Defragment { request }).await {
         Reply::Defragmented => Ok(pb::DefragmentResponse { header: None }),
         Reply::Alarmed(_) => Err(Status::resource_exhausted(
             "cannot write a checkpoint: the disk is full or failing; see the member's log",

@@ -10,9 +10,8 @@ use tonic::Status;
 /// The parts of one range. Merged, they are the whole response; the last one has header and count.
 #[derive(Clone)]
 pub(super) struct RangePages {
-    view: View,
     /// The range that is still to be read, with its number of keys as the limit; none once all is read.
-    rest: Option<Range>,
+    rest: Option<(View, Range)>,
     found: std::vec::IntoIter<KeyValue>,
     /// Header and count, for the last part; none once that was returned.
     last: Option<pb::RangeResponse>,
@@ -35,7 +34,7 @@ fn has_filters(range: &Range) -> bool {
 
 impl RangePages {
     /// Returns whether a range can be read page by page: ascending by key, and without filters.
-    pub(super) fn is_paged(range: &Range) -> bool {
+    fn is_paged(range: &Range) -> bool {
         range.sort_order != SortOrder::Descend
             && range.sort_target == SortTarget::Key
             && !has_filters(range)
@@ -52,33 +51,49 @@ impl RangePages {
         range: Range,
     ) -> Result<RangePages, Status> {
         let read = |range: &Range| view.range(range).map_err(|refusal| status::refused(&refusal));
-        let (kvs, more, count, rest) = if RangePages::is_paged(&range) && !range.count_only {
-            let count = read(&Range { count_only: true, ..range.clone() })?.count;
-            let limit = if range.limit > 0 { range.limit.min(count) } else { count };
-            (Vec::new(), limit < count, count, (limit > 0).then_some(Range { limit, ..range }))
-        } else {
-            let RangeResult { kvs, more, count } = read(&range)?;
-            (kvs, more, count, None)
-        };
-        let last = pb::RangeResponse { header: Some(header), kvs: Vec::new(), more, count };
-        Ok(RangePages { view, rest, found: kvs.into_iter(), last: Some(last) })
+        if !RangePages::is_paged(&range) || range.count_only {
+            return Ok(RangePages::of_result(header, read(&range)?));
+        }
+        let count = read(&Range { count_only: true, ..range.clone() })?.count;
+        let limit = if range.limit > 0 { range.limit.min(count) } else { count };
+        let totals = RangeResult { kvs: Vec::new(), more: limit < count, count };
+        let rest = (limit > 0).then_some((view, Range { limit, ..range }));
+        Ok(RangePages { rest, ..RangePages::of_result(header, totals) })
     }
 
-    /// Returns the view that is read.
-    pub(super) fn view(&self) -> &View {
-        &self.view
+    /// Returns the pages of a range that has been read.
+    pub(super) fn of_result(header: pb::ResponseHeader, result: RangeResult) -> RangePages {
+        let RangeResult { kvs, more, count } = result;
+        let last = pb::RangeResponse { header: Some(header), kvs: Vec::new(), more, count };
+        RangePages { rest: None, found: kvs.into_iter(), last: Some(last) }
+    }
+
+    /// Returns whether more than a page of a range may have to be held in memory.
+    pub(super) fn is_held_whole(range: &Range) -> bool {
+        let is_short = range.count_only
+            || range.range_end.is_empty()
+            || (1..=RANGE_PAGE_KEYS as i64).contains(&range.limit);
+        !is_short && !RangePages::is_paged(range)
+    }
+
+    /// Returns the number of keys that are in memory.
+    pub(super) fn held_keys(&self) -> usize {
+        self.found.len()
+    }
+
+    /// Leaves `more` and `count` out of the last part.
+    pub(super) fn without_totals(self) -> RangePages {
+        let last = self.last.map(|last| pb::RangeResponse { more: false, count: 0, ..last });
+        RangePages { last, ..self }
     }
 
     /// Reads the next page.
     fn read_page(&mut self) {
-        let Some(range) = self.rest.take() else { return };
-        let kvs = self.view.first_keys(&range, RANGE_PAGE_KEYS.min(range.limit as usize));
+        let Some((view, range)) = self.rest.take() else { return };
+        let kvs = view.first_keys(&range, RANGE_PAGE_KEYS.min(range.limit as usize));
         let limit = range.limit - kvs.len() as i64;
-        self.rest = kvs.last().filter(|_| limit > 0).map(|last| Range {
-            key: after(&last.key),
-            limit,
-            ..range
-        });
+        let key = kvs.last().filter(|_| limit > 0).map(|last| after(&last.key));
+        self.rest = key.map(|key| (view, Range { key, limit, ..range }));
         self.found = kvs.into_iter();
     }
 

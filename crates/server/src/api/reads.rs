@@ -7,13 +7,15 @@ use super::service::ApiService;
 use crate::call::{Call, Encoded, LongMessage, status};
 use crate::connections::budget::Charge;
 use crate::limits::{
-    EXPECTED_ANSWER_BYTES_MAX, MEDIUM_READ_KEYS_MAX, NESTED_READ_KEYS_MAX, NESTED_READ_OPS_MAX,
-    RANGE_PAGE_KEYS, SHORT_READ_KEYS_MAX,
+    INLINE_ANSWER_BYTES_MAX, MEDIUM_ANSWER_BYTES_MAX, MEDIUM_READ_KEYS_MAX, NESTED_READ_KEYS_MAX,
+    NESTED_READ_OPS_MAX, RANGE_PAGE_KEYS, SHORT_READ_KEYS_MAX,
 };
 use crate::threads::readers::Length;
-use proto::etcdserverpb as pb;
 use std::sync::Arc;
-use store::{Compare, CompareTarget, Cost, Op, Range, RangeResult, Refusal, SortTarget, Txn, View};
+use store::{
+    Compare, CompareTarget, Cost, Op, OpOutcome, Range, RangeResult, Refusal, SortTarget, Txn,
+    TxnOutcome, View,
+};
 use tonic::Status;
 
 /// A read whose request was checked.
@@ -24,62 +26,78 @@ pub(super) enum Read {
 }
 
 impl ApiService {
-    /// Reads the published state once the client has room for the answer. `bytes` is the length of the
-    /// request.
-    pub(super) fn read(self: &Arc<Self>, call: Call, read: Read, bytes: usize) {
+    /// Reads the published state once the client has room for the answer.
+    pub(super) fn read(self: &Arc<Self>, call: Call, read: Read) {
         let service = Arc::clone(self);
-        call.when_room(move |call| service.read_now(call, read, bytes));
+        call.when_room(move |call| service.read_now(call, read));
     }
 
-    fn read_now(self: &Arc<Self>, mut call: Call, read: Read, bytes: usize) {
+    fn read_now(self: &Arc<Self>, call: Call, read: Read) {
         let published = self.published.load();
-        let header = self.header_of(&published);
-        let view = &published.view;
-        match &read {
-            Read::Range(range) => match short_range(view, range) {
-                Some(Ok(found)) if call.prefers_pieces(payload_bytes(&found)) => {
-                    return self.answer_piecewise(call, (range.clone(), bytes), Length::Medium);
-                }
-                Some(found) => {
-                    let found = found.map_err(|refusal| status::refused(&refusal));
-                    return call
-                        .answer_read(found.map(|found| outcome::range(Some(header), found)));
-                }
-                None => {}
-            },
-            Read::Txn(txn) => {
-                if is_short_txn(view, txn) {
-                    let found = view.txn(txn).map_err(|refusal| status::refused(&refusal));
-                    return call.answer_read(found.map(|found| outcome::txn(Some(header), found)));
-                }
+        let (header, view) = (Some(self.header_of(&published)), &published.view);
+        let short = match &read {
+            Read::Range(range) => short_range(view, range).map(|found| found.map(Found::Range)),
+            Read::Txn(txn) => is_short_txn(view, txn).then(|| view.txn(txn).map(Found::Txn)),
+        };
+        match short {
+            Some(Ok(found)) if call.prefers_pieces(found.payload_bytes()) => {
+                self.read_piecewise(call, read, Length::Medium);
             }
+            Some(Ok(Found::Range(found))) => call.answer(Ok(outcome::range(header, found))),
+            Some(Ok(Found::Txn(found))) => call.answer(Ok(outcome::txn(header, found))),
+            Some(Err(refusal)) => call.refuse(&status::refused(&refusal)),
+            None => match (estimate(view, &read), read) {
+                ((length, bytes), Read::Range(range)) if !call.prefers_pieces(bytes) => {
+                    self.read_whole(call, range, (length, bytes));
+                }
+                ((length, _), read) => self.read_piecewise(call, read, length),
+            },
         }
-        let (length, expected) = estimate(view, &read);
-        if let Read::Range(range) = &read
-            && call.prefers_pieces(expected)
-        {
-            return self.answer_piecewise(call, (range.clone(), bytes), length);
-        }
-        let (service, expected) =
-            (Arc::clone(self), expected.min(EXPECTED_ANSWER_BYTES_MAX as usize));
-        call.answer_from_reader(bytes, expected, length, move |charge, is_wanted| {
+    }
+
+    /// Has a reader thread encode a range in one pass, unless it is much longer than was estimated.
+    fn read_whole(self: &Arc<Self>, call: Call, range: Range, (length, bytes): (Length, usize)) {
+        let (service, charge, again) = (Arc::clone(self), call.charge(bytes), range.clone());
+        let encode = move |is_wanted: &dyn Fn() -> bool| {
             // Taken only now, so that a queued read retains no compacted data.
             let published = service.published.load_full();
-            let (header, view) = (service.header_of(&published), &published.view);
-            match read {
-                Read::Range(range) => long_range(header, view.clone(), range, charge, is_wanted),
-                Read::Txn(txn) => long_txn(header, view, txn, charge, is_wanted),
-            }
+            let pages =
+                RangePages::new(service.header_of(&published), published.view.clone(), range)?;
+            let fits = |len| len <= MEDIUM_ANSWER_BYTES_MAX && service.shared.has_room_for(0);
+            encode_whole(pages, charge, &fits, is_wanted)
+        };
+        let service = Arc::clone(self);
+        call.after_reader(length, encode, move |call, encoded| match encoded {
+            Some(encoded) => call.send(encoded),
+            None => service.read_piecewise(call, Read::Range(again), Length::Long),
         });
-    }
-
-    fn answer_piecewise(self: &Arc<Self>, call: Call, request: (Range, usize), length: Length) {
-        call.answer_piecewise(|responses| Arc::clone(self).send_range(request, length, responses));
     }
 }
 
-fn payload_bytes(found: &RangeResult) -> usize {
-    found.kvs.iter().map(|kv| kv.key.len() + kv.value.len()).sum()
+/// The result of a short read.
+enum Found {
+    Range(RangeResult),
+    Txn(TxnOutcome),
+}
+
+impl Found {
+    fn payload_bytes(&self) -> usize {
+        fn of_range(found: &RangeResult) -> usize {
+            found.kvs.iter().map(|kv| kv.key.len() + kv.value.len()).sum()
+        }
+        fn of_txn(found: &TxnOutcome) -> usize {
+            let of_op = |op: &OpOutcome| match op {
+                OpOutcome::Range { result, .. } => of_range(result),
+                OpOutcome::Txn(txn) => of_txn(txn),
+                OpOutcome::Put { .. } | OpOutcome::DeleteRange { .. } => 0,
+            };
+            found.responses.iter().map(of_op).sum()
+        }
+        match self {
+            Found::Range(found) => of_range(found),
+            Found::Txn(found) => of_txn(found),
+        }
+    }
 }
 
 /// Estimates how long a read takes that is not short, and the bytes of its answer.
@@ -92,7 +110,8 @@ pub(super) fn estimate(view: &View, read: &Read) -> (Length, usize) {
         Read::Range(range) => sorts_values(range),
         Read::Txn(txn) => compares_values(txn),
     };
-    let is_medium = keys <= MEDIUM_READ_KEYS_MAX && bytes <= EXPECTED_ANSWER_BYTES_MAX && !compares;
+    let is_medium =
+        keys <= MEDIUM_READ_KEYS_MAX && bytes <= MEDIUM_ANSWER_BYTES_MAX as u64 && !compares;
     let length = if is_medium { Length::Medium } else { Length::Long };
     (length, usize::try_from(bytes).unwrap_or(usize::MAX))
 }
@@ -161,48 +180,27 @@ fn is_short_txn(view: &View, txn: &Txn) -> bool {
         || !compares_values(txn) && view.txn_cost(txn).keys <= SHORT_READ_KEYS_MAX as u64
 }
 
-fn long_range(
-    header: pb::ResponseHeader,
-    view: View,
-    range: Range,
+/// Encodes all pages as one message. Returns `None` as soon as its length no longer `fits`.
+fn encode_whole(
+    mut pages: RangePages,
     charge: Charge,
+    fits: &dyn Fn(usize) -> bool,
     is_wanted: &dyn Fn() -> bool,
-) -> Result<Encoded, Status> {
+) -> Result<Option<Encoded>, Status> {
     let mut response = LongMessage::new(charge);
-    let mut pages = RangePages::new(header, view, range)?;
-    while let Some(part) = pages.next(RANGE_PAGE_KEYS, usize::MAX) {
-        response.add(&part)?;
+    while let Some(part) = pages.next(RANGE_PAGE_KEYS, INLINE_ANSWER_BYTES_MAX) {
+        if !fits(response.encoded_len()) {
+            return Ok(None);
+        }
+        response.add(&part);
         check_wanted(is_wanted)?;
     }
-    Ok(response.finish())
+    Ok(Some(response.finish()))
 }
 
 /// Fails when no client waits for the read any more.
 pub(super) fn check_wanted(is_wanted: &dyn Fn() -> bool) -> Result<(), Status> {
     if is_wanted() { Ok(()) } else { Err(status::deadline()) }
-}
-
-/// Encodes the response operation by operation, so that only one decoded response is in memory.
-fn long_txn(
-    header: pb::ResponseHeader,
-    view: &View,
-    txn: Txn,
-    charge: Charge,
-    is_wanted: &dyn Fn() -> bool,
-) -> Result<Encoded, Status> {
-    let read = |txn: &Txn| view.txn(txn).map_err(|refusal| status::refused(&refusal));
-    let Txn { compare, success, failure } = txn;
-    let succeeded = read(&Txn { compare, ..Txn::default() })?.succeeded;
-    let mut response = LongMessage::new(charge);
-    let header = Some(header);
-    response.add(&pb::TxnResponse { header, succeeded, responses: Vec::new() })?;
-    for op in if succeeded { success } else { failure } {
-        check_wanted(is_wanted)?;
-        let found = read(&Txn { success: vec![op], ..Txn::default() })?;
-        let responses = outcome::txn(None, found).responses;
-        response.add(&pb::TxnResponse { header: None, succeeded: false, responses })?;
-    }
-    Ok(response.finish())
 }
 
 #[cfg(test)]
@@ -211,7 +209,8 @@ mod tests {
     use crate::connections::budget::{ConnectionBudget, SharedResources};
     use bytes::Bytes;
     use prost::Message;
-    use store::{Command, Compare, CompareResult, Put, SortOrder, SortTarget, Store};
+    use proto::etcdserverpb as pb;
+    use store::{Command, Compare, Put, SortOrder, SortTarget, Store};
 
     fn view(keys: usize) -> View {
         let mut store = Store::new();
@@ -256,12 +255,13 @@ mod tests {
                 if let Some(tried) = tried {
                     assert_eq!(tried, whole, "{range:?} of {keys}");
                 }
-                let long = long_range(header, view.clone(), range.clone(), charge(), &|| true);
+                let long = RangePages::new(header, view.clone(), range.clone())
+                    .and_then(|pages| encode_whole(pages, charge(), &|_| true, &|| true));
                 let Ok(whole) = whole else {
                     assert!(long.is_err());
                     continue;
                 };
-                let long = pb::RangeResponse::decode(long.unwrap().protobuf()).unwrap();
+                let long = pb::RangeResponse::decode(long.unwrap().unwrap().protobuf()).unwrap();
                 assert_eq!(long, outcome::range(Some(header), whole), "{range:?} of {keys}");
             }
         }
@@ -308,20 +308,5 @@ mod tests {
         assert!(is_read(&view, &flat));
         let success = vec![Op::Put(Put::default())];
         assert!(!is_read(&view, &Txn { success, ..Txn::default() }));
-    }
-
-    #[test]
-    fn long_transactions_answer_as_the_store_does() {
-        let header = pb::ResponseHeader { revision: 7, ..Default::default() };
-        let view = view(3000);
-        for result in [CompareResult::Equal, CompareResult::NotEqual] {
-            let compare = Compare { key: "00001".into(), result, ..Compare::default() };
-            let ops = |ranges: Vec<Range>| ranges.into_iter().map(Op::Range).collect();
-            let txn = Txn { compare: vec![compare], success: ops(ranges()), failure: Vec::new() };
-            assert!(!is_short_txn(&view, &txn));
-            let whole = outcome::txn(Some(header), view.txn(&txn).unwrap());
-            let long = long_txn(header, &view, txn, charge(), &|| true).unwrap();
-            assert_eq!(pb::TxnResponse::decode(long.protobuf()).unwrap(), whole);
-        }
     }
 }

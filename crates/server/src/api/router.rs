@@ -3,7 +3,7 @@
 use super::service::ApiService;
 use super::{cluster, election, health, kv, lease, lock, maintenance, members, watch};
 use crate::call::{Caller, Method, status};
-use std::sync::atomic::Ordering;
+use replica::LeaderContact;
 use tonic::Status;
 use tracing::debug;
 
@@ -18,6 +18,7 @@ pub fn route(
 ) -> Result<Method<ApiService>, Status> {
     admit(service, caller)
         .and_then(|()| method(path).ok_or_else(|| status::unimplemented(path)))
+        .map(|method| require_leader(service, caller, method))
         .inspect_err(
             |status| debug!(client = %caller, path, reason = status.message(), "rejected a call"),
         )
@@ -62,14 +63,27 @@ fn admit(service: &ApiService, caller: &Caller) -> Result<(), Status> {
     {
         return Err(Status::invalid_argument("etcdserver: invalid client api version"));
     }
-    if caller.requires_leader() && service.published.load().status.leader.is_none() {
-        return Err(status::no_leader());
-    }
-    if service.stopping.load(Ordering::Relaxed) {
-        return Err(status::stopped());
-    }
     if !service.ready.initialized() {
         return Err(status::catching_up());
     }
     Ok(())
+}
+
+/// Refuses the call of a client that asks to fail without a leader. During an election the call waits,
+/// because clientv3 closes a watch for good after this error.
+fn require_leader(
+    service: &ApiService,
+    caller: &Caller,
+    method: Method<ApiService>,
+) -> Method<ApiService> {
+    if !caller.requires_leader() || *service.leader_contact.borrow() == LeaderContact::Present {
+        return method;
+    }
+    let mut contact = service.leader_contact.subscribe();
+    Method::Later(Box::pin(async move {
+        match contact.wait_for(|contact| *contact != LeaderContact::Electing).await.as_deref() {
+            Ok(LeaderContact::Present) => Ok(method),
+            _ => Err(status::no_leader()),
+        }
+    }))
 }

@@ -5,17 +5,16 @@ use crate::call::status;
 use crate::config::Config;
 use crate::config::identity::Id;
 use crate::connections::budget::SharedResources;
-use crate::limits::WAITING_READ_BYTES;
 use crate::threads::pending_requests;
 use arc_swap::ArcSwap;
 use proto::etcdserverpb::ResponseHeader;
 use proto::members::StatusResponse;
-use replica::{Input, Members, ReadState, Reply};
+use replica::{Input, LeaderContact, Members, ReadState, Reply};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Instant;
 use store::Revision;
-use tokio::sync::{Mutex, SetOnce, watch};
+use tokio::sync::{Mutex, Notify, SetOnce, watch};
 use tonic::Status;
 
 /// The version of etcd whose API this is. Clients parse it, and decide by it which methods they use.
@@ -45,14 +44,16 @@ pub struct ApiService {
     pub accepting: SetOnce<()>,
     /// Set when the member has caught up with a leader, after its start. Until then calls are refused.
     pub ready: SetOnce<()>,
-    /// Whether the member is stopping: then it finishes calls and refuses new ones.
+    /// Whether the member is stopping: then it serves the calls that still arrive, and fails health checks.
     pub stopping: AtomicBool,
     /// Turns true when calls that would never end by themselves are to end.
     pub stopped: watch::Receiver<bool>,
     /// Ids of leases whose clients choose none.
     pub lease_ids: LeaseIds,
-    /// Whether no leader was known for several election timeouts.
-    pub leaderless: watch::Sender<bool>,
+    /// The published state's contact with a leader, for calls that wait until it changes.
+    pub leader_contact: watch::Sender<LeaderContact>,
+    /// Notified whenever the store has grown, or was swept, by a noticeable part of the memory limit.
+    pub memory_changed: Arc<Notify>,
 }
 
 impl ApiService {
@@ -86,11 +87,13 @@ impl ApiService {
         needs_leader: bool,
         call: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Status> {
-        let (mut stopped, mut leaderless) = (self.stopped.clone(), self.leaderless.subscribe());
+        let _permit = self.shared.lasting_calls.try_acquire().map_err(|_| status::busy())?;
+        let (mut stopped, mut contact) = (self.stopped.clone(), self.leader_contact.subscribe());
+        let is_leaderless = |contact: &LeaderContact| *contact == LeaderContact::LongAbsent;
         tokio::select! {
             biased;
             _ = stopped.wait_for(|stopped| *stopped) => Err(status::stopped()),
-            _ = leaderless.wait_for(|leaderless| *leaderless), if needs_leader => Err(status::no_leader()),
+            _ = contact.wait_for(is_leaderless), if needs_leader => Err(status::no_leader()),
             result = call => result,
         }
     }
@@ -100,11 +103,7 @@ impl ApiService {
     /// # Errors
     /// When no leader confirms it in time.
     pub async fn read_barrier(&self) -> Result<(), Status> {
-        match pending_requests::submit_and_wait(WAITING_READ_BYTES, |request| Input::Read {
-            request,
-        })
-        .await
-        {
+        match pending_requests::submit_and_wait(|request| Input::Read { request }).await {
             Reply::Readable => Ok(()),
             reply => Err(status::failed(&reply, status::Access::Read)),
         }

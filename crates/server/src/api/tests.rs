@@ -11,6 +11,7 @@ use bytes::Bytes;
 use prost::Message;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::watch_request::RequestUnion;
+use replica::LeaderContact;
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Code, Status};
@@ -135,12 +136,27 @@ fn streaming_handlers_work_without_grpc() {
 }
 
 #[test]
-fn watch_ends_without_leader_if_caller_metadata_requires_one() {
+fn call_that_requires_a_leader_waits_during_an_election_and_fails_later() {
     with_member(async |member| {
-        let mut caller = Caller::default();
-        caller.metadata.insert("hasleader", "true".parse().unwrap());
-        let watch = member.open_as(caller, "Watch/Watch");
-        member.0.leaderless.send_replace(true);
-        assert_eq!(watch.finish().await.unwrap_err().message(), "etcdserver: no leader");
+        let open = |contact| {
+            member.0.leader_contact.send_replace(contact);
+            let mut caller = Caller::default();
+            caller.metadata.insert("hasleader", "true".parse().unwrap());
+            let stream = member.open_as(caller, "Lease/LeaseKeepAlive");
+            stream.send(&pb::LeaseKeepAliveRequest { id: 1 });
+            stream
+        };
+        let error = async |stream: MemoryClient| stream.finish().await.unwrap_err();
+        let refused = open(LeaderContact::Electing);
+        tokio::task::yield_now().await;
+        member.0.leader_contact.send_replace(LeaderContact::Absent);
+        assert_eq!(error(refused).await.message(), "etcdserver: no leader");
+
+        let mut served = open(LeaderContact::Electing);
+        tokio::task::yield_now().await;
+        member.0.leader_contact.send_replace(LeaderContact::Present);
+        assert!(served.next::<pb::LeaseKeepAliveResponse>().await.is_some());
+        member.0.leader_contact.send_replace(LeaderContact::LongAbsent);
+        assert_eq!(error(served).await.message(), "etcdserver: no leader");
     });
 }

@@ -3,21 +3,22 @@
 //! What a stream is told, and when, the crate [`watchers`] decides; here it gets its requests, its clock and its
 //! connection.
 
+use super::piecewise::send_piece;
 use super::service::ApiService;
 use crate::call::{MessageBatch, Method, Requests, Responses, decode};
-use crate::limits::{LEADERLESS_ELECTIONS, WATCH_BURST, WATCH_REQUESTS_MAX, WATCH_WORK_MAX};
+use crate::limits::{WATCH_BURST, WATCH_REQUESTS_MAX, WATCH_WORK_MAX};
 use crate::threads::watching::WatchStream;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use std::future::poll_fn;
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::time::Sleep;
 use tonic::Status;
-use watchers::{Next, Now};
+use watchers::{LongResponse, Next, Now, Step};
 
 /// Finds a method of `etcdserverpb.Watch`.
 pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
@@ -38,8 +39,6 @@ struct WatchCall {
     /// Whether the client may send more requests.
     has_requests: bool,
     responses: Responses,
-    /// Bytes that were read of the next response.
-    held: usize,
     /// Time that the stream worked since it was idle or rested.
     worked: Duration,
     /// The time at which quiet watchers are told how far they are; none while nobody wants that.
@@ -59,25 +58,10 @@ impl ApiService {
             requests,
             has_requests: true,
             responses: responses.lasting(),
-            held: 0,
             worked: Duration::ZERO,
             notify_at: None,
         };
         call.serve().await
-    }
-
-    /// Notes when no leader was known for several election timeouts, and when there is one again. Never ends.
-    pub async fn watch_leader(self: Arc<Self>) {
-        let mut count = 0;
-        loop {
-            tokio::time::sleep(self.config.election).await;
-            let has_leader = self.published.load().status.leader.is_some();
-            count = if has_leader { 0 } else { count + 1 };
-            self.leaderless.send_if_modified(|leaderless| {
-                let before = std::mem::replace(leaderless, count >= LEADERLESS_ELECTIONS);
-                before != *leaderless
-            });
-        }
     }
 }
 
@@ -86,20 +70,45 @@ impl WatchCall {
         loop {
             let request = self.wait().await?;
             // What is due stays where it is until there is room.
-            self.stream.wait_for_client(pin!(self.responses.room_for(self.held))).await?;
+            self.responses.room().await?;
             let mut batch = self.responses.batch();
             if let Some(request) = request {
                 self.take_requests(request, &mut batch)?;
             }
             let begun = Instant::now();
-            let is_idle = self.read(&mut batch);
+            let (next, swept) = self.read(&mut batch);
+            let is_idle = matches!(next, Next::Idle);
             self.worked = if is_idle { Duration::ZERO } else { self.worked + begun.elapsed() };
-            if !batch.is_empty() {
-                self.stream.wait_for_client(pin!(self.responses.send_batch(batch))).await?;
+            self.responses.send_batch(batch).await?;
+            if let Next::Long(response) = next {
+                let service = Arc::clone(&self.service);
+                // Boxed, so that an idle stream does not carry the state of this future.
+                Box::pin(service.while_affordable(swept, self.send_long(response))).await?;
             }
             if !is_idle {
                 self.rest().await;
             }
+        }
+    }
+
+    /// Sends the events of a long revision, as fast as the client takes them.
+    async fn send_long(&mut self, mut response: Box<LongResponse>) -> Result<(), Status> {
+        loop {
+            let begun = Instant::now();
+            let Some(step) = response.next() else { return Ok(()) };
+            self.worked += begun.elapsed();
+            match step {
+                Step::Working => {}
+                Step::Start(len) => self.responses.start_message(len).await?,
+                Step::Piece(piece) => send_piece(piece, &mut self.responses).await?,
+                Step::TooLarge(watch_id) => {
+                    let header = self.service.header_of(&self.service.published.load());
+                    if let Some(canceled) = self.stream.cancel_too_large(watch_id, header) {
+                        self.responses.send(&canceled).await?;
+                    }
+                }
+            }
+            self.rest().await;
         }
     }
 
@@ -177,25 +186,20 @@ impl WatchCall {
         interval + interval / 10_000 * (now.subsec_nanos() / 100 % 1000)
     }
 
-    /// Fills the batch with responses. Returns whether there are no more.
-    fn read(&mut self, batch: &mut MessageBatch) -> bool {
+    /// Fills the batch with responses. Returns what follows them, and the swept bytes of their view.
+    fn read(&mut self, batch: &mut MessageBatch) -> (Next, u64) {
         let published = self.service.published.load();
         let header = self.service.header_of(&published);
         let now = Now { view: &published.view, header };
-        self.held = 0;
-        let mut work = WATCH_WORK_MAX;
+        let (mut work, swept) = (WATCH_WORK_MAX, published.view.swept_bytes());
         while !batch.is_full() {
             match self.stream.next(&now, &mut work) {
                 Next::Response(response) => {
                     response.messages(|head, events| batch.push(head, events));
                 }
-                Next::Working(bytes) => {
-                    self.held = bytes;
-                    return false;
-                }
-                Next::Idle => return true,
+                other => return (other, swept),
             }
         }
-        false
+        (Next::Working, swept)
     }
 }

@@ -47,7 +47,7 @@ impl ApiService {
     ) -> Result<(Outcome, Revision), Status> {
         let proposal = self.proposal(kind, &request.encode_to_vec())?;
         let propose = |request| Input::Propose { request, proposal };
-        match pending_requests::submit_and_wait(request.encoded_len(), propose).await {
+        match pending_requests::submit_and_wait(propose).await.evaluated() {
             Reply::Applied { outcome, revision } => {
                 let outcome = outcome.map_err(|refusal| status::refused(&refusal))?;
                 Ok((outcome, revision))
@@ -86,16 +86,26 @@ impl ApiService {
         tokio::spawn(async move {
             let Ok(proposal) = proposal else { return };
             let keys = keys.min(u64::from(COSTLY_WRITE_KEYS_MAX)) as u32;
-            let turn =
-                call.acquire(proposal.request_bytes(), &service.shared.costly_write_keys, keys);
-            // While no member leads, costly writes are held as long as requests are kept.
-            match tokio::time::timeout(service.config.request_timeout(), turn).await {
-                Ok(Some(Ok(turn))) => service.submit_costly(call, proposal, turn, answer).await,
-                Ok(Some(Err(status))) => call.refuse(&status),
-                Ok(None) => {}
-                Err(_) => call.refuse(&status::busy()),
+            let turn = tokio::select! {
+                turn = call.acquire(&service.shared.costly_write_keys, keys) => turn,
+                () = service.time_out_without_leader() => Some(Err(status::no_leader())),
+            };
+            match turn {
+                Some(Ok(turn)) => service.submit_costly(call, proposal, turn, answer).await,
+                Some(Err(status)) => call.refuse(&status),
+                None => {}
             }
         });
+    }
+
+    /// Returns after a request timeout at whose end this member has no leader.
+    async fn time_out_without_leader(&self) {
+        loop {
+            tokio::time::sleep(self.config.request_timeout()).await;
+            if !self.published.load().has_quorum {
+                return;
+            }
+        }
     }
 
     /// Gives a costly write to the node. Its permit is held until the node replies, when the write is
@@ -108,12 +118,11 @@ impl ApiService {
         answer: Answer<M>,
     ) {
         let (replied, reply) = oneshot::channel();
-        let bytes = proposal.request_bytes();
         let next = move |reply| {
             drop(turn);
             let _ = replied.send(reply);
         };
-        pending_requests::submit(bytes, None, |request| Input::Propose { request, proposal }, next);
+        pending_requests::submit(None, |request| Input::Propose { request, proposal }, next);
         match within(call.deadline, async { Ok(reply.await) }).await {
             Ok(Ok(reply)) => self.answer_write(call, reply, answer),
             // The thread is exiting. Dropping the call reports that the outcome is unknown.
@@ -130,14 +139,9 @@ impl ApiService {
         answer: Answer<M>,
     ) {
         let service = Arc::clone(self);
-        let (bytes, deadline) = (proposal.request_bytes(), call.deadline);
+        let deadline = call.deadline;
         let next = move |reply| service.answer_write(call, reply, answer);
-        pending_requests::submit(
-            bytes,
-            deadline,
-            |request| Input::Propose { request, proposal },
-            next,
-        );
+        pending_requests::submit(deadline, |request| Input::Propose { request, proposal }, next);
     }
 
     /// Answers a write with the node's reply, once the client has room for the answer.
@@ -151,6 +155,13 @@ impl ApiService {
             Ok(Reply::Applied { outcome, revision }) => outcome
                 .map_err(|refusal| status::refused(&refusal))
                 .map(|outcome| (outcome, revision)),
+            Ok(Reply::AppliedLazily { outcome, revision }) => {
+                return self.write_piecewise(call, *outcome, revision);
+            }
+            // There is a leader, whose log had no room for as long as a request may wait.
+            Ok(Reply::NoLeader) if self.published.load().has_quorum => {
+                Err(status::failed(&Reply::TimedOut, status::Access::Write))
+            }
             Ok(reply) => Err(status::failed(&reply, status::Access::Write)),
             Err(DeadlinePassed) => Err(status::deadline()),
         };

@@ -1,7 +1,8 @@
 //! A transport over channels, which lets tests call handlers without HTTP/2 or gRPC.
 
 use super::{Call, Caller, Closed, Converter, Method, RequestSource, ResponseSink, Transport};
-use crate::connections::budget::{ArrivingCharge, ConnectionBudget};
+use crate::connections::budget::ConnectionBudget;
+use crate::connections::request_budget::RequestCharge;
 use bytes::Bytes;
 use prost::Message;
 use std::sync::Arc;
@@ -74,7 +75,7 @@ struct MemorySource(UnboundedReceiver<Bytes>);
 impl RequestSource for MemorySource {
     fn poll_next(
         &mut self,
-        _: &mut ArrivingCharge,
+        _: &mut RequestCharge,
         context: &mut Context<'_>,
     ) -> Poll<Result<Option<Bytes>, Status>> {
         self.0.poll_recv(context).map(Ok)
@@ -82,7 +83,7 @@ impl RequestSource for MemorySource {
 
     fn poll_only(
         &mut self,
-        _: Option<&mut ArrivingCharge>,
+        _: &mut RequestCharge,
         context: &mut Context<'_>,
     ) -> Poll<Result<Bytes, Status>> {
         self.0.poll_recv(context).map(|message| message.ok_or_else(|| Status::unknown("EOF")))

@@ -1,12 +1,10 @@
 //! Encoding and decoding of protobuf messages.
 
 use crate::call::sink::Converter;
-use crate::call::{status, wire_types};
-use crate::connections::budget::{Charge, ConnectionBudget};
-use crate::limits::ANSWER_BYTES_MAX;
+use crate::call::wire_types;
+use crate::connections::budget::Charge;
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
-use std::sync::Arc;
 use tonic::Status;
 
 /// Length of the prefix before each encoded response: a zero byte, then the message's length as a
@@ -14,7 +12,7 @@ use tonic::Status;
 pub const PREFIX_BYTES: usize = 5;
 
 /// Appends the prefix of a message of `len` bytes.
-pub fn put_prefix(buffer: &mut impl BufMut, len: usize) {
+pub(super) fn put_prefix(buffer: &mut impl BufMut, len: usize) {
     buffer.put_u8(0);
     buffer.put_u32(u32::try_from(len).expect("longer messages are refused before"));
 }
@@ -36,10 +34,11 @@ impl Encoded {
         &self.0[PREFIX_BYTES..]
     }
 
-    /// Converts the message to a transport's format, and charges the result.
-    pub(super) fn convert(&self, converter: Converter, budget: &Arc<ConnectionBudget>) -> Bytes {
+    /// Converts the message to a transport's format, and resizes `charge` for the result.
+    pub(super) fn convert(&self, converter: Converter, mut charge: Charge) -> Bytes {
         let converted = converter(self.protobuf());
-        budget.charge(converted.len()).hold(converted)
+        charge.resize(converted.len());
+        charge.hold(converted)
     }
 }
 
@@ -56,24 +55,24 @@ impl LongMessage {
     }
 
     /// Appends the fields of `message`: merged, the parts are the whole message.
-    ///
-    /// # Errors
-    /// When the whole message is longer than an answer may be, or than there is room for now.
-    pub fn add(&mut self, message: &impl Message) -> Result<(), Status> {
-        let len = self.bytes.len() + message.encoded_len();
-        if len > PREFIX_BYTES + ANSWER_BYTES_MAX {
-            return Err(status::answer_too_large(ANSWER_BYTES_MAX));
-        }
-        if !self.charge.resize(len) {
-            return Err(status::busy());
-        }
+    pub fn add(&mut self, message: &impl Message) {
         message.encode(&mut self.bytes).expect("a vector grows");
-        Ok(())
+        self.charge.resize(self.bytes.len());
+    }
+
+    /// Appends bytes that are already encoded.
+    pub(super) fn add_bytes(&mut self, bytes: &[u8]) {
+        self.bytes.extend_from_slice(bytes);
+    }
+
+    /// Returns the length of the message so far.
+    pub fn encoded_len(&self) -> usize {
+        self.bytes.len() - PREFIX_BYTES
     }
 
     /// Returns the whole message.
     pub fn finish(mut self) -> Encoded {
-        let len = self.bytes.len() - PREFIX_BYTES;
+        let len = self.encoded_len();
         put_prefix(&mut &mut self.bytes[..PREFIX_BYTES], len);
         // The charge counts what is held.
         self.bytes.shrink_to_fit();

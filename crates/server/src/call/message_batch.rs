@@ -40,20 +40,15 @@ impl MessageBatch {
         }
     }
 
-    /// Returns whether no message was added.
-    pub fn is_empty(&self) -> bool {
-        self.len == 0
-    }
-
     /// Returns whether the batch should be sent before more is added.
     pub fn is_full(&self) -> bool {
         self.len >= if self.is_for_one { 1 } else { BATCH_BYTES }
     }
 
-    /// Returns the bytes to be sent, charged to the connection.
+    /// Returns the bytes to be sent, charged to the connection as streamed bytes.
     pub(super) fn into_chunks(mut self, budget: &Arc<ConnectionBudget>) -> Vec<Bytes> {
         self.chunks.push(self.last.freeze());
         let chunks = self.chunks.into_iter().filter(|chunk| !chunk.is_empty());
-        chunks.map(|chunk| budget.charge(chunk.len()).hold(chunk)).collect()
+        chunks.map(|chunk| budget.charge_as(chunk.len(), true).hold(chunk)).collect()
     }
 }

@@ -6,6 +6,7 @@ use crate::call::requests::{RequestSource, Requests, only_message};
 use crate::call::responses::{Responses, SharedResponse};
 use crate::call::status;
 use crate::call::unary::Call;
+use crate::connections::request_budget::RequestCharge;
 use bytes::Bytes;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -23,6 +24,8 @@ pub enum Method<S> {
     ///
     /// A handler that leaves many messages unread blocks the other requests of its connection.
     Streaming(fn(Arc<S>, &Caller, Requests, Responses) -> StreamingCall),
+    /// The call waits until this future yields its handler, or the reason to reject it.
+    Later(Pin<Box<dyn Future<Output = Result<Method<S>, Status>> + Send>>),
 }
 
 /// The future that serves a streaming call. Its result is the call's status.
@@ -34,36 +37,42 @@ impl<S: Send + Sync + 'static> Method<S> {
         self,
         service: &Arc<S>,
         caller: Caller,
-        mut source: impl RequestSource,
-        call: Call,
+        source: impl RequestSource,
+        mut call: Call,
     ) {
-        let handler = match self {
-            Method::Unary(handler) => handler,
+        if !call.request.add_call() {
+            return call.refuse(&status::busy());
+        }
+        self.start_charged(service, caller, source, call);
+    }
+
+    fn start_charged(
+        self,
+        service: &Arc<S>,
+        caller: Caller,
+        source: impl RequestSource,
+        mut call: Call,
+    ) {
+        match self {
+            Method::Unary(handler) => start_unary(handler, service, caller, source, call),
             Method::Streaming(handler) => {
-                let (deadline, requests) = (call.deadline, Requests::new(source, &call.budget));
-                let responses = Responses::new(call.response, call.budget);
+                let Call { response, budget, request, deadline } = call;
+                let requests = Requests::new(source, &budget);
+                let responses = Responses::new(response, budget);
                 let response = responses.response();
                 let served = handler(Arc::clone(service), &caller, requests, responses);
-                tokio::spawn(run(within(deadline, served), response));
-                return;
+                tokio::spawn(run(within(deadline, served), response, request));
             }
-        };
-        match source.poll_only(None, &mut Context::from_waker(Waker::noop())) {
-            Poll::Ready(Ok(message)) => handler(service, &caller, message, call),
-            Poll::Ready(Err(status)) => call.refuse(&status),
-            // The message is large, or the client is slow.
-            Poll::Pending => {
-                let Some(metadata_charge) = call.budget.charge_arriving(caller.memory_bytes())
-                else {
-                    return call.refuse(&status::busy());
-                };
+            Method::Later(_) if !call.request.add(caller.memory_bytes()) => {
+                call.refuse(&status::busy());
+            }
+            Method::Later(method) => {
                 let service = Arc::clone(service);
                 tokio::spawn(async move {
-                    let message = only_message(&mut source, &call.budget, call.deadline).await;
-                    drop((source, metadata_charge));
-                    match message {
-                        Ok(message) => handler(&service, &caller, message, call),
-                        Err(status) => call.refuse(&status),
+                    match call.unless_cancelled(method).await {
+                        Some(Ok(method)) => method.start_charged(&service, caller, source, call),
+                        Some(Err(status)) => call.refuse(&status),
+                        None => {}
                     }
                 });
             }
@@ -71,10 +80,43 @@ impl<S: Send + Sync + 'static> Method<S> {
     }
 }
 
+fn start_unary<S: Send + Sync + 'static>(
+    handler: fn(&Arc<S>, &Caller, Bytes, Call),
+    service: &Arc<S>,
+    caller: Caller,
+    mut source: impl RequestSource,
+    mut call: Call,
+) {
+    let handle =
+        move |service: &Arc<S>, caller: &Caller, message: Result<Bytes, _>, mut call: Call| {
+            match message {
+                Ok(message) => {
+                    call.request.start_progress(message.len());
+                    handler(service, caller, message, call);
+                }
+                Err(status) => call.refuse(&status),
+            }
+        };
+    match source.poll_only(&mut call.request, &mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(message) => handle(service, &caller, message, call),
+        // The message is large, or the client is slow.
+        Poll::Pending if call.request.add(caller.memory_bytes()) => {
+            let service = Arc::clone(service);
+            tokio::spawn(async move {
+                let message = only_message(&mut source, &mut call.request, call.deadline).await;
+                drop(source);
+                handle(&service, &caller, message, call);
+            });
+        }
+        Poll::Pending => call.refuse(&status::busy()),
+    }
+}
+
 /// Runs a streaming call until it ends, or the client is gone.
 pub(super) async fn run(
     served: impl Future<Output = Result<(), Status>>,
     response: SharedResponse,
+    _request: RequestCharge,
 ) {
     let mut served = pin!(served);
     let result = poll_fn(|context| match response.poll_cancelled(context) {

@@ -25,7 +25,7 @@ mod wire_types;
 
 pub use caller::{Caller, metadata_bytes};
 pub use deadline::within;
-pub use message::{Encoded, LongMessage, PREFIX_BYTES, decode, decode_sound, put_prefix};
+pub use message::{Encoded, LongMessage, PREFIX_BYTES, decode, decode_sound};
 pub use message_batch::MessageBatch;
 pub use method::Method;
 pub use requests::{RequestSource, Requests};

@@ -3,32 +3,34 @@
 
 use crate::call::deadline::within;
 use crate::call::status;
-use crate::connections::budget::{ArrivingCharge, ConnectionBudget};
+use crate::connections::budget::ConnectionBudget;
+use crate::connections::request_budget::RequestCharge;
 use crate::limits::REQUEST_ARRIVAL_TIMEOUT;
 use bytes::Bytes;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep};
 use tonic::Status;
 
 /// A transport's side of one request: yields the client's messages as protobuf bytes.
 ///
 /// A source reads only when it is polled, so unread messages wait at the client. It adds the bytes
-/// that it reads to `charge`, and fails with [`status::busy`] if they exceed the budget.
+/// that it reads to `charge`, and fails with [`status::busy`] if they exceed the budget. It lets the
+/// client send the rest of a large message only when that has [its turn](RequestCharge::poll_turn).
 pub trait RequestSource: Send + 'static {
     /// Polls for the next message of a stream; `None` when the client has finished sending.
     fn poll_next(
         &mut self,
-        charge: &mut ArrivingCharge,
+        charge: &mut RequestCharge,
         context: &mut Context<'_>,
     ) -> Poll<Result<Option<Bytes>, Status>>;
 
-    /// Polls for the message of a call that has only one, and for the end of the request. There is
-    /// no charge on the first poll of a unary call, which usually finds the whole request.
+    /// Polls for the message of a call that has only one, and for the end of the request.
     fn poll_only(
         &mut self,
-        charge: Option<&mut ArrivingCharge>,
+        charge: &mut RequestCharge,
         context: &mut Context<'_>,
     ) -> Poll<Result<Bytes, Status>>;
 
@@ -41,12 +43,16 @@ pub struct Requests {
     source: Box<dyn RequestSource>,
     budget: Arc<ConnectionBudget>,
     /// Covers the source's buffer while a message is incomplete, even if the wait is interrupted.
-    charge: Option<ArrivingCharge>,
+    charge: RequestCharge,
 }
 
 impl Requests {
     pub(super) fn new(source: impl RequestSource, budget: &Arc<ConnectionBudget>) -> Requests {
-        Requests { source: Box::new(source), budget: Arc::clone(budget), charge: None }
+        Requests {
+            source: Box::new(source),
+            budget: Arc::clone(budget),
+            charge: RequestCharge::new(budget),
+        }
     }
 
     /// Waits for the next message; `None` when the client has finished sending. Cancel-safe.
@@ -54,10 +60,7 @@ impl Requests {
     /// # Errors
     /// When the message is malformed, too large or too slow. The call should end with that status.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Status> {
-        self.charge = None;
-        let source = &mut *self.source;
-        let charge = self.budget.charge_arriving(source.buffered_bytes());
-        let charge = self.charge.insert(charge.ok_or_else(status::busy)?);
+        let (source, charge) = (&mut *self.source, &mut self.charge);
         // An idle stream costs no timer.
         let mut timeout = None;
         let next = poll_fn(|context| match source.poll_next(charge, context) {
@@ -69,8 +72,20 @@ impl Requests {
             next => next,
         });
         let next = next.await;
-        self.charge = None;
+        self.charge.release();
+        if !self.charge.add(self.source.buffered_bytes()) {
+            return Err(status::busy());
+        }
         next
+    }
+
+    /// Waits until the connection may have so many more lease renewals whose responses wait.
+    pub fn queue_renewals(
+        &self,
+        count: usize,
+    ) -> impl Future<Output = OwnedSemaphorePermit> + use<> {
+        let permits = Arc::clone(&self.budget.renewals).acquire_many_owned(count as u32);
+        async { permits.await.expect("a budget is never closed") }
     }
 
     /// Waits for the message of a call whose client sends only one.
@@ -78,18 +93,17 @@ impl Requests {
     /// # Errors
     /// As for [`Requests::next`], and when there is no message.
     pub async fn only(mut self) -> Result<Bytes, Status> {
-        only_message(&mut *self.source, &self.budget, None).await
+        only_message(&mut *self.source, &mut self.charge, None).await
     }
 }
 
 /// Waits for a call's only message, until `deadline` and at most [`REQUEST_ARRIVAL_TIMEOUT`].
 pub(super) async fn only_message(
     source: &mut dyn RequestSource,
-    budget: &Arc<ConnectionBudget>,
+    charge: &mut RequestCharge,
     deadline: Option<Instant>,
 ) -> Result<Bytes, Status> {
     let latest = Instant::now() + REQUEST_ARRIVAL_TIMEOUT;
     let deadline = deadline.map_or(latest, |deadline| deadline.min(latest));
-    let mut charge = budget.charge_arriving(source.buffered_bytes()).ok_or_else(status::busy)?;
-    within(Some(deadline), poll_fn(|context| source.poll_only(Some(&mut charge), context))).await
+    within(Some(deadline), poll_fn(|context| source.poll_only(charge, context))).await
 }

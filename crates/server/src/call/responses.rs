@@ -1,16 +1,16 @@
 //! The messages that a call answers with, one after the other.
 
-use crate::call::message::Encoded;
+use crate::call::message::{Encoded, LongMessage, put_prefix};
 use crate::call::message_batch::MessageBatch;
 use crate::call::sink::{Closed, Converter, Response, ResponseSink};
 use crate::call::status;
-use crate::connections::budget::ConnectionBudget;
+use crate::connections::budget::{Charge, ConnectionBudget};
 use crate::limits::{
-    ANSWER_BYTES_MAX, ANSWER_PIECE_BYTES, BATCH_BYTES, CONNECTION_UNSENT_BYTES_MIN,
-    INLINE_CONVERSION_BYTES_MAX, ROOM_INTERVAL, STREAM_STALL_TIMEOUT,
+    ANSWER_BYTES_MAX, ANSWER_PIECE_BYTES, INLINE_CONVERSION_BYTES_MAX, MEDIUM_ANSWER_BYTES_MAX,
+    ROOM_INTERVAL, STREAM_STALL_TIMEOUT,
 };
 use crate::threads::readers::Length;
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use prost::Message;
 use std::future::poll_fn;
 use std::pin::pin;
@@ -30,6 +30,8 @@ pub struct Responses {
     converter: Option<Converter>,
     /// Whether the client may take as long as it likes, while others do not need the room.
     is_lasting: bool,
+    /// A message that is collected for the converter, and its full length.
+    unconverted: Option<Box<(LongMessage, usize)>>,
     /// Time in which the client must take each piece of a message. Tests shorten it.
     pub stall_timeout: Duration,
 }
@@ -90,6 +92,7 @@ impl Responses {
             budget,
             converter,
             is_lasting: false,
+            unconverted: None,
             stall_timeout: STREAM_STALL_TIMEOUT,
         }
     }
@@ -104,32 +107,24 @@ impl Responses {
         self.response.clone()
     }
 
-    /// Waits until the client has taken enough of what it was answered before, on this call and on others.
+    /// Waits until the client has taken enough of what it was answered before, on this call and, unless
+    /// the call is lasting, on others.
     /// [`Responses::send`] does that, too; a call that makes its messages with some effort asks before.
     ///
     /// # Errors
     /// When the client is gone, or takes nothing for too long.
     pub async fn room(&mut self) -> Result<(), Status> {
-        self.room_for(0).await
-    }
-
-    /// Waits as [`Responses::room`] does, for room for a message that will have more than so many bytes.
-    ///
-    /// # Errors
-    /// When the client is gone, or takes nothing for too long.
-    pub async fn room_for(&mut self, bytes: usize) -> Result<(), Status> {
-        // Who can wait does so while the answers to all clients need all room, and the connection has its share.
-        while self.is_lasting
-            && self.budget.unsent() + bytes >= CONNECTION_UNSENT_BYTES_MIN
-            && !self.budget.shared.has_room_for(bytes + BATCH_BYTES)
-        {
-            tokio::time::sleep(ROOM_INTERVAL).await;
+        if self.is_lasting {
+            while !self.budget.has_room_for_streams() {
+                tokio::time::sleep(ROOM_INTERVAL).await;
+            }
+        } else {
+            let (ready, has_room) = channel();
+            self.budget.when_room(move || {
+                let _ = ready.send(());
+            });
+            has_room.await.map_err(|_| status::client_gone())?;
         }
-        let (ready, has_room) = channel();
-        self.budget.when_room(move || {
-            let _ = ready.send(());
-        });
-        has_room.await.map_err(|_| status::client_gone())?;
         self.act(|sink, context| sink.poll_room(context)).await
     }
 
@@ -164,21 +159,63 @@ impl Responses {
             return Err(status::answer_too_large(ANSWER_BYTES_MAX));
         }
         self.room().await?;
-        let message = Encoded::new(message, len, self.budget.charge(len));
-        let bytes = match self.converter {
-            None => message.0,
-            Some(converter) => self.convert(message, converter).await,
+        self.send_whole(Encoded::new(message, len, self.charge(len))).await
+    }
+
+    /// Starts a message of `len` bytes, which follow by [`Responses::send_encoded`] and
+    /// [`Responses::send_shared`]. These three wait only for flow control.
+    ///
+    /// # Errors
+    /// When the client is gone, or takes nothing for too long.
+    pub async fn start_message(&mut self, len: usize) -> Result<(), Status> {
+        if self.converter.is_some() && self.budget.shared.has_ample_room_for(len) {
+            self.unconverted = Some(Box::new((LongMessage::new(self.charge(len)), len)));
+            return Ok(());
+        }
+        let mut prefix = BytesMut::new();
+        put_prefix(&mut prefix, len);
+        self.send_bytes(prefix.freeze()).await
+    }
+
+    /// Sends the next bytes of that message, and charges them until the socket has taken them.
+    ///
+    /// # Errors
+    /// When the client is gone, or takes nothing for too long.
+    pub async fn send_encoded(&mut self, bytes: Bytes) -> Result<(), Status> {
+        self.send_shared(self.charge(bytes.len()).hold(bytes)).await
+    }
+
+    /// Sends the next bytes of that message, which take no memory of their own.
+    ///
+    /// # Errors
+    /// When the client is gone, or takes nothing for too long.
+    pub async fn send_shared(&mut self, bytes: Bytes) -> Result<(), Status> {
+        let Some(unconverted) = &mut self.unconverted else { return self.send_bytes(bytes).await };
+        unconverted.0.add_bytes(&bytes);
+        match self.unconverted.take_if(|it| it.0.encoded_len() == it.1) {
+            Some(complete) => self.send_whole(complete.0.finish()).await,
+            None => Ok(()),
+        }
+    }
+
+    fn charge(&self, bytes: usize) -> Charge {
+        self.budget.charge_as(bytes, self.is_lasting)
+    }
+
+    async fn send_whole(&mut self, message: Encoded) -> Result<(), Status> {
+        let Some(converter) = self.converter else { return self.send_bytes(message.0).await };
+        let (len, charge) = (message.0.len(), self.charge(0));
+        let convert = move |_: &dyn Fn() -> bool| message.convert(converter, charge);
+        let bytes = if len <= INLINE_CONVERSION_BYTES_MAX {
+            convert(&|| true)
+        } else {
+            let length = if len <= MEDIUM_ANSWER_BYTES_MAX { Length::Medium } else { Length::Long };
+            self.budget.shared.readers.run(length, convert).await
         };
         self.send_bytes(bytes).await
     }
 
-    /// Sends the next bytes of a message that is encoded piece by piece, starting with its prefix.
-    /// Waits only for flow control, because [`Call::answer_piecewise`](super::Call::answer_piecewise)
-    /// has charged their memory.
-    ///
-    /// # Errors
-    /// When the client is gone, or takes nothing for too long.
-    pub async fn send_bytes(&mut self, mut bytes: Bytes) -> Result<(), Status> {
+    async fn send_bytes(&mut self, mut bytes: Bytes) -> Result<(), Status> {
         while !bytes.is_empty() {
             let mut piece = bytes.split_to(bytes.len().min(ANSWER_PIECE_BYTES));
             self.act(|sink, context| sink.poll_send(&mut piece, context)).await?;
@@ -197,26 +234,10 @@ impl Responses {
     /// # Errors
     /// When the client is gone, or takes nothing for too long.
     pub async fn send_batch(&mut self, batch: MessageBatch) -> Result<(), Status> {
-        // The client need not read this stream: that is no sign of a dead connection.
-        let park = |chunk: Bytes| (self.budget.park(chunk.len()), chunk);
-        let chunks: Vec<_> = batch.into_chunks(&self.budget).into_iter().map(park).collect();
-        for (_parked, mut chunk) in chunks {
-            if let Some(converter) = self.converter {
-                chunk = self.convert(Encoded(chunk), converter).await;
-            }
-            self.send_bytes(chunk).await?;
+        for chunk in batch.into_chunks(&self.budget) {
+            // Without a converter, the boundaries of chunks do not matter.
+            self.send_whole(Encoded(chunk)).await?;
         }
         Ok(())
-    }
-
-    /// Returns the bytes that the transport sends for a message.
-    async fn convert(&self, message: Encoded, converter: Converter) -> Bytes {
-        if message.0.len() <= INLINE_CONVERSION_BYTES_MAX {
-            return message.convert(converter, &self.budget);
-        }
-        let budget = Arc::clone(&self.budget);
-        let convert = move |_: &dyn Fn() -> bool| message.convert(converter, &budget);
-        let bytes = self.budget.shared.readers.run_anyway(Length::Medium, convert);
-        bytes.await.expect("a reader thread answers, or the process ends")
     }
 }

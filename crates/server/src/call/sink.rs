@@ -21,7 +21,8 @@ pub struct Closed;
 /// sink keeps them, uncopied, until the socket has taken them.
 pub trait ResponseSink {
     /// Returns the converter for this call's messages. Without one, the sink receives each message
-    /// as protobuf behind a length prefix ([`PREFIX_BYTES`](super::PREFIX_BYTES)).
+    /// as protobuf behind a length prefix ([`PREFIX_BYTES`](super::PREFIX_BYTES)). It receives
+    /// a long message in that form anyway if the member has no memory to convert it.
     fn converter(&self) -> Option<Converter>;
 
     /// Queues a whole message, ignoring flow control. Does nothing if the client is gone.

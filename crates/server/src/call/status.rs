@@ -61,6 +61,7 @@ pub fn failed(reply: &Reply, kind: Access) -> Status {
         }
         Reply::MembersChanged(Err(refusal)) => members_refused(*refusal),
         Reply::Applied { .. }
+        | Reply::AppliedLazily { .. }
         | Reply::Recorded
         | Reply::AlarmChanged { .. }
         | Reply::Defragmented
@@ -105,7 +106,7 @@ fn members_refused(refusal: MemberRefusal) -> Status {
     }
 }
 
-/// The error when more waits than the member takes on. Nothing was done.
+/// The error beyond a limit that backpressure cannot enforce. Nothing was done.
 pub fn busy() -> Status {
     Status::resource_exhausted("etcdserver: too many requests")
 }
@@ -114,6 +115,13 @@ pub fn busy() -> Status {
 pub fn answer_too_large(bytes_max: usize) -> Status {
     Status::resource_exhausted(format!(
         "etcdserver: response is too large (more than {bytes_max} bytes); use a limit, or RangeStream"
+    ))
+}
+
+/// The error when the ranges of a transaction would hold too many keys in memory.
+pub fn too_many_sorted_keys(max: u64) -> Status {
+    Status::resource_exhausted(format!(
+        "etcdserver: response is too large (more than {max} sorted or filtered keys); use a limit"
     ))
 }
 

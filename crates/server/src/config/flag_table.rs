@@ -198,7 +198,7 @@ pub static FLAGS: &[Flag] = &[
     served(
         "max-concurrent-streams",
         "4294967295",
-        "maximum number of concurrent requests per connection; capped at 8192",
+        "maximum number of concurrent requests per connection; the memory limit may cap it",
     )
     .of(ValueType::Unsigned),
     served("grpc-keepalive-interval", "2h", "idle time after which a client connection is pinged")

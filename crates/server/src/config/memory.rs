@@ -4,9 +4,10 @@ use crate::config::error::ConfigError;
 use crate::config::flags::Flags;
 use crate::config::typed_values::invalid;
 use crate::limits::{
-    ADMITTED_BYTES_MAX, ALL_ARRIVING_BYTES_MAX, ALL_UNSENT_BYTES_MAX, ALL_WATCHERS_BYTES_MAX,
-    INFLIGHT_BYTES_MAX, MEMORY_BASE_BYTES, MEMORY_LIMIT_MIN, PENDING_BYTES_MAX, QUOTA_PERCENT,
-    READER_QUEUE_BYTES_MAX, REQUEST_SLACK_BYTES, STORE_PERCENT_MAX, UNPAGED_STREAMS_MAX,
+    ADMITTED_BYTES_MAX, ALL_LASTING_BYTES_MAX, ALL_REQUEST_BYTES_MAX, ALL_UNSENT_BYTES_MAX,
+    ALL_WATCHERS_BYTES_MAX, INFLIGHT_BYTES_MAX, LASTING_CALL_BYTES, MEMORY_BASE_BYTES,
+    MEMORY_LIMIT_MIN, QUOTA_PERCENT, REQUEST_SLACK_BYTES, SHORT_CALLS_MIN, STORE_PERCENT_MAX,
+    UNPAGED_STREAMS_MAX,
 };
 
 /// Memory of the limit for each concurrent range that is held as a whole.
@@ -25,16 +26,14 @@ pub struct MemoryBudgets {
     pub store_max: u64,
     /// Responses that clients have not taken.
     pub unsent: usize,
-    /// Requests that have arrived in part.
-    pub arriving: usize,
-    /// Requests of one network thread that wait for the node.
-    pub pending: usize,
+    /// Requests, from their first byte until their response.
+    pub requests: usize,
+    /// The number of calls that last until their clients end them.
+    pub lasting_calls: usize,
     /// Writes that are not yet applied and on the disk.
     pub admitted: usize,
     /// Entries in flight to one peer.
     pub inflight: usize,
-    /// Requests that wait for a reader thread.
-    pub reader_queue: usize,
     /// Watchers.
     pub watchers: usize,
     /// The number of concurrent ranges that cannot be read page by page.
@@ -46,11 +45,7 @@ impl MemoryBudgets {
     ///
     /// # Errors
     /// When the flag is no size, or too small.
-    pub fn of_flags(
-        given: &Flags,
-        request_bytes_max: usize,
-        network_threads: usize,
-    ) -> Result<MemoryBudgets, ConfigError> {
+    pub fn of_flags(given: &Flags, request_bytes_max: usize) -> Result<MemoryBudgets, ConfigError> {
         let (limit, source) = match parse_bytes(given.value("memory-limit")) {
             Some(0) => crate::os::memory::limit(),
             Some(bytes) if bytes >= MEMORY_LIMIT_MIN => (bytes, "--memory-limit"),
@@ -60,15 +55,17 @@ impl MemoryBudgets {
                 return Err(invalid(given, "memory-limit", expected));
             }
         };
-        Ok(MemoryBudgets {
-            source,
-            ..MemoryBudgets::new(limit, request_bytes_max, network_threads)
-        })
+        Ok(MemoryBudgets { source, ..MemoryBudgets::new(limit, request_bytes_max) })
     }
 
     /// Returns the budgets of a member with ample memory.
     pub fn largest() -> MemoryBudgets {
-        MemoryBudgets::new(u64::MAX, 0, 1)
+        MemoryBudgets::new(u64::MAX, 0)
+    }
+
+    /// Returns the number of concurrent calls that a connection may have.
+    pub fn streams_max(&self) -> u32 {
+        self.lasting_calls as u32 + SHORT_CALLS_MIN
     }
 
     /// Returns the message for a store that exceeds [`MemoryBudgets::store_max`].
@@ -92,7 +89,7 @@ impl MemoryBudgets {
         )
     }
 
-    fn new(limit: u64, request_bytes_max: usize, network_threads: usize) -> MemoryBudgets {
+    fn new(limit: u64, request_bytes_max: usize) -> MemoryBudgets {
         let part = |of: usize, max: usize| {
             usize::try_from(limit / of as u64).map_or(max, |it| it.min(max))
         };
@@ -105,11 +102,10 @@ impl MemoryBudgets {
             store: percent * QUOTA_PERCENT,
             store_max: percent * STORE_PERCENT_MAX,
             unsent: part(8, ALL_UNSENT_BYTES_MAX).max(request),
-            arriving: part(16, ALL_ARRIVING_BYTES_MAX).max(request),
-            pending: part(16 * network_threads, PENDING_BYTES_MAX).max(request),
+            requests: part(8, ALL_REQUEST_BYTES_MAX).max(2 * request),
+            lasting_calls: part(16, ALL_LASTING_BYTES_MAX) / LASTING_CALL_BYTES,
             admitted: part(16, ADMITTED_BYTES_MAX),
             inflight: part(64, INFLIGHT_BYTES_MAX),
-            reader_queue: part(64, READER_QUEUE_BYTES_MAX).max(request),
             watchers: part(16, ALL_WATCHERS_BYTES_MAX),
             unpaged_streams: (limit / BYTES_PER_UNPAGED_STREAM).clamp(1, UNPAGED_STREAMS_MAX as u64)
                 as usize,
@@ -152,8 +148,8 @@ mod tests {
     #[test]
     fn budgets_and_store_fit_into_the_limit() {
         for limit in [256 << 20, 512 << 20, 4 << 30, 64 << 30] {
-            let it = MemoryBudgets::new(limit, 1 << 20, 4);
-            let requests = it.arriving + 4 * it.pending + it.admitted + it.reader_queue;
+            let it = MemoryBudgets::new(limit, 1 << 20);
+            let requests = it.requests + it.admitted + it.lasting_calls * LASTING_CALL_BYTES;
             let budgets = (requests + it.unsent + it.watchers + 2 * it.inflight) as u64;
             assert!(MEMORY_BASE_BYTES + it.store + budgets < limit, "{it:?}");
             assert!(3 * it.store > limit - MEMORY_BASE_BYTES, "{it:?}");

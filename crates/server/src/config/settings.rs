@@ -130,7 +130,7 @@ impl Config {
             read_membership(given, &name, &data_dir, &mut warnings)?;
         let request_bytes_max = request_bytes_max(given, &mut warnings)?;
         let network_threads = network_threads(given)?;
-        let memory = MemoryBudgets::of_flags(given, request_bytes_max, network_threads)?;
+        let memory = MemoryBudgets::of_flags(given, request_bytes_max)?;
         let space = space_limits(given, &memory, &mut warnings)?;
         Ok(Config {
             data_dir,

@@ -1,6 +1,6 @@
 //! Ports: how connections are accepted, and refused when there are too many.
 
-use crate::connections::socket::{DetachedSocket, Socket};
+use crate::connections::socket::{DetachedSocket, Socket, canonical};
 use crate::limits::{ACCEPT_BACKOFF, CLIENT_HELD_BYTES_MAX, REJECT_TIMEOUT};
 use crate::logging::warnings::WarnInterval;
 use crate::os::open_files::{ConnectionKind, ConnectionPermit, FileBudget};
@@ -12,10 +12,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tracing::{debug, warn};
 
-/// HTTP/2's refusal: empty settings, then GOAWAY before the first request. The reason is ENHANCE_YOUR_CALM,
-/// 11.
-const GOAWAY: &[u8] = b"\0\0\0\x04\0\0\0\0\0\
-    \0\0\x1c\x07\0\0\0\0\0\0\0\0\0\0\0\0\x0btoo many connections";
+/// HTTP/2's refusal: GOAWAY with the reason ENHANCE_YOUR_CALM, 11. No SETTINGS come before it, because
+/// grpc-go takes those for a successful connection, resets its backoff, and dials again at once.
+const GOAWAY: &[u8] = b"\0\0\x1c\x07\0\0\0\0\0\0\0\0\0\0\0\0\x0btoo many connections";
 const UNAVAILABLE: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\ncontent-type: text/plain\r\n\
     content-length: 21\r\nconnection: close\r\n\r\ntoo many connections\n";
 
@@ -30,7 +29,7 @@ pub async fn connection(listener: &TcpListener) -> (Socket, SocketAddr) {
             Ok((socket, from)) => {
                 // Without this, answers wait for the other side's acknowledgements: 40 ms each.
                 let _ = socket.set_nodelay(true);
-                return (Socket::Tcp(socket), from);
+                return (Socket::Tcp(socket), canonical(from));
             }
             // One bad connection, or no more file descriptors: neither ends the member.
             Err(error) => {
@@ -145,9 +144,9 @@ mod tests {
 
     #[test]
     fn lengths_of_what_is_said_are_right() {
-        let text = &GOAWAY[9 + 9 + 8..];
+        let text = &GOAWAY[9 + 8..];
         assert_eq!(text, b"too many connections");
-        assert_eq!(usize::from(GOAWAY[9 + 2]), 8 + text.len());
+        assert_eq!(usize::from(GOAWAY[2]), 8 + text.len());
         assert!(UNAVAILABLE.ends_with(b"\r\n\r\ntoo many connections\n"));
     }
 }

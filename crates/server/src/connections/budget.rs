@@ -1,15 +1,18 @@
-//! The budget of a client's connection: bytes of answers that its socket has not taken, and of requests that
-//! have arrived in part.
+//! The budget of a client's connection for answers that its socket has not taken.
 //!
 //! A client that does not read keeps its answers in the member's memory. So answers count from their
 //! encoding until the socket has taken them, for each connection and for all. Beyond its budget a
 //! connection's calls wait; they go on as the client takes its answers. A client that takes nothing at all
 //! for a while loses its connection.
+//!
+//! Watch events and lease renewals are counted apart, as *streamed* bytes. They never wait for other
+//! answers, and a stream that is not read keeps no call waiting.
 
 use crate::config::memory::MemoryBudgets;
+use crate::connections::request_budget::{ConnectionRequests, RequestBudget};
 use crate::limits::{
-    ANSWER_OVERHEAD_BYTES, CONNECTION_ARRIVING_BYTES_MAX, CONNECTION_UNSENT_BYTES_MAX,
-    CONNECTION_UNSENT_BYTES_MIN, COSTLY_WRITE_KEYS_MAX,
+    ANSWER_OVERHEAD_BYTES, CONNECTION_UNSENT_BYTES_MAX, CONNECTION_UNSENT_BYTES_MIN,
+    COSTLY_WRITE_KEYS_MAX, UNANSWERED_RENEWALS_MAX,
 };
 use crate::threads::readers::Readers;
 use bytes::Bytes;
@@ -29,10 +32,11 @@ pub struct SharedResources {
     pub unpaged_streams: Semaphore,
     /// Permits for the keys that costly writes visit: [`COSTLY_WRITE_KEYS_MAX`].
     pub costly_write_keys: Arc<Semaphore>,
+    /// Permits for calls that last until their clients end them.
+    pub lasting_calls: Semaphore,
+    pub(super) requests: RequestBudget,
     unsent: AtomicUsize,
     unsent_max: usize,
-    arriving: AtomicUsize,
-    arriving_max: usize,
 }
 
 impl SharedResources {
@@ -42,13 +46,13 @@ impl SharedResources {
     /// When the system gives no thread.
     pub fn start(memory: &MemoryBudgets) -> io::Result<Arc<SharedResources>> {
         Ok(Arc::new(SharedResources {
-            readers: Readers::start(memory.reader_queue)?,
+            readers: Readers::start()?,
             unpaged_streams: Semaphore::new(memory.unpaged_streams),
             costly_write_keys: Arc::new(Semaphore::new(COSTLY_WRITE_KEYS_MAX as usize)),
             unsent: AtomicUsize::new(0),
             unsent_max: memory.unsent,
-            arriving: AtomicUsize::new(0),
-            arriving_max: memory.arriving,
+            lasting_calls: Semaphore::new(memory.lasting_calls),
+            requests: RequestBudget::shared(memory.requests),
         }))
     }
 
@@ -71,9 +75,11 @@ pub struct ConnectionBudget {
     /// The budgets of all connections.
     pub shared: Arc<SharedResources>,
     unsent: AtomicUsize,
-    /// Bytes among these that wait for the client to read their stream.
-    parked: AtomicUsize,
-    arriving: AtomicUsize,
+    /// Unsent bytes of the streams that the client need not read.
+    streamed: AtomicUsize,
+    pub(super) requests: ConnectionRequests,
+    /// Permits for lease renewals whose responses wait.
+    pub renewals: Arc<Semaphore>,
     /// Bytes of the longest header block so far, compressed; only long ones are noted.
     longest_header_bytes: AtomicUsize,
     /// Calls that wait for room, in order. Taken for a move only; nothing runs under it.
@@ -95,10 +101,11 @@ impl ConnectionBudget {
     /// Creates the budget of a new connection.
     pub fn new(shared: Arc<SharedResources>) -> Arc<ConnectionBudget> {
         Arc::new(ConnectionBudget {
+            requests: ConnectionRequests::new(&shared.requests),
             shared,
             unsent: AtomicUsize::new(0),
-            parked: AtomicUsize::new(0),
-            arriving: AtomicUsize::new(0),
+            streamed: AtomicUsize::new(0),
+            renewals: Arc::new(Semaphore::new(UNANSWERED_RENEWALS_MAX)),
             longest_header_bytes: AtomicUsize::new(0),
             waiting: Mutex::default(),
             has_waiting: AtomicBool::new(false),
@@ -107,33 +114,34 @@ impl ConnectionBudget {
         })
     }
 
-    /// Returns whether the connection may have one more answer. Those that wait for the client to read their stream keep
-    /// no other call waiting: the client may make it before it reads on.
+    /// Returns whether the connection may have one more answer.
     pub fn has_room(&self) -> bool {
-        let parked = self.parked.load(Ordering::Relaxed);
-        let unsent = self.unsent.load(Ordering::SeqCst).saturating_sub(parked);
+        let unsent = self.unsent.load(Ordering::SeqCst);
         unsent < CONNECTION_UNSENT_BYTES_MIN
             || unsent < CONNECTION_UNSENT_BYTES_MAX
                 && self.shared.unsent.load(Ordering::Relaxed) < self.shared.unsent_max
     }
 
-    /// Returns the bytes of answers that the socket has not taken.
+    /// Returns whether a stream may produce more events. Flow control bounds each stream, so they wait
+    /// only while the memory of all connections is exhausted, and this one has its share.
+    pub fn has_room_for_streams(&self) -> bool {
+        self.streamed.load(Ordering::Relaxed) < CONNECTION_UNSENT_BYTES_MIN
+            || self.shared.has_room_for(0)
+    }
+
+    /// Returns the bytes of answers that the socket has not taken, without the streamed ones.
     pub fn unsent(&self) -> usize {
         self.unsent.load(Ordering::Relaxed)
     }
 
-    /// Returns whether the client could take answers: all but those on streams that it need not read.
-    pub fn has_answers(&self) -> bool {
-        self.unsent() > self.parked.load(Ordering::Relaxed)
+    /// Returns the size that the connection's receive window should have now.
+    pub fn window(&self) -> u32 {
+        self.requests.window(&self.shared.requests)
     }
 
-    /// Notes that answers of so many bytes wait for the client to read their stream, until the result is dropped.
-    pub fn park(self: &Arc<Self>, bytes: usize) -> Parked {
-        // As they are charged.
-        let bytes = bytes + ANSWER_OVERHEAD_BYTES;
-        self.parked.fetch_add(bytes, Ordering::Relaxed);
-        self.wake_if_room();
-        Parked { connection: Arc::clone(self), bytes }
+    /// Wakes the task that serves the connection.
+    pub(super) fn wake_task(&self) {
+        self.task.wake();
     }
 
     /// Notes the length of a long header block.
@@ -188,13 +196,6 @@ impl ConnectionBudget {
         self.wants_room.store(true, Ordering::SeqCst);
     }
 
-    /// Releases bytes of answers.
-    fn release(&self, bytes: usize) {
-        self.unsent.fetch_sub(bytes, Ordering::SeqCst);
-        self.shared.unsent.fetch_sub(bytes, Ordering::Relaxed);
-        self.wake_if_room();
-    }
-
     fn wake_if_room(&self) {
         if self.wants_room.load(Ordering::SeqCst) && self.has_room() {
             self.wants_room.store(false, Ordering::Relaxed);
@@ -218,29 +219,14 @@ impl ConnectionBudget {
 
     /// Charges an answer of so many bytes, whether there is room for it or not.
     pub fn charge(self: &Arc<Self>, bytes: usize) -> Charge {
-        let bytes = bytes + ANSWER_OVERHEAD_BYTES;
-        self.unsent.fetch_add(bytes, Ordering::Relaxed);
-        self.shared.unsent.fetch_add(bytes, Ordering::Relaxed);
-        Charge { connection: Arc::clone(self), bytes }
+        self.charge_as(bytes, false)
     }
 
-    /// Charges bytes of a request that has arrived in part, or waits for its turn. Returns nothing if that
-    /// is too much.
-    pub fn charge_arriving(self: &Arc<Self>, bytes: usize) -> Option<ArrivingCharge> {
-        let mut charge = ArrivingCharge { connection: Arc::clone(self), bytes: 0 };
-        charge.add(bytes).then_some(charge)
-    }
-}
-
-/// Bytes of answers that wait for the client to read their stream.
-pub struct Parked {
-    connection: Arc<ConnectionBudget>,
-    bytes: usize,
-}
-
-impl Drop for Parked {
-    fn drop(&mut self) {
-        self.connection.parked.fetch_sub(self.bytes, Ordering::Relaxed);
+    /// Charges an answer, as streamed bytes if `is_streamed`.
+    pub fn charge_as(self: &Arc<Self>, bytes: usize, is_streamed: bool) -> Charge {
+        let mut charge = Charge { connection: Arc::clone(self), bytes: 0, is_streamed };
+        charge.resize(bytes);
+        charge
     }
 }
 
@@ -248,26 +234,23 @@ impl Drop for Parked {
 pub struct Charge {
     connection: Arc<ConnectionBudget>,
     bytes: usize,
+    is_streamed: bool,
 }
 
 impl Charge {
-    /// Changes the charge to so many bytes. Returns false, and changes nothing, if that is too much for all
-    /// connections together; fewer bytes are never too much.
-    pub fn resize(&mut self, bytes: usize) -> bool {
-        let bytes = bytes + ANSWER_OVERHEAD_BYTES;
-        if let Some(less) = self.bytes.checked_sub(bytes) {
-            self.connection.release(less);
-        } else {
-            let (own, all) = (&self.connection.unsent, &self.connection.shared.unsent);
-            let more = bytes - self.bytes;
-            if all.fetch_add(more, Ordering::Relaxed) + more > self.connection.shared.unsent_max {
-                all.fetch_sub(more, Ordering::Relaxed);
-                return false;
-            }
-            own.fetch_add(more, Ordering::Relaxed);
+    /// Changes the charge to so many bytes.
+    pub fn resize(&mut self, bytes: usize) {
+        self.set(bytes + ANSWER_OVERHEAD_BYTES);
+    }
+
+    fn set(&mut self, bytes: usize) {
+        let (connection, before) = (&self.connection, std::mem::replace(&mut self.bytes, bytes));
+        let own = if self.is_streamed { &connection.streamed } else { &connection.unsent };
+        own.fetch_add(bytes.wrapping_sub(before), Ordering::SeqCst);
+        connection.shared.unsent.fetch_add(bytes.wrapping_sub(before), Ordering::Relaxed);
+        if bytes < before {
+            connection.wake_if_room();
         }
-        self.bytes = bytes;
-        true
     }
 
     /// Ties the charge to the bytes of the answer: it ends when the last of them is dropped.
@@ -278,7 +261,7 @@ impl Charge {
 
 impl Drop for Charge {
     fn drop(&mut self) {
-        self.connection.release(self.bytes);
+        self.set(0);
     }
 }
 
@@ -290,29 +273,6 @@ struct Held<B> {
 impl<B: AsRef<[u8]>> AsRef<[u8]> for Held<B> {
     fn as_ref(&self) -> &[u8] {
         self.bytes.as_ref()
-    }
-}
-
-/// Bytes of a request, charged until this is dropped.
-pub struct ArrivingCharge {
-    connection: Arc<ConnectionBudget>,
-    bytes: usize,
-}
-
-impl ArrivingCharge {
-    /// Charges more bytes. Returns false if that is too much.
-    pub fn add(&mut self, bytes: usize) -> bool {
-        self.bytes += bytes;
-        let own = self.connection.arriving.fetch_add(bytes, Ordering::Relaxed) + bytes;
-        let all = self.connection.shared.arriving.fetch_add(bytes, Ordering::Relaxed) + bytes;
-        own <= CONNECTION_ARRIVING_BYTES_MAX && all <= self.connection.shared.arriving_max
-    }
-}
-
-impl Drop for ArrivingCharge {
-    fn drop(&mut self) {
-        self.connection.arriving.fetch_sub(self.bytes, Ordering::Relaxed);
-        self.connection.shared.arriving.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }
 
@@ -356,28 +316,25 @@ mod tests {
         let greedy = ConnectionBudget::new(Arc::clone(&shared));
         let other = ConnectionBudget::new(Arc::clone(&shared));
         let mut charge = greedy.charge(0);
-        assert!(charge.resize(ALL_UNSENT_BYTES_MAX - ANSWER_OVERHEAD_BYTES));
+        charge.resize(ALL_UNSENT_BYTES_MAX - ANSWER_OVERHEAD_BYTES);
         assert!(!greedy.has_room());
         assert!(other.has_room());
         let mut small = other.charge(CONNECTION_UNSENT_BYTES_MIN);
         assert!(!other.has_room());
-        assert!(!small.resize(CONNECTION_UNSENT_BYTES_MIN + 1));
-        assert!(small.resize(1));
+        small.resize(1);
         assert!(other.has_room());
         drop((charge, small));
         assert_eq!(shared.unsent.load(Ordering::Relaxed), 0);
     }
 
     #[test]
-    fn answers_on_streams_that_are_not_read_keep_no_call_waiting() {
+    fn streamed_bytes_and_other_answers_do_not_wait_for_each_other() {
         let connection = ConnectionBudget::new(shared());
-        let large = connection.charge(CONNECTION_UNSENT_BYTES_MAX);
-        assert!(!connection.has_room() && connection.has_answers());
-        let parked = connection.park(CONNECTION_UNSENT_BYTES_MAX);
-        assert!(connection.has_room() && !connection.has_answers());
-        drop(parked);
-        assert!(!connection.has_room() && connection.has_answers());
-        drop(large);
+        let list = connection.charge(ALL_UNSENT_BYTES_MAX);
+        assert!(!connection.has_room() && connection.has_room_for_streams());
+        drop(list);
+        let _events = connection.charge_as(ALL_UNSENT_BYTES_MAX, true);
+        assert!(connection.has_room() && !connection.has_room_for_streams());
     }
 
     #[test]
@@ -390,16 +347,5 @@ mod tests {
         let held = Arc::clone(&connection);
         connection.when_room(move || drop(held));
         assert_eq!(Arc::strong_count(&connection), 2, "this one, and the charge's");
-    }
-
-    #[test]
-    fn requests_on_their_way_are_bounded() {
-        let connection = ConnectionBudget::new(shared());
-        let most = connection.charge_arriving(CONNECTION_ARRIVING_BYTES_MAX);
-        assert!(most.is_some());
-        assert!(connection.charge_arriving(1).is_none());
-        drop(most);
-        assert!(connection.charge_arriving(1).is_some());
-        assert_eq!(connection.shared.arriving.load(Ordering::Relaxed), 0);
     }
 }

@@ -58,7 +58,10 @@ fn bind<'a, T>(
     let named = |url: &Url| {
         bind(url).map_err(|error| StartError::Bind { url: url.to_string(), flag, error })
     };
-    urls.into_iter().map(named).collect()
+    // `0.0.0.0` comes last, so that it takes IPv6 only where no other URL has named that port.
+    let is_all_ipv4 = |url: &&Url| url.host() == "0.0.0.0";
+    let (last, first): (Vec<&Url>, Vec<&Url>) = urls.into_iter().partition(is_all_ipv4);
+    first.into_iter().chain(last).map(named).collect()
 }
 
 fn tcp(url: &Url) -> io::Result<TcpListener> {

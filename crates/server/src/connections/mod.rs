@@ -3,5 +3,6 @@
 pub mod accept;
 pub mod budget;
 pub mod listeners;
+pub mod request_budget;
 pub mod resolver;
 pub mod socket;

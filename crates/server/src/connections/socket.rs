@@ -30,7 +30,7 @@ impl Socket {
     /// Returns the remote address; `None` for a Unix socket, or if the connection has already closed.
     pub fn remote_address(&self) -> Option<SocketAddr> {
         match self {
-            Socket::Tcp(stream) => stream.peer_addr().ok(),
+            Socket::Tcp(stream) => stream.peer_addr().ok().map(canonical),
             Socket::Unix(_) => None,
         }
     }
@@ -57,6 +57,14 @@ impl DetachedSocket {
             DetachedSocket::Tcp(stream) => TcpStream::from_std(stream).map(Socket::Tcp),
             DetachedSocket::Unix(stream) => UnixStream::from_std(stream).map(Socket::Unix),
         }
+    }
+}
+
+/// Returns an IPv4 address as such, also if a dual-stack listener reports it as an IPv6 address.
+pub fn canonical(address: SocketAddr) -> SocketAddr {
+    match address.ip().to_canonical() {
+        ip if ip.is_ipv4() => SocketAddr::new(ip, address.port()),
+        _ => address,
     }
 }
 

@@ -1,18 +1,18 @@
 //! The receiving half of a gRPC call: splits the request body into messages and decompresses them.
 
 use crate::call::{PREFIX_BYTES, RequestSource, status};
-use crate::connections::budget::{ArrivingCharge, ConnectionBudget};
+use crate::connections::budget::ConnectionBudget;
+use crate::connections::request_budget::RequestCharge;
 use crate::grpc::frame::{COMPRESSED, PLAIN, prefix, too_large};
 use crate::grpc::gzip::{self, TooLong};
-use crate::limits::INLINE_CONVERSION_BYTES_MAX;
-use crate::threads::readers::{Busy, Length};
+use crate::limits::{INLINE_CONVERSION_BYTES_MAX, STREAM_WINDOW_BYTES};
+use crate::threads::readers::Length;
 use bytes::{Bytes, BytesMut};
 use h2::RecvStream;
 use http::{HeaderMap, HeaderValue};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
-use tokio::sync::oneshot::Receiver;
 use tonic::Status;
 
 /// Reads messages from an HTTP/2 stream. Errors have the codes and texts of grpc-go.
@@ -23,44 +23,46 @@ pub struct GrpcSource {
     bytes_max: usize,
     buffer: Buffer,
     budget: Arc<ConnectionBudget>,
-    /// The next message, while a reader thread decompresses it.
-    decompressed: Option<Receiver<Result<Bytes, Status>>>,
+    /// Bytes that were read, and still count against HTTP/2's windows.
+    withheld: usize,
+    /// The next message, if it is too long to be decompressed on this thread.
+    long: Option<LongCompressed>,
+}
+
+enum LongCompressed {
+    /// The message waits for its turn, because it may grow to the maximum size.
+    Waiting(Bytes),
+    /// A reader thread decompresses it.
+    Running(Pin<Box<dyn Future<Output = Result<Bytes, Status>> + Send>>),
 }
 
 impl RequestSource for GrpcSource {
     fn poll_next(
         &mut self,
-        charge: &mut ArrivingCharge,
+        charge: &mut RequestCharge,
         context: &mut Context<'_>,
     ) -> Poll<Result<Option<Bytes>, Status>> {
         loop {
-            if let Some(message) = ready!(self.poll_buffered(context))? {
+            if let Some(message) = ready!(self.poll_buffered(charge, context))? {
                 return Poll::Ready(Ok(Some(message)));
             }
-            match ready!(self.poll_part(context))? {
-                Some(part) => self.push(part, Some(charge))?,
-                None if self.buffer.is_empty() => return Poll::Ready(Ok(None)),
-                None => return Poll::Ready(Err(Status::internal("unexpected EOF"))),
+            if !ready!(self.poll_part(charge, context))? {
+                let is_whole = self.buffer.is_empty();
+                return Poll::Ready(
+                    is_whole.then_some(None).ok_or_else(|| Status::internal("unexpected EOF")),
+                );
             }
         }
     }
 
     fn poll_only(
         &mut self,
-        mut charge: Option<&mut ArrivingCharge>,
+        charge: &mut RequestCharge,
         context: &mut Context<'_>,
     ) -> Poll<Result<Bytes, Status>> {
-        while self.decompressed.is_none()
-            && let Some(part) = ready!(self.poll_part(context))?
-        {
-            // One message is read; bytes after it are ignored.
-            if !self.is_complete()? {
-                self.push(part, charge.as_deref_mut())?;
-                self.is_complete()?;
-            }
-        }
+        while self.long.is_none() && ready!(self.poll_part(charge, context))? {}
         let error = if self.buffer.len() < PREFIX_BYTES { "EOF" } else { "unexpected EOF" };
-        let message = ready!(self.poll_buffered(context))?;
+        let message = ready!(self.poll_buffered(charge, context))?;
         Poll::Ready(message.ok_or_else(|| Status::unknown(error)))
     }
 
@@ -78,27 +80,47 @@ impl GrpcSource {
         budget: &Arc<ConnectionBudget>,
     ) -> GrpcSource {
         let (buffer, budget) = (Buffer::default(), Arc::clone(budget));
-        GrpcSource { body, encoding, bytes_max, buffer, budget, decompressed: None }
+        GrpcSource { body, encoding, bytes_max, buffer, budget, withheld: 0, long: None }
     }
 
-    /// Waits for the next part of the body; `None` at its end. The part no longer counts against HTTP/2's
-    /// windows.
-    fn poll_part(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Bytes>, Status>> {
+    /// Reads the next part of the body into the buffer. Returns false at the end of the body.
+    fn poll_part(
+        &mut self,
+        charge: &mut RequestCharge,
+        context: &mut Context<'_>,
+    ) -> Poll<Result<bool, Status>> {
         if let Encoding::Unknown(name) = &self.encoding {
             return Poll::Ready(Err(gzip::unknown(name)));
         }
-        let Some(part) = ready!(self.body.poll_data(context)) else { return Poll::Ready(Ok(None)) };
+        if self.withheld > 0 {
+            self.reopen_windows(charge, context);
+        }
+        let Some(part) = ready!(self.body.poll_data(context)) else {
+            return Poll::Ready(Ok(false));
+        };
         let part = part.map_err(|_| status::client_gone())?;
-        let _ = self.body.flow_control().release_capacity(part.len());
-        Poll::Ready(Ok(Some(part)))
+        self.withheld += part.len();
+        // Only a unary call reads beyond a complete message, and it ignores those bytes.
+        if !self.is_complete()? {
+            if !charge.add(part.len()) {
+                return Poll::Ready(Err(status::busy()));
+            }
+            self.buffer.push(part);
+            self.is_complete()?;
+        }
+        self.reopen_windows(charge, context);
+        Poll::Ready(Ok(true))
     }
 
-    fn push(&mut self, part: Bytes, charge: Option<&mut ArrivingCharge>) -> Result<(), Status> {
-        if charge.is_some_and(|charge| !charge.add(part.len())) {
-            return Err(status::busy());
+    /// Lets the client send more, unless the buffer holds the start of a large message that has to
+    /// wait for its turn.
+    fn reopen_windows(&mut self, charge: &mut RequestCharge, context: &mut Context<'_>) {
+        let len = prefix(self.buffer.bytes()).map_or(0, |(_, len)| PREFIX_BYTES + len);
+        let is_large = len > self.buffer.len().max(STREAM_WINDOW_BYTES as usize);
+        if !is_large || charge.poll_turn(len, context).is_ready() {
+            let _ = self.body.flow_control().release_capacity(std::mem::take(&mut self.withheld));
         }
-        self.buffer.push(part);
-        Ok(())
+        charge.set_withheld(self.withheld);
     }
 
     /// Whether all of a message is there. Says what is wrong with it as soon as its prefix is there.
@@ -114,46 +136,57 @@ impl GrpcSource {
     }
 
     /// Takes the first message out of the buffer, if all of it is there, and decompresses it.
-    fn poll_buffered(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Bytes>, Status>> {
-        if self.decompressed.is_none() {
-            if !self.is_complete()? {
-                return Poll::Ready(Ok(None));
-            }
-            let (flag, len) = prefix(self.buffer.bytes()).expect("all of a message is there");
-            let message = self.buffer.take(PREFIX_BYTES + len).split_off(PREFIX_BYTES);
-            if flag == PLAIN {
-                return Poll::Ready(Ok(Some(message)));
-            }
-            if let Some(message) = self.decompress(message)? {
-                return Poll::Ready(Ok(Some(message)));
-            }
-        }
-        let decompressed = self.decompressed.as_mut().expect("a reader thread has it");
-        let message = ready!(Pin::new(decompressed).poll(context));
-        self.decompressed = None;
-        Poll::Ready(message.expect("a reader thread answers, or the process ends").map(Some))
-    }
-
-    /// Decompresses a short message; gives a long one to a reader thread, and returns nothing.
-    fn decompress(&mut self, compressed: Bytes) -> Result<Option<Bytes>, Status> {
+    fn poll_buffered(
+        &mut self,
+        charge: &mut RequestCharge,
+        context: &mut Context<'_>,
+    ) -> Poll<Result<Option<Bytes>, Status>> {
         let bytes_max = self.bytes_max;
-        if compressed.len() <= INLINE_CONVERSION_BYTES_MAX {
-            match gzip::decompress(&compressed, bytes_max.min(INLINE_CONVERSION_BYTES_MAX)) {
-                Err(TooLong) if bytes_max > INLINE_CONVERSION_BYTES_MAX => {}
-                message => {
-                    return message.unwrap_or_else(|TooLong| gzip::too_large(bytes_max)).map(Some);
+        let message = loop {
+            match &mut self.long {
+                None => {
+                    if !self.is_complete()? {
+                        return Poll::Ready(Ok(None));
+                    }
+                    let (flag, len) =
+                        prefix(self.buffer.bytes()).expect("all of a message is there");
+                    let message = self.buffer.take(PREFIX_BYTES + len).split_off(PREFIX_BYTES);
+                    if flag == PLAIN {
+                        return Poll::Ready(Ok(Some(message)));
+                    }
+                    match decompress_short(&message, bytes_max) {
+                        Some(message) => break message?,
+                        None => self.long = Some(LongCompressed::Waiting(message)),
+                    }
+                }
+                Some(LongCompressed::Waiting(compressed)) => {
+                    ready!(charge.poll_turn(bytes_max, context));
+                    let compressed = std::mem::take(compressed);
+                    let message = self.budget.shared.readers.run(Length::Medium, move |_| {
+                        gzip::decompress(&compressed, bytes_max)
+                            .unwrap_or_else(|TooLong| gzip::too_large(bytes_max))
+                    });
+                    self.long = Some(LongCompressed::Running(Box::pin(message)));
+                }
+                Some(LongCompressed::Running(message)) => {
+                    let message = ready!(message.as_mut().poll(context));
+                    self.long = None;
+                    break message?;
                 }
             }
-        }
-        let held = compressed.len();
-        let decompress = move |_: &dyn Fn() -> bool| {
-            gzip::decompress(&compressed, bytes_max)
-                .unwrap_or_else(|TooLong| gzip::too_large(bytes_max))
         };
-        let readers = &self.budget.shared.readers;
-        let message = readers.run(held, Length::Medium, decompress);
-        self.decompressed = Some(message.map_err(|Busy| status::busy())?);
-        Ok(None)
+        Poll::Ready(charge.add(message.len()).then_some(Some(message)).ok_or_else(status::busy))
+    }
+}
+
+/// Decompresses a message, unless that is too much work for a network thread.
+fn decompress_short(compressed: &Bytes, bytes_max: usize) -> Option<Result<Bytes, Status>> {
+    if compressed.len() > INLINE_CONVERSION_BYTES_MAX {
+        return None;
+    }
+    match gzip::decompress(compressed, bytes_max.min(INLINE_CONVERSION_BYTES_MAX)) {
+        Err(TooLong) if bytes_max > INLINE_CONVERSION_BYTES_MAX => None,
+        message => Some(message.unwrap_or_else(|TooLong| gzip::too_large(bytes_max))),
     }
 }
 

@@ -2,13 +2,14 @@
 
 use crate::call::{Call, Caller, Method, PREFIX_BYTES, Requests, Responses, decode, status};
 use crate::connections::budget::{ConnectionBudget, SharedResources};
+use crate::connections::request_budget::RequestCharge;
 use crate::connections::socket::Socket;
 use crate::grpc;
 use crate::grpc::frame::prefix;
 use crate::http2::{self, ConnectionLimits, send::poll_send};
 use crate::limits::{
-    ANSWER_PIECE_BYTES, CLIENT_HELD_BYTES_MAX, CONNECTION_ARRIVING_BYTES_MAX, PING_INTERVAL_MAX,
-    STREAM_WINDOW_BYTES,
+    ALL_REQUEST_BYTES_MAX, ANSWER_PIECE_BYTES, CALL_BYTES, CLIENT_HELD_BYTES_MAX,
+    PING_INTERVAL_MAX, SMALL_REQUEST_BYTES, STREAM_WINDOW_BYTES,
 };
 use bytes::{Bytes, BytesMut};
 use coalescing_socket::Coalescing;
@@ -433,8 +434,13 @@ fn stalled_stream_is_reset_with_internal_error_and_frees_its_responses() {
 fn metadata_of_incomplete_request_is_charged_to_the_connection() {
     run(async {
         let server = start().await;
-        let _full = server.budget.charge_arriving(CONNECTION_ARRIVING_BYTES_MAX).unwrap();
-        let (response, _out) = open(&server, "/Echo/Once", "1H").await;
+        let mut others = RequestCharge::new(&server.budget);
+        assert!(others.add(ALL_REQUEST_BYTES_MAX / 4 * 3 - CALL_BYTES - SMALL_REQUEST_BYTES));
+        let socket = TcpStream::connect(server.address).await.unwrap();
+        let (mut requests, connection) = h2::client::handshake(socket).await.unwrap();
+        tokio::spawn(connection);
+        let request = Request::post("http://member/Echo/Once").header("long", "x".repeat(2000));
+        let (response, _out) = requests.send_request(request.body(()).unwrap(), false).unwrap();
         let status = Status::from_header_map(response.await.unwrap().headers()).unwrap();
         assert_eq!(status.code(), Code::ResourceExhausted);
     });

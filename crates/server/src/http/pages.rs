@@ -42,8 +42,14 @@ impl Check {
                     None => Ok(()),
                 }
             }
-            // Learners serve all requests here.
-            Check::NonLearner => Ok(()),
+            // A learner serves all requests, but a rolling update must not count on its vote.
+            Check::NonLearner => {
+                let published = service.published.load();
+                let is_voter = published.membership.is_voter(published.status.id);
+                is_voter
+                    .then_some(())
+                    .ok_or_else(|| Status::unavailable("not supported for learner"))
+            }
             Check::SerializableRead => read(service),
             Check::LinearizableRead => {
                 if service.accepting.initialized() && !service.ready.initialized() {

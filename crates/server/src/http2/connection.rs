@@ -7,10 +7,10 @@ use crate::connections::socket::Socket;
 use crate::grpc;
 use crate::http2::header_filter::HeaderFilter;
 use crate::limits::{
-    ADVERTISED_METADATA_BYTES, CLIENT_HANDSHAKE_TIMEOUT, CONNECTION_ARRIVING_BYTES_MAX,
-    CONNECTION_CALLS_MAX, CONNECTION_STALL_TIMEOUT, CONNECTION_STREAMS_MAX,
+    ADVERTISED_METADATA_BYTES, CLIENT_HANDSHAKE_TIMEOUT, CONNECTION_STALL_TIMEOUT,
     CONNECTION_WINDOW_BYTES, LOCAL_RESETS_MAX, METADATA_BYTES_MAX, PING_INTERVAL_MAX,
-    STREAM_WINDOW_BYTES, UNACCEPTED_RESETS_MAX, WAITING_CALLS_MAX, WAITING_METADATA_BYTES_MAX,
+    STREAM_WINDOW_BYTES, UNACCEPTED_RESETS_MAX, UNREAD_FRAMES_BYTES_MAX, WAITING_CALLS_MIN,
+    WAITING_METADATA_BYTES_MAX,
 };
 use bytes::Bytes;
 use coalescing_socket::Coalescing;
@@ -29,10 +29,14 @@ use tokio::time::{Instant, Sleep};
 use tonic::Status;
 use tracing::debug;
 
+/// Calls that never wait for room, because their responses are counted apart.
+const STREAMED_PATHS: [&str; 2] =
+    ["/etcdserverpb.Lease/LeaseKeepAlive", "/etcdserverpb.Watch/Watch"];
+
 /// Settings of a client's connection.
 #[derive(Clone, Copy)]
 pub struct ConnectionLimits {
-    /// Requests at once; at most [`CONNECTION_STREAMS_MAX`] count.
+    /// Requests at once.
     pub streams_max: u32,
     /// Silence after which the client is pinged.
     pub keepalive_interval: Duration,
@@ -63,9 +67,13 @@ pub async fn serve(
     let mut is_shutting_down = false;
     let pings = connection.ping_pong().expect("it is asked for once");
     let mut keep_alive = KeepAlive::new(pings, limits.keepalive_interval, limits.keepalive_timeout);
+    let take = |(request, mut respond): ReceivedRequest| match refusal(&request, budget) {
+        Some(status) => grpc::refuse(&mut respond, &status),
+        None => serve_request(request, respond),
+    };
     let mut stall = Stall { taken, before: 0, due: None };
-    let mut waiting = VecDeque::new();
-    let mut more = true;
+    let (mut waiting, mut purge_at) = (VecDeque::new(), WAITING_CALLS_MIN);
+    let (mut more, mut window) = (true, CONNECTION_WINDOW_BYTES);
     while more {
         let waited = waiting.len();
         more = poll_fn(|context| {
@@ -73,6 +81,9 @@ pub async fn serve(
             if !is_shutting_down && stopping.as_mut().poll(context).is_ready() {
                 is_shutting_down = true;
                 connection.graceful_shutdown();
+            }
+            if std::mem::replace(&mut window, budget.window()) != window {
+                connection.set_target_window_size(window);
             }
             match poll_all(&mut connection, &mut waiting, budget, context) {
                 Poll::Ready(more) => Poll::Ready(more),
@@ -88,20 +99,8 @@ pub async fn serve(
             keep_alive.note_activity();
         }
         budget.resume_waiting();
-        // Requests that arrived together are taken before an answer is sent: so these leave together.
-        while budget.has_room()
-            && !budget.has_waiting()
-            && let Some((request, mut respond)) = waiting.pop_front()
-        {
-            if let Some(status) = refusal(&request, budget) {
-                grpc::refuse(&mut respond, &status);
-            } else {
-                serve_request(request, respond);
-            }
-        }
-        if !waiting.is_empty() {
-            refuse_large_waiting(&mut waiting, arrived);
-        }
+        take_waiting(&mut waiting, arrived, budget, take);
+        drop_cancelled(&mut waiting, &mut purge_at);
     }
     budget.close();
 }
@@ -109,23 +108,19 @@ pub async fn serve(
 fn builder(limits: &ConnectionLimits) -> Builder {
     let mut builder = Builder::new();
     builder
-        .max_concurrent_streams(limits.streams_max.min(CONNECTION_STREAMS_MAX))
+        .max_concurrent_streams(limits.streams_max)
         .max_pending_accept_reset_streams(UNACCEPTED_RESETS_MAX)
         .max_local_error_reset_streams(Some(LOCAL_RESETS_MAX))
         .max_header_list_size(ADVERTISED_METADATA_BYTES)
         .initial_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         // The windows bound how many short messages wait for a stream that reads none of them now.
-        .data_frame_budget(CONNECTION_ARRIVING_BYTES_MAX);
+        .data_frame_budget(UNREAD_FRAMES_BYTES_MAX);
     builder
 }
 
 /// Returns the reason to refuse a request, if there is one.
-fn refusal(request: &Request<RecvStream>, budget: &Arc<ConnectionBudget>) -> Option<Status> {
-    // Each call holds its connection's budget.
-    if Arc::strong_count(budget) > CONNECTION_CALLS_MAX {
-        return Some(status::busy());
-    }
+fn refusal(request: &Request<RecvStream>, budget: &ConnectionBudget) -> Option<Status> {
     // Compressed, fields may take half of their bytes, or much less if they repeat what came before:
     // then they hold little.
     let is_long = budget.longest_header_bytes() > METADATA_BYTES_MAX / 2;
@@ -133,22 +128,36 @@ fn refusal(request: &Request<RecvStream>, budget: &Arc<ConnectionBudget>) -> Opt
         .then(|| status::metadata_too_large(METADATA_BYTES_MAX))
 }
 
-/// Drops cancelled requests, and refuses those with much metadata, among the requests that wait for room.
-/// The last `arrived` of them are new.
-fn refuse_large_waiting(waiting: &mut VecDeque<ReceivedRequest>, arrived: usize) {
-    let mut at = waiting.len().saturating_sub(arrived);
-    if waiting.len() > WAITING_CALLS_MAX {
+/// Takes requests while there is room, so that the answers to those that arrived together leave
+/// together. Of the last `arrived` ones, also takes those that need no room, and refuses those with too
+/// much metadata to wait.
+fn take_waiting(
+    waiting: &mut VecDeque<ReceivedRequest>,
+    arrived: usize,
+    budget: &ConnectionBudget,
+    take: impl Fn(ReceivedRequest),
+) {
+    while let Some(request) = waiting.pop_front_if(|_| budget.has_room() && !budget.has_waiting()) {
+        take(request);
+    }
+    let new: Vec<_> = waiting.drain(waiting.len().saturating_sub(arrived)..).collect();
+    for (request, mut respond) in new {
+        if STREAMED_PATHS.contains(&request.uri().path()) {
+            take((request, respond));
+        } else if metadata_bytes(request.headers()) > WAITING_METADATA_BYTES_MAX {
+            grpc::refuse(&mut respond, &status::busy());
+        } else {
+            waiting.push_back((request, respond));
+        }
+    }
+}
+
+/// Drops the cancelled requests, which HTTP/2 does not bound, whenever the queue has doubled.
+fn drop_cancelled(waiting: &mut VecDeque<ReceivedRequest>, purge_at: &mut usize) {
+    if waiting.len() > *purge_at {
         let mut context = Context::from_waker(Waker::noop());
         waiting.retain_mut(|(_, respond)| respond.poll_reset(&mut context).is_pending());
-        at = 0;
-    }
-    while let Some((request, respond)) = waiting.get_mut(at) {
-        if metadata_bytes(request.headers()) > WAITING_METADATA_BYTES_MAX {
-            grpc::refuse(respond, &status::busy());
-            waiting.remove(at);
-        } else {
-            at += 1;
-        }
+        *purge_at = WAITING_CALLS_MIN.max(2 * waiting.len());
     }
 }
 
@@ -191,7 +200,7 @@ impl Stall {
     fn poll_stalled(&mut self, budget: &ConnectionBudget, context: &mut Context<'_>) -> Poll<()> {
         loop {
             let Some(due) = &mut self.due else {
-                if !budget.has_answers() {
+                if budget.unsent() == 0 {
                     return Poll::Pending;
                 }
                 self.before = self.taken.load(Ordering::Relaxed);
@@ -200,7 +209,7 @@ impl Stall {
             };
             ready!(due.as_mut().poll(context));
             self.due = None;
-            if budget.has_answers() && self.taken.load(Ordering::Relaxed) == self.before {
+            if budget.unsent() > 0 && self.taken.load(Ordering::Relaxed) == self.before {
                 debug!("closing a client connection that reads no responses");
                 return Poll::Ready(());
             }

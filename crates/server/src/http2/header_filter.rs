@@ -13,7 +13,8 @@
 //! Names and values that would end the connection are corrected on the way, or dropped if they are
 //! Huffman-coded.
 
-use crate::connections::budget::{ArrivingCharge, ConnectionBudget};
+use crate::connections::budget::ConnectionBudget;
+use crate::connections::request_budget::RequestCharge;
 use crate::http2::hpack::Table;
 use crate::limits::{ADVERTISED_METADATA_BYTES, HEADER_FRAMES_MAX};
 use bytes::Bytes;
@@ -50,7 +51,7 @@ pub struct HeaderFilter<S> {
     held: Vec<u8>,
     /// The budget on which `held` counts as part of a request, once it is long.
     connection: Arc<ConnectionBudget>,
-    charge: Option<ArrivingCharge>,
+    charge: Option<RequestCharge>,
     /// Filtered bytes that had no room in the reader's buffer.
     passed: Bytes,
 }
@@ -86,8 +87,8 @@ impl<S: AsyncRead + Unpin> HeaderFilter<S> {
         self.held.drain(..taken);
         self.charge = None;
         if !self.held.is_empty() {
-            self.charge = self.connection.charge_arriving(self.held.len());
-            if self.charge.is_none() || self.held.len() > HEADER_BLOCK_BYTES_MAX {
+            let charge = self.charge.insert(RequestCharge::new(&self.connection));
+            if !charge.add(self.held.len()) || self.held.len() > HEADER_BLOCK_BYTES_MAX {
                 return Poll::Ready(Err(io::Error::other("request headers are too large")));
             }
         }

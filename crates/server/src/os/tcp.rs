@@ -1,18 +1,21 @@
 //! TCP socket options.
 
 use crate::limits::{TCP_KEEPALIVE_IDLE, TCP_KEEPALIVE_INTERVAL, TCP_KEEPALIVE_RETRIES};
-use socket2::{SockRef, TcpKeepalive};
+use socket2::{Domain, SockRef, Socket, TcpKeepalive, Type};
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv6Addr, SocketAddr};
 use std::os::fd::AsFd;
 
 /// Opens a port. Connections wait until they are accepted, as many as the system allows; each is closed once
-/// TCP finds its other end dead.
+/// TCP finds its other end dead. As in etcd, `0.0.0.0` and `::` both mean all addresses of both IP
+/// families, if the system has IPv6 and the port is free there.
 ///
 /// # Errors
 /// When the port is in use or forbidden.
 pub fn listen(address: SocketAddr) -> io::Result<std::net::TcpListener> {
-    let listener = std::net::TcpListener::bind(address)?;
+    let both = address.ip().is_unspecified().then(|| bind_both_families(address.port()));
+    let listener =
+        both.and_then(Result::ok).map_or_else(|| std::net::TcpListener::bind(address), Ok)?;
     // The library asks for 128. When more come at once, as all clients do after a restart, the others
     // try again after a second, and again. The system knows its maximum.
     SockRef::from(&listener).listen(i32::MAX)?;
@@ -20,6 +23,14 @@ pub fn listen(address: SocketAddr) -> io::Result<std::net::TcpListener> {
     keep_alive(&listener)?;
     listener.set_nonblocking(true)?;
     Ok(listener)
+}
+
+fn bind_both_families(port: u16) -> io::Result<std::net::TcpListener> {
+    let socket = Socket::new(Domain::IPV6, Type::STREAM, None)?;
+    socket.set_only_v6(false)?;
+    socket.set_reuse_address(true)?;
+    socket.bind(&SocketAddr::from((Ipv6Addr::UNSPECIFIED, port)).into())?;
+    Ok(socket.into())
 }
 
 /// Turns TCP's keepalive on, which finds dead connections.
@@ -52,6 +63,15 @@ pub fn limit_unsent_bytes(_socket: &impl AsFd, _bytes_max: u32) -> io::Result<()
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn unspecified_address_accepts_every_family_that_the_system_has() {
+        let has_ipv6 = std::net::TcpListener::bind("[::1]:0").is_ok();
+        let listener = listen("0.0.0.0:0".parse().unwrap()).unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let connects = |host| std::net::TcpStream::connect((host, port)).is_ok();
+        assert_eq!(["127.0.0.1", "::1"].map(connects), [true, has_ipv6]);
+    }
 
     #[test]
     fn connections_are_kept_alive_as_their_listener_says() {

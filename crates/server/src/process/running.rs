@@ -116,10 +116,8 @@ impl Running {
         }
         loop {
             let proposal = Proposal::new(replica::RequestKind::MemberAttributes, &publish);
-            let asked = pending_requests::submit_and_wait(0, |request| Input::Propose {
-                request,
-                proposal,
-            });
+            let asked =
+                pending_requests::submit_and_wait(|request| Input::Propose { request, proposal });
             let mut asked = std::pin::pin!(asked);
             let reply = loop {
                 if cancelled() {
@@ -207,8 +205,8 @@ impl Running {
                     watching::install(number, watching, published, &member.config);
                     let runtime = tokio::runtime::Handle::current();
                     let own_tasks = runtime.metrics().num_alive_tasks();
-                    dispatch::serve(member, accepted, stopped).await;
-                    drain(&runtime, own_tasks).await;
+                    dispatch::serve(Arc::clone(&member), accepted, stopped).await;
+                    drain(&member, &runtime, own_tasks).await;
                 });
             })?);
         }
@@ -236,7 +234,6 @@ impl Running {
         let _ = (self.service.ready.set(()), self.service.accepting.set(()));
         // They end with their runtime.
         self.control.spawn(report_missing_members(Arc::clone(&self.service)));
-        self.control.spawn(Arc::clone(&self.service).watch_leader());
         self.control.spawn(super::space::warn_early(Arc::clone(&self.service)));
         let urls: Vec<String> =
             self.service.config.listen_client_urls.iter().map(Url::to_string).collect();
@@ -255,38 +252,43 @@ impl Running {
     }
 
     /// Serves until `end` is ready or this member was removed from its cluster, then stops.
-    pub fn run_until(self, end: impl Future<Output = ()>) {
-        let mut is_removed = self.service.is_removed.subscribe();
-        self.control.block_on(async {
+    pub fn run_until(mut self, end: impl Future<Output = ()>) {
+        let own = self.member_id().into();
+        let (mut members, mut is_gone) =
+            (self.service.members.subscribe(), self.service.is_removed.subscribe());
+        let mut end = std::pin::pin!(async {
             tokio::select! {
                 () = end => {}
-                _ = is_removed.wait_for(|is_removed| *is_removed) => {
+                _ = is_gone.wait_for(|is_gone| *is_gone) => {
                     info!("this member was removed from its cluster; shutting down. Its data \
                          directory can be deleted");
                 }
             }
         });
+        let is_leaving = self.control.block_on(async {
+            tokio::select! {
+                () = &mut end => false,
+                _ = members.wait_for(|members| members.removed.contains(&own)) => true,
+            }
+        });
+        if is_leaving {
+            // The leader keeps sending the log for a moment, so writes in flight are still answered.
+            info!("this member is being removed; sending its clients to the other members");
+            self.close_client_ports();
+            self.drain_clients();
+            self.control.block_on(end);
+        }
         self.stop();
     }
 
     /// Stops in good order: transfers leadership, finishes calls in flight, rewrites missing files,
     /// and closes the log. Ends the process with an error if the files cannot be rewritten.
     pub fn stop(mut self) {
-        let accept_tasks = std::mem::take(&mut self.accept_tasks);
-        self.control.block_on(async {
-            // First of all: a new client is better served by another member, and is told so.
-            for task in accept_tasks {
-                task.abort();
-                let _ = task.await;
-            }
-            self.transfer_leadership().await;
-        });
-        self.service.stopping.store(true, Ordering::Relaxed);
-        let _ = self.stop.send(true);
-        // Calls under way still need the node: it ends last.
-        for thread in self.networks {
-            let _ = thread.join();
-        }
+        // First of all: a new client is better served by another member, and is told so.
+        self.close_client_ports();
+        self.control.block_on(self.transfer_leadership());
+        // Calls in flight still need the node: it ends last.
+        self.drain_clients();
         // A removed member needs no files, and one that has applied nothing cannot rewrite any.
         let has_state = self.service.published.load().status.applied > raft::Index(0);
         let is_checked = has_state && !*self.service.is_removed.borrow();
@@ -317,6 +319,22 @@ impl Running {
         std::mem::forget(self.service);
     }
 
+    fn close_client_ports(&mut self) {
+        for task in std::mem::take(&mut self.accept_tasks) {
+            task.abort();
+            let _ = self.control.block_on(task);
+        }
+    }
+
+    /// Tells clients to make no more calls, and serves those that they have made until then.
+    fn drain_clients(&mut self) {
+        self.service.stopping.store(true, Ordering::Relaxed);
+        let _ = self.stop.send(true);
+        for thread in self.networks.drain(..) {
+            let _ = thread.join();
+        }
+    }
+
     /// Hands leadership over, if this member leads and another can take it.
     async fn transfer_leadership(&self) {
         let status = self.service.published.load().status;
@@ -327,7 +345,7 @@ impl Running {
         }
         let deadline = Instant::now() + 2 * self.service.config.election;
         let asked =
-            pending_requests::submit_and_wait(0, |request| Input::Transfer { request, to: None });
+            pending_requests::submit_and_wait(|request| Input::Transfer { request, to: None });
         let mut asked = std::pin::pin!(asked);
         // When the whole cluster stops there is soon nobody left to wait for.
         while Instant::now() < deadline && self.outgoing.connected() > 0 {
@@ -356,10 +374,15 @@ fn accept_later(
     })
 }
 
-/// Waits until the calls on this thread are done, at most [`DRAIN_TIMEOUT`].
-async fn drain(runtime: &tokio::runtime::Handle, own_tasks: usize) {
-    let deadline = Instant::now() + DRAIN_TIMEOUT;
-    while runtime.metrics().num_alive_tasks() > own_tasks && Instant::now() < deadline {
+/// Waits until the calls on this thread are done. Waits no longer than [`DRAIN_TIMEOUT`] for clients,
+/// and no longer than a request may take for a cluster that has a leader.
+async fn drain(member: &ApiService, runtime: &tokio::runtime::Handle, own_tasks: usize) {
+    let (began, mut worked_at) = (Instant::now(), Instant::now());
+    while runtime.metrics().num_alive_tasks() > own_tasks && worked_at.elapsed() < DRAIN_TIMEOUT {
+        let has_time = began.elapsed() < member.config.request_timeout();
+        if has_time && pending_requests::is_waiting() && member.published.load().has_quorum {
+            worked_at = Instant::now();
+        }
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
 }

@@ -20,10 +20,9 @@ pub(super) fn note_limits(config: &Config) {
         source = memory.source,
         quota = config.space.quota_bytes.map_or("off".to_owned(), mebibytes),
         responses = size(memory.unsent),
-        arriving_requests = size(memory.arriving),
-        pending_requests = size(memory.pending * config.network_threads),
+        requests = size(memory.requests),
+        lasting_calls = memory.lasting_calls,
         writes = size(memory.admitted),
-        queued_reads = size(memory.reader_queue),
         watchers = size(memory.watchers),
         per_peer = size(memory.inflight),
         "memory budgets"
@@ -122,7 +121,7 @@ pub(super) async fn warn_early(member: Arc<ApiService>) {
             store_warned = Some(Instant::now());
             let config = Arc::clone(&member.config);
             let note = move |_: &dyn Fn() -> bool| note_store(&config, &published, quota);
-            let _ = member.shared.readers.run_anyway(Length::Long, note).await;
+            member.shared.readers.run(Length::Long, note).await;
         } else {
             drop(published);
             store_warned = store_warned.filter(|_| percent >= QUOTA_WARNING_PERCENT / 2);

@@ -68,8 +68,7 @@ pub(super) fn start_with_lock(
     let control = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (stop, stopped) = watch::channel(false);
     let (inbox, messages) = unbounded_channel();
-    let (replies, mut handles) =
-        ReplyRouter::new(config.network_threads + 2, config.memory.pending, &inbox);
+    let (replies, mut handles) = ReplyRouter::new(config.network_threads + 2, &inbox);
     let replica = Replica::new(replica_config(&config)?, restored);
     let service = new_service(Arc::new(config), &replica, stopped.clone())?;
     let watching = WatchingThreads::new(service.config.network_threads);
@@ -96,6 +95,8 @@ pub(super) fn start_with_lock(
         longest_turn: Arc::clone(&service.longest_turn),
         watchdog: Watchdog::from_environment(),
         members: service.members.clone(),
+        memory_changed: Arc::clone(&service.memory_changed),
+        leader_contact: service.leader_contact.clone(),
     };
     scrubbing::start(scrubber, service.config.scrub_interval, inbox.clone())?;
     let [node_handle, control_handle] =
@@ -210,7 +211,8 @@ fn new_service(
         stopping: AtomicBool::new(false),
         stopped,
         lease_ids: LeaseIds::new(member),
-        leaderless: watch::Sender::new(false),
+        memory_changed: Arc::default(),
+        leader_contact: watch::Sender::new(replica.read_state().leader_contact),
     }))
 }
 

@@ -8,6 +8,7 @@
 
 use crate::config::Config;
 use crate::config::cluster::label;
+use crate::limits::RETENTION_CHECKS;
 use crate::os::exit::fatal;
 use crate::os::service_manager::Watchdog;
 use crate::peers::Outgoing;
@@ -19,15 +20,16 @@ use crate::threads::watching::WatchingThreads;
 use arc_swap::ArcSwap;
 use raft::{Fetch, NodeId, Notice, Persist, RoleName};
 use replica::{
-    CheckpointWork, ChunkId, EventLoop, Members, PeerMessage, Ports, ReadState, Release, Replica,
-    TURN_EVENTS_MAX,
+    CheckpointWork, ChunkId, EventLoop, LeaderContact, Members, PeerMessage, Ports, ReadState,
+    Release, Replica, TURN_EVENTS_MAX, Watched,
 };
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::Sender;
 use std::time::Duration;
+use store::View;
 use tokio::sync::mpsc::UnboundedReceiver;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tracing::{error, info};
 
@@ -59,6 +61,10 @@ pub struct NodePorts {
     pub watchdog: Watchdog,
     /// The newest list of members, for those who follow it.
     pub members: watch::Sender<Members>,
+    /// The contact with a leader, likewise.
+    pub leader_contact: watch::Sender<LeaderContact>,
+    /// The calls that hold old views, and check their cost when the store's memory changes.
+    pub memory_changed: Arc<Notify>,
 }
 
 /// Runs the loop until it is told to stop.
@@ -134,6 +140,9 @@ impl NodePorts {
         if known.version != was_known.version || !Arc::ptr_eq(&known.all, &was_known.all) {
             self.members.send_replace(known.clone());
         }
+        if now.leader_contact != before.leader_contact {
+            self.leader_contact.send_replace(now.leader_contact);
+        }
         if now.membership.is_voter(now.status.id) && !before.membership.is_voter(now.status.id) {
             info!("this member became a voter");
         }
@@ -191,12 +200,21 @@ impl Ports for NodePorts {
         let before = self.published.swap(Arc::clone(&published));
         space::check_memory(&self.config, (&before, &published), had_caught_up);
         self.note_cluster(&before, &published);
+        let step = (self.config.memory.limit / RETENTION_CHECKS).max(1).ilog2();
+        let steps = |view: &View| (view.memory() >> step, view.swept_bytes() >> step);
+        if steps(&before.view) != steps(&published.view) {
+            self.memory_changed.notify_waiters();
+        }
         space::note_disk(before.disk, published.disk);
         // The alarms of a replayed log are those of the past.
         if self.has_caught_up {
             space::note_alarms(had_caught_up.then_some(&before), &published);
         }
         self.is_news = true;
+    }
+
+    fn watched(&mut self) -> Watched {
+        self.watching.watched()
     }
 
     fn reply(&mut self, replies: &mut Replies) {

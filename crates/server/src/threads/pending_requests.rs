@@ -3,6 +3,8 @@
 //! A request costs the node's thread no wake-up and no allocation of its own: all requests of one turn of a
 //! network thread go to the node as one batch, and all replies of one round of the node come back as one
 //! batch for each thread. Everything else happens on the thread of the connection, without locks.
+//!
+//! Their number has no bound here, because each call is charged to the budget of its connection.
 
 use crate::threads::inbox::NodeInbox;
 use replica::{Input, NodeEvent, Reply, RequestId};
@@ -25,21 +27,13 @@ pub struct ReplyRouter {
 }
 
 impl ReplyRouter {
-    /// Creates the router, and a handle for each thread that takes requests. Requests of `bytes_max`
-    /// may wait on each.
-    pub fn new(
-        routes: usize,
-        bytes_max: usize,
-        inbox: &NodeInbox,
-    ) -> (ReplyRouter, Vec<PendingHandle>) {
+    /// Creates the router, and a handle for each thread that takes requests.
+    pub fn new(routes: usize, inbox: &NodeInbox) -> (ReplyRouter, Vec<PendingHandle>) {
         assert!(routes <= 512, "a request's id has 9 bits for its thread");
         let (senders, handles) = (0..routes as u64)
             .map(|number| {
                 let (sender, answers) = unbounded_channel();
-                (
-                    (sender, Vec::new()),
-                    PendingHandle { number, bytes_max, inbox: inbox.clone(), answers },
-                )
+                ((sender, Vec::new()), PendingHandle { number, inbox: inbox.clone(), answers })
             })
             .unzip();
         (ReplyRouter { routes: senders }, handles)
@@ -62,7 +56,6 @@ impl ReplyRouter {
 /// The end of a thread that takes requests: to be installed there.
 pub struct PendingHandle {
     number: u64,
-    bytes_max: usize,
     inbox: NodeInbox,
     answers: UnboundedReceiver<Replies>,
 }
@@ -72,8 +65,6 @@ struct PendingRequests {
     number: u64,
     slots: Vec<Slot>,
     free: Vec<u32>,
-    waiting_bytes: usize,
-    bytes_max: usize,
     outgoing: Vec<Input>,
     waker: Option<Waker>,
     /// Requests by their deadlines, if they have one.
@@ -85,7 +76,6 @@ struct PendingRequests {
 /// A place for one request. A request's id is thread, generation, slot: 9, 23 and 32 bits.
 struct Slot {
     generation: u32,
-    bytes: usize,
     deadline: Option<Instant>,
     state: State,
 }
@@ -124,13 +114,11 @@ fn with<T>(act: impl FnOnce(&mut PendingRequests) -> T) -> T {
 /// Lets this thread send requests. The tasks that serve them run on the current runtime, which must be of
 /// one thread.
 pub fn install(handle: PendingHandle) {
-    let PendingHandle { number, bytes_max, inbox, mut answers } = handle;
+    let PendingHandle { number, inbox, mut answers } = handle;
     PENDING.set(Some(PendingRequests {
         number: number << 55,
         slots: Vec::new(),
         free: Vec::new(),
-        waiting_bytes: 0,
-        bytes_max,
         outgoing: Vec::new(),
         waker: None,
         deadlines: BTreeSet::new(),
@@ -182,20 +170,18 @@ async fn watch_deadlines() {
     }
 }
 
-/// Sends a request to the node. Its reply goes to `callback` on this thread, without a task that waits. The
-/// reply is [`Reply::Busy`] if too much waits already, as in [`submit_and_wait`].
+/// Sends a request to the node. Its reply goes to `callback` on this thread, without a task that waits.
 ///
 /// # Panics
 /// On a thread without [`install`].
 pub fn submit(
-    bytes: usize,
     deadline: Option<Instant>,
     request: impl FnOnce(RequestId) -> Input,
     callback: impl FnOnce(Result<Reply, DeadlinePassed>) + 'static,
 ) {
     let callback: Callback = Box::new(callback);
-    let refused = with(|pending| {
-        let Some(id) = pending.take_slot(bytes) else { return Some(callback) };
+    with(|pending| {
+        let id = pending.take_slot();
         let slot = pending.slot(id).expect("it was taken just now");
         (slot.state, slot.deadline) = (State::Callback(callback), deadline);
         if let Some(deadline) = deadline {
@@ -205,30 +191,26 @@ pub fn submit(
             }
         }
         pending.send(request(id));
-        None
     });
-    if let Some(callback) = refused {
-        callback(Ok(Reply::Busy));
-    }
 }
 
 /// Sends a request to the node and waits for its reply. If the future is dropped, the request is cancelled;
 /// a write that was proposed stays proposed.
 ///
-/// `bytes` is what the request holds in memory; beyond a bound the reply is [`Reply::Busy`].
-///
 /// # Panics
 /// On a thread without [`install`].
-pub async fn submit_and_wait(bytes: usize, request: impl FnOnce(RequestId) -> Input) -> Reply {
+pub async fn submit_and_wait(request: impl FnOnce(RequestId) -> Input) -> Reply {
     let id = with(|pending| {
-        let id = pending.take_slot(bytes)?;
+        let id = pending.take_slot();
         pending.send(request(id));
-        Some(id)
+        id
     });
-    match id {
-        Some(id) => PendingReply { id, answered: false }.await,
-        None => Reply::Busy,
-    }
+    PendingReply { id, answered: false }.await
+}
+
+/// Returns whether a request of this thread waits for the node.
+pub fn is_waiting() -> bool {
+    with(|pending| pending.free.len() < pending.slots.len())
 }
 
 /// The future of a reply.
@@ -287,20 +269,15 @@ impl Drop for PendingReply {
 }
 
 impl PendingRequests {
-    fn take_slot(&mut self, bytes: usize) -> Option<RequestId> {
-        if self.waiting_bytes.saturating_add(bytes) > self.bytes_max {
-            return None;
-        }
-        self.waiting_bytes += bytes;
+    fn take_slot(&mut self) -> RequestId {
         let index = self.free.pop().unwrap_or_else(|| {
-            self.slots.push(Slot { generation: 0, bytes: 0, deadline: None, state: State::Free });
+            self.slots.push(Slot { generation: 0, deadline: None, state: State::Free });
             (self.slots.len() - 1) as u32
         });
         let slot = &mut self.slots[index as usize];
         slot.generation = (slot.generation + 1) & 0x7f_ffff;
-        slot.bytes = bytes;
         slot.state = State::Waiting(None);
-        Some(RequestId(self.number | u64::from(slot.generation) << 32 | u64::from(index)))
+        RequestId(self.number | u64::from(slot.generation) << 32 | u64::from(index))
     }
 
     /// Returns the slot of a request, if it still serves that request.
@@ -315,7 +292,6 @@ impl PendingRequests {
         if let Some(deadline) = slot.deadline.take() {
             self.deadlines.remove(&(deadline, id));
         }
-        self.waiting_bytes -= std::mem::take(&mut slot.bytes);
         self.free.push(id.0 as u32);
     }
 
@@ -368,13 +344,12 @@ impl PendingRequests {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::limits::PENDING_BYTES_MAX;
     use crate::threads::inbox::NodeMessage;
 
     /// Takes requests on this thread; the test stands for the node.
     fn run<T>(test: impl AsyncFnOnce(UnboundedReceiver<NodeMessage>, ReplyRouter) -> T) -> T {
         let (inbox, messages) = unbounded_channel();
-        let (router, mut handles) = ReplyRouter::new(1, PENDING_BYTES_MAX, &inbox);
+        let (router, mut handles) = ReplyRouter::new(1, &inbox);
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         runtime.block_on(async move {
             install(handles.remove(0));
@@ -408,7 +383,7 @@ mod tests {
     #[test]
     fn requests_of_one_turn_travel_together_and_get_their_own_answers() {
         run(async |mut messages, mut router| {
-            let asks: Vec<_> = (0..5).map(|_| tokio::spawn(submit_and_wait(10, read))).collect();
+            let asks: Vec<_> = (0..5).map(|_| tokio::spawn(submit_and_wait(read))).collect();
             turns().await;
             let ids = ids(&mut messages);
             assert_eq!(ids.len(), 5);
@@ -434,39 +409,26 @@ mod tests {
                     Reply::NoLeader
                 ]
             );
-            with(|pending| assert_eq!((pending.waiting_bytes, pending.free.len()), (0, 5)));
+            with(|pending| assert_eq!(pending.free.len(), 5));
         });
     }
 
     #[test]
     fn who_gives_up_is_cancelled_and_a_late_answer_goes_nowhere() {
         run(async |mut messages, mut router| {
-            let ask_one = tokio::spawn(submit_and_wait(1, read));
+            let ask_one = tokio::spawn(submit_and_wait(read));
             turns().await;
             let first = ids(&mut messages)[0];
             ask_one.abort();
             turns().await;
             assert_eq!(ids(&mut messages), [first], "the node hears of it");
             // The slot serves another request before the late answer arrives.
-            let ask_two = tokio::spawn(submit_and_wait(1, read));
+            let ask_two = tokio::spawn(submit_and_wait(read));
             turns().await;
             let second = ids(&mut messages)[0];
             assert_ne!(first, second);
             router.deliver(&mut vec![(first, Reply::OutcomeUnknown), (second, Reply::Readable)]);
             assert_eq!(ask_two.await.unwrap(), Reply::Readable);
-        });
-    }
-
-    #[test]
-    fn bytes_are_bounded() {
-        run(async |mut messages, _counter| {
-            let large = tokio::spawn(submit_and_wait(PENDING_BYTES_MAX, read));
-            turns().await;
-            assert_eq!(ids(&mut messages).len(), 1);
-            assert_eq!(submit_and_wait(1, read).await, Reply::Busy);
-            large.abort();
-            turns().await;
-            with(|pending| assert_eq!(pending.waiting_bytes, 0));
         });
     }
 }

@@ -1,10 +1,9 @@
 //! Reader threads: they do long reads and encode long answers, so that network threads go on with other
 //! clients.
 
-use crate::limits::READER_QUEUE_MAX;
+use futures_util::FutureExt;
 use std::collections::VecDeque;
 use std::io;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use tokio::sync::oneshot;
 
@@ -23,11 +22,9 @@ type Work = Box<dyn FnOnce() + Send>;
 ///
 /// There are two. One takes no long work, so that work of milliseconds never waits for work of seconds.
 /// There are no more, because they compete with the node for the processor, and the keys that they read are
-/// in memory.
+/// in memory. Their queue has no bound of its own, because each call is charged to a budget.
 pub struct Readers {
     queue: Arc<Queue>,
-    waiting: Arc<Waiting>,
-    queue_bytes_max: usize,
 }
 
 /// The work that no thread has taken.
@@ -45,23 +42,13 @@ struct State {
     is_closed: bool,
 }
 
-#[derive(Default)]
-struct Waiting {
-    count: AtomicUsize,
-    bytes: AtomicUsize,
-}
-
-/// Too much work waits already.
-#[derive(Debug)]
-pub struct Busy;
-
 impl Readers {
-    /// Starts the threads. Requests of `queue_bytes_max` may wait for them.
+    /// Starts the threads.
     ///
     /// # Errors
     /// When the system gives no thread.
-    pub fn start(queue_bytes_max: usize) -> io::Result<Readers> {
-        let readers = Readers { queue: Arc::default(), waiting: Arc::default(), queue_bytes_max };
+    pub fn start() -> io::Result<Readers> {
+        let readers = Readers { queue: Arc::default() };
         for (number, longest) in [Length::Medium, Length::Long].into_iter().enumerate() {
             let queue = Arc::clone(&readers.queue);
             let thread = std::thread::Builder::new().name(format!("read-{number}"));
@@ -74,30 +61,13 @@ impl Readers {
         Ok(readers)
     }
 
-    /// Runs `work` on a reader thread, for a request of so many bytes. If the receiver is dropped before,
-    /// the work is not done; if it is dropped later, the work can ask whether it is still wanted.
-    ///
-    /// # Errors
-    /// When too much work waits already.
-    pub fn run<T: Send + 'static>(
-        &self,
-        bytes: usize,
-        length: Length,
-        work: impl FnOnce(&dyn Fn() -> bool) -> T + Send + 'static,
-    ) -> Result<oneshot::Receiver<T>, Busy> {
-        let queued = QueuedWork::new(&self.waiting, bytes, self.queue_bytes_max).ok_or(Busy)?;
-        Ok(self.run_anyway(length, move |is_wanted| {
-            drop(queued);
-            work(is_wanted)
-        }))
-    }
-
-    /// Runs `work` however much waits: for work whose input is in memory whether it is done or not.
-    pub fn run_anyway<T: Send + 'static>(
+    /// Runs `work` on a reader thread. If the future is dropped before, the work is not done; if it is
+    /// dropped later, the work can ask whether it is still wanted.
+    pub fn run<T: Send + 'static, W: FnOnce(&dyn Fn() -> bool) -> T + Send + 'static>(
         &self,
         length: Length,
-        work: impl FnOnce(&dyn Fn() -> bool) -> T + Send + 'static,
-    ) -> oneshot::Receiver<T> {
+        work: W,
+    ) -> impl Future<Output = T> + Send + Unpin + use<T, W> {
         let (done, result) = oneshot::channel();
         let work = move || {
             if !done.is_closed() {
@@ -106,7 +76,7 @@ impl Readers {
             }
         };
         self.queue.push(length, Box::new(work));
-        result
+        result.map(|done| done.expect("a reader thread answers, or the process ends"))
     }
 }
 
@@ -132,7 +102,7 @@ impl Queue {
         self.changed.notify_all();
     }
 
-    /// QueuedWork for work that takes no longer than `longest`; nothing once the queue is closed.
+    /// Waits for work that takes no longer than `longest`; nothing once the queue is closed.
     fn next(&self, longest: Length) -> Option<Work> {
         let mut state = self.lock();
         loop {
@@ -148,87 +118,43 @@ impl Queue {
     }
 }
 
-/// Counts waiting work until it is dropped.
-struct QueuedWork {
-    waiting: Arc<Waiting>,
-    bytes: usize,
-}
-
-impl QueuedWork {
-    fn new(waiting: &Arc<Waiting>, bytes: usize, bytes_max: usize) -> Option<QueuedWork> {
-        let count = waiting.count.fetch_add(1, Ordering::Relaxed);
-        let before = waiting.bytes.fetch_add(bytes, Ordering::Relaxed);
-        let queued = QueuedWork { waiting: Arc::clone(waiting), bytes };
-        let fits = count < READER_QUEUE_MAX && before.saturating_add(bytes) <= bytes_max;
-        fits.then_some(queued)
-    }
-}
-
-impl Drop for QueuedWork {
-    fn drop(&mut self) {
-        self.waiting.count.fetch_sub(1, Ordering::Relaxed);
-        self.waiting.bytes.fetch_sub(self.bytes, Ordering::Relaxed);
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::limits::READER_QUEUE_BYTES_MAX;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    fn wait<T>(result: impl Future<Output = T>) -> T {
+        tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(result)
+    }
 
     #[test]
-    fn work_that_nobody_waits_for_is_not_done_and_too_much_is_refused() {
-        let readers = Readers::start(READER_QUEUE_BYTES_MAX).unwrap();
+    fn any_amount_of_work_is_queued_and_abandoned_work_is_skipped() {
+        let readers = Readers::start().unwrap();
         let (release, blocked) = std::sync::mpsc::channel::<()>();
-        let blocked = Arc::new(Mutex::new(blocked));
-        let busy = [Length::Long, Length::Medium].map(|length| {
-            let blocked = Arc::clone(&blocked);
-            readers.run(0, length, move |_| blocked.lock().unwrap().recv().is_ok()).unwrap()
-        });
-        while readers.waiting.count.load(Ordering::Relaxed) > 0 {
-            std::thread::yield_now();
-        }
+        let busy = readers.run(Length::Long, move |_| blocked.recv().is_ok());
         let done = Arc::new(AtomicUsize::new(0));
-        let count = |done: &Arc<AtomicUsize>| {
-            let done = Arc::clone(done);
-            move |_: &dyn Fn() -> bool| done.fetch_add(1, Ordering::Relaxed)
+        let count = |_| {
+            let done = Arc::clone(&done);
+            readers.run(Length::Long, move |_| done.fetch_add(1, Ordering::Relaxed))
         };
-        let mut waiting: Vec<_> = (0..READER_QUEUE_MAX)
-            .map(|_| readers.run(1, Length::Medium, count(&done)).unwrap())
-            .collect();
-        assert!(readers.run(1, Length::Medium, count(&done)).is_err(), "too many");
-        waiting.truncate(3);
+        let last = (0..10_000).map(count).collect::<Vec<_>>().pop().unwrap();
         drop(release);
-        for work in busy {
-            work.blocking_recv().unwrap();
-        }
-        for work in waiting {
-            work.blocking_recv().unwrap();
-        }
-        while readers.waiting.count.load(Ordering::Relaxed) > 0 {
-            std::thread::yield_now();
-        }
-        assert_eq!(done.load(Ordering::Relaxed), 3);
-        assert!(
-            readers.run(READER_QUEUE_BYTES_MAX + 1, Length::Medium, |_| ()).is_err(),
-            "too many bytes"
-        );
-        assert_eq!(readers.waiting.bytes.load(Ordering::Relaxed), 0);
+        assert_eq!((wait(busy), wait(last)), (false, 0));
     }
+
     #[test]
     fn long_work_keeps_no_other_waiting_and_learns_that_nobody_wants_it() {
-        let readers = Readers::start(READER_QUEUE_BYTES_MAX).unwrap();
+        let readers = Readers::start().unwrap();
         let endless = |is_wanted: &dyn Fn() -> bool| {
             while is_wanted() {
                 std::thread::yield_now();
             }
         };
-        let long: Vec<_> = (0..3).map(|_| readers.run(0, Length::Long, endless).unwrap()).collect();
+        let long: Vec<_> = (0..3).map(|_| readers.run(Length::Long, endless)).collect();
         for n in 0..10 {
-            let medium = readers.run(0, Length::Medium, move |_| n).unwrap();
-            assert_eq!(medium.blocking_recv(), Ok(n));
+            assert_eq!(wait(readers.run(Length::Medium, move |_| n)), n);
         }
         drop(long);
-        assert_eq!(readers.run(0, Length::Long, |_| 7).unwrap().blocking_recv(), Ok(7));
+        assert_eq!(wait(readers.run(Length::Long, |_| 7)), 7);
     }
 }

@@ -5,32 +5,55 @@
 
 use crate::config::Config;
 use crate::limits::{
-    ANSWER_BYTES_MAX, REQUEST_SLACK_BYTES, WATCH_LONG_BYTES, WATCH_RESPONSE_BYTES,
-    WATCH_STALL_TIMEOUT, WATCH_WORK_MAX,
+    PIECEWISE_ANSWER_BYTES_MAX, REQUEST_SLACK_BYTES, WATCH_CAUGHT_UP_INTERVAL, WATCH_LONG_BYTES,
+    WATCH_RESPONSE_BYTES, WATCH_WORK_MAX,
 };
 use arc_swap::ArcSwap;
 use futures_util::task::AtomicWaker;
-use proto::etcdserverpb::{WatchRequest, WatchResponse};
-use replica::ReadState;
+use proto::etcdserverpb::{ResponseHeader, WatchRequest, WatchResponse};
+use replica::{ReadState, Watched};
 use std::cell::RefCell;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::task::{Context, Poll, Waker};
+use tokio::time::{Sleep, sleep};
 use watchers::{Hub, Limits, Next, Now, StreamId};
 
-/// Wakes the threads that have watchers.
-pub struct WatchingThreads(Box<[AtomicWaker]>);
+/// The node's view of the threads that may have watchers.
+pub struct WatchingThreads(Box<[WatchingThread]>);
+
+/// The waker of a thread, and the fields of its [`Watched`].
+struct WatchingThread {
+    news: AtomicWaker,
+    seen: AtomicI64,
+    caught_up: AtomicI64,
+}
 
 impl WatchingThreads {
-    /// Creates the wakers of so many threads.
+    /// Creates the view of so many threads without watchers.
     pub fn new(threads: usize) -> Arc<WatchingThreads> {
-        Arc::new(WatchingThreads((0..threads).map(|_| AtomicWaker::new()).collect()))
+        let Watched { seen, caught_up } = Watched::UNWATCHED;
+        let thread = |_| WatchingThread {
+            news: AtomicWaker::new(),
+            seen: seen.into(),
+            caught_up: caught_up.into(),
+        };
+        Arc::new(WatchingThreads((0..threads).map(thread).collect()))
+    }
+
+    /// Returns how far the watchers of all threads have come.
+    pub fn watched(&self) -> Watched {
+        self.0.iter().fold(Watched::UNWATCHED, |all, thread| Watched {
+            seen: all.seen.min(thread.seen.load(Ordering::SeqCst)),
+            caught_up: all.caught_up.min(thread.caught_up.load(Ordering::SeqCst)),
+        })
     }
 
     /// Says that a new state is published. Costs next to nothing where nobody watches.
     pub fn wake(&self) {
-        self.0.iter().for_each(AtomicWaker::wake);
+        self.0.iter().for_each(|thread| thread.news.wake());
     }
 }
 
@@ -41,6 +64,8 @@ struct Watching {
     streams: Vec<Option<Waker>>,
     /// The task that looks at new changes.
     task: Option<Waker>,
+    /// All threads, and the number of this one.
+    threads: (Arc<WatchingThreads>, usize),
 }
 
 thread_local! {
@@ -62,16 +87,21 @@ pub fn install(
     let hub = Hub::new(Limits {
         work_max: WATCH_WORK_MAX,
         response_bytes: WATCH_RESPONSE_BYTES,
-        response_bytes_max: ANSWER_BYTES_MAX,
+        response_bytes_max: PIECEWISE_ANSWER_BYTES_MAX,
         fragment_bytes: config.request_bytes_max + REQUEST_SLACK_BYTES,
         long_bytes: WATCH_LONG_BYTES,
         watchers_bytes_max: config.memory.watchers / threads.0.len(),
     });
-    WATCHING.set(Some(Watching { hub, streams: Vec::new(), task: None }));
+    WATCHING.set(Some(Watching {
+        hub,
+        streams: Vec::new(),
+        task: None,
+        threads: (threads, number),
+    }));
     tokio::spawn(async move {
-        let news = &threads.0[number];
+        let mut retry = None;
         loop {
-            poll_fn(|context| with(|watching| watching.poll_news(news, &published, context))).await;
+            poll_fn(|context| with(|it| it.poll_news(&published, &mut retry, context))).await;
             while with(|watching| watching.advance(&published)) {
                 tokio::task::yield_now().await;
             }
@@ -80,24 +110,52 @@ pub fn install(
 }
 
 impl Watching {
-    /// Ready when there are changes to look at, or closed streams to be cleared away.
+    /// Ready when there are changes to look at, or closed streams to be cleared away. `retry` is the
+    /// timer that runs while watchers keep a sweep waiting.
     fn poll_news(
         &mut self,
-        news: &AtomicWaker,
         published: &ArcSwap<ReadState>,
+        retry: &mut Option<Pin<Box<Sleep>>>,
         context: &mut Context<'_>,
     ) -> Poll<()> {
         self.task = Some(context.waker().clone());
-        if !self.hub.is_empty() {
-            // Before the state is looked at: a later one wakes this task.
-            news.register(context.waker());
+        if !self.hub.has_streams() {
+            self.report(Watched::UNWATCHED);
+            return Poll::Pending;
         }
-        if self.hub.has_work(&published.load().view) { Poll::Ready(()) } else { Poll::Pending }
+        // Before the state is looked at: a later one wakes this task.
+        self.thread().news.register(context.waker());
+        let view = &published.load().view;
+        while retry.as_mut().is_none_or(|timer| timer.as_mut().poll(context).is_ready()) {
+            let caught_up = self.hub.caught_up(view);
+            self.thread().caught_up.store(caught_up, Ordering::SeqCst);
+            *retry =
+                (caught_up < view.compacted()).then(|| Box::pin(sleep(WATCH_CAUGHT_UP_INTERVAL)));
+            if retry.is_none() {
+                break;
+            }
+        }
+        self.thread().seen.store(self.hub.seen(view), Ordering::SeqCst);
+        if self.hub.has_work(view) { Poll::Ready(()) } else { Poll::Pending }
+    }
+
+    fn thread(&self) -> &WatchingThread {
+        &self.threads.0.0[self.threads.1]
+    }
+
+    fn report(&self, Watched { seen, caught_up }: Watched) {
+        self.thread().seen.store(seen, Ordering::SeqCst);
+        self.thread().caught_up.store(caught_up, Ordering::SeqCst);
     }
 
     /// Looks at some new changes, and wakes the streams that they are for. Returns whether there is more to do.
     fn advance(&mut self, published: &ArcSwap<ReadState>) -> bool {
-        let has_more = self.hub.advance(&published.load().view);
+        let view = &published.load().view;
+        let has_more = self.hub.advance(view);
+        if has_more {
+            // The task may not get back to `poll_news` for long.
+            self.thread().seen.store(self.hub.seen(view), Ordering::SeqCst);
+        }
         self.wake_ready();
         has_more
     }
@@ -127,7 +185,14 @@ impl WatchStream {
     /// # Panics
     /// On a thread without [`install`].
     pub fn open() -> WatchStream {
-        WatchStream(with(|watching| watching.hub.open()))
+        with(|watching| {
+            if !watching.hub.has_streams() {
+                // Before any view is loaded, so that no sweep passes the first watcher's start.
+                watching.report(Watched { seen: -1, caught_up: -1 });
+                watching.wake_task();
+            }
+            WatchStream(watching.hub.open())
+        })
     }
 
     /// Takes a request, as [`Hub::handle`].
@@ -152,19 +217,9 @@ impl WatchStream {
         })
     }
 
-    /// Waits for something that depends on the stream's client. If that takes long, others wait no longer for a long revision
-    /// that this stream has begun to read.
-    pub async fn wait_for_client<T>(&self, mut client: Pin<&mut impl Future<Output = T>>) -> T {
-        if with(|watching| watching.hub.is_reading_long(self.0)) {
-            if let Ok(done) = tokio::time::timeout(WATCH_STALL_TIMEOUT, &mut client).await {
-                return done;
-            }
-            with(|watching| {
-                watching.hub.rewind(self.0);
-                watching.wake_ready();
-            });
-        }
-        client.await
+    /// Cancels a watcher, as [`Hub::cancel_too_large`].
+    pub fn cancel_too_large(&self, watch_id: i64, header: ResponseHeader) -> Option<WatchResponse> {
+        with(|watching| watching.hub.cancel_too_large(self.0, watch_id, header))
     }
 
     /// Tells quiet watchers of their progress, as [`Hub::notify_progress`].

@@ -20,6 +20,8 @@ pub struct LeaseRecords {
     /// The latest term that was led, and since when.
     led: (Term, Micros),
     shortest: u64,
+    /// The time and length of each jump of a clock that a member takes for time that has passed.
+    pub short_jumps: Vec<(Micros, Micros)>,
 }
 
 /// A lease, which is granted once.
@@ -134,11 +136,13 @@ impl LeaseRecords {
     fn check_age(&self, lease: LeaseId) {
         let record = &self.leases[&lease];
         let lives = record.ttl as u64 * SECOND / 1000 * self.shortest;
-        let is_early = record.expired.is_some_and(|expired| expired < record.renewed + lives);
+        let jumps = self.short_jumps.iter().filter(|(at, _)| Some(*at) >= record.granted);
+        let jumped: Micros = jumps.map(|(_, by)| by * self.shortest / 850).sum();
+        let expired = record.expired.map(|expired| expired + jumped);
+        let is_early = expired.is_some_and(|expired| expired < record.renewed + lives);
         assert!(!is_early, "{lease:?} expires early: {record:?}");
         let (term, until) = record.told;
-        let is_early =
-            record.expired.is_some_and(|expired| term == record.expired_in && expired < until);
+        let is_early = expired.is_some_and(|expired| term == record.expired_in && expired < until);
         assert!(!is_early, "{lease:?} expires earlier than was told: {record:?}");
     }
 

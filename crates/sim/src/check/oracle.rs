@@ -134,7 +134,7 @@ impl Oracle {
             admitted: BTreeSet::new(),
             committed_by: Vec::new(),
             states: Vec::new(),
-            model: Model::with_cost_limits(settings.cost_limits),
+            model: Model::with_cost_limits(settings.cost_limits.unlimited()),
             made: BTreeMap::new(),
             names: BTreeMap::new(),
             unanswered_names: BTreeMap::new(),

@@ -14,6 +14,7 @@
 //! | nobody else is told of progress unasked | `take` |
 //! | a member gives no id to two watchers of a stream, one after the other | `add` |
 //! | a watcher is cancelled only if the member lacks a change that it may need, and hears the compacted revision | `check_cancelled` |
+//! | a watcher of keys that never change is cancelled only after a checkpoint was installed | `check_cancelled` |
 //! | a member that has nothing more to say has said everything | `note_rest` |
 //! | a watcher goes on elsewhere from the revision after the last one that it heard of | `Watched::resume` |
 
@@ -58,6 +59,8 @@ pub struct Watched {
     sent: i64,
     /// Whether it began before the compacted revision.
     began_compacted: bool,
+    /// The member's revision at its creation, unless it began in the past.
+    began_at: Option<i64>,
     /// Whether it got events since it was last its turn to be told of its progress.
     has_heard: bool,
     /// Whether it may be told of its progress: its turn came, and it had got nothing since the last time.
@@ -76,6 +79,8 @@ pub struct Source<'a> {
     pub model: &'a Model,
     /// Changes before this revision were removed before the member had looked for whom they are.
     pub overlooked: i64,
+    /// Whether the member has skipped changes by installing a checkpoint.
+    pub has_installed: bool,
     /// The length from which a message of several events is taken apart for who wants that.
     pub fragment_bytes: usize,
     /// Bytes of events after which a message is complete, at the end of a revision.
@@ -105,6 +110,7 @@ impl Watched {
             told: received,
             sent: received,
             began_compacted,
+            began_at: Some(view.revision().0).filter(|now| received >= *now),
             has_heard: false,
             // It may be created while the others of its stream are told.
             may_be_notified: true,
@@ -229,12 +235,6 @@ impl WatchedStream {
         }
     }
 
-    /// Returns whether a watcher was not sent all changes in a member's state.
-    pub fn lacks_something(&self, source: &Source<'_>) -> bool {
-        let revision = source.view.revision().0;
-        self.watchers.values().any(|one| one.missing(source.model, revision).next().is_some())
-    }
-
     /// Notes that a member has looked at all changes in its state, and has nothing to say on this stream.
     ///
     /// # Panics
@@ -329,6 +329,16 @@ impl Watched {
             message.compact_revision == compacted && next.0 < compacted,
             "n{id}, compacted at {compacted}, cancels a watcher that needs {next}: {message:?}"
         );
+        if let Some(began_at) = self.began_at.filter(|_| !source.has_installed) {
+            let span = Span::new(&self.request.key, &self.request.range_end);
+            let mut later = model.all_changes(Revision(began_at + 1));
+            let is_concerned = later.any(|change| match change {
+                Change::Put(KeyValue { key, .. }) | Change::Delete { key, .. } => {
+                    span.contains(key)
+                }
+            });
+            assert!(is_concerned, "n{id} cancels a watcher whose keys have never changed");
+        }
         // All are cancelled that might have needed what was overlooked.
         let may_end = self.began_compacted || next.0 < overlooked;
         assert!(

@@ -14,7 +14,7 @@ pub(crate) const LONG: Micros = 6;
 
 impl Cluster {
     /// Checks that a request that was not carried out got enough time before it was answered, and
-    /// that there was a disturbance, unless its member has no room.
+    /// that there was a disturbance.
     pub(crate) fn check_excuse(&mut self, asked: &PendingRequest, reply: &Reply) {
         let PendingRequest { member: id, at, local, leader_changed, .. } = *asked;
         let settings = &self.scenario.members;
@@ -44,13 +44,7 @@ impl Cluster {
                 return;
             }
             Reply::TimedOut | Reply::NoLeader => took_all_time,
-            // Each write may be in the log and wait once more. Each start brings a name, and an admission.
-            Reply::Busy => {
-                let given_bytes = 2 * self.requests.given_bytes + 1000 * self.nodes.starts as usize;
-                let may_be_full = given_bytes > settings.admitted_bytes_max;
-                assert!(may_be_full, "n{id} has room, and says that it has none: {asked:?}");
-                return;
-            }
+            Reply::Busy => panic!("n{id} refuses a request that could wait: {asked:?}"),
             Reply::Alarmed(kind) => {
                 let has_cause = match kind {
                     AlarmKind::NoSpace => self.faults.has_filled_a_disk,
@@ -82,11 +76,20 @@ impl Cluster {
         // Where one clock is fast and the others are slow, all time is over before anybody campaigns.
         let has_failed = has_failed && !(leader_changed.is_some() && self.clocks_differ(130));
         let has_failed = has_failed && !self.lags(id) && !self.installs_now(id);
+        let has_failed = has_failed && !(*reply == Reply::NoLeader && self.found_no_room(asked));
         // A write that hung when the faults ended may last longer.
         let quiet_from = self.faults.disturbed_until + self.scenario.members.election();
         let is_quiet = self.events.now() > quiet_from;
         let must_succeed = self.is_healthy || what == Purpose::CatchUp && is_quiet;
         assert!(!must_succeed || !has_failed, "without faults n{id} answers {reply:?}: {asked:?}");
+    }
+
+    /// Returns whether a write waited for a leader whose log is full with a single write. Such a
+    /// leader keeps no share for forwards, so one can be refused each time until its deadline.
+    fn found_no_room(&self, asked: &PendingRequest) -> bool {
+        let bytes_max = self.scenario.members.admitted_bytes_max as u64;
+        let refused = self.requests.last_refusal.get(&asked.member);
+        2 * self.scenario.load.value_bytes_max > bytes_max && refused >= Some(&asked.at)
     }
 
     /// Returns whether a member goes on from another one's checkpoint in this turn. It answers then what it cannot know

@@ -144,7 +144,6 @@ impl Cluster {
                 return self.push(member, Input::Lease { request, lease, query });
             }
         };
-        self.requests.given_bytes += proposal.bytes();
         let request = self.request(member, Purpose::Lease(lease, what));
         self.push(member, Input::Propose { request, proposal });
     }
@@ -175,10 +174,7 @@ impl Cluster {
                     leases.note_renewed(lease, ttl, asked, term);
                     self.marks.sometimes(Mark::LeaseRenewed, true);
                 }
-                Reply::Applied {
-                    outcome: Ok(Outcome::Put { .. }) | Err(Refusal::LeaseFull { .. }),
-                    ..
-                } => {
+                Reply::Applied { outcome: Ok(Outcome::Put { .. }), .. } => {
                     leases.check_exists(lease, asked);
                 }
                 Reply::LeaseTimeToLive { remaining: Some(remaining) } => {
@@ -199,10 +195,6 @@ impl Cluster {
                     self.leasing.lock.on_answer(lease, step, &done, revision);
                     self.marks.sometimes(Mark::LockOwnerFenced, !done.succeeded);
                 }
-                Reply::Applied {
-                    outcome: Err(Refusal::TooManyKeys { .. } | Refusal::TooManyBytes { .. }),
-                    ..
-                } if matches!(what, LeaseRequest::Lock(_)) => {}
                 Reply::Applied { outcome: Err(Refusal::TooManyLeases { .. }), .. } => {}
                 Reply::Applied { outcome: Err(refusal), .. } => {
                     panic!("{what:?} of {lease:?} is refused: {refusal}")

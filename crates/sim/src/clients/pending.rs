@@ -15,12 +15,12 @@ pub struct Requests {
     pub pending: BTreeMap<RequestId, PendingRequest>,
     /// Committed indexes at the time when reads that wait to be confirmed were asked, by operation.
     pub read_floors: BTreeMap<usize, Index>,
-    /// Bytes of all writes that members were ever given by clients.
-    pub given_bytes: usize,
     /// Requests so far.
     pub count: u64,
     /// The member that last went on from another one's checkpoint, and when. One that comes too late is not used.
     pub last_install: Option<(NodeId, Micros)>,
+    /// The time at which a leader last refused a write that each member had forwarded.
+    pub last_refusal: BTreeMap<NodeId, Micros>,
     /// Members that are asked for a read while they receive a checkpoint. Nobody gives that up, so it must be served
     /// when the member has caught up.
     pub asked_if_they_lag: Vec<NodeId>,

@@ -50,7 +50,6 @@ impl Cluster {
             }
             Route::Propose(proposal) => {
                 let request = self.request(member, Purpose::Operation(operation));
-                self.requests.given_bytes += proposal.bytes();
                 if let Some(asked) = self.requests.pending.get_mut(&request) {
                     asked.is_physical = proposal.is_physical();
                 }
@@ -99,7 +98,9 @@ impl Cluster {
     }
 
     pub(crate) fn on_reply(&mut self, id: NodeId, request: RequestId, reply: Reply) {
-        let asked = self.requests.pending.remove(&request);
+        self.marks
+            .sometimes(Mark::AnsweredAfterSlices, matches!(reply, Reply::AppliedLazily { .. }));
+        let (reply, asked) = (reply.evaluated(), self.requests.pending.remove(&request));
         let Some(asked) = asked else {
             panic!("n{id} answers {request:?} twice, or what nobody asked: {reply:?}");
         };
@@ -150,9 +151,7 @@ impl Cluster {
                 self.events.add(hop, Event::Serve(id, boot, operation));
                 return;
             }
-            Reply::NoLeader | Reply::Busy | Reply::CatchingUp | Reply::Alarmed(_) => {
-                ClientOutcome::Nothing
-            }
+            Reply::NoLeader | Reply::CatchingUp | Reply::Alarmed(_) => ClientOutcome::Nothing,
             Reply::OutcomeUnknown | Reply::TimedOut => ClientOutcome::Unknown,
             other => panic!("n{id} answers {request:?} with {other:?}"),
         };
@@ -170,7 +169,6 @@ impl Cluster {
         mark(Mark::AnsweredTimedOut, *reply == Reply::TimedOut);
         mark(Mark::AnsweredNoLeader, *reply == Reply::NoLeader);
         mark(Mark::AnsweredAlarmed, matches!(reply, Reply::Alarmed(_)));
-        mark(Mark::AnsweredBusy, *reply == Reply::Busy);
         mark(Mark::AnsweredCatchingUp, *reply == Reply::CatchingUp);
         mark(Mark::Transferred, matches!(reply, Reply::Transferred(_)));
     }

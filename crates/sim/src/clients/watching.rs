@@ -67,13 +67,6 @@ impl WatchingClients {
             stream.is_waiting = false;
         }
     }
-
-    /// Returns whether a member has something to do on the stream of any client but this one.
-    pub fn has_work_except(&self, member: NodeId, client: usize) -> bool {
-        let clients = self.clients.iter().enumerate().filter(|(number, _)| *number != client);
-        let mut streams = clients.filter_map(|(_, one)| one.stream);
-        streams.any(|stream| stream.member == member && !stream.is_waiting)
-    }
 }
 
 impl WatchingClient {

@@ -25,6 +25,7 @@ impl Cluster {
                 self.marks.sometimes(Mark::LeaderJumps, leads && by >= election);
                 let waits = self.requests.pending.values().any(|asked| asked.member == victim);
                 self.marks.sometimes(Mark::JumpOverRequests, waits && by > long);
+                self.oracle.leases.short_jumps.extend((by <= election).then_some((now, by)));
                 self.machine(victim).advance_clock(by);
             }
             _ => return false,

@@ -14,6 +14,7 @@ impl Cluster {
     pub(crate) fn send(&mut self, from: NodeId, to: NodeId, message: PeerMessage) {
         let now = self.events.now();
         match &message {
+            PeerMessage::LeaseAges(_) if self.loses_lease_ages() => return,
             PeerMessage::Raft(message) => {
                 self.oracle.check_claim(&self.nodes.machines, message);
                 self.note_message(message);
@@ -27,6 +28,9 @@ impl Cluster {
                 self.marks.sometimes(Mark::ManyForwarded, forwarded >= 4);
                 let is_refusal = matches!(others, PeerMessage::Refused { .. });
                 self.marks.sometimes(Mark::ForwardRefused, is_refusal);
+                if is_refusal {
+                    self.requests.last_refusal.insert(to, now);
+                }
                 self.trace.line(now, || format!("n{from} -> n{to} {others}"));
             }
         }
@@ -37,6 +41,13 @@ impl Cluster {
             self.marks.sometimes(Mark::ForwardNotSent, true);
             self.push(from, Input::NotSent(to, refusal));
         }
+    }
+
+    /// Returns whether the ages of leases are lost now. Where any message may be, most of these are,
+    /// so that new leaders serve renewals for long before they have recovered.
+    fn loses_lease_ages(&mut self) -> bool {
+        let is_lossy = self.faults.is_active() && self.scenario.rate(Fault::Loss) > 0;
+        self.network.drops_lease_ages || is_lossy && !self.faults.rng.one_in(4)
     }
 
     /// Sends the messages that wait for peers: at once, or frame by frame where a link is slow.

@@ -32,6 +32,10 @@ pub struct Network {
     resets: BTreeMap<Link, Micros>,
     /// The number of streams so far.
     streams: u64,
+    /// The latest arrival of any message so far.
+    pub last_arrival: Micros,
+    /// Whether the ages of leases are lost, so that no new leader completes its recovery.
+    pub drops_lease_ages: bool,
 }
 
 impl Network {
@@ -50,6 +54,8 @@ impl Network {
             last: BTreeMap::new(),
             resets: BTreeMap::new(),
             streams: 0,
+            last_arrival: 0,
+            drops_lease_ages: false,
         }
     }
 
@@ -83,6 +89,7 @@ impl Network {
             faults.count(Fault::StaleCopies);
             arrivals.push(now + self.rng.around(3 * SECOND));
         }
+        self.last_arrival = arrivals.iter().copied().fold(self.last_arrival, Micros::max);
         arrivals
     }
 

@@ -3,7 +3,7 @@
 use raft::{Fetch, NodeId, Notice, Persist};
 use replica::{
     CheckpointWork, ChunkId, PeerMessage, Ports, ReadState, Release, Reply, RequestId,
-    SWEEP_TURN_MAX, TURN_MAX,
+    SWEEP_TURN_MAX, TURN_MAX, Watched,
 };
 use std::time::Duration;
 use store::{OpOutcome, Outcome, TxnOutcome};
@@ -50,6 +50,8 @@ pub struct Effects {
     seen: (u64, u64),
     /// Looks at the clock after the turn's time was over.
     late: u32,
+    /// How far the watchers had come when the turn began.
+    pub watched: Watched,
     /// The effects, in the order in which they happened.
     pub list: Vec<Effect>,
 }
@@ -58,7 +60,16 @@ impl Effects {
     /// Creates the effects of a turn that begins now, while readers see so many applied entries and
     /// bytes.
     pub fn new(now: Duration, step: Duration, seen: (u64, u64)) -> Effects {
-        Effects { now, step, began: now, work: 0, seen, late: 0, list: Vec::new() }
+        Effects {
+            now,
+            step,
+            began: now,
+            work: 0,
+            seen,
+            late: 0,
+            watched: Watched::UNWATCHED,
+            list: Vec::new(),
+        }
     }
 
     /// Returns the duration of the turn.
@@ -118,6 +129,10 @@ impl Ports for Effects {
         self.work += applied.saturating_sub(self.seen.0) + self.seen.1.abs_diff(bytes) / 1024;
         self.seen = (applied, bytes);
         self.list.push(Effect::Publish(Box::new(published)));
+    }
+
+    fn watched(&mut self) -> Watched {
+        self.watched
     }
 
     fn reply(&mut self, replies: &mut Vec<(RequestId, Reply)>) {

@@ -7,7 +7,7 @@ use crate::scenario::Micros;
 use raft::{Fetch, Index, NodeId};
 use replica::{
     CheckpointEvent, CheckpointFiles, CheckpointWork, DiskReader, DiskWriter, EventLoop, Input,
-    NodeEvent, Persisted, ReadState, Scrubber,
+    LeaderContact, NodeEvent, Persisted, ReadState, Scrubber,
 };
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
@@ -60,6 +60,8 @@ pub struct Process {
     pub reading: Option<Fetch>,
     /// The state that readers see.
     pub published: ReadState,
+    /// The local time at which the published state last had a leader, or of the start.
+    pub led_at: Duration,
     /// The network thread that serves watchers.
     pub watching: WatchingThread,
     /// The last entry that it found on its disk, and when it had applied all up to there; or the last
@@ -202,6 +204,23 @@ impl Process {
         let before = self.published.status.applied.max(installed);
         let is_short = applied.0 <= before.0 + self.entries_max as u64;
         assert!(is_short, "entries {before} to {applied} are applied without a look at the clock");
+    }
+
+    /// Checks that clients which require a leader are refused only after an `election` without one.
+    ///
+    /// # Panics
+    /// If the state that is published `now` would refuse them earlier.
+    pub fn check_leader_contact(&mut self, next: &ReadState, now: Duration, election: Duration) {
+        if self.published.leader_contact == LeaderContact::Present {
+            self.led_at = now;
+        }
+        let is_true = match next.leader_contact {
+            LeaderContact::Present => next.status.leader.is_some(),
+            LeaderContact::Electing => !next.has_quorum,
+            LeaderContact::Absent => !next.has_quorum && now >= self.led_at + election,
+            LeaderContact::LongAbsent => !next.has_quorum && now >= self.led_at + 3 * election,
+        };
+        assert!(is_true, "{:?} at {now:?}, last led at {:?}", next.leader_contact, self.led_at);
     }
 
     /// Returns whether the network threads take requests.

@@ -248,19 +248,18 @@ impl Cluster {
         self.disturb_until(now);
         // Some take little time for a lot, others a lot for little.
         let election = self.scenario.members.election();
-        let slice = self.timing.pick(&[20, election / 2000, election / 200]);
-        let slice_takes = Duration::from_micros(slice);
+        let slices = [20, election / 2000, election / 200].map(Duration::from_micros);
+        let slice_takes = self.timing.pick(&slices);
         let budget = self.timing.pick(&[RoundBudget::default(), SMALL_BUDGET]);
         let found = restored.log.positions.last().copied().unwrap_or_default().index;
         let replica = Replica::new(Config { budget, ..self.config(id, boot) }, restored);
-        let published = replica.read_state();
         let tick = Duration::from_micros(self.scenario.members.tick);
         let phase = Duration::from_micros(self.timing.below(self.scenario.members.tick));
         // Some links take seconds for what others take milliseconds for.
         let pace = self.timing.pick(&[0, 0, 0, 20, 500.min(election / 500)]);
         let is_small = self.scenario.rate(Fault::SlowReceiver) > 0 && self.faults.is_active();
         let limits = if is_small { SMALL_QUEUES } else { QueueLimits::default() };
-        let local = self.machine(id).local_time(now);
+        let (local, published) = (self.machine(id).local_time(now), replica.read_state());
         let mut event_loop = EventLoop::new(replica, tick, local.saturating_sub(phase));
         let mut effects = Effects::new(local, slice_takes, (0, 0));
         event_loop.turn([], &mut effects);
@@ -273,6 +272,7 @@ impl Cluster {
             checkpoints,
             checkpoint_work: VecDeque::new(),
             installed: None,
+            led_at: local,
             receives_at: None,
             inbox: Vec::new(),
             turn_at: None,

@@ -5,7 +5,8 @@ use crate::marks::Mark;
 use crate::node::effects::{Effect, Effects};
 use crate::scenario::Micros;
 use raft::{FetchFor, NodeId, Notice};
-use replica::{Input, NodeEvent, RequestId, TURN_EVENTS_MAX};
+use replica::{Input, NodeEvent, ReadState, RequestId, TURN_EVENTS_MAX};
+use std::time::Duration;
 
 impl Cluster {
     /// Puts something into a member's inbox, if it runs.
@@ -67,6 +68,7 @@ impl Cluster {
         let view = &process.published.view;
         let seen = (process.published.status.applied.0, view.bytes());
         let mut effects = Effects::new(local, process.slice_takes, seen);
+        effects.watched = process.watching.watched(view);
         process.event_loop.turn(events, &mut effects);
         process.busy_until = now + effects.lasted().as_micros() as Micros;
         let goes_on = process.event_loop.has_work();
@@ -118,11 +120,7 @@ impl Cluster {
                     if kept.version < published.known_members.version {
                         kept.clone_from(&published.known_members);
                     }
-                    if let Some(process) = &mut self.machine(id).process {
-                        process.check_slice(published.status.applied);
-                        process.published = *published;
-                    }
-                    self.publish_to_watchers(id);
+                    self.publish(id, *published);
                 }
                 Effect::Reply(request, reply) => self.on_reply(id, request, reply),
                 Effect::Notice(notice) => self.on_notice(id, notice),
@@ -139,6 +137,19 @@ impl Cluster {
         let has_more = process.event_loop.has_work() || !process.inbox.is_empty();
         let wake_at = machine.world_time(process.event_loop.wake_at()).max(now + 1);
         self.turn_by(id, if has_more { now + 1 } else { wake_at });
+    }
+
+    fn publish(&mut self, id: NodeId, published: ReadState) {
+        let (now, settings) = (self.events.now(), &self.scenario.members);
+        // One tick may come at once, and one that is late makes the next seem early.
+        let election = Duration::from_micros(settings.election() - 2 * settings.tick);
+        let local = self.machine(id).local_time(now);
+        if let Some(process) = &mut self.machine(id).process {
+            process.check_slice(published.status.applied);
+            process.check_leader_contact(&published, local, election);
+            process.published = published;
+        }
+        self.publish_to_watchers(id);
     }
 
     /// Checks what a member answered in a turn, when it is known what is committed.

@@ -6,13 +6,11 @@ use crate::cluster::{Cluster, Event};
 use crate::marks::{Mark, Marks};
 use crate::node::process::Process;
 use crate::rng::Rng;
-use bytes::Bytes;
-use prost::Message;
 use proto::etcdserverpb::WatchResponse;
 use raft::NodeId;
-use replica::ReadState;
+use replica::{ReadState, Watched};
 use store::{Model, Revision, View};
-use watchers::{Hub, Limits, Next, Response};
+use watchers::{Hub, Limits, Next};
 
 /// Bytes of watchers for which a member has room: more than clients have at a time, and less than they have in a run.
 const WATCHERS_BYTES_MAX: usize = 40 * 300;
@@ -36,7 +34,7 @@ impl WatchingThread {
     /// Creates a thread without watchers. With small limits it does everything in many steps.
     pub fn new(rng: &mut Rng) -> WatchingThread {
         // Drawn apart, as it came later.
-        let long_bytes = rng.fork(1).pick(&[1, 1, 1, usize::MAX]);
+        let long_bytes = rng.fork(1).pick(&[1, 100, 1000, usize::MAX]);
         let limits = Limits {
             work_max: rng.pick(&[1, 5, 1000]),
             response_bytes: rng.pick(&[1, 300, 1 << 20]),
@@ -52,6 +50,14 @@ impl WatchingThread {
             has_news: false,
             looked_at: Revision(0),
             overlooked: 0,
+        }
+    }
+
+    /// Returns how far a sweep may go, while this view is published.
+    pub fn watched(&mut self, view: &View) -> Watched {
+        match self.hub.has_streams() {
+            true => Watched { seen: self.hub.seen(view), caught_up: self.hub.caught_up(view) },
+            false => Watched::UNWATCHED,
         }
     }
 
@@ -123,8 +129,6 @@ impl Cluster {
         let Some(process) = &mut self.nodes.machines[id.0 as usize - 1].process else {
             return false;
         };
-        // Another stream may read a long revision, for which this one waits.
-        let may_wait = self.watching.has_work_except(id, client);
         let one = &mut self.watching.clients[client];
         let has_room = one.has_room(at);
         let Some(stream) = one.stream.as_mut().filter(|it| it.member == id) else { return false };
@@ -132,29 +136,39 @@ impl Cluster {
         let WatchingThread { hub, limits, has_news, overlooked, .. } = &mut process.watching;
         let Limits { work_max, fragment_bytes, response_bytes, .. } = *limits;
         let (model, overlooked) = (self.oracle.model(), *overlooked);
-        let source = Source { member: id, view, model, overlooked, fragment_bytes, response_bytes };
+        let has_installed = process.installed.is_some();
+        let source = Source {
+            member: id,
+            view,
+            model,
+            overlooked,
+            has_installed,
+            fragment_bytes,
+            response_bytes,
+        };
         if !stream.is_waiting && has_room {
-            match hub.next(stream.id, &now(view), &mut { work_max }) {
-                Next::Working(_) => return true,
-                Next::Idle => stream.is_waiting = true,
-                Next::Response(response) => {
-                    for message in messages(response) {
-                        self.trace.note(&[client as u64, message.events.len() as u64]);
-                        self.trace.line(at, || format!("w{client} <- n{id} {}", line(&message)));
-                        let news = one.watched.take(message, &source);
-                        note_news(&mut self.marks, &news, one, process);
-                        one.send(news, view.compacted());
-                    }
-                    return true;
+            let next = hub.next(stream.id, &now(view), &mut { work_max });
+            self.marks.sometimes(Mark::WatchLongResponse, matches!(next, Next::Long(_)));
+            let messages = match next {
+                Next::Working => return true,
+                Next::Idle => None,
+                Next::Response(response) => Some(response.decode()),
+                Next::Long(response) => Some(response.decode()),
+            };
+            stream.is_waiting = messages.is_none();
+            if let Some(messages) = messages {
+                for message in messages {
+                    self.trace.note(&[client as u64, message.events.len() as u64]);
+                    self.trace.line(at, || format!("w{client} <- n{id} {}", line(&message)));
+                    let news = one.watched.take(message, &source);
+                    note_news(&mut self.marks, &news, one, process);
+                    one.send(news, view.compacted());
                 }
+                return true;
             }
         }
         if stream.is_waiting && !*has_news {
-            if may_wait && one.watched.lacks_something(&source) {
-                self.marks.sometimes(Mark::WatchWaitsForMemory, true);
-            } else {
-                one.watched.note_rest(&source);
-            }
+            one.watched.note_rest(&source);
         }
         false
     }
@@ -169,18 +183,6 @@ fn note_news(marks: &mut Marks, news: &News, client: &WatchingClient, process: &
     let since = client.watched.watchers.get(watch_id).map_or(0, |one| one.since);
     let installed = process.installed.filter(|(index, _)| *index <= status.applied);
     marks.sometimes(Mark::WatchOverCheckpoint, installed.is_some_and(|(_, at)| at > since));
-}
-
-/// Returns the messages of a response, as a client decodes them.
-fn messages(response: Response) -> Vec<WatchResponse> {
-    let mut messages = Vec::new();
-    response.messages(|head, events| {
-        let mut message = head.encode_to_vec();
-        events.iter().for_each(|event| message.extend_from_slice(event));
-        let message = WatchResponse::decode(Bytes::from(message));
-        messages.push(message.expect("a response and its events are a message"));
-    });
-    messages
 }
 
 /// `watcher 2 up to 17: 3 events`

@@ -21,6 +21,8 @@ impl Cluster {
         self.connects_all();
         self.expires_lease_in_time();
         self.connects_all();
+        self.serves_leases_under_constraints();
+        self.connects_all();
         self.keeps_leader_during_long_message();
         self.keeps_leader_when_reconnected();
         self.connects_all();

@@ -6,15 +6,17 @@ use crate::cluster::{Cluster, Event};
 use crate::marks::Mark;
 use crate::node::machine::Machine;
 use crate::phases::healthy_cluster::FAST;
-use crate::scenario::SECOND;
+use crate::scenario::{Micros, SECOND};
 use proto::etcdserverpb as pb;
 use raft::NodeId;
 use replica::{Input, LeaseQuery, Proposal, RequestId, RequestKind};
+use std::time::Duration;
 use store::LeaseId;
 
 /// Leases that no client has.
 const LEASE: LeaseId = LeaseId(i64::MAX);
 const EXPIRING: LeaseId = LeaseId(i64::MAX - 1);
+const CONSTRAINED: LeaseId = LeaseId(i64::MAX - 2);
 
 impl Cluster {
     /// Checks that a lease outlives a time without a leader, in which nobody can renew it, though that is longer than its
@@ -85,6 +87,70 @@ impl Cluster {
         self.converges(&self.ids(), "everybody, after a lease expired,");
     }
 
+    /// Checks that a lease is renewed at a new leader that knows no ages yet, and at a member that
+    /// reaches only the leader, and that it expires in time under a CPU quota.
+    pub(crate) fn serves_leases_under_constraints(&mut self) {
+        let settings = self.scenario.members.clone();
+        let is_protected = settings.pre_vote && settings.check_quorum && !self.clocks_differ(110);
+        let may_tell = is_protected && self.scenario.size > 2 && self.faults.rng.one_in(4);
+        let Some(old) = self.leader().filter(|_| may_tell) else { return };
+        let (leader, ttl) = (self.a_follower_of(old), 2 + 4 * settings.election() / SECOND);
+        self.grant(old, CONSTRAINED, ttl);
+
+        self.network.drops_lease_ages = true;
+        let request = self.request(old, Purpose::Transfer);
+        self.wait_for_answer(old, request, Input::Transfer { request, to: Some(leader) });
+        self.renew_within_election(old, "while its leader recovers");
+        self.network.drops_lease_ages = false;
+        self.let_pass(1);
+
+        let others = self.ids().into_iter().filter(|id| ![old, leader].contains(id));
+        let number = self.faults.next_cut();
+        self.network.cut(number, others.flat_map(|id| [(old, id), (id, old)]).collect());
+        self.renew_within_election(old, "through its leader");
+        self.events.add(0, Event::HealCut(number));
+
+        if settings.election_ticks >= 10 {
+            self.expires_under_quota(ttl);
+        }
+        self.run_until(self.events.now() + settings.election());
+        self.oracle.leases.give_up(CONSTRAINED);
+        let revoke =
+            Proposal::new(RequestKind::LeaseRevoke, &pb::LeaseRevokeRequest { id: CONSTRAINED.0 });
+        self.write_lease(leader, Purpose::Lease(CONSTRAINED, LeaseRequest::Revoke), revoke);
+        self.converges(&self.ids(), "everybody, after a lease was revoked,");
+    }
+
+    fn renew_within_election(&mut self, id: NodeId, how: &str) {
+        let (began, settings) = (self.machine_time(id), self.scenario.members.clone());
+        self.renew(id, CONSTRAINED);
+        // A relay follows the first resend, after four ticks.
+        let took = (self.machine_time(id) - began).as_micros() as Micros;
+        assert!(took < settings.election() + settings.tick, "n{id} needs {took} us to renew {how}");
+    }
+
+    fn machine_time(&mut self, id: NodeId) -> Duration {
+        let now = self.events.now();
+        self.machine(id).local_time(now)
+    }
+
+    /// Lets all members run for one tick in four, until the lease must have expired.
+    fn expires_under_quota(&mut self, ttl: u64) {
+        let (tick, Some(leader)) = (self.scenario.members.tick, self.leader()) else { return };
+        let tick = tick * 1000 / self.machine(leader).clock_rate();
+        let end = self.machine_time(leader) + Duration::from_secs(ttl);
+        let mut late_periods = 0;
+        while late_periods < 3 {
+            let now = self.events.now();
+            self.ids().into_iter().for_each(|id| self.machine(id).paused_until = now + 3 * tick);
+            self.disturb_until(now + 4 * tick);
+            self.run_until(now + 4 * tick);
+            late_periods += u32::from(self.machine_time(leader) > end);
+        }
+        let is_gone = self.oracle.model().leases().all(|(lease, _)| lease != CONSTRAINED);
+        assert!(is_gone, "under a CPU quota a lease of {ttl} s outlives its time");
+    }
+
     fn grant(&mut self, id: NodeId, lease: LeaseId, ttl: u64) {
         let grant = pb::LeaseGrantRequest { id: lease.0, ttl: ttl.cast_signed() };
         let proposal = Proposal::new(RequestKind::LeaseGrant, &grant);
@@ -101,7 +167,6 @@ impl Cluster {
     }
 
     fn write_lease(&mut self, id: NodeId, purpose: Purpose, proposal: Proposal) {
-        self.requests.given_bytes += proposal.bytes();
         let request = self.request(id, purpose);
         self.wait_for_answer(id, request, Input::Propose { request, proposal });
     }

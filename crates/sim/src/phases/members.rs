@@ -83,7 +83,6 @@ impl Cluster {
                 // A leader that has just begun does not know yet who is alive.
                 Some(
                     Reply::MembersChanged(Err(MemberRefusal::NoQuorum | MemberRefusal::InProgress))
-                    | Reply::Busy
                     | Reply::CatchingUp
                     | Reply::OutcomeUnknown
                     | Reply::TimedOut

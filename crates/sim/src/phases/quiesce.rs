@@ -155,7 +155,11 @@ impl Cluster {
         history.append(&mut self.oracle.leases.operations);
         // Faults leave many operations with unknown outcomes; the log says which of them happened.
         let makers = self.oracle.makers(&history);
-        match linearizability::check_with(&history, &makers, self.scenario.members.cost_limits) {
+        match linearizability::check_with(
+            &history,
+            &makers,
+            self.scenario.members.cost_limits.unlimited(),
+        ) {
             Ok(report) => self.marks.sometimes(Mark::UnknownHappened, report.filled > 0),
             // What members did was checked all the same, state by state.
             Err(violation) if violation.is_undecided() => self.is_undecided = true,

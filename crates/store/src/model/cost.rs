@@ -11,6 +11,7 @@ use crate::command::{
 };
 use crate::cost_limits::CostLimits;
 use crate::outcome::Change;
+use crate::view::has_filters;
 
 /// Counts what a command costs.
 pub(super) struct Meter {
@@ -82,14 +83,54 @@ impl Model {
         })
     }
 
-    pub(super) fn meter(&self) -> Meter {
-        Meter {
-            cost_limits: self.cost_limits,
+    /// Runs the checks of a command that may scan so many keys; without the limits of one step, if
+    /// it exceeds them and may be applied in slices.
+    pub(super) fn can_afford_command(
+        &self,
+        scanned_keys: u64,
+        check: impl Fn(&mut Meter) -> Result<(), Refusal>,
+    ) -> Result<(), Refusal> {
+        let meter = |cost_limits| Meter {
+            cost_limits,
             keys: 0,
             bytes: 0,
             puts: BTreeMap::new(),
             deleted: 0,
+        };
+        let limits = self.cost_limits;
+        match (check(&mut meter(limits)), limits.scans_max) {
+            (Err(Refusal::TooManyKeys { .. } | Refusal::TooManyBytes { .. }), Some(scans)) => {
+                let max = scans.saturating_mul(limits.keys_max.max(self.now().len() as u64));
+                if scanned_keys > max {
+                    return Err(Refusal::TooManyKeys { max });
+                }
+                check(&mut meter(CostLimits { keys_max: u64::MAX, bytes_max: u64::MAX, ..limits }))
+            }
+            (checked, _) => checked,
         }
+    }
+
+    pub(super) fn scanned_keys(&self, txn: &Txn) -> u64 {
+        let keys = |key: &Bytes, end: &Bytes| {
+            if end.is_empty() { 0 } else { find(self.now(), key, end).len() as u64 }
+        };
+        let of_op = |op: &Op| match op {
+            Op::Range(range) => {
+                let all = keys(&range.key, &range.range_end);
+                let is_plain = range.sort_order == SortOrder::None && !has_filters(range);
+                match range {
+                    Range { revision: 1.., .. } => all,
+                    Range { count_only: true, .. } => 0,
+                    Range { limit: 1.., .. } if is_plain => all.min(range.limit as u64),
+                    _ => all,
+                }
+            }
+            Op::Txn(txn) => self.scanned_keys(txn),
+            _ => 0,
+        };
+        let branches = [&txn.success, &txn.failure].map(|ops| ops.iter().map(of_op).sum::<u64>());
+        let compares = txn.compare.iter().map(|compare| keys(&compare.key, &compare.range_end));
+        compares.sum::<u64>() + branches[0].max(branches[1])
     }
 
     pub(super) fn can_delete(

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::map::within;
-use crate::check::{DEPTH_MAX, STEPS_MAX};
+use crate::check::DEPTH_MAX;
 use crate::command::{Op, Put, Range, Refusal, SortOrder, SortTarget, Txn};
 
 pub(super) fn provided(key: &Bytes) -> Result<(), Refusal> {
@@ -32,29 +32,22 @@ pub(super) fn well_formed_put(put: &Put) -> Result<(), Refusal> {
 }
 
 pub(super) fn well_formed_txn(txn: &Txn) -> Result<(), Refusal> {
-    let mut steps_left = STEPS_MAX;
-    well_formed_ops(txn, 0, &mut steps_left)?;
+    well_formed_ops(txn, 0)?;
     no_double(&txn.success)?;
     no_double(&txn.failure)?;
     Ok(())
 }
 
-pub(super) fn well_formed_ops(
-    txn: &Txn,
-    depth: usize,
-    steps_left: &mut usize,
-) -> Result<(), Refusal> {
-    let steps = txn.compare.len() + txn.success.len() + txn.failure.len();
-    if depth > DEPTH_MAX || steps > *steps_left {
+fn well_formed_ops(txn: &Txn, depth: usize) -> Result<(), Refusal> {
+    if depth > DEPTH_MAX {
         return Err(Refusal::TooManyOps);
     }
-    *steps_left -= steps;
     txn.compare.iter().try_for_each(|compare| provided(&compare.key))?;
     txn.success.iter().chain(&txn.failure).try_for_each(|op| match op {
         Op::Range(range) => well_formed_range(range),
         Op::Put(put) => well_formed_put(put),
         Op::DeleteRange(delete) => provided(&delete.key),
-        Op::Txn(txn) => well_formed_ops(txn, depth + 1, steps_left),
+        Op::Txn(txn) => well_formed_ops(txn, depth + 1),
         Op::Empty => Err(Refusal::KeyNotFound),
     })
 }

@@ -60,7 +60,7 @@ pub(super) fn head(key: &[u8], shared: usize) -> u64 {
 
 /// Sorts keys, each with something that belongs to it. Most are looked at twice only, however many there are: their
 /// heads are compared.
-pub(super) fn sort<T>(keys: &mut [(Bytes, T)]) {
+pub(crate) fn sort<T>(keys: &mut [(Bytes, T)]) {
     let shared = keys.iter().map(|(key, _)| common(&keys[0].0, key)).min().unwrap_or(0);
     keys.sort_by_cached_key(|(key, _)| (head(key, shared), key.clone()));
 }

@@ -3,8 +3,15 @@
 
 use store::*;
 
-const BOUNDS: CostLimits =
-    CostLimits { keys_max: 1000, bytes_max: 4000, lease_keys_max: 4, leases_max: 9 };
+const BOUNDS: CostLimits = CostLimits {
+    keys_max: 1000,
+    bytes_max: 4000,
+    steps_max: 2000,
+    scans_max: None,
+    slice_keys: 10,
+    lease_keys_max: 4,
+    leases_max: 9,
+};
 const KEYS: u64 = BOUNDS.keys_max;
 const STEP: u64 = CostLimits::STEP_KEYS;
 const TOO_MANY_KEYS: Refusal = Refusal::TooManyKeys { max: KEYS };
@@ -189,13 +196,42 @@ fn puts_of_transaction_are_limited() {
 /// However many operations are allowed in each list.
 #[test]
 fn steps_are_limited_before_they_are_examined() {
-    let limits = Limits { txn_ops_max: usize::MAX };
     let reads = |times| vec![Op::Range(first(1)); times];
     let txn = |failure| Txn { success: reads(500), failure, ..Txn::default() };
     let nested = |times| txn(vec![Op::Txn(txn(reads(times)))]);
-    assert_eq!(nested(999).check(&limits), Ok(()));
-    assert_eq!(nested(1_000).check(&limits), Err(Refusal::TooManyOps));
+    assert_eq!(Store::new().apply_unanswered(&Command::Txn(nested(999))), Ok(()));
+    let mut sliced = Store::with_cost_limits(BOUNDS.sliced());
+    assert_eq!(sliced.apply_unanswered(&Command::Txn(nested(98_999))), Ok(()));
+    assert_eq!(sliced.apply(&Command::Txn(nested(99_000))), Err(Refusal::TooManyOps));
     assert_eq!(Store::new().apply(&Command::Txn(nested(1_000))), Err(Refusal::TooManyOps));
+}
+
+#[test]
+fn long_command_is_invisible_until_its_last_slice() {
+    let mut store = store(3 * KEYS, 8);
+    store.set_cost_limits(BOUNDS.sliced());
+    let before = store.revision();
+    let command = then(vec![Op::Range(first(3 * KEYS)), Op::DeleteRange(delete(3 * KEYS, true))]);
+    assert_eq!(store.begin(&command, true), Ok(None));
+    let mut slices = 1;
+    while store.resume().is_none() {
+        assert_eq!((store.revision(), store.view().keys()), (before, 3 * KEYS));
+        slices += 1;
+    }
+    assert!(slices >= 3 * KEYS / BOUNDS.slice_keys, "{slices} slices");
+    assert_eq!((store.revision().0, store.view().keys()), (before.0 + 1, 0));
+}
+
+#[test]
+fn sliced_limits_refuse_only_multiplied_scans_and_before_any_slice() {
+    let mut store = store(2 * KEYS, 8);
+    store.set_cost_limits(BOUNDS.sliced());
+    let scans =
+        |times| Command::Txn(Txn { compare: vec![holds(2 * KEYS); times], ..Txn::default() });
+    assert_eq!(store.begin(&scans(9), true), Err(Refusal::TooManyKeys { max: 16 * KEYS }));
+    store.apply(&scans(8)).unwrap();
+    store.set_cost_limits(BOUNDS.unlimited());
+    store.apply(&scans(100)).unwrap();
 }
 
 #[test]

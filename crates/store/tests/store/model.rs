@@ -219,18 +219,21 @@ struct Stores {
     unswept: Store,
     unanswered: Store,
     model: Model,
+    is_sliced: bool,
 }
 
 impl Stores {
     fn new(cost_limits: CostLimits) -> Stores {
         let store = || Store::with_cost_limits(cost_limits);
-        let model = Model::with_cost_limits(cost_limits);
-        Stores { swept: store(), unswept: store(), unanswered: store(), model }
+        let (model, is_sliced) =
+            (Model::with_cost_limits(cost_limits), cost_limits.scans_max.is_some());
+        Stores { swept: store(), unswept: store(), unanswered: store(), model, is_sliced }
     }
 
     fn apply(&mut self, command: &Command) -> Result<Outcome, Refusal> {
         let expected = self.model.apply(command);
-        if command.check(&Limits { txn_ops_max: usize::MAX }).is_ok() {
+        let may_be_long = self.is_sliced || matches!(command, Command::LeaseRevoke(_));
+        if !may_be_long && command.check(&Limits { txn_ops_max: usize::MAX }).is_ok() {
             let costs = expected.as_ref().err().filter(|refusal| is_for_cost(refusal));
             let said = self.swept.view().check_cost(command);
             assert_eq!(said.err().as_ref(), costs, "{command:?}");
@@ -260,6 +263,8 @@ fn run(program: &[Step], cost_limits: CostLimits) {
             Step::ReadTxn(txn) => {
                 let expected = stores.model.txn(txn);
                 assert_eq!(stores.swept.view().txn(txn), expected, "{txn:?}");
+                let lazy = stores.swept.view().lazy_txn(txn).map(LazyOutcome::evaluate);
+                assert_eq!(lazy, expected.clone().map(Outcome::Txn), "{txn:?}");
                 let applied = stores.apply(&Command::Txn(txn.clone()));
                 if !applied.as_ref().is_err_and(is_for_cost) {
                     assert_eq!(applied, expected.map(Outcome::Txn), "{txn:?}");
@@ -279,7 +284,7 @@ fn run(program: &[Step], cost_limits: CostLimits) {
         }
         assert_eq!(stores.swept.revision(), stores.model.revision());
     }
-    let Stores { mut swept, mut unswept, mut unanswered, mut model } = stores;
+    let Stores { mut swept, mut unswept, mut unanswered, mut model, .. } = stores;
     same_history(&swept.view(), &model);
     same_changes(&swept, &model);
     while swept.sweep(1) {}
@@ -315,7 +320,17 @@ proptest! {
         program in prop::collection::vec(step(), 1..40), keys_max in 8u64..150, bytes_max in 0u64..12,
         lease_keys_max in 0u64..4,
     ) {
-        run(&program, CostLimits { keys_max, bytes_max, lease_keys_max, leases_max: 2 });
+        let limits = CostLimits { leases_max: 2, ..CostLimits::default() };
+        run(&program, CostLimits { keys_max, bytes_max, lease_keys_max, ..limits });
+    }
+
+    #[test]
+    fn sliced_commands_do_what_the_model_does(
+        program in prop::collection::vec(step(), 1..40), keys_max in 0u64..30, slice_keys in 1u64..9,
+        scans_max in 0u64..3,
+    ) {
+        let limits = CostLimits { keys_max, slice_keys, ..CostLimits::default() }.sliced();
+        run(&program, CostLimits { scans_max: Some(scans_max), ..limits });
     }
 }
 

@@ -8,17 +8,19 @@ impl Hub {
     /// Tells those watchers of a stream of their progress that asked for it and got nothing since the last time.
     pub fn notify_progress(&mut self, StreamId(id): StreamId) {
         let stream = self.streams.get_mut(id).expect("the stream is open");
-        (stream.notify_next, stream.is_waiting) = (Some(i64::MIN), false);
+        // A round from the first id would never reach the last watchers of a slow client.
+        let first = stream.to_notify.last().map_or(i64::MIN, |ids| *ids.start());
+        let earlier = first.checked_sub(1).map(|last| i64::MIN..=last);
+        stream.to_notify = earlier.into_iter().chain([first..=i64::MAX]).collect();
+        stream.is_waiting = false;
     }
 
     /// Tells the next of these watchers, unless it is behind.
     pub(super) fn notify(&mut self, stream_id: u32, now: &Now<'_>) -> Option<Response> {
         let stream = self.streams.get_mut(stream_id)?;
-        let Some((&id, is_quiet)) = stream.notified.range_mut(stream.notify_next?..).next() else {
-            stream.notify_next = None;
-            return None;
-        };
-        stream.notify_next = id.checked_add(1);
+        let ids = stream.to_notify.pop()?;
+        let (&id, is_quiet) = stream.notified.range_mut(ids.clone()).next()?;
+        stream.to_notify.extend((id < *ids.end()).then(|| id + 1..=*ids.end()));
         let was_quiet = std::mem::replace(is_quiet, true);
         let watcher = self.watchers.get(*stream.watchers.get(&id)?)?;
         // A watcher that was informed may have been told of the next revision already.

@@ -4,7 +4,6 @@
 //! `WATCHERS_RUNS` is the number of runs, and `RAFT_KV_SEED` is the seed of the first one.
 
 use bytes::Bytes;
-use prost::Message;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::mvccpb::{self, event::EventType};
@@ -44,8 +43,8 @@ struct World {
     hub: Hub,
     clients: Vec<Client>,
     changes: Vec<Known>,
-    /// Whether each change is looked at, and each response taken, before anything that was compacted is swept.
-    is_prompt: bool,
+    /// Whether the sweep waits for all watchers.
+    is_sweep_patient: bool,
     cancelled: usize,
     events: usize,
 }
@@ -69,9 +68,9 @@ impl World {
         let client =
             |_| Client { id: hub.open(), watched: BTreeMap::new(), reads: true, fragmented: None };
         let clients = (0..1 + random.below(4)).map(client).collect();
-        let (store, model, is_prompt) = (Store::new(), Model::new(), random.one_in(3));
+        let (store, model, is_sweep_patient) = (Store::new(), Model::new(), random.one_in(3));
         let (changes, cancelled, events) = (Vec::new(), 0, 0);
-        World { random, store, model, hub, clients, changes, is_prompt, cancelled, events }
+        World { random, store, model, hub, clients, changes, is_sweep_patient, cancelled, events }
     }
 
     fn range(&mut self) -> (Bytes, Bytes) {
@@ -191,19 +190,13 @@ impl World {
         let view = self.store.view();
         let id = self.clients[client].id;
         let mut work = self.random.below(60) as usize;
-        match self.hub.next(id, &now(&view), &mut work) {
+        let messages = match self.hub.next(id, &now(&view), &mut work) {
             Next::Idle => return false,
-            Next::Working(_) => {}
-            Next::Response(response) => {
-                let mut messages = Vec::new();
-                response.messages(|head, events| {
-                    let mut message = head.encode_to_vec();
-                    events.iter().for_each(|event| message.extend_from_slice(event));
-                    messages.push(pb::WatchResponse::decode(&message[..]).unwrap());
-                });
-                messages.into_iter().for_each(|message| self.check(client, message));
-            }
-        }
+            Next::Working => Vec::new(),
+            Next::Response(response) => response.decode(),
+            Next::Long(response) => response.decode(),
+        };
+        messages.into_iter().for_each(|message| self.check(client, message));
         true
     }
 
@@ -226,7 +219,10 @@ impl World {
         *fragmented = response.fragment.then_some(response.watch_id);
         let one = watched.get_mut(&response.watch_id).unwrap();
         if response.canceled {
-            assert!(!self.is_prompt || one.from < one.compacted, "cancelled without a reason");
+            assert!(
+                !self.is_sweep_patient || one.from < one.compacted,
+                "cancelled without a reason"
+            );
             assert_eq!((revision, response.compact_revision), (0, self.model.compacted()));
             assert!(one.told + 1 < response.compact_revision);
             self.cancelled += 1;
@@ -265,14 +261,14 @@ impl World {
                     let request = RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
                     assert_eq!(self.request(client, request), None);
                 }
-                19 if self.random.one_in(3) => self.hub.rewind(self.clients[client].id),
                 19 => self.hub.notify_progress(self.clients[client].id),
                 20 if self.random.one_in(3) => self.compact(),
                 21 => {
-                    if self.is_prompt {
-                        self.catch_up();
-                    }
-                    self.store.sweep(5);
+                    let caught_up = self.hub.caught_up(&self.store.view());
+                    self.store.sweep_until(
+                        if self.is_sweep_patient { caught_up } else { i64::MAX },
+                        5000,
+                    );
                 }
                 22 => self.clients[client].reads = !self.clients[client].reads,
                 23 if self.random.one_in(5) => {

@@ -243,6 +243,10 @@ pub struct Renew {
     /// As the leader has named the renewals; absent in the request to the leader.
     #[prost(message, optional, tag = "5")]
     pub renewal: ::core::option::Option<RenewalId>,
+    /// From feature level 9: the member for which the leader relays this request to
+    /// the others, because that member does not reach a quorum; else 0.
+    #[prost(uint64, tag = "6")]
+    pub origin: u64,
 }
 /// Names a grant, or renewals that a leader took together. Later ones are greater.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -274,6 +278,12 @@ pub struct Renewed {
     /// Of the leader alone.
     #[prost(message, optional, tag = "6")]
     pub renewal: ::core::option::Option<RenewalId>,
+    /// In the response to a relayed request: its origin, and the member that has
+    /// noted the renewals; else 0.
+    #[prost(uint64, tag = "7")]
+    pub origin: u64,
+    #[prost(uint64, tag = "8")]
+    pub noted_by: u64,
 }
 /// When were the leases after this one renewed? It is answered by who has
 /// applied as much as the sender.

@@ -36,6 +36,7 @@ pub struct Cluster {
     pub cut: Vec<(NodeId, NodeId)>,
     /// So are messages of these kinds.
     pub loses: fn(&PeerMessage) -> bool,
+    pub cost_limits: store::CostLimits,
     pub replies: BTreeMap<RequestId, Answer>,
     /// The store's revision at each index that readers saw, which is the same on all members.
     revisions: BTreeMap<Index, i64>,
@@ -106,6 +107,7 @@ impl Cluster {
             network: Vec::new(),
             cut: Vec::new(),
             loses: |_| false,
+            cost_limits: store::CostLimits::default(),
             replies: BTreeMap::new(),
             revisions: BTreeMap::new(),
             next_request: 0,
@@ -161,7 +163,6 @@ impl Cluster {
         let members = members.collect();
         let (boot_id, request_ticks_max, admitted_bytes_max) = (self.lives, 60, 4096);
         let budget = replica::RoundBudget::default();
-        let cost_limits = store::CostLimits::default();
         let feature_level = self.supported(member);
         Config {
             raft,
@@ -171,7 +172,7 @@ impl Cluster {
             request_ticks_max,
             admitted_bytes_max,
             budget,
-            cost_limits,
+            cost_limits: self.cost_limits,
             known_members: replica::Members::default(),
             checkpoint_bytes: self.checkpoint_bytes.get(&member).copied().unwrap_or(2000),
             space: self.space,

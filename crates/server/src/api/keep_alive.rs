@@ -1,0 +1,117 @@
+//! The method `LeaseKeepAlive`. Renewals are read and recorded even while their responses must wait,
+//! so that a client whose connection is busy keeps its leases.
+
+use super::service::ApiService;
+use super::writes::unexpected;
+use crate::call::{Requests, Responses, decode};
+use crate::limits::LEASE_REQUESTS_MAX;
+use futures_util::FutureExt;
+use futures_util::future::{join_all, try_join};
+use proto::etcdserverpb as pb;
+use replica::{LeaseQuery, Reply};
+use std::sync::Arc;
+use std::time::Instant;
+use store::LeaseId;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tonic::Status;
+
+/// A renewal that is recorded, and not answered yet.
+struct Renewal {
+    response: pb::LeaseKeepAliveResponse,
+    asked_at: Instant,
+}
+
+/// Renewals that came together, with their place in the connection's queue.
+type Renewals = (Vec<Result<Renewal, Status>>, OwnedSemaphorePermit);
+
+impl ApiService {
+    /// Answers each request of a stream, in order.
+    pub(super) async fn keep_alive(
+        self: Arc<Self>,
+        requests: Requests,
+        responses: Responses,
+    ) -> Result<(), Status> {
+        self.check_leases()?;
+        let (recorded, unanswered) = unbounded_channel();
+        let recording = self.record_renewals(requests, recorded);
+        try_join(recording, self.answer_renewals(unanswered, responses)).await.map(drop)
+    }
+
+    /// Renews the leases of all requests. Those that came together are renewed together.
+    async fn record_renewals(
+        &self,
+        mut requests: Requests,
+        recorded: UnboundedSender<Renewals>,
+    ) -> Result<(), Status> {
+        let mut has_more = true;
+        while has_more && let Some(first) = requests.next().await? {
+            let mut messages = vec![first];
+            while has_more
+                && messages.len() < LEASE_REQUESTS_MAX
+                && let Some(next) = requests.next().now_or_never()
+            {
+                let next = next?;
+                has_more = next.is_some();
+                messages.extend(next);
+            }
+            let place = requests.queue_renewals(messages.len()).await;
+            let renew = async |message| self.renew(decode(message)?).await;
+            let _ = recorded.send((join_all(messages.into_iter().map(renew)).await, place));
+        }
+        Ok(())
+    }
+
+    async fn answer_renewals(
+        &self,
+        mut unanswered: UnboundedReceiver<Renewals>,
+        mut responses: Responses,
+    ) -> Result<(), Status> {
+        while let Some((renewals, _place)) = unanswered.recv().await {
+            let mut answers = join_all(renewals.into_iter().map(|it| self.response_to(it)))
+                .await
+                .into_iter()
+                .peekable();
+            while answers.peek().is_some() {
+                let (mut batch, mut failed) = (responses.batch(), Ok(()));
+                while !batch.is_full()
+                    && failed.is_ok()
+                    && let Some(answer) = answers.next()
+                {
+                    failed = answer.map(|answer| batch.push(&answer, &[]));
+                }
+                responses.send_batch(batch).await?;
+                failed?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn renew(&self, request: pb::LeaseKeepAliveRequest) -> Result<Renewal, Status> {
+        // As etcd does, which names the revision before the renewal.
+        let (header, asked_at) = (Some(self.header_of(&self.published.load())), Instant::now());
+        let reply = self.ask_of_lease(LeaseId(request.id), LeaseQuery::Renew).await?;
+        let Reply::LeaseRenewed { ttl } = reply else { return Err(unexpected(&reply)) };
+        Ok(Renewal {
+            response: pb::LeaseKeepAliveResponse { header, id: request.id, ttl },
+            asked_at,
+        })
+    }
+
+    /// Returns the response with the time that is left, because the client counts from its arrival.
+    /// Renews the lease again if none is.
+    async fn response_to(
+        &self,
+        renewal: Result<Renewal, Status>,
+    ) -> Result<pb::LeaseKeepAliveResponse, Status> {
+        let mut renewal = renewal?;
+        loop {
+            let Renewal { response, asked_at } = renewal;
+            let ttl = response.ttl - asked_at.elapsed().as_secs().cast_signed();
+            if response.ttl <= 0 || ttl > 0 {
+                return Ok(pb::LeaseKeepAliveResponse { ttl: ttl.max(0), ..response });
+            }
+            renewal = self.renew(pb::LeaseKeepAliveRequest { id: response.id }).await?;
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! Outcomes whose keys are read later, from a view.
+//!
+//! A large result would occupy the writer for long, and take as much memory as a client likes.
+//! A view costs neither, and any thread can read it page by page.
+
+use crate::command::{Limits, Op, Range, Refusal, Revision, Txn};
+use crate::outcome::{OpOutcome, Outcome, RangeResult, TxnOutcome};
+use crate::view::View;
+
+/// Keys of the largest range that is read at once. Keeping a view instead costs the writer a copy
+/// of the nodes that it changes next.
+const EAGER_KEYS_MAX: u64 = if cfg!(test) { 1 } else { 64 };
+
+/// The outcome of an operation, as in [`OpOutcome`], whose keys may not have been read yet.
+#[derive(Clone, Debug, PartialEq)]
+pub enum LazyOutcome {
+    /// The outcome of a range: the store's revision, and the result.
+    Range(Revision, LazyKeys),
+    /// The outcome of a put: the revision after it, and the previous version.
+    Put(Revision, LazyKeys),
+    /// The outcome of a delete: the revision after it, the number of keys, and their previous
+    /// versions.
+    DeleteRange(Revision, i64, LazyKeys),
+    /// The outcome of a transaction: whether its compares held, and the outcome of each operation.
+    Txn(bool, Vec<LazyOutcome>),
+}
+
+/// The keys of an outcome.
+#[derive(Clone, Debug)]
+pub enum LazyKeys {
+    /// Keys that have been read.
+    Read(RangeResult),
+    /// The result of this range, which [`View::range`] accepts.
+    Unread(Box<(View, Range)>),
+}
+
+impl LazyOutcome {
+    /// Reads all keys, and returns the outcome of the command that consists of this operation.
+    ///
+    /// # Panics
+    /// If the operation is a range, which is no command.
+    pub fn evaluate(self) -> Outcome {
+        match self.evaluate_op() {
+            OpOutcome::Put { prev, .. } => Outcome::Put { prev },
+            OpOutcome::DeleteRange { deleted, prevs, .. } => {
+                Outcome::DeleteRange { deleted, prevs }
+            }
+            OpOutcome::Txn(txn) => Outcome::Txn(txn),
+            OpOutcome::Range { .. } => panic!("a range is no command"),
+        }
+    }
+
+    fn evaluate_op(self) -> OpOutcome {
+        match self {
+            LazyOutcome::Range(revision, keys) => {
+                OpOutcome::Range { revision, result: keys.evaluate() }
+            }
+            LazyOutcome::Put(revision, prev) => {
+                OpOutcome::Put { revision, prev: prev.evaluate().kvs.pop() }
+            }
+            LazyOutcome::DeleteRange(revision, deleted, prevs) => {
+                OpOutcome::DeleteRange { revision, deleted, prevs: prevs.evaluate().kvs }
+            }
+            LazyOutcome::Txn(succeeded, responses) => {
+                let responses = responses.into_iter().map(LazyOutcome::evaluate_op).collect();
+                OpOutcome::Txn(TxnOutcome { succeeded, responses })
+            }
+        }
+    }
+}
+
+impl LazyKeys {
+    fn evaluate(self) -> RangeResult {
+        match self {
+            LazyKeys::Read(result) => result,
+            LazyKeys::Unread(unread) => unread.0.read(&unread.1),
+        }
+    }
+}
+
+impl Default for LazyKeys {
+    fn default() -> LazyKeys {
+        LazyKeys::Read(RangeResult::default())
+    }
+}
+
+impl PartialEq for LazyKeys {
+    fn eq(&self, other: &LazyKeys) -> bool {
+        self.clone().evaluate() == other.clone().evaluate()
+    }
+}
+
+impl View {
+    /// Answers a transaction as [`View::txn`] does, but reads no large range yet.
+    ///
+    /// # Errors
+    /// Those of [`View::txn`].
+    pub fn lazy_txn(&self, txn: &Txn) -> Result<LazyOutcome, Refusal> {
+        txn.check(&Limits { txn_ops_max: usize::MAX })?;
+        self.lazy_branch(txn)
+    }
+
+    fn lazy_branch(&self, txn: &Txn) -> Result<LazyOutcome, Refusal> {
+        let succeeded = txn.compare.iter().all(|compare| self.holds(compare));
+        let ops = if succeeded { &txn.success } else { &txn.failure };
+        let responses = ops.iter().map(|op| match op {
+            Op::Range(range) => {
+                self.readable_in_txn(range)?;
+                Ok(LazyOutcome::Range(self.revision(), self.lazy_keys(range)))
+            }
+            Op::Txn(txn) => self.lazy_branch(txn),
+            Op::Put(_) | Op::DeleteRange(_) | Op::Empty => Err(Refusal::KeyNotFound),
+        });
+        Ok(LazyOutcome::Txn(succeeded, responses.collect::<Result<_, _>>()?))
+    }
+
+    /// Reads a well-formed range at a readable revision now if it is small, and else later.
+    pub(crate) fn lazy_keys(&self, range: &Range) -> LazyKeys {
+        if range.range_end.is_empty() || self.cost(range).keys <= EAGER_KEYS_MAX {
+            return LazyKeys::Read(self.read(range));
+        }
+        LazyKeys::Unread(Box::new((self.clone(), range.clone())))
+    }
+}

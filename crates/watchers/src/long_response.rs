@@ -1,0 +1,168 @@
+//! The response for a revision whose events are too many or too large to be collected.
+//!
+//! gRPC needs a message's length before its content. So each message is read twice from the same
+//! history: once to measure it, and once to encode it, as fast as the client takes it.
+
+use crate::encoded_events::{EVENTS_FIELD, event};
+use crate::hub::Limits;
+use crate::pieces::{Piece, Pieces};
+use crate::watcher::Watcher;
+use bytes::Bytes;
+use prost::Message;
+use prost::encoding::message::encoded_len;
+use proto::etcdserverpb::WatchResponse;
+use proto::mvccpb::Event;
+use store::{Address, Changes};
+
+/// The numbers of the fields `Event.kv` and `Event.prev_kv`.
+const KV_FIELD: u32 = 2;
+const PREV_KV_FIELD: u32 = 3;
+
+/// Yields the messages with one revision's events for one watcher, in steps of bounded work.
+/// Nothing else may be sent on the stream in between.
+#[derive(Debug)]
+pub struct LongResponse {
+    head: WatchResponse,
+    changes: Changes,
+    /// A copy of the watcher, whose cursor is at the next change to encode.
+    watcher: Watcher,
+    limits: Limits,
+    phase: Phase,
+    pieces: Pieces,
+}
+
+/// A step of a [`LongResponse`].
+#[derive(Debug)]
+pub enum Step {
+    /// Work was done, and there is nothing to send yet.
+    Working,
+    /// A message of this length starts.
+    Start(usize),
+    /// The next bytes of that message.
+    Piece(Piece),
+    /// No message can hold the events. Nothing follows; the watcher with this id must be cancelled
+    /// by [`Hub::cancel_too_large`](crate::Hub::cancel_too_large).
+    TooLarge(i64),
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Phase {
+    /// The events before this change take so many bytes.
+    Measuring(Address, usize),
+    /// The message ends before this change.
+    Encoding(Address),
+    Done,
+}
+
+impl LongResponse {
+    /// Creates the response for the changes from the watcher's `next` to its `until`.
+    pub(crate) fn new(
+        head: WatchResponse,
+        changes: Changes,
+        watcher: Watcher,
+        limits: Limits,
+    ) -> LongResponse {
+        let phase = Phase::Measuring(watcher.next, 0);
+        LongResponse { head, changes, watcher, limits, phase, pieces: Pieces::default() }
+    }
+
+    /// Returns all messages, as a client decodes them.
+    pub fn decode(self) -> Vec<WatchResponse> {
+        let mut messages: Vec<Vec<u8>> = Vec::new();
+        let mut missing = 0;
+        for step in self {
+            match (step, messages.last_mut()) {
+                (Step::Start(len), _) => {
+                    assert_eq!(std::mem::replace(&mut missing, len), 0, "messages are whole");
+                    messages.push(Vec::new());
+                }
+                (Step::Piece(piece), Some(message)) => {
+                    let bytes = piece.bytes();
+                    missing -= bytes.len();
+                    message.extend_from_slice(&bytes);
+                }
+                _ => {}
+            }
+        }
+        assert_eq!(missing, 0, "messages are whole");
+        let decode = |bytes: Vec<u8>| WatchResponse::decode(Bytes::from(bytes));
+        messages.into_iter().map(|bytes| decode(bytes).expect("it was encoded here")).collect()
+    }
+
+    /// Returns the event of a change if the watcher wants it, and the address of the next change.
+    fn event_at(&self, at: Address) -> (Option<Event>, Address) {
+        let change = self.changes.get(at).expect("the history is kept unchanged");
+        let with_prev = self.watcher.wants_prev(&change);
+        (self.watcher.wants(&change).then(|| event(&change, with_prev)), change.next())
+    }
+
+    fn measure(&mut self, mut at: Address, mut bytes: usize) -> Step {
+        self.head.fragment = true;
+        let room = match self.watcher.options.fragment {
+            true => self.limits.fragment_bytes.saturating_sub(self.head.encoded_len()),
+            false => usize::MAX,
+        };
+        for _ in 0..self.limits.work_max {
+            if at >= self.watcher.until {
+                return self.start_message(at, bytes);
+            }
+            let (event, next) = self.event_at(at);
+            let len = event.map_or(0, |event| encoded_len(EVENTS_FIELD, &event));
+            if bytes > 0 && len > 0 && bytes + len >= room {
+                return self.start_message(at, bytes);
+            }
+            (at, bytes) = (next, bytes + len);
+        }
+        self.phase = Phase::Measuring(at, bytes);
+        Step::Working
+    }
+
+    fn start_message(&mut self, end: Address, event_bytes: usize) -> Step {
+        self.head.fragment = end < self.watcher.until;
+        let len = self.head.encoded_len() + event_bytes;
+        if len > self.limits.response_bytes_max {
+            self.phase = Phase::Done;
+            return Step::TooLarge(self.watcher.id);
+        }
+        self.pieces.put_fields(&self.head);
+        self.phase = Phase::Encoding(end);
+        Step::Start(len)
+    }
+
+    fn encode(&mut self, end: Address) -> Step {
+        for _ in 0..self.limits.work_max {
+            if self.watcher.next >= end {
+                self.pieces.flush();
+                self.phase =
+                    if self.head.fragment { Phase::Measuring(end, 0) } else { Phase::Done };
+                break;
+            }
+            let event;
+            (event, self.watcher.next) = self.event_at(self.watcher.next);
+            let Some(mut event) = event else { continue };
+            self.pieces.put_start(EVENTS_FIELD, event.encoded_len());
+            let kvs = [(KV_FIELD, event.kv.take()), (PREV_KV_FIELD, event.prev_kv.take())];
+            self.pieces.put_fields(&event);
+            for (field, kv) in kvs {
+                kv.into_iter().for_each(|kv| self.pieces.put_key_value(field, kv));
+            }
+            if let Some(piece) = self.pieces.pop() {
+                return Step::Piece(piece);
+            }
+        }
+        self.pieces.pop().map_or(Step::Working, Step::Piece)
+    }
+}
+
+impl Iterator for LongResponse {
+    type Item = Step;
+
+    fn next(&mut self) -> Option<Step> {
+        match (self.pieces.pop(), self.phase) {
+            (Some(piece), _) => Some(Step::Piece(piece)),
+            (None, Phase::Measuring(at, bytes)) => Some(self.measure(at, bytes)),
+            (None, Phase::Encoding(end)) => Some(self.encode(end)),
+            (None, Phase::Done) => None,
+        }
+    }
+}

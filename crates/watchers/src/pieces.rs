@@ -1,0 +1,98 @@
+//! Encoding of a long message in pieces, which share large values with the store.
+
+use bytes::{Bytes, BytesMut};
+use prost::Message;
+use prost::encoding::{WireType, encode_key, encode_varint};
+use proto::mvccpb::KeyValue;
+use std::collections::VecDeque;
+
+/// Length at which a piece is complete, and from which a key or value is a piece of its own.
+const PIECE_BYTES: usize = 32 << 10;
+/// The numbers of the fields `KeyValue.key` and `KeyValue.value`.
+const KEY: u32 = 1;
+const VALUE: u32 = 5;
+
+/// Consecutive bytes of a message.
+#[derive(Debug)]
+pub enum Piece {
+    /// Bytes with memory of their own.
+    Encoded(Bytes),
+    /// A key or value in the store's memory.
+    Shared(Bytes),
+}
+
+impl Piece {
+    /// Returns the bytes, whoever owns them.
+    pub fn bytes(self) -> Bytes {
+        let (Piece::Encoded(bytes) | Piece::Shared(bytes)) = self;
+        bytes
+    }
+}
+
+/// The encoded bytes of a message that have not been sent yet.
+#[derive(Debug, Default)]
+pub struct Pieces {
+    complete: VecDeque<Piece>,
+    last: BytesMut,
+}
+
+impl Pieces {
+    /// Appends the fields of a message.
+    pub fn put_fields(&mut self, message: &impl Message) {
+        message.encode(&mut self.last).expect("a buffer grows");
+    }
+
+    /// Appends the start of a field whose `len` bytes of content follow.
+    pub fn put_start(&mut self, field: u32, len: usize) {
+        encode_key(field, WireType::LengthDelimited, &mut self.last);
+        encode_varint(len as u64, &mut self.last);
+    }
+
+    /// Appends a field that holds a key-value pair.
+    pub fn put_key_value(&mut self, field: u32, mut kv: KeyValue) {
+        self.put_start(field, kv.encoded_len());
+        for (field, bytes) in [(KEY, &mut kv.key), (VALUE, &mut kv.value)] {
+            if bytes.len() >= PIECE_BYTES {
+                self.put_start(field, bytes.len());
+                self.flush();
+                self.complete.push_back(Piece::Shared(std::mem::take(bytes)));
+            }
+        }
+        self.put_fields(&kv);
+    }
+
+    /// Completes the last piece, however short it is.
+    pub fn flush(&mut self) {
+        if !self.last.is_empty() {
+            self.complete.push_back(Piece::Encoded(self.last.split().freeze()));
+        }
+    }
+
+    /// Removes the next complete piece.
+    pub fn pop(&mut self) -> Option<Piece> {
+        if self.last.len() >= PIECE_BYTES {
+            self.flush();
+        }
+        self.complete.pop_front()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proto::etcdserverpb::RangeResponse;
+
+    #[test]
+    fn pieces_decode_to_the_message_and_share_large_values() {
+        let kv = |len| KeyValue { value: vec![7; len].into(), lease: 9, ..KeyValue::default() };
+        let kvs = [0, 5, PIECE_BYTES, 1].map(kv).to_vec();
+        let mut pieces = Pieces::default();
+        kvs.iter().for_each(|kv| pieces.put_key_value(2, kv.clone()));
+        pieces.flush();
+        let pieces: Vec<Bytes> = std::iter::from_fn(|| pieces.pop()).map(Piece::bytes).collect();
+        assert_eq!(pieces[1].as_ptr(), kvs[2].value.as_ptr());
+        let whole = RangeResponse { kvs, ..RangeResponse::default() };
+        assert_eq!(pieces.concat().len(), whole.encoded_len());
+        assert_eq!(RangeResponse::decode(&pieces.concat()[..]).unwrap(), whole);
+    }
+}
