@@ -1,5 +1,6 @@
 //! A release build at the limits of its memory and of small file systems. `.ci/nightly space` runs
-//! these tests, and they print the figures of the sizing section in `docs/operations.md`.
+//! these tests, and they print the figures of the sizing section in `docs/operations.md`, and of
+//! `docs/reference/limits.md`.
 //!
 //! | variable | what |
 //! |---|---|
@@ -10,7 +11,7 @@ use std::fs::File;
 use std::io::Write as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -19,10 +20,13 @@ use tonic::Code;
 
 use crate::support::cluster::{Cluster, Kind, Member, START_LIMIT, wait_until_member_serves};
 use crate::support::kv::{Connection, answers, status};
-use crate::support::store::{alarms, delete_and_compact, fill, put, until};
+use crate::support::store::{
+    Watch, alarms, all_keys, delete_all, delete_and_compact, fill, grant, load, op, put, until,
+};
 use crate::support::{http2, print_note, run_alone};
 
 const MIB: usize = 1 << 20;
+const MILLION: usize = 1_000_000;
 const LIMIT: usize = 512 * MIB;
 
 fn path_from(variable: &str) -> PathBuf {
@@ -65,8 +69,7 @@ async fn list(endpoint: String, stalls: bool) -> usize {
     let request = http::Request::post(format!("http://{endpoint}/etcdserverpb.KV/Range"));
     let request = request.header("content-type", "application/grpc").body(()).unwrap();
     let (response, mut body) = calls.send_request(request, false).unwrap();
-    let all = pb::RangeRequest { key: "key".into(), range_end: "kez".into(), ..Default::default() };
-    body.send_data(http2::framed(0, &all.encode_to_vec()), true).unwrap();
+    body.send_data(http2::framed(0, &all_keys().encode_to_vec()), true).unwrap();
     let (mut stream, mut bytes) = (response.await.unwrap().into_body(), 0);
     if stalls {
         std::future::pending::<()>().await;
@@ -226,5 +229,85 @@ fn full_disk_serves_reads_and_deletes_and_resumes() {
         let last =
             pb::RangeRequest { key: format!("key{:07}", keys - 9).into(), ..Default::default() };
         assert_eq!(connection.range(last).await.unwrap().count, 1);
+    });
+}
+
+/// Returns how long a write took, and the longest serializable read beside it.
+async fn time_beside_reads(member: &Member, write: impl Future<Output = ()>) -> [Duration; 2] {
+    let (reader, began) = (Connection::new(&member.endpoint(), START_LIMIT), Instant::now());
+    let mut longest = Duration::ZERO;
+    let read = async {
+        loop {
+            let count = pb::RangeRequest { serializable: true, count_only: true, ..all_keys() };
+            let asked = Instant::now();
+            let count = reader.range(count).await.unwrap().count;
+            longest = longest.max(asked.elapsed());
+            assert!([0, MILLION as i64].contains(&count), "a reader sees {count} keys");
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    tokio::select! {
+        () = write => {}
+        () = read => {}
+    }
+    [began.elapsed(), longest]
+}
+
+#[test]
+#[ignore = "needs a release build"]
+fn large_deletes_are_atomic_and_keep_the_leader() {
+    run_alone(async {
+        let mut cluster = Cluster::new(Kind::RaftKv, 3, &[]);
+        for member in &mut cluster.members {
+            member.program = Some(path_from("RAFT_KV_BINARY"));
+            member.start();
+        }
+        cluster.wait_until_serving().await;
+        let member = &cluster.members[cluster.leader().await];
+        let connection = Connection::new(&member.endpoint(), START_LIMIT);
+        let term = status(&member.endpoint()).await.unwrap().raft_term;
+        let success = vec![op(pb::request_op::Request::RequestDeleteRange(delete_all(false)))];
+        let txn = pb::TxnRequest { success, ..Default::default() };
+        grant(&connection, 1).await;
+        for (method, request, lease) in [
+            ("KV/DeleteRange", delete_all(false).encode_to_vec(), 0),
+            ("KV/Txn", txn.encode_to_vec(), 0),
+            ("Lease/LeaseRevoke", pb::LeaseRevokeRequest { id: 1 }.encode_to_vec(), 1),
+        ] {
+            load(&connection, MILLION, 100, lease).await;
+            let path = format!("/etcdserverpb.{method}");
+            let write = async { drop(connection.call(&path, request.into()).await.unwrap()) };
+            let [took, read] = time_beside_reads(member, write).await;
+            print_note(format!("{method} of a million keys: {took:.2?}; longest read {read:.1?}"));
+            assert_eq!(connection.range(all_keys()).await.unwrap().count, 0);
+            delete_and_compact(&connection, "none", "").await;
+        }
+        assert_eq!(status(&member.endpoint()).await.unwrap().raft_term, term);
+    });
+}
+
+#[test]
+#[ignore = "needs a release build"]
+fn large_responses_take_little_memory() {
+    const KEYS: usize = 10_000;
+    run_alone(async {
+        let cluster = start(&["--memory-limit=2GiB"]).await;
+        let member = &cluster.members[0];
+        let connection = Connection::new(&member.endpoint(), START_LIMIT);
+        load(&connection, KEYS, 60_000, 0).await;
+        let before = member.peak_memory() / MIB;
+        assert_eq!(connection.range(all_keys()).await.unwrap().kvs.len(), KEYS);
+        let success = vec![op(pb::request_op::Request::RequestRange(all_keys())); 3];
+        let txn = pb::TxnRequest { success, ..Default::default() }.encode_to_vec().into();
+        assert!(connection.call("/etcdserverpb.KV/Txn", txn).await.unwrap().len() > 1_800_000_000);
+        let mut watch =
+            Watch::open(&Connection::new(&member.endpoint(), START_LIMIT)).await.unwrap();
+        assert_eq!(connection.delete(delete_all(true)).await.unwrap().prev_kvs.len(), KEYS);
+        assert_eq!(watch.next().await.events.len(), KEYS);
+        let after = member.peak_memory() / MIB;
+        print_note(format!(
+            "responses of 0.6 to 1.8 GB: peak of {before} MiB before, {after} after"
+        ));
+        assert!(after < before + 64);
     });
 }

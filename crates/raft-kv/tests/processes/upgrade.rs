@@ -17,6 +17,7 @@ use tokio::task::LocalSet;
 
 use crate::support::cluster::{Cluster, Kind, Member, START_LIMIT, wait_until_member_serves};
 use crate::support::kv::Connection;
+use crate::support::store::{all_keys, delete_all, load, puts};
 use crate::support::{print_note, run_alone};
 
 const LEVEL_RAISED: &str = "cluster feature level raised";
@@ -59,6 +60,30 @@ fn corrupt_member_among_members_of_fc0957e_replaces_its_log() {
 #[ignore = "needs a binary of commit e7554dc in RAFT_KV_BINARY_E7554DC"]
 fn rolling_upgrade_from_e7554dc_loses_nothing() {
     run_alone(upgrade_from(&binary("e7554dc"), FeatureLevel::FIRST));
+}
+
+/// That release had no limits of cost, so its log may hold commands that feature levels 2 to 8 refuse.
+#[test]
+#[ignore = "needs a binary of commit dc088a5 in RAFT_KV_BINARY_DC088A5"]
+fn costly_commands_in_the_log_of_dc088a5_keep_their_effect() {
+    run_alone(async {
+        let mut cluster = Cluster::new(Kind::RaftKv, 1, &["--max-txn-ops=60000"]);
+        let member = &mut cluster.members[0];
+        member.program = Some(binary("dc088a5"));
+        member.start();
+        wait_until_member_serves(member).await;
+        let connection = Connection::new(&member.endpoint(), START_LIMIT);
+        load(&connection, 60_000, 1, 0).await;
+        assert_eq!(connection.delete(delete_all(false)).await.unwrap().deleted, 60_000);
+        connection.txn(puts(0..2500, 2, 0)).await.unwrap();
+        let before = connection.range(all_keys()).await.unwrap().kvs;
+        member.kill();
+        member.program = None;
+        member.start();
+        wait_until_member_serves(member).await;
+        let after = Connection::new(&member.endpoint(), START_LIMIT).range(all_keys()).await;
+        assert!(before.len() == 2500 && after.unwrap().kvs == before);
+    });
 }
 
 fn binary(commit: &str) -> PathBuf {

@@ -1,11 +1,15 @@
-//! Fills a member's store, and frees it again.
+//! Fills a member's store, watches it, and frees it again.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
+use prost::Message;
 use proto::etcdserverpb as pb;
-use tonic::Status;
+use proto::etcdserverpb::request_op::Request;
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+use tonic::{Status, Streaming};
 
 use super::cluster::START_LIMIT;
 use super::kv::Connection;
@@ -59,4 +63,82 @@ pub async fn until(what: &str, condition: impl AsyncFn() -> bool) -> Duration {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     start.elapsed()
+}
+
+/// Returns a transaction that puts the keys `key0000000` and so on with these numbers.
+pub fn puts(
+    numbers: impl Iterator<Item = usize>,
+    value_bytes: usize,
+    lease: i64,
+) -> pb::TxnRequest {
+    let value = Bytes::from(vec![b'v'; value_bytes]);
+    let put = |number| {
+        let (key, value) = (format!("key{number:07}").into(), value.clone());
+        op(Request::RequestPut(pb::PutRequest { key, value, lease, ..Default::default() }))
+    };
+    pb::TxnRequest { success: numbers.map(put).collect(), ..Default::default() }
+}
+
+/// Puts so many of those keys, in a scattered order.
+pub async fn load(connection: &Connection, keys: usize, value_bytes: usize, lease: i64) {
+    const CLIENTS: usize = 8;
+    let step = (1_000_000 / value_bytes.max(1)).clamp(1, 128);
+    let client = |client| {
+        let connection = connection.clone();
+        tokio::spawn(async move {
+            for first in (client * step..keys).step_by(CLIENTS * step) {
+                let numbers = (first..keys.min(first + step)).map(|n| n * 7919 % keys);
+                connection.txn(puts(numbers, value_bytes, lease)).await.unwrap();
+            }
+        })
+    };
+    for client in (0..CLIENTS).map(client).collect::<Vec<_>>() {
+        client.await.unwrap();
+    }
+}
+
+pub fn op(request: Request) -> pb::RequestOp {
+    pb::RequestOp { request: Some(request) }
+}
+
+/// Returns a read of all those keys.
+pub fn all_keys() -> pb::RangeRequest {
+    pb::RangeRequest { key: "key".into(), range_end: "kez".into(), ..Default::default() }
+}
+
+/// Returns a delete of all those keys.
+pub fn delete_all(prev_kv: bool) -> pb::DeleteRangeRequest {
+    pb::DeleteRangeRequest { key: "key".into(), range_end: "kez".into(), prev_kv }
+}
+
+/// Grants a lease for an hour, as soon as the cluster's feature level allows it.
+pub async fn grant(connection: &Connection, id: i64) {
+    let request = pb::LeaseGrantRequest { id, ttl: 3600 };
+    let grant = async || connection.typed::<()>("/etcdserverpb.Lease/LeaseGrant", &request).await;
+    until("a lease is granted", async || grant().await.is_ok()).await;
+}
+
+/// A stream with one watcher.
+pub struct Watch {
+    responses: Streaming<Bytes>,
+    _requests: UnboundedSender<Bytes>,
+}
+
+impl Watch {
+    /// Watches all those keys, with their previous values.
+    pub async fn open(connection: &Connection) -> Result<Watch, Status> {
+        let pb::RangeRequest { key, range_end, .. } = all_keys();
+        let create = pb::WatchCreateRequest { key, range_end, prev_kv: true, ..Default::default() };
+        let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
+        let (requests, sent) = unbounded_channel();
+        requests.send(pb::WatchRequest { request_union }.encode_to_vec().into()).unwrap();
+        let responses = connection.stream("/etcdserverpb.Watch/Watch", sent).await?;
+        let mut watch = Watch { responses, _requests: requests };
+        assert!(watch.next().await.created);
+        Ok(watch)
+    }
+
+    pub async fn next(&mut self) -> pb::WatchResponse {
+        pb::WatchResponse::decode(self.responses.message().await.unwrap().unwrap()).unwrap()
+    }
 }
