@@ -3,6 +3,7 @@
 use crate::admissions::Incarnation;
 use crate::core_state::Core;
 use crate::entry::{NodeId, Position};
+use crate::follower::Follower;
 use crate::membership::VoteResult;
 use crate::message::Body;
 use crate::transition::Transition;
@@ -17,6 +18,8 @@ pub(crate) struct Candidate {
     votes: BTreeMap<NodeId, bool>,
     elapsed: u32,
     election_timeout: u32,
+    /// The value of `elapsed` at which unanswered pre-vote requests are repeated.
+    repeat_at: Option<u32>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -30,8 +33,8 @@ enum Phase {
 /// See [`crate::Node`].
 impl Hash for Candidate {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        let Candidate { phase, votes, elapsed, election_timeout: _ } = self;
-        (phase, votes, elapsed).hash(state);
+        let Candidate { phase, votes, elapsed, election_timeout: _, repeat_at } = self;
+        (phase, votes, elapsed, repeat_at).hash(state);
     }
 }
 
@@ -39,11 +42,7 @@ impl Candidate {
     /// Asks all peers for pre-votes.
     pub(crate) fn pre_campaign(core: &mut Core) -> (Candidate, Transition) {
         let mut candidate = Candidate::new(core, Phase::PreVote);
-        let (last, is_in_every_quorum) = (core.log.last(), core.is_in_every_quorum());
-        let term = core.hard_state.term.next();
-        for peer in core.peers() {
-            core.send_in(term, peer, Body::PreVote { last, is_in_every_quorum });
-        }
+        candidate.ask_for_pre_votes(core);
         // The own pre-vote needs no disk: it binds nobody.
         let next = if core.is_admitted() {
             candidate.count(core, core.config.id, true)
@@ -73,12 +72,35 @@ impl Candidate {
 
     pub(crate) fn on_tick(&mut self, core: &mut Core) -> Transition {
         self.elapsed += 1;
+        if self.repeat_at.take_if(|at| *at <= self.elapsed).is_some() && core.may_campaign() {
+            self.ask_for_pre_votes(core);
+        }
         if self.elapsed < self.election_timeout || !core.may_campaign() {
             Transition::Stay
         } else if core.config.pre_vote {
             Transition::PreCampaign
         } else {
             Transition::Campaign { transfer: false }
+        }
+    }
+
+    /// Plans to repeat the pre-vote request, which may not have reached a peer that connects only
+    /// now. Otherwise the election would wait for another timeout. Members repeat in turn, by id,
+    /// because two that did so at once would split the vote.
+    pub(crate) fn on_connected(&mut self, core: &Core, peer: NodeId) {
+        if self.is_pre_candidate() && !self.votes.contains_key(&peer) {
+            let earlier = core.membership().voters().filter(|voter| *voter < core.config.id);
+            let ticks = 1 + Follower::turn(&core.config) * earlier.count() as u32;
+            self.repeat_at.get_or_insert(self.elapsed + ticks);
+        }
+    }
+
+    /// Asks the peers that have not answered for their pre-votes.
+    fn ask_for_pre_votes(&self, core: &mut Core) {
+        let (last, is_in_every_quorum) = (core.log.last(), core.is_in_every_quorum());
+        let term = core.hard_state.term.next();
+        for peer in core.peers().into_iter().filter(|peer| !self.votes.contains_key(peer)) {
+            core.send_in(term, peer, Body::PreVote { last, is_in_every_quorum });
         }
     }
 
@@ -123,7 +145,7 @@ impl Candidate {
     fn new(core: &mut Core, phase: Phase) -> Candidate {
         let range = core.config.election_ticks;
         let election_timeout = range + core.random_ticks(range);
-        Candidate { phase, votes: BTreeMap::new(), elapsed: 0, election_timeout }
+        Candidate { phase, votes: BTreeMap::new(), elapsed: 0, election_timeout, repeat_at: None }
     }
 
     /// Counts the first answer of a voter; later ones are copies.

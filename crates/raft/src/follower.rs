@@ -210,7 +210,7 @@ impl Follower {
     }
 
     /// Returns the ticks in which a member that is alive is connected, or answers.
-    fn turn(config: &Config) -> u32 {
+    pub(crate) fn turn(config: &Config) -> u32 {
         (config.election_ticks / 20).max(1)
     }
 

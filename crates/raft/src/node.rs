@@ -342,7 +342,7 @@ impl Node {
         match &mut self.role {
             Role::Follower(follower) => follower.on_connected(peer),
             Role::Leader(leader) => leader.on_disconnected(peer),
-            Role::Candidate(_) => {}
+            Role::Candidate(candidate) => candidate.on_connected(&self.core, peer),
         }
         self.check();
     }
