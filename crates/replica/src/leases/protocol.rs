@@ -154,9 +154,11 @@ impl Leases {
         if is_ready {
             self.led_at = Some(self.clock.now());
         }
-        let served = self.held.extract_if(.., |_, (index, _)| *index <= applied);
-        for (member, (_, renew)) in served.collect::<Vec<_>>() {
-            let answer = self.serve_renewals(context, renew);
+        // A long command may outlast a short lease, so renewals do not wait for it.
+        let is_applying = context.state.is_applying();
+        let served = self.held.extract_if(.., |_, (index, _)| *index <= applied || is_applying);
+        for (member, (index, renew)) in served.collect::<Vec<_>>() {
+            let answer = self.serve_renewals(context, renew, index <= applied);
             if member == context.id {
                 self.on_renewed(context, member, answer, outbox);
             } else {
@@ -272,17 +274,20 @@ impl Leases {
         }
     }
 
-    /// Renews leases at the leader, and tells what became of them.
-    fn serve_renewals(&mut self, context: &Context, renew: Renew) -> Renewed {
+    /// Renews leases at the leader, and tells what became of them. Unless the state `is_current`, a
+    /// lease that it lacks may have been granted meanwhile.
+    fn serve_renewals(&mut self, context: &Context, renew: Renew, is_current: bool) -> Renewed {
         let Renew { term, round, leases, asked, .. } = renew;
         self.renew(&leases);
         let Leases { clock, times, revoking, last, .. } = &*self;
         let renewed = leases.into_iter().map(|lease| match context.state.lease(lease) {
+            None if !is_current => UNDECIDED,
             None => NONE,
             Some(_) if revoking.contains_key(&lease) => UNDECIDED,
             Some(found) => found.ttl,
         });
         let millis_left = |lease| match times.remaining(lease, clock.now()) {
+            _ if !is_current => UNDECIDED,
             None => NONE,
             Some(_) if !self.is_ready() => UNDECIDED,
             Some(left) => left / 1000,

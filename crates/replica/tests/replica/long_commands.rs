@@ -2,8 +2,8 @@
 
 use proto::etcdserverpb as pb;
 use raft::NodeId;
-use replica::{FeatureLevel, Input, Proposal, Reply, RequestKind};
-use store::{CostLimits, Outcome, Refusal};
+use replica::{FeatureLevel, Input, LeaseQuery, Proposal, Reply, RequestKind};
+use store::{CostLimits, LeaseId, Outcome, Refusal};
 
 use crate::cluster::{Cluster, id};
 
@@ -80,4 +80,26 @@ fn readers_see_all_keys_or_none_and_the_leader_stays_during_a_long_delete() {
     assert_eq!(crate::cluster::put_at(cluster.reply(later)), Some(KEYS + 3));
     assert_eq!((cluster.reply(request), cluster.status(leader).term), (None, term));
     assert_eq!(keys(&cluster), [1; 3]);
+}
+
+#[test]
+fn renewals_do_not_wait_for_a_long_delete_unless_their_grant_does() {
+    let (mut cluster, leader) = cluster_at(FeatureLevel::LATEST);
+    let grant = |id| Proposal::new(RequestKind::LeaseGrant, &pb::LeaseGrantRequest { id, ttl: 60 });
+    cluster.propose(leader, grant(1));
+    cluster.settle();
+    let delete = cluster.propose(leader, delete_all());
+    cluster.propose(leader, grant(2));
+    cluster.settle();
+    let [earlier, later] = [1, 2].map(|lease| {
+        let (request, lease) = (cluster.request(), LeaseId(lease));
+        let input = Input::Lease { request, lease, query: LeaseQuery::Renew };
+        cluster.round(cluster.follower(), vec![input]);
+        request
+    });
+    cluster.settle();
+    let renewed = Some(&Reply::LeaseRenewed { ttl: 60 });
+    assert_eq!([earlier, later, delete].map(|it| cluster.reply(it)), [renewed, None, None]);
+    cluster.tick(50);
+    assert_eq!(cluster.reply(later), renewed);
 }
