@@ -172,6 +172,8 @@ pub const LOCAL_RESETS_MAX: usize = 100_000;
 /// Bytes that a client may send on one stream before they are read: the memory of a large request
 /// that waits for its turn, and what it transfers in each round trip afterwards.
 pub const STREAM_WINDOW_BYTES: u32 = 256 << 10;
+/// Time after which a large request that is still arriving leaves its turn to other connections.
+pub const SLOW_TURN: Duration = Duration::from_millis(250);
 /// Bytes that a client may send on all streams of a connection before they are read.
 pub const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
 /// Bytes that HTTP/2 may spend on short frames that wait for a stream that does not read them now.

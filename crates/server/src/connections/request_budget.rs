@@ -6,7 +6,7 @@
 //!
 //! - A message that exceeds the stream window needs a *turn*. Until it has one, its window is not
 //!   reopened. The connection's window grows by the bytes withheld, or they would block the messages
-//!   that have a turn.
+//!   that have a turn. A message that arrives slowly leaves its place to other connections.
 //! - The connection's window closes while many complete requests are in progress. That cannot
 //!   deadlock, because those requests need no more input.
 //! - A request is refused only if memory is exhausted in spite of both.
@@ -14,13 +14,14 @@
 use crate::connections::budget::ConnectionBudget;
 use crate::limits::{
     CALL_BYTES, CONNECTION_IN_PROGRESS_BYTES_MAX, CONNECTION_IN_PROGRESS_BYTES_MIN,
-    CONNECTION_REQUEST_BYTES_MIN, CONNECTION_WINDOW_BYTES, SMALL_REQUEST_BYTES,
+    CONNECTION_REQUEST_BYTES_MIN, CONNECTION_WINDOW_BYTES, SLOW_TURN, SMALL_REQUEST_BYTES,
 };
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::task::{Context, Poll, ready};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Sleep, sleep};
 
 /// A bound on the bytes of requests, for one connection or for all.
 pub(super) struct RequestBudget {
@@ -96,7 +97,16 @@ type Permits = [OwnedSemaphorePermit; 2];
 
 enum Turn {
     Awaited(Pin<Box<dyn Future<Output = Permits> + Send + Sync>>),
-    Held { _permits: Permits },
+    /// The turn of a message of `len` bytes. The timer starts when the message first keeps it waiting.
+    Held {
+        permits: Permits,
+        len: usize,
+        slow: Option<Pin<Box<Sleep>>>,
+    },
+    /// A slow message that is charged in advance, and keeps only its connection's permits.
+    Prepaid {
+        _permit: OwnedSemaphorePermit,
+    },
 }
 
 impl RequestCharge {
@@ -137,9 +147,33 @@ impl RequestCharge {
             Box::new(Turn::Awaited(Box::pin(async { [own.await, all.await] })))
         });
         if let Turn::Awaited(permits) = &mut **turn {
-            **turn = Turn::Held { _permits: ready!(permits.as_mut().poll(context)) };
+            **turn =
+                Turn::Held { permits: ready!(permits.as_mut().poll(context)), len, slow: None };
         }
         Poll::Ready(())
+    }
+
+    /// Notes that the request waits for its client. After [`SLOW_TURN`] it lets other connections
+    /// have its turn, if the rest of its message fits into three quarters of the budget.
+    pub fn wait_for_client(&mut self, context: &mut Context<'_>) {
+        let Some(Turn::Held { len, slow, .. }) = self.turn.as_deref_mut() else { return };
+        let slow = slow.get_or_insert_with(|| Box::pin(sleep(SLOW_TURN)));
+        let all = &self.connection.shared.requests;
+        let rest = len.saturating_sub(self.bytes);
+        while slow.as_mut().poll(context).is_ready() {
+            if all.bytes.load(Relaxed) + rest <= all.bytes_max / 4 * 3 {
+                return self.prepay(rest + SMALL_REQUEST_BYTES + CALL_BYTES);
+            }
+            *slow = Box::pin(sleep(SLOW_TURN));
+        }
+    }
+
+    fn prepay(&mut self, bytes: usize) {
+        self.add(bytes);
+        self.unused += bytes;
+        if let Some(Turn::Held { permits: [own, _], .. }) = self.turn.take().map(|turn| *turn) {
+            self.turn = Some(Box::new(Turn::Prepaid { _permit: own }));
+        }
     }
 
     /// Sets the bytes of this request that were read without reopening the windows.
@@ -213,6 +247,23 @@ mod tests {
         assert_eq!([&mut first, &mut second, &mut third].map(has_turn), [true, false, true]);
         first.end_progress();
         assert!(has_turn(&mut second));
+    }
+
+    #[test]
+    fn slow_messages_leave_their_turns_to_other_connections_while_memory_lasts() {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let [other, slow @ ..] = connections::<6>();
+        let mut slow = slow.each_ref().map(RequestCharge::new);
+        let [mut next, mut greedy] = [&other; 2].map(RequestCharge::new);
+        assert!(slow.iter_mut().all(has_turn) && !has_turn(&mut next) && greedy.add(44 * MIB));
+        runtime.block_on(std::future::poll_fn(|context| {
+            slow.iter_mut().for_each(|charge| charge.wait_for_client(context));
+            next.poll_turn(3 * MIB, context)
+        }));
+        let is_prepaid = |charge: &&mut RequestCharge| charge.unused > 0;
+        let mut prepaid: Vec<_> = slow.iter_mut().filter(is_prepaid).collect();
+        assert_eq!(prepaid.len(), 1);
+        assert!(!greedy.add(30 * MIB) && prepaid[0].add(3 * MIB));
     }
 
     #[test]
