@@ -42,11 +42,11 @@ fn rewrite(words: &[OsString]) -> Option<Vec<OsString>> {
     let (mut line, mut moved) = (vec![name.clone()], Vec::new());
     let mut command = &program;
     while command.has_subcommands() {
-        let word = rest.first()?;
+        let Some(word) = rest.first() else { break };
         if is_flag(word) {
             // A flag that no subcommand has, such as --help, is left to clap.
             let global = find_flag(&program, word);
-            let flag = global.or_else(|| find_flag_below(command, word))?;
+            let Some(flag) = global.or_else(|| find_flag_below(command, word)) else { break };
             let target = if global.is_some() { &mut line } else { &mut moved };
             target.extend_from_slice(take_flag(flag, &mut rest));
         } else if let Some(found) = subcommand(command, word) {
@@ -55,6 +55,9 @@ fn rewrite(words: &[OsString]) -> Option<Vec<OsString>> {
         } else {
             return None;
         }
+    }
+    if std::ptr::eq(command, &program) {
+        return None;
     }
     line.append(&mut moved);
     if command.get_name() == "lock" {
@@ -156,6 +159,8 @@ mod tests {
     fn unique_prefixes_are_completed() {
         assert_eq!(normalized("compact 2"), "compaction 2");
         assert_eq!(normalized("-w json mem l"), "-w json member list");
+        assert_eq!(normalized("memb --help"), "member --help");
+        assert_eq!(normalized("lea"), "lease");
         assert_eq!(normalized("p g g"), "put g g");
         assert_eq!(normalized("s save f"), "snapshot save f");
     }
