@@ -48,17 +48,29 @@ impl Pieces {
         encode_varint(len as u64, &mut self.last);
     }
 
-    /// Appends a field that holds a key-value pair.
-    pub fn put_key_value(&mut self, field: u32, mut kv: KeyValue) {
+    /// Appends a field that holds a key-value pair. Its fields stay in the order of their numbers,
+    /// so that the bytes equal those of a message that is encoded whole.
+    pub fn put_key_value(&mut self, field: u32, kv: KeyValue) {
         self.put_start(field, kv.encoded_len());
-        for (field, bytes) in [(KEY, &mut kv.key), (VALUE, &mut kv.value)] {
-            if bytes.len() >= PIECE_BYTES {
-                self.put_start(field, bytes.len());
-                self.flush();
-                self.complete.push_back(Piece::Shared(std::mem::take(bytes)));
-            }
+        if kv.key.len().max(kv.value.len()) < PIECE_BYTES {
+            return self.put_fields(&kv);
         }
-        self.put_fields(&kv);
+        let KeyValue { key, value, lease, .. } = kv;
+        self.put_bytes(KEY, key);
+        self.put_fields(&KeyValue { key: Bytes::new(), value: Bytes::new(), lease: 0, ..kv });
+        self.put_bytes(VALUE, value);
+        self.put_fields(&KeyValue { lease, ..KeyValue::default() });
+    }
+
+    fn put_bytes(&mut self, field: u32, bytes: Bytes) {
+        if !bytes.is_empty() {
+            self.put_start(field, bytes.len());
+        }
+        if bytes.len() < PIECE_BYTES {
+            return self.last.extend_from_slice(&bytes);
+        }
+        self.flush();
+        self.complete.push_back(Piece::Shared(bytes));
     }
 
     /// Completes the last piece, however short it is.
@@ -83,16 +95,21 @@ mod tests {
     use proto::etcdserverpb::RangeResponse;
 
     #[test]
-    fn pieces_decode_to_the_message_and_share_large_values() {
-        let kv = |len| KeyValue { value: vec![7; len].into(), lease: 9, ..KeyValue::default() };
-        let kvs = [0, 5, PIECE_BYTES, 1].map(kv).to_vec();
+    fn pieces_equal_the_whole_encoding_and_share_large_values() {
+        let kv = |(key, value)| KeyValue {
+            key: vec![6; key].into(),
+            value: vec![7; value].into(),
+            version: 2,
+            lease: 9,
+            ..KeyValue::default()
+        };
+        let kvs = [(1, 0), (1, 5), (1, PIECE_BYTES), (PIECE_BYTES, 0), (1, 1)].map(kv).to_vec();
         let mut pieces = Pieces::default();
         kvs.iter().for_each(|kv| pieces.put_key_value(2, kv.clone()));
         pieces.flush();
         let pieces: Vec<Bytes> = std::iter::from_fn(|| pieces.pop()).map(Piece::bytes).collect();
         assert_eq!(pieces[1].as_ptr(), kvs[2].value.as_ptr());
         let whole = RangeResponse { kvs, ..RangeResponse::default() };
-        assert_eq!(pieces.concat().len(), whole.encoded_len());
-        assert_eq!(RangeResponse::decode(&pieces.concat()[..]).unwrap(), whole);
+        assert!(pieces.concat() == whole.encode_to_vec());
     }
 }
