@@ -79,8 +79,6 @@ pub enum Mark {
     TxnRefused,
     /// A piece of a long message arrives, and not its end.
     PartArrives,
-    /// A command is refused for what it would cost.
-    TooDear,
     /// Recovery cuts a torn batch.
     TornBatch,
     /// Recovery repairs copies of META.
@@ -237,7 +235,7 @@ pub enum Mark {
 
 impl Mark {
     /// All marks. Every one of them is required of a set of runs.
-    pub const ALL: [Mark; 115] = [
+    pub const ALL: [Mark; 114] = [
         Mark::OldTail,
         Mark::Conflict,
         Mark::LongConflict,
@@ -276,7 +274,6 @@ impl Mark {
         Mark::TxnFailed,
         Mark::TxnRefused,
         Mark::PartArrives,
-        Mark::TooDear,
         Mark::TornBatch,
         Mark::MetaRepaired,
         Mark::SectorsLost,

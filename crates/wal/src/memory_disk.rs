@@ -244,6 +244,12 @@ impl MemoryDisk {
         (state.silent_fault, state.had_silent_fault) = (None, false);
     }
 
+    /// Forgets the sectors that were silently not written after so many
+    /// [operations](MemoryDisk::operations), so that [`MemoryDisk::repair`] does not write them.
+    pub fn forget_unwritten_after(&self, operations: usize) {
+        self.state().damages.retain(|one| !one.is_unwritten || one.at < operations);
+    }
+
     /// Forgets what damaged sectors should hold: they stay as they are.
     pub fn forget_damage(&self) {
         let mut state = self.state();

@@ -92,7 +92,9 @@ pub(crate) struct Damage {
     right: Vec<u8>,
     pub(crate) wrong: Vec<u8>,
     /// Number of the operation before the damage.
-    at: usize,
+    pub(crate) at: usize,
+    /// Whether a write left the sector as it was.
+    pub(crate) is_unwritten: bool,
 }
 
 #[derive(Clone)]
@@ -140,7 +142,7 @@ impl State {
         let right = old.to_vec();
         old.copy_from_slice(sector);
         let (wrong, at) = (sector.to_vec(), self.operations);
-        self.damages.push(Damage { file, offset, right, wrong, at });
+        self.damages.push(Damage { file, offset, right, wrong, at, is_unwritten: false });
         true
     }
 
@@ -183,7 +185,7 @@ impl State {
                 bytes[offset..offset + SECTOR].copy_from_slice(before);
                 strayed = Some(right.clone());
                 let (wrong, at) = (before.to_vec(), self.operations);
-                self.damages.push(Damage { file, offset, right, wrong, at });
+                self.damages.push(Damage { file, offset, right, wrong, at, is_unwritten: true });
             }
         }
         (self.silent_fault, self.had_silent_fault) = (None, true);

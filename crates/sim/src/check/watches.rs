@@ -61,8 +61,13 @@ pub struct Watched {
     began_compacted: bool,
     /// The member's revision at its creation, unless it began in the past.
     began_at: Option<i64>,
-    /// Whether it got events since it was last its turn to be told of its progress.
+    /// Whether it got events since it was last time to notify watchers of their progress.
     has_heard: bool,
+    /// Whether the member may not have reached it since that time. Events alternate with
+    /// notifications, and those that precede its turn count for the interval before.
+    is_turn_pending: bool,
+    /// Whether it got events that certainly followed its last turn.
+    has_heard_after_turn: bool,
     /// Whether it may be told of its progress: its turn came, and it had got nothing since the last time.
     may_be_notified: bool,
     /// The revision at which it must be told of its progress.
@@ -112,6 +117,8 @@ impl Watched {
             began_compacted,
             began_at: Some(view.revision().0).filter(|now| received >= *now),
             has_heard: false,
+            is_turn_pending: true,
+            has_heard_after_turn: false,
             // It may be created while the others of its stream are told.
             may_be_notified: true,
             notified_at: None,
@@ -231,7 +238,8 @@ impl WatchedStream {
             let was_quiet = !std::mem::take(&mut one.has_heard);
             let must_hear = is_at_rest && was_quiet && one.request.start_revision <= revision;
             one.notified_at = must_hear.then_some(revision);
-            one.may_be_notified |= was_quiet;
+            one.may_be_notified |= !std::mem::take(&mut one.has_heard_after_turn);
+            one.is_turn_pending = true;
         }
     }
 
@@ -244,7 +252,7 @@ impl WatchedStream {
         for (watch_id, one) in &mut self.watchers {
             let missing = one.missing(source.model, revision).next();
             assert!(missing.is_none(), "n{id} never tells watcher {watch_id} of {missing:?}");
-            one.sent = one.sent.max(revision);
+            (one.sent, one.is_turn_pending) = (one.sent.max(revision), false);
             // After new changes it may have been behind when it was its turn.
             let is_told = one.notified_at.take() != Some(revision);
             assert!(is_told, "n{id} does not tell quiet watcher {watch_id} of its progress");
@@ -279,6 +287,7 @@ impl Watched {
         assert!(revision <= view.revision().0, "n{id} has no revision {revision} yet");
         assert!(revision > self.told, "n{id} says {revision} after {}", self.told);
         (self.told, self.sent, self.has_heard) = (revision, revision, true);
+        self.has_heard_after_turn |= !self.is_turn_pending;
     }
 
     /// Checks that an event is this change.

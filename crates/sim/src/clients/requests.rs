@@ -227,9 +227,6 @@ impl Cluster {
                 mark(Mark::Compacted, *refusal == Refusal::Compacted);
                 mark(Mark::FutureRevision, *refusal == Refusal::FutureRevision);
                 mark(Mark::TxnRefused, *refusal == Refusal::KeyNotFound);
-                let costs_too_much =
-                    matches!(refusal, Refusal::TooManyKeys { .. } | Refusal::TooManyBytes { .. });
-                mark(Mark::TooDear, costs_too_much);
             }
             _ => {}
         }

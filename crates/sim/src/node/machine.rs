@@ -253,7 +253,11 @@ impl Machine {
                     let _ = process.work_at_checkpoints(&mut false);
                 }
                 if process.writer.is_busy() {
+                    let before = self.disk.operations();
                     let _ = process.writer.finish();
+                    // The batch was never acknowledged. The member may start without it, and a
+                    // later repair of the disk must not add it to the log.
+                    self.disk.forget_unwritten_after(before);
                 }
             }
             self.interrupted = process.current;
