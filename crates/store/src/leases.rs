@@ -66,6 +66,16 @@ impl Leases {
         }
     }
 
+    /// Detaches up to `keys_max` of a lease's keys, and returns their addresses.
+    pub(crate) fn detach_first(&mut self, id: LeaseId, keys_max: usize) -> Vec<Address> {
+        let first: Vec<Address> = self.keys(id, Address::default()).take(keys_max).collect();
+        if let Some((ttl, keys)) = self.leases.get(id) {
+            self.leases.insert(id, (ttl, keys - first.len() as u64));
+        }
+        first.iter().rev().for_each(|at| self.keys.remove((id, *at)));
+        first
+    }
+
     /// Detaches the key whose newest version this was from its lease, if it has one.
     pub(crate) fn detach(&mut self, version: &Record<'_>) {
         let id = LeaseId(version.lease);

@@ -191,13 +191,12 @@ impl LongCommand {
 
     fn revoke(&mut self, mut revocation: Revocation, work: u64) -> u64 {
         let keys_max = work.div_ceil(CostLimits::REVOKED_KEYS) as usize;
-        match revocation.next_keys(&self.changed, keys_max) {
+        match revocation.next_keys(&mut self.changed, keys_max) {
             Some(keys) => {
                 self.write(|write| write.delete_keys(&keys));
                 self.steps.push(Step::Revoke(revocation));
             }
             None => {
-                self.changed.leases.remove(revocation.lease);
                 let deleted = self.changes.cast_signed();
                 self.outcome = Some(LongOutcome::Whole(Outcome::LeaseRevoke { deleted }));
             }

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
+use std::collections::binary_heap::PeekMut;
 
 use bytes::Bytes;
 
@@ -9,12 +10,11 @@ use crate::command::LeaseId;
 use crate::record::Address;
 use crate::view::View;
 
-/// A revocation in progress. It first sorts runs of the lease's keys, then merges them.
+/// A revocation in progress. It first takes the lease apart into sorted runs, then merges them.
 #[derive(Debug)]
 pub(super) struct Revocation {
-    pub(super) lease: LeaseId,
-    /// The address from which keys are still to be sorted; `None` once all are in runs.
-    unsorted: Option<Address>,
+    /// The lease, until all of its keys are in runs and it is removed.
+    lease: Option<LeaseId>,
     /// The keys of each run, descending, without the one in `smallest`.
     runs: Vec<Vec<Address>>,
     /// The smallest key of each run, with the index of the run.
@@ -23,39 +23,47 @@ pub(super) struct Revocation {
 
 impl Revocation {
     pub(super) fn new(lease: LeaseId) -> Revocation {
-        let (runs, smallest) = Default::default();
-        Revocation { lease, unsorted: Some(Address::default()), runs, smallest }
+        Revocation { lease: Some(lease), runs: Vec::new(), smallest: BinaryHeap::new() }
     }
 
     /// Works on at most `keys_max` keys. Returns the next keys to delete, which are none while runs
     /// are being sorted, or `None` after the last key.
     pub(super) fn next_keys(
         &mut self,
-        view: &View,
+        view: &mut View,
         keys_max: usize,
     ) -> Option<Vec<(Bytes, Address)>> {
         let mut keys = Vec::new();
-        if let Some(first) = self.unsorted {
-            let mut addresses = view.leases.keys(self.lease, first);
-            let run = view.sorted_keys(addresses.by_ref().take(keys_max));
-            self.unsorted = addresses.next();
-            self.runs.push(run.iter().rev().map(|(_, at)| *at).collect());
-            self.advance_run(view, self.runs.len() - 1);
+        if let Some(lease) = self.lease {
+            self.sort_run(view, lease, keys_max);
             return Some(keys);
         }
         while keys.len() < keys_max
-            && let Some(Reverse((key, at, run))) = self.smallest.pop()
+            && let Some(mut first) = self.smallest.peek_mut()
         {
+            let Reverse((_, _, run)) = *first;
+            let Reverse((key, at, _)) = match self.runs[run].pop() {
+                Some(at) => {
+                    let record = view.history.get(at).expect("the newest version of a key is held");
+                    std::mem::replace(&mut *first, Reverse((record.share_key(), at, run)))
+                }
+                None => PeekMut::pop(first),
+            };
             keys.push((key, at));
-            self.advance_run(view, run);
         }
         Some(keys).filter(|keys| !keys.is_empty())
     }
 
-    fn advance_run(&mut self, view: &View, run: usize) {
-        if let Some(at) = self.runs[run].pop() {
-            let record = view.history.get(at).expect("the newest version of a key is held");
-            self.smallest.push(Reverse((record.share_key(), at, run)));
-        }
+    /// Detaches keys here, in the order of their addresses. In the order of deletion, each would
+    /// miss the cache at every level of the lease's map.
+    fn sort_run(&mut self, view: &mut View, lease: LeaseId, keys_max: usize) {
+        let addresses = view.leases.detach_first(lease, keys_max);
+        let mut run = view.sorted_keys(addresses.into_iter()).into_iter();
+        let Some((key, at)) = run.next() else {
+            self.lease = None;
+            return view.leases.remove(lease);
+        };
+        self.smallest.push(Reverse((key, at, self.runs.len())));
+        self.runs.push(run.rev().map(|(_, at)| at).collect());
     }
 }
