@@ -2,9 +2,11 @@
 //! passes its requests to gRPC or to the HTTP pages.
 
 use crate::api::{self, ApiService};
+use crate::call::Client;
 use crate::config::Config;
 use crate::connections::accept::{AcceptedSocket, LimitedListener};
 use crate::connections::budget::ConnectionBudget;
+use crate::connections::security::Incoming;
 use crate::connections::socket::Socket;
 use crate::grpc;
 use crate::http::{http1, pages};
@@ -20,7 +22,6 @@ use coalescing_socket::Coalescing;
 use h2::RecvStream;
 use h2::server::SendResponse;
 use http::{HeaderMap, HeaderValue, Method, Request, header};
-use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 use tokio::sync::watch;
@@ -29,9 +30,9 @@ use tracing::debug;
 /// Accepts connections for ever, and hands them to the network threads in turn.
 pub async fn accept(listener: LimitedListener, threads: Vec<UnboundedSender<AcceptedSocket>>) {
     for thread in threads.iter().cycle() {
-        let (socket, _, permit) = listener.next().await;
+        let (Incoming { socket, security }, _, permit) = listener.next().await;
         if let Ok(socket) = socket.detach() {
-            let _ = thread.send((socket, permit));
+            let _ = thread.send((socket, security, permit));
         }
     }
 }
@@ -42,11 +43,13 @@ pub async fn serve(
     accepted: UnboundedReceiver<AcceptedSocket>,
     stop: watch::Receiver<bool>,
 ) {
-    for_each_until_stop(accepted, stop.clone(), |(socket, permit)| {
+    for_each_until_stop(accepted, stop.clone(), |(socket, security, permit)| {
         if let Ok(socket) = socket.attach() {
-            let served = connection(Arc::clone(&service), socket, stop.clone());
+            let (service, stop) = (Arc::clone(&service), stop.clone());
             tokio::spawn(async move {
-                served.await;
+                if let Some(socket) = security.open(socket).await {
+                    connection(service, socket, stop).await;
+                }
                 drop(permit);
             });
         }
@@ -79,9 +82,9 @@ pub fn peer_port_calls(service: &Arc<ApiService>) -> OtherCalls {
     };
     let config = &service.config;
     let pieces = PieceServer::new(config.data_dir.clone(), config.cluster.identity());
-    Box::new(move |address, request, respond| {
+    Box::new(move |client, request, respond| {
         if request.uri().path() != FETCH_PIECES {
-            return server.serve(address, request, respond);
+            return server.serve(client, request, respond);
         }
         let voter = replica::voter_status(&server.service.published.load());
         tokio::spawn(Arc::clone(&pieces).answer(voter, request, respond));
@@ -89,7 +92,7 @@ pub fn peer_port_calls(service: &Arc<ApiService>) -> OtherCalls {
 }
 
 async fn connection(service: Arc<ApiService>, socket: Socket, stop: watch::Receiver<bool>) {
-    let address = socket.remote_address();
+    let (client, distrusted) = (Client::of(&socket), socket.distrusted());
     // Not every socket and system has this option.
     let _ = crate::os::tcp::limit_unsent_bytes(&socket, CLIENT_UNSENT_BYTES_MAX);
     let mut socket = Coalescing::new(socket, CLIENT_HELD_BYTES_MAX);
@@ -106,7 +109,14 @@ async fn connection(service: Arc<ApiService>, socket: Socket, stop: watch::Recei
                 service,
             };
             let serve_request =
-                |request, respond| serve_request(&server, address, request, respond);
+                |request, respond| serve_request(&server, &client, request, respond);
+            let mut stop = stop;
+            let stop = async {
+                tokio::select! {
+                    _ = stop.wait_for(|stop| *stop) => {}
+                    () = distrusted => {}
+                }
+            };
             http2::serve(socket, limits, stop, &server.budget, serve_request).await;
         }
         Ok(Ok(false)) => http1::serve(service, socket, stop).await,
@@ -143,12 +153,12 @@ fn connection_limits(config: &Config) -> ConnectionLimits {
 /// Serves one request: a call of gRPC, or a page.
 fn serve_request(
     server: &grpc::Server<ApiService>,
-    address: Option<SocketAddr>,
+    client: &Arc<Client>,
     request: Request<RecvStream>,
     mut respond: SendResponse<Bytes>,
 ) {
     if is_call(request.headers()) {
-        return server.serve(address, request, respond);
+        return server.serve(client, request, respond);
     }
     let service = Arc::clone(&server.service);
     tokio::spawn(async move {

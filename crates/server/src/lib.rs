@@ -13,6 +13,8 @@
 //! | `fetch` | old entries and chunks of checkpoints, read for peers that lag |
 //! | `checkpoint` | checkpoints: writes the member's own, receives those of others |
 //! | `scrub` | all files, read once in a while to find damage |
+//! | `tls-clients`, `tls-peers` | TLS handshakes of accepted connections |
+//! | `reload` | looks for changed certificates and keys |
 //! | main | starts, waits for a signal, stops |
 //!
 //! A write changes threads twice: from a network thread to the node and back (`threads::pending_requests`).
@@ -41,6 +43,7 @@ mod dispatch;
 mod grpc;
 mod http;
 mod http2;
+mod key_files;
 mod limits;
 mod logging;
 pub mod null_server;
@@ -48,6 +51,7 @@ mod os;
 mod peers;
 mod process;
 mod threads;
+mod tls;
 
 pub use api::API_VERSION;
 pub use process::data_dir::{read_members, read_members_for_recovery};

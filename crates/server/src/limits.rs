@@ -386,3 +386,16 @@ pub const PEER_CALLS_MAX: u32 = 16;
 pub const PEER_BULK_BYTES_MAX: usize = 64 << 20;
 /// Bytes of urgent messages from one peer that the node has not taken. Beyond, its stream is not read.
 pub const PEER_URGENT_BYTES_MAX: usize = 4 << 20;
+
+/// Time for the TLS handshake of an accepted connection, including its wait for the thread.
+pub const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time in which a client whose certificate is no longer accepted may finish its requests.
+pub const DISTRUST_GRACE: Duration = Duration::from_secs(5);
+/// Interval in which certificates and keys are read again. A change takes effect after two.
+pub const KEY_FILE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum size of a file with certificates, keys or revocation lists.
+pub const KEY_FILE_BYTES_MAX: u64 = 16 << 20;
+/// Time before a certificate's expiry from which the log warns, at most a fifth of its lifetime.
+pub const CERTIFICATE_WARNING_TIME: Duration = Duration::from_secs(30 * 24 * 3600);
+/// Interval of those warnings.
+pub const CERTIFICATE_WARNING_INTERVAL: Duration = Duration::from_secs(3600);

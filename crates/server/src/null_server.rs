@@ -3,7 +3,7 @@
 //! Sockets, HTTP/2, framing and messages are a member's own; answers are constants. One thread serves all,
 //! like a member's network thread.
 
-use crate::call::{Caller, Method, decode, status};
+use crate::call::{Caller, Client, Method, decode, status};
 use crate::connections::accept;
 use crate::connections::budget::{ConnectionBudget, SharedResources};
 use crate::grpc;
@@ -17,7 +17,6 @@ use std::io;
 use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
 use tonic::Status;
 
 /// Bytes of a key in an answer.
@@ -44,21 +43,19 @@ pub fn serve(listener: TcpListener) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         let listener = tokio::net::TcpListener::from_std(listener)?;
-        let (_never, stop) = watch::channel(false);
         let shared = SharedResources::start(&crate::config::memory::MemoryBudgets::largest())?;
         let service = Arc::new(Null);
         loop {
-            let (socket, address) = accept::connection(&listener).await;
+            let (socket, _) = accept::connection(&listener).await;
             let server = grpc::Server {
                 service: Arc::clone(&service),
                 route,
                 message_bytes_max: RECEIVE_BYTES_MAX,
                 budget: ConnectionBudget::new(Arc::clone(&shared)),
             };
-            let stop = stop.clone();
+            let (client, stop) = (Client::of(&socket), std::future::pending());
             tokio::spawn(async move {
-                let serve_request =
-                    |request, respond| server.serve(Some(address), request, respond);
+                let serve_request = |request, respond| server.serve(&client, request, respond);
                 let socket = Coalescing::new(socket, CLIENT_HELD_BYTES_MAX);
                 http2::serve(socket, LIMITS, stop, &server.budget, serve_request).await;
             });

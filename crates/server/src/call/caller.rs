@@ -1,8 +1,28 @@
 //! The origin of a call.
 
+use crate::connections::socket::Socket;
+use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use std::fmt;
 use std::net::SocketAddr;
+use std::sync::Arc;
+
+/// The other end of a connection.
+#[derive(Debug, Default)]
+pub struct Client {
+    /// The remote address; `None` on a Unix socket.
+    pub address: Option<SocketAddr>,
+    /// The common name, possibly empty, if the client has presented a verified certificate.
+    pub common_name: Option<Bytes>,
+}
+
+impl Client {
+    /// Describes the other end of a socket.
+    pub fn of(socket: &Socket) -> Arc<Client> {
+        let common_name = socket.certificate().map(|it| it.common_name.clone().into());
+        Arc::new(Client { address: socket.remote_address(), common_name })
+    }
+}
 
 /// The client that makes a call.
 ///
@@ -10,8 +30,8 @@ use std::net::SocketAddr;
 /// counts it once the handler has started.
 #[derive(Debug, Default)]
 pub struct Caller {
-    /// The remote address of the connection; `None` on a Unix socket.
-    pub address: Option<SocketAddr>,
+    /// The other end of the call's connection.
+    pub client: Arc<Client>,
     /// The request's metadata, which are its HTTP headers.
     pub metadata: HeaderMap,
 }
@@ -31,7 +51,7 @@ impl Caller {
 
 impl fmt::Display for Caller {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.address {
+        match self.client.address {
             Some(address) => address.fmt(formatter),
             None => formatter.write_str("local"),
         }

@@ -23,7 +23,7 @@ pub mod status;
 mod unary;
 mod wire_types;
 
-pub use caller::{Caller, metadata_bytes};
+pub use caller::{Caller, Client, metadata_bytes};
 pub use deadline::within;
 pub use message::{Encoded, LongMessage, PREFIX_BYTES, decode, decode_sound};
 pub use message_batch::MessageBatch;

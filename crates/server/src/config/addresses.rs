@@ -2,6 +2,7 @@
 
 use crate::config::cluster::peer_urls;
 use crate::config::urls::Url;
+use crate::peers::dialer::Dialer;
 use raft::NodeId;
 use replica::Member;
 use std::collections::BTreeMap;
@@ -17,6 +18,8 @@ const HINTS_MAX: usize = 8;
 /// checks the id of the member that responds. Clones share their hints.
 #[derive(Clone, Debug, Default)]
 pub struct PeerAddresses {
+    /// Opens connections to these addresses.
+    pub(crate) dialer: Dialer,
     /// Locked briefly by any thread, never across an await.
     hints: Arc<Mutex<BTreeMap<NodeId, Vec<Url>>>>,
 }
@@ -25,8 +28,10 @@ impl PeerAddresses {
     /// Returns the URLs at which a member may be reached: those in the list, then the hints.
     pub fn of(&self, member: &Member) -> Vec<Url> {
         let mut urls = peer_urls(member);
+        // An outdated hint must not let a stranger stand in for a member that has moved to TLS.
+        let needs_tls = !urls.is_empty() && urls.iter().all(Url::is_tls);
         for hint in self.lock().get(&member.id).into_iter().flatten() {
-            if !urls.contains(hint) {
+            if !urls.contains(hint) && (hint.is_tls() || !needs_tls) {
                 urls.push(hint.clone());
             }
         }
@@ -57,6 +62,14 @@ mod tests {
 
     fn urls(ports: impl IntoIterator<Item = usize>) -> Vec<Url> {
         ports.into_iter().map(|port| Url::parse(&format!("http://h:{port}")).unwrap()).collect()
+    }
+
+    #[test]
+    fn plain_hints_are_dropped_for_a_member_that_is_listed_with_tls() {
+        let secure = Url::parse_list("https://h:1,https://h:2").unwrap();
+        let (addresses, member) = (PeerAddresses::default(), voter(Id(1), "a", &secure[..1]));
+        addresses.hint(member.id, urls([1]).into_iter().chain(secure.clone()));
+        assert_eq!(addresses.of(&member), secure);
     }
 
     #[test]

@@ -98,7 +98,6 @@ impl Flag {
     }
 }
 
-const NO_TLS: &str = "TLS is not supported yet";
 const NO_DISCOVERY: &str = "discovery is not supported: list the members in --initial-cluster";
 
 /// All flags, in the order of the help text.
@@ -246,6 +245,76 @@ pub static FLAGS: &[Flag] = &[
         "interval of progress notifications for idle watchers that request them",
     )
     .of(ValueType::Duration),
+    served("cert-file", "", "certificate chain of the client and metrics ports, in PEM"),
+    served("key-file", "", "private key of --cert-file, in PEM"),
+    served(
+        "trusted-ca-file",
+        "",
+        "CA bundle; clients must then present a certificate that it verifies",
+    ),
+    served(
+        "client-cert-auth",
+        "",
+        "use the common name of a client's certificate as its user name",
+    )
+    .off(),
+    served("client-crl-file", "", "revocation lists for client certificates, in PEM or DER"),
+    served(
+        "client-cert-allowed-hostname",
+        "",
+        "comma-separated hosts, one of which a client's certificate must name",
+    ),
+    served("auto-tls", "", "serve clients with a self-signed certificate, created at each start")
+        .off(),
+    served("peer-cert-file", "", "certificate chain for connections between members, in PEM"),
+    served("peer-key-file", "", "private key of --peer-cert-file, in PEM"),
+    served("peer-client-cert-file", "", "certificate chain for dialling peers [--peer-cert-file]"),
+    served("peer-client-key-file", "", "private key of --peer-client-cert-file"),
+    served(
+        "peer-trusted-ca-file",
+        "",
+        "CA bundle; peers must then present a certificate that it verifies",
+    ),
+    served(
+        "peer-client-cert-auth",
+        "",
+        "require peer certificates; implied by --peer-trusted-ca-file",
+    )
+    .off(),
+    served("peer-crl-file", "", "revocation lists for peer certificates, in PEM or DER"),
+    served(
+        "peer-cert-allowed-cn",
+        "",
+        "comma-separated common names, one of which a peer's certificate must have",
+    ),
+    served(
+        "peer-cert-allowed-hostname",
+        "",
+        "comma-separated hosts, one of which a peer's certificate must name",
+    ),
+    served(
+        "peer-skip-client-san-verification",
+        "",
+        "accept a peer whose certificate does not name the address that it dials from",
+    )
+    .off(),
+    served(
+        "peer-auto-tls",
+        "",
+        "encrypt peer traffic with self-signed certificates, and verify none",
+    )
+    .off(),
+    served("self-signed-cert-validity", "1", "validity of self-signed certificates, in years")
+        .of(ValueType::Unsigned),
+    served(
+        "cipher-suites",
+        "",
+        "comma-separated cipher suites for TLS 1.2, by Go's names [all secure ones]",
+    ),
+    served("tls-min-version", "TLS1.2", "oldest TLS version: TLS1.2 or TLS1.3")
+        .of(ValueType::OneOf(&["TLS1.2", "TLS1.3"])),
+    served("tls-max-version", "", "newest TLS version: TLS1.2 or TLS1.3 [TLS1.3]")
+        .of(ValueType::OneOf(&["", "TLS1.2", "TLS1.3"])),
     served("log-level", "info", "minimum log level: debug, info, warn or error"),
     served("log-format", "text", "log format: text (or console), or json"),
     served(
@@ -263,25 +332,8 @@ pub static FLAGS: &[Flag] = &[
         "config-file",
         "configuration files are not supported yet: use flags or ETCD_* variables",
     ),
-    refused("cert-file", NO_TLS),
-    refused("key-file", NO_TLS),
-    refused("trusted-ca-file", NO_TLS),
-    refused("client-cert-auth", NO_TLS).off(),
-    refused("client-crl-file", NO_TLS),
-    refused("client-cert-allowed-hostname", NO_TLS),
-    refused("client-cert-file", NO_TLS),
-    refused("client-key-file", NO_TLS),
-    refused("auto-tls", NO_TLS).off(),
-    refused("peer-cert-file", NO_TLS),
-    refused("peer-key-file", NO_TLS),
-    refused("peer-trusted-ca-file", NO_TLS),
-    refused("peer-client-cert-auth", NO_TLS).off(),
-    refused("peer-client-cert-file", NO_TLS),
-    refused("peer-client-key-file", NO_TLS),
-    refused("peer-auto-tls", NO_TLS).off(),
-    refused("peer-crl-file", NO_TLS),
-    refused("peer-cert-allowed-cn", NO_TLS),
-    refused("peer-cert-allowed-hostname", NO_TLS),
+    ignored("client-cert-file", ""),
+    ignored("client-key-file", ""),
     refused("discovery", NO_DISCOVERY),
     refused("discovery-token", NO_DISCOVERY),
     refused("discovery-endpoints", NO_DISCOVERY),
@@ -312,11 +364,6 @@ pub static FLAGS: &[Flag] = &[
     ignored("backend-bbolt-freelist-type", "map"),
     ignored("compaction-batch-limit", "1000").of(ValueType::Integer),
     ignored("compaction-sleep-interval", "10ms").of(ValueType::Duration),
-    ignored("self-signed-cert-validity", "1").of(ValueType::Unsigned),
-    ignored("cipher-suites", ""),
-    ignored("tls-min-version", "TLS1.2").of(ValueType::OneOf(&["TLS1.2", "TLS1.3"])),
-    ignored("tls-max-version", "").of(ValueType::OneOf(&["", "TLS1.2", "TLS1.3"])),
-    ignored("peer-skip-client-san-verification", "false").off(),
     ignored("cors", "*"),
     ignored("host-whitelist", "*"),
     ignored("auth-token", "simple"),

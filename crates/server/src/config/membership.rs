@@ -74,7 +74,8 @@ fn join(given: &Flags, name: &str) -> Result<Option<Join>, ConfigError> {
     let mut own = advertised(given)?;
     let urls = if adds {
         let url = |text: &str| {
-            let scheme = if text.contains("://") { "" } else { "http://" };
+            let own_scheme = if own.iter().any(Url::is_tls) { "https://" } else { "http://" };
+            let scheme = if text.contains("://") { "" } else { own_scheme };
             let url = Url::parse(&format!("{scheme}{}", text.trim()))?;
             url.check_for_peers().map(|()| url)
         };

@@ -12,6 +12,7 @@ pub mod memory;
 pub(crate) mod rebuild;
 mod settings;
 mod space;
+mod tls;
 mod typed_values;
 pub mod urls;
 

@@ -7,14 +7,18 @@ use crate::config::flags::Flags;
 use crate::config::membership::{Membership, advertise_peer_urls, read_membership};
 use crate::config::memory::MemoryBudgets;
 use crate::config::space::space_limits;
+use crate::config::tls::credentials;
 use crate::config::typed_values::{duration, invalid, number, urls};
 use crate::config::urls::Url;
+use crate::key_files::Watched;
 use crate::limits::{
     CLIENT_PING_INTERVAL_MIN, ELECTION_MILLIS_MAX, HEARTBEATS_PER_ELECTION_MIN,
     NETWORK_THREADS_MAX, PROGRESS_INTERVAL_MIN, REQUEST_BYTES_MAX, SCRUB_INTERVAL,
 };
+use crate::tls::{Credentials, Side};
 use replica::SpaceLimits;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// All settings of a member, checked.
@@ -36,6 +40,8 @@ pub struct Config {
     pub advertise_client_urls: Vec<Url>,
     /// URLs at which peers reach it according to the flags; `None` if the flags do not say.
     pub advertise_peer_urls: Option<Vec<Url>>,
+    /// The certificates of the client and metrics ports, if any.
+    pub(crate) client_tls: Option<Arc<Credentials>>,
     /// The cluster, as it was known at the start.
     pub cluster: Cluster,
     /// The request by which the start finds out the cluster, if neither the flags nor the data directory tell it.
@@ -126,8 +132,9 @@ impl Config {
         let (heartbeat, election) = intervals(given)?;
         let data_dir = Config::data_dir_of(given);
         let mut warnings = Vec::new();
-        let Membership { join, cluster, addresses, urls_to_compare } =
+        let Membership { join, cluster, mut addresses, urls_to_compare } =
             read_membership(given, &name, &data_dir, &mut warnings)?;
+        addresses.dialer.tls = credentials(given, Side::Peers, &mut warnings)?;
         let request_bytes_max = request_bytes_max(given, &mut warnings)?;
         let network_threads = network_threads(given)?;
         let memory = MemoryBudgets::of_flags(given, request_bytes_max)?;
@@ -140,6 +147,7 @@ impl Config {
             listen_metrics_urls: listen_urls(given, "listen-metrics-urls")?,
             advertise_client_urls: advertise_client_urls(given)?,
             advertise_peer_urls: advertise_peer_urls(given, &cluster)?,
+            client_tls: credentials(given, Side::Clients, &mut warnings)?,
             cluster,
             join,
             addresses,
@@ -171,6 +179,11 @@ impl Config {
             log: log_config(given)?,
             name,
         })
+    }
+
+    /// Returns the sets of files that may change while the member runs.
+    pub(crate) fn key_files(&self) -> Vec<Arc<dyn Watched>> {
+        self.client_tls.iter().chain(&self.addresses.dialer.tls).map(|it| it.watched()).collect()
     }
 
     /// Returns the time in which a request is answered at the latest: as long as in etcd.

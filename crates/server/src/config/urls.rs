@@ -31,9 +31,7 @@ enum Scheme {
 pub enum UrlError {
     /// The URL has no `://`.
     NoScheme(String),
-    /// The scheme is `https` or `unixs`.
-    Tls(String),
-    /// The scheme is `unix`, where members must reach each other.
+    /// The scheme is `unix` or `unixs`, where members must reach each other.
     Unix(String),
     /// The scheme is unknown.
     Scheme(String),
@@ -51,9 +49,6 @@ impl fmt::Display for UrlError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             UrlError::NoScheme(text) => write!(f, "URL {text:?} lacks a scheme: http://{text}?"),
-            UrlError::Tls(text) => {
-                write!(f, "URL {text:?}: TLS is not supported yet, use http:// or unix://")
-            }
             UrlError::Unix(text) => {
                 write!(f, "URL {text:?}: unix sockets are supported for clients only, use http://")
             }
@@ -129,13 +124,17 @@ impl Url {
     /// Checks that members can reach each other at this URL.
     ///
     /// # Errors
-    /// [`UrlError::Tls`] and [`UrlError::Unix`].
+    /// [`UrlError::Unix`].
     pub fn check_for_peers(&self) -> Result<(), UrlError> {
         match self.scheme {
-            Scheme::Http => Ok(()),
-            Scheme::Https | Scheme::Unixs => Err(UrlError::Tls(self.text.clone())),
-            Scheme::Unix => Err(UrlError::Unix(self.text.clone())),
+            Scheme::Http | Scheme::Https => Ok(()),
+            Scheme::Unix | Scheme::Unixs => Err(UrlError::Unix(self.text.clone())),
         }
+    }
+
+    /// Returns whether connections to this URL use TLS.
+    pub fn is_tls(&self) -> bool {
+        matches!(self.scheme, Scheme::Https | Scheme::Unixs)
     }
 
     /// Returns the host, without brackets.
@@ -183,7 +182,7 @@ impl Url {
     /// Why it cannot.
     pub fn check_for_clients(&self) -> Result<(), UrlError> {
         match self.scheme {
-            Scheme::Unix => Ok(()),
+            Scheme::Unix | Scheme::Unixs => Ok(()),
             _ => self.listen_address().map(drop),
         }
     }
@@ -263,21 +262,13 @@ mod tests {
     fn who_is_served_where() {
         let of = |text| Url::parse(text).unwrap();
         let (http, unix, tls) =
-            (of("http://127.0.0.1:1"), of("unix:///run/a.sock"), of("https://a:1"));
+            (of("http://127.0.0.1:1"), of("unix:///run/a.sock"), of("https://[::1]:1"));
         assert_eq!(unix.socket_path(), Some(Path::new("/run/a.sock")));
         assert!(http.check_for_peers().is_ok() && http.check_for_clients().is_ok());
         assert!(unix.check_for_peers().is_err() && unix.check_for_clients().is_ok());
-        for tls in [tls, of("unixs://a.sock")] {
-            assert!(
-                tls.check_for_peers().unwrap_err().to_string().contains("TLS is not supported yet")
-            );
-            assert!(
-                tls.check_for_clients()
-                    .unwrap_err()
-                    .to_string()
-                    .contains("TLS is not supported yet")
-            );
-        }
+        assert!(tls.is_tls() && tls.check_for_peers().is_ok() && tls.check_for_clients().is_ok());
+        let unixs = of("unixs://a.sock");
+        assert!(unixs.check_for_peers().is_err() && unixs.check_for_clients().is_ok());
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! Ports: how connections are accepted, and refused when there are too many.
 
+use crate::connections::listeners::Port;
+use crate::connections::security::{Incoming, Security};
 use crate::connections::socket::{DetachedSocket, Socket, canonical};
 use crate::limits::{ACCEPT_BACKOFF, CLIENT_HELD_BYTES_MAX, REJECT_TIMEOUT};
 use crate::logging::warnings::WarnInterval;
@@ -19,7 +21,7 @@ const UNAVAILABLE: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\ncontent-type: t
     content-length: 21\r\nconnection: close\r\n\r\ntoo many connections\n";
 
 /// A connection on its way to its network thread.
-pub type AcceptedSocket = (DetachedSocket, ConnectionPermit);
+pub type AcceptedSocket = (DetachedSocket, Security, ConnectionPermit);
 
 /// Accepts the next connection. Returns it with its remote address.
 pub async fn connection(listener: &TcpListener) -> (Socket, SocketAddr) {
@@ -45,6 +47,7 @@ pub async fn connection(listener: &TcpListener) -> (Socket, SocketAddr) {
 /// A port with a limit on its connections.
 pub struct LimitedListener {
     listener: TcpListener,
+    security: Security,
     kind: ConnectionKind,
     files: FileBudget,
     refusals: WarnInterval,
@@ -57,21 +60,24 @@ impl LimitedListener {
     /// # Errors
     /// When the runtime cannot use the port.
     pub fn new(
-        listener: std::net::TcpListener,
+        Port { listener, security }: Port,
         kind: ConnectionKind,
         files: &FileBudget,
     ) -> io::Result<LimitedListener> {
         let listener = TcpListener::from_std(listener)?;
-        Ok(LimitedListener { listener, kind, files: files.clone(), refusals: WarnInterval::new() })
+        let (files, refusals) = (files.clone(), WarnInterval::new());
+        Ok(LimitedListener { listener, security, kind, files, refusals })
     }
 
     /// Accepts the next connection that is within the limit. Returns it with its remote address and its
     /// permit.
-    pub async fn next(&self) -> (Socket, SocketAddr, ConnectionPermit) {
+    pub async fn next(&self) -> (Incoming, SocketAddr, ConnectionPermit) {
         loop {
             let (socket, from) = connection(&self.listener).await;
             match self.files.limit(self.kind).acquire() {
-                Some(permit) => return (socket, from, permit),
+                Some(permit) => {
+                    return (Incoming { socket, security: self.security.clone() }, from, permit);
+                }
                 None => self.refuse(socket, from),
             }
         }
@@ -87,7 +93,10 @@ impl LimitedListener {
                 refusal(self.kind)
             );
         }
-        if let Some(permit) = self.files.rejected.acquire() {
+        // The reason is not worth a TLS handshake.
+        if self.security.tls.is_none()
+            && let Some(permit) = self.files.rejected.acquire()
+        {
             tokio::spawn(async move {
                 let rejected = tokio::time::timeout(REJECT_TIMEOUT, reject(socket)).await;
                 if !matches!(rejected, Ok(Ok(()))) {

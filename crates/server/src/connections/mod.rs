@@ -5,4 +5,5 @@ pub mod budget;
 pub mod listeners;
 pub mod request_budget;
 pub mod resolver;
+pub mod security;
 pub mod socket;

@@ -1,5 +1,6 @@
 //! The connections of a member, whatever carries their bytes.
 
+use crate::tls::{Certificate, TlsSocket};
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -15,6 +16,8 @@ pub enum Socket {
     Tcp(TcpStream),
     /// From a client on this machine.
     Unix(UnixStream),
+    /// Encrypted, over one of the others.
+    Tls(Box<TlsSocket>),
 }
 
 /// A connection on its way to another runtime.
@@ -24,6 +27,8 @@ pub enum DetachedSocket {
     Tcp(std::net::TcpStream),
     /// From a client on this machine.
     Unix(std::os::unix::net::UnixStream),
+    /// Encrypted, with its carrier taken out.
+    Tls(Box<TlsSocket>, Box<DetachedSocket>),
 }
 
 impl Socket {
@@ -32,6 +37,24 @@ impl Socket {
         match self {
             Socket::Tcp(stream) => stream.peer_addr().ok().map(canonical),
             Socket::Unix(_) => None,
+            Socket::Tls(stream) => stream.carrier().remote_address(),
+        }
+    }
+
+    /// Returns the other end's certificate, if one was verified.
+    pub fn certificate(&self) -> Option<&Certificate> {
+        let Socket::Tls(stream) = self else { return None };
+        stream.certificate.as_ref()
+    }
+
+    /// Returns a future that is ready when that certificate is no longer accepted.
+    pub fn distrusted(&self) -> impl Future<Output = ()> + use<> {
+        let distrusted = if let Socket::Tls(tls) = self { Some(tls.distrusted()) } else { None };
+        async {
+            match distrusted {
+                Some(distrusted) => distrusted.await,
+                None => std::future::pending().await,
+            }
         }
     }
 
@@ -43,6 +66,10 @@ impl Socket {
         match self {
             Socket::Tcp(stream) => stream.into_std().map(DetachedSocket::Tcp),
             Socket::Unix(stream) => stream.into_std().map(DetachedSocket::Unix),
+            Socket::Tls(mut stream) => {
+                let carrier = Box::new(stream.detach()?);
+                Ok(DetachedSocket::Tls(stream, carrier))
+            }
         }
     }
 }
@@ -56,6 +83,9 @@ impl DetachedSocket {
         match self {
             DetachedSocket::Tcp(stream) => TcpStream::from_std(stream).map(Socket::Tcp),
             DetachedSocket::Unix(stream) => UnixStream::from_std(stream).map(Socket::Unix),
+            DetachedSocket::Tls(mut stream, carrier) => {
+                stream.attach(*carrier).map(|()| Socket::Tls(stream))
+            }
         }
     }
 }
@@ -73,6 +103,7 @@ impl AsFd for Socket {
         match self {
             Socket::Tcp(stream) => stream.as_fd(),
             Socket::Unix(stream) => stream.as_fd(),
+            Socket::Tls(stream) => stream.carrier().as_fd(),
         }
     }
 }
@@ -86,6 +117,7 @@ impl AsyncRead for Socket {
         match self.get_mut() {
             Socket::Tcp(stream) => Pin::new(stream).poll_read(context, buffer),
             Socket::Unix(stream) => Pin::new(stream).poll_read(context, buffer),
+            Socket::Tls(stream) => Pin::new(stream).poll_read(context, buffer),
         }
     }
 }
@@ -99,6 +131,7 @@ impl AsyncWrite for Socket {
         match self.get_mut() {
             Socket::Tcp(stream) => Pin::new(stream).poll_write(context, bytes),
             Socket::Unix(stream) => Pin::new(stream).poll_write(context, bytes),
+            Socket::Tls(stream) => Pin::new(stream).poll_write(context, bytes),
         }
     }
 
@@ -110,6 +143,7 @@ impl AsyncWrite for Socket {
         match self.get_mut() {
             Socket::Tcp(stream) => Pin::new(stream).poll_write_vectored(context, slices),
             Socket::Unix(stream) => Pin::new(stream).poll_write_vectored(context, slices),
+            Socket::Tls(stream) => Pin::new(stream).poll_write_vectored(context, slices),
         }
     }
 
@@ -121,6 +155,7 @@ impl AsyncWrite for Socket {
         match self.get_mut() {
             Socket::Tcp(stream) => Pin::new(stream).poll_flush(context),
             Socket::Unix(stream) => Pin::new(stream).poll_flush(context),
+            Socket::Tls(stream) => Pin::new(stream).poll_flush(context),
         }
     }
 
@@ -128,6 +163,7 @@ impl AsyncWrite for Socket {
         match self.get_mut() {
             Socket::Tcp(stream) => Pin::new(stream).poll_shutdown(context),
             Socket::Unix(stream) => Pin::new(stream).poll_shutdown(context),
+            Socket::Tls(stream) => Pin::new(stream).poll_shutdown(context),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Turns an HTTP/2 request into a call.
 
-use crate::call::{Call, Caller, Method, Transport, status};
+use crate::call::{Call, Caller, Client, Method, Transport, status};
 use crate::connections::budget::ConnectionBudget;
 use crate::grpc::requests::{Encoding, GrpcSource};
 use crate::grpc::response::GrpcSink;
@@ -11,7 +11,6 @@ use h2::RecvStream;
 use h2::server::SendResponse;
 use http::request::Parts;
 use http::{Request, StatusCode};
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -33,10 +32,10 @@ pub struct Server<S> {
 }
 
 impl<S: Send + Sync + 'static> Server<S> {
-    /// Serves one request from `address`. Never blocks; must run on the connection's thread.
+    /// Serves one request of a client. Never blocks; must run on the connection's thread.
     pub fn serve(
         &self,
-        address: Option<SocketAddr>,
+        client: &Arc<Client>,
         request: Request<RecvStream>,
         mut respond: SendResponse<Bytes>,
     ) {
@@ -48,7 +47,7 @@ impl<S: Send + Sync + 'static> Server<S> {
         let encoding = Encoding::of(&head.headers);
         let sink = GrpcSink::new(respond, encoding.compresses_responses(&head.headers));
         let call = Call::new(Transport::Grpc(sink), &self.budget, deadline);
-        let caller = Caller { address, metadata: head.headers };
+        let caller = Caller { client: Arc::clone(client), metadata: head.headers };
         match (self.route)(&self.service, &caller, head.uri.path()) {
             Ok(method) => {
                 let source = GrpcSource::new(body, encoding, self.message_bytes_max, &self.budget);

@@ -133,13 +133,11 @@ struct Server {
     ended: UnboundedReceiver<()>,
     budget: Arc<ConnectionBudget>,
     address: std::net::SocketAddr,
-    _stop: watch::Sender<bool>,
 }
 
 async fn start() -> Server {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    let (stop, stopped) = watch::channel(false);
     let (sender, ended) = unbounded_channel();
     let echo = Arc::new(Echo { taken: AtomicUsize::new(0), ended: sender });
     let budget = ConnectionBudget::new(
@@ -147,20 +145,20 @@ async fn start() -> Server {
     );
     let (service, account) = (Arc::clone(&echo), Arc::clone(&budget));
     tokio::spawn(async move {
-        let (socket, from) = listener.accept().await.unwrap();
+        let (socket, _) = listener.accept().await.unwrap();
         let (message_bytes_max, budget) = (MESSAGE_BYTES_MAX, Arc::clone(&account));
         let server = grpc::Server { service, route, message_bytes_max, budget };
-        let take = |request, respond| server.serve(Some(from), request, respond);
+        let take = |request, respond| server.serve(&Arc::default(), request, respond);
         http2::serve(
             Coalescing::new(Socket::Tcp(socket), CLIENT_HELD_BYTES_MAX),
             LIMITS,
-            stopped,
+            std::future::pending(),
             &account,
             take,
         )
         .await;
     });
-    Server { echo, ended, budget, address, _stop: stop }
+    Server { echo, ended, budget, address }
 }
 
 fn run(test: impl Future<Output = ()>) {

@@ -24,10 +24,12 @@ pub async fn serve_port(
     stop: watch::Receiver<bool>,
 ) {
     loop {
-        let (socket, _, permit) = listener.next().await;
-        let served = serve(Arc::clone(&service), socket, stop.clone());
+        let (incoming, _, permit) = listener.next().await;
+        let (service, stop) = (Arc::clone(&service), stop.clone());
         tokio::spawn(async move {
-            served.await;
+            if let Some(socket) = incoming.open().await {
+                serve(service, socket, stop).await;
+            }
             drop(permit);
         });
     }

@@ -18,12 +18,14 @@ pub const REPAIRING: &str = "the member is repairing its data directory; see its
 /// member, because its peers may need its pieces.
 pub async fn serve_port(listener: LimitedListener) {
     loop {
-        let (socket, _, permit) = listener.next().await;
+        let (incoming, _, permit) = listener.next().await;
         let mut builder = http1::Builder::new();
         builder.timer(TokioTimer::new()).header_read_timeout(CLIENT_HANDSHAKE_TIMEOUT);
-        let served =
-            builder.half_close(true).serve_connection(TokioIo::new(socket), service_fn(page));
-        tokio::spawn(async move { (served.await, permit) });
+        builder.half_close(true);
+        tokio::spawn(async move {
+            let socket = TokioIo::new(incoming.open().await?);
+            Some((builder.serve_connection(socket, service_fn(page)).await, permit))
+        });
     }
 }
 

@@ -24,7 +24,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
-use tokio::sync::watch;
 use tokio::time::{Instant, Sleep};
 use tonic::Status;
 use tracing::debug;
@@ -46,13 +45,13 @@ pub struct ConnectionLimits {
 
 type ReceivedRequest = (Request<RecvStream>, SendResponse<Bytes>);
 
-/// Serves a connection until it ends, or until `stop` turns true: then requests under way are finished and
+/// Serves a connection until it ends, or until `stop` is ready: then requests under way are finished and
 /// no others accepted. Each request is given to `take`, which must not wait, once `budget` has room for its
 /// answer.
 pub async fn serve(
     socket: Coalescing<Socket>,
     limits: ConnectionLimits,
-    mut stop: watch::Receiver<bool>,
+    stop: impl Future<Output = ()>,
     budget: &Arc<ConnectionBudget>,
     serve_request: impl Fn(Request<RecvStream>, SendResponse<Bytes>),
 ) {
@@ -63,7 +62,7 @@ pub async fn serve(
         Ok(Err(error)) => return debug!(%error, "HTTP/2 handshake with a client failed"),
         Err(_) => return debug!("HTTP/2 handshake with a client timed out"),
     };
-    let mut stopping = pin!(async move { drop(stop.wait_for(|stop| *stop).await) });
+    let mut stopping = pin!(stop);
     let mut is_shutting_down = false;
     let pings = connection.ping_pong().expect("it is asked for once");
     let mut keep_alive = KeepAlive::new(pings, limits.keepalive_interval, limits.keepalive_timeout);
@@ -295,7 +294,7 @@ mod tests {
                 SharedResources::start(&crate::config::memory::MemoryBudgets::largest()).unwrap(),
             );
             let (taken, mut calls) = unbounded_channel();
-            let (_stop, stopped) = watch::channel(false);
+            let stopped = std::future::pending();
             let served = Arc::clone(&budget);
             tokio::spawn(async move {
                 let route = |_: &UnboundedSender<Call>, _: &Caller, _: &str| {
@@ -305,7 +304,8 @@ mod tests {
                 };
                 let (service, budget) = (Arc::new(taken), Arc::clone(&served));
                 let server = grpc::Server { service, route, message_bytes_max: 0, budget };
-                let serve_request = |request, respond| server.serve(None, request, respond);
+                let serve_request =
+                    |request, respond| server.serve(&Arc::default(), request, respond);
                 serve(
                     Coalescing::new(Socket::Tcp(socket), CLIENT_HELD_BYTES_MAX),
                     LIMITS,

@@ -31,21 +31,37 @@ impl WarnInterval {
     }
 }
 
+/// The warnings of one source that were logged a moment ago.
+pub struct RecentWarnings {
+    /// The time at which each was last logged. Taken for a look-up and an insertion.
+    logged: Mutex<BTreeMap<String, Instant>>,
+}
+
+impl RecentWarnings {
+    /// Creates an empty record.
+    pub const fn new() -> RecentWarnings {
+        RecentWarnings { logged: Mutex::new(BTreeMap::new()) }
+    }
+
+    /// Returns whether this warning may be logged now, and records it if so.
+    pub fn is_due(&self, warning: &str) -> bool {
+        let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
+        let now = Instant::now();
+        logged.retain(|_, since| now.duration_since(*since) < PEER_WARNING_INTERVAL);
+        let is_due = !logged.contains_key(warning) && logged.len() < PEER_WARNINGS_MAX;
+        if is_due {
+            logged.insert(warning.to_owned(), now);
+        }
+        is_due
+    }
+}
+
 /// Logs a warning, unless the same line was logged a moment ago.
 pub fn warn_rate_limited(line: String) {
-    /// The time at which each line was last logged. Taken by threads that log, for a look-up and an
-    /// insertion.
-    static RECENT: Mutex<BTreeMap<String, Instant>> = Mutex::new(BTreeMap::new());
-    let now = Instant::now();
-    {
-        let mut recent = RECENT.lock().unwrap_or_else(PoisonError::into_inner);
-        recent.retain(|_, since| now.duration_since(*since) < PEER_WARNING_INTERVAL);
-        if recent.contains_key(&line) || recent.len() >= PEER_WARNINGS_MAX {
-            return;
-        }
-        recent.insert(line.clone(), now);
+    static RECENT: RecentWarnings = RecentWarnings::new();
+    if RECENT.is_due(&line) {
+        warn!("{line}");
     }
-    warn!("{line}");
 }
 
 #[cfg(test)]

@@ -7,8 +7,7 @@
 use crate::config::Config;
 use crate::config::urls::Url;
 use crate::connections::accept::LimitedListener;
-use crate::connections::resolver;
-use crate::connections::socket::Socket;
+use crate::connections::security::Incoming;
 use crate::limits::{FOUNDING_DELAY, PEER_HANDSHAKE_TIMEOUT};
 use crate::peers::connection;
 use crate::peers::frames::Frames;
@@ -19,7 +18,6 @@ use futures_util::future::select_all;
 use futures_util::stream::FuturesUnordered;
 use raft::NodeId;
 use replica::{Received, Standing};
-use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use wire::peer::Hello;
 
@@ -60,9 +58,8 @@ async fn ask_founders(config: &Config) -> Option<Witness> {
 }
 
 async fn ask(config: &Config, founder: NodeId, url: Url) -> Option<Witness> {
-    let addresses = resolver::look_up(&url).await.ok()?;
-    let socket = TcpStream::connect(&addresses[..]).await.ok()?;
-    let (calls, connection) = connection::open(Socket::Tcp(socket)).await.ok()?;
+    let socket = config.addresses.dialer.dial(&url).await.ok()?;
+    let (calls, connection) = connection::open(socket).await.ok()?;
     // An older release takes this for the first incarnation of a new log.
     let probe = Hello { is_probe: true, incarnation_start: 1, ..Hello::default() };
     let response = tokio::select! {
@@ -94,8 +91,8 @@ async fn listen(listeners: &[LimitedListener], config: &Config) -> Witness {
     loop {
         let next = select_all(listeners.iter().map(|listener| Box::pin(listener.next())));
         tokio::select! {
-            ((socket, _, permit), ..) = next => {
-                hellos.spawn(async move { (read_hello(socket).await, permit) });
+            ((incoming, _, permit), ..) = next => {
+                hellos.spawn(async move { (read_hello(incoming).await, permit) });
             }
             Some(done) = hellos.join_next() => match done {
                 Ok((Some(hello), _)) if is_known_to(config, &hello) => {
@@ -108,8 +105,8 @@ async fn listen(listeners: &[LimitedListener], config: &Config) -> Witness {
 }
 
 /// Reads the handshake of a peer that has dialled.
-async fn read_hello(socket: Socket) -> Option<Hello> {
-    let mut connection = connection::accept(socket).await.ok()?;
+async fn read_hello(incoming: Incoming) -> Option<Hello> {
+    let mut connection = connection::accept(incoming.open().await?).await.ok()?;
     let (request, _respond) = connection.accept().await?.ok()?;
     let mut frames = Frames::new(request.into_body());
     tokio::select! {

@@ -10,6 +10,7 @@
 
 pub mod calls;
 mod connection;
+pub mod dialer;
 pub mod founding;
 mod frames;
 mod handshake;

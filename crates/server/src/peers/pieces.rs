@@ -4,21 +4,18 @@
 
 use crate::call::PREFIX_BYTES;
 use crate::config::urls::Url;
-use crate::connections::resolver;
-use crate::connections::socket::Socket;
 use crate::grpc;
 use crate::http2;
-use crate::limits::{PEER_CONNECT_TIMEOUT, PIECE_REQUEST_BYTES_MAX};
-use crate::peers::connection::{self, CLOSED, root_cause, within};
+use crate::limits::PIECE_REQUEST_BYTES_MAX;
+use crate::peers::connection::{self, CLOSED, root_cause};
+use crate::peers::dialer::Dialer;
 use bytes::{BufMut as _, Bytes, BytesMut};
-use futures_util::TryFutureExt as _;
 use h2::RecvStream;
 use h2::server::SendResponse;
 use http::Request;
 use prost::Message;
 use std::path::PathBuf;
 use std::sync::Arc;
-use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tonic::Status;
 use wal::{FileDisk, Identity};
@@ -83,20 +80,12 @@ impl PieceServer {
 ///
 /// # Errors
 /// `Unimplemented` if the peer's release lacks the call.
-pub async fn fetch(url: &Url, request: &PieceRequest) -> Result<PieceResponse, Status> {
-    let addresses = resolver::look_up(url).await.map_err(Status::unavailable)?;
-    let mut socket = Err(String::new());
-    for address in addresses {
-        socket =
-            within(PEER_CONNECT_TIMEOUT, TcpStream::connect(address).map_err(root_cause)).await;
-        if socket.is_ok() {
-            break;
-        }
-    }
-    let socket = socket.map_err(Status::unavailable)?;
-    // Without it the call is only slower.
-    let _ = socket.set_nodelay(true);
-    let opened = connection::open(Socket::Tcp(socket)).await;
+pub async fn fetch(
+    dialer: &Dialer,
+    url: &Url,
+    request: &PieceRequest,
+) -> Result<PieceResponse, Status> {
+    let opened = connection::open(dialer.dial(url).await.map_err(Status::unavailable)?).await;
     let (calls, connection) = opened.map_err(Status::unavailable)?;
     tokio::select! {
         biased;
@@ -190,7 +179,7 @@ mod tests {
                     tokio::spawn(Arc::clone(&server).answer(None, request, respond));
                 }
             });
-            fetch(&url, request).await
+            fetch(&Dialer::default(), &url, request).await
         })
     }
 

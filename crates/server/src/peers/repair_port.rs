@@ -4,8 +4,8 @@
 
 use crate::config::Config;
 use crate::connections::accept::LimitedListener;
-use crate::connections::listeners::Listeners;
-use crate::connections::socket::Socket;
+use crate::connections::listeners::{Listeners, Port};
+use crate::connections::security::Incoming;
 use crate::grpc;
 use crate::http::repairing::{self, REPAIRING};
 use crate::limits::{PEER_HANDSHAKE_TIMEOUT, PIECE_TIMEOUT};
@@ -23,7 +23,6 @@ use raft::NodeId;
 use replica::Received;
 use std::collections::BTreeSet;
 use std::io;
-use std::net::TcpListener;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use tokio::sync::{mpsc, oneshot};
@@ -62,7 +61,7 @@ impl RepairPort {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let context = runtime.enter();
         let limit =
-            |listener: &TcpListener, kind| LimitedListener::new(listener.try_clone()?, kind, files);
+            |listener: &Port, kind| LimitedListener::new(listener.try_clone()?, kind, files);
         for listener in &listeners.peers {
             runtime.spawn(handler.clone().accept(limit(listener, ConnectionKind::Peers)?));
         }
@@ -97,13 +96,14 @@ impl Drop for RepairPort {
 impl Handler {
     async fn accept(self, listener: LimitedListener) {
         loop {
-            let (socket, _, permit) = listener.next().await;
-            let served = tokio::time::timeout(PIECE_TIMEOUT, self.clone().serve(socket));
+            let (incoming, _, permit) = listener.next().await;
+            let served = tokio::time::timeout(PIECE_TIMEOUT, self.clone().serve(incoming));
             tokio::spawn(async move { (served.await, permit) });
         }
     }
 
-    async fn serve(self, socket: Socket) {
+    async fn serve(self, incoming: Incoming) {
+        let Some(socket) = incoming.open().await else { return };
         let Ok(mut connection) = connection::accept(socket).await else { return };
         while let Some(Ok((request, respond))) = connection.accept().await {
             tokio::spawn(self.clone().answer(request, respond));

@@ -1,5 +1,6 @@
 //! Streams to the peers: dials and accepts them, and moves messages between them and the node.
 
+use crate::call::Client;
 use crate::config::Config;
 use crate::config::urls::Url;
 use crate::connections::accept::LimitedListener;
@@ -8,11 +9,10 @@ use crate::connections::socket::Socket;
 use crate::grpc;
 use crate::http2::{self};
 use crate::limits::{
-    DIAL_BACKOFF_MAX, DIAL_BACKOFF_MIN, DRAIN_TIMEOUT, JOIN_TIMEOUT, PEER_CONNECT_TIMEOUT,
-    PEER_HANDSHAKE_TIMEOUT, PEERS_MAX, PIECE_TIMEOUT, SECOND_DIALLER_DELAY,
+    DIAL_BACKOFF_MAX, DIAL_BACKOFF_MIN, DRAIN_TIMEOUT, JOIN_TIMEOUT, PEER_HANDSHAKE_TIMEOUT,
+    PEERS_MAX, PIECE_TIMEOUT, SECOND_DIALLER_DELAY,
 };
 use crate::logging::warnings::warn_rate_limited;
-use crate::os::tcp;
 use crate::peers::connection::{self, CLOSED, SILENT, keep_alive, root_cause, within};
 use crate::peers::frames::Frames;
 use crate::peers::handshake::{Handshake, PeerIdentity};
@@ -22,7 +22,6 @@ use crate::peers::outgoing::{Origin, Outgoing, StreamSender};
 use crate::peers::pieces::FETCH_PIECES;
 use crate::threads::inbox::NodeInbox;
 use bytes::Bytes;
-use futures_util::TryFutureExt;
 use h2::server::SendResponse;
 use h2::{RecvStream, SendStream};
 use http::Request;
@@ -40,7 +39,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 use std::time::Instant;
-use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tracing::{debug, info, warn};
 
@@ -49,7 +47,7 @@ const JOIN: &str = "/raftkv.members.v1.Members/Join";
 
 /// Serves the calls on the peer port that open no stream between members.
 pub type OtherCalls =
-    Box<dyn Fn(Option<SocketAddr>, Request<RecvStream>, SendResponse<Bytes>) + Send + Sync>;
+    Box<dyn Fn(&Arc<Client>, Request<RecvStream>, SendResponse<Bytes>) + Send + Sync>;
 
 /// The transport of one member. It lives on the node's thread.
 #[derive(Clone)]
@@ -107,9 +105,10 @@ impl Transport {
     /// Serves the peers that dial this member, for ever.
     pub async fn accept(self, listener: LimitedListener) {
         loop {
-            let (socket, from, permit) = listener.next().await;
+            let (incoming, from, permit) = listener.next().await;
             let inner = Arc::clone(&self.inner);
             tokio::spawn(async move {
+                let Some(socket) = incoming.open().await else { return };
                 let Err(why) = inner.serve(socket).await;
                 debug!(%from, reason = why, "connection on the peer port closed");
                 drop(permit);
@@ -121,7 +120,7 @@ impl Transport {
 impl Inner {
     /// Serves one connection to the peer port, until it ends.
     async fn serve(self: Arc<Self>, socket: Socket) -> Result<Infallible, String> {
-        let address = socket.remote_address();
+        let client = Client::of(&socket);
         let mut connection = connection::accept(socket).await?;
         let mut keep_alive = keep_alive(connection.ping_pong());
         let is_peer = Arc::new(AtomicBool::new(false));
@@ -152,7 +151,7 @@ impl Inner {
                     FETCH_PIECES => handshake_deadline.as_mut().reset(began + PIECE_TIMEOUT),
                     _ => {}
                 }
-                (self.other_calls)(address, request, respond);
+                (self.other_calls)(&client, request, respond);
             }
         }
     }
@@ -362,11 +361,8 @@ impl Inner {
 
     /// Dials an address, and uses the stream until it ends.
     async fn try_dial(&self, peer: NodeId, url: &Url, address: SocketAddr) -> Result<(), String> {
-        let socket = TcpStream::connect(address).map_err(root_cause);
-        let socket = within(PEER_CONNECT_TIMEOUT, socket).await?;
-        socket.set_nodelay(true).map_err(|error| error.to_string())?;
-        tcp::keep_alive(&socket).map_err(|error| error.to_string())?;
-        let (calls, mut connection) = connection::open(Socket::Tcp(socket)).await?;
+        let socket = self.config.addresses.dialer.dial_address(url, address).await?;
+        let (calls, mut connection) = connection::open(socket).await?;
         let mut keep_alive = keep_alive(connection.ping_pong());
         let mut connection = pin!(connection);
         let mut ended = poll_fn(|context| match keep_alive.poll_timed_out(context) {

@@ -6,6 +6,7 @@ use crate::config::urls::Url;
 use crate::limits::{DIAL_BACKOFF_MAX, JOIN_TIMEOUT, PEER_HANDSHAKE_TIMEOUT};
 use crate::logging::warnings::warn_rate_limited;
 use crate::peers::calls;
+use crate::peers::dialer::Dialer;
 use proto::members::{JoinRequest, JoinResponse};
 use raft::NodeId;
 use replica::{Member, Members};
@@ -17,12 +18,15 @@ use tonic::{Code, Status};
 ///
 /// # Errors
 /// Why one refuses, or why none has answered within [`JOIN_TIMEOUT`].
-pub async fn ask_members(Join { urls, request }: &Join) -> Result<Cluster, String> {
+pub async fn ask_members(
+    dialer: &Dialer,
+    Join { urls, request }: &Join,
+) -> Result<Cluster, String> {
     let began = Instant::now();
     loop {
         let mut failures = Vec::new();
         for url in urls {
-            match ask(url, request).await {
+            match ask(dialer, url, request).await {
                 Ok(cluster) => return Ok(cluster),
                 Err(status)
                     if matches!(
@@ -47,9 +51,14 @@ pub async fn ask_members(Join { urls, request }: &Join) -> Result<Cluster, Strin
 }
 
 /// Sends the request to one member, and returns the cluster that it describes.
-pub(super) async fn ask(url: &Url, request: &JoinRequest) -> Result<Cluster, Status> {
-    let (mut client, _) =
-        calls::connect(url, 2 * PEER_HANDSHAKE_TIMEOUT).await.map_err(Status::unavailable)?;
+pub(super) async fn ask(
+    dialer: &Dialer,
+    url: &Url,
+    request: &JoinRequest,
+) -> Result<Cluster, Status> {
+    let (mut client, _) = calls::connect(dialer, url, 2 * PEER_HANDSHAKE_TIMEOUT)
+        .await
+        .map_err(Status::unavailable)?;
     let answer = tokio::time::timeout(JOIN_TIMEOUT, client.join(request.clone())).await;
     let answer = answer.map_err(|_| Status::unavailable("timed out waiting for a response"))??;
     let JoinResponse { cluster_id, member_id, first, version, members, leaving, removed } =

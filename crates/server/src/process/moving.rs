@@ -12,6 +12,7 @@ use crate::limits::MOVE_RETRY_INTERVAL;
 use crate::logging::warnings::warn_rate_limited;
 use crate::peers::Outgoing;
 use crate::peers::calls::{find_running, member_at};
+use crate::peers::dialer::Dialer;
 use crate::process::running::Running;
 use crate::process::start_error::StartError;
 use crate::process::{data_dir, join};
@@ -113,8 +114,9 @@ async fn search_peers(service: &ApiService, advertised: &[Url]) {
     request.member_id = cluster.own.0;
     let urls: BTreeSet<Url> = known.present().flat_map(|member| addresses.of(member)).collect();
     let ask = async |url: Url| {
-        let id = member_at(&url).await.filter(|id| *id != cluster.own.into())?;
-        let told = join::ask(&url, &request).await.ok().filter(|told| told.id == cluster.id)?;
+        let id = member_at(&addresses.dialer, &url).await.filter(|id| *id != cluster.own.into())?;
+        let told = join::ask(&addresses.dialer, &url, &request).await;
+        let told = told.ok().filter(|told| told.id == cluster.id)?;
         addresses.hint(id, [url]);
         if told.known.version > known.version {
             told.known.present().for_each(|member| addresses.hint(member.id, peer_urls(member)));
@@ -127,7 +129,7 @@ async fn search_peers(service: &ApiService, advertised: &[Url]) {
 async fn publish(service: &Arc<ApiService>, advertised: &[Url]) {
     // From then on the member list is current.
     service.ready.wait().await;
-    let own = service.config.cluster.own.into();
+    let (own, dialer) = (service.config.cluster.own.into(), &service.config.addresses.dialer);
     let members = || service.published.load().known_members.clone();
     let Some(at_start) = members().get(own).map(peer_urls) else { return };
     loop {
@@ -141,10 +143,10 @@ async fn publish(service: &Arc<ApiService>, advertised: &[Url]) {
         }
         if !listed.is_empty() && !have_equal_addresses(&listed, advertised) {
             // A `member update` since the start takes precedence.
-            if listed != at_start || all_lead_to(own, &listed).await {
+            if listed != at_start || all_lead_to(dialer, own, &listed).await {
                 return warn_ignored(&listed);
             }
-            if !all_lead_to(own, advertised).await {
+            if !all_lead_to(dialer, own, advertised).await {
                 warn_rate_limited(format!(
                     "not publishing the peer URLs {}: this member cannot reach itself there. Check \
                      --initial-advertise-peer-urls and --listen-peer-urls, or run `raft-kv member \
@@ -173,8 +175,9 @@ async fn publish(service: &Arc<ApiService>, advertised: &[Url]) {
     }
 }
 
-async fn all_lead_to(member: NodeId, urls: &[Url]) -> bool {
-    join_all(urls.iter().map(member_at)).await.iter().all(|found| *found == Some(member))
+async fn all_lead_to(dialer: &Dialer, member: NodeId, urls: &[Url]) -> bool {
+    let found = join_all(urls.iter().map(|url| member_at(dialer, url))).await;
+    found.iter().all(|found| *found == Some(member))
 }
 
 fn have_equal_addresses(one: &[Url], other: &[Url]) -> bool {

@@ -3,7 +3,7 @@
 use crate::config::PeerAddresses;
 use crate::config::cluster::{Cluster, label};
 use crate::os::random::random_u64;
-use crate::peers::calls::find_running;
+use crate::peers::calls::{find_running, find_unidentified};
 use crate::process::start_error::StartError;
 use crate::process::{data_dir, exclusion};
 use replica::{Report, diagnose};
@@ -114,6 +114,7 @@ fn check_nobody_runs(cluster: &Cluster, addresses: &PeerAddresses) -> Result<(),
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let members: Vec<_> = cluster.known.present().collect();
     let running = runtime.block_on(find_running(&members, addresses));
+    let running = running.or_else(|| runtime.block_on(find_unidentified(&members, addresses)));
     runtime.shutdown_background();
     running.map_or(Ok(()), |(id, _)| Err(StartError::StillRuns(label(&cluster.known, id))))
 }

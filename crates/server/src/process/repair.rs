@@ -173,7 +173,11 @@ impl Waiting<'_> {
         timeout: Duration,
     ) -> Result<PieceResponse, Status> {
         let request = PieceRequest { cluster_id: self.config.cluster.id.0, to: peer.0, ..request };
-        let response = tokio::time::timeout(timeout, pieces::fetch(url, &request)).await;
+        let response = tokio::time::timeout(
+            timeout,
+            pieces::fetch(&self.config.addresses.dialer, url, &request),
+        )
+        .await;
         response.unwrap_or_else(|_| Err(Status::unavailable("timed out waiting for a response")))
     }
 

@@ -3,6 +3,7 @@
 use crate::API_VERSION;
 use crate::config::Config;
 use crate::config::flags::{self, Invocation};
+use crate::key_files::start_reloader;
 use crate::logging;
 use crate::os::exit::{EXIT_FAILURE, EXIT_USAGE, IS_STOPPING, abort_on_panic, fatal, refuse};
 use crate::os::{open_files, service_manager};
@@ -69,6 +70,7 @@ fn serve(config: Config, lock: DataDirLock) -> Result<(), StartError> {
     let asked_to_stop = Arc::new(AtomicBool::new(false));
     let (stop, mut stopped) = tokio::sync::watch::channel(false);
     watch_signals(Arc::clone(&asked_to_stop), stop)?;
+    start_reloader(config.key_files())?;
     let is_cancelled = || asked_to_stop.load(Ordering::Relaxed);
     match start_with_lock(config, lock, is_cancelled)? {
         Some(running) => {

@@ -6,7 +6,7 @@ use crate::config::cluster::label;
 use crate::config::identity::Id;
 use crate::config::urls::Url;
 use crate::connections::accept::LimitedListener;
-use crate::connections::listeners::ClientSocket;
+use crate::connections::listeners::{ClientSocket, Port};
 use crate::dispatch;
 use crate::http::http1;
 use crate::limits::{DRAIN_TIMEOUT, JOIN_WARNING_INTERVAL};
@@ -22,7 +22,6 @@ use crate::threads::pending_requests::{self, PendingHandle};
 use crate::threads::watching::{self, WatchingThreads};
 use replica::{FileCheck, Input, LostEntries, Proposal, Reply};
 use std::io;
-use std::net::TcpListener;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
@@ -185,8 +184,8 @@ impl Running {
     /// Starts the threads that serve clients. They get connections once the member is [accepting](ApiService::accepting).
     pub(super) fn serve(
         mut self,
-        (clients, sockets): (Vec<TcpListener>, Vec<ClientSocket>),
-        pages: Vec<TcpListener>,
+        (clients, sockets): (Vec<Port>, Vec<ClientSocket>),
+        pages: Vec<Port>,
         files: &FileBudget,
         (handles, watching): (Vec<PendingHandle>, &Arc<WatchingThreads>),
         stopped: &watch::Receiver<bool>,

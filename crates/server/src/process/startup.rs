@@ -5,7 +5,7 @@ use crate::config::identity::Id;
 use crate::config::{Config, ConfigError};
 use crate::connections::accept::LimitedListener;
 use crate::connections::budget::SharedResources;
-use crate::connections::listeners::Listeners;
+use crate::connections::listeners::{Listeners, Port};
 use crate::connections::resolver;
 use crate::dispatch;
 use crate::http::http1;
@@ -33,7 +33,6 @@ use crate::threads::watching::WatchingThreads;
 use arc_swap::ArcSwap;
 use replica::{FeatureLevel, Replica, Scrubber, Started};
 use std::io;
-use std::net::TcpListener;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::thread::JoinHandle;
@@ -261,7 +260,7 @@ pub(super) fn unless_cancelled<T>(
 fn find_cluster(
     config: &mut Config,
     lock: &mut DataDirLock,
-    (listeners, files): (&[TcpListener], &FileBudget),
+    (listeners, files): (&[Port], &FileBudget),
     cancelled: &impl Fn() -> bool,
 ) -> Result<bool, StartError> {
     let path = config.data_dir.clone();
@@ -280,7 +279,8 @@ fn find_cluster(
             // Nobody is added who has no place for its data.
             lock.take()?;
             join.request.member_id = owner.map_or(0, |owner| owner.member);
-            let Some(told) = unless_cancelled(join::ask_members(&join), cancelled)? else {
+            let asked = join::ask_members(&config.addresses.dialer, &join);
+            let Some(told) = unless_cancelled(asked, cancelled)? else {
                 return Ok(false);
             };
             config.cluster = told.map_err(StartError::Join)?;
@@ -308,12 +308,11 @@ fn find_cluster(
 
 async fn check_not_founded(
     config: &Config,
-    listeners: &[TcpListener],
+    listeners: &[Port],
     files: &FileBudget,
 ) -> Result<(), StartError> {
-    let limited = |listener: &TcpListener| {
-        LimitedListener::new(listener.try_clone()?, ConnectionKind::Peers, files)
-    };
+    let limited =
+        |listener: &Port| LimitedListener::new(listener.try_clone()?, ConnectionKind::Peers, files);
     let listeners: Vec<_> = listeners.iter().map(limited).collect::<io::Result<_>>()?;
     let Some(witness) = founding::find_witness(&listeners, config).await else { return Ok(()) };
     let why = exclusion::already_bootstrapped(&config.data_dir, witness.url.as_ref());
@@ -325,7 +324,7 @@ async fn check_not_founded(
 fn serve_early(
     control: &Runtime,
     handle: PendingHandle,
-    (listeners, files): (Vec<TcpListener>, &FileBudget),
+    (listeners, files): (Vec<Port>, &FileBudget),
     member: &Arc<ApiService>,
     stopped: &watch::Receiver<bool>,
 ) -> io::Result<Vec<tokio::task::JoinHandle<()>>> {
@@ -394,7 +393,7 @@ fn start_node(
     (replica, tick): (Replica, Duration),
     (messages, handle): (UnboundedReceiver<NodeMessage>, PendingHandle),
     ports: NodePorts,
-    (transport, listeners, files): (Transport, Vec<TcpListener>, &FileBudget),
+    (transport, listeners, files): (Transport, Vec<Port>, &FileBudget),
 ) -> io::Result<JoinHandle<()>> {
     let files = files.clone();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;

@@ -1,0 +1,50 @@
+//! Whether the connections of a port use TLS.
+
+use crate::connections::socket::Socket;
+use crate::limits::CLIENT_HANDSHAKE_TIMEOUT;
+use crate::tls::{Credentials, Protocols};
+use std::sync::Arc;
+
+/// The first byte of a TLS handshake, with which no HTTP request begins.
+const HANDSHAKE_RECORD: u8 = 0x16;
+
+/// The transport security of a port.
+#[derive(Clone, Debug, Default)]
+pub struct Security {
+    /// The certificates and protocols, if the port has an `https` or `unixs` URL.
+    pub tls: Option<(Arc<Credentials>, Protocols)>,
+    /// Whether it has an `http` URL for the same address too.
+    pub is_tls_optional: bool,
+}
+
+impl Security {
+    /// Completes the TLS handshake of a new connection, if it needs one. `None` if that fails.
+    pub async fn open(self, socket: Socket) -> Option<Socket> {
+        let Some((credentials, protocols)) = self.tls else { return Some(socket) };
+        if let (true, Socket::Tcp(stream)) = (self.is_tls_optional, &socket) {
+            let mut first = [0];
+            let peek = tokio::time::timeout(CLIENT_HANDSHAKE_TIMEOUT, stream.peek(&mut first));
+            peek.await.ok()?.ok()?;
+            if first != [HANDSHAKE_RECORD] {
+                return Some(socket);
+            }
+        }
+        // Boxed, so that the task of a plain connection does not carry this future's state.
+        Box::pin(credentials.accept(socket, protocols)).await
+    }
+}
+
+/// An accepted connection before its TLS handshake.
+pub struct Incoming {
+    /// The connection.
+    pub socket: Socket,
+    /// The security of its port.
+    pub security: Security,
+}
+
+impl Incoming {
+    /// Returns the connection once it is ready for requests. A failure has been logged.
+    pub async fn open(self) -> Option<Socket> {
+        self.security.open(self.socket).await
+    }
+}

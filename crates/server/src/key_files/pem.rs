@@ -1,0 +1,72 @@
+//! PEM files as editors and tools save them. No error quotes a file, which may hold a key.
+
+use rustls::pki_types::pem::{Error, PemObject};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+
+/// Returns all sections of one kind. Other sections, and text between them, are skipped.
+///
+/// # Errors
+/// When a section is incomplete or not base64.
+pub fn sections<T: PemObject>(file: &[u8]) -> Result<Vec<T>, String> {
+    // A bundle that was joined from several files has a byte order mark before each part.
+    let text = String::from_utf8_lossy(file).replace('\u{feff}', "");
+    let lines: Vec<&str> = text.lines().map(str::trim).collect();
+    let describe = |error| match error {
+        Error::MissingSectionEnd { .. } => "a PEM section has no END line; the file is incomplete",
+        _ => "a PEM section is malformed",
+    };
+    T::pem_slice_iter(lines.join("\n").as_bytes())
+        .collect::<Result<_, _>>()
+        .map_err(|error| describe(error).to_owned())
+}
+
+/// Returns the certificates of a file, at least one.
+///
+/// # Errors
+/// When the file has none, or is malformed.
+pub fn certificates(file: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
+    let found = sections(file)?;
+    if found.is_empty() {
+        return Err("the file has no certificate; expected PEM with BEGIN CERTIFICATE".to_owned());
+    }
+    Ok(found)
+}
+
+/// Returns the first private key of a file, in PKCS#1, SEC1 or PKCS#8.
+///
+/// # Errors
+/// When the file has none, or only an encrypted one.
+pub fn private_key(file: &[u8]) -> Result<PrivateKeyDer<'static>, String> {
+    let text = String::from_utf8_lossy(file);
+    if text.contains("ENCRYPTED PRIVATE KEY") || text.contains(",ENCRYPTED") {
+        return Err("the key is encrypted; decrypt it with `openssl pkey`".to_owned());
+    }
+    let missing = "the file has no private key; expected PEM in PKCS#1, SEC1 or PKCS#8";
+    sections(file)?.into_iter().next().ok_or_else(|| missing.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ONE: &str = "-----BEGIN CERTIFICATE-----\nAQID\n-----END CERTIFICATE-----\n";
+
+    #[test]
+    fn bundles_are_read_with_byte_order_marks_crlf_indentation_and_comments() {
+        let windows = format!("\u{feff}{}", ONE.replace('\n', "\r\n"));
+        let indented = ONE.replace("-----B", "  -----B").replace('\n', " \n  ");
+        let bundle = format!("{windows}{windows}subject=x\n{indented}{}", ONE.trim_end());
+        let found = certificates(bundle.as_bytes()).unwrap();
+        assert_eq!(found, vec![CertificateDer::from(vec![1, 2, 3]); 4]);
+    }
+
+    #[test]
+    fn incomplete_empty_and_encrypted_files_are_refused_with_the_reason() {
+        let why = |text: &str| certificates(text.as_bytes()).unwrap_err();
+        assert!(why(&format!("{ONE}{}", &ONE[..32])).contains("incomplete"));
+        assert!(why("").contains("no certificate"));
+        assert!(private_key(ONE.as_bytes()).unwrap_err().contains("no private key"));
+        let encrypted = ONE.replace("CERTIFICATE", "ENCRYPTED PRIVATE KEY");
+        assert!(private_key(encrypted.as_bytes()).unwrap_err().contains("is encrypted"));
+    }
+}

@@ -1,0 +1,68 @@
+//! Opens connections to peers.
+
+use crate::config::urls::Url;
+use crate::connections::resolver;
+use crate::connections::socket::Socket;
+use crate::limits::PEER_CONNECT_TIMEOUT;
+use crate::os::tcp;
+use crate::peers::connection::{root_cause, within};
+use crate::tls::Credentials;
+use futures_util::TryFutureExt as _;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use tokio::net::TcpStream;
+
+/// Dials peers, with TLS if their URL asks for it.
+#[derive(Clone, Debug, Default)]
+pub struct Dialer {
+    /// This member's peer certificates, if it has any.
+    pub tls: Option<Arc<Credentials>>,
+}
+
+impl Dialer {
+    /// Connects to the first address of a URL that accepts the connection.
+    ///
+    /// # Errors
+    /// The failure at the last address.
+    pub async fn dial(&self, url: &Url) -> Result<Socket, String> {
+        self.secure(connect_to_any(url).await?, url).await
+    }
+
+    /// Connects to one address of a URL.
+    ///
+    /// # Errors
+    /// Why the connection or its handshake failed.
+    pub async fn dial_address(&self, url: &Url, address: SocketAddr) -> Result<Socket, String> {
+        self.secure(connect(address).await?, url).await
+    }
+
+    async fn secure(&self, socket: Socket, url: &Url) -> Result<Socket, String> {
+        match &self.tls {
+            _ if !url.is_tls() => Ok(socket),
+            Some(credentials) => credentials.connect(socket, url.host()).await,
+            None => Err("it uses TLS, and this member has no --peer-cert-file".to_owned()),
+        }
+    }
+}
+
+/// Opens a TCP connection to the first address of a URL that accepts it.
+///
+/// # Errors
+/// The failure at the last address.
+pub async fn connect_to_any(url: &Url) -> Result<Socket, String> {
+    let mut socket = Err(String::new());
+    for address in resolver::look_up(url).await? {
+        socket = connect(address).await;
+        if socket.is_ok() {
+            break;
+        }
+    }
+    socket
+}
+
+async fn connect(address: SocketAddr) -> Result<Socket, String> {
+    let stream = TcpStream::connect(address).map_err(root_cause);
+    let stream = within(PEER_CONNECT_TIMEOUT, stream).await?;
+    stream.set_nodelay(true).and_then(|()| tcp::keep_alive(&stream)).map_err(root_cause)?;
+    Ok(Socket::Tcp(stream))
+}
