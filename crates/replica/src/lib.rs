@@ -112,6 +112,10 @@ pub use read_state::{Exclusion, LeaderContact, ReadState};
 pub use replica::Replica;
 pub use reply::{AlarmKind, LeaseQuery, Reply, RequestId};
 pub use space::disk::DiskLevel;
+pub use state::auth::{
+    AUTH_ITEMS_MAX, Action, Actor, Auth, AuthRefusal, LeaseChecks, NAME_BYTES_MAX, Permission,
+    ROOT, User,
+};
 pub use state::cluster::ClusterState;
 pub use state::cluster::alarms::{ALARMS_MAX, Alarm, AlarmCause, Alarms};
 pub use state::cluster::members::{MEMBERS_MAX, Member, MemberRefusal, Members, NoPeer};

@@ -1,5 +1,6 @@
 //! The names of requests, and the replies to them.
 
+use crate::state::auth::AuthRefusal;
 use crate::state::cluster::members::MemberRefusal;
 use raft::NodeId;
 use store::{LazyOutcome, Outcome, Revision};
@@ -50,6 +51,8 @@ pub enum Reply {
     },
     /// Refused because of an alarm, or for lack of space. Nothing was applied.
     Alarmed(AlarmKind),
+    /// Refused for lack of a permission, or because users or roles cannot change like that.
+    Denied(AuthRefusal),
     /// This member has freed the disk space that it does not need.
     Defragmented,
     /// The state that is published now may be read.

@@ -14,6 +14,7 @@
 //! | `checkpoint` | checkpoints: writes the member's own, receives those of others |
 //! | `scrub` | all files, read once in a while to find damage |
 //! | `tls-clients`, `tls-peers` | TLS handshakes of accepted connections |
+//! | `bcrypt-0`.. | password hashes |
 //! | `reload` | looks for changed certificates and keys |
 //! | main | starts, waits for a signal, stops |
 //!
@@ -36,6 +37,7 @@
 //! **Never**: decides anything that consensus or the store should.
 
 mod api;
+mod auth;
 mod call;
 pub mod config;
 mod connections;

@@ -399,3 +399,12 @@ pub const KEY_FILE_BYTES_MAX: u64 = 16 << 20;
 pub const CERTIFICATE_WARNING_TIME: Duration = Duration::from_secs(30 * 24 * 3600);
 /// Interval of those warnings.
 pub const CERTIFICATE_WARNING_INTERVAL: Duration = Duration::from_secs(3600);
+
+/// Maximum length of a password: bcrypt reads no more.
+pub const PASSWORD_BYTES_MAX: usize = 72;
+/// Maximum number of logins and password changes that wait for bcrypt.
+pub const PASSWORD_QUEUE_MAX: usize = 4096;
+/// Maximum length of a token.
+pub const TOKEN_BYTES_MAX: usize = 16 << 10;
+/// Maximum number of verified tokens that a member remembers beyond their connections.
+pub const SESSIONS_MAX: usize = 65_536;

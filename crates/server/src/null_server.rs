@@ -66,7 +66,7 @@ pub fn serve(listener: TcpListener) -> io::Result<()> {
 /// The service, without any state.
 struct Null;
 
-fn route(_: &Null, _: &Caller, path: &str) -> Result<Method<Null>, Status> {
+fn route(_: &Null, _: &mut Caller, path: &str) -> Result<Method<Null>, Status> {
     Ok(match path {
         "/etcdserverpb.KV/Put" => Method::Unary(|_, _, message, call| {
             let put = |_: pb::PutRequest| pb::PutResponse { header: header(), prev_kv: None };

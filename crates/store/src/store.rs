@@ -89,6 +89,11 @@ impl Store {
         self.view.clone()
     }
 
+    /// Borrows the store as it is now, without the changes of an unfinished command.
+    pub fn as_view(&self) -> &View {
+        &self.view
+    }
+
     /// Returns the store as it is now, to make a checkpoint of it. O(1).
     pub fn freeze(&self) -> Frozen {
         Frozen::new(Store { swept: self.swept, ..Store::restored(self.view()) })

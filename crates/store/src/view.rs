@@ -155,6 +155,17 @@ impl View {
         keys.into_iter().map(|(key, _)| key).collect()
     }
 
+    /// Yields the keys of a lease in the order in which they were last written, each with the
+    /// address of that write, from the address `first` on.
+    pub fn lease_keys_from(
+        &self,
+        id: LeaseId,
+        first: Address,
+    ) -> impl Iterator<Item = (Address, &[u8])> {
+        let key = |at| (at, self.history.get(at).expect("the newest version is held").key);
+        self.leases.keys(id, first).map(key)
+    }
+
     /// Returns the keys of these versions in ascending order, each with its address.
     pub(crate) fn sorted_keys(
         &self,

@@ -14,7 +14,7 @@ use proto::etcdserverpb as pb;
 use proto::etcdserverpb::watch_create_request::FilterType;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use std::collections::BTreeSet;
-use store::{Address, Revision, View};
+use store::{Address, Revision, Span, View};
 
 /// Bytes of memory that a watcher takes beside its keys, about.
 const WATCHER_BYTES: usize = 256;
@@ -179,6 +179,12 @@ impl Hub {
                 None
             }
         }
+    }
+
+    /// Returns whether `holds` is true for the keys of each watcher of a stream.
+    pub fn all_spans(&self, StreamId(id): StreamId, holds: impl Fn(Span<'_>) -> bool) -> bool {
+        let numbers = self.streams.get(id).into_iter().flat_map(|stream| stream.watchers.values());
+        numbers.filter_map(|number| self.watchers.get(*number)).all(|it| holds(it.range.span()))
     }
 
     /// Creates a watcher. Returns its id, or the reason why there is none.

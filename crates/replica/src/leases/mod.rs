@@ -144,6 +144,11 @@ impl Leases {
     fn note_revoked(&mut self, lease: LeaseId, term: Term) {
         self.times.remove(lease);
         self.expired += u64::from(self.expiring.remove(&lease));
+        self.end_revoking(lease, term);
+    }
+
+    /// Notes that an entry of this term, which was to revoke a lease, was applied or denied.
+    pub(crate) fn end_revoking(&mut self, lease: LeaseId, term: Term) {
         if term == self.leadership.1
             && let Some(count @ 2..) = self.revoking.remove(&lease)
         {

@@ -205,7 +205,11 @@ impl Leases {
         }
         let revoke = |lease: &LeaseId| {
             let request = LeaseRevokeRequest { id: lease.0 };
-            let entry = Proposal::new(RequestKind::LeaseRevoke, &request);
+            let entry = Proposal::of_member(
+                context.state.feature_level(),
+                RequestKind::LeaseRevoke,
+                &request,
+            );
             entry.encode(context.proposals.next_origin())
         };
         let entries = expired.leases.iter().map(revoke).collect();

@@ -72,8 +72,10 @@ impl Replica {
         if members_changed {
             self.on_members_changed(entry);
         }
-        if let Some(lease) = lease {
-            self.leases.on_applied(&self.context, lease);
+        match (lease, &reply) {
+            (Some(lease), Some(Reply::Denied(_))) => self.leases.end_revoking(lease, entry.at.term),
+            (Some(lease), _) => self.leases.on_applied(&self.context, lease),
+            (None, _) => {}
         }
         self.checkpoints.freeze_if_due(&mut self.context);
         let (Some(Waiter { request, physical }), Some(reply)) = (self.waiter.take(), reply) else {

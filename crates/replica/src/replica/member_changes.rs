@@ -12,6 +12,7 @@ use super::Replica;
 use crate::context::Context;
 use crate::outbox::Outbox;
 use crate::reply::{Reply, RequestId};
+use crate::state::auth::Actor;
 use crate::state::cluster::members::{Member, MemberRefusal, Members};
 use crate::state::command::parse;
 use crate::state::entry::{Header, with_request};
@@ -190,7 +191,9 @@ impl Replica {
                 && let Ok((_, body)) = Header::decode(entry)
                 && let Ok(change) = parse(body.clone())
             {
-                if let Err(refusal) = self.check_member_change(&change) {
+                if let Err(refusal) =
+                    self.check_member_change(&Actor::of_entry(entry, &body), &change)
+                {
                     let refuse = Some(Change::Refuse(RefuseChange { reason: refusal as u32 }));
                     *entry = with_request(entry, &body, &MemberChange { change: refuse, ..change });
                 } else {
@@ -201,10 +204,15 @@ impl Replica {
         }
     }
 
-    fn check_member_change(&self, change: &MemberChange) -> Result<(), MemberRefusal> {
+    fn check_member_change(
+        &self,
+        actor: &Actor,
+        change: &MemberChange,
+    ) -> Result<(), MemberRefusal> {
         let require = |holds: bool, refusal| if holds { Ok(()) } else { Err(refusal) };
         // Two removals may be harmless each, and too many together.
         require(self.has_latest_list(), MemberRefusal::InProgress)?;
+        self.context.state.authorize_admin(actor).map_err(|_| MemberRefusal::Denied)?;
         let before = self.context.state.member_list();
         let after = before.after(change)?;
         let ((voters_before, _), (mut voters, _)) = (roles(&before.all), roles(&after.all));

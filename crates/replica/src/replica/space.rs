@@ -97,7 +97,7 @@ impl Replica {
             return Err(refusal);
         }
         // In place of the write, so that its client finds the alarm active.
-        Ok(proposal_of(&self.space.quota.alarm(self.context.id, store_bytes).raising()))
+        Ok(self.proposal_of(&self.space.quota.alarm(self.context.id, store_bytes).raising()))
     }
 
     /// Returns whether this leader's disk has space for a write that a peer forwards.
@@ -147,9 +147,13 @@ impl Replica {
         }
         let has_alarms = self.context.state.feature_level() >= FeatureLevel::ALARMS;
         let change = has_alarms.then(|| self.next_alarm_change()).flatten();
-        if let Some(proposal) = change.as_ref().map(proposal_of).or(compaction) {
+        if let Some(proposal) = change.map(|change| self.proposal_of(&change)).or(compaction) {
             self.context.propose_own(proposal);
         }
+    }
+
+    fn proposal_of(&self, change: &AlarmChange) -> Proposal {
+        Proposal::of_member(self.context.state.feature_level(), RequestKind::AlarmChange, change)
     }
 
     fn charged_bytes(&self) -> u64 {
@@ -206,7 +210,8 @@ impl Replica {
         let is_due =
             revision > state.compacted().max(1) && !self.alarms().restrict(AlarmKind::Corrupt);
         let request = CompactionRequest { revision, physical: false };
-        (is_due && self.leads()).then(|| Proposal::new(RequestKind::Compact, &request))
+        (is_due && self.leads())
+            .then(|| Proposal::of_member(state.feature_level(), RequestKind::Compact, &request))
     }
 
     fn next_alarm_change(&mut self) -> Option<AlarmChange> {
@@ -298,8 +303,4 @@ fn is_refused_at(level: DiskLevel, kind: RequestKind, request: &[u8]) -> bool {
 
 fn quota_bytes(kind: RequestKind, request: &[u8]) -> u64 {
     kind.decode_command(Bytes::copy_from_slice(request)).map_or(0, |command| command.quota_bytes())
-}
-
-fn proposal_of(change: &AlarmChange) -> Proposal {
-    Proposal::new(RequestKind::AlarmChange, change)
 }

@@ -11,14 +11,14 @@
 //! | 24..32 | origin: which request of that process |
 //! | 32.. | the request |
 //!
-//! In layout 2 the header goes on: the revision of the users and roles by which the request was allowed
-//! (32..40), and the user's name (40.. up to the header's end). Members read it since
-//! [`FeatureLevel`] 2, and pay no attention to it: nothing is written that way until
-//! authentication is there, and while that is switched off a user's name means nothing.
+//! In layout 2 the header continues with the [`Actor`]: the auth revision of its token (32..40), and
+//! the user's name (40.. up to the header's end). An empty name stands for a member itself. An entry
+//! of layout 1 is anonymous. Members read layout 2 since [`FeatureLevel`] 2.
 //!
 //! Numbers are little endian. The bytes are made once; the same buffer goes to the log, the disk,
 //! the peers and the store.
 
+use crate::state::auth::Actor;
 use crate::state::command::parse;
 use crate::state::feature_level::FeatureLevel;
 use crate::state::kind::RequestKind;
@@ -28,7 +28,7 @@ use raft::NodeId;
 use std::fmt;
 use store::LeaseId;
 
-/// The layout that this release writes.
+/// The layout of anonymous requests.
 const LAYOUT: u8 = 1;
 /// The layout whose header says on whose behalf the request was made.
 const LAYOUT_WITH_CALLER: u8 = 2;
@@ -92,6 +92,37 @@ impl Proposal {
         Proposal { kind, buffer, physical: false }
     }
 
+    /// Does as [`Proposal::encoded`] for a request on behalf of an actor.
+    #[inline]
+    pub fn encoded_for(actor: &Actor, kind: RequestKind, request: &[u8]) -> Proposal {
+        let (name, revision) = match actor {
+            Actor::Anonymous => return Proposal::encoded(kind, request),
+            Actor::Member => (&[][..], 0),
+            Actor::User { name, revision } => (&name[..], *revision),
+        };
+        assert!(name.is_empty() == (*actor == Actor::Member), "only a member has no name");
+        let header_bytes =
+            u16::try_from(CALLER_HEADER_BYTES + name.len()).expect("names are short");
+        let mut buffer = BytesMut::with_capacity(usize::from(header_bytes) + request.len());
+        buffer.put_slice(&[LAYOUT_WITH_CALLER, 0]);
+        buffer.put_u16_le(header_bytes);
+        buffer.put_bytes(0, HEADER_BYTES - 4);
+        buffer.put_u64_le(revision);
+        buffer.put_slice(name);
+        buffer.put_slice(request);
+        Proposal { kind, buffer, physical: false }
+    }
+
+    /// Makes a request of a member itself, which needs no permission, for a log of this level.
+    pub fn of_member(
+        level: FeatureLevel,
+        kind: RequestKind,
+        request: &impl prost::Message,
+    ) -> Proposal {
+        let actor = if level >= FeatureLevel::CALLERS { Actor::Member } else { Actor::Anonymous };
+        Proposal::encoded_for(&actor, kind, &request.encode_to_vec())
+    }
+
     /// A compaction that is answered only when this member has removed what it gave up.
     pub fn physical(mut self) -> Proposal {
         self.physical = true;
@@ -115,20 +146,20 @@ impl Proposal {
 
     /// Bytes of the request.
     pub fn request_bytes(&self) -> usize {
-        self.buffer.len() - HEADER_BYTES
+        self.request().len()
     }
 
     /// Returns the request.
     pub(crate) fn request(&self) -> &[u8] {
-        &self.buffer[HEADER_BYTES..]
+        let header_bytes = u16::from_le_bytes([self.buffer[2], self.buffer[3]]);
+        &self.buffer[HEADER_BYTES.max(header_bytes.into())..]
     }
 
     /// Completes the header.
     pub(crate) fn encode(mut self, origin: Origin) -> Bytes {
-        let mut header = &mut self.buffer[..HEADER_BYTES];
-        header.put_u8(LAYOUT);
-        header.put_u8(self.kind as u8);
-        header.put_bytes(0, 6);
+        let header = &mut self.buffer[..HEADER_BYTES];
+        (header[0], header[1]) = (header[0].max(LAYOUT), self.kind as u8);
+        let mut header = &mut header[8..];
         header.put_u64_le(origin.member.0);
         header.put_u64_le(origin.boot_id);
         header.put_u64_le(origin.sequence);
@@ -171,6 +202,20 @@ impl Header {
             sequence: rest.get_u64_le(),
         };
         Ok((Header { kind, origin }, entry.slice(header_bytes..)))
+    }
+}
+
+impl Actor {
+    /// Reads the actor of an entry whose request, as [`Header::decode`] returns it, is `body`.
+    pub fn of_entry(entry: &Bytes, body: &Bytes) -> Actor {
+        match entry.len() - body.len() {
+            ..CALLER_HEADER_BYTES => Actor::Anonymous,
+            CALLER_HEADER_BYTES => Actor::Member,
+            end => Actor::User {
+                name: entry.slice(CALLER_HEADER_BYTES..end),
+                revision: (&entry[HEADER_BYTES..]).get_u64_le(),
+            },
+        }
     }
 }
 
@@ -252,6 +297,20 @@ mod tests {
         assert_eq!(with_caller(40, &[0; 8]), Ok((header, request)));
         for header_bytes in [0, 32, 39, 50] {
             assert!(with_caller(header_bytes, &[]).is_err(), "{header_bytes}");
+        }
+    }
+
+    #[test]
+    fn actor_survives_encoding_and_encoding_again() {
+        let origin = Origin { member: NodeId(1), boot_id: 2, sequence: 3 };
+        let user = Actor::User { name: "alice".into(), revision: 7 };
+        for actor in [Actor::Anonymous, Actor::Member, user] {
+            let first = Proposal::encoded_for(&actor, RequestKind::Put, b"a put").encode(origin);
+            let again = Proposal::reopen(RequestKind::Put, first, false);
+            assert_eq!(again.request(), b"a put");
+            let entry = again.encode(origin);
+            let (_, body) = Header::decode(&entry).expect("known");
+            assert_eq!((Actor::of_entry(&entry, &body), &body[..]), (actor, &b"a put"[..]));
         }
     }
 

@@ -120,6 +120,8 @@ request_kinds! {
     MemberChange = 10, MEMBERS, Any, Cluster, ClusterCommand::ChangeMembers;
     /// `raftkv.log.v1.AlarmChange`: raises or clears an alarm.
     AlarmChange = 11, ALARMS, Any, Cluster, ClusterCommand::ChangeAlarm;
+    /// `raftkv.log.v1.AuthChange`: changes users or roles, or whether they apply.
+    AuthChange = 12, AUTH, Any, Cluster, ClusterCommand::ChangeAuth;
 }
 
 /// The members that may propose a kind.

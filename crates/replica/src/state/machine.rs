@@ -1,6 +1,7 @@
 //! The replicated state of a member: all that follows from the log, and nothing else.
 
 use crate::reply::Reply;
+use crate::state::auth::{Action, Actor, AuthRefusal, LeaseChecks};
 use crate::state::cluster::members::{Member, Members};
 use crate::state::cluster::{ClusterCommand, ClusterState};
 use crate::state::entry::{Header, Origin, is_of_level};
@@ -29,6 +30,7 @@ pub struct StateMachine {
     cost_limits: CostLimits,
     /// The lease that the unfinished command revokes.
     revoked: Option<LeaseId>,
+    lease_checks: LeaseChecks,
 }
 
 /// The result of an applied entry.
@@ -65,6 +67,7 @@ impl StateMachine {
             schedule,
             cost_limits,
             revoked: None,
+            lease_checks: LeaseChecks::default(),
         };
         state.set_cost_limits(cost_limits);
         state
@@ -211,16 +214,21 @@ impl StateMachine {
             return Err(Unsupported::EarlyCommand(self.cluster.feature_level));
         }
         let is_awaited = is_awaited(header.origin);
+        let actor = self.cluster.auth.is_enabled().then(|| Actor::of_entry(&entry.payload, &body));
         let effect = match header.kind.part() {
             Part::Store => match &header.kind.decode_command(body) {
                 Ok(command) => {
-                    let effect = self.apply_to_store(command, is_awaited);
+                    let effect = match actor.and_then(|actor| self.denial(&actor, command)) {
+                        None => self.apply_to_store(command, is_awaited),
+                        denied => denied,
+                    };
                     return Ok(effect.inspect(|_| self.advance_to(entry)));
                 }
                 Err(malformed) => Err(*malformed),
             },
             Part::Cluster => {
-                header.kind.decode_for_cluster(body).map(|command| self.apply_to_cluster(command))
+                let command = header.kind.decode_for_cluster(body);
+                command.map(|command| self.apply_to_cluster(&actor.unwrap_or_default(), command))
             }
             Part::Checkpoint => header.kind.decode_for_checkpoint(body).map(|()| {
                 self.schedule.note_request();
@@ -253,7 +261,35 @@ impl StateMachine {
         self.schedule.note(entry.bytes());
     }
 
-    fn apply_to_cluster(&mut self, command: ClusterCommand) -> Effect {
+    /// Decides whether an actor may change the cluster.
+    pub(crate) fn authorize_admin(&self, actor: &Actor) -> Result<(), AuthRefusal> {
+        let (view, leases) = (self.store.as_view(), &mut LeaseChecks::default());
+        self.cluster.auth.authorize(actor, Action::Administer, view, leases)
+    }
+
+    /// Returns the effect of a command that the actor may not apply; `None` if it may.
+    fn denial(&mut self, actor: &Actor, command: &Command) -> Option<Effect> {
+        let (view, leases) = (self.store.as_view(), &mut self.lease_checks);
+        let denied = self.cluster.auth.authorize(actor, Action::Command(command), view, leases);
+        let reply = Some(Reply::Denied(denied.err()?));
+        let lease = if let Command::LeaseRevoke(revoke) = command { Some(revoke.id) } else { None };
+        Some(Effect { reply, members_changed: false, lease })
+    }
+
+    fn apply_to_cluster(&mut self, actor: &Actor, command: ClusterCommand) -> Effect {
+        let allowed = match command {
+            ClusterCommand::ChangeAlarm(_) | ClusterCommand::ChangeAuth(_) => {
+                self.authorize_admin(actor)
+            }
+            // Only members propose these.
+            ClusterCommand::SetAttributes(_) | ClusterCommand::RaiseLevel(_) => Ok(()),
+            // The leader has put a refusal in the place of a change that it denied, so that the
+            // list of members can be rebuilt from the log without the users.
+            ClusterCommand::ChangeMembers(_) => Ok(()),
+        };
+        if let Err(refusal) = allowed {
+            return Effect { reply: Some(Reply::Denied(refusal)), ..Effect::default() };
+        }
         let before = self.cluster.members.clone();
         let reply = Arc::make_mut(&mut self.cluster).apply(command);
         self.set_cost_limits(self.cost_limits);

@@ -1,5 +1,6 @@
 //! The replicated state: everything that follows from the log, and the entries that change it.
 
+pub(crate) mod auth;
 pub(crate) mod cluster;
 pub(crate) mod command;
 pub(crate) mod committed;

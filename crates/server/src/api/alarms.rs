@@ -1,5 +1,6 @@
 //! The Alarm method of `etcdserverpb.Maintenance`.
 
+use super::access::authorize;
 use super::service::ApiService;
 use crate::call::status;
 use crate::threads::pending_requests;
@@ -7,7 +8,7 @@ use prost::Message as _;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{self as pb, AlarmType};
 use raft::NodeId;
-use replica::{Alarm, AlarmCause, AlarmKind, Input, Reply, RequestKind};
+use replica::{Action, Actor, Alarm, AlarmCause, AlarmKind, Input, Reply, RequestKind};
 use std::sync::Arc;
 use tonic::Status;
 use wire::log::AlarmChange;
@@ -23,8 +24,12 @@ pub fn alarm_type(alarm: &Alarm) -> AlarmType {
 impl ApiService {
     pub(super) async fn alarm(
         self: Arc<Self>,
+        actor: Actor,
         request: pb::AlarmRequest,
     ) -> Result<pb::AlarmResponse, Status> {
+        if request.action() != AlarmAction::Get {
+            self.confirmed(|state| authorize(state, &actor, Action::Administer)).await?;
+        }
         let cause = match request.alarm() {
             AlarmType::None => None,
             AlarmType::Nospace => Some(AlarmCause::ManualNoSpace),
@@ -35,7 +40,7 @@ impl ApiService {
             (AlarmAction::Get, _) => self.list_alarms(cause.map(AlarmCause::kind)).await?,
             (_, None) => Vec::new(),
             (AlarmAction::Activate, Some(alarm)) => {
-                self.change_alarm(&alarm.raising()).await.map(|_| vec![alarm])?
+                self.change_alarm(&actor, &alarm.raising()).await.map(|_| vec![alarm])?
             }
             (AlarmAction::Deactivate, Some(_))
                 if self.check_level(RequestKind::AlarmChange).is_err() =>
@@ -43,7 +48,7 @@ impl ApiService {
                 Vec::new()
             }
             (AlarmAction::Deactivate, Some(alarm)) => {
-                Vec::from_iter(self.change_alarm(&alarm.clearing()).await?.then_some(alarm))
+                Vec::from_iter(self.change_alarm(&actor, &alarm.clearing()).await?.then_some(alarm))
             }
         };
         let member = |alarm: &Alarm| pb::AlarmMember {
@@ -66,8 +71,8 @@ impl ApiService {
     }
 
     /// Returns whether the alarm was active before the change.
-    async fn change_alarm(&self, change: &AlarmChange) -> Result<bool, Status> {
-        let proposal = self.proposal(RequestKind::AlarmChange, &change.encode_to_vec())?;
+    async fn change_alarm(&self, actor: &Actor, change: &AlarmChange) -> Result<bool, Status> {
+        let proposal = self.proposal(actor, RequestKind::AlarmChange, &change.encode_to_vec())?;
         match pending_requests::submit_and_wait(|request| Input::Propose { request, proposal })
             .await
         {

@@ -3,6 +3,7 @@
 //! They are ordinary keys with leases, just as the clients' own recipes write them (`clientv3/concurrency`), so that both
 //! kinds of clients queue together. The revision that created a key grows from owner to owner.
 
+use super::access::authorize;
 use super::reads::{self, Read};
 use super::service::ApiService;
 use super::writes::unexpected;
@@ -16,10 +17,12 @@ use proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::watch_create_request::FilterType;
 use proto::etcdserverpb::watch_request::RequestUnion;
-use replica::RequestKind;
+use replica::{Action, Actor, ReadState, RequestKind};
 use std::future::poll_fn;
 use std::sync::Arc;
-use store::{KeyValue, LeaseId, OpOutcome, Outcome, Range, Revision, SortOrder, SortTarget, View};
+use store::{
+    KeyValue, LeaseId, OpOutcome, Outcome, Range, Revision, SortOrder, SortTarget, Span, View,
+};
 use tonic::Status;
 use watchers::{Next, Now};
 
@@ -29,6 +32,7 @@ const LEASE_TTL: i64 = 60;
 /// A claim. Dropped, it is given up, unless its client may have got it.
 pub(super) struct Claim {
     service: Arc<ApiService>,
+    actor: Actor,
     /// The beginning of all claims to the name.
     prefix: Bytes,
     pub(super) key: Bytes,
@@ -55,11 +59,13 @@ impl ApiService {
     /// Claims a name for the owner of a lease, who may have done so before.
     pub(super) async fn claim(
         self: &Arc<Self>,
+        actor: &Actor,
         name: &[u8],
         lease: i64,
         value: Bytes,
     ) -> Result<Claim, Status> {
-        let lease = if lease == 0 { self.grant_lease(LEASE_TTL).await? } else { lease };
+        self.confirmed(|state| authorize_name(state, actor, name)).await?;
+        let lease = if lease == 0 { self.grant_lease(actor, LEASE_TTL).await? } else { lease };
         let prefix = prefix_of(name);
         let sign = if lease < 0 { "-" } else { "" };
         let key = [&prefix, format!("{sign}{:x}", lease.unsigned_abs()).as_bytes()].concat();
@@ -68,6 +74,7 @@ impl ApiService {
         // Before the write, which goes on if the client gives up.
         let mut claim = Claim {
             service: Arc::clone(self),
+            actor: actor.clone(),
             prefix,
             key,
             lease,
@@ -76,7 +83,7 @@ impl ApiService {
             value_before: None,
             on_drop: OnDrop::DeleteIfWaiting,
         };
-        let found = self.find_claim(&claim.key, Some(put)).await;
+        let found = self.find_claim(actor, &claim.key, Some(put)).await;
         let (before, revision) = found.inspect_err(|_| claim.on_drop = OnDrop::Keep)?;
         claim.revision = revision;
         match before {
@@ -91,6 +98,7 @@ impl ApiService {
     /// Reads a key in the order of the log, behind the writes that are under way; `put` is done if it is not there.
     async fn find_claim(
         &self,
+        actor: &Actor,
         key: &Bytes,
         put: Option<pb::PutRequest>,
     ) -> Result<(Option<KeyValue>, Revision), Status> {
@@ -100,7 +108,7 @@ impl ApiService {
             success: put.into_iter().map(|put| op(Request::RequestPut(put))).collect(),
             failure: vec![op(Request::RequestRange(get))],
         };
-        let (outcome, revision) = self.write(RequestKind::Txn, &txn).await?;
+        let (outcome, revision) = self.write(actor, RequestKind::Txn, &txn).await?;
         let Outcome::Txn(done) = outcome else { return Err(unexpected(&outcome)) };
         let found = match done.responses.into_iter().next() {
             Some(OpOutcome::Range { mut result, .. }) => result.kvs.pop(),
@@ -110,26 +118,32 @@ impl ApiService {
     }
 
     /// Deletes a claim for as long as it stands behind another one, so that nobody can rely on it.
-    async fn delete_if_waiting(&self, prefix: &Bytes, key: &Bytes) -> Result<(), Status> {
-        let (Some(claim), _) = self.find_claim(key, None).await? else { return Ok(()) };
+    async fn delete_if_waiting(
+        &self,
+        actor: &Actor,
+        prefix: &Bytes,
+        key: &Bytes,
+    ) -> Result<(), Status> {
+        let (Some(claim), _) = self.find_claim(actor, key, None).await? else { return Ok(()) };
         let view = self.published.load().view.clone();
         let older = below(prefix, SortOrder::Descend, claim.create_revision.0 - 1);
         let Some(older) = self.first(&view, older).await? else { return Ok(()) };
         let compare = [older, claim].map(|kv| was_created(&kv.key, kv.create_revision.0)).into();
         let txn = pb::TxnRequest { compare, success: vec![op(delete(key))], failure: Vec::new() };
-        self.write(RequestKind::Txn, &txn).await.map(drop)
+        self.write(actor, RequestKind::Txn, &txn).await.map(drop)
     }
 
     /// Changes a key if it is still the one that this revision created. Returns the revision after that; none if it is not.
     pub(super) async fn change_claim(
         &self,
+        actor: &Actor,
         key: &Bytes,
         created: i64,
         change: Request,
     ) -> Result<Option<Revision>, Status> {
         let compare = vec![was_created(key, created)];
         let txn = pb::TxnRequest { compare, success: vec![op(change)], failure: Vec::new() };
-        let (outcome, revision) = self.write(RequestKind::Txn, &txn).await?;
+        let (outcome, revision) = self.write(actor, RequestKind::Txn, &txn).await?;
         let Outcome::Txn(done) = outcome else { return Err(unexpected(&outcome)) };
         Ok(done.succeeded.then_some(revision))
     }
@@ -196,9 +210,9 @@ impl ApiService {
         if is_refused { Err(status::busy()) } else { Ok(stream) }
     }
 
-    async fn grant_lease(&self, ttl: i64) -> Result<i64, Status> {
+    async fn grant_lease(&self, actor: &Actor, ttl: i64) -> Result<i64, Status> {
         let request = pb::LeaseGrantRequest { ttl, id: self.lease_ids.next() };
-        self.write(RequestKind::LeaseGrant, &request).await.map(|_| request.id)
+        self.write(actor, RequestKind::LeaseGrant, &request).await.map(|_| request.id)
     }
 }
 
@@ -209,6 +223,7 @@ impl Claim {
         self.until_oldest().await?;
         self.service.read_barrier().await?;
         let published = self.service.published.load();
+        authorize(&published, &self.actor, Action::Read(Span::One(&self.key)))?;
         let range = Range { key: self.key.clone(), ..Range::default() };
         let found = published.view.range(&range).unwrap_or_default().kvs.pop();
         let exists = found.is_some_and(|kv| kv.create_revision.0 == self.created);
@@ -258,16 +273,24 @@ impl Drop for Claim {
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
         let (service, prefix, key) =
             (Arc::clone(&self.service), self.prefix.clone(), self.key.clone());
-        let (created, on_drop) = (self.created, self.on_drop);
+        let (actor, created, on_drop) = (self.actor.clone(), self.created, self.on_drop);
         // If this fails the lease ends the claim, too.
         runtime.spawn(async move {
             match on_drop {
                 OnDrop::Keep => Ok(()),
-                OnDrop::Delete => service.change_claim(&key, created, delete(&key)).await.map(drop),
-                OnDrop::DeleteIfWaiting => service.delete_if_waiting(&prefix, &key).await,
+                OnDrop::Delete => {
+                    service.change_claim(&actor, &key, created, delete(&key)).await.map(drop)
+                }
+                OnDrop::DeleteIfWaiting => service.delete_if_waiting(&actor, &prefix, &key).await,
             }
         });
     }
+}
+
+/// Decides whether an actor may see the claims to a name.
+pub(super) fn authorize_name(state: &ReadState, actor: &Actor, name: &[u8]) -> Result<(), Status> {
+    let prefix = prefix_of(name);
+    authorize(state, actor, Action::Read(Span::new(&prefix, &end_of(&prefix))))
 }
 
 /// Describes the deletion of a key.

@@ -6,8 +6,9 @@ use crate::config::urls::Url;
 use crate::limits::{MEMBER_CHANGE_PAUSE, PEER_URLS_BYTES_MAX};
 use crate::os::random::random_u64;
 use crate::threads::pending_requests;
+use prost::Message as _;
 use proto::etcdserverpb as pb;
-use replica::{FeatureLevel, Input, Member, MemberRefusal, Proposal, Reply, RequestKind};
+use replica::{Actor, FeatureLevel, Input, Member, MemberRefusal, Proposal, Reply, RequestKind};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -21,17 +22,21 @@ pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
         "MemberList" => Method::Unary(|service, _, message, call| {
             call.answer_in_task(message, |request| Arc::clone(service).member_list(request));
         }),
-        "MemberAdd" => Method::Unary(|service, _, message, call| {
-            call.answer_in_task(message, |request| Arc::clone(service).member_add(request));
+        "MemberAdd" => Method::Unary(|service, caller, message, call| {
+            let (service, actor) = (Arc::clone(service), caller.actor.clone());
+            call.answer_in_task(message, |request| service.member_add(actor, request));
         }),
-        "MemberRemove" => Method::Unary(|service, _, message, call| {
-            call.answer_in_task(message, |request| Arc::clone(service).member_remove(request));
+        "MemberRemove" => Method::Unary(|service, caller, message, call| {
+            let (service, actor) = (Arc::clone(service), caller.actor.clone());
+            call.answer_in_task(message, |request| service.member_remove(actor, request));
         }),
-        "MemberUpdate" => Method::Unary(|service, _, message, call| {
-            call.answer_in_task(message, |request| Arc::clone(service).member_update(request));
+        "MemberUpdate" => Method::Unary(|service, caller, message, call| {
+            let (service, actor) = (Arc::clone(service), caller.actor.clone());
+            call.answer_in_task(message, |request| service.member_update(actor, request));
         }),
-        "MemberPromote" => Method::Unary(|service, _, message, call| {
-            call.answer_in_task(message, |request| Arc::clone(service).member_promote(request));
+        "MemberPromote" => Method::Unary(|service, caller, message, call| {
+            let (service, actor) = (Arc::clone(service), caller.actor.clone());
+            call.answer_in_task(message, |request| service.member_promote(actor, request));
         }),
         _ => return None,
     })
@@ -51,6 +56,7 @@ impl ApiService {
 
     async fn member_add(
         self: Arc<Self>,
+        actor: Actor,
         request: pb::MemberAddRequest,
     ) -> Result<pb::MemberAddResponse, Status> {
         let (id, is_learner) = (new_id()?, request.is_learner);
@@ -59,35 +65,38 @@ impl ApiService {
         let member =
             pb::Member { id, peer_urls: peer_urls.clone(), is_learner, ..pb::Member::default() };
         let add = AddMember { peer_urls, is_learner, learners_max, ..AddMember::default() };
-        self.change_member(id, Change::Add(add)).await?;
+        self.change_member(&actor, id, Change::Add(add)).await?;
         let (header, members) = self.header_and_members();
         Ok(pb::MemberAddResponse { header, member: Some(member), members })
     }
 
     async fn member_remove(
         self: Arc<Self>,
+        actor: Actor,
         request: pb::MemberRemoveRequest,
     ) -> Result<pb::MemberRemoveResponse, Status> {
-        self.change_member(request.id, Change::Remove(RemoveMember {})).await?;
+        self.change_member(&actor, request.id, Change::Remove(RemoveMember {})).await?;
         let (header, members) = self.header_and_members();
         Ok(pb::MemberRemoveResponse { header, members })
     }
 
     async fn member_update(
         self: Arc<Self>,
+        actor: Actor,
         request: pb::MemberUpdateRequest,
     ) -> Result<pb::MemberUpdateResponse, Status> {
         let peer_urls = checked_urls(&request.peer_urls)?;
-        self.change_member(request.id, Change::Update(UpdateMember { peer_urls })).await?;
+        self.change_member(&actor, request.id, Change::Update(UpdateMember { peer_urls })).await?;
         let (header, members) = self.header_and_members();
         Ok(pb::MemberUpdateResponse { header, members })
     }
 
     async fn member_promote(
         self: Arc<Self>,
+        actor: Actor,
         request: pb::MemberPromoteRequest,
     ) -> Result<pb::MemberPromoteResponse, Status> {
-        self.change_member(request.id, Change::Promote(PromoteMember {})).await?;
+        self.change_member(&actor, request.id, Change::Promote(PromoteMember {})).await?;
         let (header, members) = self.header_and_members();
         Ok(pb::MemberPromoteResponse { header, members })
     }
@@ -110,16 +119,26 @@ impl ApiService {
     pub async fn update_own_peer_urls(&self, urls: &[Url]) -> Result<(), Status> {
         let peer_urls = checked_urls(&urls.iter().map(Url::to_string).collect::<Vec<_>>())?;
         let change = Change::Update(UpdateMember { peer_urls });
-        self.change_member(self.config.cluster.own.0, change).await
+        self.change_member(&Actor::Member, self.config.cluster.own.0, change).await
     }
 
-    async fn change_member(&self, member_id: u64, change: Change) -> Result<(), Status> {
+    async fn change_member(
+        &self,
+        actor: &Actor,
+        member_id: u64,
+        change: Change,
+    ) -> Result<(), Status> {
         let is_strict = self.config.is_reconfig_strict;
-        self.change_members(MemberChange { member_id, is_strict, change: Some(change) }).await
+        self.change_members(actor, MemberChange { member_id, is_strict, change: Some(change) })
+            .await
     }
 
     /// Has the list of members changed when it is this change's turn, and waits until consensus has followed.
-    pub(super) async fn change_members(&self, change: MemberChange) -> Result<(), Status> {
+    pub(super) async fn change_members(
+        &self,
+        actor: &Actor,
+        change: MemberChange,
+    ) -> Result<(), Status> {
         let (began, timeout) = (Instant::now(), self.config.request_timeout());
         // A new cluster needs a moment to find out what all of its members support.
         while self.published.load().cluster.feature_level < FeatureLevel::MEMBERS {
@@ -135,7 +154,8 @@ impl ApiService {
             .await
             .map_err(|_| status::failed(&Reply::TimedOut, status::Access::Write))?;
         loop {
-            let proposal = Proposal::new(RequestKind::MemberChange, &change);
+            let proposal =
+                Proposal::encoded_for(actor, RequestKind::MemberChange, &change.encode_to_vec());
             let reply =
                 pending_requests::submit_and_wait(|request| Input::Propose { request, proposal })
                     .await;

@@ -1,6 +1,6 @@
 //! The service `v3electionpb.Election`: elections that this member takes part in for its clients.
 
-use super::claims::{as_unknown, delete, end_of, prefix_of};
+use super::claims::{as_unknown, authorize_name, delete, end_of, prefix_of};
 use super::service::ApiService;
 use crate::call::{Method, Requests, Responses, decode};
 use bytes::Bytes;
@@ -11,39 +11,41 @@ use proto::etcdserverpb::{PutRequest, ResponseHeader, WatchCreateRequest};
 use proto::mvccpb::KeyValue;
 use proto::mvccpb::event::EventType;
 use proto::v3electionpb as pb;
+use replica::Actor;
 use std::sync::Arc;
 use tonic::Status;
 
 /// Finds a method of `v3electionpb.Election`.
 pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
     Some(match name {
-        "Campaign" => Method::Unary(|service, _, message, call| {
-            let service = Arc::clone(service);
+        "Campaign" => Method::Unary(|service, caller, message, call| {
+            let (service, actor) = (Arc::clone(service), caller.actor.clone());
             call.answer_in_task(message, |request| async {
-                let campaign = Arc::clone(&service).campaign(request);
+                let campaign = Arc::clone(&service).campaign(actor, request);
                 service.serve_lasting(false, campaign).await.map_err(as_unknown)
             });
         }),
-        "Proclaim" => Method::Unary(|service, _, message, call| {
-            let service = Arc::clone(service);
+        "Proclaim" => Method::Unary(|service, caller, message, call| {
+            let (service, actor) = (Arc::clone(service), caller.actor.clone());
             call.answer_in_task(message, |request| async move {
-                service.proclaim(request).await.map_err(as_unknown)
+                service.proclaim(actor, request).await.map_err(as_unknown)
             });
         }),
-        "Resign" => Method::Unary(|service, _, message, call| {
-            let service = Arc::clone(service);
+        "Resign" => Method::Unary(|service, caller, message, call| {
+            let (service, actor) = (Arc::clone(service), caller.actor.clone());
             call.answer_in_task(message, |request| async move {
-                service.resign(request).await.map_err(as_unknown)
+                service.resign(actor, request).await.map_err(as_unknown)
             });
         }),
-        "Leader" => Method::Unary(|service, _, message, call| {
-            let service = Arc::clone(service);
+        "Leader" => Method::Unary(|service, caller, message, call| {
+            let (service, actor) = (Arc::clone(service), caller.actor.clone());
             call.answer_in_task(message, |request| async move {
-                service.leader(request).await.map_err(as_unknown)
+                service.leader(actor, request).await.map_err(as_unknown)
             });
         }),
         "Observe" => Method::Streaming(|service, caller, requests, responses| {
-            let observe = Arc::clone(&service).observe(requests, responses.lasting());
+            let observe =
+                Arc::clone(&service).observe(caller.actor.clone(), requests, responses.lasting());
             Box::pin(service.serve_lasting(caller.requires_leader(), observe.map_err(as_unknown)))
         }),
         _ => return None,
@@ -54,15 +56,17 @@ impl ApiService {
     /// Waits until the client leads. If it gives up before, its claim goes.
     async fn campaign(
         self: Arc<Self>,
+        actor: Actor,
         request: pb::CampaignRequest,
     ) -> Result<pb::CampaignResponse, Status> {
         self.check_leases()?;
         let pb::CampaignRequest { name, lease, value } = request;
         let claim = loop {
-            let mut claim = self.claim(&name, lease, value.clone()).await?;
+            let mut claim = self.claim(&actor, &name, lease, value.clone()).await?;
             if claim.value_before.as_ref().is_some_and(|before| *before != value) {
                 let put = put(&claim.key, value.clone(), claim.lease);
-                let is_changed = self.change_claim(&claim.key, claim.created, put).await?.is_some();
+                let is_changed =
+                    self.change_claim(&actor, &claim.key, claim.created, put).await?.is_some();
                 if !is_changed {
                     return Err(not_leader());
                 }
@@ -81,10 +85,11 @@ impl ApiService {
 
     async fn proclaim(
         self: Arc<Self>,
+        actor: Actor,
         request: pb::ProclaimRequest,
     ) -> Result<pb::ProclaimResponse, Status> {
         let pb::LeaderKey { key, rev, lease, .. } = request.leader.ok_or_else(missing_leader)?;
-        let changed = self.change_claim(&key, rev, put(&key, request.value, lease)).await?;
+        let changed = self.change_claim(&actor, &key, rev, put(&key, request.value, lease)).await?;
         let header = self.header(changed.ok_or_else(not_leader)?);
         Ok(pb::ProclaimResponse { header: Some(header) })
     }
@@ -92,29 +97,33 @@ impl ApiService {
     /// Gives leadership up. Who does not lead any more has nothing to do.
     async fn resign(
         self: Arc<Self>,
+        actor: Actor,
         request: pb::ResignRequest,
     ) -> Result<pb::ResignResponse, Status> {
         let pb::LeaderKey { key, rev, .. } = request.leader.ok_or_else(missing_leader)?;
-        let changed = self.change_claim(&key, rev, delete(&key)).await?;
+        let changed = self.change_claim(&actor, &key, rev, delete(&key)).await?;
         let revision = changed.unwrap_or_else(|| self.published.load().view.revision());
         Ok(pb::ResignResponse { header: Some(self.header(revision)) })
     }
 
     async fn leader(
         self: Arc<Self>,
+        actor: Actor,
         request: pb::LeaderRequest,
     ) -> Result<pb::LeaderResponse, Status> {
-        let (header, leader) = self.current_leader(&request.name).await?;
+        let (header, leader) = self.current_leader(&actor, &request.name).await?;
         let kv = leader.ok_or_else(|| Status::unknown("election: no leader"))?;
         Ok(pb::LeaderResponse { header: Some(header), kv: Some(kv) })
     }
 
     async fn current_leader(
         &self,
+        actor: &Actor,
         name: &[u8],
     ) -> Result<(ResponseHeader, Option<KeyValue>), Status> {
         self.read_barrier().await?;
         let published = self.published.load_full();
+        authorize_name(&published, actor, name)?;
         let leader = self.owner(&published.view, name).await?.map(watchers::key_value);
         Ok((self.header_of(&published), leader))
     }
@@ -122,12 +131,13 @@ impl ApiService {
     /// Sends who leads, each value of that leader, and then the next one.
     async fn observe(
         self: Arc<Self>,
+        actor: Actor,
         requests: Requests,
         mut responses: Responses,
     ) -> Result<(), Status> {
         let request: pb::LeaderRequest = decode(requests.only().await?)?;
         loop {
-            let (header, leader) = self.current_leader(&request.name).await?;
+            let (header, leader) = self.current_leader(&actor, &request.name).await?;
             let Some(leader) = leader else {
                 self.first_candidate(&request.name, header.revision).await?;
                 continue;
@@ -140,6 +150,7 @@ impl ApiService {
             let mut leads = true;
             while leads {
                 let changes = self.next_changes(&stream).await;
+                authorize_name(&self.published.load(), &actor, &request.name)?;
                 // A watch that ended, too, is a reason to look who leads.
                 leads = !changes.canceled;
                 for event in changes.events {

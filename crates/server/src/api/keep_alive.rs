@@ -3,12 +3,14 @@
 
 use super::service::ApiService;
 use super::writes::unexpected;
+use crate::auth::ClientCredentials;
 use crate::call::{Requests, Responses, decode};
 use crate::limits::LEASE_REQUESTS_MAX;
+use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{join_all, try_join};
 use proto::etcdserverpb as pb;
-use replica::{LeaseQuery, Reply};
+use replica::{LeaseChecks, LeaseQuery, Reply};
 use std::sync::Arc;
 use std::time::Instant;
 use store::LeaseId;
@@ -29,22 +31,24 @@ impl ApiService {
     /// Answers each request of a stream, in order.
     pub(super) async fn keep_alive(
         self: Arc<Self>,
+        credentials: ClientCredentials,
         requests: Requests,
         responses: Responses,
     ) -> Result<(), Status> {
         self.check_leases()?;
         let (recorded, unanswered) = unbounded_channel();
-        let recording = self.record_renewals(requests, recorded);
+        let recording = self.record_renewals(&credentials, requests, recorded);
         try_join(recording, self.answer_renewals(unanswered, responses)).await.map(drop)
     }
 
     /// Renews the leases of all requests. Those that came together are renewed together.
     async fn record_renewals(
         &self,
+        credentials: &ClientCredentials,
         mut requests: Requests,
         recorded: UnboundedSender<Renewals>,
     ) -> Result<(), Status> {
-        let mut has_more = true;
+        let (mut has_more, mut checks) = (true, LeaseChecks::default());
         while has_more && let Some(first) = requests.next().await? {
             let mut messages = vec![first];
             while has_more
@@ -56,10 +60,33 @@ impl ApiService {
                 messages.extend(next);
             }
             let place = requests.queue_renewals(messages.len()).await;
-            let renew = async |message| self.renew(decode(message)?).await;
-            let _ = recorded.send((join_all(messages.into_iter().map(renew)).await, place));
+            let allowed = Box::pin(self.authorized(credentials, messages, &mut checks)).await;
+            let renew = async |request: Result<_, Status>| self.renew(request?).await;
+            let _ = recorded.send((join_all(allowed.into_iter().map(renew)).await, place));
         }
         Ok(())
+    }
+
+    /// Decodes and authorizes requests, up to the first that fails and thereby ends the stream.
+    async fn authorized(
+        &self,
+        credentials: &ClientCredentials,
+        messages: Vec<Bytes>,
+        checks: &mut LeaseChecks,
+    ) -> Vec<Result<pb::LeaseKeepAliveRequest, Status>> {
+        let (mut requests, actor) = (Vec::new(), self.identify(credentials).await);
+        for message in messages {
+            let allowed = async {
+                let (actor, request): (_, pb::LeaseKeepAliveRequest) =
+                    (actor.as_ref().map_err(Status::clone)?, decode(message)?);
+                self.authorize_lease(actor, LeaseId(request.id), checks).await.map(|()| request)
+            };
+            requests.push(allowed.await);
+            if requests.last().is_some_and(Result::is_err) {
+                break;
+            }
+        }
+        requests
     }
 
     async fn answer_renewals(

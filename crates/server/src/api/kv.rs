@@ -1,5 +1,6 @@
 //! The service `etcdserverpb.KV`: keys and values.
 
+use super::access::authorize;
 use super::outcome;
 use super::range_pages::RangePages;
 use super::reads::{self, Read};
@@ -12,9 +13,9 @@ use crate::limits::{
 use crate::threads::pending_requests::{self, DeadlinePassed};
 use bytes::Bytes;
 use proto::etcdserverpb as pb;
-use replica::{Input, Reply, RequestKind};
+use replica::{Action, Actor, Input, Reply, RequestKind};
 use std::sync::Arc;
-use store::{Command, Outcome, Range, Refusal, Txn};
+use store::{Command, Outcome, Range, Refusal, Span, Txn};
 use tokio::sync::SemaphorePermit;
 use tonic::Status;
 
@@ -26,28 +27,31 @@ pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
         "Txn" => Method::Unary(ApiService::txn),
         "DeleteRange" => Method::Unary(ApiService::delete_range),
         "Compact" => Method::Unary(ApiService::compact),
-        "RangeStream" => Method::Streaming(|service, _, requests, responses| {
-            Box::pin(service.range_stream(requests, responses))
+        "RangeStream" => Method::Streaming(|service, caller, requests, responses| {
+            Box::pin(service.range_stream(caller.actor.clone(), requests, responses))
         }),
         _ => return None,
     })
 }
 
 impl ApiService {
-    fn range(self: &Arc<Self>, _: &Caller, message: Bytes, call: Call) {
+    fn range(self: &Arc<Self>, caller: &Caller, message: Bytes, call: Call) {
         match checked_range(message) {
-            Ok((range, Consistency::Serializable)) => self.read(call, Read::Range(range)),
+            Ok((range, Consistency::Serializable)) => {
+                self.read(call, caller.actor.clone(), Read::Range(range))
+            }
             Ok((range, Consistency::Linearizable)) => {
-                self.read_linearizable(call, Read::Range(range))
+                self.read_linearizable(call, caller.actor.clone(), Read::Range(range))
             }
             Err(status) => call.refuse(&status),
         }
     }
 
-    fn put(self: &Arc<Self>, _: &Caller, mut message: Bytes, call: Call) {
+    fn put(self: &Arc<Self>, caller: &Caller, mut message: Bytes, call: Call) {
         let put = decode_sound(&mut message).map(|put| Command::Put(replica::put(put)));
         let checked = put.and_then(|put| self.check(&put));
-        let proposal = checked.and_then(|()| self.proposal(RequestKind::Put, &message));
+        let proposal =
+            checked.and_then(|()| self.proposal(&caller.actor, RequestKind::Put, &message));
         self.propose(call, proposal, |service, outcome, revision| match outcome {
             Outcome::Put { prev } => Ok(pb::PutResponse {
                 header: Some(service.header(revision)),
@@ -57,14 +61,14 @@ impl ApiService {
         });
     }
 
-    fn delete_range(self: &Arc<Self>, _: &Caller, mut message: Bytes, call: Call) {
+    fn delete_range(self: &Arc<Self>, caller: &Caller, mut message: Bytes, call: Call) {
         let delete = decode_sound(&mut message).map(replica::delete_range);
         let checked = delete.and_then(|delete| {
             let cost = self.published.load().view.delete_cost(&delete);
             self.check(&Command::DeleteRange(delete)).map(|()| cost)
         });
         let (cost, proposal) = match checked {
-            Ok(cost) => (cost, self.proposal(RequestKind::DeleteRange, &message)),
+            Ok(cost) => (cost, self.proposal(&caller.actor, RequestKind::DeleteRange, &message)),
             Err(status) => return call.refuse(&status),
         };
         self.propose_costly(call, proposal, cost, |service, outcome, revision| match outcome {
@@ -77,13 +81,13 @@ impl ApiService {
         });
     }
 
-    fn txn(self: &Arc<Self>, _: &Caller, mut message: Bytes, call: Call) {
+    fn txn(self: &Arc<Self>, caller: &Caller, mut message: Bytes, call: Call) {
         let (txn, consistency) = match self.checked_txn(&mut message) {
             Ok(checked) => checked,
             Err(status) => return call.refuse(&status),
         };
         if !reads::is_read(&self.published.load().view, &txn) {
-            let proposal = self.proposal(RequestKind::Txn, &message);
+            let proposal = self.proposal(&caller.actor, RequestKind::Txn, &message);
             let cost = self.published.load().view.txn_cost(&txn);
             let answer: Answer<pb::TxnResponse> = |service, outcome, revision| match outcome {
                 Outcome::Txn(result) => Ok(outcome::txn(Some(service.header(revision)), result)),
@@ -92,8 +96,10 @@ impl ApiService {
             return self.propose_costly(call, proposal, cost, answer);
         }
         match consistency {
-            Consistency::Serializable => self.read(call, Read::Txn(txn)),
-            Consistency::Linearizable => self.read_linearizable(call, Read::Txn(txn)),
+            Consistency::Serializable => self.read(call, caller.actor.clone(), Read::Txn(txn)),
+            Consistency::Linearizable => {
+                self.read_linearizable(call, caller.actor.clone(), Read::Txn(txn))
+            }
         }
     }
 
@@ -113,10 +119,10 @@ impl ApiService {
         Ok((txn, consistency))
     }
 
-    fn compact(self: &Arc<Self>, _: &Caller, mut message: Bytes, call: Call) {
+    fn compact(self: &Arc<Self>, caller: &Caller, mut message: Bytes, call: Call) {
         let request = decode_sound(&mut message);
         let proposal = request.and_then(|request: pb::CompactionRequest| {
-            let proposal = self.proposal(RequestKind::Compact, &message)?;
+            let proposal = self.proposal(&caller.actor, RequestKind::Compact, &message)?;
             Ok(if request.physical { proposal.physical() } else { proposal })
         });
         self.propose(call, proposal, |service, outcome, revision| match outcome {
@@ -130,11 +136,12 @@ impl ApiService {
     /// Answers a range in parts, all of one revision. The last part has header and count.
     async fn range_stream(
         self: Arc<Self>,
+        actor: Actor,
         requests: Requests,
         mut responses: Responses,
     ) -> Result<(), Status> {
         let message = requests.only().await?;
-        let (mut pages, swept, _permit) = self.streamed_range(message).await?;
+        let (mut pages, swept, _permit) = self.streamed_range(&actor, message).await?;
         let mut keys_max = RANGE_STREAM_FIRST_KEYS;
         let bytes_max = self.config.request_bytes_max.min(RANGE_STREAM_PART_BYTES);
         let sent = async {
@@ -151,6 +158,7 @@ impl ApiService {
 
     async fn streamed_range(
         &self,
+        actor: &Actor,
         message: Bytes,
     ) -> Result<(RangePages, u64, Option<SemaphorePermit<'_>>), Status> {
         let request: pb::RangeRequest = decode(message.clone())?;
@@ -174,6 +182,7 @@ impl ApiService {
         }
         let permit = self.permit_if(RangePages::is_held_whole(&range)).await;
         let published = self.published.load_full();
+        authorize(&published, actor, Action::Read(Span::new(&range.key, &range.range_end)))?;
         let (header, swept) = (self.header_of(&published), published.view.swept_bytes());
         let (length, _) = reads::estimate(&published.view, &Read::Range(range.clone()));
         let pages =
@@ -182,11 +191,11 @@ impl ApiService {
     }
 
     /// Reads after the published state holds every write that was acknowledged before the call.
-    fn read_linearizable(self: &Arc<Self>, call: Call, read: Read) {
+    fn read_linearizable(self: &Arc<Self>, call: Call, actor: Actor, read: Read) {
         let service = Arc::clone(self);
         let deadline = call.deadline;
         let next = move |reply| match reply {
-            Ok(Reply::Readable) => service.read(call, read),
+            Ok(Reply::Readable) => service.read(call, actor, read),
             Ok(reply) => call.refuse(&status::failed(&reply, status::Access::Read)),
             Err(DeadlinePassed) => call.refuse(&status::deadline()),
         };

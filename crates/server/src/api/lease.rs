@@ -1,7 +1,9 @@
 //! The service `etcdserverpb.Lease`: keys that are deleted when nobody renews their lease any more.
 
+use super::access::authorize;
 use super::service::ApiService;
 use super::writes::unexpected;
+use crate::auth::ClientCredentials;
 use crate::call::{Call, Caller, LongMessage, Method, decode, decode_sound, status};
 use crate::limits::{MEDIUM_READ_KEYS_MAX, SHORT_READ_KEYS_MAX};
 use crate::threads::pending_requests::submit_and_wait;
@@ -9,7 +11,7 @@ use crate::threads::readers::Length;
 use bytes::Bytes;
 use prost::Message;
 use proto::etcdserverpb as pb;
-use replica::{Input, LeaseQuery, Reply, RequestKind};
+use replica::{Action, Actor, Input, LeaseChecks, LeaseQuery, Reply, RequestKind};
 use std::sync::Arc;
 use store::{Command, Cost, LeaseId, Outcome};
 use tonic::Status;
@@ -25,11 +27,14 @@ pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
         "LeaseGrant" => Method::Unary(ApiService::lease_grant),
         "LeaseRevoke" => Method::Unary(ApiService::lease_revoke),
         "LeaseKeepAlive" => Method::Streaming(|service, caller, requests, responses| {
-            let keep_alive = Arc::clone(&service).keep_alive(requests, responses.lasting());
+            let credentials = ClientCredentials::of(caller);
+            let keep_alive =
+                Arc::clone(&service).keep_alive(credentials, requests, responses.lasting());
             Box::pin(service.serve_lasting(caller.requires_leader(), keep_alive))
         }),
-        "LeaseTimeToLive" => Method::Unary(|service, _, message, call| {
-            call.answer_in_task(message, |request| Arc::clone(service).time_to_live(request));
+        "LeaseTimeToLive" => Method::Unary(|service, caller, message, call| {
+            let (service, actor) = (Arc::clone(service), caller.actor.clone());
+            call.answer_in_task(message, |request| service.time_to_live(actor, request));
         }),
         "LeaseLeases" => Method::Unary(ApiService::leases),
         _ => return None,
@@ -37,14 +42,14 @@ pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
 }
 
 impl ApiService {
-    fn lease_grant(self: &Arc<Self>, _: &Caller, message: Bytes, call: Call) {
+    fn lease_grant(self: &Arc<Self>, caller: &Caller, message: Bytes, call: Call) {
         let proposal = decode(message).and_then(|request: pb::LeaseGrantRequest| {
             self.check_leases()?;
             let id = if request.id == 0 { self.lease_ids.next() } else { request.id };
             let ttl = request.ttl.max(self.config.lease_ttl_min());
             let request = pb::LeaseGrantRequest { ttl, id };
             self.check(&Command::LeaseGrant(replica::lease_grant(&request)))?;
-            self.proposal(RequestKind::LeaseGrant, &request.encode_to_vec())
+            self.proposal(&caller.actor, RequestKind::LeaseGrant, &request.encode_to_vec())
         });
         self.propose(call, proposal, |service, outcome, revision| match outcome {
             Outcome::LeaseGrant(lease) => Ok(pb::LeaseGrantResponse {
@@ -57,15 +62,34 @@ impl ApiService {
         });
     }
 
-    fn lease_revoke(self: &Arc<Self>, _: &Caller, message: Bytes, call: Call) {
-        let (mut keys, mut message) = (0, message);
-        let request = decode_sound(&mut message);
-        let proposal = request.and_then(|request: pb::LeaseRevokeRequest| {
-            self.check_leases()?;
-            let lease = self.published.load().view.lease(LeaseId(request.id));
-            keys = lease.map_or(0, |lease| lease.keys);
-            self.proposal(RequestKind::LeaseRevoke, &message)
+    /// Authorizes a revocation before it is proposed too. The leader renews no lease while one is
+    /// in the log, so a stream of denied ones could make a lease expire.
+    fn lease_revoke(self: &Arc<Self>, caller: &Caller, mut message: Bytes, call: Call) {
+        let lease = match decode_sound(&mut message) {
+            Ok(pb::LeaseRevokeRequest { id }) => LeaseId(id),
+            Err(status) => return call.refuse(&status),
+        };
+        let (service, actor) = (Arc::clone(self), caller.actor.clone());
+        if actor == Actor::Anonymous {
+            return service.propose_revocation(call, &actor, lease, &message);
+        }
+        tokio::spawn(async move {
+            match service.authorize_lease(&actor, lease, &mut LeaseChecks::default()).await {
+                Ok(()) => service.propose_revocation(call, &actor, lease, &message),
+                Err(status) => call.refuse(&status),
+            }
         });
+    }
+
+    fn propose_revocation(
+        self: &Arc<Self>,
+        call: Call,
+        actor: &Actor,
+        lease: LeaseId,
+        message: &[u8],
+    ) {
+        let proposal = self.proposal(actor, RequestKind::LeaseRevoke, message);
+        let keys = self.published.load().view.lease(lease).map_or(0, |lease| lease.keys);
         let cost = Cost { keys, ..Cost::default() };
         self.propose_costly(call, proposal, cost, |service, outcome, revision| match outcome {
             Outcome::LeaseRevoke { .. } => {
@@ -77,6 +101,7 @@ impl ApiService {
 
     async fn time_to_live(
         self: Arc<Self>,
+        actor: Actor,
         request: pb::LeaseTimeToLiveRequest,
     ) -> Result<pb::LeaseTimeToLiveResponse, Status> {
         self.check_leases()?;
@@ -94,13 +119,17 @@ impl ApiService {
                 ..pb::LeaseTimeToLiveResponse::default()
             });
         };
+        let list = move |_: &dyn Fn() -> bool| {
+            authorize(&published, &actor, Action::ReadLease(lease))?;
+            Ok::<_, Status>(published.view.lease_keys(lease))
+        };
         let keys = match found.keys {
             _ if !request.keys => Vec::new(),
-            count if count <= SHORT_READ_KEYS_MAX as u64 => published.view.lease_keys(lease),
+            count if count <= SHORT_READ_KEYS_MAX as u64 => list(&|| true)?,
             count => {
                 let length =
                     if count <= MEDIUM_READ_KEYS_MAX { Length::Medium } else { Length::Long };
-                self.shared.readers.run(length, move |_| published.view.lease_keys(lease)).await
+                self.shared.readers.run(length, list).await?
             }
         };
         let (ttl, granted_ttl) = (remaining / 1000, found.ttl);
@@ -121,17 +150,21 @@ impl ApiService {
     }
 
     /// Lists the leases of the published state.
-    fn leases(self: &Arc<Self>, _: &Caller, message: Bytes, call: Call) {
+    fn leases(self: &Arc<Self>, caller: &Caller, message: Bytes, call: Call) {
         if let Err(status) = decode::<pb::LeaseLeasesRequest>(message) {
             return call.refuse(&status);
         }
-        let published = self.published.load();
-        let (header, view) = (self.header_of(&published), published.view.clone());
-        let charge = call.charge(LISTED_BYTES * view.lease_count());
+        let (published, actor) = (self.published.load_full(), caller.actor.clone());
+        let header = self.header_of(&published);
+        let charge = call.charge(LISTED_BYTES * published.view.lease_count());
+        // Only an administrator's list is authorized without a look at each leased key.
+        let is_admin = authorize(&published, &actor, Action::Administer).is_ok();
         let encode = move |_: &dyn Fn() -> bool| {
+            authorize(&published, &actor, Action::ListLeases)?;
             let mut response = LongMessage::new(charge);
             response.add(&pb::LeaseLeasesResponse { header: Some(header), leases: Vec::new() });
-            let mut leases = view.leases().map(|lease| pb::LeaseStatus { id: lease.id.0 });
+            let mut leases =
+                published.view.leases().map(|lease| pb::LeaseStatus { id: lease.id.0 });
             loop {
                 let part: Vec<_> = leases.by_ref().take(LIST_PART).collect();
                 if part.is_empty() {
@@ -140,7 +173,7 @@ impl ApiService {
                 response.add(&pb::LeaseLeasesResponse { header: None, leases: part });
             }
         };
-        call.after_reader(Length::Medium, encode, Call::send);
+        call.after_reader(if is_admin { Length::Medium } else { Length::Long }, encode, Call::send);
     }
 
     /// Refuses what needs leases while a member runs a release without them.

@@ -7,7 +7,7 @@ use crate::call::Method;
 use bytes::Bytes;
 use proto::etcdserverpb::DeleteRangeRequest;
 use proto::v3lockpb as pb;
-use replica::RequestKind;
+use replica::{Actor, RequestKind};
 use std::sync::Arc;
 use store::Outcome;
 use tonic::Status;
@@ -15,17 +15,17 @@ use tonic::Status;
 /// Finds a method of `v3lockpb.Lock`.
 pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
     Some(match name {
-        "Lock" => Method::Unary(|service, _, message, call| {
-            let service = Arc::clone(service);
+        "Lock" => Method::Unary(|service, caller, message, call| {
+            let (service, actor) = (Arc::clone(service), caller.actor.clone());
             call.answer_in_task(message, |request| async {
-                let lock = Arc::clone(&service).lock(request);
+                let lock = Arc::clone(&service).lock(actor, request);
                 service.serve_lasting(false, lock).await.map_err(as_unknown)
             });
         }),
-        "Unlock" => Method::Unary(|service, _, message, call| {
-            let service = Arc::clone(service);
+        "Unlock" => Method::Unary(|service, caller, message, call| {
+            let (service, actor) = (Arc::clone(service), caller.actor.clone());
             call.answer_in_task(message, |request| async move {
-                service.unlock(request).await.map_err(as_unknown)
+                service.unlock(actor, request).await.map_err(as_unknown)
             });
         }),
         _ => return None,
@@ -34,10 +34,14 @@ pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
 
 impl ApiService {
     /// Waits until the client has the lock. If it gives up before, its claim goes.
-    async fn lock(self: Arc<Self>, request: pb::LockRequest) -> Result<pb::LockResponse, Status> {
+    async fn lock(
+        self: Arc<Self>,
+        actor: Actor,
+        request: pb::LockRequest,
+    ) -> Result<pb::LockResponse, Status> {
         self.check_leases()?;
         loop {
-            let mut claim = self.claim(&request.name, request.lease, Bytes::new()).await?;
+            let mut claim = self.claim(&actor, &request.name, request.lease, Bytes::new()).await?;
             match claim.wait().await? {
                 None if claim.went_with_earlier_call() => {}
                 None => return Err(Status::unknown("mutex: session is expired")),
@@ -48,10 +52,11 @@ impl ApiService {
 
     async fn unlock(
         self: Arc<Self>,
+        actor: Actor,
         request: pb::UnlockRequest,
     ) -> Result<pb::UnlockResponse, Status> {
         let delete = DeleteRangeRequest { key: request.key, ..Default::default() };
-        let (outcome, revision) = self.write(RequestKind::DeleteRange, &delete).await?;
+        let (outcome, revision) = self.write(&actor, RequestKind::DeleteRange, &delete).await?;
         let Outcome::DeleteRange { .. } = outcome else { return Err(unexpected(&outcome)) };
         Ok(pb::UnlockResponse { header: Some(self.header(revision)) })
     }

@@ -21,8 +21,9 @@ pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
         "Status" => Method::Unary(|service, _, message, call| {
             call.answer_in_task(message, |request| Arc::clone(service).status(request));
         }),
-        "Alarm" => Method::Unary(|service, _, message, call| {
-            call.answer_in_task(message, |request| Arc::clone(service).alarm(request));
+        "Alarm" => Method::Unary(|service, caller, message, call| {
+            let (service, actor) = (Arc::clone(service), caller.actor.clone());
+            call.answer_in_task(message, |request| service.alarm(actor, request));
         }),
         "MoveLeader" => Method::Unary(|service, _, message, call| {
             call.answer_in_task(message, |request| Arc::clone(service).move_leader(request));

@@ -1,5 +1,6 @@
 //! The service `raftkv.members.v1.Members`: what Raft-KV adds to etcd's service `Cluster`.
 
+use super::access::authorize;
 use super::cluster::{checked_urls, new_id};
 use super::service::ApiService;
 use crate::call::Method;
@@ -8,7 +9,7 @@ use crate::config::identity::Id;
 use crate::limits::PEER_URLS_BYTES_MAX;
 use proto::members::{JoinRequest, JoinResponse};
 use raft::NodeId;
-use replica::{Member, Members, ReadState};
+use replica::{Action, Actor, Member, Members, ReadState};
 use std::sync::Arc;
 use tonic::Status;
 use wire::log::member_change::Change;
@@ -17,8 +18,9 @@ use wire::log::{AddMember, MemberChange};
 /// Finds a method of `raftkv.members.v1.Members`.
 pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
     Some(match name {
-        "Join" => Method::Unary(|service, _, message, call| {
-            call.answer_in_task(message, |request| Arc::clone(service).join(request));
+        "Join" => Method::Unary(|service, caller, message, call| {
+            let (service, actor) = (Arc::clone(service), caller.actor.clone());
+            call.answer_in_task(message, |request| service.join(actor, request));
         }),
         "Status" => Method::Unary(|service, _, message, call| {
             call.answer_in_task(message, |request| Arc::clone(service).member_status(request));
@@ -39,7 +41,11 @@ enum Place {
 }
 
 impl ApiService {
-    async fn join(self: Arc<Self>, mut request: JoinRequest) -> Result<JoinResponse, Status> {
+    async fn join(
+        self: Arc<Self>,
+        actor: Actor,
+        mut request: JoinRequest,
+    ) -> Result<JoinResponse, Status> {
         request.peer_urls = checked_urls(&request.peer_urls)?;
         if request.name.len() > PEER_URLS_BYTES_MAX {
             return Err(Status::invalid_argument(
@@ -54,9 +60,17 @@ impl ApiService {
         let member_id = match place {
             Place::Listed(id) => id.0,
             Place::New(add) => {
+                authorize(&self.published.load(), &actor, Action::Administer).map_err(|_| {
+                    Status::failed_precondition(
+                        "authentication is enabled, so --join needs a peer certificate. Use peer \
+                         TLS with --peer-trusted-ca-file, or run `raft-kv member add` as an \
+                         administrator and start this member with the flags that it prints",
+                    )
+                })?;
                 let (member_id, change) = (new_id()?, Some(Change::Add(add)));
                 // It counts for nothing until it keeps up, so nobody needs to be alive in its place.
-                self.change_members(MemberChange { member_id, is_strict: false, change }).await?;
+                let change = MemberChange { member_id, is_strict: false, change };
+                self.change_members(&actor, change).await?;
                 member_id
             }
         };

@@ -2,7 +2,9 @@
 //!
 //! Handlers use only [`crate::call`], so they work over any transport.
 
+mod access;
 mod alarms;
+mod auth;
 mod claims;
 mod cluster;
 mod election;
@@ -21,10 +23,12 @@ mod piecewise;
 mod range_pages;
 mod reads;
 mod router;
+mod rules;
 mod service;
 #[cfg(test)]
 mod tests;
 mod watch;
+mod watch_access;
 mod writes;
 
 pub use alarms::alarm_type;

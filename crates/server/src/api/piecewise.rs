@@ -3,6 +3,7 @@
 //! gRPC needs a message's length before its content. So a reader thread goes over the keys once to
 //! measure them, and the network thread a second time to send them. Both read the same view.
 
+use super::access::authorize;
 use super::parts::{self, Part};
 use super::range_pages::RangePages;
 use super::reads::Read;
@@ -11,6 +12,7 @@ use crate::call::{Call, Responses, status};
 use crate::limits::{ANSWER_PIECE_BYTES, RANGE_PAGE_KEYS};
 use crate::threads::readers::Length;
 use proto::etcdserverpb as pb;
+use replica::Actor;
 use std::sync::Arc;
 use store::{LazyKeys, LazyOutcome, Op, Revision, Txn};
 use tokio::sync::SemaphorePermit;
@@ -19,14 +21,21 @@ use watchers::{Piece, Pieces};
 
 impl ApiService {
     /// Answers a read of the published state.
-    pub(super) fn read_piecewise(self: &Arc<Self>, call: Call, read: Read, length: Length) {
+    pub(super) fn read_piecewise(
+        self: &Arc<Self>,
+        call: Call,
+        actor: Actor,
+        read: Read,
+        length: Length,
+    ) {
         let is_held = match &read {
             Read::Range(range) => RangePages::is_held_whole(range),
             Read::Txn(txn) => txn_holds_keys(txn),
         };
         // The view is taken only when a thread is free, so that a queued read retains no memory.
-        let outcome = |service: &ApiService| {
+        let outcome = move |service: &ApiService| {
             let published = service.published.load_full();
+            authorize(&published, &actor, read.action())?;
             let view = &published.view;
             let outcome = match read {
                 Read::Range(range) => {

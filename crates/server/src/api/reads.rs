@@ -1,6 +1,7 @@
 //! Reads of the published state. A network thread answers short ones itself and leaves long ones to the
 //! reader threads, so that no client waits for the long read of another.
 
+use super::access::authorize;
 use super::outcome;
 use super::range_pages::{RangePages, is_plain};
 use super::service::ApiService;
@@ -11,10 +12,11 @@ use crate::limits::{
     NESTED_READ_OPS_MAX, RANGE_PAGE_KEYS, SHORT_READ_KEYS_MAX,
 };
 use crate::threads::readers::Length;
+use replica::{Action, Actor};
 use std::sync::Arc;
 use store::{
-    Compare, CompareTarget, Cost, Op, OpOutcome, Range, RangeResult, Refusal, SortTarget, Txn,
-    TxnOutcome, View,
+    Compare, CompareTarget, Cost, Op, OpOutcome, Range, RangeResult, Refusal, SortTarget, Span,
+    Txn, TxnOutcome, View,
 };
 use tonic::Status;
 
@@ -25,15 +27,29 @@ pub(super) enum Read {
     Txn(Txn),
 }
 
+impl Read {
+    /// Returns what the read asks for. It is authorized with each state that it reads, because a
+    /// queued read may see keys that were written after its permission was revoked.
+    pub(super) fn action(&self) -> Action<'_> {
+        match self {
+            Read::Range(range) => Action::Read(Span::new(&range.key, &range.range_end)),
+            Read::Txn(txn) => Action::Txn(txn),
+        }
+    }
+}
+
 impl ApiService {
     /// Reads the published state once the client has room for the answer.
-    pub(super) fn read(self: &Arc<Self>, call: Call, read: Read) {
+    pub(super) fn read(self: &Arc<Self>, call: Call, actor: Actor, read: Read) {
         let service = Arc::clone(self);
-        call.when_room(move |call| service.read_now(call, read));
+        call.when_room(move |call| service.read_now(call, actor, read));
     }
 
-    fn read_now(self: &Arc<Self>, call: Call, read: Read) {
+    fn read_now(self: &Arc<Self>, call: Call, actor: Actor, read: Read) {
         let published = self.published.load();
+        if let Err(status) = authorize(&published, &actor, read.action()) {
+            return call.refuse(&status);
+        }
         let (header, view) = (Some(self.header_of(&published)), &published.view);
         let short = match &read {
             Read::Range(range) => short_range(view, range).map(|found| found.map(Found::Range)),
@@ -41,26 +57,34 @@ impl ApiService {
         };
         match short {
             Some(Ok(found)) if call.prefers_pieces(found.payload_bytes()) => {
-                self.read_piecewise(call, read, Length::Medium);
+                self.read_piecewise(call, actor, read, Length::Medium);
             }
             Some(Ok(Found::Range(found))) => call.answer(Ok(outcome::range(header, found))),
             Some(Ok(Found::Txn(found))) => call.answer(Ok(outcome::txn(header, found))),
             Some(Err(refusal)) => call.refuse(&status::refused(&refusal)),
             None => match (estimate(view, &read), read) {
                 ((length, bytes), Read::Range(range)) if !call.prefers_pieces(bytes) => {
-                    self.read_whole(call, range, (length, bytes));
+                    self.read_whole(call, actor, range, (length, bytes));
                 }
-                ((length, _), read) => self.read_piecewise(call, read, length),
+                ((length, _), read) => self.read_piecewise(call, actor, read, length),
             },
         }
     }
 
     /// Has a reader thread encode a range in one pass, unless it is much longer than was estimated.
-    fn read_whole(self: &Arc<Self>, call: Call, range: Range, (length, bytes): (Length, usize)) {
+    fn read_whole(
+        self: &Arc<Self>,
+        call: Call,
+        actor: Actor,
+        range: Range,
+        (length, bytes): (Length, usize),
+    ) {
         let (service, charge, again) = (Arc::clone(self), call.charge(bytes), range.clone());
+        let reader = actor.clone();
         let encode = move |is_wanted: &dyn Fn() -> bool| {
             // Taken only now, so that a queued read retains no compacted data.
             let published = service.published.load_full();
+            authorize(&published, &reader, Action::Read(Span::new(&range.key, &range.range_end)))?;
             let pages =
                 RangePages::new(service.header_of(&published), published.view.clone(), range)?;
             let fits = |len| len <= MEDIUM_ANSWER_BYTES_MAX && service.shared.has_room_for(0);
@@ -69,7 +93,7 @@ impl ApiService {
         let service = Arc::clone(self);
         call.after_reader(length, encode, move |call, encoded| match encoded {
             Some(encoded) => call.send(encoded),
-            None => service.read_piecewise(call, Read::Range(again), Length::Long),
+            None => service.read_piecewise(call, actor, Read::Range(again), Length::Long),
         });
     }
 }

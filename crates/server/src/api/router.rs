@@ -1,9 +1,10 @@
 //! Finds the handler of each call.
 
+use super::rules::rule;
 use super::service::ApiService;
-use super::{cluster, election, health, kv, lease, lock, maintenance, members, watch};
+use super::{auth, cluster, election, health, kv, lease, lock, maintenance, members, watch};
 use crate::call::{Caller, Method, status};
-use replica::LeaderContact;
+use replica::{Actor, LeaderContact};
 use tonic::Status;
 use tracing::debug;
 
@@ -13,11 +14,15 @@ use tracing::debug;
 /// When there is no such method, or the member cannot serve the caller now.
 pub fn route(
     service: &ApiService,
-    caller: &Caller,
+    caller: &mut Caller,
     path: &str,
 ) -> Result<Method<ApiService>, Status> {
+    let guarded = |caller: &mut Caller| {
+        let (package, name) = path.strip_prefix('/')?.split_once('/')?;
+        Some(service.guard(caller, rule(package, name)?, method(package, name)?))
+    };
     admit(service, caller)
-        .and_then(|()| method(path).ok_or_else(|| status::unimplemented(path)))
+        .and_then(|()| guarded(caller).ok_or_else(|| status::unimplemented(path)))
         .map(|method| require_leader(service, caller, method))
         .inspect_err(
             |status| debug!(client = %caller, path, reason = status.message(), "rejected a call"),
@@ -25,29 +30,37 @@ pub fn route(
 }
 
 /// Finds the handler of a call on the peer port, which serves only the `Members` service.
+/// A caller with a peer certificate is a member; any other needs a token to change the cluster.
 ///
 /// # Errors
 /// For any other method.
 pub fn route_on_peer_port(
-    _: &ApiService,
-    _: &Caller,
+    service: &ApiService,
+    caller: &mut Caller,
     path: &str,
 ) -> Result<Method<ApiService>, Status> {
+    let auth = &service.published.load().cluster.auth;
+    caller.actor = match caller.client.common_name {
+        Some(_) => Actor::Member,
+        None => {
+            service.identifier.identify((&caller.client, caller.token()), auth).unwrap_or_default()
+        }
+    };
     let name = path.strip_prefix("/raftkv.members.v1.Members/");
     name.and_then(members::method).ok_or_else(|| {
         Status::unimplemented("the peer port does not serve this method; use a client URL")
     })
 }
 
-/// Finds a method by its path, `/package.Service/Method`. Each service knows its own.
-fn method(path: &str) -> Option<Method<ApiService>> {
-    let (service, name) = path.strip_prefix('/')?.split_once('/')?;
+/// Finds a method of `package.Service`. Each service knows its own.
+fn method(service: &str, name: &str) -> Option<Method<ApiService>> {
     match service {
         "etcdserverpb.KV" => kv::method(name),
         "etcdserverpb.Watch" => watch::method(name),
         "etcdserverpb.Lease" => lease::method(name),
         "etcdserverpb.Cluster" => cluster::method(name),
         "etcdserverpb.Maintenance" => maintenance::method(name),
+        "etcdserverpb.Auth" => auth::method(name),
         "v3lockpb.Lock" => lock::method(name),
         "v3electionpb.Election" => election::method(name),
         "raftkv.members.v1.Members" => members::method(name),
@@ -80,10 +93,12 @@ fn require_leader(
         return method;
     }
     let mut contact = service.leader_contact.subscribe();
-    Method::Later(Box::pin(async move {
-        match contact.wait_for(|contact| *contact != LeaderContact::Electing).await.as_deref() {
-            Ok(LeaderContact::Present) => Ok(method),
-            _ => Err(status::no_leader()),
-        }
+    Method::Later(Box::new(|_, caller| {
+        Box::pin(async move {
+            match contact.wait_for(|contact| *contact != LeaderContact::Electing).await.as_deref() {
+                Ok(LeaderContact::Present) => Ok((method, caller)),
+                _ => Err(status::no_leader()),
+            }
+        })
     }))
 }

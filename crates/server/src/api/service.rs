@@ -1,6 +1,7 @@
 //! The state that all methods of the API share.
 
 use super::lease_ids::LeaseIds;
+use crate::auth::{Identifier, Passwords};
 use crate::call::status;
 use crate::config::Config;
 use crate::config::identity::Id;
@@ -48,6 +49,10 @@ pub struct ApiService {
     pub stopping: AtomicBool,
     /// Turns true when calls that would never end by themselves are to end.
     pub stopped: watch::Receiver<bool>,
+    /// Issues tokens and identifies clients.
+    pub identifier: Identifier,
+    /// Hashes and checks passwords.
+    pub passwords: Passwords,
     /// Ids of leases whose clients choose none.
     pub lease_ids: LeaseIds,
     /// The published state's contact with a leader, for calls that wait until it changes.

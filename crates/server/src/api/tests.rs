@@ -19,8 +19,8 @@ use tonic::{Code, Status};
 struct Member(Arc<ApiService>);
 
 impl Member {
-    fn open_as(&self, caller: Caller, method: &str) -> MemoryClient {
-        let method = route(&self.0, &caller, &format!("/etcdserverpb.{method}")).unwrap();
+    fn open_as(&self, mut caller: Caller, method: &str) -> MemoryClient {
+        let method = route(&self.0, &mut caller, &format!("/etcdserverpb.{method}")).unwrap();
         let budget = ConnectionBudget::new(Arc::clone(&self.0.shared));
         MemoryClient::start(method, &self.0, caller, &budget)
     }

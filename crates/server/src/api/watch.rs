@@ -5,6 +5,8 @@
 
 use super::piecewise::send_piece;
 use super::service::ApiService;
+use super::watch_access::{WatchAccess, refusal};
+use crate::auth::ClientCredentials;
 use crate::call::{MessageBatch, Method, Requests, Responses, decode};
 use crate::limits::{WATCH_BURST, WATCH_REQUESTS_MAX, WATCH_WORK_MAX};
 use crate::threads::watching::WatchStream;
@@ -24,7 +26,8 @@ use watchers::{LongResponse, Next, Now, Step};
 pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
     Some(match name {
         "Watch" => Method::Streaming(|service, caller, requests, responses| {
-            let watch = Arc::clone(&service).watch(requests, responses);
+            let access = WatchAccess::new(ClientCredentials::of(caller));
+            let watch = Arc::clone(&service).watch(access, requests, responses);
             Box::pin(service.serve_lasting(caller.requires_leader(), watch))
         }),
         _ => return None,
@@ -34,6 +37,7 @@ pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
 /// A stream of watchers, and its connection.
 struct WatchCall {
     service: Arc<ApiService>,
+    access: WatchAccess,
     stream: WatchStream,
     requests: Requests,
     /// Whether the client may send more requests.
@@ -49,11 +53,13 @@ impl ApiService {
     /// Serves a stream until its client ends it.
     async fn watch(
         self: Arc<Self>,
+        access: WatchAccess,
         requests: Requests,
         responses: Responses,
     ) -> Result<(), Status> {
         let call = WatchCall {
             service: self,
+            access,
             stream: WatchStream::open(),
             requests,
             has_requests: true,
@@ -73,10 +79,11 @@ impl WatchCall {
             self.responses.room().await?;
             let mut batch = self.responses.batch();
             if let Some(request) = request {
-                self.take_requests(request, &mut batch)?;
+                // Boxed, so that an idle stream does not carry the state of this future.
+                Box::pin(self.take_requests(request, &mut batch)).await?;
             }
             let begun = Instant::now();
-            let (next, swept) = self.read(&mut batch);
+            let (next, swept) = self.read(&mut batch)?;
             let is_idle = matches!(next, Next::Idle);
             self.worked = if is_idle { Duration::ZERO } else { self.worked + begun.elapsed() };
             self.responses.send_batch(batch).await?;
@@ -148,10 +155,20 @@ impl WatchCall {
     }
 
     /// Takes a request, and others that came with it. Their answers go into the batch.
-    fn take_requests(&mut self, first: Bytes, batch: &mut MessageBatch) -> Result<(), Status> {
-        let (mut request, mut taken) = (first, 0);
+    async fn take_requests(
+        &mut self,
+        first: Bytes,
+        batch: &mut MessageBatch,
+    ) -> Result<(), Status> {
+        let (mut request, mut taken, mut has_caught_up) = (first, 0, false);
         loop {
-            if let Some(answer) = self.handle(decode(request)?) {
+            let mut answer = self.handle(decode(request.clone())?);
+            if answer.is_err() && !std::mem::replace(&mut has_caught_up, true) {
+                self.service.catch_up().await;
+                answer = self.handle(decode(request)?);
+            }
+            let header = || self.service.header_of(&self.service.published.load());
+            if let Some(answer) = answer.unwrap_or_else(|status| Some(refusal(header(), &status))) {
                 batch.push(&answer, &[]);
             }
             taken += 1;
@@ -166,16 +183,17 @@ impl WatchCall {
         }
     }
 
-    fn handle(&mut self, request: pb::WatchRequest) -> Option<pb::WatchResponse> {
-        if let Some(RequestUnion::CreateRequest(create)) = &request.request_union
-            && create.progress_notify
-            && self.notify_at.is_none()
-        {
-            self.notify_at = Some(Box::pin(tokio::time::sleep(self.notify_interval())));
-        }
+    /// Handles a request. Fails if it creates a watcher that the client may not have.
+    fn handle(&mut self, request: pb::WatchRequest) -> Result<Option<pb::WatchResponse>, Status> {
         let published = self.service.published.load();
+        if let Some(RequestUnion::CreateRequest(create)) = &request.request_union {
+            self.access.allow(&self.service, &published, create)?;
+            if create.progress_notify && self.notify_at.is_none() {
+                self.notify_at = Some(Box::pin(tokio::time::sleep(self.notify_interval())));
+            }
+        }
         let header = self.service.header_of(&published);
-        self.stream.handle(request, &Now { view: &published.view, header })
+        Ok(self.stream.handle(request, &Now { view: &published.view, header }))
     }
 
     /// Returns the configured interval and up to a tenth of it, so that not all streams are told at the same time.
@@ -187,8 +205,9 @@ impl WatchCall {
     }
 
     /// Fills the batch with responses. Returns what follows them, and the swept bytes of their view.
-    fn read(&mut self, batch: &mut MessageBatch) -> (Next, u64) {
+    fn read(&mut self, batch: &mut MessageBatch) -> Result<(Next, u64), Status> {
         let published = self.service.published.load();
+        self.access.check_again(&self.service, &published, &self.stream)?;
         let header = self.service.header_of(&published);
         let now = Now { view: &published.view, header };
         let (mut work, swept) = (WATCH_WORK_MAX, published.view.swept_bytes());
@@ -197,9 +216,9 @@ impl WatchCall {
                 Next::Response(response) => {
                     response.messages(|head, events| batch.push(head, events));
                 }
-                other => return (other, swept),
+                other => return Ok((other, swept)),
             }
         }
-        (Next::Working, swept)
+        Ok((Next::Working, swept))
     }
 }

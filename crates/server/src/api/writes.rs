@@ -5,7 +5,7 @@ use crate::call::{Call, status, within};
 use crate::limits::{COSTLY_WRITE_KEYS_MAX, COSTLY_WRITE_KEYS_MIN, REQUEST_ENVELOPE_BYTES};
 use crate::threads::pending_requests::{self, DeadlinePassed};
 use prost::Message;
-use replica::{FeatureLevel, Input, Proposal, Reply, RequestKind};
+use replica::{Actor, FeatureLevel, Input, Proposal, Reply, RequestKind};
 use std::sync::Arc;
 use store::{Command, Cost, Limits, Outcome, Revision};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
@@ -31,21 +31,27 @@ impl ApiService {
     }
 
     /// Makes a log entry of the bytes of a request, as they came.
-    pub(super) fn proposal(&self, kind: RequestKind, message: &[u8]) -> Result<Proposal, Status> {
+    pub(super) fn proposal(
+        &self,
+        actor: &Actor,
+        kind: RequestKind,
+        message: &[u8],
+    ) -> Result<Proposal, Status> {
         self.check_level(kind)?;
         if message.len() + REQUEST_ENVELOPE_BYTES > self.config.request_bytes_max {
             return Err(status::too_large());
         }
-        Ok(Proposal::encoded(kind, message))
+        Ok(Proposal::encoded_for(actor, kind, message))
     }
 
     /// Replicates and applies a write of this member's own making, for a client.
     pub(super) async fn write(
         &self,
+        actor: &Actor,
         kind: RequestKind,
         request: &impl Message,
     ) -> Result<(Outcome, Revision), Status> {
-        let proposal = self.proposal(kind, &request.encode_to_vec())?;
+        let proposal = self.proposal(actor, kind, &request.encode_to_vec())?;
         let propose = |request| Input::Propose { request, proposal };
         match pending_requests::submit_and_wait(propose).await.evaluated() {
             Reply::Applied { outcome, revision } => {

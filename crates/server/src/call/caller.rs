@@ -1,8 +1,11 @@
 //! The origin of a call.
 
+use crate::auth::LastSession;
 use crate::connections::socket::Socket;
 use bytes::Bytes;
+use http::header::AUTHORIZATION;
 use http::{HeaderMap, HeaderName, HeaderValue};
+use replica::Actor;
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -14,13 +17,15 @@ pub struct Client {
     pub address: Option<SocketAddr>,
     /// The common name, possibly empty, if the client has presented a verified certificate.
     pub common_name: Option<Bytes>,
+    /// The token that the connection used last, so that it is verified only once.
+    pub last_session: LastSession,
 }
 
 impl Client {
     /// Describes the other end of a socket.
     pub fn of(socket: &Socket) -> Arc<Client> {
         let common_name = socket.certificate().map(|it| it.common_name.clone().into());
-        Arc::new(Client { address: socket.remote_address(), common_name })
+        Arc::new(Client { address: socket.remote_address(), common_name, ..Client::default() })
     }
 }
 
@@ -28,18 +33,26 @@ impl Client {
 ///
 /// Handlers borrow it, and copy what they need later. Metadata can be a megabyte long, and no budget
 /// counts it once the handler has started.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub struct Caller {
     /// The other end of the call's connection.
     pub client: Arc<Client>,
     /// The request's metadata, which are its HTTP headers.
     pub metadata: HeaderMap,
+    /// The party that makes the call, once the router has identified it.
+    pub actor: Actor,
 }
 
 impl Caller {
     /// Returns whether the client wants the call to fail when the member has no leader.
     pub fn requires_leader(&self) -> bool {
         self.metadata.get("hasleader").is_some_and(|value| value == "true")
+    }
+
+    /// Returns the call's token, if it has one.
+    pub fn token(&self) -> Option<&[u8]> {
+        let value = self.metadata.get("token").or_else(|| self.metadata.get(AUTHORIZATION))?;
+        Some(value.as_bytes().strip_prefix(b"Bearer ").unwrap_or(value.as_bytes()))
     }
 
     /// Estimates the memory that the metadata occupies, in bytes.

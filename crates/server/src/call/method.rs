@@ -24,9 +24,12 @@ pub enum Method<S> {
     ///
     /// A handler that leaves many messages unread blocks the other requests of its connection.
     Streaming(fn(Arc<S>, &Caller, Requests, Responses) -> StreamingCall),
-    /// The call waits until this future yields its handler, or the reason to reject it.
-    Later(Pin<Box<dyn Future<Output = Result<Method<S>, Status>> + Send>>),
+    /// The call waits until the future that this function makes has decided about it.
+    Later(Box<dyn FnOnce(Arc<S>, Caller) -> Decision<S> + Send>),
 }
+
+/// A future that yields the handler of a call and its caller, or the reason to reject it.
+pub type Decision<S> = Pin<Box<dyn Future<Output = Result<(Method<S>, Caller), Status>> + Send>>;
 
 /// The future that serves a streaming call. Its result is the call's status.
 pub type StreamingCall = Pin<Box<dyn Future<Output = Result<(), Status>> + Send>>;
@@ -66,11 +69,14 @@ impl<S: Send + Sync + 'static> Method<S> {
             Method::Later(_) if !call.request.add(caller.memory_bytes()) => {
                 call.refuse(&status::busy());
             }
-            Method::Later(method) => {
-                let service = Arc::clone(service);
+            Method::Later(decide) => {
+                let (decision, service) =
+                    (decide(Arc::clone(service), caller), Arc::clone(service));
                 tokio::spawn(async move {
-                    match call.unless_cancelled(method).await {
-                        Some(Ok(method)) => method.start_charged(&service, caller, source, call),
+                    match call.unless_cancelled(decision).await {
+                        Some(Ok((method, caller))) => {
+                            method.start_charged(&service, caller, source, call);
+                        }
                         Some(Err(status)) => call.refuse(&status),
                         None => {}
                     }

@@ -1,6 +1,8 @@
 //! Errors of calls: the codes and texts that etcd's clients compare.
 
-use replica::{AlarmKind, MEMBERS_MAX, MemberRefusal, Reply};
+use replica::{
+    AUTH_ITEMS_MAX, AlarmKind, AuthRefusal, MEMBERS_MAX, MemberRefusal, NAME_BYTES_MAX, Reply,
+};
 use store::Refusal;
 use tonic::{Code, Status};
 
@@ -48,6 +50,7 @@ pub fn failed(reply: &Reply, kind: Access) -> Status {
         Reply::TimedOut => Status::unavailable("etcdserver: request timed out"),
         Reply::CatchingUp => catching_up(),
         Reply::Busy => busy(),
+        Reply::Denied(refusal) => denied(*refusal),
         Reply::Alarmed(AlarmKind::NoSpace) => {
             Status::resource_exhausted("etcdserver: mvcc: database space exceeded")
         }
@@ -75,6 +78,45 @@ pub fn failed(reply: &Reply, kind: Access) -> Status {
     }
 }
 
+/// Converts a refusal by the users and roles.
+pub fn denied(refusal: AuthRefusal) -> Status {
+    use Code::{FailedPrecondition, InvalidArgument, PermissionDenied};
+    let (code, text) = match refusal {
+        AuthRefusal::UserEmpty => (InvalidArgument, "user name is empty"),
+        AuthRefusal::Denied => (PermissionDenied, "permission denied"),
+        AuthRefusal::Outdated => (InvalidArgument, "revision of auth store is old"),
+        AuthRefusal::UserNotFound => (FailedPrecondition, "user name not found"),
+        AuthRefusal::UserExists => (FailedPrecondition, "user name already exists"),
+        AuthRefusal::RoleEmpty => (InvalidArgument, "role name is empty"),
+        AuthRefusal::RoleNotFound => (FailedPrecondition, "role name not found"),
+        AuthRefusal::RoleExists => (FailedPrecondition, "role name already exists"),
+        AuthRefusal::RootUserMissing => (FailedPrecondition, "root user does not exist"),
+        AuthRefusal::RootRoleMissing => (FailedPrecondition, "root user does not have root role"),
+        AuthRefusal::RoleNotGranted => (FailedPrecondition, "role is not granted to the user"),
+        AuthRefusal::PermissionNotGranted => {
+            (FailedPrecondition, "permission is not granted to the role")
+        }
+        AuthRefusal::InvalidChange => (InvalidArgument, "invalid auth management"),
+        AuthRefusal::TooLarge => {
+            return Status::invalid_argument(format!(
+                "etcdserver: a name has at most {NAME_BYTES_MAX} bytes, and there are at most \
+                 {AUTH_ITEMS_MAX} users, roles, and permissions of a role"
+            ));
+        }
+    };
+    Status::new(code, format!("etcdserver: {text}"))
+}
+
+/// The error for a token that is malformed, forged or has ended. Clients then log in again.
+pub fn invalid_token() -> Status {
+    Status::unauthenticated("etcdserver: invalid auth token")
+}
+
+/// The error for a wrong name or password.
+pub fn authentication_failed() -> Status {
+    Status::invalid_argument("etcdserver: authentication failed, invalid user ID or password")
+}
+
 /// Returns the status of a call at a member that is far behind. Nothing was done.
 pub fn catching_up() -> Status {
     Status::unavailable("etcdserver: member is catching up; ask another one")
@@ -96,6 +138,7 @@ fn members_refused(refusal: MemberRefusal) -> Status {
             Status::unknown("etcdserver: re-configuration failed due to not enough started members")
         }
         MemberRefusal::InProgress => busy(),
+        MemberRefusal::Denied => denied(AuthRefusal::Denied),
         MemberRefusal::TooManyMembers => {
             Status::failed_precondition(format!("a cluster has at most {MEMBERS_MAX} members"))
         }
@@ -230,8 +273,8 @@ mod tests {
     #[test]
     fn what_is_not_served_says_so() {
         assert_eq!(
-            unimplemented("/etcdserverpb.Auth/UserAdd").message(),
-            "raft-kv does not serve etcdserverpb.Auth/UserAdd yet"
+            unimplemented("/etcdserverpb.Maintenance/Downgrade").message(),
+            "raft-kv does not serve etcdserverpb.Maintenance/Downgrade yet"
         );
         assert_eq!(unimplemented("/a.B/C").message(), "unknown service a.B");
     }

@@ -315,6 +315,15 @@ pub static FLAGS: &[Flag] = &[
         .of(ValueType::OneOf(&["TLS1.2", "TLS1.3"])),
     served("tls-max-version", "", "newest TLS version: TLS1.2 or TLS1.3 [TLS1.3]")
         .of(ValueType::OneOf(&["", "TLS1.2", "TLS1.3"])),
+    served(
+        "auth-token",
+        "simple",
+        "kind of tokens: `simple`, or `jwt,sign-method=RS256,priv-key=FILE,pub-key=FILE,ttl=5m`",
+    ),
+    served("auth-token-ttl", "300", "seconds after which an unused simple token ends")
+        .of(ValueType::Unsigned),
+    served("bcrypt-cost", "10", "cost of hashing a new password, from 4 to 31")
+        .of(ValueType::Unsigned),
     served("log-level", "info", "minimum log level: debug, info, warn or error"),
     served("log-format", "text", "log format: text (or console), or json"),
     served(
@@ -366,9 +375,6 @@ pub static FLAGS: &[Flag] = &[
     ignored("compaction-sleep-interval", "10ms").of(ValueType::Duration),
     ignored("cors", "*"),
     ignored("host-whitelist", "*"),
-    ignored("auth-token", "simple"),
-    ignored("auth-token-ttl", "300").of(ValueType::Unsigned),
-    ignored("bcrypt-cost", "10").of(ValueType::Unsigned),
     ignored("metrics", "basic"),
     ignored("enable-pprof", "false").off(),
     ignored("enable-grpc-gateway", "true").of(ValueType::Switch),

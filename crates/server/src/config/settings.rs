@@ -1,5 +1,6 @@
 //! The settings of a member: flags with their meaning, units and bounds.
 
+use crate::auth::{AuthSettings, TokenKind};
 use crate::config::addresses::PeerAddresses;
 use crate::config::cluster::{Cluster, Join};
 use crate::config::error::ConfigError;
@@ -42,6 +43,8 @@ pub struct Config {
     pub advertise_peer_urls: Option<Vec<Url>>,
     /// The certificates of the client and metrics ports, if any.
     pub(crate) client_tls: Option<Arc<Credentials>>,
+    /// How clients are identified.
+    pub(crate) auth: AuthSettings,
     /// The cluster, as it was known at the start.
     pub cluster: Cluster,
     /// The request by which the start finds out the cluster, if neither the flags nor the data directory tell it.
@@ -148,6 +151,7 @@ impl Config {
             advertise_client_urls: advertise_client_urls(given)?,
             advertise_peer_urls: advertise_peer_urls(given, &cluster)?,
             client_tls: credentials(given, Side::Clients, &mut warnings)?,
+            auth: AuthSettings::of_flags(given, &mut warnings).map_err(ConfigError::Conflict)?,
             cluster,
             join,
             addresses,
@@ -183,7 +187,12 @@ impl Config {
 
     /// Returns the sets of files that may change while the member runs.
     pub(crate) fn key_files(&self) -> Vec<Arc<dyn Watched>> {
-        self.client_tls.iter().chain(&self.addresses.dialer.tls).map(|it| it.watched()).collect()
+        let tls = self.client_tls.iter().chain(&self.addresses.dialer.tls).map(|it| it.watched());
+        let jwt = match &self.auth.tokens {
+            TokenKind::Jwt(keys) => Some(Arc::clone(keys) as _),
+            TokenKind::Nothing | TokenKind::Simple => None,
+        };
+        tls.chain(jwt).collect()
     }
 
     /// Returns the time in which a request is answered at the latest: as long as in etcd.

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use tonic::Status;
 
 /// Finds the handler for a path, `/package.Service/Method`, or the reason to reject the call.
-pub type Router<S> = fn(&S, &Caller, &str) -> Result<Method<S>, Status>;
+pub type Router<S> = fn(&S, &mut Caller, &str) -> Result<Method<S>, Status>;
 
 /// Serves the gRPC calls of one connection.
 pub struct Server<S> {
@@ -47,8 +47,9 @@ impl<S: Send + Sync + 'static> Server<S> {
         let encoding = Encoding::of(&head.headers);
         let sink = GrpcSink::new(respond, encoding.compresses_responses(&head.headers));
         let call = Call::new(Transport::Grpc(sink), &self.budget, deadline);
-        let caller = Caller { client: Arc::clone(client), metadata: head.headers };
-        match (self.route)(&self.service, &caller, head.uri.path()) {
+        let (client, metadata) = (Arc::clone(client), head.headers);
+        let mut caller = Caller { client, metadata, actor: replica::Actor::Anonymous };
+        match (self.route)(&self.service, &mut caller, head.uri.path()) {
             Ok(method) => {
                 let source = GrpcSource::new(body, encoding, self.message_bytes_max, &self.budget);
                 method.start(&self.service, caller, source, call);

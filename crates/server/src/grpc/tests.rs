@@ -76,7 +76,7 @@ impl Echo {
     }
 }
 
-fn route(_: &Echo, _: &Caller, path: &str) -> Result<Method<Echo>, Status> {
+fn route(_: &Echo, _: &mut Caller, path: &str) -> Result<Method<Echo>, Status> {
     Ok(match path {
         "/Echo/Echo" => Method::Streaming(|echo, _, requests, responses| {
             Box::pin(echo.echo(requests, responses))

@@ -297,7 +297,7 @@ mod tests {
             let stopped = std::future::pending();
             let served = Arc::clone(&budget);
             tokio::spawn(async move {
-                let route = |_: &UnboundedSender<Call>, _: &Caller, _: &str| {
+                let route = |_: &UnboundedSender<Call>, _: &mut Caller, _: &str| {
                     Ok(Method::<UnboundedSender<Call>>::Unary(|taken, _, _, call| {
                         drop(taken.send(call))
                     }))

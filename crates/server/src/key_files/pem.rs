@@ -3,19 +3,23 @@
 use rustls::pki_types::pem::{Error, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
+/// Returns a file's text without byte order marks, carriage returns and indentation.
+pub fn normalized(file: &[u8]) -> String {
+    // A bundle that was joined from several files has a byte order mark before each part.
+    let text = String::from_utf8_lossy(file).replace('\u{feff}', "");
+    text.lines().map(str::trim).collect::<Vec<_>>().join("\n")
+}
+
 /// Returns all sections of one kind. Other sections, and text between them, are skipped.
 ///
 /// # Errors
 /// When a section is incomplete or not base64.
 pub fn sections<T: PemObject>(file: &[u8]) -> Result<Vec<T>, String> {
-    // A bundle that was joined from several files has a byte order mark before each part.
-    let text = String::from_utf8_lossy(file).replace('\u{feff}', "");
-    let lines: Vec<&str> = text.lines().map(str::trim).collect();
     let describe = |error| match error {
         Error::MissingSectionEnd { .. } => "a PEM section has no END line; the file is incomplete",
         _ => "a PEM section is malformed",
     };
-    T::pem_slice_iter(lines.join("\n").as_bytes())
+    T::pem_slice_iter(normalized(file).as_bytes())
         .collect::<Result<_, _>>()
         .map_err(|error| describe(error).to_owned())
 }

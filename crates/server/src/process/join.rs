@@ -31,7 +31,7 @@ pub async fn ask_members(
                 Err(status)
                     if matches!(
                         status.code(),
-                        Code::FailedPrecondition | Code::InvalidArgument
+                        Code::FailedPrecondition | Code::InvalidArgument | Code::PermissionDenied
                     ) =>
                 {
                     return Err(status.message().to_owned());

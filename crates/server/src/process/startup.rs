@@ -1,6 +1,7 @@
 //! The start of a member: it binds its ports, opens its data, and starts its threads.
 
 use crate::api::{ApiService, LeaseIds};
+use crate::auth::{Identifier, Passwords};
 use crate::config::identity::Id;
 use crate::config::{Config, ConfigError};
 use crate::connections::accept::LimitedListener;
@@ -196,6 +197,8 @@ fn new_service(
 ) -> io::Result<Arc<ApiService>> {
     let (Id(member), shared) = (config.cluster.own, SharedResources::start(&config.memory)?);
     Ok(Arc::new(ApiService {
+        identifier: Identifier::new(config.auth.clone()),
+        passwords: Passwords::default(),
         config,
         published: Arc::new(ArcSwap::from_pointee(replica.read_state())),
         longest_turn: Arc::default(),

@@ -222,6 +222,11 @@ impl WatchStream {
         with(|watching| watching.hub.cancel_too_large(self.0, watch_id, header))
     }
 
+    /// Checks the keys of all watchers, as [`Hub::all_spans`].
+    pub fn all_spans(&self, holds: impl Fn(store::Span<'_>) -> bool) -> bool {
+        with(|watching| watching.hub.all_spans(self.0, holds))
+    }
+
     /// Tells quiet watchers of their progress, as [`Hub::notify_progress`].
     pub fn notify_progress(&self) {
         with(|watching| watching.hub.notify_progress(self.0));

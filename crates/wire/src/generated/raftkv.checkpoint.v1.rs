@@ -51,6 +51,62 @@ pub struct Manifest {
     /// Each is an encoded `raftkv.log.v1.Alarm`. Ascending by member, then type.
     #[prost(bytes = "bytes", repeated, tag = "18")]
     pub alarms: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// Absent until the first change of users or roles.
+    #[prost(message, optional, tag = "19")]
+    pub auth: ::core::option::Option<Auth>,
+}
+/// Users and roles.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Auth {
+    #[prost(uint64, tag = "1")]
+    pub revision: u64,
+    /// The revision at which authentication was enabled; 0 while it is disabled.
+    #[prost(uint64, tag = "2")]
+    pub enabled_at: u64,
+    /// The key that signs simple tokens; empty while authentication is disabled.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub token_key: ::prost::bytes::Bytes,
+    /// Ascending by name.
+    #[prost(message, repeated, tag = "4")]
+    pub users: ::prost::alloc::vec::Vec<User>,
+    #[prost(message, repeated, tag = "5")]
+    pub roles: ::prost::alloc::vec::Vec<Role>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct User {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// A bcrypt hash.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub password_hash: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "3")]
+    pub has_no_password: bool,
+    /// Ascending.
+    #[prost(string, repeated, tag = "4")]
+    pub roles: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The revisions at which the password was set, and at which the user's rights last changed.
+    #[prost(uint64, tag = "5")]
+    pub password_revision: u64,
+    #[prost(uint64, tag = "6")]
+    pub rights_revision: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Role {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Ascending by key, then in the order in which they were granted.
+    #[prost(message, repeated, tag = "2")]
+    pub permissions: ::prost::alloc::vec::Vec<Permission>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Permission {
+    /// The number of an `authpb.Permission.Type`.
+    #[prost(int32, tag = "1")]
+    pub permission_type: i32,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub range_end: ::prost::bytes::Bytes,
 }
 /// When the next checkpoint is due: after the same entry at all members.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -97,3 +97,95 @@ pub struct Alarm {
     #[prost(uint64, tag = "3")]
     pub free_bytes_wanted: u64,
 }
+/// Changes users, roles or whether they apply. Each action reads only its own fields.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AuthChange {
+    #[prost(enumeration = "auth_change::Action", tag = "1")]
+    pub action: i32,
+    #[prost(string, tag = "2")]
+    pub user: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub role: ::prost::alloc::string::String,
+    /// The bcrypt hash of a password; for ENABLE, the key that signs simple tokens.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub secret: ::prost::bytes::Bytes,
+    /// For ADD_USER: the user is identified by certificates only.
+    #[prost(bool, tag = "5")]
+    pub has_no_password: bool,
+    /// The number of an `authpb.Permission.Type`.
+    #[prost(int32, tag = "6")]
+    pub permission_type: i32,
+    #[prost(bytes = "bytes", tag = "7")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "8")]
+    pub range_end: ::prost::bytes::Bytes,
+}
+/// Nested message and enum types in `AuthChange`.
+pub mod auth_change {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Action {
+        Unknown = 0,
+        Enable = 1,
+        Disable = 2,
+        AddUser = 3,
+        DeleteUser = 4,
+        ChangePassword = 5,
+        GrantRole = 6,
+        RevokeRole = 7,
+        AddRole = 8,
+        DeleteRole = 9,
+        GrantPermission = 10,
+        RevokePermission = 11,
+    }
+    impl Action {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unknown => "UNKNOWN",
+                Self::Enable => "ENABLE",
+                Self::Disable => "DISABLE",
+                Self::AddUser => "ADD_USER",
+                Self::DeleteUser => "DELETE_USER",
+                Self::ChangePassword => "CHANGE_PASSWORD",
+                Self::GrantRole => "GRANT_ROLE",
+                Self::RevokeRole => "REVOKE_ROLE",
+                Self::AddRole => "ADD_ROLE",
+                Self::DeleteRole => "DELETE_ROLE",
+                Self::GrantPermission => "GRANT_PERMISSION",
+                Self::RevokePermission => "REVOKE_PERMISSION",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "UNKNOWN" => Some(Self::Unknown),
+                "ENABLE" => Some(Self::Enable),
+                "DISABLE" => Some(Self::Disable),
+                "ADD_USER" => Some(Self::AddUser),
+                "DELETE_USER" => Some(Self::DeleteUser),
+                "CHANGE_PASSWORD" => Some(Self::ChangePassword),
+                "GRANT_ROLE" => Some(Self::GrantRole),
+                "REVOKE_ROLE" => Some(Self::RevokeRole),
+                "ADD_ROLE" => Some(Self::AddRole),
+                "DELETE_ROLE" => Some(Self::DeleteRole),
+                "GRANT_PERMISSION" => Some(Self::GrantPermission),
+                "REVOKE_PERMISSION" => Some(Self::RevokePermission),
+                _ => None,
+            }
+        }
+    }
+}

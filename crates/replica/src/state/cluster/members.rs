@@ -53,6 +53,8 @@ pub enum MemberRefusal {
     Alive = 9,
     /// The leader has not applied the change before this one. Whoever asks again in a moment has its turn.
     InProgress = 10,
+    /// Authentication is enabled, and no administrator has asked for the change.
+    Denied = 11,
 }
 
 /// The list of members. Replicated: the same on all members at the same index. Consensus follows the list; who is to
@@ -84,7 +86,8 @@ impl MemberRefusal {
     fn of_number(number: u32) -> MemberRefusal {
         use MemberRefusal::*;
         let of_list = [IdInUse, UrlInUse, NotFound, NotLearner, TooManyLearners, TooManyMembers];
-        let mut all = of_list.into_iter().chain([Behind, NotEnoughStarted, Alive, InProgress]);
+        let mut all =
+            of_list.into_iter().chain([Behind, NotEnoughStarted, Alive, InProgress, Denied]);
         all.find(|refusal| *refusal as u32 == number).unwrap_or(NoQuorum)
     }
 }

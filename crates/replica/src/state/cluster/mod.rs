@@ -1,6 +1,6 @@
 //! The replicated state outside the key-value store.
 //!
-//! A new part, such as users, is a file in this folder and a field of [`ClusterState`].
+//! A new part, such as alarms, is a file in this folder and a field of [`ClusterState`].
 //! The compiler then requires it in `encode` and `decode`. Checkpoints, transfers to peers, the
 //! digest and the view that readers see all carry the whole value, and need no change.
 
@@ -8,6 +8,7 @@ pub(crate) mod alarms;
 pub(crate) mod members;
 
 use crate::reply::Reply;
+use crate::state::auth::Auth;
 use crate::state::feature_level::FeatureLevel;
 use alarms::{Alarm, Alarms};
 use hash64::Hasher;
@@ -16,7 +17,7 @@ use prost::Message as _;
 use raft::NodeId;
 use std::sync::Arc;
 use wire::checkpoint::Manifest;
-use wire::log::{AlarmChange, MemberAttributes, MemberChange, RaiseFeatureLevel};
+use wire::log::{AlarmChange, AuthChange, MemberAttributes, MemberChange, RaiseFeatureLevel};
 
 /// The replicated state outside the key-value store: equal on all members at the same index.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,6 +28,8 @@ pub struct ClusterState {
     pub members: Members,
     /// The active alarms.
     pub alarms: Alarms,
+    /// The users and roles.
+    pub auth: Arc<Auth>,
 }
 
 /// A request that changes the [`ClusterState`].
@@ -36,6 +39,7 @@ pub(crate) enum ClusterCommand {
     ChangeMembers(MemberChange),
     RaiseLevel(RaiseFeatureLevel),
     ChangeAlarm(AlarmChange),
+    ChangeAuth(AuthChange),
 }
 
 impl ClusterState {
@@ -45,6 +49,7 @@ impl ClusterState {
             feature_level: FeatureLevel::FIRST,
             members: Members::first(members),
             alarms: Alarms::default(),
+            auth: Arc::default(),
         }
     }
 
@@ -58,6 +63,11 @@ impl ClusterState {
                 return Reply::MembersChanged(changed);
             }
             ClusterCommand::ChangeAlarm(change) => return self.alarms.apply(change, &self.members),
+            ClusterCommand::ChangeAuth(change) => {
+                if let Err(refusal) = Arc::make_mut(&mut self.auth).apply(&change) {
+                    return Reply::Denied(refusal);
+                }
+            }
             ClusterCommand::RaiseLevel(RaiseFeatureLevel { level }) => {
                 self.feature_level = self.feature_level.max(FeatureLevel(level));
             }
@@ -67,7 +77,7 @@ impl ClusterState {
 
     /// Returns a manifest that holds this state, and nothing else.
     pub(crate) fn encode(&self) -> Manifest {
-        let ClusterState { feature_level, members, alarms } = self;
+        let ClusterState { feature_level, members, alarms, auth } = self;
         let Members { version, all, leaving, removed } = members;
         Manifest {
             feature_level: feature_level.0,
@@ -76,6 +86,7 @@ impl ClusterState {
             leaving_members: leaving.iter().map(Into::into).collect(),
             removed_members: removed.iter().map(|id| id.0).collect(),
             alarms: alarms.iter().map(|alarm| alarm.encode().encode_to_vec().into()).collect(),
+            auth: auth.encode(),
             ..Manifest::default()
         }
     }
@@ -86,6 +97,7 @@ impl ClusterState {
         ClusterState {
             feature_level: FeatureLevel(manifest.feature_level),
             alarms: alarms.flatten().filter_map(Alarm::decode).collect(),
+            auth: Arc::new(manifest.auth.as_ref().map(Auth::decode).unwrap_or_default()),
             members: Members {
                 version: manifest.members_version,
                 all: manifest.members.iter().map(Member::from).collect(),
@@ -136,7 +148,11 @@ mod tests {
         };
         let alarm =
             Alarm { member: NodeId(2), cause: alarms::AlarmCause::Quota, free_bytes_wanted: 9 };
+        let mut auth = Auth::default();
+        let action = wire::log::auth_change::Action::AddRole.into();
+        auth.apply(&AuthChange { action, role: "r".into(), ..AuthChange::default() }).unwrap();
         ClusterState {
+            auth: Arc::new(auth),
             feature_level: FeatureLevel(level),
             members,
             alarms: Alarms::from_iter([alarm]),
@@ -154,7 +170,8 @@ mod tests {
 
     #[test]
     fn digest_covers_the_store_and_every_replicated_part() {
-        let changes: [fn(&mut ClusterState); 8] = [
+        let changes: [fn(&mut ClusterState); 9] = [
+            |state| state.auth = Arc::default(),
             |state| state.alarms = Alarms::default(),
             |state| state.feature_level.0 += 1,
             |state| state.members.version += 1,

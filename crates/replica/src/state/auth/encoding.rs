@@ -1,0 +1,67 @@
+//! Users and roles in a checkpoint's manifest.
+
+use super::{Auth, CachedRights, Permission, User};
+use bytes::Bytes;
+use std::sync::Arc;
+use wire::checkpoint as pb;
+
+impl Auth {
+    /// Returns the stored form. It is absent before the first change, so that the digest equals
+    /// that of a release without users.
+    pub(crate) fn encode(&self) -> Option<pb::Auth> {
+        let Auth { revision, enabled_at, token_key, users, roles } = self;
+        let user = |(name, user): (String, &Arc<User>)| {
+            let User { password_hash, roles, password_revision, rights_revision, rights: _ } =
+                &**user;
+            pb::User {
+                name,
+                password_hash: password_hash.clone().unwrap_or_default(),
+                has_no_password: password_hash.is_none(),
+                roles: roles.iter().cloned().collect(),
+                password_revision: *password_revision,
+                rights_revision: *rights_revision,
+            }
+        };
+        let role = |(name, granted): (&String, &Arc<Vec<Permission>>)| pb::Role {
+            name: name.clone(),
+            permissions: granted.to_vec(),
+        };
+        (*self != Auth::default()).then(|| pb::Auth {
+            revision: *revision,
+            enabled_at: *enabled_at,
+            token_key: token_key.clone(),
+            users: self.user_names().zip(users.values()).map(user).collect(),
+            roles: roles.iter().map(role).collect(),
+        })
+    }
+
+    /// Reads the stored form. Copies its bytes, which share the buffer of the whole manifest.
+    pub(crate) fn decode(stored: &pb::Auth) -> Auth {
+        let copy = |bytes: &[u8]| Bytes::copy_from_slice(bytes);
+        let user = |stored: &pb::User| {
+            let user = User {
+                password_hash: (!stored.has_no_password).then(|| copy(&stored.password_hash)),
+                roles: stored.roles.iter().cloned().collect(),
+                password_revision: stored.password_revision,
+                rights_revision: stored.rights_revision,
+                rights: CachedRights::default(),
+            };
+            (copy(stored.name.as_bytes()), Arc::new(user))
+        };
+        let permission = |it: &Permission| Permission {
+            key: copy(&it.key),
+            range_end: copy(&it.range_end),
+            ..*it
+        };
+        let role = |stored: &pb::Role| {
+            (stored.name.clone(), Arc::new(stored.permissions.iter().map(permission).collect()))
+        };
+        Auth {
+            revision: stored.revision,
+            enabled_at: stored.enabled_at,
+            token_key: copy(&stored.token_key),
+            users: stored.users.iter().map(user).collect(),
+            roles: stored.roles.iter().map(role).collect(),
+        }
+    }
+}

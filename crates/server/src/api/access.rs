@@ -1,0 +1,125 @@
+//! Identification and authorization on the serving member. Writes are authorized at apply instead.
+//!
+//! A member may lag behind a change that has granted a right or created a token's user. So a
+//! refusal counts only if it is repeated after a read barrier.
+
+use super::rules::Rule;
+use super::service::ApiService;
+use crate::auth::ClientCredentials;
+use crate::call::{Caller, Method, status};
+use crate::limits::SHORT_READ_KEYS_MAX;
+use crate::threads::readers::Length;
+use replica::{Action, Actor, LeaseChecks, ReadState};
+use store::LeaseId;
+use tonic::Status;
+
+/// Decides whether an actor may do something in this state.
+#[inline]
+pub(super) fn authorize(
+    state: &ReadState,
+    actor: &Actor,
+    action: Action<'_>,
+) -> Result<(), Status> {
+    let decision =
+        state.cluster.auth.authorize(actor, action, &state.view, &mut LeaseChecks::default());
+    decision.map_err(status::denied)
+}
+
+impl ApiService {
+    /// Identifies a caller and applies the rule of its method, which then runs or is refused.
+    pub(super) fn guard(
+        &self,
+        caller: &mut Caller,
+        rule: Rule,
+        method: Method<ApiService>,
+    ) -> Method<ApiService> {
+        if self.admit_caller(caller, rule).is_ok() {
+            return method;
+        }
+        Method::Later(Box::new(move |service, mut caller| {
+            Box::pin(async move {
+                service.catch_up().await;
+                service.admit_caller(&mut caller, rule).map(|()| (method, caller))
+            })
+        }))
+    }
+
+    fn admit_caller(&self, caller: &mut Caller, rule: Rule) -> Result<(), Status> {
+        let state = self.published.load();
+        if matches!(rule, Rule::Open | Rule::EachRequest) || !state.cluster.auth.is_enabled() {
+            return Ok(());
+        }
+        let credentials = (&*caller.client, caller.token());
+        caller.actor = self.identifier.identify(credentials, &state.cluster.auth)?;
+        if rule == Rule::Admin {
+            authorize(&state, &caller.actor, Action::Administer)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Waits until this member has every acknowledged change, if a leader can confirm that.
+    pub(super) async fn catch_up(&self) {
+        if self.published.load().has_quorum {
+            let _ = self.read_barrier().await;
+        }
+    }
+
+    /// Runs a check on the published state. If it fails, runs it again after catching up.
+    pub(super) async fn confirmed<T>(
+        &self,
+        check: impl Fn(&ReadState) -> Result<T, Status>,
+    ) -> Result<T, Status> {
+        if let Ok(passed) = check(&self.published.load()) {
+            return Ok(passed);
+        }
+        // Boxed, so that an idle stream does not carry the state of this future.
+        Box::pin(self.catch_up()).await;
+        check(&self.published.load())
+    }
+
+    /// Identifies the client of a stream.
+    pub(super) async fn identify(&self, credentials: &ClientCredentials) -> Result<Actor, Status> {
+        self.confirmed(|state| self.identifier.identify(credentials.parts(), &state.cluster.auth))
+            .await
+    }
+
+    /// Decides whether an actor may renew or revoke a lease.
+    pub(super) async fn authorize_lease(
+        &self,
+        actor: &Actor,
+        lease: LeaseId,
+        checks: &mut LeaseChecks,
+    ) -> Result<(), Status> {
+        if self.check_lease(actor, lease, checks).await.is_ok() {
+            return Ok(());
+        }
+        self.catch_up().await;
+        self.check_lease(actor, lease, checks).await
+    }
+
+    async fn check_lease(
+        &self,
+        actor: &Actor,
+        lease: LeaseId,
+        checks: &mut LeaseChecks,
+    ) -> Result<(), Status> {
+        let state = self.published.load_full();
+        if authorize(&state, actor, Action::Administer).is_ok() {
+            return Ok(());
+        }
+        let keys = state.view.lease(lease).map_or(0, |lease| lease.keys);
+        if keys <= SHORT_READ_KEYS_MAX as u64 {
+            return authorize(&state, actor, Action::ControlLease(lease));
+        }
+        let (actor, mut moved) = (actor.clone(), std::mem::take(checks));
+        let check = move |_: &dyn Fn() -> bool| {
+            let action = Action::ControlLease(lease);
+            (state.cluster.auth.authorize(&actor, action, &state.view, &mut moved), moved)
+        };
+        let decision;
+        // Never behind long reads, which could outlast the lease.
+        (decision, *checks) = self.shared.readers.run(Length::Medium, check).await;
+        decision.map_err(status::denied)
+    }
+}

@@ -1,0 +1,271 @@
+//! The service `etcdserverpb.Auth`: logins, users and roles.
+
+use super::access::authorize;
+use super::service::ApiService;
+use crate::call::{Call, Caller, Method, status};
+use crate::limits::MEMBER_CHANGE_PAUSE;
+use crate::threads::pending_requests::submit_and_wait;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use bytes::Bytes;
+use prost::Message;
+use proto::authpb::{self, permission};
+use proto::etcdserverpb as pb;
+use replica::{Action, Actor, Auth, AuthRefusal, Input, Permission, ROOT, Reply, RequestKind};
+use std::sync::Arc;
+use std::time::Instant;
+use tonic::Status;
+use wire::log::AuthChange;
+use wire::log::auth_change::Action as Change;
+
+/// Bytes of the key that signs simple tokens.
+const TOKEN_KEY_BYTES: usize = 32;
+
+/// The response to every change: they all have a header and nothing else.
+type Changed = pb::AuthEnableResponse;
+
+/// Finds a method of `etcdserverpb.Auth`.
+pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
+    let handler: fn(&Arc<ApiService>, &Caller, Bytes, Call) = match name {
+        "Authenticate" => |it, by, message, call| serve(it, by, message, call, Served::login),
+        "AuthStatus" => |it, by, message, call| serve(it, by, message, call, Served::status),
+        "AuthEnable" => |it, by, message, call| serve(it, by, message, call, Served::enable),
+        "AuthDisable" => |it, by, message, call| serve(it, by, message, call, Served::disable),
+        "UserAdd" => |it, by, message, call| serve(it, by, message, call, Served::add_user),
+        "UserGet" => |it, by, message, call| serve(it, by, message, call, Served::get_user),
+        "UserList" => |it, by, message, call| serve(it, by, message, call, Served::list_users),
+        "UserDelete" => |it, by, message, call| serve(it, by, message, call, Served::delete_user),
+        "UserChangePassword" => {
+            |it, by, message, call| serve(it, by, message, call, Served::change_password)
+        }
+        "UserGrantRole" => |it, by, message, call| serve(it, by, message, call, Served::grant_role),
+        "UserRevokeRole" => {
+            |it, by, message, call| serve(it, by, message, call, Served::revoke_role)
+        }
+        "RoleAdd" => |it, by, message, call| serve(it, by, message, call, Served::add_role),
+        "RoleGet" => |it, by, message, call| serve(it, by, message, call, Served::get_role),
+        "RoleList" => |it, by, message, call| serve(it, by, message, call, Served::list_roles),
+        "RoleDelete" => |it, by, message, call| serve(it, by, message, call, Served::delete_role),
+        "RoleGrantPermission" => {
+            |it, by, message, call| serve(it, by, message, call, Served::grant)
+        }
+        "RoleRevokePermission" => {
+            |it, by, message, call| serve(it, by, message, call, Served::revoke)
+        }
+        _ => return None,
+    };
+    Some(Method::Unary(handler))
+}
+
+fn serve<Q, A, F>(
+    service: &Arc<ApiService>,
+    caller: &Caller,
+    message: Bytes,
+    call: Call,
+    handler: fn(Served, Q) -> F,
+) where
+    Q: Message + Default,
+    A: Message + 'static,
+    F: Future<Output = Result<A, Status>> + Send + 'static,
+{
+    let served = Served { service: Arc::clone(service), actor: caller.actor.clone() };
+    call.answer_in_task(message, |request| handler(served, request));
+}
+
+/// One call of the service.
+struct Served {
+    service: Arc<ApiService>,
+    actor: Actor,
+}
+
+impl Served {
+    async fn login(
+        self,
+        request: pb::AuthenticateRequest,
+    ) -> Result<pb::AuthenticateResponse, Status> {
+        let (_, auth) = self.read(None).await?;
+        if !auth.is_enabled() {
+            return Err(Status::failed_precondition("etcdserver: authentication is not enabled"));
+        }
+        let pb::AuthenticateRequest { name, password } = request;
+        let user = auth.user(name.as_bytes()).ok_or_else(status::authentication_failed)?;
+        let hash = user.password_hash.clone().ok_or_else(no_password_user)?;
+        if !self.service.passwords.verify(password, hash.clone()).await? {
+            return Err(status::authentication_failed());
+        }
+        // The newest revision, so that a JWT is not old on arrival after a long wait for bcrypt.
+        let state = self.service.published.load_full();
+        let user = state.cluster.auth.user(name.as_bytes());
+        if !state.cluster.auth.is_enabled()
+            || user.is_none_or(|user| user.password_hash != Some(hash))
+        {
+            return Err(status::authentication_failed());
+        }
+        let header = Some(self.service.header_of(&state));
+        let token = self.service.identifier.issue(&name, &state.cluster.auth)?;
+        Ok(pb::AuthenticateResponse { header, token })
+    }
+
+    async fn status(self, _: pb::AuthStatusRequest) -> Result<pb::AuthStatusResponse, Status> {
+        let (header, auth) = self.read(None).await?;
+        Ok(pb::AuthStatusResponse {
+            header,
+            enabled: auth.is_enabled(),
+            auth_revision: auth.revision(),
+        })
+    }
+
+    async fn enable(self, _: pb::AuthEnableRequest) -> Result<Changed, Status> {
+        let mut key = vec![0; TOKEN_KEY_BYTES];
+        aws_lc_rs::rand::fill(&mut key).map_err(|_| Status::internal("cannot generate a key"))?;
+        self.change(Change::Enable, AuthChange { secret: key.into(), ..Default::default() }).await
+    }
+
+    async fn disable(self, _: pb::AuthDisableRequest) -> Result<Changed, Status> {
+        self.change(Change::Disable, AuthChange::default()).await
+    }
+
+    async fn add_user(self, request: pb::AuthUserAddRequest) -> Result<Changed, Status> {
+        let has_no_password = request.options.is_some_and(|options| options.no_password);
+        let secret =
+            if has_no_password { Bytes::new() } else { self.hash(request.password).await? };
+        let change = AuthChange { secret, has_no_password, ..of_user(request.name) };
+        self.change(Change::AddUser, change).await
+    }
+
+    async fn get_user(
+        self,
+        request: pb::AuthUserGetRequest,
+    ) -> Result<pb::AuthUserGetResponse, Status> {
+        let (header, auth) = self.read(Some(Action::ReadUser(&request.name))).await?;
+        let user = auth.user(request.name.as_bytes());
+        let user = user.ok_or_else(|| status::denied(AuthRefusal::UserNotFound))?;
+        Ok(pb::AuthUserGetResponse { header, roles: user.roles.iter().cloned().collect() })
+    }
+
+    async fn list_users(
+        self,
+        _: pb::AuthUserListRequest,
+    ) -> Result<pb::AuthUserListResponse, Status> {
+        let (header, auth) = self.read(Some(Action::Administer)).await?;
+        Ok(pb::AuthUserListResponse { header, users: auth.user_names().collect() })
+    }
+
+    async fn delete_user(self, request: pb::AuthUserDeleteRequest) -> Result<Changed, Status> {
+        self.change(Change::DeleteUser, of_user(request.name)).await
+    }
+
+    async fn change_password(
+        self,
+        request: pb::AuthUserChangePasswordRequest,
+    ) -> Result<Changed, Status> {
+        let secret = match request.password.is_empty() {
+            true => BASE64.decode(request.hashed_password).map_err(|_| no_password_user())?.into(),
+            false => self.hash(request.password).await?,
+        };
+        self.change(Change::ChangePassword, AuthChange { secret, ..of_user(request.name) }).await
+    }
+
+    async fn grant_role(self, request: pb::AuthUserGrantRoleRequest) -> Result<Changed, Status> {
+        self.change(Change::GrantRole, AuthChange { role: request.role, ..of_user(request.user) })
+            .await
+    }
+
+    async fn revoke_role(self, request: pb::AuthUserRevokeRoleRequest) -> Result<Changed, Status> {
+        self.change(Change::RevokeRole, AuthChange { role: request.role, ..of_user(request.name) })
+            .await
+    }
+
+    async fn add_role(self, request: pb::AuthRoleAddRequest) -> Result<Changed, Status> {
+        self.change(Change::AddRole, of_role(request.name)).await
+    }
+
+    async fn get_role(
+        self,
+        request: pb::AuthRoleGetRequest,
+    ) -> Result<pb::AuthRoleGetResponse, Status> {
+        let (header, auth) = self.read(Some(Action::ReadRole(&request.role))).await?;
+        let granted =
+            auth.role(&request.role).ok_or_else(|| status::denied(AuthRefusal::RoleNotFound))?;
+        let permission_type = permission::Type::Readwrite.into();
+        let everything =
+            [Permission { permission_type, key: Bytes::new(), range_end: "\0".into() }];
+        let convert = |Permission { permission_type, key, range_end }| authpb::Permission {
+            perm_type: permission_type,
+            key,
+            range_end,
+        };
+        let granted = if request.role == ROOT { &everything } else { granted };
+        Ok(pb::AuthRoleGetResponse { header, perm: granted.iter().cloned().map(convert).collect() })
+    }
+
+    async fn list_roles(
+        self,
+        _: pb::AuthRoleListRequest,
+    ) -> Result<pb::AuthRoleListResponse, Status> {
+        let (header, auth) = self.read(Some(Action::Administer)).await?;
+        Ok(pb::AuthRoleListResponse { header, roles: auth.role_names().collect() })
+    }
+
+    async fn delete_role(self, request: pb::AuthRoleDeleteRequest) -> Result<Changed, Status> {
+        self.change(Change::DeleteRole, of_role(request.role)).await
+    }
+
+    async fn grant(self, request: pb::AuthRoleGrantPermissionRequest) -> Result<Changed, Status> {
+        let missing = || Status::invalid_argument("etcdserver: permission not given");
+        let authpb::Permission { perm_type, key, range_end } = request.perm.ok_or_else(missing)?;
+        let change =
+            AuthChange { permission_type: perm_type, key, range_end, ..of_role(request.name) };
+        self.change(Change::GrantPermission, change).await
+    }
+
+    async fn revoke(self, request: pb::AuthRoleRevokePermissionRequest) -> Result<Changed, Status> {
+        let pb::AuthRoleRevokePermissionRequest { role, key, range_end } = request;
+        self.change(Change::RevokePermission, AuthChange { key, range_end, ..of_role(role) }).await
+    }
+
+    /// Returns the users and roles with every acknowledged change, if the actor may read them.
+    async fn read(
+        &self,
+        action: Option<Action<'_>>,
+    ) -> Result<(Option<pb::ResponseHeader>, Arc<Auth>), Status> {
+        self.service.read_barrier().await?;
+        let state = self.service.published.load();
+        action.map_or(Ok(()), |action| authorize(&state, &self.actor, action))?;
+        Ok((Some(self.service.header_of(&state)), Arc::clone(&state.cluster.auth)))
+    }
+
+    async fn hash(&self, password: String) -> Result<Bytes, Status> {
+        self.service.passwords.hash(password, self.service.config.auth.bcrypt_cost).await
+    }
+
+    async fn change(&self, action: Change, change: AuthChange) -> Result<Changed, Status> {
+        let (Served { service, actor }, began) = (self, Instant::now());
+        // A new cluster needs a moment to find out what all of its members support.
+        while service.check_level(RequestKind::AuthChange).is_err()
+            && began.elapsed() < service.config.election
+        {
+            tokio::time::sleep(MEMBER_CHANGE_PAUSE).await;
+        }
+        let change = AuthChange { action: action.into(), ..change }.encode_to_vec();
+        let proposal = service.proposal(actor, RequestKind::AuthChange, &change)?;
+        match submit_and_wait(|request| Input::Propose { request, proposal }).await {
+            Reply::Recorded => {
+                Ok(Changed { header: Some(service.header_of(&service.published.load())) })
+            }
+            reply => Err(status::failed(&reply, status::Access::Write)),
+        }
+    }
+}
+
+fn of_user(user: String) -> AuthChange {
+    AuthChange { user, ..AuthChange::default() }
+}
+
+fn of_role(role: String) -> AuthChange {
+    AuthChange { role, ..AuthChange::default() }
+}
+
+fn no_password_user() -> Status {
+    Status::unknown("auth: authentication failed, password was given for no password user")
+}
