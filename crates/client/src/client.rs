@@ -40,15 +40,16 @@ pub struct Client {
 }
 
 impl Client {
-    /// Creates a client for the cluster at `endpoints`: one `host:port`, `http://host:port` or
-    /// `unix://path`, a comma-separated string of them, or a list.
+    /// Creates a client for the cluster at `endpoints`: one `host:port`, `http://host:port`,
+    /// `https://host:port`, `unix://path` or `unixs://path`, a comma-separated string of them, or a
+    /// list.
     ///
     /// Connects on first use. Must be called inside a tokio runtime, which drives the connections.
     pub fn new(endpoints: impl ToEndpoints) -> Result<Client, Error> {
         Client::with_options(endpoints, Options::default())
     }
 
-    /// Creates a client like [`Client::new`], with custom timeouts.
+    /// Creates a client like [`Client::new`], with timeouts, TLS settings or credentials.
     pub fn with_options(endpoints: impl ToEndpoints, options: Options) -> Result<Client, Error> {
         let endpoints = Endpoints::new(endpoints.to_endpoints(), options)?;
         Ok(Client { endpoints: Arc::new(endpoints), namespace: Namespace::default() })

@@ -7,6 +7,8 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
+use proto::etcdserverpb::AuthenticateRequest;
+use proto::etcdserverpb::auth_client::AuthClient;
 use proto::health::HealthCheckRequest;
 use proto::health::health_client::HealthClient;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -15,12 +17,16 @@ use tonic::{Code, Request, Response, Status};
 
 use crate::Options;
 use crate::error::{Error, had_no_effect, never_sent, root_cause};
+use crate::login::{Login, Token};
 use crate::transport::Endpoint;
 
 /// Pause after every endpoint was tried once.
 const ROUND_PAUSE: Duration = Duration::from_millis(25);
 /// An endpoint counts as silent after this fraction of the request timeout without an answer.
 const SILENCE_PART: u32 = 5;
+/// Maximum number of times that one request is retried with a new token. A new token can be
+/// rejected too, if users or roles change at that moment.
+const TOKEN_RETRIES_MAX: usize = 5;
 const NO_ANSWER: &str = "no answer";
 
 /// Whether a request may be sent twice without changing the outcome.
@@ -35,6 +41,7 @@ pub(crate) struct Endpoints {
     list: Vec<Connection>,
     current: AtomicUsize,
     options: Options,
+    pub(crate) login: Login,
     /// Answer times are measured from here.
     start: Instant,
 }
@@ -71,7 +78,8 @@ impl Endpoints {
             Ok(Connection { name, channel, answered: AtomicU64::new(0) })
         };
         let list = names.into_iter().map(connection).collect::<Result<Vec<_>, _>>()?;
-        Ok(Endpoints { list, current: AtomicUsize::new(0), options, start: Instant::now() })
+        let login = Login::new(&options.credentials)?;
+        Ok(Endpoints { list, current: AtomicUsize::new(0), options, login, start: Instant::now() })
     }
 
     pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
@@ -88,10 +96,7 @@ impl Endpoints {
         Q: Clone,
         F: Future<Output = Result<Response<A>, Status>>,
     {
-        match repeat {
-            Repeat::Safe => self.open(request, rpc).await.map(|(_, answer)| answer),
-            Repeat::Unsafe => self.write(self.deadlines(), &request, &rpc).await,
-        }
+        self.call_with_token(repeat, request, rpc).await.map(|(_, answer)| answer)
     }
 
     /// Makes a call that is safe to repeat, and returns the index of the endpoint that answered, too:
@@ -105,7 +110,59 @@ impl Endpoints {
         Q: Clone,
         F: Future<Output = Result<Response<A>, Status>>,
     {
-        self.read(self.deadlines(), &request, &rpc).await
+        self.call_with_token(Repeat::Safe, request, rpc).await
+    }
+
+    /// Makes a call with the current token, and retries with a new one if the server rejects it.
+    /// That is safe for writes too, because a rejected request was not applied.
+    async fn call_with_token<Q, A, F>(
+        &self,
+        repeat: Repeat,
+        request: Q,
+        rpc: impl Fn(Channel, Request<Q>) -> F,
+    ) -> Result<(usize, A), Error>
+    where
+        Q: Clone,
+        F: Future<Output = Result<Response<A>, Status>>,
+    {
+        let deadlines = self.deadlines();
+        let mut retries = 0;
+        loop {
+            let token = self.token_by(deadlines).await?;
+            let rpc = |channel, request| rpc(channel, token.attach(request));
+            let result = match repeat {
+                Repeat::Safe => self.read(deadlines, &request, &rpc).await,
+                Repeat::Unsafe => self.write(deadlines, &request, &rpc).await,
+            };
+            let Err(Error::Refused { message, .. }) = &result else { return result };
+            if !self.login.may_retry(message, token.text().is_some()) {
+                return result;
+            }
+            self.login.discard(&token);
+            if retries == TOKEN_RETRIES_MAX || Instant::now() >= deadlines.deadline {
+                return result;
+            }
+            retries += 1;
+        }
+    }
+
+    /// Returns the current token, after logging in if necessary.
+    pub(crate) async fn token(&self) -> Result<Token, Error> {
+        self.token_by(self.deadlines()).await
+    }
+
+    async fn token_by(&self, deadlines: Deadlines) -> Result<Token, Error> {
+        let authenticate = |request: AuthenticateRequest| async move {
+            let rpc = |channel, request| async move {
+                AuthClient::new(channel).authenticate(request).await
+            };
+            // Boxed, so that the future of every request does not grow by that of a login.
+            let (_, response) = Box::pin(self.read(deadlines, &request, &rpc)).await?;
+            Ok(response.token)
+        };
+        // The login in flight may belong to a request with a later deadline.
+        let token = timeout_at(deadlines.deadline, self.login.token(authenticate)).await;
+        token.unwrap_or_else(|_| Err(Error::deadline(true, "the login has not completed")))
     }
 
     fn deadlines(&self) -> Deadlines {
@@ -186,7 +243,7 @@ impl Endpoints {
         deadlines: Deadlines,
         request: &Q,
         rpc: &impl Fn(Channel, Request<Q>) -> F,
-    ) -> Result<A, Error>
+    ) -> Result<(usize, A), Error>
     where
         Q: Clone,
         F: Future<Output = Result<Response<A>, Status>>,
@@ -205,7 +262,7 @@ impl Endpoints {
             let status = match answer {
                 Ok(Ok(answer)) => {
                     self.record_answer(at);
-                    return Ok(answer.into_inner());
+                    return Ok((at, answer.into_inner()));
                 }
                 Ok(Err(status)) if never_sent(&status) || !is_timeout(&status) => status,
                 _ => {

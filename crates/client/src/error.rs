@@ -17,6 +17,12 @@ pub enum Error {
         /// The reason why the endpoint cannot be used.
         reason: String,
     },
+    /// A certificate file, a key file or a token in the [`Options`](crate::Options) cannot be used.
+    /// No request was sent.
+    Options {
+        /// The option or file, and the reason.
+        message: String,
+    },
     /// No endpoint accepted a connection or responded. The request was not sent; safe to retry.
     Unreachable {
         /// The failure of each endpoint.
@@ -66,7 +72,7 @@ impl Error {
     /// Returns the closest gRPC status code.
     pub fn code(&self) -> Code {
         match self {
-            Error::Endpoint { .. } => Code::InvalidArgument,
+            Error::Endpoint { .. } | Error::Options { .. } => Code::InvalidArgument,
             Error::Unreachable { .. } => Code::Unavailable,
             Error::Refused { code, .. }
             | Error::Unavailable { code, .. }
@@ -80,7 +86,8 @@ impl Error {
     pub fn message(&self) -> &str {
         match self {
             Error::Endpoint { reason, .. } => reason,
-            Error::Unreachable { message }
+            Error::Options { message }
+            | Error::Unreachable { message }
             | Error::Refused { message, .. }
             | Error::Unavailable { message, .. }
             | Error::OutcomeUnknown { message, .. } => message,
@@ -137,9 +144,9 @@ impl fmt::Display for Error {
         match self {
             Error::Endpoint { endpoint, reason } => write!(f, "endpoint {endpoint:?}: {reason}"),
             Error::Unreachable { message } => write!(f, "no endpoint can be reached: {message}"),
-            Error::Refused { message, .. } | Error::Unavailable { message, .. } => {
-                f.write_str(message)
-            }
+            Error::Options { message }
+            | Error::Refused { message, .. }
+            | Error::Unavailable { message, .. } => f.write_str(message),
             Error::OutcomeUnknown { message, .. } => {
                 write!(f, "{message} (the write may have been applied)")
             }

@@ -6,15 +6,19 @@ mod endpoints;
 mod error;
 mod lease;
 mod lock;
+mod login;
 mod members;
 mod namespace;
 mod observer;
 mod options;
 mod request;
+#[cfg(feature = "tls")]
+mod tls;
 mod to_bytes;
 mod to_endpoints;
 pub mod transport;
 mod txn;
+mod users;
 mod watch;
 mod watch_responses;
 
@@ -22,9 +26,12 @@ pub use client::Client;
 pub use error::{Code, Error};
 pub use lease::Lease;
 pub use lock::{Lock, LockGuard};
+pub use login::is_token_error;
 pub use observer::{Observer, Owner};
 pub use options::Options;
 pub use request::{Delete, Get, Put, SortOrder, SortTarget, prefix_range};
+#[cfg(feature = "tls")]
+pub use tls::Tls;
 pub use to_bytes::ToBytes;
 pub use to_endpoints::ToEndpoints;
 pub use txn::{Compare, Comparison, Op, Txn};
@@ -34,4 +41,7 @@ pub use watch_responses::WatchResponses;
 /// The type of keys and values in responses: a byte string that is cheap to clone.
 pub use bytes::Bytes;
 /// The protobuf request and response types.
-pub use proto::{etcdserverpb as api, members as members_api, mvccpb::KeyValue};
+pub use proto::{
+    authpb::Permission, authpb::permission::Type as PermissionType, etcdserverpb as api,
+    members as members_api, mvccpb::KeyValue,
+};

@@ -1,6 +1,10 @@
 use std::time::Duration;
 
-/// Timeouts for a [`Client`](crate::Client).
+#[cfg(feature = "tls")]
+use crate::Tls;
+use crate::login::Credentials;
+
+/// Timeouts, TLS settings and credentials for a [`Client`](crate::Client).
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Options {
@@ -16,6 +20,9 @@ pub struct Options {
     /// Time without a response to a ping after which the connection is closed. Default: `None`,
     /// which means 2 s or [`Options::keep_alive_interval`], whichever is shorter.
     pub keep_alive_timeout: Option<Duration>,
+    #[cfg(feature = "tls")]
+    pub(crate) tls: Option<Tls>,
+    pub(crate) credentials: Credentials,
 }
 
 impl Default for Options {
@@ -25,6 +32,9 @@ impl Default for Options {
             request_timeout: Duration::from_secs(5),
             keep_alive_interval: Duration::from_secs(6),
             keep_alive_timeout: None,
+            #[cfg(feature = "tls")]
+            tls: None,
+            credentials: Credentials::None,
         }
     }
 }
@@ -51,6 +61,29 @@ impl Options {
     /// Sets [`Options::keep_alive_timeout`].
     pub fn keep_alive_timeout(mut self, timeout: Duration) -> Options {
         self.keep_alive_timeout = Some(timeout);
+        self
+    }
+
+    /// Uses TLS with these settings for all endpoints except those that begin with `http://`.
+    /// Without this option, only `https://` and `unixs://` endpoints use TLS, with [`Tls::new`].
+    #[cfg(feature = "tls")]
+    pub fn tls(mut self, tls: Tls) -> Options {
+        self.tls = Some(tls);
+        self
+    }
+
+    /// Logs in as this user before the first request, and again whenever the server rejects the
+    /// token. While authentication is disabled, requests are sent without a token. Replaces
+    /// [`Options::token`].
+    pub fn user(mut self, name: impl Into<String>, password: impl Into<String>) -> Options {
+        self.credentials = Credentials::Password { name: name.into(), password: password.into() };
+        self
+    }
+
+    /// Sends this token, such as a JWT, with every request. It is never renewed. Replaces
+    /// [`Options::user`].
+    pub fn token(mut self, token: impl Into<String>) -> Options {
+        self.credentials = Credentials::Token(token.into());
         self
     }
 }

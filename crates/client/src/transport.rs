@@ -20,6 +20,8 @@ use tonic::codegen::Service;
 use tonic::transport::{Channel, Uri};
 
 use crate::error::innermost_cause;
+#[cfg(feature = "tls")]
+use crate::tls::{self, Tls};
 use crate::{Error, Options};
 
 /// The largest connection window that HTTP/2 allows, in bytes. With a smaller one, a watch that is
@@ -36,39 +38,48 @@ pub struct Endpoint {
     uri: Uri,
     /// The path of a Unix socket. If it is set, `uri` only supplies the authority.
     socket: Option<PathBuf>,
+    #[cfg(feature = "tls")]
+    tls: Option<tls::Connector>,
     options: Options,
 }
 
 impl Endpoint {
-    /// Parses `host:port`, `http://host:port`, or `unix://path` or `unix:path` for a Unix socket.
-    /// Does not resolve the host or connect.
+    /// Parses `host:port`, `http://host:port` or `https://host:port`, or `unix://path`,
+    /// `unixs://path` or `unix:path` for a Unix socket. Reads the TLS files if the endpoint uses
+    /// TLS, but does not resolve the host or connect.
     ///
     /// # Errors
     /// [`Error::Endpoint`] if `name` has another scheme, or is not a host and a port.
+    /// [`Error::Options`] if a TLS file cannot be used.
     pub fn new(name: &str, options: &Options) -> Result<Endpoint, Error> {
-        let invalid = |reason: String| Error::Endpoint { endpoint: name.to_owned(), reason };
-        if let Some(path) = socket_path(name) {
-            if path.is_empty() {
-                return Err(invalid("the path is missing; expected unix://path".into()));
-            }
-            let (uri, socket) = (Uri::from_static("http://localhost"), Some(path.into()));
-            return Ok(Endpoint { name: name.to_owned(), uri, socket, options: options.clone() });
-        }
-        let address = match name.split_once("://") {
-            None => name,
-            Some((scheme, address)) if scheme.eq_ignore_ascii_case("http") => address,
-            Some((scheme, _)) => {
-                return Err(invalid(format!(
-                    "scheme {scheme:?} is not supported, only http and unix"
-                )));
+        let invalid =
+            |reason: &str| Error::Endpoint { endpoint: name.to_owned(), reason: reason.to_owned() };
+        let (scheme, uri, socket) = match socket_path(name) {
+            Some((_, "")) => return Err(invalid("the path is missing; expected unix://path")),
+            Some((scheme, path)) => (scheme, Uri::from_static("http://localhost"), Some(path)),
+            None => {
+                let (scheme, uri) = tcp_address(name).map_err(|reason| invalid(&reason))?;
+                (scheme, uri, None)
             }
         };
-        let uri = Uri::try_from(format!("http://{address}"));
-        let uri = uri.map_err(|_| invalid("expected host:port or http://host:port".into()))?;
-        if uri.port().is_none() {
-            return Err(invalid("the port is missing; expected host:port".into()));
+        let requires_tls = ["https", "unixs"].iter().any(|tls| scheme.eq_ignore_ascii_case(tls));
+        #[cfg(not(feature = "tls"))]
+        if requires_tls {
+            return Err(invalid("TLS needs the cargo feature `tls` of raft-kv-client"));
         }
-        Ok(Endpoint { name: name.to_owned(), uri, socket: None, options: options.clone() })
+        #[cfg(feature = "tls")]
+        let tls = match &options.tls {
+            Some(tls) if !scheme.eq_ignore_ascii_case("http") => Some(tls.clone()),
+            _ => requires_tls.then(Tls::new),
+        };
+        Ok(Endpoint {
+            name: name.to_owned(),
+            #[cfg(feature = "tls")]
+            tls: tls.map(|tls| tls::Connector::new(tls, name, &uri, socket)).transpose()?,
+            uri,
+            socket: socket.map(PathBuf::from),
+            options: options.clone(),
+        })
     }
 
     /// Returns the endpoint as it was passed to [`Endpoint::new`].
@@ -82,12 +93,33 @@ impl Endpoint {
         self.uri.authority().expect("the URI has a host").as_str()
     }
 
-    /// Opens a byte stream within [`Options::connect_timeout`]. Channels connect through this
-    /// method too.
+    /// Returns `https` if connections use TLS and `http` otherwise, for the `:scheme` header of a
+    /// request.
+    pub fn scheme(&self) -> &'static str {
+        #[cfg(feature = "tls")]
+        if self.tls.is_some() {
+            return "https";
+        }
+        "http"
+    }
+
+    /// Opens a byte stream for HTTP/2 within [`Options::connect_timeout`], including the TLS
+    /// handshake. Channels connect through this method too.
     ///
     /// # Errors
-    /// If the host cannot be resolved, or none of its addresses accepts the connection in time.
+    /// If the host cannot be resolved, or none of its addresses accepts the connection in time, or
+    /// the handshake fails.
     pub async fn open_stream(&self) -> io::Result<Stream> {
+        #[cfg(feature = "tls")]
+        if let Some(tls) = &self.tls {
+            let deadline = tokio::time::Instant::now() + self.options.connect_timeout;
+            let stream = Box::pin(tls.connect(self.open_socket().await?, deadline)).await?;
+            return Ok(Stream(Socket::Tls(Box::new(stream))));
+        }
+        self.open_socket().await
+    }
+
+    async fn open_socket(&self) -> io::Result<Stream> {
         if let Some(path) = &self.socket {
             return connect_unix(path).await.map(Stream);
         }
@@ -127,19 +159,44 @@ impl Endpoint {
     fn channel_settings(&self) -> tonic::transport::Endpoint {
         let interval = self.options.keep_alive_interval;
         let timeout = self.options.keep_alive_timeout.unwrap_or(interval.min(PING_TIMEOUT));
+        // With `https` in its URI, tonic would start a TLS session of its own.
+        let origin = format!("{}://{}", self.scheme(), self.authority());
         tonic::transport::Endpoint::from(self.uri.clone())
+            .origin(origin.parse().expect("the authority was parsed before"))
             .http2_keep_alive_interval(interval)
             .keep_alive_timeout(timeout)
             .initial_connection_window_size(CONNECTION_WINDOW)
     }
 }
 
-/// Returns the path in an endpoint that names a Unix socket. `unix:2379` is a host and a port.
-fn socket_path(name: &str) -> Option<&str> {
+/// Returns the scheme, which may be empty, and the address of a TCP endpoint.
+fn tcp_address(name: &str) -> Result<(&str, Uri), String> {
+    let (scheme, address) = match name.split_once("://") {
+        None => ("", name),
+        Some((scheme, address)) if ["http", "https"].contains(&&*scheme.to_ascii_lowercase()) => {
+            (scheme, address)
+        }
+        Some((scheme, _)) => {
+            return Err(format!(
+                "scheme {scheme:?} is not supported, only http, https, unix and unixs"
+            ));
+        }
+    };
+    let uri = Uri::try_from(format!("http://{address}"));
+    let uri = uri.map_err(|_| "expected host:port or http://host:port")?;
+    if uri.port().is_none() {
+        return Err("the port is missing; expected host:port".into());
+    }
+    Ok((scheme, uri))
+}
+
+/// Returns the scheme and the path of an endpoint that names a Unix socket. `unix:2379` is a host
+/// and a port.
+fn socket_path(name: &str) -> Option<(&str, &str)> {
     let (scheme, rest) = name.split_once(':')?;
     let is_port = rest.trim_end_matches('/').parse::<u16>().is_ok();
-    (scheme.eq_ignore_ascii_case("unix") && !is_port)
-        .then(|| rest.strip_prefix("//").unwrap_or(rest))
+    let is_unix = ["unix", "unixs"].iter().any(|unix| scheme.eq_ignore_ascii_case(unix));
+    (is_unix && !is_port).then(|| (scheme, rest.strip_prefix("//").unwrap_or(rest)))
 }
 
 /// Connects to a Unix socket. It needs no timeout, because the kernel accepts or refuses at once.
@@ -171,7 +228,7 @@ impl Service<Uri> for Connector {
     }
 }
 
-/// An open, unbuffered connection to an [`Endpoint`].
+/// An open connection to an [`Endpoint`]. With TLS, written bytes may be buffered until a flush.
 #[derive(Debug)]
 pub struct Stream(Socket);
 
@@ -180,6 +237,8 @@ enum Socket {
     Tcp(TcpStream),
     #[cfg(unix)]
     Unix(UnixStream),
+    #[cfg(feature = "tls")]
+    Tls(Box<tls::Session<Stream>>),
 }
 
 impl AsyncRead for Stream {
@@ -193,6 +252,8 @@ impl AsyncRead for Stream {
             Socket::Tcp(socket) => Pin::new(socket).poll_read(context, buffer),
             #[cfg(unix)]
             Socket::Unix(socket) => Pin::new(socket).poll_read(context, buffer),
+            #[cfg(feature = "tls")]
+            Socket::Tls(socket) => Pin::new(socket).poll_read(context, buffer),
         }
     }
 }
@@ -208,6 +269,8 @@ impl AsyncWrite for Stream {
             Socket::Tcp(socket) => Pin::new(socket).poll_write(context, bytes),
             #[cfg(unix)]
             Socket::Unix(socket) => Pin::new(socket).poll_write(context, bytes),
+            #[cfg(feature = "tls")]
+            Socket::Tls(socket) => Pin::new(socket).poll_write(context, bytes),
         }
     }
 
@@ -221,6 +284,8 @@ impl AsyncWrite for Stream {
             Socket::Tcp(socket) => Pin::new(socket).poll_write_vectored(context, slices),
             #[cfg(unix)]
             Socket::Unix(socket) => Pin::new(socket).poll_write_vectored(context, slices),
+            #[cfg(feature = "tls")]
+            Socket::Tls(socket) => Pin::new(socket).poll_write_vectored(context, slices),
         }
     }
 
@@ -229,6 +294,8 @@ impl AsyncWrite for Stream {
             Socket::Tcp(socket) => socket.is_write_vectored(),
             #[cfg(unix)]
             Socket::Unix(socket) => socket.is_write_vectored(),
+            #[cfg(feature = "tls")]
+            Socket::Tls(socket) => socket.is_write_vectored(),
         }
     }
 
@@ -237,6 +304,8 @@ impl AsyncWrite for Stream {
             Socket::Tcp(socket) => Pin::new(socket).poll_flush(context),
             #[cfg(unix)]
             Socket::Unix(socket) => Pin::new(socket).poll_flush(context),
+            #[cfg(feature = "tls")]
+            Socket::Tls(socket) => Pin::new(socket).poll_flush(context),
         }
     }
 
@@ -245,6 +314,8 @@ impl AsyncWrite for Stream {
             Socket::Tcp(socket) => Pin::new(socket).poll_shutdown(context),
             #[cfg(unix)]
             Socket::Unix(socket) => Pin::new(socket).poll_shutdown(context),
+            #[cfg(feature = "tls")]
+            Socket::Tls(socket) => Pin::new(socket).poll_shutdown(context),
         }
     }
 }
@@ -284,16 +355,28 @@ mod tests {
         assert_eq!(path("unix://localhost:2379"), Some("localhost:2379".into()));
         assert_eq!(path("unix:a.sock"), Some("a.sock".into()));
         assert_eq!(path("unix:2379"), None);
-        assert!(parse("unix://").is_err() && parse("unixs:///run/a.sock").is_err());
+        assert!(parse("unix://").is_err() && parse("unixs://").is_err());
     }
 
     #[test]
     fn parsing_rejects_other_schemes_and_missing_ports() {
         let reason = |name| parse(name).unwrap_err().message().to_owned();
-        assert!(reason("https://db:2379").starts_with("scheme \"https\" is not supported"));
+        assert!(reason("ftp://db:2379").starts_with("scheme \"ftp\" is not supported"));
         assert!(reason("db").starts_with("the port is missing"));
         assert!(reason("db:70000").starts_with("the port is missing"));
         assert!(reason("d b:1").starts_with("expected host:port"));
+    }
+
+    #[cfg(feature = "tls")]
+    #[test]
+    fn tls_options_apply_to_every_scheme_except_http() {
+        let options = Options::default().tls(Tls::new().insecure_skip_verify());
+        let scheme = |name| Endpoint::new(name, &options).unwrap().scheme();
+        for name in ["db:1", "https://db:1", "HTTPS://[::1]:1", "unix://a", "unixs:///run/a.sock"] {
+            assert_eq!(scheme(name), "https", "{name}");
+        }
+        assert_eq!(scheme("http://db:1"), "http");
+        assert_eq!(parse("db:1").unwrap().scheme(), "http");
     }
 
     #[tokio::test]

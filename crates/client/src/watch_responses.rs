@@ -16,6 +16,7 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status, Streaming};
 
+use crate::login::{Login, TOKEN_HEADER};
 use crate::{Client, Error};
 
 /// Pause before a watch that broke is opened again.
@@ -101,6 +102,12 @@ impl WatchResponses {
             let response = match &mut self.state {
                 State::Open(endpoint, open) => {
                     match ready!(Pin::new(&mut open.responses).poll_next(context)) {
+                        Some(Ok(response))
+                            if self.client.endpoints.login.may_retry(reason(&response), true) =>
+                        {
+                            self.state = State::opening(&self.client, &self.request, RETRY_PAUSE);
+                            continue;
+                        }
                         Some(Ok(response)) => response,
                         Some(Err(_)) | None => {
                             self.client.endpoints.move_on_from(*endpoint);
@@ -161,6 +168,13 @@ pub(crate) fn reached(response: &WatchResponse) -> i64 {
     response.events.last().map_or(header, revision_of)
 }
 
+/// Returns the reason for a cancellation, without the `rpc error: code = X desc = ` that etcd puts
+/// before an authorization error. Empty if the response is no cancellation.
+fn reason(response: &WatchResponse) -> &str {
+    let reason = response.cancel_reason.as_str();
+    reason.split_once(" desc = ").map_or(reason, |(_, message)| message)
+}
+
 fn revision_of(event: &Event) -> i64 {
     event.kv.as_ref().map_or(0, |kv| kv.mod_revision)
 }
@@ -178,8 +192,7 @@ impl State {
             if !pause.is_zero() {
                 sleep(pause).await;
             }
-            // The deadline of the call is that of its first response: what follows has none.
-            let rpc = |channel, request: Request<_>| create(channel, request.into_inner());
+            let rpc = |channel, request| create(channel, request, &client.endpoints.login);
             client.endpoints.open(request, rpc).await
         }))
     }
@@ -188,18 +201,28 @@ impl State {
 /// Creates a watch at one endpoint, and returns it with its first response.
 async fn create(
     channel: Channel,
-    request: WatchCreateRequest,
+    request: Request<WatchCreateRequest>,
+    login: &Login,
 ) -> Result<Response<(Open, WatchResponse)>, Status> {
+    // Only the token is passed on. The timeout applies to the first response, not to the stream.
+    let token = request.metadata().get(TOKEN_HEADER).cloned();
+    let (request, has_token) = (request.into_inner(), token.is_some());
     let (sender, requests) = unbounded_channel();
     let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(request)) };
     sender.send(create).expect("the receiver is there");
     let mut requests = Request::new(UnboundedReceiverStream::new(requests));
     // A member without a leader ends the watch then, and does not just fall silent.
     requests.metadata_mut().insert("hasleader", "true".parse().expect("it is ASCII"));
+    if let Some(token) = token {
+        requests.metadata_mut().insert(TOKEN_HEADER, token);
+    }
     let mut client = WatchClient::new(channel).max_decoding_message_size(usize::MAX);
     let mut responses = client.watch(requests).await?.into_inner();
     let created = responses.message().await?;
     let created =
         created.ok_or_else(|| Status::unavailable("the server closed the watch stream"))?;
+    if login.may_retry(reason(&created), has_token) {
+        return Err(Status::unauthenticated(reason(&created)));
+    }
     Ok(Response::new((Open { responses, requests: sender }, created)))
 }

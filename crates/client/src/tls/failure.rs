@@ -1,0 +1,59 @@
+//! Explains why a handshake failed.
+
+use std::io::{self, ErrorKind};
+
+use rustls::{AlertDescription as Alert, CertificateError, Error};
+
+/// Names the check that failed. `has_identity` tells whether there is a client certificate.
+pub(super) fn describe(error: &io::Error, has_identity: bool) -> String {
+    let Some(error) = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) else {
+        return match error.kind() {
+            ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => {
+                "the server closed the connection; check that it uses TLS on this port, and see its log".into()
+            }
+            _ => error.to_string(),
+        };
+    };
+    match error {
+        Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
+            "the server's certificate is not signed by a trusted CA; specify the cluster's CA file".into()
+        }
+        _ if is_webpki_error(error, "UnsupportedCertVersion") => {
+            "the server's certificate is X.509 v1; reissue it as v3, with its hosts as subject alternative names".into()
+        }
+        _ if is_webpki_error(error, "CaUsedAsEndEntity") => {
+            "the server presents a CA certificate that is not in the CA file".into()
+        }
+        Error::InvalidCertificate(error) => format!("the server's certificate is invalid: {error}"),
+        Error::InvalidMessage(_) => "the response is not TLS; check that the server uses TLS on this port".into(),
+        Error::AlertReceived(alert) => format!("{} (alert {alert:?})", describe_alert(*alert, has_identity)),
+        _ => error.to_string(),
+    }
+}
+
+fn describe_alert(alert: Alert, has_identity: bool) -> &'static str {
+    match alert {
+        Alert::CertificateRequired => "the server requires a client certificate",
+        Alert::BadCertificate if !has_identity => "the server requires a client certificate",
+        Alert::HandshakeFailure if !has_identity => {
+            "the server requires a client certificate, or has no cipher suite in common with this client"
+        }
+        Alert::UnknownCA | Alert::DecryptError => {
+            "the server does not trust the CA of the client certificate"
+        }
+        Alert::CertificateExpired => "the client certificate has expired or is not valid yet",
+        Alert::CertificateRevoked => "the client certificate has been revoked",
+        Alert::BadCertificate
+        | Alert::CertificateUnknown
+        | Alert::UnsupportedCertificate
+        | Alert::AccessDenied => "the server rejected the client certificate; see the server's log",
+        Alert::ProtocolVersion => "the server supports neither TLS 1.2 nor TLS 1.3",
+        Alert::NoApplicationProtocol => "the server does not offer HTTP/2 on this port",
+        _ => "the server aborted the handshake; see the server's log",
+    }
+}
+
+/// Returns whether `error` wraps the webpki error with this name, for which rustls has no variant.
+pub(super) fn is_webpki_error(error: &Error, name: &str) -> bool {
+    matches!(error, Error::InvalidCertificate(CertificateError::Other(other)) if format!("{:?}", other.0) == name)
+}
