@@ -2,9 +2,13 @@
 
 mod member;
 mod rare;
+mod security;
+mod users;
 
 pub use member::MemberCommand;
 pub(crate) use rare::RareFlags;
+pub(crate) use security::{Secret, SecurityFlags};
+pub use users::{AuthCommand, KeyRange, NewUser, RoleCommand, UserCommand};
 
 use std::ffi::OsString;
 use std::time::Duration;
@@ -15,8 +19,8 @@ use clap::{Arg, ArgAction, Args, Parser, Subcommand, ValueEnum};
 /// Flags of every command.
 #[derive(Args, Clone, Debug)]
 pub struct Global {
-    /// Comma-separated endpoints, as `host:port` or `unix://path` [default: $RAFTKV_ENDPOINTS,
-    /// $ETCDCTL_ENDPOINTS or 127.0.0.1:2379]
+    /// Comma-separated endpoints, as `host:port` or a URL with the scheme http, https, unix or
+    /// unixs [default: $RAFTKV_ENDPOINTS, $ETCDCTL_ENDPOINTS or 127.0.0.1:2379]
     #[arg(long, global = true, value_delimiter = ',', help_heading = "Global options")]
     pub(crate) endpoints: Vec<String>,
 
@@ -47,6 +51,9 @@ pub struct Global {
     pub(crate) hex: Option<bool>,
 
     #[command(flatten)]
+    pub(crate) security: SecurityFlags,
+
+    #[command(flatten)]
     pub(crate) rare: RareFlags,
 }
 
@@ -54,6 +61,12 @@ impl Global {
     /// The value of `--write-out`, if it was given.
     pub fn write_out(&self) -> Option<&str> {
         self.write_out.as_deref()
+    }
+
+    /// Returns whether a flag names a certificate, a key or a user.
+    pub fn has_credentials(&self) -> bool {
+        let SecurityFlags { cacert, cert, key, user, password, .. } = &self.security;
+        cacert.is_some() || cert.is_some() || key.is_some() || user.is_some() || password.is_some()
     }
 }
 
@@ -121,6 +134,15 @@ pub enum Command {
         /// Member ID in hexadecimal, or member name
         member: String,
     },
+    /// Enable or disable authentication, or show its status
+    #[command(subcommand)]
+    Auth(AuthCommand),
+    /// Add, show and delete users, and change their passwords and roles
+    #[command(subcommand)]
+    User(UserCommand),
+    /// Add, show and delete roles, and change their permissions
+    #[command(subcommand)]
+    Role(RoleCommand),
     /// Measure throughput and latency; Ctrl-C stops early and prints the report
     Bench(Bench),
     /// Print the version of this program and of the API
@@ -413,7 +435,8 @@ The command gets the environment variables ETCD_LOCK_KEY and ETCD_LOCK_REV. The 
 with each holder, so use it as a fencing token: the protected resource should reject older ones.
 
 Write -- before a command that has flags. Without it, --endpoints, --ttl and the timeout and
-keepalive flags apply to the lock wherever they stand, unless the line already has them."
+keepalive flags apply to the lock wherever they stand, unless the line already has them.
+Write the TLS and user flags before the command."
 )]
 pub struct Lock {
     /// Lock name, optionally followed by a command to run while the lock is held

@@ -1,8 +1,10 @@
 //! The load generator. It runs on one thread, and must use less CPU time than what it measures.
 
 mod connection;
+mod flushing;
 mod grpc;
 mod load;
+mod login;
 mod report;
 mod requests;
 mod statistics;
@@ -26,6 +28,7 @@ use crate::signals::Signals;
 use crate::stdio::print_error;
 use connection::Connection;
 use load::Run;
+use login::Login;
 use statistics::Statistics;
 
 /// Up to this rate each request starts exactly on time; at higher rates some start together.
@@ -159,10 +162,11 @@ async fn connect(
 ) -> Result<Vec<Rc<Connection>>, Failure> {
     let at_least = u32::try_from(endpoints.len()).unwrap_or(u32::MAX);
     let wanted = bench.connections.unwrap_or_else(|| bench.clients.div_ceil(16).max(at_least));
+    let login = Rc::new(Login::new(session.client()?).await?);
     let mut connections = Vec::new();
     for endpoint in endpoints.iter().cycle().take(wanted.min(bench.clients) as usize) {
-        let connection =
-            Connection::new(session.endpoint(endpoint)?).map_err(Failure::arguments)?;
+        let connection = Connection::new(session.endpoint(endpoint)?, login.clone())
+            .map_err(Failure::arguments)?;
         connection
             .start()
             .await

@@ -10,15 +10,18 @@ pub(crate) const DIAL_TIMEOUT: &str = "ETCDCTL_DIAL_TIMEOUT";
 pub(crate) const COMMAND_TIMEOUT: &str = "ETCDCTL_COMMAND_TIMEOUT";
 pub(crate) const WRITE_OUT: &str = "ETCDCTL_WRITE_OUT";
 pub(crate) const HEX: &str = "ETCDCTL_HEX";
+pub(crate) const CACERT: &str = "ETCDCTL_CACERT";
+pub(crate) const CERT: &str = "ETCDCTL_CERT";
+pub(crate) const KEY: &str = "ETCDCTL_KEY";
+pub(crate) const INSECURE_TRANSPORT: &str = "ETCDCTL_INSECURE_TRANSPORT";
+pub(crate) const SKIP_TLS_VERIFY: &str = "ETCDCTL_INSECURE_SKIP_TLS_VERIFY";
+pub(crate) const USER: &str = "ETCDCTL_USER";
+pub(crate) const PASSWORD: &str = "ETCDCTL_PASSWORD";
+pub(crate) const JWT: &str = "ETCDCTL_AUTH_JWT_TOKEN";
 
 /// Variables and values that ask for what this client does anyway.
-const DEFAULT_BEHAVIOR: [(&str, &str); 5] = [
-    ("ETCDCTL_API", "3"),
-    ("ETCDCTL_DEBUG", "false"),
-    ("ETCDCTL_INSECURE_DISCOVERY", "true"),
-    ("ETCDCTL_INSECURE_SKIP_TLS_VERIFY", "false"),
-    ("ETCDCTL_INSECURE_TRANSPORT", "true"),
-];
+const DEFAULT_BEHAVIOR: [(&str, &str); 3] =
+    [("ETCDCTL_API", "3"), ("ETCDCTL_DEBUG", "false"), ("ETCDCTL_INSECURE_DISCOVERY", "true")];
 
 /// The variables of this process that are meant for a client and are not empty.
 #[derive(Default)]
@@ -33,6 +36,11 @@ impl Environment {
 
     pub(crate) fn endpoints(&self) -> Option<&str> {
         ENDPOINTS.iter().find_map(|name| self.0.get(*name)).map(String::as_str)
+    }
+
+    /// Returns a variable, if it is set.
+    pub(crate) fn get(&self, name: &str) -> Option<&str> {
+        self.0.get(name).map(String::as_str)
     }
 
     /// Parses a variable, if it is set.
@@ -50,6 +58,8 @@ impl Environment {
         let has_effect = |name: &str| {
             ENDPOINTS.contains(&name)
                 || [DIAL_TIMEOUT, COMMAND_TIMEOUT, WRITE_OUT, HEX].contains(&name)
+                || [CACERT, CERT, KEY, INSECURE_TRANSPORT, SKIP_TLS_VERIFY].contains(&name)
+                || [USER, PASSWORD, JWT].contains(&name)
         };
         let is_default = |name: &str, value: &str| DEFAULT_BEHAVIOR.contains(&(name, value));
         let ignored =
@@ -95,13 +105,12 @@ mod tests {
             ("ETCDCTL_API", "3"),
             ("ETCDCTL_CACERT", "ca.pem"),
             ("ETCDCTL_ENDPOINTS", "c:3"),
-            ("ETCDCTL_INSECURE_TRANSPORT", "false"),
+            ("ETCDCTL_INSECURE_DISCOVERY", "false"),
             ("ETCDCTL_USER", "root:secret"),
             ("ETCD_NAME", "m1"),
             ("RAFTKV_ENDPOINT", "misspelt:1"),
         ];
-        let named =
-            ["ETCDCTL_CACERT", "ETCDCTL_INSECURE_TRANSPORT", "ETCDCTL_USER", "RAFTKV_ENDPOINT"];
+        let named = ["ETCDCTL_INSECURE_DISCOVERY", "RAFTKV_ENDPOINT"];
         assert_eq!(environment(&set).without_effect(), named);
     }
 }

@@ -84,7 +84,7 @@ impl From<Error> for Failure {
                 ),
                 ..Failure::error(message)
             },
-            Error::Endpoint { .. } => Failure::arguments(error.to_string()),
+            Error::Endpoint { .. } | Error::Options { .. } => Failure::arguments(error.to_string()),
             _ => Failure::error(error.to_string()),
         }
     }

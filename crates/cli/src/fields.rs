@@ -23,6 +23,13 @@ pub(crate) fn render(answer: &Answer<'_>, hex: bool) -> String {
     fields.out
 }
 
+/// Renders only the header of a response.
+pub(crate) fn header(header: Option<&ResponseHeader>, hex: bool) -> String {
+    let mut fields = Fields { out: String::new(), hex };
+    fields.header(header);
+    fields.out
+}
+
 impl Fields {
     fn field(&mut self, name: &str, value: impl std::fmt::Display) {
         writeln!(self.out, "\"{name}\" : {value}").expect("a string takes what is written");

@@ -69,7 +69,7 @@ fn null_if_empty<T>(items: Vec<T>) -> Option<Vec<T>> {
 }
 
 /// Starts an object with a nested `header` field.
-fn with_header(header: Option<ResponseHeader>) -> Object {
+pub(crate) fn with_header(header: Option<ResponseHeader>) -> Object {
     Object::default().optional("header", header.is_some().then(|| flat_header(header)))
 }
 

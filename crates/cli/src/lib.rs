@@ -40,6 +40,8 @@ mod lock;
 mod member;
 mod member_status;
 mod output;
+mod password;
+mod security;
 mod session;
 mod signals;
 mod simple;
@@ -47,6 +49,7 @@ mod spelling;
 mod stdio;
 mod table;
 mod transaction;
+mod users;
 mod watch;
 mod words;
 
@@ -102,6 +105,9 @@ fn dispatch(command: Command, global: &Global, mut program: clap::Command) -> Re
             Command::Defrag(endpoints) => endpoint::defrag(&session, &endpoints).await,
             Command::Member(command) => member::run(&session, command).await,
             Command::MoveLeader { member } => member::move_leader(&session, &member).await,
+            Command::Auth(command) => users::auth(&session, command).await,
+            Command::User(command) => users::user(&session, command).await,
+            Command::Role(command) => users::role(&session, command).await,
             Command::Bench(bench) => bench::run(&session, bench).await,
             Command::Completion { .. } | Command::Version => unreachable!("answered above"),
         }

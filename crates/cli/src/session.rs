@@ -1,4 +1,4 @@
-//! Resolves what every command needs: endpoints, timeouts and the output format.
+//! Resolves what every command needs: endpoints, timeouts, credentials and the output format.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::answer::{Format, Style};
 use crate::arguments::{Global, RareFlags, parse_duration};
 use crate::environment::{self, Environment};
 use crate::failure::Failure;
-use crate::stdio;
+use crate::{security, stdio};
 
 /// The global flags, completed from the environment and by defaults.
 pub(crate) struct Session {
@@ -49,15 +49,11 @@ impl Session {
             Some(hex) => hex,
             None => environment.parse(environment::HEX, environment::parse_bool)?.unwrap_or(false),
         };
-        Ok(Session {
-            endpoints: endpoints(&global.endpoints, environment.endpoints())?,
-            format,
-            hex,
-            options: with_keepalive(
-                usual.connect_timeout(connect).request_timeout(request),
-                &global.rare,
-            ),
-        })
+        let endpoints = endpoints(&global.endpoints, environment.endpoints())?;
+        let options = usual.connect_timeout(connect).request_timeout(request);
+        let options = with_keepalive(options, &global.rare);
+        let options = security::apply(options, &global.security, &environment)?;
+        Ok(Session { endpoints, format, hex, options })
     }
 
     /// The style in which answers are printed.

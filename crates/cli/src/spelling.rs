@@ -7,8 +7,8 @@ use clap::{Arg, Args, Command, Subcommand};
 use crate::arguments::{self, Global};
 
 /// The commands of etcdctl that are not supported yet, so that the error can say so.
-pub const UNSUPPORTED_COMMANDS: [&str; 8] =
-    ["auth", "check", "downgrade", "hashkv", "make-mirror", "role", "snapshot", "user"];
+pub const UNSUPPORTED_COMMANDS: [&str; 5] =
+    ["check", "downgrade", "hashkv", "make-mirror", "snapshot"];
 
 /// The flags that `lock` takes from among the words of its command, as etcdctl does: those that
 /// decide where and how the lock is held. The others stay with the command, as in `grep -w`.

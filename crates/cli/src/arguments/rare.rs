@@ -17,16 +17,6 @@ pub(crate) struct RareFlags {
     #[arg(long, global = true, hide = true, value_parser = parse_duration, value_name = "DURATION")]
     pub(crate) keepalive_timeout: Option<Duration>,
 
-    /// Accepted if true, because TLS is not supported yet
-    #[arg(long, global = true, hide = true, num_args = 0..=1, require_equals = true,
-        default_missing_value = "true", value_parser = |text: &str| without_tls(text, true))]
-    insecure_transport: Option<bool>,
-
-    /// Accepted if false, because TLS is not supported yet
-    #[arg(long, global = true, hide = true, num_args = 0..=1, require_equals = true,
-        default_missing_value = "true", value_parser = |text: &str| without_tls(text, false))]
-    insecure_skip_tls_verify: Option<bool>,
-
     /// Accepted without effect
     #[arg(long, global = true, hide = true, num_args = 0..=1, require_equals = true,
         default_missing_value = "true", value_parser = parse_bool)]
@@ -44,13 +34,4 @@ pub(crate) struct RareFlags {
     /// Accepted without effect; only the server limits a response
     #[arg(long, global = true, hide = true, value_name = "BYTES")]
     max_recv_bytes: Option<u64>,
-}
-
-/// Parses a switch that turns TLS on in etcdctl unless it has the value `plain_text`.
-fn without_tls(text: &str, plain_text: bool) -> Result<bool, String> {
-    if parse_bool(text)? == plain_text {
-        Ok(plain_text)
-    } else {
-        Err("TLS is not supported yet".to_owned())
-    }
 }

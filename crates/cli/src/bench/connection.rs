@@ -7,10 +7,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use coalescing_socket::Coalescing;
 use h2::client::SendRequest;
+use http::HeaderValue;
 use raft_kv_client::transport::Endpoint;
 use tokio::sync::Notify;
 
+use super::flushing::Flushing;
 use super::grpc::{self, Method, RequestTemplates};
+use super::login::Login;
 
 /// Pause between attempts to connect.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
@@ -24,6 +27,7 @@ const HELD_BYTES_MAX: usize = 64 << 10;
 pub(super) struct Connection {
     endpoint: Endpoint,
     templates: RequestTemplates,
+    login: Rc<Login>,
     /// The open link, or why there is none. Never borrowed across an await.
     link: RefCell<Result<Link, String>>,
     opened: Cell<u64>,
@@ -42,13 +46,14 @@ struct Link {
 }
 
 impl Connection {
-    pub(super) fn new(endpoint: Endpoint) -> Result<Rc<Connection>, String> {
-        let templates = RequestTemplates::new(endpoint.authority());
+    pub(super) fn new(endpoint: Endpoint, login: Rc<Login>) -> Result<Rc<Connection>, String> {
+        let templates = RequestTemplates::new(endpoint.scheme(), endpoint.authority());
         let templates =
             templates.map_err(|error| format!("endpoint {:?}: {error}", endpoint.name()))?;
         Ok(Rc::new(Connection {
             endpoint,
             templates,
+            login,
             link: RefCell::new(Err("not connected".into())),
             opened: Cell::new(0),
             changed: Notify::new(),
@@ -63,12 +68,32 @@ impl Connection {
         self.link().await.map(drop)
     }
 
-    /// Makes one call; returns the message of the answer.
+    /// Makes one call; returns the message of the answer. A call whose token is rejected is retried
+    /// once with a new token, so its latency includes the login.
     pub(super) async fn call(&self, method: Method, message: Bytes) -> Result<Bytes, String> {
+        let token = self.login.token();
+        if token.is_none() {
+            return self.send(method, message, None).await;
+        }
+        match self.send(method, message.clone(), token.clone()).await {
+            Err(error) if Login::is_rejection(&error) => {
+                let token = Box::pin(self.login.renew(token)).await?;
+                Box::pin(self.send(method, message, token)).await
+            }
+            result => result,
+        }
+    }
+
+    async fn send(
+        &self,
+        method: Method,
+        message: Bytes,
+        token: Option<HeaderValue>,
+    ) -> Result<Bytes, String> {
         let link = self.link().await.map_err(|error| format!("connect: {error}"))?;
         let Link { mut sender, number } = link;
         // A fresh copy may send at once: what exceeds the server's limit of streams waits inside.
-        let sent = sender.send_request(self.templates.of(method), false);
+        let sent = sender.send_request(self.templates.of(method, token), false);
         let sent = sent.and_then(|(response, mut body)| {
             body.send_data(message, true)?;
             Ok(response)
@@ -111,7 +136,7 @@ impl Connection {
             .initial_window_size(WINDOW_BYTES)
             .initial_connection_window_size(WINDOW_BYTES)
             .enable_push(false)
-            .handshake(Coalescing::new(socket, HELD_BYTES_MAX))
+            .handshake(Coalescing::new(Flushing(socket), HELD_BYTES_MAX))
             .await
             .map_err(|error| error.to_string())?;
         let number = self.opened.get() + 1;
@@ -142,8 +167,9 @@ mod tests {
     use tokio::net::TcpListener;
     use tokio::task::{LocalSet, spawn_local};
 
-    fn connection_to(name: &str) -> Rc<Connection> {
-        Connection::new(Endpoint::new(name, &Default::default()).unwrap()).unwrap()
+    async fn connection_to(name: &str) -> Rc<Connection> {
+        let login = Login::new(raft_kv_client::Client::new(name).unwrap()).await.unwrap();
+        Connection::new(Endpoint::new(name, &Default::default()).unwrap(), login.into()).unwrap()
     }
 
     /// Serves one link: answers a number of calls with an empty message, and then breaks it.
@@ -168,7 +194,7 @@ mod tests {
         LocalSet::new().block_on(&runtime, async {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let endpoint = listener.local_addr().unwrap().to_string();
-            let connection = connection_to(&endpoint);
+            let connection = connection_to(&endpoint).await;
             let server = spawn_local(async move {
                 serve(&listener, 2).await;
                 serve(&listener, 1).await;
@@ -189,7 +215,7 @@ mod tests {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         LocalSet::new().block_on(&runtime, async {
             let closed = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
-            let connection = connection_to(&format!("http://{closed}"));
+            let connection = connection_to(&format!("http://{closed}")).await;
             assert!(connection.start().await.is_err());
             let call = || connection.call(Method::Put, Bytes::new());
             let (one, other) = tokio::join!(call(), call());

@@ -4,12 +4,13 @@ use std::future::poll_fn;
 
 use bytes::{Bytes, BytesMut};
 use h2::client::ResponseFuture;
-use http::{HeaderMap, Request, StatusCode};
+use http::{HeaderMap, HeaderName, HeaderValue, Request, StatusCode};
 use prost::Message;
 use tonic::{Code, Status};
 
 /// Length of the prefix of each message: whether it is compressed, and its length in four bytes.
 const PREFIX_BYTES: usize = 5;
+const TOKEN: HeaderName = HeaderName::from_static("token");
 
 /// The methods that the load calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,10 +25,10 @@ pub(super) struct RequestTemplates([Request<()>; 3]);
 
 impl RequestTemplates {
     /// Builds the requests; `authority` is a host and a port.
-    pub(super) fn new(authority: &str) -> Result<RequestTemplates, http::Error> {
+    pub(super) fn new(scheme: &str, authority: &str) -> Result<RequestTemplates, http::Error> {
         // In the order of `Method`.
         let [range, put, txn] = ["Range", "Put", "Txn"].map(|name| {
-            Request::post(format!("http://{authority}/etcdserverpb.KV/{name}"))
+            Request::post(format!("{scheme}://{authority}/etcdserverpb.KV/{name}"))
                 .header(http::header::TE, "trailers")
                 .header(http::header::CONTENT_TYPE, "application/grpc")
                 .body(())
@@ -35,8 +36,12 @@ impl RequestTemplates {
         Ok(RequestTemplates([range?, put?, txn?]))
     }
 
-    pub(super) fn of(&self, method: Method) -> Request<()> {
-        self.0[method as usize].clone()
+    pub(super) fn of(&self, method: Method, token: Option<HeaderValue>) -> Request<()> {
+        let mut request = self.0[method as usize].clone();
+        if let Some(token) = token {
+            request.headers_mut().insert(TOKEN, token);
+        }
+        request
     }
 }
 

@@ -100,11 +100,11 @@ fn variables_of_etcdctl_are_honoured_or_named() {
         let empty = run("get a", &[("ETCDCTL_COMMAND_TIMEOUT", ""), ("ETCDCTL_HEX", "")]);
         assert_eq!(stdout(&empty), "a\n1\n");
 
-        let user = run("get a", &[("ETCDCTL_USER", "root"), ("ETCDCTL_CACERT", "ca.pem")]);
-        assert_eq!(stdout(&user), "a\n1\n");
+        let ignored = run("get a", &[("ETCDCTL_DISCOVERY_SRV", "a"), ("ETCDCTL_DEBUG", "true")]);
+        assert_eq!(stdout(&ignored), "a\n1\n");
         assert_eq!(
-            stderr(&user),
-            "Warning: ignoring unsupported environment variables: ETCDCTL_CACERT, ETCDCTL_USER\n"
+            stderr(&ignored),
+            "Warning: ignoring unsupported environment variables: ETCDCTL_DEBUG, ETCDCTL_DISCOVERY_SRV\n"
         );
         let wrong = run("get a", &[("ETCDCTL_COMMAND_TIMEOUT", "soon")]);
         assert!(
@@ -146,11 +146,7 @@ fn spellings_of_etcdctl_are_accepted() {
                 "{words}: {output:?}"
             );
         }
-        for words in
-            ["get a --insecure-transport=false", "get a --insecure-skip-tls-verify", "snap"]
-        {
-            assert!(stderr(&run(words)).contains("is not supported yet"), "{words}");
-        }
+        assert!(stderr(&run("snap")).contains("is not supported yet"));
     });
 }
 

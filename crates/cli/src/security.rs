@@ -1,0 +1,70 @@
+//! Turns the TLS and user flags, and their variables, into client options by etcdctl's rules.
+
+use std::path::PathBuf;
+
+use raft_kv_client::{Options, Tls};
+
+use crate::arguments::{Secret, SecurityFlags};
+use crate::environment::{self, Environment, parse_bool};
+use crate::failure::Failure;
+use crate::password;
+use crate::stdio::print_error;
+
+/// Adds TLS settings and credentials to `options`. Prompts for a password if one is missing.
+pub(crate) fn apply(
+    options: Options,
+    flags: &SecurityFlags,
+    environment: &Environment,
+) -> Result<Options, Failure> {
+    let options = match tls(flags, environment)? {
+        Some(tls) => options.tls(tls),
+        None => options,
+    };
+    let text = |flag: &Option<Secret>, name| {
+        let text = flag.as_ref().map(|secret| secret.0.as_str()).or(environment.get(name));
+        text.filter(|text| !text.is_empty()).map(str::to_owned)
+    };
+    if let Some(token) = text(&flags.auth_jwt_token, environment::JWT) {
+        return Ok(options.token(token));
+    }
+    let password = text(&flags.password, environment::PASSWORD);
+    let Some(user) = text(&flags.user, environment::USER) else {
+        if password.is_some() {
+            print_error("Warning: ignoring the password, because --user is not set");
+        }
+        return Ok(options);
+    };
+    let (name, password) = match (password, user.split_once(':')) {
+        (Some(password), _) => (user.as_str(), password),
+        (None, Some((name, password))) => (name, password.to_owned()),
+        (None, None) => (user.as_str(), password::prompt("Password: ")?),
+    };
+    // Without a password etcdctl does not log in, and a client certificate identifies the user.
+    Ok(if password.is_empty() { options } else { options.user(name, password) })
+}
+
+/// Returns the TLS settings, or `None` if no flag or variable turns TLS on.
+fn tls(flags: &SecurityFlags, environment: &Environment) -> Result<Option<Tls>, Failure> {
+    let path =
+        |flag: &Option<PathBuf>, name| flag.clone().or(environment.get(name).map(PathBuf::from));
+    let switch = |flag: Option<bool>, name| match flag {
+        Some(value) => Ok(Some(value)),
+        None => environment.parse(name, parse_bool),
+    };
+    let mut tls = (switch(flags.insecure_transport, environment::INSECURE_TRANSPORT)?
+        == Some(false))
+    .then(Tls::new);
+    if let Some(ca) = path(&flags.cacert, environment::CACERT) {
+        tls = Some(tls.unwrap_or_default().ca_file(ca));
+    }
+    match (path(&flags.cert, environment::CERT), path(&flags.key, environment::KEY)) {
+        (Some(cert), Some(key)) => tls = Some(tls.unwrap_or_default().identity_files(cert, key)),
+        (Some(_), None) => return Err(Failure::arguments("--cert needs --key")),
+        (None, Some(_)) => return Err(Failure::arguments("--key needs --cert")),
+        (None, None) => {}
+    }
+    if switch(flags.insecure_skip_tls_verify, environment::SKIP_TLS_VERIFY)? == Some(true) {
+        tls = Some(tls.unwrap_or_default().insecure_skip_verify());
+    }
+    Ok(tls)
+}
