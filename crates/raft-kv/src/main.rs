@@ -1,5 +1,6 @@
 //! The binary: runs a member, a playground, an inspection of a log, or a client command.
 
+mod cert;
 mod directory_state;
 mod doctor;
 mod inspect;
@@ -41,6 +42,8 @@ enum Command {
     },
     /// Start a local cluster with an interactive prompt
     Playground(playground::Options),
+    /// Create a CA, and TLS certificates for members and clients
+    Cert(cert::Options),
     /// Print the contents of a member's data directory, and mark corrupt parts
     Inspect(inspect::Options),
     /// Check a member's data directory for corruption, and report what a restart would do
@@ -81,6 +84,7 @@ fn main() -> ExitCode {
     match command {
         Command::Server { flags } => server::run(flags, COMMIT),
         Command::Playground(options) => playground::run(&options),
+        Command::Cert(options) => cert::run(options, &global),
         Command::Inspect(options) => inspect::run(&options, global.write_out()),
         Command::Doctor(options) => doctor::run(&options),
         Command::Recover(options) => recover::run(&options),

@@ -4,6 +4,7 @@
 //! at the prompt that are not about members run as `raft-kv COMMAND`.
 
 mod background;
+mod certificates;
 mod client;
 mod cluster;
 mod commands;
@@ -39,6 +40,10 @@ pub struct Options {
     /// Directory for the members' data and logs; reused by the next run
     #[arg(long, default_value = "raft-kv-playground")]
     data_dir: PathBuf,
+    /// Use mutual TLS for clients and peers, with certificates created in the data directory; later
+    /// runs with that directory do so too
+    #[arg(long)]
+    secure: bool,
 }
 
 /// Runs the playground until it is told to stop.
@@ -54,7 +59,7 @@ pub fn run(options: &Options) -> ExitCode {
 
 fn play(options: &Options) -> error::Result {
     let terminal = Terminal::remember();
-    let mut cluster = Cluster::open(&options.data_dir, options.members)?;
+    let mut cluster = Cluster::open(&options.data_dir, options.members, options.secure)?;
     let (events, incoming) = mpsc::channel();
     // Before there are members: nothing that ends the playground may leave them behind.
     events::watch_signals(events.clone())?;

@@ -5,6 +5,8 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use crate::cert::{Directory, Subject};
+
 /// How long a member may take to report its status.
 const STATUS_TIMEOUT: &str = "--command-timeout=1s";
 
@@ -14,6 +16,8 @@ pub struct Client {
     pub binary: PathBuf,
     /// Separated by commas.
     pub endpoints: String,
+    /// Set if the members use TLS. Commands then present the certificate of the user root.
+    pub certificates: Option<Directory>,
 }
 
 /// The status that a member reports.
@@ -37,6 +41,10 @@ impl Client {
     pub fn command(&self) -> Command {
         let mut command = without_variables(&self.binary, &["ETCDCTL_", "RAFTKV_"]);
         command.env("RAFTKV_ENDPOINTS", &self.endpoints);
+        if let Some(directory) = &self.certificates {
+            let names = ["ETCDCTL_CACERT", "ETCDCTL_CERT", "ETCDCTL_KEY"];
+            command.envs(names.into_iter().zip(directory.files_of(&Subject::root())));
+        }
         command
     }
 

@@ -12,9 +12,11 @@ use std::sync::mpsc::Receiver;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use super::certificates;
 use super::client::{Client, without_variables};
 use super::error::{Context, Error, Result};
 use super::events::Event;
+use crate::cert::Directory;
 
 /// Names the environment variable that tells a process which playground started it, by the number of that process.
 pub const PARENT: &str = "RAFT_KV_PLAYGROUND";
@@ -38,6 +40,8 @@ pub struct MemberProcess {
 pub struct Cluster {
     pub data_dir: PathBuf,
     binary: PathBuf,
+    /// Set if the members use TLS.
+    certificates: Option<Directory>,
     pub members: Vec<MemberProcess>,
     /// Names by client port, for the thread that announces leaders. Taken to copy or replace them.
     pub names: Arc<Mutex<BTreeMap<u16, String>>>,
@@ -71,8 +75,9 @@ impl Cluster {
     /// Reads which members the data directory has, or chooses new ones. Starts none of them.
     ///
     /// # Errors
-    /// When the directory has another number of members than `wanted`, or a port is in use.
-    pub fn open(data_dir: &Path, wanted: Option<u16>) -> Result<Cluster> {
+    /// When the directory has another number of members than `wanted`, or a port is in use, or
+    /// `is_secure` is set and the members have run without TLS.
+    pub fn open(data_dir: &Path, wanted: Option<u16>, is_secure: bool) -> Result<Cluster> {
         let binary = std::env::current_exe().context("cannot find the raft-kv executable")?;
         std::fs::create_dir_all(data_dir)
             .context(&format!("cannot create {}", data_dir.display()))?;
@@ -86,8 +91,15 @@ impl Cluster {
                 ))?;
             }
         }
-        let cluster =
-            Cluster { data_dir: data_dir.to_owned(), binary, members, names: Arc::default() };
+        let has_data = members.iter().any(|member| data_dir.join(&member.name).exists());
+        let certificates = certificates::open(data_dir, is_secure, has_data)?;
+        let cluster = Cluster {
+            data_dir: data_dir.to_owned(),
+            binary,
+            certificates,
+            members,
+            names: Arc::default(),
+        };
         cluster.note_members()?;
         Ok(cluster)
     }
@@ -166,7 +178,10 @@ impl Cluster {
 
     /// Starts the process of member `n`.
     pub fn start(&mut self, n: usize) -> Result {
-        let flags = self.flags(&self.members[n]);
+        let mut flags = self.flags(&self.members[n]);
+        if let Some(directory) = &self.certificates {
+            flags = certificates::secure_flags(directory, &self.members[n].name, &flags)?;
+        }
         let member = &mut self.members[n];
         let log = File::options()
             .create(true)
@@ -194,18 +209,28 @@ impl Cluster {
         let data_dir = self.data_dir.join(&member.name);
         if member.has_joined {
             let others = self.members.iter().filter(|other| other.name != member.name);
-            return member
-                .local()
-                .join_flags(&data_dir, &others.map(MemberProcess::endpoint).collect::<Vec<_>>());
+            let endpoints: Vec<String> = others.map(|other| self.endpoint_of(other)).collect();
+            return member.local().join_flags(&data_dir, &endpoints);
         }
         let first = self.members.iter().filter(|other| !other.has_joined);
         member.local().flags(&data_dir, &first.map(MemberProcess::local).collect::<Vec<_>>())
     }
 
+    /// Returns a member's endpoint, with a scheme if it uses TLS.
+    fn endpoint_of(&self, member: &MemberProcess) -> String {
+        let scheme = if self.certificates.is_some() { "https://" } else { "" };
+        format!("{scheme}{}", member.endpoint())
+    }
+
     /// A client of all members.
     pub fn client(&self) -> Client {
-        let endpoints: Vec<String> = self.members.iter().map(MemberProcess::endpoint).collect();
-        Client { binary: self.binary.clone(), endpoints: endpoints.join(",") }
+        let endpoints: Vec<String> =
+            self.members.iter().map(|member| self.endpoint_of(member)).collect();
+        Client {
+            binary: self.binary.clone(),
+            endpoints: endpoints.join(","),
+            certificates: self.certificates.clone(),
+        }
     }
 
     /// Names and exit statuses of the members that ended by themselves since the last call.

@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::io::Write;
 
 use super::cluster::Cluster;
+use crate::cert::{Subject, shell_words};
 
 /// The text of `help`.
 pub const HELP: &str = "\
@@ -35,11 +36,13 @@ pub fn print_line(line: impl Display) {
 pub fn welcome(cluster: &Cluster) -> String {
     let client = cluster.client();
     let (binary, endpoints) = (client.binary.display(), &client.endpoints);
+    let tls = client.certificates.as_ref().map(|files| files.client_flags(&Subject::root()));
+    let tls = tls.map(|flags| format!(" {}", shell_words(&flags, " "))).unwrap_or_default();
     format!(
         "{} members are running; their data and logs are in {}\n\n{}\n\
          from another terminal:\n  \
-         {binary} --endpoints={endpoints} put greeting hello\n  \
-         etcdctl --endpoints={endpoints} get greeting\n\n\
+         {binary} --endpoints={endpoints}{tls} put greeting hello\n  \
+         etcdctl --endpoints={endpoints}{tls} get greeting\n\n\
          `help` lists the commands; try `watch --prefix \"\" &`, `put greeting hello`, then `kill leader`.\n",
         cluster.members.len(),
         cluster.data_dir.display(),

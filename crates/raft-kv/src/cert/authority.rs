@@ -1,0 +1,139 @@
+//! A certificate authority: creates or loads its key, and signs certificates.
+
+use rcgen::{
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, DnValue,
+    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose,
+};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use time::{Duration, OffsetDateTime};
+use x509_parser::asn1_rs::Tag;
+use x509_parser::extensions::ParsedExtension;
+use x509_parser::parse_x509_certificate;
+use x509_parser::x509::X509Name;
+
+use super::subject::{MEMBER_CN, Subject};
+
+const CA_VALIDITY: Duration = Duration::days(3650);
+/// Certificates are valid from this long ago, because the clock of another machine may be behind.
+const CLOCK_SKEW: Duration = Duration::hours(1);
+
+/// A certificate and its private key, in PEM.
+pub struct Pair {
+    pub certificate: String,
+    pub key: String,
+}
+
+/// A CA that can sign.
+pub struct Authority {
+    issuer: Issuer<'static, KeyPair>,
+    /// The CA's subject in DER, which the issuer field of its certificates must equal.
+    subject: Vec<u8>,
+    not_after: OffsetDateTime,
+}
+
+impl Authority {
+    /// Generates the certificate and key of a new CA.
+    pub fn generate() -> Result<Pair, String> {
+        let key = KeyPair::generate().map_err(failed)?;
+        // A unique name lets an old and a new CA share a bundle during a rotation.
+        let suffix: String =
+            key.public_key_raw()[1..5].iter().map(|byte| format!("{byte:02x}")).collect();
+        let mut params = CertificateParams::default();
+        fill(&mut params, &format!("Raft-KV CA {suffix}"), OffsetDateTime::now_utc() + CA_VALIDITY);
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        let certificate = params.self_signed(&key).map_err(failed)?.pem();
+        Ok(Pair { certificate, key: key.serialize_pem() })
+    }
+
+    /// Loads a CA. The certificate file may be a bundle; the certificate of the key is used.
+    pub fn load(pair: &Pair) -> Result<Authority, String> {
+        let key = PrivateKeyDer::from_pem_slice(pair.key.as_bytes()).ok();
+        let key = key.and_then(|key| KeyPair::try_from(&key).ok());
+        let key = key.ok_or("ca.key has no unencrypted PEM private key of a supported type")?;
+        let bundle: Vec<_> =
+            CertificateDer::pem_slice_iter(pair.certificate.as_bytes()).flatten().collect();
+        let (_, ca) = bundle
+            .iter()
+            .flat_map(|der| parse_x509_certificate(der))
+            .find(|(_, ca)| *ca.public_key().subject_public_key.data == *key.public_key_raw())
+            .ok_or("ca.crt has no PEM certificate that matches ca.key")?;
+        let not_after = ca.validity().not_after.to_datetime();
+        if !ca.is_ca() {
+            return Err("ca.crt is not a CA certificate".into());
+        }
+        if not_after <= OffsetDateTime::now_utc() {
+            return Err(format!("ca.crt expired on {}", not_after.date()));
+        }
+        let mut params = CertificateParams::default();
+        params.distinguished_name = distinguished_name(ca.subject()).ok_or(UNUSUAL_SUBJECT)?;
+        for extension in ca.extensions() {
+            if let ParsedExtension::SubjectKeyIdentifier(id) = extension.parsed_extension() {
+                params.key_identifier_method = KeyIdMethod::PreSpecified(id.0.to_vec());
+            }
+        }
+        Ok(Authority {
+            issuer: Issuer::new(params, key),
+            subject: ca.subject().as_raw().to_vec(),
+            not_after,
+        })
+    }
+
+    /// Generates a key, and a certificate for it that expires no later than the CA.
+    pub fn issue(&self, subject: &Subject, days: u16) -> Result<Pair, String> {
+        use ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
+        let (name, hosts, usages) = match subject {
+            Subject::Member { hosts, .. } => {
+                (MEMBER_CN, hosts.clone(), vec![ServerAuth, ClientAuth])
+            }
+            Subject::Client { user } => (user.as_str(), Vec::new(), vec![ClientAuth]),
+        };
+        let mut params = CertificateParams::new(hosts).map_err(failed)?;
+        let not_after = OffsetDateTime::now_utc() + Duration::days(days.into());
+        fill(&mut params, name, not_after.min(self.not_after));
+        params.is_ca = IsCa::ExplicitNoCa;
+        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        params.extended_key_usages = usages;
+        params.use_authority_key_identifier_extension = true;
+        let key = KeyPair::generate().map_err(failed)?;
+        let certificate = params.signed_by(&key, &self.issuer).map_err(failed)?;
+        match parse_x509_certificate(certificate.der()) {
+            Ok((_, parsed)) if parsed.issuer().as_raw() == self.subject => {
+                Ok(Pair { certificate: certificate.pem(), key: key.serialize_pem() })
+            }
+            _ => Err(UNUSUAL_SUBJECT.into()),
+        }
+    }
+}
+
+const UNUSUAL_SUBJECT: &str = "the subject of ca.crt has a repeated attribute or an unusual \
+                               encoding; sign with the tool that created this CA";
+
+fn fill(params: &mut CertificateParams, common_name: &str, not_after: OffsetDateTime) {
+    params.distinguished_name = DistinguishedName::new();
+    params.distinguished_name.push(DnType::CommonName, common_name);
+    params.not_before = OffsetDateTime::now_utc() - CLOCK_SKEW;
+    params.not_after = not_after;
+}
+
+/// Converts a parsed name. rcgen's own conversion needs a feature that turns on the default
+/// features of aws-lc-rs.
+fn distinguished_name(name: &X509Name<'_>) -> Option<DistinguishedName> {
+    let mut converted = DistinguishedName::new();
+    for attribute in name.iter_attributes() {
+        let oid: Vec<u64> = attribute.attr_type().iter()?.collect();
+        let text = attribute.as_str().ok()?;
+        let value = match attribute.attr_value().tag() {
+            Tag::PrintableString => DnValue::PrintableString(text.try_into().ok()?),
+            Tag::Ia5String => DnValue::Ia5String(text.try_into().ok()?),
+            _ => DnValue::Utf8String(text.to_owned()),
+        };
+        converted.push(DnType::from_oid(&oid), value);
+    }
+    Some(converted)
+}
+
+fn failed(error: rcgen::Error) -> String {
+    format!("cannot generate a certificate: {error}")
+}
