@@ -12,12 +12,12 @@ pub(crate) struct Failure {
     code: u8,
     /// Empty if everything has been printed already.
     message: String,
-    hint: Option<&'static str>,
+    hints: Vec<&'static str>,
 }
 
 impl Failure {
     fn new(code: u8, message: impl Into<String>) -> Failure {
-        Failure { code, message: message.into(), hint: None }
+        Failure { code, message: message.into(), hints: Vec::new() }
     }
 
     /// Creates the error of a request that failed.
@@ -55,6 +55,25 @@ impl Failure {
         Failure::new(128, message)
     }
 
+    /// Adds a hint if the server closed the connection or did not respond with HTTP/2, as a TLS
+    /// port does to a plain-text client.
+    pub(crate) fn suggest_tls(mut self) -> Failure {
+        const SYMPTOMS: [&str; 7] = [
+            "transport error",
+            "broken pipe",
+            "connection reset",
+            "connection closed",
+            "connection error",
+            "h2 protocol error",
+            "invalid size",
+        ];
+        let message = self.message.to_lowercase();
+        if SYMPTOMS.iter().any(|symptom| message.contains(symptom)) {
+            self.hints.push("If the server uses TLS, use https:// endpoints or set --cacert.");
+        }
+        self
+    }
+
     #[cfg(test)]
     pub(crate) fn code(&self) -> u8 {
         self.code
@@ -68,7 +87,7 @@ impl Failure {
         if !self.message.is_empty() {
             print_error(format_args!("Error: {}", self.message));
         }
-        if let Some(hint) = self.hint {
+        for hint in self.hints {
             print_error(hint);
         }
         ExitCode::from(self.code)
@@ -79,9 +98,9 @@ impl From<Error> for Failure {
     fn from(error: Error) -> Failure {
         match &error {
             Error::OutcomeUnknown { message, .. } => Failure {
-                hint: Some(
+                hints: vec![
                     "The write may or may not have been applied; check with a read before you retry.",
-                ),
+                ],
                 ..Failure::error(message)
             },
             Error::Endpoint { .. } | Error::Options { .. } => Failure::arguments(error.to_string()),

@@ -90,7 +90,7 @@ fn dispatch(command: Command, global: &Global, mut program: clap::Command) -> Re
         .map_err(|error| Failure::error(format!("cannot start the async runtime: {error}")))?;
     runtime.block_on(async {
         let session = Session::new(global)?;
-        match command {
+        let result = match command {
             Command::Put(put) => keys::put(&session, put).await,
             Command::Get(get) => keys::get(&session, get).await,
             Command::Del(del) => keys::del(&session, del).await,
@@ -110,6 +110,7 @@ fn dispatch(command: Command, global: &Global, mut program: clap::Command) -> Re
             Command::Role(command) => users::role(&session, command).await,
             Command::Bench(bench) => bench::run(&session, bench).await,
             Command::Completion { .. } | Command::Version => unreachable!("answered above"),
-        }
+        };
+        result.map_err(|failure| if session.uses_tls() { failure } else { failure.suggest_tls() })
     })
 }

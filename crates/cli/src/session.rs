@@ -76,6 +76,13 @@ impl Session {
         Ok(Endpoint::new(name, &self.options)?)
     }
 
+    /// Returns whether any endpoint is reached over TLS.
+    pub(crate) fn uses_tls(&self) -> bool {
+        let uses_tls =
+            |name: &String| self.endpoint(name).is_ok_and(|endpoint| endpoint.scheme() == "https");
+        self.endpoints.iter().any(uses_tls)
+    }
+
     /// Writes a result to standard output.
     pub(crate) fn print(&self, text: impl AsRef<[u8]>) -> Result<(), Failure> {
         stdio::print(text)
