@@ -34,6 +34,8 @@ mod pieces;
 mod playground;
 mod released;
 mod repair;
+mod secure_client;
+mod secure_commands;
 mod service_manager;
 mod slow_link;
 mod space;
