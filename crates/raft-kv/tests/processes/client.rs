@@ -357,6 +357,7 @@ fn the_examples_of_the_clients_readme_run() {
     let examples = [
         include_str!("../../../client/examples/leader.rs"),
         include_str!("../../../client/examples/mirror.rs"),
+        include_str!("../../../client/examples/secure.rs"),
         include_str!("../../../client/examples/tour.rs"),
     ];
     // The first block shows a whole program; the others are parts of examples.

@@ -11,6 +11,10 @@ use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind, START_LIMIT};
 use crate::support::store::until;
 
+#[expect(dead_code, reason = "its `main` is not run")]
+#[path = "../../../client/examples/secure.rs"]
+mod example;
+
 /// Runs `raft-kv cert` in a new directory, for the members m1 to m3 and the users root and alice.
 pub fn certificates() -> TempDir {
     let folder = tempfile::tempdir().unwrap();
@@ -257,6 +261,17 @@ fn wrong_password_and_revoked_fixed_token_are_refused() {
         fixed.put("a", "1").await.unwrap();
         root.user_change_password("bob", "other").await.unwrap();
         assert_eq!(fixed.get("a").await.unwrap_err().message(), "etcdserver: invalid auth token");
+    });
+}
+
+#[test]
+fn readme_example_connects_and_logs_in() {
+    block_on(async {
+        let secured = Secured::start(Kind::under_test(), 1).await;
+        secured.enable_auth().await;
+        let endpoint = &secured.cluster.endpoints()[0];
+        let client = example::connect(endpoint, secured.certificates.path(), "secret").unwrap();
+        assert_eq!(client.user_list().await.unwrap().users, ["alice", "bob", "root"]);
     });
 }
 
