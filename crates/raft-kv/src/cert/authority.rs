@@ -35,7 +35,7 @@ pub struct Authority {
 impl Authority {
     /// Generates the certificate and key of a new CA.
     pub fn generate() -> Result<Pair, String> {
-        let key = KeyPair::generate().map_err(failed)?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(failed)?;
         // A unique name lets an old and a new CA share a bundle during a rotation.
         let suffix: String =
             key.public_key_raw()[1..5].iter().map(|byte| format!("{byte:02x}")).collect();
@@ -96,7 +96,7 @@ impl Authority {
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = usages;
         params.use_authority_key_identifier_extension = true;
-        let key = KeyPair::generate().map_err(failed)?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(failed)?;
         let certificate = params.signed_by(&key, &self.issuer).map_err(failed)?;
         match parse_x509_certificate(certificate.der()) {
             Ok((_, parsed)) if parsed.issuer().as_raw() == self.subject => {

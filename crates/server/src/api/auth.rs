@@ -2,7 +2,7 @@
 
 use super::access::authorize;
 use super::service::ApiService;
-use crate::call::{Call, Caller, Method, status};
+use crate::call::{Call, Caller, Client, Method, status};
 use crate::limits::MEMBER_CHANGE_PAUSE;
 use crate::threads::pending_requests::submit_and_wait;
 use base64::Engine as _;
@@ -68,13 +68,15 @@ fn serve<Q, A, F>(
     A: Message + 'static,
     F: Future<Output = Result<A, Status>> + Send + 'static,
 {
-    let served = Served { service: Arc::clone(service), actor: caller.actor.clone() };
+    let (service, client) = (Arc::clone(service), Arc::clone(&caller.client));
+    let served = Served { service, client, actor: caller.actor.clone() };
     call.answer_in_task(message, |request| handler(served, request));
 }
 
 /// One call of the service.
 struct Served {
     service: Arc<ApiService>,
+    client: Arc<Client>,
     actor: Actor,
 }
 
@@ -90,6 +92,7 @@ impl Served {
         let pb::AuthenticateRequest { name, password } = request;
         let user = auth.user(name.as_bytes()).ok_or_else(status::authentication_failed)?;
         let hash = user.password_hash.clone().ok_or_else(no_password_user)?;
+        let _turn = self.client.login_turn.lock().await;
         if !self.service.passwords.verify(password, hash.clone()).await? {
             return Err(status::authentication_failed());
         }
@@ -240,7 +243,7 @@ impl Served {
     }
 
     async fn change(&self, action: Change, change: AuthChange) -> Result<Changed, Status> {
-        let (Served { service, actor }, began) = (self, Instant::now());
+        let (Served { service, actor, .. }, began) = (self, Instant::now());
         // A new cluster needs a moment to find out what all of its members support.
         while service.check_level(RequestKind::AuthChange).is_err()
             && began.elapsed() < service.config.election

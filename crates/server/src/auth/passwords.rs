@@ -44,10 +44,7 @@ impl Passwords {
     }
 
     /// Runs `work` on one of the threads, unless the future is dropped before its turn.
-    ///
-    /// # Errors
-    /// When the queue is full.
-    pub async fn run<T: Send + 'static>(
+    async fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Status> {

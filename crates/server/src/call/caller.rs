@@ -19,6 +19,8 @@ pub struct Client {
     pub common_name: Option<Bytes>,
     /// The token that the connection used last, so that it is verified only once.
     pub last_session: LastSession,
+    /// Held by the one login that waits for bcrypt, so that connections take turns.
+    pub login_turn: tokio::sync::Mutex<()>,
 }
 
 impl Client {

@@ -145,9 +145,10 @@ impl Credentials {
         let leaf = chain.first().filter(|_| trust.authorities.is_some());
         let certificate = leaf.and_then(|leaf| Certificate::parse(leaf).ok());
         let (distrust, is_distrusted) = watch::channel(false);
-        if certificate.is_some() {
+        if let Some(Certificate { subject, .. }) = &certificate {
             let accepted = (chain, presenter, Arc::clone(trust));
-            self.thread.spawn(check_again(accepted, self.files.subscribe(), distrust));
+            let (subject, materials) = (subject.clone(), self.files.subscribe());
+            self.thread.spawn(check_again(subject, accepted, materials, distrust));
         }
         let mut grace = DISTRUST_GRACE;
         if self.files.settings.side == Side::Peers {
@@ -164,6 +165,7 @@ impl Credentials {
 /// Checks an accepted chain against each new CA bundle and revocation list, while its connection
 /// lives. Otherwise a revoked peer would keep receiving data.
 async fn check_again(
+    subject: String,
     (chain, presenter, mut trust): (Vec<CertificateDer<'static>>, Presenter, Arc<Trust>),
     mut materials: watch::Receiver<Arc<Material>>,
     distrust: watch::Sender<bool>,
@@ -179,7 +181,7 @@ async fn check_again(
             },
         };
         if let Err(error) = trust.check((&chain[0], &chain[1..]), presenter, accepted_at) {
-            let warning = format!("closing a TLS connection: {}", describe(&error));
+            let warning = format!("closing a TLS connection of {subject:?}: {}", describe(&error));
             if FAILURES.is_due(&warning) {
                 warn!("{warning}");
             }

@@ -36,11 +36,21 @@ pub fn describe(error: &Error) -> String {
 
 fn describe_certificate(error: &CertificateError) -> String {
     match error {
-        // A CA of the same name with another key causes the second one.
-        CertificateError::UnknownIssuer | CertificateError::BadSignature => {
+        // A CA of the same name with another key causes all but the first.
+        CertificateError::UnknownIssuer
+        | CertificateError::BadSignature
+        | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
             "the certificate is not signed by a trusted CA; check the CA bundle, and that the \
              certificate file includes its intermediates"
                 .to_owned()
+        }
+        CertificateError::UnsupportedSignatureAlgorithmContext { .. } => {
+            "the certificate is signed with an unsupported algorithm, such as SHA-1".to_owned()
+        }
+        CertificateError::InvalidPurposeContext { required, .. } => {
+            format!(
+                "the certificate's extended key usage lacks {required}; issue it again with that"
+            )
         }
         CertificateError::Other(other) if other.to_string() == "CaUsedAsEndEntity" => {
             "the certificate is that of a CA; issue one with CA:FALSE".to_owned()

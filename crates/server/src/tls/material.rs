@@ -13,8 +13,8 @@ use rustls::server::NoServerSessionStorage;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ServerConfig};
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, Mutex};
 use tracing::warn;
 
 /// The configurations for new connections.
@@ -34,6 +34,8 @@ pub struct Material {
     is_own_trusted: bool,
     /// The certificates whose expiry is announced, with their flags.
     expiring: Vec<(&'static str, Certificate)>,
+    /// The reason why peers with the same files would refuse this member, until it is logged.
+    flaw: Mutex<Option<String>>,
     /// The Unix time from which the next warning may be logged.
     warn_from: AtomicI64,
 }
@@ -60,10 +62,7 @@ impl FromFiles for TlsSettings {
             Some(current) => Arc::clone(&current.trust),
             None => Arc::new(self.trust(files)?),
         };
-        let is_own_trusted = trust.authorities.as_ref().is_some_and(|authorities| {
-            let chain = (&own.cert[0], &own.cert[1..]);
-            authorities.verify(chain, Presenter::Server, UnixTime::now()).is_ok()
-        });
+        let is_own_trusted = verify(&trust, &own, Presenter::Server).is_ok();
         // Clients may have a CA of their own, but peers verify each other with this bundle.
         if self.side == Side::Peers
             && !is_own_trusted
@@ -72,12 +71,16 @@ impl FromFiles for TlsSettings {
             let why = format!("--{} has no CA that signs this certificate", flags.ca);
             return Err(files.blame(flags.cert, &why));
         }
+        let checked = verify(&trust, &own, Presenter::Server);
+        let checked = checked.and_then(|()| verify(&trust, &dialling, Presenter::Client));
+        let flaw = checked.err().filter(|_| self.side == Side::Peers);
         let accepting = |protocols| self.accepting(&own, &trust, protocols).map(Arc::new);
         Ok(Material {
             accepting: accepting(&["h2", "http/1.1"])?,
             accepting_http1: accepting(&["http/1.1"])?,
             dialling: Arc::new(self.dialling(dialling, &trust)?),
             expiring: self.expiring(files),
+            flaw: Mutex::new(flaw),
             warn_from: AtomicI64::new(0),
             trust,
             trust_files,
@@ -87,6 +90,9 @@ impl FromFiles for TlsSettings {
     }
 
     fn warn(&self, current: &Material) {
+        if let Some(why) = current.flaw.lock().ok().and_then(|mut flaw| flaw.take()) {
+            warn!("peers with the same CA bundle will refuse this member: {why}");
+        }
         let now = UnixTime::now().as_secs().cast_signed();
         if now < current.warn_from.load(Ordering::Relaxed) {
             return;
@@ -108,6 +114,13 @@ impl FromFiles for TlsSettings {
             current.warn_from.store(now + interval, Ordering::Relaxed);
         }
     }
+}
+
+/// Verifies one of the member's own certificates as a peer would.
+fn verify(trust: &Trust, own: &CertifiedKey, presenter: Presenter) -> Result<(), String> {
+    let Some(authorities) = &trust.authorities else { return Ok(()) };
+    let chain = (&own.cert[0], &own.cert[1..]);
+    authorities.verify(chain, presenter, UnixTime::now()).map_err(|error| describe(&error))
 }
 
 impl TlsSettings {
@@ -153,8 +166,10 @@ impl TlsSettings {
     fn sign_own(&self) -> Result<Arc<CertifiedKey>, String> {
         let (hosts, years) = self.self_signed.clone().unwrap_or_default();
         let sign = || -> Result<CertifiedKey, Box<dyn std::error::Error>> {
-            let (key, mut fields) =
-                (rcgen::KeyPair::generate()?, rcgen::CertificateParams::new(hosts)?);
+            let (key, mut fields) = (
+                rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?,
+                rcgen::CertificateParams::new(hosts)?,
+            );
             fields.not_before = time::OffsetDateTime::now_utc() - time::Duration::HOUR;
             fields.not_after = fields.not_before + time::Duration::days(365 * years.cast_signed());
             let chain = vec![fields.self_signed(&key)?.der().clone()];

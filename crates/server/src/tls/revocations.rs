@@ -35,10 +35,6 @@ impl Revocations {
         }
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
     /// Fails for a certificate that a list names.
     pub(super) fn check(&self, certificate: &Certificate) -> Result<(), String> {
         let Certificate { subject, issuer, serial, .. } = certificate;

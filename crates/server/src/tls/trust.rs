@@ -37,10 +37,10 @@ pub enum Presenter {
 /// The certificate authorities of a bundle.
 #[derive(Debug)]
 pub struct Authorities {
-    certificates: Vec<CertificateDer<'static>>,
+    certificates: Vec<(CertificateDer<'static>, Certificate)>,
     roots: Arc<RootCertStore>,
     of_clients: Arc<dyn ClientCertVerifier>,
-    algorithms: WebPkiSupportedAlgorithms,
+    provider: Arc<CryptoProvider>,
 }
 
 impl Authorities {
@@ -58,19 +58,43 @@ impl Authorities {
         let builder =
             WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(provider));
         let of_clients = builder.build().map_err(|error| error.to_string())?;
-        let algorithms = provider.signature_verification_algorithms;
-        Ok(Authorities { certificates, roots, of_clients, algorithms })
+        // A root that only the TLS library can read is left without fields.
+        let unreadable = Certificate { valid: (i64::MIN, i64::MAX), ..Certificate::default() };
+        let fields = |der: &[u8]| Certificate::parse(der).unwrap_or_else(|_| unreadable.clone());
+        let certificates =
+            certificates.into_iter().map(|der| (der.clone(), fields(&der))).collect();
+        Ok(Authorities { certificates, roots, of_clients, provider: Arc::clone(provider) })
     }
 
-    /// Verifies the path from a leaf to one of the authorities.
+    /// Verifies the path from a leaf to one of the authorities that are valid now.
     pub fn verify(
+        &self,
+        chain: (&CertificateDer<'_>, &[CertificateDer<'_>]),
+        presenter: Presenter,
+        now: UnixTime,
+    ) -> Result<(), Error> {
+        self.verify_path(chain, presenter, now)?;
+        // The TLS library ignores the dates of a trust anchor. Go does not.
+        let check = |fields: &Certificate| fields.check_validity(now.as_secs().cast_signed());
+        let Some(why) = self.certificates.iter().find_map(|(_, it)| check(it).err()) else {
+            return Ok(());
+        };
+        let valid = self.certificates.iter().filter(|(_, fields)| check(fields).is_ok());
+        let valid = Authorities::new(valid.map(|(der, _)| der.clone()).collect(), &self.provider);
+        match valid.is_ok_and(|valid| valid.verify_path(chain, presenter, now).is_ok()) {
+            true => Ok(()),
+            false => Err(refusal(format!("in the CA bundle, {why}"))),
+        }
+    }
+
+    fn verify_path(
         &self,
         (leaf, intermediates): (&CertificateDer<'_>, &[CertificateDer<'_>]),
         presenter: Presenter,
         now: UnixTime,
     ) -> Result<(), Error> {
         // `openssl req -x509` marks a self-signed certificate as a CA, which no leaf may be.
-        if self.certificates.contains(leaf) {
+        if self.certificates.iter().any(|(der, _)| der == leaf) {
             return Ok(());
         }
         match presenter {
@@ -82,7 +106,7 @@ impl Authorities {
                 &self.roots,
                 intermediates,
                 now,
-                self.algorithms.all,
+                self.provider.signature_verification_algorithms.all,
             ),
         }
     }
@@ -114,17 +138,17 @@ impl Trust {
         leaf.check_validity(now.as_secs().cast_signed()).map_err(refusal)?;
         authorities.verify(chain, presenter, now)?;
         self.revocations.check(&leaf).map_err(refusal)?;
-        // Also those of the bundle, because a client may leave out an intermediate that is there.
-        let issuers = authorities.certificates.iter().filter(|_| !self.revocations.is_empty());
         let mut above = vec![leaf.issuer.clone()];
         for certificate in chain.1 {
             let certificate = Certificate::parse(certificate).map_err(refusal)?;
             self.revocations.check(&certificate).map_err(refusal)?;
             above.push(certificate.issuer);
         }
-        let issuers = issuers.filter_map(|der| Certificate::parse(der).ok());
-        for issuer in issuers.filter(|issuer| above.contains(&issuer.subject)) {
-            self.revocations.check(&issuer).map_err(refusal)?;
+        // A client may leave out an intermediate that is in the bundle.
+        for (_, issuer) in
+            authorities.certificates.iter().filter(|it| above.contains(&it.1.subject))
+        {
+            self.revocations.check(issuer).map_err(refusal)?;
         }
         self.allowed.check(&leaf).map_err(refusal)?;
         Ok(leaf)
