@@ -5,6 +5,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
+mod auth;
 mod bad_input;
 mod capacity;
 mod checkpoints;
@@ -13,6 +14,7 @@ mod clients;
 mod command_failover;
 mod command_line;
 mod conformance;
+mod conformance_of_auth;
 mod conformance_of_members;
 mod draining;
 mod etcdctl;
@@ -41,5 +43,6 @@ mod slow_link;
 mod space;
 mod stall;
 mod support;
+mod tls;
 mod tutorial;
 mod upgrade;

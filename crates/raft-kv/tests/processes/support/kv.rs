@@ -55,15 +55,35 @@ impl Decoder for Raw {
     }
 }
 
-/// A connection to one member, made when it is first used.
+/// A connection to one member, made when it is first used, and the token of its calls.
 #[derive(Clone)]
-pub struct Connection(Channel);
+pub struct Connection(Channel, Option<String>);
 
 impl Connection {
     /// Connects to `host:port`. A request without an answer ends after `limit`.
     pub fn new(endpoint: &str, limit: Duration) -> Connection {
         let endpoint = Endpoint::from_shared(format!("http://{endpoint}")).unwrap();
-        Connection(endpoint.timeout(limit).connect_timeout(limit).connect_lazy())
+        Connection(endpoint.timeout(limit).connect_timeout(limit).connect_lazy(), None)
+    }
+
+    /// Returns the same connection for calls with a token.
+    pub fn with_token(&self, token: &str) -> Connection {
+        Connection(self.0.clone(), Some(token.to_owned()))
+    }
+
+    /// Logs in, and returns the token.
+    pub async fn login(&self, name: &str, password: &str) -> Result<String, Status> {
+        let request = pb::AuthenticateRequest { name: name.into(), password: password.into() };
+        let response = self.typed("/etcdserverpb.Auth/Authenticate", &request).await;
+        response.map(|response: pb::AuthenticateResponse| response.token)
+    }
+
+    fn request<T>(&self, message: T) -> Request<T> {
+        let mut request = Request::new(message);
+        if let Some(token) = &self.1 {
+            request.metadata_mut().insert("token", token.parse().unwrap());
+        }
+        request
     }
 
     /// Sends a message to `path` (`/package.Service/Method`).
@@ -71,7 +91,7 @@ impl Connection {
         let mut grpc = Grpc::new(self.0.clone()).max_decoding_message_size(usize::MAX);
         grpc.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
         let path = PathAndQuery::try_from(path).unwrap();
-        grpc.unary(Request::new(message), path, Raw).await.map(tonic::Response::into_inner)
+        grpc.unary(self.request(message), path, Raw).await.map(tonic::Response::into_inner)
     }
 
     /// Opens a stream to `path`. It has no answer before there is one to its first message.
@@ -83,7 +103,7 @@ impl Connection {
         let mut grpc = Grpc::new(self.0.clone()).max_decoding_message_size(usize::MAX);
         grpc.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
         let path = PathAndQuery::try_from(path).unwrap();
-        let messages = Request::new(UnboundedReceiverStream::new(messages));
+        let messages = self.request(UnboundedReceiverStream::new(messages));
         grpc.streaming(messages, path, Raw).await.map(tonic::Response::into_inner)
     }
 

@@ -7,6 +7,7 @@ pub mod http2;
 pub mod kv;
 pub mod network;
 pub mod peer;
+pub mod pki;
 #[path = "../../../../server/tests/server/ports.rs"]
 pub mod ports;
 pub mod program;
