@@ -15,12 +15,15 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [sim, consensus, models, faults, planted, fuzz, upgrade, clients, release, bench, deps]
+        part: [sim, consensus, models, faults, planted, fuzz, upgrade, clients, kubernetes, release,
+          bench, deps]
     steps:
       - uses: actions/checkout@v4
         with:
           # The upgrade part builds earlier releases from the history.
           fetch-depth: 0
+      - if: matrix.part == 'kubernetes'
+        uses: mamba-org/setup-micromamba@v2
       - run: sudo env "PATH=$PATH" "HOME=$HOME" .ci/nightly ${{ matrix.part }}
       - if: failure()
         uses: actions/upload-artifact@v4
