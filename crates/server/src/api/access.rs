@@ -91,7 +91,8 @@ impl ApiService {
         lease: LeaseId,
         checks: &mut LeaseChecks,
     ) -> Result<(), Status> {
-        if self.check_lease(actor, lease, checks).await.is_ok() {
+        // Identification yields this actor only while authentication is disabled.
+        if *actor == Actor::Anonymous || self.check_lease(actor, lease, checks).await.is_ok() {
             return Ok(());
         }
         self.catch_up().await;

@@ -437,14 +437,13 @@ mod tests {
     #[test]
     fn what_may_not_be_ignored_is_refused() {
         let say = |arguments: &[&str]| run(arguments, &[]).unwrap_err().to_string();
-        assert_eq!(say(&["--cert-file=/c"]), "--cert-file: TLS is not supported yet");
         assert_eq!(
             say(&["--config-file", "/c"]),
             "--config-file: configuration files are not supported yet: use flags or ETCD_* \
              variables"
         );
-        assert!(run(&["--client-cert-auth=false", "--cert-file="], &[]).is_ok());
-        assert!(run(&["--client-cert-auth"], &[]).is_err());
+        assert!(run(&["--discovery="], &[]).is_ok());
+        assert!(run(&["--discovery=x"], &[]).is_err());
     }
 
     #[test]

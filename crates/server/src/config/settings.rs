@@ -465,7 +465,7 @@ mod tests {
             ("--initial-cluster=a", "is not name=http://host:port"),
             ("--initial-cluster=", "is not in --initial-cluster"),
             ("--initial-cluster-state=old", "expected new or existing"),
-            ("--listen-peer-urls=https://127.0.0.1:1", "TLS is not supported yet"),
+            ("--listen-peer-urls=https://127.0.0.1:1", "TLS needs --peer-cert-file"),
             ("--listen-peer-urls=unix://a.sock", "unix sockets are supported for clients only"),
             ("--listen-peer-urls=http://db:1", "must be an IP address or localhost"),
             ("--max-request-bytes=1M", "expected a number"),

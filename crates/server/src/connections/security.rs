@@ -1,7 +1,7 @@
 //! Whether the connections of a port use TLS.
 
 use crate::connections::socket::Socket;
-use crate::limits::CLIENT_HANDSHAKE_TIMEOUT;
+use crate::limits::TLS_HANDSHAKE_TIMEOUT;
 use crate::tls::{Credentials, Protocols};
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ impl Security {
         let Some((credentials, protocols)) = self.tls else { return Some(socket) };
         if let (true, Socket::Tcp(stream)) = (self.is_tls_optional, &socket) {
             let mut first = [0];
-            let peek = tokio::time::timeout(CLIENT_HANDSHAKE_TIMEOUT, stream.peek(&mut first));
+            let peek = tokio::time::timeout(TLS_HANDSHAKE_TIMEOUT, stream.peek(&mut first));
             peek.await.ok()?.ok()?;
             if first != [HANDSHAKE_RECORD] {
                 return Some(socket);

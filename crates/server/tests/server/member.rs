@@ -78,10 +78,13 @@ fn nonsense_gets_etcds_codes_and_texts() {
             places.kv(0).await.send_compressed(tonic::codec::CompressionEncoding::Gzip);
         zipped.range(get("k")).await.expect("it is read like any other");
         let channel = places.channel(0).await;
-        let mut auth = pb::auth_client::AuthClient::new(channel);
-        let status = auth.auth_enable(pb::AuthEnableRequest::default()).await.unwrap_err();
+        let mut maintenance = pb::maintenance_client::MaintenanceClient::new(channel);
+        let status = maintenance.downgrade(pb::DowngradeRequest::default()).await.unwrap_err();
         assert_eq!(status.code(), Code::Unimplemented);
-        assert_eq!(status.message(), "raft-kv does not serve etcdserverpb.Auth/AuthEnable yet");
+        assert_eq!(
+            status.message(),
+            "raft-kv does not serve etcdserverpb.Maintenance/Downgrade yet"
+        );
         kv.put(put("k", "it still serves")).await.unwrap();
     });
     member.stop();
