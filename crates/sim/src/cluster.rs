@@ -8,6 +8,7 @@
 
 use crate::activity::Activity;
 use crate::check::oracle::Oracle;
+use crate::clients::auth::AuthClients;
 use crate::clients::leasing::LeasingClients;
 use crate::clients::pending::Requests;
 use crate::clients::watching::WatchingClients;
@@ -39,6 +40,7 @@ pub struct Cluster {
     pub(crate) requests: Requests,
     pub(crate) watching: WatchingClients,
     pub(crate) leasing: LeasingClients,
+    pub(crate) auth: AuthClients,
     pub(crate) faults: FaultInjector,
     pub(crate) oracle: Oracle,
     pub(crate) activity: Activity,
@@ -100,6 +102,8 @@ pub(crate) enum Event {
     GiveUp(usize),
     /// A client that holds leases does something.
     Lease(usize),
+    /// The administrator changes users or roles.
+    Administer,
     /// A client that watches keys does something.
     Watch(usize),
     /// A network thread has something to do for the watchers that it serves.
@@ -140,6 +144,7 @@ impl Cluster {
             requests: Requests::default(),
             watching: WatchingClients::new(&scenario.load, rng(RngStream::Watching)),
             leasing: LeasingClients::new(&scenario.load, rng(RngStream::Leasing)),
+            auth: AuthClients::new(rng(RngStream::Auth)),
             faults: FaultInjector::new(rng(RngStream::Faults)),
             oracle: Oracle::new(&scenario),
             activity: Activity::default(),
@@ -231,6 +236,7 @@ impl Cluster {
             Event::Hear(operation, outcome) => self.on_hear(operation, *outcome),
             Event::GiveUp(operation) => self.on_give_up(operation),
             Event::Lease(client) => self.on_lease(client),
+            Event::Administer => self.on_administer(),
             Event::Watch(client) => self.on_watch(client),
             Event::ServeWatchers(id, boot) => self.on_serve_watchers(id, boot),
             Event::Inject(fault) => self.inject(fault),

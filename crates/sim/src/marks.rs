@@ -231,11 +231,33 @@ pub enum Mark {
     DivergedMemberStops,
     /// A member learns of another history from its leader, after the handshake had passed.
     ContradictedByLeader,
+    /// A transaction of a user other than root is allowed while authentication is enabled.
+    UserWrites,
+    /// A write is denied for lack of a permission.
+    PermissionDenied,
+    /// An anonymous write is denied.
+    AnonymousDenied,
+    /// A write is denied because its token has ended.
+    TokenOutdated,
+    /// Authentication is disabled again.
+    AuthDisabled,
+    /// A lease is renewed after its revocation was denied.
+    RenewedAfterDeniedRevocation,
+    /// A lease expires while authentication is enabled.
+    LeaseExpiresWithAuth,
+    /// A member raises or clears an alarm while authentication is enabled.
+    AlarmWithAuth,
+    /// A change of members is committed while authentication is enabled.
+    MembersChangeWithAuth,
+    /// A member starts from a checkpoint in which authentication is enabled.
+    AuthRestored,
+    /// A member receives a peer's checkpoint in which authentication is enabled.
+    AuthReceived,
 }
 
 impl Mark {
     /// All marks. Every one of them is required of a set of runs.
-    pub const ALL: [Mark; 114] = [
+    pub const ALL: [Mark; 125] = [
         Mark::OldTail,
         Mark::Conflict,
         Mark::LongConflict,
@@ -350,6 +372,17 @@ impl Mark {
         Mark::StaleMemberStops,
         Mark::DivergedMemberStops,
         Mark::ContradictedByLeader,
+        Mark::UserWrites,
+        Mark::PermissionDenied,
+        Mark::AnonymousDenied,
+        Mark::TokenOutdated,
+        Mark::AuthDisabled,
+        Mark::RenewedAfterDeniedRevocation,
+        Mark::LeaseExpiresWithAuth,
+        Mark::AlarmWithAuth,
+        Mark::MembersChangeWithAuth,
+        Mark::AuthRestored,
+        Mark::AuthReceived,
     ];
 }
 

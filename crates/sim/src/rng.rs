@@ -32,6 +32,8 @@ pub enum RngStream {
     Leasing,
     /// The scenario in which an operator restores and wipes members.
     Restores,
+    /// Changes of users and roles, and the actors of writes.
+    Auth,
 }
 
 impl Rng {

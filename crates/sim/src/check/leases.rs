@@ -11,7 +11,7 @@ use store::{Command, LeaseGrant, LeaseId, LeaseRevoke, Outcome, Put, Revision};
 #[derive(Default)]
 pub struct LeaseRecords {
     leases: BTreeMap<LeaseId, LeaseRecord>,
-    /// When each entry that revokes a lease was first in a log.
+    /// When each entry that expires a lease was first in a log.
     proposed: BTreeMap<Position, Micros>,
     /// The operations of lease holders that made revisions, as the log tells.
     pub operations: Vec<Operation>,
@@ -42,8 +42,8 @@ struct LeaseRecord {
     expired_in: Term,
     /// The time until which it lives at least, as the leader of this term told somebody.
     told: (Term, Micros),
-    /// Whether its holder has asked for the revocation.
-    is_given_up: bool,
+    /// When a revocation was first committed and denied.
+    denied: Option<Micros>,
 }
 
 impl LeaseRecords {
@@ -60,7 +60,7 @@ impl LeaseRecords {
         }
     }
 
-    /// Notes that an entry which revokes a lease is in a log for the first time.
+    /// Notes that an entry which expires a lease is in a log for the first time.
     pub fn note_proposed(&mut self, at: Position, now: Micros) {
         self.proposed.insert(at, now);
     }
@@ -83,7 +83,7 @@ impl LeaseRecords {
             Command::LeaseRevoke(LeaseRevoke { id }) => {
                 let record = self.leases.entry(*id).or_default();
                 record.gone = Some(now);
-                record.expired = self.proposed.get(&at).copied().filter(|_| !record.is_given_up);
+                record.expired = self.proposed.get(&at).copied();
                 record.expired_in = at.term;
                 self.outlived_leader |= record.expired.is_some() && record.renewed_in < at.term;
                 self.check_age(*id);
@@ -104,9 +104,14 @@ impl LeaseRecords {
         }
     }
 
-    /// Notes that a lease's holder asks for its revocation.
-    pub fn give_up(&mut self, lease: LeaseId) {
-        self.leases.entry(lease).or_default().is_given_up = true;
+    /// Notes that a committed revocation was denied.
+    pub fn note_denied(&mut self, lease: LeaseId, now: Micros) {
+        self.leases.entry(lease).or_default().denied.get_or_insert(now);
+    }
+
+    /// Returns whether a revocation of a lease was denied before this time.
+    pub fn revocation_was_denied(&self, lease: LeaseId, before: Micros) -> bool {
+        self.leases[&lease].denied.is_some_and(|denied| denied < before)
     }
 
     /// Notes that a member answered with success what was asked for at this time: a grant or a renewal, with its

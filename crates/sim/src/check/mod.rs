@@ -1,6 +1,8 @@
 //! Rules that every run is checked against.
 
 pub(crate) mod alarms;
+pub(crate) mod auth;
+pub mod auth_model;
 pub(crate) mod leases;
 pub mod linearizability;
 mod memberships;

@@ -17,6 +17,7 @@
 //! | a leader commits by counting only what is of its own term | `note_commit` |
 //! | all members commit and apply the same | `note_commit`, `note_applied` |
 //! | all members have the same state after the same entry: the model's | `note_applied` |
+//! | users and roles are the model's, and a request is denied exactly if the model denies it | `AuthRecords` |
 //! | checkpoints after the same entry have the same state | `note_checkpoint` |
 //! | each entry changed what it changes in the model | `check_changes` |
 //! | what history can be read is the model's, whatever was swept | `check_history` |
@@ -33,6 +34,7 @@
 //! | a local read shows a state of the past, whole, or is refused for its revision | `check_local_range` |
 
 use crate::check::alarms::AlarmModel;
+use crate::check::auth::AuthRecords;
 use crate::check::leases::LeaseRecords;
 use crate::check::linearizability::{Answer, Makers, Operation, Request, changes};
 use crate::digest::Digest;
@@ -47,7 +49,7 @@ use raft::{
     Body, Entry, EntryKind, HardState, Index, Membership, Message, NodeId, Position, RoleName,
     Status, Term, decode_admission, decode_membership,
 };
-use replica::{Header, Origin, RequestKind, StateDigest};
+use replica::{Actor, Header, Origin, RequestKind, StateDigest};
 use std::collections::{BTreeMap, BTreeSet};
 use store::{Command, LeaseId, Model, Revision};
 use wire::log::member_change::Change;
@@ -83,6 +85,7 @@ pub struct Oracle {
     pub(crate) origins: BTreeSet<Origin>,
     pub(crate) leases: LeaseRecords,
     pub(crate) alarms: AlarmModel,
+    pub(crate) auth: AuthRecords,
     pub(crate) now: Micros,
     /// The digest of the checkpoint after each entry, of whoever wrote it first.
     checkpoints: BTreeMap<Index, u64>,
@@ -120,6 +123,7 @@ impl Oracle {
         let mut oracle = Oracle {
             leases: LeaseRecords::new(shortest),
             alarms: AlarmModel::default(),
+            auth: AuthRecords::new(),
             now: 0,
             admitted_bytes_max: settings.admitted_bytes_max,
             leaders: BTreeMap::new(),
@@ -185,7 +189,7 @@ impl Oracle {
         self.campaigns.extend(votes.map(|message| message.term));
         for Logged { entry, prefix } in &write.logged {
             let known = *self.prefixes.entry(entry.at).or_insert_with(|| {
-                if is_revocation(entry) {
+                if is_expiry(entry) {
                     self.leases.note_proposed(entry.at, self.now);
                 }
                 if entry.kind == EntryKind::Membership {
@@ -342,7 +346,7 @@ impl Oracle {
                     status.term
                 );
             }
-            self.commit(machines, status, log, logged.clone());
+            self.commit(machines, status, log, logged.clone(), marks);
         }
         assert!(
             log.prefix(commit) == self.prefix(commit),
@@ -352,7 +356,14 @@ impl Oracle {
     }
 
     /// Notes that an entry is committed, and checks that a quorum has it on disk.
-    fn commit(&mut self, machines: &[Machine], by: Status, log: &LogState, logged: Logged) {
+    fn commit(
+        &mut self,
+        machines: &[Machine],
+        by: Status,
+        log: &LogState,
+        logged: Logged,
+        marks: &mut Marks,
+    ) {
         let id = by.id;
         let at = logged.entry.at;
         // What is on a disk that was taken away is there when it is put back.
@@ -376,13 +387,41 @@ impl Oracle {
             let (Header { kind, origin, .. }, body) = Header::decode(&logged.entry.payload)
                 .unwrap_or_else(|unknown| panic!("{at}: {unknown}"));
             assert!(self.origins.insert(origin), "{at} is the second entry of {origin:?}");
-            self.execute(at, kind, body);
+            let actor = Actor::of_entry(&logged.entry.payload, &body);
+            if self.admits((at.index, origin.member), (&actor, kind, &body), marks) {
+                self.execute(at, kind, body);
+            }
         }
         self.committed.push(logged);
         // Terms in which things become known need not ascend; what they bound does.
         let known = self.committed_by.last().copied().unwrap_or_default();
         self.committed_by.push(by.term.max(known));
         self.states.push(self.state());
+    }
+
+    /// Returns whether the model of users and roles lets a committed request take effect.
+    fn admits(
+        &mut self,
+        entry: (Index, NodeId),
+        request @ (actor, kind, body): (&Actor, RequestKind, &Bytes),
+        marks: &mut Marks,
+    ) -> bool {
+        let was_enabled = self.auth.model().is_enabled();
+        if self.auth.judge(entry, request, &self.model).is_err() {
+            if let Ok(Command::LeaseRevoke(revoke)) = kind.decode_command(body.clone()) {
+                self.leases.note_denied(revoke.id, self.now);
+            }
+            return false;
+        }
+        let mut mark = |mark, condition: bool| marks.sometimes(mark, was_enabled && condition);
+        let is_internal = *actor == Actor::Member;
+        let is_ordinary = matches!(actor, Actor::User { name, .. } if name != replica::ROOT);
+        mark(Mark::UserWrites, is_ordinary && kind == RequestKind::Txn);
+        mark(Mark::AuthDisabled, !self.auth.model().is_enabled());
+        mark(Mark::LeaseExpiresWithAuth, is_internal && kind == RequestKind::LeaseRevoke);
+        mark(Mark::AlarmWithAuth, is_internal && kind == RequestKind::AlarmChange);
+        mark(Mark::MembersChangeWithAuth, kind == RequestKind::MemberChange);
+        true
     }
 
     fn execute(&mut self, at: Position, kind: RequestKind, body: Bytes) {
@@ -571,11 +610,13 @@ impl Oracle {
     }
 }
 
-/// Returns whether an entry revokes a lease.
-fn is_revocation(entry: &Entry) -> bool {
+/// Returns whether an entry is a leader's own revocation of a lease.
+fn is_expiry(entry: &Entry) -> bool {
     entry.kind == EntryKind::Command
-        && Header::decode(&entry.payload)
-            .is_ok_and(|(header, _)| header.kind == RequestKind::LeaseRevoke)
+        && Header::decode(&entry.payload).is_ok_and(|(header, body)| {
+            header.kind == RequestKind::LeaseRevoke
+                && Actor::of_entry(&entry.payload, &body) == Actor::Member
+        })
 }
 
 /// Returns the digest of leases and their times-to-live.

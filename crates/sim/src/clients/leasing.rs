@@ -1,5 +1,6 @@
 //! Clients that hold leases: they grant and renew them, give them keys, and at times are not heard any more.
 
+use crate::clients::auth::Write;
 use crate::clients::deadlines::LONG;
 use crate::clients::locking::{LockHolders, LockStep, claim};
 use crate::clients::pending::{PendingRequest, Purpose};
@@ -11,7 +12,7 @@ use crate::rng::Rng;
 use crate::scenario::{Load, Micros, SECOND};
 use proto::etcdserverpb as pb;
 use raft::{NodeId, Term};
-use replica::{FeatureLevel, Input, LeaseQuery, Proposal, Reply, RequestKind};
+use replica::{FeatureLevel, Input, LeaseQuery, Reply, RequestKind};
 use store::{LeaseId, Outcome, Refusal};
 
 /// The longest time-to-live, in seconds.
@@ -115,14 +116,16 @@ impl Cluster {
         let (lease, what) = self.leasing.next(client);
         let rng = &mut self.leasing.rng;
         let id = lease.0;
-        let proposal = match what {
+        let write = match what {
             LeaseRequest::Grant => {
                 let ttl = rng.between(1, TTL_MAX).cast_signed();
-                Proposal::new(RequestKind::LeaseGrant, &pb::LeaseGrantRequest { id, ttl })
+                Write::new(RequestKind::LeaseGrant, &pb::LeaseGrantRequest { id, ttl })
             }
             LeaseRequest::Revoke => {
-                self.oracle.leases.give_up(lease);
-                Proposal::new(RequestKind::LeaseRevoke, &pb::LeaseRevokeRequest { id })
+                if self.auth.keeps_revoked_lease() {
+                    self.leasing.holders[client] = Some(lease);
+                }
+                Write::new(RequestKind::LeaseRevoke, &pb::LeaseRevokeRequest { id })
             }
             LeaseRequest::Put => {
                 let key = match rng.below(2) {
@@ -132,9 +135,9 @@ impl Cluster {
                 let value = format!("of lease {id}").into();
                 let put =
                     pb::PutRequest { key: key.into(), value, lease: id, ..Default::default() };
-                Proposal::new(RequestKind::Put, &put)
+                Write::new(RequestKind::Put, &put)
             }
-            LeaseRequest::Lock(step) => step.proposal(lease),
+            LeaseRequest::Lock(step) => step.request(lease),
             LeaseRequest::Renew | LeaseRequest::TimeToLive => {
                 let query = match what {
                     LeaseRequest::Renew => LeaseQuery::Renew,
@@ -144,8 +147,8 @@ impl Cluster {
                 return self.push(member, Input::Lease { request, lease, query });
             }
         };
-        let request = self.request(member, Purpose::Lease(lease, what));
-        self.push(member, Input::Propose { request, proposal });
+        let actor = self.draw_actor();
+        self.propose(member, Purpose::Lease(lease, what), &actor, write);
     }
 
     /// Has a client wait no longer for an answer about its lease, if it does.
@@ -173,6 +176,8 @@ impl Cluster {
                 Reply::LeaseRenewed { ttl: ttl @ 1.. } => {
                     leases.note_renewed(lease, ttl, asked, term);
                     self.marks.sometimes(Mark::LeaseRenewed, true);
+                    let was_denied = leases.revocation_was_denied(lease, asked);
+                    self.marks.sometimes(Mark::RenewedAfterDeniedRevocation, was_denied);
                 }
                 Reply::Applied { outcome: Ok(Outcome::Put { .. }), .. } => {
                     leases.check_exists(lease, asked);

@@ -1,11 +1,12 @@
 //! One lock that the holders of leases take by the recipe of etcd's clients, and the rule that its fencing tokens only grow.
 
+use crate::clients::auth::Write;
 use bytes::Bytes;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::etcdserverpb::request_op::Request;
-use replica::{Proposal, RequestKind};
+use replica::RequestKind;
 use std::collections::BTreeMap;
 use store::{LeaseId, OpOutcome, Revision, TxnOutcome};
 
@@ -37,7 +38,7 @@ pub(crate) fn claim(lease: LeaseId) -> String {
 
 impl LockStep {
     /// Returns the request for this step.
-    pub(crate) fn proposal(self, lease: LeaseId) -> Proposal {
+    pub(crate) fn request(self, lease: LeaseId) -> Write {
         let (compare, request) = match self {
             LockStep::Look => {
                 let oldest = pb::RangeRequest {
@@ -63,7 +64,7 @@ impl LockStep {
             }
         };
         let success = vec![pb::RequestOp { request: Some(request) }];
-        Proposal::new(RequestKind::Txn, &pb::TxnRequest { compare, success, failure: Vec::new() })
+        Write::new(RequestKind::Txn, &pb::TxnRequest { compare, success, failure: Vec::new() })
     }
 }
 

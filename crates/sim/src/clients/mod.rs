@@ -1,5 +1,6 @@
 //! Clients: what they ask, how that reaches members, and what they hear.
 
+pub(crate) mod auth;
 pub(crate) mod deadlines;
 pub(crate) mod leasing;
 pub(crate) mod locking;

@@ -38,6 +38,8 @@ pub(crate) struct PendingRequest {
     pub(crate) what: Purpose,
     /// Whether a compaction is answered only when all that it removes is gone.
     pub(crate) is_physical: bool,
+    /// Identifies a write, for the check of its verdict.
+    pub(crate) fingerprint: Option<u64>,
     pub(crate) at: Micros,
     /// The member's clock at that time.
     pub(crate) local: Duration,
@@ -56,6 +58,8 @@ pub(crate) enum Purpose {
     SetAttributes,
     /// Other members.
     MemberChange,
+    /// A change of users or roles.
+    AuthChange,
     /// Leadership to move.
     Transfer,
     /// Leadership to move before the member stops.

@@ -40,6 +40,8 @@ impl Cluster {
         let boot = process.boot;
         let Operation { client, request, .. } = self.clients.operation(operation);
         self.trace.line(now, || format!("c{client} -> n{member} #{operation} {request}"));
+        // The phases rely on their own writes, and after the faults on those of all clients.
+        let is_of_phase = *client == self.clients.prober() || !self.faults.is_active();
         self.note_request(member, &route);
         match route {
             Route::Local => self.on_serve(member, boot, operation),
@@ -48,12 +50,9 @@ impl Cluster {
                 let request = self.request(member, Purpose::Operation(operation));
                 self.push(member, Input::Read { request });
             }
-            Route::Propose(proposal) => {
-                let request = self.request(member, Purpose::Operation(operation));
-                if let Some(asked) = self.requests.pending.get_mut(&request) {
-                    asked.is_physical = proposal.is_physical();
-                }
-                self.push(member, Input::Propose { request, proposal });
+            Route::Propose(write) => {
+                let actor = if is_of_phase { self.auth.root() } else { self.draw_actor() };
+                self.propose(member, Purpose::Operation(operation), &actor, write);
             }
         }
     }
@@ -76,8 +75,15 @@ impl Cluster {
         let request = RequestId(self.requests.count);
         let at = self.events.now();
         let local = self.machine(member).local_time(at);
-        let asked =
-            PendingRequest { member, what, is_physical: false, at, local, leader_changed: None };
+        let asked = PendingRequest {
+            member,
+            what,
+            is_physical: false,
+            fingerprint: None,
+            at,
+            local,
+            leader_changed: None,
+        };
         self.requests.pending.insert(request, asked);
         request
     }
@@ -109,7 +115,9 @@ impl Cluster {
         self.check_excuse(&asked, &reply);
         self.check_served(&asked, &reply);
         self.note_reply(&reply);
-        if reply == Reply::Recorded {
+        if let Some(fingerprint) = asked.fingerprint {
+            self.note_verdict(fingerprint, &reply);
+        } else if reply == Reply::Recorded {
             self.activity.named.push(id);
         }
         let may_fail = asked.at <= self.scenario.fault_time || !what.is_transfer();
@@ -151,7 +159,9 @@ impl Cluster {
                 self.events.add(hop, Event::Serve(id, boot, operation));
                 return;
             }
-            Reply::NoLeader | Reply::CatchingUp | Reply::Alarmed(_) => ClientOutcome::Nothing,
+            Reply::NoLeader | Reply::CatchingUp | Reply::Alarmed(_) | Reply::Denied(_) => {
+                ClientOutcome::Nothing
+            }
             Reply::OutcomeUnknown | Reply::TimedOut => ClientOutcome::Unknown,
             other => panic!("n{id} answers {request:?} with {other:?}"),
         };

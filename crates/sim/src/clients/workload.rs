@@ -1,6 +1,7 @@
 //! The requests of clients and their answers: the history.
 
 use crate::check::linearizability::{Answer, Operation, Request};
+use crate::clients::auth::Write;
 use crate::rng::Rng;
 use crate::scenario::{Load, Micros};
 use bytes::Bytes;
@@ -8,7 +9,7 @@ use proto::etcdserverpb as pb;
 use proto::etcdserverpb::compare::TargetUnion;
 use proto::etcdserverpb::request_op::Request as Op;
 use raft::NodeId;
-use replica::{Proposal, ReadState, RequestKind};
+use replica::{ReadState, RequestKind};
 use std::fmt;
 use store::{Command, Limits, Outcome, Revision};
 
@@ -59,7 +60,7 @@ struct Record {
 /// A member's way to handle a request.
 pub enum Route {
     /// Through the log.
-    Propose(Proposal),
+    Propose(Write),
     /// From the member's state, once the state is confirmed to be current.
     Confirm,
     /// From the member's state as it is, perhaps an old one.
@@ -420,30 +421,30 @@ impl Clients {
 impl Wire {
     /// Returns the request as the checker sees it, and the member's way to handle it.
     fn to_request(&self) -> (Request, Route) {
-        let propose = |command, proposal| (command, Route::Propose(proposal));
+        let propose = |command, write| (command, Route::Propose(write));
         let (command, route) = match self.clone() {
             Wire::Range(range) => {
                 let route = if range.serializable { Route::Local } else { Route::Confirm };
                 return (Request::Range(replica::range(range)), route);
             }
             Wire::Put(put) => {
-                let proposal = Proposal::new(RequestKind::Put, &put);
-                propose(Command::Put(replica::put(put)), proposal)
+                let write = Write::new(RequestKind::Put, &put);
+                propose(Command::Put(replica::put(put)), write)
             }
             Wire::DeleteRange(delete) => {
-                let proposal = Proposal::new(RequestKind::DeleteRange, &delete);
-                propose(Command::DeleteRange(replica::delete_range(delete)), proposal)
+                let write = Write::new(RequestKind::DeleteRange, &delete);
+                propose(Command::DeleteRange(replica::delete_range(delete)), write)
             }
             Wire::Compact(compact) => {
-                let proposal = Proposal::new(RequestKind::Compact, &compact);
-                let proposal = if compact.physical { proposal.physical() } else { proposal };
-                propose(Command::Compact(replica::compact(&compact)), proposal)
+                let mut write = Write::new(RequestKind::Compact, &compact);
+                write.is_physical = compact.physical;
+                propose(Command::Compact(replica::compact(&compact)), write)
             }
             Wire::Txn(request) => {
-                let proposal = Proposal::new(RequestKind::Txn, &request);
+                let write = Write::new(RequestKind::Txn, &request);
                 let txn = replica::txn(request);
                 let reads = txn.is_read_only();
-                let route = if reads { Route::Confirm } else { Route::Propose(proposal) };
+                let route = if reads { Route::Confirm } else { Route::Propose(write) };
                 (Command::Txn(txn), route)
             }
         };

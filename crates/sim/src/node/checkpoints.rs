@@ -81,6 +81,10 @@ impl Cluster {
             Mark::CheckpointReceived,
             matches!(event, Some(CheckpointEvent::Received(_))),
         );
+        self.marks.sometimes(
+            Mark::AuthReceived,
+            matches!(&event, Some(CheckpointEvent::Received(it)) if self.oracle.auth.after(it.at().index).is_enabled()),
+        );
         let is_repaired = matches!(&event, Some(CheckpointEvent::Written(it, _)) if it.repairs);
         self.marks.sometimes(Mark::DamageWrittenAnew, is_repaired);
         self.marks.sometimes(Mark::CheckpointGivenUp, failed.is_some());

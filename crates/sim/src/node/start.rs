@@ -233,6 +233,8 @@ impl Cluster {
             format!("n{id} starts: term={term} last={last} applied={applied} {warnings}")
         });
         self.marks.sometimes(Mark::StartsFromCheckpoint, restored.log.applied.0 > 0);
+        let has_auth = self.oracle.auth.after(restored.log.applied).is_enabled();
+        self.marks.sometimes(Mark::AuthRestored, has_auth);
         self.run_process(id, storage, checkpoints, restored);
     }
 

@@ -160,6 +160,7 @@ impl Cluster {
         for id in std::mem::take(&mut self.activity.named) {
             self.oracle.note_named(id);
         }
+        self.check_verdicts();
         self.check_lease_answers();
     }
 

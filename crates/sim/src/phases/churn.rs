@@ -1,12 +1,13 @@
 //! Runs in which members come and go while all faults happen.
 
+use crate::clients::auth::Write;
 use crate::clients::pending::Purpose;
 use crate::clients::workload::Probe;
 use crate::cluster::{Cluster, Event};
 use crate::marks::Mark;
 use crate::node::process::Death;
 use raft::NodeId;
-use replica::{FeatureLevel, Input, Members, Proposal, RequestKind};
+use replica::{FeatureLevel, Members, RequestKind};
 use wire::log::member_change::Change;
 use wire::log::{AddMember, MemberChange, PromoteMember, RemoveMember};
 
@@ -152,9 +153,8 @@ impl Cluster {
         {
             let is_strict = self.faults.rng.one_in(4);
             let change = MemberChange { member_id: about.0, is_strict, change: Some(change) };
-            let proposal = Proposal::new(RequestKind::MemberChange, &change);
-            let request = self.request(asked, Purpose::MemberChange);
-            self.push(asked, Input::Propose { request, proposal });
+            let write = Write::new(RequestKind::MemberChange, &change);
+            self.propose(asked, Purpose::MemberChange, &self.auth.root(), write);
         }
     }
 

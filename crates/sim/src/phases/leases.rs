@@ -1,5 +1,6 @@
 //! Rules for the leases of a healthy cluster.
 
+use crate::clients::auth::Write;
 use crate::clients::leasing::LeaseRequest;
 use crate::clients::pending::Purpose;
 use crate::cluster::{Cluster, Event};
@@ -9,7 +10,7 @@ use crate::phases::healthy_cluster::FAST;
 use crate::scenario::{Micros, SECOND};
 use proto::etcdserverpb as pb;
 use raft::NodeId;
-use replica::{Input, LeaseQuery, Proposal, RequestId, RequestKind};
+use replica::{Input, LeaseQuery, RequestId, RequestKind};
 use std::time::Duration;
 use store::LeaseId;
 
@@ -45,13 +46,12 @@ impl Cluster {
                 .is_some_and(|process| process.published.view.lease(LEASE).is_some());
             assert!(has_lease, "nobody led, and n{id} has lost a lease of {ttl} s meanwhile");
         }
-        self.oracle.leases.give_up(LEASE);
         let revoke = pb::LeaseRevokeRequest { id: LEASE.0 };
         let leader = self.leader().unwrap_or(leader);
         self.write_lease(
             leader,
             Purpose::Lease(LEASE, LeaseRequest::Revoke),
-            Proposal::new(RequestKind::LeaseRevoke, &revoke),
+            Write::new(RequestKind::LeaseRevoke, &revoke),
         );
         self.converges(&self.ids(), "everybody, after a lease was revoked,");
     }
@@ -114,9 +114,8 @@ impl Cluster {
             self.expires_under_quota(ttl);
         }
         self.run_until(self.events.now() + settings.election());
-        self.oracle.leases.give_up(CONSTRAINED);
         let revoke =
-            Proposal::new(RequestKind::LeaseRevoke, &pb::LeaseRevokeRequest { id: CONSTRAINED.0 });
+            Write::new(RequestKind::LeaseRevoke, &pb::LeaseRevokeRequest { id: CONSTRAINED.0 });
         self.write_lease(leader, Purpose::Lease(CONSTRAINED, LeaseRequest::Revoke), revoke);
         self.converges(&self.ids(), "everybody, after a lease was revoked,");
     }
@@ -153,8 +152,8 @@ impl Cluster {
 
     fn grant(&mut self, id: NodeId, lease: LeaseId, ttl: u64) {
         let grant = pb::LeaseGrantRequest { id: lease.0, ttl: ttl.cast_signed() };
-        let proposal = Proposal::new(RequestKind::LeaseGrant, &grant);
-        self.write_lease(id, Purpose::Lease(lease, LeaseRequest::Grant), proposal);
+        let write = Write::new(RequestKind::LeaseGrant, &grant);
+        self.write_lease(id, Purpose::Lease(lease, LeaseRequest::Grant), write);
     }
 
     fn renew(&mut self, id: NodeId, lease: LeaseId) {
@@ -166,13 +165,17 @@ impl Cluster {
         );
     }
 
-    fn write_lease(&mut self, id: NodeId, purpose: Purpose, proposal: Proposal) {
-        let request = self.request(id, purpose);
-        self.wait_for_answer(id, request, Input::Propose { request, proposal });
+    fn write_lease(&mut self, id: NodeId, purpose: Purpose, write: Write) {
+        let request = self.propose(id, purpose, &self.auth.root(), write);
+        self.wait_while_pending(request);
     }
 
     fn wait_for_answer(&mut self, id: NodeId, request: RequestId, input: Input) {
         self.push(id, input);
+        self.wait_while_pending(request);
+    }
+
+    fn wait_while_pending(&mut self, request: RequestId) {
         while self.requests.pending.contains_key(&request) {
             self.run_until(self.events.now() + FAST);
         }

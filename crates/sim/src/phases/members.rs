@@ -1,12 +1,13 @@
 //! A rule for members that come and go while nothing else is wrong.
 
+use crate::clients::auth::Write;
 use crate::clients::pending::Purpose;
 use crate::clients::workload::Probe;
 use crate::cluster::{Cluster, Event};
 use crate::marks::Mark;
 use crate::node::process::Death;
 use raft::NodeId;
-use replica::{Input, MemberRefusal, Proposal, Reply, RequestKind};
+use replica::{MemberRefusal, Reply, RequestKind};
 use wire::log::member_change::Change;
 use wire::log::{AddMember, MemberChange, RemoveMember};
 
@@ -63,9 +64,8 @@ impl Cluster {
             let may_tell = |other: &&NodeId| !is_repeated || **other != id;
             let able: Vec<NodeId> = asked.iter().filter(may_tell).copied().collect();
             let asked = self.faults.rng.pick(&able);
-            let request = self.request(asked, Purpose::MemberChange);
-            let proposal = Proposal::new(RequestKind::MemberChange, &change);
-            self.push(asked, Input::Propose { request, proposal });
+            let write = Write::new(RequestKind::MemberChange, &change);
+            let request = self.propose(asked, Purpose::MemberChange, &self.auth.root(), write);
             while self.is_alive(asked) && self.requests.pending.contains_key(&request) {
                 self.disturb(faults);
             }

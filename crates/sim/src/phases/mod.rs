@@ -32,6 +32,9 @@ impl Cluster {
         }
         self.start_watching();
         self.start_leasing();
+        if self.scenario.load.has_auth {
+            self.events.add(1, Event::Administer);
+        }
         self.start_faults();
         match self.scenario.churn {
             Some(voters_min) => self.churn(voters_min),
