@@ -2,5 +2,6 @@
 
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
+mod auth;
 mod linearizability;
 mod runs;
