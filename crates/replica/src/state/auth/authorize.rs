@@ -37,7 +37,8 @@ pub enum Action<'a> {
     Administer,
 }
 
-/// The large leases whose keys a user was found to be allowed to write, each up to an address.
+/// The large leases whose keys a user was found to be allowed to write, each up to but without an
+/// address.
 ///
 /// Keys are attached at rising addresses, so a later check looks at the new ones only. Otherwise
 /// filling a lease would take quadratic time. It changes no decision, provided that its owner
@@ -154,24 +155,56 @@ impl Check<'_> {
     }
 
     fn reads(&self, lease: LeaseId) -> bool {
-        self.last_covered(&self.rights.read, lease, Address::default()).is_some()
+        self.last_covered(&self.rights.read, lease, Address::default()).is_ok()
     }
 
     fn controls(&mut self, lease: LeaseId) -> bool {
         let write = &self.rights.write;
         if self.view.lease(lease).is_none_or(|lease| lease.keys <= REMEMBERED_FROM_KEYS) {
-            return self.last_covered(write, lease, Address::default()).is_some();
+            return self.last_covered(write, lease, Address::default()).is_ok();
         }
         // A copy, because the name may share the buffer of a large entry.
         let key = (lease, Bytes::copy_from_slice(self.name));
         let first = self.leases.checked.get(&key).copied().unwrap_or_default();
-        let last = self.last_covered(write, lease, first);
-        last.map(|last| self.leases.checked.insert(key, last)).is_some()
+        let checked = self.last_covered(write, lease, first);
+        // A denial is remembered too, or repeated ones would each scan the lease at apply.
+        self.leases.checked.insert(key, checked.unwrap_or_else(|uncovered| uncovered));
+        checked.is_ok()
     }
 
-    /// Returns the address of the lease's last key, if `ranges` cover all keys from `first` on.
-    fn last_covered(&self, ranges: &Ranges, lease: LeaseId, first: Address) -> Option<Address> {
+    /// Checks the keys of a lease from the address `first` on, and returns the address of the last.
+    ///
+    /// # Errors
+    /// The address of the first key that `ranges` do not cover.
+    fn last_covered(
+        &self,
+        ranges: &Ranges,
+        lease: LeaseId,
+        first: Address,
+    ) -> Result<Address, Address> {
         let mut keys = self.view.lease_keys_from(lease, first);
-        keys.try_fold(first, |_, (at, key)| ranges.cover(Span::One(key)).then_some(at))
+        keys.try_fold(first, |_, (at, key)| ranges.cover(Span::One(key)).then_some(at).ok_or(at))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::state::auth::Permission;
+    use store::{LeaseGrant, Store};
+
+    #[test]
+    fn denied_check_of_a_large_lease_resumes_at_the_uncovered_key() {
+        let (mut store, lease) = (Store::new(), LeaseId(1));
+        store.apply(&Command::LeaseGrant(LeaseGrant { id: lease, ttl: 9 })).unwrap();
+        for key in (0..100).map(|n| format!("a{n}").into()).chain(["z".into()]) {
+            store.apply(&Command::Put(Put { key, lease, ..Put::default() })).unwrap();
+        }
+        let granted = Permission { permission_type: 1, key: "a".into(), range_end: "b".into() };
+        let (name, rights) = (&Bytes::from("u"), &Rights::new(false, &[&granted]));
+        let (view, mut leases) = (store.as_view(), LeaseChecks::default());
+        assert!(!Check { name, rights, view, leases: &mut leases }.controls(lease));
+        let left = view.lease_keys_from(lease, leases.checked[&(lease, name.clone())]);
+        assert_eq!(left.map(|(_, key)| key).collect::<Vec<_>>(), [b"z"]);
     }
 }
