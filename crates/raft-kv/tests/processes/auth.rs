@@ -323,6 +323,9 @@ fn join_needs_a_peer_certificate_once_authentication_is_enabled() {
         let (mut plain, _root) = cluster(1, &[]).await;
         let join = format!("--join={}", plain.members[0].peer_url());
         let refused = plain.add();
+        refused.start();
+        assert!(!refused.ends().await.success());
+        assert!(refused.log().contains("name peer URLs in --join"), "{}", refused.log());
         refused.flags.push(join);
         refused.start();
         assert!(!refused.ends().await.success());

@@ -1,5 +1,6 @@
 //! The first start of a member that is new in a running cluster: it asks another one who it is.
 
+use crate::call::status;
 use crate::config::cluster::{Cluster, Join};
 use crate::config::identity::Id;
 use crate::config::urls::Url;
@@ -9,7 +10,7 @@ use crate::peers::calls;
 use crate::peers::dialer::Dialer;
 use proto::members::{JoinRequest, JoinResponse};
 use raft::NodeId;
-use replica::{Member, Members};
+use replica::{AuthRefusal, Member, Members};
 use std::sync::Arc;
 use std::time::Instant;
 use tonic::{Code, Status};
@@ -28,10 +29,16 @@ pub async fn ask_members(
         for url in urls {
             match ask(dialer, url, request).await {
                 Ok(cluster) => return Ok(cluster),
+                Err(status) if lacks_permission(&status) => {
+                    return Err(format!(
+                        "{url} is a client port with authentication ({}); name peer URLs in --join",
+                        status.message()
+                    ));
+                }
                 Err(status)
                     if matches!(
                         status.code(),
-                        Code::FailedPrecondition | Code::InvalidArgument | Code::PermissionDenied
+                        Code::FailedPrecondition | Code::InvalidArgument
                     ) =>
                 {
                     return Err(status.message().to_owned());
@@ -48,6 +55,11 @@ pub async fn ask_members(
         warn_rate_limited(format!("cannot join the cluster yet: {why}"));
         tokio::time::sleep(DIAL_BACKOFF_MAX).await;
     }
+}
+
+fn lacks_permission(status: &Status) -> bool {
+    let refusals = [AuthRefusal::UserEmpty, AuthRefusal::UserNotFound, AuthRefusal::Denied];
+    refusals.into_iter().any(|refusal| status::denied(refusal).message() == status.message())
 }
 
 /// Sends the request to one member, and returns the cluster that it describes.
