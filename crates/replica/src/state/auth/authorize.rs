@@ -1,6 +1,6 @@
 //! The one function that decides whether an actor may do something.
 
-use super::ranges::{Ranges, Rights};
+use super::ranges::{Cover, Rights, RoleRanges};
 use super::{Actor, Auth, AuthRefusal, ROOT, User};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -79,7 +79,7 @@ impl Auth {
         view: &View,
         leases: &mut LeaseChecks,
     ) -> Result<(), AuthRefusal> {
-        let (user, none) = (self.user_as_of(name, revision)?, Rights::new(false, &[]));
+        let (user, none) = (self.user_as_of(name, revision)?, Rights::default());
         let rights = user.map_or(&none, |user| self.rights(user));
         if rights.is_root {
             return Ok(());
@@ -113,8 +113,11 @@ impl Auth {
 
     fn rights<'a>(&self, user: &'a User) -> &'a Rights {
         user.rights.0.get_or_init(|| {
-            let granted = user.roles.iter().filter_map(|role| self.role(role)).flatten();
-            Arc::new(Rights::new(user.roles.contains(ROOT), &granted.collect::<Vec<_>>()))
+            let roles = user.roles.iter().filter_map(|name| self.roles.get(name));
+            let ranges = roles.map(|role| {
+                &**role.ranges.0.get_or_init(|| Arc::new(RoleRanges::new(&role.permissions)))
+            });
+            Arc::new(Rights::new(user.roles.contains(ROOT), ranges))
         })
     }
 }
@@ -178,7 +181,7 @@ impl Check<'_> {
     /// The address of the first key that `ranges` do not cover.
     fn last_covered(
         &self,
-        ranges: &Ranges,
+        ranges: &Cover,
         lease: LeaseId,
         first: Address,
     ) -> Result<Address, Address> {
@@ -201,7 +204,8 @@ mod tests {
             store.apply(&Command::Put(Put { key, lease, ..Put::default() })).unwrap();
         }
         let granted = Permission { permission_type: 1, key: "a".into(), range_end: "b".into() };
-        let (name, rights) = (&Bytes::from("u"), &Rights::new(false, &[&granted]));
+        let rights = &Rights::new(false, [&RoleRanges::new(&[granted])].into_iter());
+        let name = &Bytes::from("u");
         let (view, mut leases) = (store.as_view(), LeaseChecks::default());
         assert!(!Check { name, rights, view, leases: &mut leases }.controls(lease));
         let left = view.lease_keys_from(lease, leases.checked[&(lease, name.clone())]);

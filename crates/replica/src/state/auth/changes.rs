@@ -1,8 +1,6 @@
 //! Changes of users and roles.
 
-use super::{
-    AUTH_ITEMS_MAX, Auth, AuthRefusal, CachedRights, NAME_BYTES_MAX, Permission, ROOT, User,
-};
+use super::{AUTH_ITEMS_MAX, Auth, AuthRefusal, Cached, NAME_BYTES_MAX, Permission, ROOT, User};
 use bytes::Bytes;
 use std::sync::Arc;
 use store::Span;
@@ -91,7 +89,7 @@ impl Auth {
         let is_empty =
             matches!(Span::new(&new.key, &new.range_end), Span::From(a, Some(b)) if a == b);
         require(!new.key.is_empty() && !is_empty, AuthRefusal::InvalidChange)?;
-        let granted = Arc::make_mut(self.roles.get_mut(role).ok_or(AuthRefusal::RoleNotFound)?);
+        let granted = self.changed_permissions(role)?;
         match position(granted, &new) {
             Some(at) => granted[at] = new,
             None => {
@@ -104,11 +102,17 @@ impl Auth {
     }
 
     fn revoke(&mut self, role: &str, revoked: &Permission) -> Result<(), AuthRefusal> {
-        let granted = self.roles.get_mut(role).ok_or(AuthRefusal::RoleNotFound)?;
+        let granted = self.role(role).ok_or(AuthRefusal::RoleNotFound)?;
         let at = position(granted, revoked).ok_or(AuthRefusal::PermissionNotGranted)?;
-        Arc::make_mut(granted).remove(at);
+        self.changed_permissions(role)?.remove(at);
         self.change_holders(role, |_| ());
         Ok(())
+    }
+
+    fn changed_permissions(&mut self, role: &str) -> Result<&mut Vec<Permission>, AuthRefusal> {
+        let role = Arc::make_mut(self.roles.get_mut(role).ok_or(AuthRefusal::RoleNotFound)?);
+        role.ranges = Cached::default();
+        Ok(&mut role.permissions)
     }
 
     fn has_role(&self, user: &str, role: &str) -> Result<bool, AuthRefusal> {
@@ -131,7 +135,7 @@ impl Auth {
 
 fn with_new_rights(user: &mut Arc<User>, revision: u64) -> &mut User {
     let user = Arc::make_mut(user);
-    (user.rights_revision, user.rights) = (revision, CachedRights::default());
+    (user.rights_revision, user.rights) = (revision, Cached::default());
     user
 }
 

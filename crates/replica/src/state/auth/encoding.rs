@@ -1,6 +1,6 @@
 //! Users and roles in a checkpoint's manifest.
 
-use super::{Auth, CachedRights, Permission, User};
+use super::{Auth, Cached, Permission, Role, User};
 use bytes::Bytes;
 use std::sync::Arc;
 use wire::checkpoint as pb;
@@ -22,9 +22,9 @@ impl Auth {
                 rights_revision: *rights_revision,
             }
         };
-        let role = |(name, granted): (&String, &Arc<Vec<Permission>>)| pb::Role {
+        let role = |(name, role): (&String, &Arc<Role>)| pb::Role {
             name: name.clone(),
-            permissions: granted.to_vec(),
+            permissions: role.permissions.clone(),
         };
         (*self != Auth::default()).then(|| pb::Auth {
             revision: *revision,
@@ -44,7 +44,7 @@ impl Auth {
                 roles: stored.roles.iter().cloned().collect(),
                 password_revision: stored.password_revision,
                 rights_revision: stored.rights_revision,
-                rights: CachedRights::default(),
+                rights: Cached::default(),
             };
             (copy(stored.name.as_bytes()), Arc::new(user))
         };
@@ -54,7 +54,8 @@ impl Auth {
             ..*it
         };
         let role = |stored: &pb::Role| {
-            (stored.name.clone(), Arc::new(stored.permissions.iter().map(permission).collect()))
+            let permissions = stored.permissions.iter().map(permission).collect();
+            (stored.name.clone(), Arc::new(Role { permissions, ranges: Cached::default() }))
         };
         Auth {
             revision: stored.revision,

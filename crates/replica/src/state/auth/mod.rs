@@ -11,7 +11,7 @@ mod ranges;
 pub use authorize::{Action, LeaseChecks};
 
 use bytes::Bytes;
-use ranges::Rights;
+use ranges::{Rights, RoleRanges};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -83,7 +83,7 @@ pub struct Auth {
     token_key: Bytes,
     /// The keys are UTF-8.
     users: BTreeMap<Bytes, Arc<User>>,
-    roles: BTreeMap<String, Arc<Vec<Permission>>>,
+    roles: BTreeMap<String, Arc<Role>>,
 }
 
 /// A user.
@@ -97,19 +97,38 @@ pub struct User {
     pub password_revision: u64,
     /// The auth revision at which that, its roles or their permissions last changed.
     pub rights_revision: u64,
-    rights: CachedRights,
+    rights: Cached<Rights>,
 }
 
-/// The union of a user's permissions, computed at the first use after a change. A change of a role
-/// with many users would otherwise stall the member.
-#[derive(Clone, Default, Eq)]
-struct CachedRights(OnceLock<Arc<Rights>>);
+#[derive(Clone, Default, PartialEq, Eq)]
+struct Role {
+    permissions: Vec<Permission>,
+    ranges: Cached<RoleRanges>,
+}
 
-impl PartialEq for CachedRights {
-    fn eq(&self, _: &CachedRights) -> bool {
+/// A value that is derived from its owner at the first use, so that a change stays cheap. It must
+/// be reset when the owner changes.
+struct Cached<T>(OnceLock<Arc<T>>);
+
+impl<T> Default for Cached<T> {
+    fn default() -> Cached<T> {
+        Cached(OnceLock::new())
+    }
+}
+
+impl<T> Clone for Cached<T> {
+    fn clone(&self) -> Cached<T> {
+        Cached(self.0.clone())
+    }
+}
+
+impl<T> PartialEq for Cached<T> {
+    fn eq(&self, _: &Cached<T>) -> bool {
         true
     }
 }
+
+impl<T> Eq for Cached<T> {}
 
 impl Default for Auth {
     fn default() -> Auth {
@@ -152,7 +171,7 @@ impl Auth {
 
     /// Returns the permissions that were granted to a role, ascending by key.
     pub fn role(&self, name: &str) -> Option<&[Permission]> {
-        self.roles.get(name).map(|permissions| &permissions[..])
+        self.roles.get(name).map(|role| &role.permissions[..])
     }
 
     /// Yields the names of all roles, ascending.
@@ -180,11 +199,12 @@ impl fmt::Debug for Auth {
     /// Leaves out the key and the password hashes.
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let users = self.users.iter().map(|(name, user)| (name, &user.roles));
+        let roles = self.roles.iter().map(|(name, role)| (name, &role.permissions));
         formatter
             .debug_struct("Auth")
             .field("version", &self.version())
             .field("users", &users.collect::<Vec<_>>())
-            .field("roles", &self.roles)
+            .field("roles", &roles.collect::<Vec<_>>())
             .finish_non_exhaustive()
     }
 }

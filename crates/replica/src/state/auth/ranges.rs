@@ -2,23 +2,58 @@
 
 use super::Permission;
 use proto::authpb::permission::Type;
+use std::sync::Arc;
 use store::Span;
 
-/// The union of the permissions of all roles of a user.
-#[derive(Debug, PartialEq, Eq)]
+/// The rights of a user: those of its roles, which it shares with their other users.
+#[derive(Debug, Default)]
 pub(super) struct Rights {
     pub(super) is_root: bool,
-    pub(super) read: Ranges,
-    pub(super) write: Ranges,
+    pub(super) read: Cover,
+    pub(super) write: Cover,
+}
+
+/// The keys that one role may read and write.
+#[derive(Debug)]
+pub(super) struct RoleRanges {
+    read: Arc<Ranges>,
+    write: Arc<Ranges>,
+}
+
+impl RoleRanges {
+    pub(super) fn new(permissions: &[Permission]) -> RoleRanges {
+        let granting = |wanted: Type| {
+            let types = [wanted as i32, Type::Readwrite as i32];
+            let granted = permissions.iter().filter(|it| types.contains(&it.permission_type));
+            Arc::new(Ranges::union(granted))
+        };
+        RoleRanges { read: granting(Type::Read), write: granting(Type::Write) }
+    }
 }
 
 impl Rights {
-    pub(super) fn new(is_root: bool, permissions: &[&Permission]) -> Rights {
-        let granting = |wanted: Type| {
-            let types = [wanted as i32, Type::Readwrite as i32];
-            Ranges::union(permissions.iter().filter(|it| types.contains(&it.permission_type)))
-        };
-        Rights { is_root, read: granting(Type::Read), write: granting(Type::Write) }
+    pub(super) fn new<'a>(is_root: bool, roles: impl Iterator<Item = &'a RoleRanges>) -> Rights {
+        let (read, write) = roles.map(|it| (Arc::clone(&it.read), Arc::clone(&it.write))).unzip();
+        Rights { is_root, read: Cover(read), write: Cover(write) }
+    }
+}
+
+/// The ranges of several roles, which count as their union.
+#[derive(Debug, Default)]
+pub(super) struct Cover(Vec<Arc<Ranges>>);
+
+impl Cover {
+    /// Returns whether the ranges include all keys of a span; for an empty span, its start.
+    pub(super) fn cover(&self, span: Span<'_>) -> bool {
+        let (Span::One(mut from) | Span::From(mut from, _)) = span;
+        // Each step passes the end of a range, so none is visited twice.
+        while let Some((_, end)) = self.0.iter().find_map(|ranges| ranges.around(from)) {
+            match (end.as_deref(), span) {
+                (Some(end), Span::From(_, until)) if until.is_none_or(|it| end < it) => from = end,
+                _ => return true,
+            }
+        }
+        false
     }
 }
 
@@ -26,12 +61,12 @@ impl Rights {
 type Range = (Box<[u8]>, Option<Box<[u8]>>);
 
 /// Ascending ranges of keys, with a gap after each.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct Ranges(Vec<Range>);
+#[derive(Debug)]
+struct Ranges(Vec<Range>);
 
 impl Ranges {
-    fn union<'a>(permissions: impl Iterator<Item = &'a &'a Permission>) -> Ranges {
-        let range = |permission: &&Permission| -> Range {
+    fn union<'a>(permissions: impl Iterator<Item = &'a Permission>) -> Ranges {
+        let range = |permission: &Permission| -> Range {
             match Span::new(&permission.key, &permission.range_end) {
                 Span::One(key) => (key.into(), Some([key, &[0]].concat().into())),
                 Span::From(first, end) => (first.into(), end.map(Box::from)),
@@ -50,14 +85,9 @@ impl Ranges {
         Ranges(ranges)
     }
 
-    /// Returns whether the ranges include all keys of a span; for an empty span, its start.
-    pub(super) fn cover(&self, span: Span<'_>) -> bool {
-        let (Span::One(start) | Span::From(start, _)) = span;
-        let after = self.0.partition_point(|(first, _)| **first <= *start);
-        let Some((_, end)) = self.0[..after].last() else { return false };
-        end.as_deref().is_none_or(|end| match span {
-            Span::One(key) => key < end,
-            Span::From(start, until) => start < end && until.is_some_and(|until| until <= end),
-        })
+    /// Returns the range that includes a key.
+    fn around(&self, key: &[u8]) -> Option<&Range> {
+        let after = self.0.partition_point(|(first, _)| **first <= *key);
+        self.0[..after].last().filter(|(_, end)| end.as_deref().is_none_or(|end| key < end))
     }
 }
