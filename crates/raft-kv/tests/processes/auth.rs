@@ -178,6 +178,21 @@ fn simple_token_works_at_every_member_and_after_restarts_until_the_password_chan
 }
 
 #[test]
+fn user_logs_in_and_reads_the_status_without_a_quorum() {
+    block_on(async {
+        let (mut cluster, _root) = cluster(2, &[]).await;
+        let user = login(&cluster.members[0], "a").await;
+        cluster.members[1].kill();
+        let status = async |user: &Connection| -> pb::StatusResponse {
+            user.typed("/etcdserverpb.Maintenance/Status", &pb::StatusRequest {}).await.unwrap()
+        };
+        until("the leader is gone", async || status(&user).await.leader == 0).await;
+        let errors = status(&login(&cluster.members[0], "b").await).await.errors;
+        assert_eq!(errors, ["etcdserver: no leader"]);
+    });
+}
+
+#[test]
 fn jwt_is_old_only_for_the_changed_user_and_ends_with_its_key() {
     block_on(async {
         let mut cluster = Cluster::new(Kind::RaftKv, 1, &["--bcrypt-cost=4"]);
@@ -288,7 +303,7 @@ fn locks_elections_and_leases_need_permission_for_their_keys() {
 }
 
 #[test]
-fn put_is_served_while_logins_wait_for_bcrypt() {
+fn puts_and_known_passwords_are_served_while_logins_wait_for_bcrypt() {
     block_on(async {
         let (cluster, _root) = cluster(1, &[]).await;
         let user = login(&cluster.members[0], "a").await;
@@ -313,6 +328,8 @@ fn put_is_served_while_logins_wait_for_bcrypt() {
         for _ in 0..20 {
             assert_eq!(put(&user, "a").await, "ok");
         }
+        // A password that was accepted before needs no bcrypt.
+        login(&cluster.members[0], "a").await;
         assert!(logins.try_join_next().is_none());
     });
 }

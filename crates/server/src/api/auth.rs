@@ -85,7 +85,22 @@ impl Served {
         self,
         request: pb::AuthenticateRequest,
     ) -> Result<pb::AuthenticateResponse, Status> {
-        let (_, auth) = self.read(None).await?;
+        // An operator needs the status most when there is no leader. If this member has missed a
+        // password change, the token ends wherever that change is known.
+        let auth = Arc::clone(&self.service.published.load().cluster.auth);
+        if !self.service.published.load().has_quorum
+            && let Ok(response) = self.login_with(&auth, request.clone()).await
+        {
+            return Ok(response);
+        }
+        self.login_with(&self.read(None).await?.1, request).await
+    }
+
+    async fn login_with(
+        &self,
+        auth: &Auth,
+        request: pb::AuthenticateRequest,
+    ) -> Result<pb::AuthenticateResponse, Status> {
         if !auth.is_enabled() {
             return Err(Status::failed_precondition("etcdserver: authentication is not enabled"));
         }

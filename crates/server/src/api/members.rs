@@ -63,8 +63,9 @@ impl ApiService {
                 authorize(&self.published.load(), &actor, Action::Administer).map_err(|_| {
                     Status::failed_precondition(
                         "authentication is enabled, so --join needs a peer certificate. Use peer \
-                         TLS with --peer-trusted-ca-file, or run `raft-kv member add` as an \
-                         administrator and start this member with the flags that it prints",
+                         TLS with --peer-trusted-ca-file, or have an administrator run `raft-kv \
+                         member add`, after `member remove` for a member that is replaced, and \
+                         start this member with the flags that it prints",
                     )
                 })?;
                 let (member_id, change) = (new_id()?, Some(Change::Add(add)));

@@ -1,11 +1,14 @@
 //! bcrypt, on threads of its own and at a low priority, so that logins delay no other request.
 
 use crate::call::status;
-use crate::limits::{PASSWORD_BYTES_MAX, PASSWORD_QUEUE_MAX};
+use crate::limits::{PASSWORD_BYTES_MAX, PASSWORD_QUEUE_MAX, SESSIONS_MAX};
 use crate::os::priority;
+use aws_lc_rs::hmac;
+use aws_lc_rs::rand::SystemRandom;
 use bytes::Bytes;
+use std::collections::HashSet;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use tokio::sync::oneshot;
 use tonic::Status;
 
@@ -16,6 +19,46 @@ type Work = Box<dyn FnOnce() + Send>;
 #[derive(Default)]
 pub struct Passwords {
     queue: OnceLock<SyncSender<Work>>,
+    accepted: Arc<Accepted>,
+}
+
+/// Keyed digests of the passwords that bcrypt has accepted, each with its hash. Hundreds of clients
+/// of one user, which all log in after a restart, then cost one check instead of minutes.
+struct Accepted {
+    /// Random, and only in this process; `None` if the system has no random bytes.
+    key: Option<hmac::Key>,
+    /// Locked for a look-up or an insertion.
+    digests: Mutex<HashSet<Vec<u8>>>,
+}
+
+impl Default for Accepted {
+    fn default() -> Accepted {
+        let key = hmac::Key::generate(hmac::HMAC_SHA256, &SystemRandom::new()).ok();
+        Accepted { key, digests: Mutex::default() }
+    }
+}
+
+impl Accepted {
+    fn digest(&self, password: &[u8], hash: &[u8]) -> Option<Vec<u8>> {
+        let message = [&hash.len().to_le_bytes()[..], hash, password].concat();
+        Some(hmac::sign(self.key.as_ref()?, &message).as_ref().to_vec())
+    }
+
+    fn contains(&self, password: &[u8], hash: &[u8]) -> bool {
+        self.digest(password, hash).is_some_and(|digest| self.lock().contains(&digest))
+    }
+
+    fn insert(&self, password: &[u8], hash: &[u8]) {
+        let (digest, mut digests) = (self.digest(password, hash), self.lock());
+        if digests.len() >= SESSIONS_MAX {
+            digests.clear();
+        }
+        digests.extend(digest);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HashSet<Vec<u8>>> {
+        self.digests.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 impl Passwords {
@@ -39,8 +82,19 @@ impl Passwords {
     pub async fn verify(&self, password: String, hash: Bytes) -> Result<bool, Status> {
         // bcrypt ignores the rest, which would only occupy the queue.
         let password = password.as_bytes()[..password.len().min(PASSWORD_BYTES_MAX)].to_vec();
-        self.run(move || bcrypt::verify(password, &String::from_utf8_lossy(&hash)).unwrap_or(false))
-            .await
+        if self.accepted.contains(&password, &hash) {
+            return Ok(true);
+        }
+        let accepted = Arc::clone(&self.accepted);
+        let verify = move || {
+            let is_right = accepted.contains(&password, &hash)
+                || bcrypt::verify(&password, &String::from_utf8_lossy(&hash)).unwrap_or(false);
+            if is_right {
+                accepted.insert(&password, &hash);
+            }
+            is_right
+        };
+        self.run(verify).await
     }
 
     /// Runs `work` on one of the threads, unless the future is dropped before its turn.
