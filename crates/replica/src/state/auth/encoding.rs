@@ -66,3 +66,40 @@ impl Auth {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use prost::Message;
+    use splitmix64::{SplitMix64, test_seed};
+    use wire::log::AuthChange;
+
+    #[test]
+    fn state_after_random_changes_survives_encoding() {
+        let (mut random, mut auth) = (SplitMix64::new(test_seed()), Auth::default());
+        assert_eq!(auth.encode(), None);
+        let mut enabled_states = 0;
+        for _ in 0..5000 {
+            let [user, role] = [(); 2].map(|()| (*random.pick(&["root", "a", "é"])).to_owned());
+            let [secret, key, range_end] = [(); 3]
+                .map(|()| Bytes::from_static(random.pick::<&[u8]>(&[b"", b"\0", b"a", b"\xff"])));
+            let (action, permission_type) = (random.below(12) as i32, random.below(3) as i32);
+            let has_no_password = random.one_in(2);
+            _ = auth.apply(&AuthChange {
+                action,
+                user,
+                role,
+                secret,
+                has_no_password,
+                permission_type,
+                key,
+                range_end,
+            });
+            let Some(stored) = auth.encode() else { continue };
+            let stored = pb::Auth::decode(&stored.encode_to_vec()[..]).unwrap();
+            assert_eq!(Auth::decode(&stored), auth);
+            enabled_states += u32::from(auth.is_enabled());
+        }
+        assert!(enabled_states > 0);
+    }
+}
