@@ -2,6 +2,8 @@
 
 use super::Permission;
 use proto::authpb::permission::Type;
+use std::borrow::Cow;
+use std::cmp::Ordering;
 use std::sync::Arc;
 use store::Span;
 
@@ -16,8 +18,8 @@ pub(super) struct Rights {
 /// The keys that one role may read and write.
 #[derive(Debug)]
 pub(super) struct RoleRanges {
-    read: Arc<Ranges>,
-    write: Arc<Ranges>,
+    read: Ranges,
+    write: Ranges,
 }
 
 impl RoleRanges {
@@ -25,7 +27,7 @@ impl RoleRanges {
         let granting = |wanted: Type| {
             let types = [wanted as i32, Type::Readwrite as i32];
             let granted = permissions.iter().filter(|it| types.contains(&it.permission_type));
-            Arc::new(Ranges::union(granted))
+            Ranges::union(granted)
         };
         RoleRanges { read: granting(Type::Read), write: granting(Type::Write) }
     }
@@ -33,25 +35,33 @@ impl RoleRanges {
 
 impl Rights {
     pub(super) fn new<'a>(is_root: bool, roles: impl Iterator<Item = &'a RoleRanges>) -> Rights {
-        let (read, write) = roles.map(|it| (Arc::clone(&it.read), Arc::clone(&it.write))).unzip();
+        let (read, write) = roles.map(|it| (it.read.clone(), it.write.clone())).unzip();
         Rights { is_root, read: Cover(read), write: Cover(write) }
     }
 }
 
 /// The ranges of several roles, which count as their union.
 #[derive(Debug, Default)]
-pub(super) struct Cover(Vec<Arc<Ranges>>);
+pub(super) struct Cover(Vec<Ranges>);
 
 impl Cover {
     /// Returns whether the ranges include all keys of a span; for an empty span, its start.
     pub(super) fn cover(&self, span: Span<'_>) -> bool {
-        let (Span::One(mut from) | Span::From(mut from, _)) = span;
+        let (Span::One(start) | Span::From(start, _)) = span;
+        let mut from = Cow::Borrowed(start);
         // Each step passes the end of a range, so none is visited twice.
-        while let Some((_, end)) = self.0.iter().find_map(|ranges| ranges.around(from)) {
-            match (end.as_deref(), span) {
-                (Some(end), Span::From(_, until)) if until.is_none_or(|it| end < it) => from = end,
-                _ => return true,
+        while let Some((ranges, end)) =
+            self.0.iter().find_map(|it| Some((it, it.end_around(&from)?)))
+        {
+            let is_covered = match span {
+                Span::One(_) => true,
+                Span::From(_, Some(until)) => ranges.count(until, Ordering::is_lt) <= end,
+                Span::From(_, None) => end == ranges.len(),
+            };
+            if is_covered {
+                return true;
             }
+            from = Cow::Owned([ranges.prefix(), ranges.suffix(end)].concat());
         }
         false
     }
@@ -60,9 +70,17 @@ impl Cover {
 /// The first key of a range, and its end unless it includes all later keys.
 type Range = (Box<[u8]>, Option<Box<[u8]>>);
 
-/// Ascending ranges of keys, with a gap after each.
-#[derive(Debug)]
-struct Ranges(Vec<Range>);
+/// Ranges of keys with a gap after each, as ascending bounds: a first key, its range's end, the
+/// next first key, and so on. The last range has no end if it includes all later keys.
+///
+/// The bounds share one buffer, because with many users a search is dominated by cache misses.
+#[derive(Clone, Debug)]
+struct Ranges {
+    /// The common prefix of all bounds, then each bound without that prefix.
+    bytes: Arc<[u8]>,
+    /// The offsets in `bytes` at which the prefix and each bound end.
+    ends: Arc<[usize]>,
+}
 
 impl Ranges {
     fn union<'a>(permissions: impl Iterator<Item = &'a Permission>) -> Ranges {
@@ -82,12 +100,55 @@ impl Ranges {
             }
             is_joined
         });
-        Ranges(ranges)
+        let bounds = ranges.iter().flat_map(|(first, end)| [Some(&**first), end.as_deref()]);
+        Ranges::of_bounds(&bounds.flatten().collect::<Vec<_>>())
     }
 
-    /// Returns the range that includes a key.
-    fn around(&self, key: &[u8]) -> Option<&Range> {
-        let after = self.0.partition_point(|(first, _)| **first <= *key);
-        self.0[..after].last().filter(|(_, end)| end.as_deref().is_none_or(|end| key < end))
+    fn of_bounds(bounds: &[&[u8]]) -> Ranges {
+        let [first, last] =
+            [bounds.first(), bounds.last()].map(|it| it.copied().unwrap_or_default());
+        let shared = first.iter().zip(last).take_while(|(one, other)| one == other).count();
+        let (mut bytes, mut ends) = (first[..shared].to_vec(), vec![shared]);
+        for bound in bounds {
+            bytes.extend_from_slice(&bound[shared..]);
+            ends.push(bytes.len());
+        }
+        Ranges { bytes: bytes.into(), ends: ends.into() }
+    }
+
+    /// Returns the number of bounds.
+    fn len(&self) -> usize {
+        self.ends.len() - 1
+    }
+
+    fn prefix(&self) -> &[u8] {
+        &self.bytes[..self.ends[0]]
+    }
+
+    fn suffix(&self, bound: usize) -> &[u8] {
+        &self.bytes[self.ends[bound]..self.ends[bound + 1]]
+    }
+
+    /// Returns the index of the bound that ends the range with this key; `len` if it has no end.
+    fn end_around(&self, key: &[u8]) -> Option<usize> {
+        // A key is in a range after an odd number of bounds.
+        Some(self.count(key, Ordering::is_le)).filter(|passed| passed % 2 == 1)
+    }
+
+    /// Counts the leading bounds whose order relative to `key` satisfies `counts`.
+    fn count(&self, key: &[u8], counts: impl Fn(Ordering) -> bool) -> usize {
+        let (prefix, mut low, mut high) = (self.prefix(), 0, self.len());
+        let Some(rest) = key.strip_prefix(prefix) else {
+            return if key < prefix { low } else { high };
+        };
+        while low < high {
+            let middle = low.midpoint(high);
+            if counts(self.suffix(middle).cmp(rest)) {
+                low = middle + 1;
+            } else {
+                high = middle;
+            }
+        }
+        low
     }
 }
