@@ -8,24 +8,32 @@
 //! the inputs say what stands between them.
 
 mod client_calls;
+mod generated_seeds;
 mod input;
+mod key_files;
 mod log_format;
 mod log_recovery;
 mod peer_frames;
 mod peer_messages;
+mod tokens;
 
 pub use client_calls::client_calls;
+pub use generated_seeds::{generated_seeds, write_generated_seeds};
+pub use key_files::key_files;
 pub use log_recovery::log_recovery;
 pub use peer_frames::peer_frames;
 pub use peer_messages::peer_messages;
+pub use tokens::tokens;
 
 /// A target: takes an input, and panics if it breaks a rule.
 pub type Target = fn(&[u8]);
 
 /// All targets by name.
-pub const TARGETS: [(&str, Target); 4] = [
+pub const TARGETS: [(&str, Target); 6] = [
     ("peer_frames", peer_frames),
     ("peer_messages", peer_messages),
     ("log_recovery", log_recovery),
     ("client_calls", client_calls),
+    ("tokens", tokens),
+    ("key_files", key_files),
 ];

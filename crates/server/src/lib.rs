@@ -50,6 +50,7 @@ mod limits;
 mod logging;
 pub mod null_server;
 mod os;
+pub mod parsers;
 mod peers;
 mod process;
 mod threads;

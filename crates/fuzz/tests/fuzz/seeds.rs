@@ -14,5 +14,6 @@ fn all_seeds_keep_the_rules() {
             seeds += 1;
         }
         assert!(seeds > 0, "{name} has no seeds");
+        fuzz::generated_seeds(name).iter().for_each(|seed| target(seed));
     }
 }

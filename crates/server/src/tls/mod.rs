@@ -12,5 +12,6 @@ mod trust;
 
 pub use certificate::Certificate;
 pub use credentials::{Credentials, Protocols};
+pub use revocations::Revocations;
 pub use settings::{Side, TlsSettings};
 pub use socket::TlsSocket;
