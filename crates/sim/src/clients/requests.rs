@@ -144,6 +144,11 @@ impl Cluster {
         {
             self.activity.swept.push(process.published.view.clone());
         }
+        self.answer_operation(id, request, operation, reply);
+    }
+
+    /// Turns a member's reply into the outcome of a client's operation.
+    fn answer_operation(&mut self, id: NodeId, request: RequestId, operation: usize, reply: Reply) {
         let outcome = match reply {
             Reply::Applied { revision, .. } if !self.is_readable(id, revision) => {
                 panic!("n{id} answers {request:?} before readers see revision {revision}")

@@ -232,10 +232,13 @@ impl Cluster {
             let warnings = warnings.join("; ");
             format!("n{id} starts: term={term} last={last} applied={applied} {warnings}")
         });
-        self.marks.sometimes(Mark::StartsFromCheckpoint, restored.log.applied.0 > 0);
-        let has_auth = self.oracle.auth.after(restored.log.applied).is_enabled();
-        self.marks.sometimes(Mark::AuthRestored, has_auth);
+        self.mark_restored(restored.log.applied);
         self.run_process(id, storage, checkpoints, restored);
+    }
+
+    fn mark_restored(&mut self, applied: raft::Index) {
+        self.marks.sometimes(Mark::StartsFromCheckpoint, applied.0 > 0);
+        self.marks.sometimes(Mark::AuthRestored, self.oracle.auth.after(applied).is_enabled());
     }
 
     fn run_process(
