@@ -78,7 +78,6 @@ impl Leases {
         self.expiring.clear();
         self.led_since = self.clock.now();
         self.last = None;
-        self.more = false;
         // All tell a new leader, then it tells all.
         let leads = leader == Some(context.id);
         let sources = if leads { peers(context) } else { leader.into_iter().collect() };
@@ -129,6 +128,7 @@ impl Leases {
     /// Does what is due: asks others what they know, renews leases of this member's clients, has expired ones revoked.
     pub(crate) fn tend(&mut self, context: &mut Context, outbox: &mut Outbox) {
         let Status { leader, term, .. } = context.status();
+        self.more = false;
         if leader.is_none() || context.state.feature_level() < FeatureLevel::LEASES {
             return;
         }
