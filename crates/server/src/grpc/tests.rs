@@ -144,12 +144,13 @@ async fn start() -> Server {
     );
     let (service, account) = (Arc::clone(&echo), Arc::clone(&budget));
     tokio::spawn(async move {
-        let (socket, _) = listener.accept().await.unwrap();
+        let socket = Socket::Tcp(listener.accept().await.unwrap().0);
+        let client = crate::call::Client::of(&socket);
         let (message_bytes_max, budget) = (MESSAGE_BYTES_MAX, Arc::clone(&account));
         let server = grpc::Server { service, route, message_bytes_max, budget };
-        let take = |request, respond| server.serve(&Arc::default(), request, respond);
+        let take = |request, respond| server.serve(&client, request, respond);
         http2::serve(
-            Coalescing::new(Socket::Tcp(socket), CLIENT_HELD_BYTES_MAX),
+            Coalescing::new(socket, CLIENT_HELD_BYTES_MAX),
             LIMITS,
             std::future::pending(),
             &account,
