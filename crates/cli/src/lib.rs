@@ -41,6 +41,7 @@ mod member;
 mod member_status;
 mod output;
 mod password;
+mod progress;
 mod security;
 mod session;
 mod signals;
@@ -57,6 +58,7 @@ use std::process::ExitCode;
 
 pub use arguments::{Command, Global};
 use failure::Failure;
+pub use progress::Progress;
 use session::Session;
 pub use spelling::{UNSUPPORTED_COMMANDS, full_command_name, normalize};
 pub use stdio::{print, print_error};

@@ -13,6 +13,7 @@
 //! | [`log`] | `raftkv.log.v1` | what entries of the log carry besides requests |
 //! | [`checkpoint`] | `raftkv.checkpoint.v1` | the manifest of a checkpoint |
 //! | [`members`] | `raftkv.members.v1` | joining a cluster, and how far members are behind |
+//! | [`backup`] | `raftkv.backup.v1` | the state of continuous backup, and revisions by time |
 //!
 //! [`peer`], [`log`] and [`checkpoint`] are internal formats, and these modules
 //! are frozen so that programs that use them keep compiling. They lack the
@@ -96,4 +97,9 @@ package!(
     /// Joining a cluster, and how far members are behind (package `raftkv.members.v1`).
     members,
     "generated/raftkv.members.v1"
+);
+package!(
+    /// The state of continuous backup, and revisions by time (package `raftkv.backup.v1`).
+    backup,
+    "generated/raftkv.backup.v1"
 );

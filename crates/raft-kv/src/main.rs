@@ -8,6 +8,7 @@ mod playground;
 mod recover;
 #[cfg(test)]
 mod reference;
+mod restore;
 
 use clap::error::{ContextKind, ContextValue};
 use clap::{CommandFactory, Parser, Subcommand};

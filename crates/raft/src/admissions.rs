@@ -61,7 +61,8 @@ pub type Admission = BTreeMap<NodeId, Incarnation>;
 pub(crate) struct Admissions {
     /// The latest committed admission of each member.
     committed: Admission,
-    /// The name of the log, made from its first admission; 0 before.
+    /// The name of the log, made from its first admission; 0 before. A log that was restored from
+    /// a backup has a name from the start.
     history: u64,
     /// Admissions that are not committed yet, ascending.
     pending: VecDeque<(Index, Admission)>,
@@ -115,7 +116,7 @@ impl Admissions {
     pub(crate) fn commit(&mut self, index: Index) {
         while self.pending.front().is_some_and(|(at, _)| *at <= index) {
             let (_, admission) = self.pending.pop_front().expect("there is a first");
-            if self.committed.is_empty() {
+            if self.history == 0 && self.committed.is_empty() {
                 let mix =
                     |mixed: u64, incarnation: &Incarnation| mixed.rotate_left(7) ^ incarnation.id;
                 self.history = admission.values().fold(0, mix).max(1);

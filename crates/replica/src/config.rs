@@ -54,6 +54,8 @@ pub struct SpaceLimits {
     pub reserve_bytes: u64,
     /// The history that automatic compaction keeps; `None` turns it off.
     pub retention: Option<HistoryRetention>,
+    /// Whether the log is kept until the backup archive has it, as far as it is for a slow peer.
+    pub is_archived: bool,
 }
 
 /// The history that automatic compaction keeps.

@@ -95,6 +95,10 @@ impl Watched {
 pub trait Ports {
     /// Returns the time since some moment. Never goes back.
     fn now(&mut self) -> Duration;
+    /// Returns the Unix time. Without one, this member records no times.
+    fn unix_time(&mut self) -> Option<Duration> {
+        None
+    }
     /// Queues a message for a peer. If it is certain that it will not be sent, returns what the peer
     /// would answer to a forward that it did not get.
     fn send(&mut self, to: NodeId, message: PeerMessage) -> Option<PeerMessage>;
@@ -135,6 +139,8 @@ pub struct EventLoop {
     batching: WriteBatching,
     tick: Duration,
     next_tick: Duration,
+    /// The moment at which the next second of Unix time begins, and that second.
+    next_second: Option<(Duration, u64)>,
     /// Nothing is swept before.
     sweep_at: Duration,
     /// A compacted revision, and the end of its [`SWEEP_GRACE`].
@@ -167,6 +173,7 @@ impl EventLoop {
             batching: WriteBatching::default(),
             tick,
             next_tick: now + tick,
+            next_second: None,
             sweep_at: now,
             grace: None,
             overdue: -1,
@@ -212,8 +219,14 @@ impl EventLoop {
         let began = ports.now();
         self.replica.set_time(began);
         self.is_busy = self.inputs.len() >= BUSY_INPUTS;
+        if let Some((_, second)) = self.next_second.take_if(|(at, _)| *at <= began) {
+            self.inputs.push(Input::Second(second));
+        }
         if began >= self.next_tick {
             self.inputs.push(Input::Tick);
+            let left = |unix: Duration| Duration::from_secs(unix.as_secs() + 1) - unix;
+            self.next_second =
+                ports.unix_time().map(|unix| (began + left(unix), unix.as_secs() + 1));
             self.expiry_time = Duration::ZERO;
             // After a pause time goes on from now: a burst of ticks would only start elections.
             let is_late = began > self.next_tick + self.tick;

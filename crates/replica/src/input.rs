@@ -6,7 +6,7 @@ use crate::peer::message::PeerMessage;
 use crate::reply::{LeaseQuery, RequestId};
 use crate::state::entry::Proposal;
 use crate::state::feature_level::FeatureLevel;
-use raft::{Entry, Fetch, NodeId, Ticket};
+use raft::{Entry, Fetch, Index, NodeId, Ticket};
 use store::LeaseId;
 
 /// Everything that can happen to a member.
@@ -14,6 +14,12 @@ use store::LeaseId;
 pub enum Input {
     /// A tick of time passed.
     Tick,
+    /// This second of Unix time has begun since the last round.
+    Second(u64),
+    /// The backup archive has the entries up to this one.
+    Archived(Index),
+    /// The backup archive needs a recent checkpoint. Only a leader can request one.
+    CheckpointWanted,
     /// A message from a peer.
     Peer(NodeId, PeerMessage),
     /// There is a new connection to a peer, perhaps in place of an older one. What was sent to it

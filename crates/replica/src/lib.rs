@@ -53,6 +53,7 @@
 //!
 //! **Never**: spawns, sleeps, reads a clock, does IO by itself, draws random numbers.
 
+mod backup;
 mod checkpoint;
 mod config;
 mod context;
@@ -71,6 +72,9 @@ mod requests;
 mod space;
 mod state;
 
+pub use backup::founding::{Dataset, found_cluster};
+pub use backup::replay::{Replay, ReplayStart, time_record};
+pub use backup::source::{BackupSource, CheckpointManifest};
 pub use checkpoint::chunk::{Chunk, ChunkId};
 pub use checkpoint::digests::{Divergence, StateDigest, Verdict};
 pub use checkpoint::files::{
@@ -119,6 +123,7 @@ pub use state::auth::{
 pub use state::cluster::ClusterState;
 pub use state::cluster::alarms::{ALARMS_MAX, Alarm, AlarmCause, Alarms};
 pub use state::cluster::members::{MEMBERS_MAX, Member, MemberRefusal, Members, NoPeer};
+pub use state::cluster::times::{TimeSample, Times};
 pub use state::command::{
     Malformed, compact, delete_range, lease_grant, lease_revoke, put, range, txn,
 };

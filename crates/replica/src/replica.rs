@@ -4,6 +4,7 @@ mod applying;
 mod histories;
 mod member_changes;
 mod space;
+mod time_records;
 
 use crate::checkpoint::coordinator::Checkpoints;
 use crate::checkpoint::work::{CheckpointEvent, CheckpointWork, RestoredState};
@@ -30,7 +31,9 @@ use crate::state::kind::RequestKind;
 use crate::state::machine::StateMachine;
 use crate::state::unsupported::Unsupported;
 use bytes::Bytes;
-use raft::{Entry, Fetch, Membership, Node, NodeId, Notice, Ready, RequestError, Status, Term};
+use raft::{
+    Entry, Fetch, Membership, Node, NodeId, Notice, Ready, RequestError, Status, Term, Ticket,
+};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,6 +43,7 @@ use applying::Waiter;
 use histories::Histories;
 use member_changes::MemberChanges;
 use space::Space;
+use time_records::TimeRecords;
 
 /// One member. See the crate's documentation for what it promises.
 #[derive(Debug)]
@@ -67,6 +71,7 @@ pub struct Replica {
     members_changed: bool,
     histories: Histories,
     space: Space,
+    time_records: TimeRecords,
     /// Set once this release cannot follow the log. Nothing is applied or written afterwards.
     unsupported: Option<Unsupported>,
 }
@@ -86,7 +91,7 @@ impl Replica {
         let mut state = state.unwrap_or_else(|| StateMachine::new(config.members));
         assert!(state.applied().index == log.applied, "the log goes on where the state ends");
         state.set_cost_limits(config.cost_limits);
-        let checkpoints = Checkpoints::new(log.applied, on_disk);
+        let checkpoints = Checkpoints::new(log.applied, on_disk, config.space.is_archived);
         let election = config.tick * config.raft.election_ticks;
         let leases = Leases::new((config.tick, election), config.boot_id, log.hard_state.term);
         let supported_levels = SupportedLevels::new(config.feature_level);
@@ -120,6 +125,7 @@ impl Replica {
             published: None,
             histories: Histories::default(),
             space: Space::new(config.space, config.tick),
+            time_records: TimeRecords::default(),
             members_changed: true,
             unsupported,
         };
@@ -245,6 +251,9 @@ impl Replica {
     fn take(&mut self, input: Input, outbox: &mut Outbox) {
         match input {
             Input::Tick => self.tick(outbox),
+            Input::Second(second) => self.record_time(second),
+            Input::Archived(index) => self.time_records.archived = index,
+            Input::CheckpointWanted => self.checkpoints.request_after(0, &self.context),
             Input::Peer(from, message) => self.on_peer(from, message, outbox),
             Input::Disconnected(peer) => {
                 self.context.node.disconnected(peer);
@@ -278,10 +287,7 @@ impl Replica {
                 self.context.invariants.taken += 1;
                 self.leases.renewals.push(request, lease, query, self.context.deadline());
             }
-            Input::Persisted(ticket) => {
-                self.context.node.persisted(ticket);
-                self.leases.durable.note_persisted(ticket);
-            }
+            Input::Persisted(ticket) => self.on_persisted(ticket),
             Input::Fetched(fetch, entries) => self.on_fetched(fetch, entries),
             Input::Defragment { request } => {
                 self.context.invariants.taken += 1;
@@ -292,10 +298,13 @@ impl Replica {
             Input::Damaged(what) => self.checkpoints.on_damage(&self.context, what),
             Input::ChunkRead(peer, chunk) => outbox.peers.push((peer, PeerMessage::Chunk(chunk))),
             Input::Transfer { request, to } => self.on_transfer(request, to, outbox),
-            Input::Cancel(request) => {
-                self.cancelled.insert(request);
-            }
+            Input::Cancel(request) => _ = self.cancelled.insert(request),
         }
+    }
+
+    fn on_persisted(&mut self, ticket: Ticket) {
+        self.context.node.persisted(ticket);
+        self.leases.durable.note_persisted(ticket);
     }
 
     fn on_checkpoint_event(&mut self, event: CheckpointEvent, outbox: &mut Outbox) {

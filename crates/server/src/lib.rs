@@ -60,6 +60,7 @@ pub use api::API_VERSION;
 pub use process::data_dir::{read_members, read_members_for_recovery};
 pub use process::exclusion::refusal as exclusion;
 pub use process::new_cluster::{force_new_cluster, unchecked_members};
+pub use process::restore::RestoreTarget;
 pub use process::run::run;
 pub use process::running::Running;
 pub use process::start_error::StartError;

@@ -106,6 +106,18 @@ impl Store {
         Store { view, swept, total_cost: 0, long: None, invariants }
     }
 
+    /// Raises the revision without a change, and compacts the whole history, so that a restored
+    /// store reuses no revision that a client has seen. Returns `None` if the revision would leave
+    /// no room for further writes.
+    pub fn bumped(mut self, revisions: u64) -> Option<Store> {
+        let revision = self.view.revision.checked_add_unsigned(revisions);
+        self.view.revision = revision.filter(|revision| *revision <= i64::MAX / 2)?;
+        self.view.compacted = self.view.revision;
+        self.invariants = Invariants::new(&self.view);
+        while self.sweep(usize::MAX) {}
+        Some(self)
+    }
+
     /// Returns a lease, if it exists.
     pub fn lease(&self, id: LeaseId) -> Option<Lease> {
         self.view.lease(id)

@@ -23,6 +23,7 @@ const PUBLIC_FILES: &[&str] = &[
     "election.proto",
     "health.proto",
     "members.proto",
+    "backup.proto",
 ];
 
 /// The files that become the crate `wire`.

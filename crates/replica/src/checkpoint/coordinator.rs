@@ -37,6 +37,8 @@ pub(crate) struct Checkpoints {
     writing: Writing,
     repair: Repair,
     retention: Retention,
+    /// Whether the log is kept for the backup archive.
+    is_archived: bool,
     pub(crate) receiving: Receiving,
     pub(crate) reclaiming: Reclaiming,
     digests: StateDigests,
@@ -59,11 +61,12 @@ pub(crate) struct Checkpoints {
 
 impl Checkpoints {
     /// Creates the checkpoints of a member that starts with the state after this entry.
-    pub(crate) fn new(applied: Index, on_disk: BytesOnDisk) -> Checkpoints {
+    pub(crate) fn new(applied: Index, on_disk: BytesOnDisk, is_archived: bool) -> Checkpoints {
         Checkpoints {
             writing: Writing::default(),
             repair: Repair::default(),
             retention: Retention::new(applied),
+            is_archived,
             receiving: Receiving::new(),
             digests: StateDigests::default(),
             reclaiming: Reclaiming::default(),
@@ -157,6 +160,10 @@ impl Checkpoints {
         outbox: &mut Outbox,
     ) {
         let raft::Status { durable, last, applied, .. } = context.status();
+        if self.is_archived {
+            let has_space = disk.level() == DiskLevel::Ample;
+            self.retention.archived = has_space.then_some(context.state.cluster().archived);
+        }
         if self.repair.end_segment(last.index) {
             // The disk thread handles this after all writes so far, including this round's.
             outbox.release(Release { ends_segment: true, ..Release::default() });

@@ -1,4 +1,5 @@
-//! Log retention: which entries and data files are kept for peers that are catching up.
+//! Log retention: which entries and data files are kept for peers that are catching up, and for
+//! the backup archive.
 
 use raft::{Index, NodeId};
 use std::collections::{BTreeMap, VecDeque};
@@ -18,6 +19,8 @@ pub(super) struct Retention {
     /// The indexes of the newest checkpoints, oldest first.
     recent: VecDeque<Index>,
     holds: BTreeMap<NodeId, Hold>,
+    /// The entry after which the backup archive needs the log, if it is kept for that.
+    pub(super) archived: Option<Index>,
 }
 
 /// A peer's need for the checkpoint or the entries after an index.
@@ -32,7 +35,7 @@ impl Retention {
     /// Creates the retention of a member that starts with the state after this entry.
     pub(super) fn new(applied: Index) -> Retention {
         let recent = (applied > Index(0)).then_some(applied);
-        Retention { recent: recent.into_iter().collect(), holds: BTreeMap::new() }
+        Retention { recent: recent.into_iter().collect(), holds: BTreeMap::new(), archived: None }
     }
 
     /// Notes a checkpoint of `bytes` that is on disk. One is due every `interval_bytes` of entries.
@@ -76,7 +79,7 @@ impl Retention {
     /// Returns the last entry that may be removed, if this member needs those after `own`.
     pub(super) fn removable(&mut self, own: Index, now: u64) -> Index {
         self.holds.retain(|_, hold| hold.until > now);
-        let held = self.holds.values().map(|hold| hold.after).min();
+        let held = self.holds.values().map(|hold| hold.after).chain(self.archived).min();
         held.map_or(own, |held| own.min(held.max(self.recent[0])))
     }
 }

@@ -52,11 +52,7 @@ pub fn force_new_cluster<D: Disk>(
     let mut state = state.unwrap_or_else(|| StateMachine::new(first));
     while state.applied().index.0 < last.index {
         for entry in reader.read(state.applied().index.next().0, last.index, READ_BYTES)? {
-            let entry = from_wal(entry)?;
-            state.apply(&entry, |_| false)?;
-            while state.is_applying() {
-                state.resume(&entry);
-            }
+            state.replay(&from_wal(entry)?)?;
         }
     }
     let base = LogBase {

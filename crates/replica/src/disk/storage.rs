@@ -461,9 +461,13 @@ fn open_checkpoints<D: Disk>(
     options: &Options,
     progress: Progress<'_>,
 ) -> Result<Opened<D, RestoredState>, WalError> {
-    let file_bytes = options.segment_bytes / DATA_FILES_PER_SEGMENT;
-    CheckpointFiles::open(disk.clone(), identity.cluster, file_bytes, progress)
+    CheckpointFiles::open(disk.clone(), identity.cluster, data_file_bytes(options), progress)
         .map_err(of_checkpoints)
+}
+
+/// Returns the length from which on a data file takes no further block.
+pub(crate) fn data_file_bytes(options: &Options) -> u64 {
+    options.segment_bytes / DATA_FILES_PER_SEGMENT
 }
 
 /// Says of an error of the disk that it came while checkpoints were read.

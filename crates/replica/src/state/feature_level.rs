@@ -19,6 +19,7 @@
 //! | 8 | alarms |
 //! | 9 | the same; costly commands are applied in slices instead of being refused |
 //! | 10 | users and roles |
+//! | 11 | records of the time |
 
 use store::CostLimits;
 
@@ -30,7 +31,7 @@ impl FeatureLevel {
     /// The level at which every log starts.
     pub const FIRST: FeatureLevel = FeatureLevel(1);
     /// The highest level that this release supports.
-    pub const LATEST: FeatureLevel = FeatureLevel(10);
+    pub const LATEST: FeatureLevel = FeatureLevel(11);
     /// Since this level entries may have layout 2.
     pub(crate) const CALLERS: FeatureLevel = FeatureLevel(2);
     /// Since this level all members can take a checkpoint of another one, so logs may be cut.
@@ -55,6 +56,8 @@ impl FeatureLevel {
     pub(crate) const RELAYED_RENEWALS: FeatureLevel = FeatureLevel(9);
     /// Since this level there may be users and roles.
     pub const AUTH: FeatureLevel = FeatureLevel(10);
+    /// Since this level the leader records the time, which continuous backup needs.
+    pub const TIMES: FeatureLevel = FeatureLevel(11);
 
     /// Returns the limits of a command's cost at this level, given those of one step.
     pub fn cost_limits(self, one_step: CostLimits) -> CostLimits {

@@ -122,6 +122,8 @@ request_kinds! {
     AlarmChange = 11, ALARMS, Any, Cluster, ClusterCommand::ChangeAlarm;
     /// `raftkv.log.v1.AuthChange`: changes users or roles, or whether they apply.
     AuthChange = 12, AUTH, Any, Cluster, ClusterCommand::ChangeAuth;
+    /// `raftkv.log.v1.TimeRecord`: the revision at a second, and the end of the backup archive.
+    TimeRecord = 13, TIMES, Leader, Cluster, ClusterCommand::RecordTime;
 }
 
 /// The members that may propose a kind.

@@ -256,6 +256,31 @@ impl StateMachine {
         Some(Effect { reply: Some(reply), members_changed: false, lease: self.revoked.take() })
     }
 
+    /// Applies the next entry completely, for a caller that serves nobody meanwhile.
+    ///
+    /// # Errors
+    /// Those of [`StateMachine::apply`].
+    pub(crate) fn replay(&mut self, entry: &Entry) -> Result<(), Unsupported> {
+        self.apply(entry, |_| false)?;
+        while self.is_applying() {
+            self.resume(entry);
+        }
+        if self.is_sweeping {
+            self.sweep(i64::MAX, usize::MAX);
+        }
+        Ok(())
+    }
+
+    /// Returns the digest of the store, as a checkpoint of this state has it.
+    pub(crate) fn store_digest(&self) -> u64 {
+        self.store.freeze().checkpoint().digest()
+    }
+
+    /// Returns the store, and drops the rest.
+    pub(crate) fn into_store(self) -> Store {
+        self.store
+    }
+
     fn advance_to(&mut self, entry: &Entry) {
         self.applied = entry.at;
         self.schedule.note(entry.bytes());
@@ -282,7 +307,9 @@ impl StateMachine {
                 self.authorize_admin(actor)
             }
             // Only members propose these.
-            ClusterCommand::SetAttributes(_) | ClusterCommand::RaiseLevel(_) => Ok(()),
+            ClusterCommand::SetAttributes(_)
+            | ClusterCommand::RaiseLevel(_)
+            | ClusterCommand::RecordTime(_) => Ok(()),
             // The leader has put a refusal in the place of a change that it denied, so that the
             // list of members can be rebuilt from the log without the users.
             ClusterCommand::ChangeMembers(_) => Ok(()),

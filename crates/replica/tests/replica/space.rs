@@ -14,8 +14,13 @@ use crate::cluster::*;
 const NO_SPACE: Reply = Reply::Alarmed(AlarmKind::NoSpace);
 const QUOTA: SpaceLimits = SpaceLimits { quota_bytes: Some(100_000), ..NO_LIMITS };
 const RESERVE: SpaceLimits = SpaceLimits { reserve_bytes: 128 << 10, ..NO_LIMITS };
-const NO_LIMITS: SpaceLimits =
-    SpaceLimits { quota_bytes: None, tombstone_bytes_max: None, reserve_bytes: 0, retention: None };
+const NO_LIMITS: SpaceLimits = SpaceLimits {
+    quota_bytes: None,
+    tombstone_bytes_max: None,
+    reserve_bytes: 0,
+    retention: None,
+    is_archived: false,
+};
 
 /// Returns a cluster at the latest feature level, and its leader.
 fn cluster_with(size: u64, space: SpaceLimits, checkpoint_bytes: usize) -> (Cluster, NodeId) {

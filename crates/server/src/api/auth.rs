@@ -2,6 +2,7 @@
 
 use super::access::authorize;
 use super::service::ApiService;
+use crate::auth::simple_token::SimpleToken;
 use crate::call::{Call, Caller, Client, Method, status};
 use crate::limits::MEMBER_CHANGE_PAUSE;
 use crate::threads::pending_requests::submit_and_wait;
@@ -17,9 +18,6 @@ use std::time::Instant;
 use tonic::Status;
 use wire::log::AuthChange;
 use wire::log::auth_change::Action as Change;
-
-/// Bytes of the key that signs simple tokens.
-const TOKEN_KEY_BYTES: usize = 32;
 
 /// The response to every change: they all have a header and nothing else.
 type Changed = pb::AuthEnableResponse;
@@ -134,9 +132,9 @@ impl Served {
     }
 
     async fn enable(self, _: pb::AuthEnableRequest) -> Result<Changed, Status> {
-        let mut key = vec![0; TOKEN_KEY_BYTES];
-        aws_lc_rs::rand::fill(&mut key).map_err(|_| Status::internal("cannot generate a key"))?;
-        self.change(Change::Enable, AuthChange { secret: key.into(), ..Default::default() }).await
+        let secret =
+            SimpleToken::new_key().ok_or_else(|| Status::internal("cannot generate a key"))?;
+        self.change(Change::Enable, AuthChange { secret, ..Default::default() }).await
     }
 
     async fn disable(self, _: pb::AuthDisableRequest) -> Result<Changed, Status> {

@@ -61,6 +61,8 @@ pub(super) fn rule(service: &str, method: &str) -> Option<Rule> {
         }
         ("raftkv.members.v1.Members", "Status" | "Progress") => User,
         ("raftkv.members.v1.Members", "Join") => Admin,
+        ("raftkv.backup.v1.Backup", "RevisionAt") => User,
+        ("raftkv.backup.v1.Backup", "Status") => Admin,
         ("grpc.health.v1.Health", "Check" | "Watch" | "List") => Open,
         _ => return None,
     })

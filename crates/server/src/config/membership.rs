@@ -40,6 +40,11 @@ pub fn advertise_peer_urls(
     (is_given || is_needed).then(|| advertised(given)).transpose()
 }
 
+/// Returns the cluster that the flags describe for a first start, without reading any directory.
+pub fn founding_cluster(given: &Flags) -> Result<Cluster, ConfigError> {
+    initial(given, given.value("name")).map(|(cluster, _)| cluster)
+}
+
 fn initial(given: &Flags, name: &str) -> Result<Initial, ConfigError> {
     let advertised = advertised(given)?;
     let token = given.value("initial-cluster-token");

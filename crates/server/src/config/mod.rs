@@ -19,4 +19,5 @@ pub mod urls;
 pub use addresses::PeerAddresses;
 pub use error::ConfigError;
 pub use local_member::LocalMember;
+pub(crate) use membership::founding_cluster;
 pub use settings::{Config, LogConfig, LogOutput};

@@ -47,6 +47,7 @@ pub fn space_limits(
         tombstone_bytes_max,
         reserve_bytes: DISK_RESERVE_BYTES,
         retention,
+        is_archived: false,
     })
 }
 

@@ -11,6 +11,7 @@ mod moving;
 pub mod new_cluster;
 mod open_data;
 mod repair;
+pub mod restore;
 pub mod run;
 pub mod running;
 pub mod space;

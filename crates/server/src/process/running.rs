@@ -2,6 +2,7 @@
 
 use crate::API_VERSION;
 use crate::api::ApiService;
+use crate::auth::simple_token::SimpleToken;
 use crate::config::cluster::label;
 use crate::config::identity::Id;
 use crate::config::urls::Url;
@@ -20,7 +21,7 @@ use crate::threads::disk::{DiskHandle, Work};
 use crate::threads::inbox::{NodeInbox, NodeMessage};
 use crate::threads::pending_requests::{self, PendingHandle};
 use crate::threads::watching::{self, WatchingThreads};
-use replica::{FileCheck, Input, LostEntries, Proposal, Reply};
+use replica::{FileCheck, Input, LostEntries, Proposal, Reply, RequestKind};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -30,6 +31,8 @@ use tokio::runtime::Runtime;
 use tokio::sync::watch;
 use tracing::{info, warn};
 use wal::FileDisk;
+use wire::log::AuthChange;
+use wire::log::auth_change::Action;
 
 /// A running member, until [`Running::stop`].
 pub struct Running {
@@ -113,8 +116,13 @@ impl Running {
             }
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
+        let mut is_published = false;
         loop {
-            let proposal = Proposal::new(replica::RequestKind::MemberAttributes, &publish);
+            let proposal = match self.missing_token_key() {
+                _ if !is_published => Proposal::new(RequestKind::MemberAttributes, &publish),
+                Some(token_key) => token_key,
+                None => return true,
+            };
             let asked =
                 pending_requests::submit_and_wait(|request| Input::Propose { request, proposal });
             let mut asked = std::pin::pin!(asked);
@@ -132,10 +140,21 @@ impl Running {
                 }
             };
             if reply == Reply::Recorded {
-                return true;
+                is_published = true;
+            } else {
+                tokio::time::sleep(Duration::from_millis(50)).await;
             }
-            tokio::time::sleep(Duration::from_millis(50)).await;
         }
+    }
+
+    /// Returns the proposal of a key for simple tokens, if a restore has left none.
+    fn missing_token_key(&self) -> Option<Proposal> {
+        let cluster = &self.service.published.load().cluster;
+        let secret = cluster.auth.lacks_token_key().then(SimpleToken::new_key)?;
+        let secret = secret.unwrap_or_else(|| fatal("cannot generate a key for tokens"));
+        let change =
+            AuthChange { action: Action::SetTokenKey.into(), secret, ..AuthChange::default() };
+        Some(Proposal::of_member(cluster.feature_level, RequestKind::AuthChange, &change))
     }
 
     /// Says why the member is not ready yet: in the log, and to clients if it is catching up.

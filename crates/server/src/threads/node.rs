@@ -26,7 +26,7 @@ use replica::{
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::Sender;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 use store::View;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::{Notify, watch};
@@ -152,6 +152,10 @@ impl NodePorts {
 impl Ports for NodePorts {
     fn now(&mut self) -> Duration {
         self.started.elapsed()
+    }
+
+    fn unix_time(&mut self) -> Option<Duration> {
+        SystemTime::UNIX_EPOCH.elapsed().ok()
     }
 
     fn send(&mut self, to: NodeId, message: PeerMessage) -> Option<PeerMessage> {

@@ -124,6 +124,7 @@ impl AuthModel {
                     self.permissions.push((role, key, range_end, change.permission_type));
                 }
             }
+            Change::SetTokenKey => unreachable!("only restored members send it"),
             Change::Unknown => unreachable!("it is refused"),
         }
         self.revision = next;
@@ -167,6 +168,7 @@ impl AuthModel {
                 let is_granted = all.any(|it| (&it.0, &it.1, &it.2) == (role, key, range_end));
                 vec![no_role, (!is_granted, PermissionNotGranted)]
             }
+            Change::SetTokenKey => Vec::new(),
             Change::Unknown => vec![(true, InvalidChange)],
         }
     }

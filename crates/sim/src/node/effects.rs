@@ -92,6 +92,10 @@ impl Ports for Effects {
         now
     }
 
+    fn unix_time(&mut self) -> Option<Duration> {
+        Some(self.began)
+    }
+
     fn send(&mut self, to: NodeId, message: PeerMessage) -> Option<PeerMessage> {
         // Whether it is refused shows when the network is asked.
         self.list.push(Effect::Send(to, message));

@@ -54,6 +54,15 @@ pub struct Manifest {
     /// Absent until the first change of users or roles.
     #[prost(message, optional, tag = "19")]
     pub auth: ::core::option::Option<Auth>,
+    /// The map from time to revision, in the order in which it was recorded. Each
+    /// number is the difference from the one before it.
+    #[prost(sint64, repeated, tag = "20")]
+    pub time_seconds: ::prost::alloc::vec::Vec<i64>,
+    #[prost(sint64, repeated, tag = "21")]
+    pub time_revisions: ::prost::alloc::vec::Vec<i64>,
+    /// The last entry that is known to be in the backup archive; 0 if none.
+    #[prost(uint64, tag = "22")]
+    pub archived: u64,
 }
 /// Users and roles.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -63,7 +72,8 @@ pub struct Auth {
     /// The revision at which authentication was enabled; 0 while it is disabled.
     #[prost(uint64, tag = "2")]
     pub enabled_at: u64,
-    /// The key that signs simple tokens; empty while authentication is disabled.
+    /// The key that signs simple tokens; empty while authentication is disabled,
+    /// and after a restore until a member has proposed a new one.
     #[prost(bytes = "bytes", tag = "3")]
     pub token_key: ::prost::bytes::Bytes,
     /// Ascending by name.

@@ -106,7 +106,8 @@ pub struct AuthChange {
     pub user: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]
     pub role: ::prost::alloc::string::String,
-    /// The bcrypt hash of a password; for ENABLE, the key that signs simple tokens.
+    /// The bcrypt hash of a password; for ENABLE and SET_TOKEN_KEY, the key that
+    /// signs simple tokens.
     #[prost(bytes = "bytes", tag = "4")]
     pub secret: ::prost::bytes::Bytes,
     /// For ADD_USER: the user is identified by certificates only.
@@ -147,6 +148,8 @@ pub mod auth_change {
         DeleteRole = 9,
         GrantPermission = 10,
         RevokePermission = 11,
+        /// Sets the key of simple tokens if a restore has left none. Feature level 11.
+        SetTokenKey = 12,
     }
     impl Action {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -167,6 +170,7 @@ pub mod auth_change {
                 Self::DeleteRole => "DELETE_ROLE",
                 Self::GrantPermission => "GRANT_PERMISSION",
                 Self::RevokePermission => "REVOKE_PERMISSION",
+                Self::SetTokenKey => "SET_TOKEN_KEY",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -184,8 +188,24 @@ pub mod auth_change {
                 "DELETE_ROLE" => Some(Self::DeleteRole),
                 "GRANT_PERMISSION" => Some(Self::GrantPermission),
                 "REVOKE_PERMISSION" => Some(Self::RevokePermission),
+                "SET_TOKEN_KEY" => Some(Self::SetTokenKey),
                 _ => None,
             }
         }
     }
+}
+/// The leader's note of how far the cluster had come when a second began.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TimeRecord {
+    /// The Unix time by the leader's clock.
+    #[prost(uint64, tag = "1")]
+    pub second: u64,
+    /// The store's revision then, and the last entry that the leader had applied.
+    #[prost(int64, tag = "2")]
+    pub revision: i64,
+    #[prost(uint64, tag = "3")]
+    pub index: u64,
+    /// The last entry that the leader knows to be in the backup archive; 0 if none.
+    #[prost(uint64, tag = "4")]
+    pub archived: u64,
 }

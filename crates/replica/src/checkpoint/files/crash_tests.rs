@@ -6,6 +6,7 @@
 
 use super::*;
 use crate::checkpoint::chunk::Chunk;
+use crate::state::cluster::ClusterState;
 use crate::state::frozen::FrozenState;
 use crate::state::schedule::Schedule;
 use bytes::Bytes;

@@ -68,12 +68,12 @@ pub(super) fn encode_store(store: &Checkpoint, digest: u64) -> pb::Store {
 }
 
 /// Returns the name of the manifest of the checkpoint after this entry.
-pub(super) fn name(checkpoint: Index) -> String {
+pub(crate) fn name(checkpoint: Index) -> String {
     format!("{:016x}{SUFFIX}", checkpoint.0)
 }
 
 /// Returns the index in the name of a manifest; `None` for any other name.
-pub(super) fn index_of(name: &str) -> Option<Index> {
+pub(crate) fn index_of(name: &str) -> Option<Index> {
     let digits = name.strip_suffix(SUFFIX).filter(|_| is_name(name))?;
     u64::from_str_radix(digits, 16).ok().map(Index)
 }
@@ -84,7 +84,7 @@ pub(super) fn is_name(name: &str) -> bool {
 }
 
 /// Reads a manifest.
-pub(super) fn decode(bytes: &[u8]) -> io::Result<pb::Manifest> {
+pub(crate) fn decode(bytes: &[u8]) -> io::Result<pb::Manifest> {
     pb::Manifest::decode(bytes).map_err(|error| damaged(&error.to_string()))
 }
 
@@ -105,7 +105,7 @@ pub(super) fn position(manifest: &pb::Manifest) -> Position {
 }
 
 /// Returns what consensus must know of the entries up to the checkpoint.
-pub(super) fn base(manifest: &pb::Manifest) -> LogBase {
+pub(crate) fn base(manifest: &pb::Manifest) -> LogBase {
     let admitted = manifest.admitted.iter().map(|log| {
         let incarnation = Incarnation { start: log.start, id: log.id };
         (NodeId(log.member_id), incarnation)

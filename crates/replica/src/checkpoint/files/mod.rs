@@ -6,7 +6,8 @@ mod file_check;
 mod fitting;
 mod incoming;
 mod inspect;
-mod manifest;
+pub(crate) mod loader;
+pub(crate) mod manifest;
 pub(crate) mod pieces;
 mod write;
 
@@ -17,18 +18,17 @@ pub use inspect::inspect_checkpoints;
 
 use crate::checkpoint::digests::{Divergence, Verdict};
 use crate::checkpoint::files::incoming::{ARRIVING, Incoming};
+use crate::checkpoint::files::loader::Loader;
 use crate::checkpoint::files::write::Purpose;
 use crate::checkpoint::work::{CheckpointEvent, CheckpointWork, Pace, Progress, RestoredState};
-use crate::state::cluster::ClusterState;
-use crate::state::machine::StateMachine;
 use bytes::Bytes;
 use prost::Message as _;
 use raft::{Index, LogBase};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use store::{Restore, View};
+use store::View;
 use wal::{CheckedWriter, ContentId, Disk, DiskFile, is_damage, read_checked_file};
-use wire::checkpoint::Manifest;
+use wire::checkpoint::{DataFile, Manifest};
 
 const DATA_SUFFIX: &str = ".data";
 /// Added to the name of a manifest that a start could not use.
@@ -332,42 +332,34 @@ impl<D: Disk> CheckpointFiles<D> {
         buffer: &mut Vec<u8>,
         progress: Progress<'_>,
     ) -> io::Result<RestoredState> {
-        let malformed = |error: store::Malformed| damaged(&error.to_string());
-        let kept =
-            manifest.store.as_ref().ok_or_else(|| damaged("the manifest describes no store"))?;
-        let mut restore = Restore::new(&manifest::remainder(kept)).map_err(malformed)?;
-        if let Some(view) = beside {
-            restore.share_with(view);
-        }
+        let mut loader = Loader::new(manifest, beside)?;
         for (read, file) in manifest.files.iter().enumerate() {
             progress(read, manifest.files.len());
-            let name = data_name(file.digest);
-            let at = |error| in_file(&name, &error);
-            let opened = self.disk.open(&name).map_err(at)?;
-            let content = read_checked_file(&opened, buffer).map_err(at)?;
-            // Or the system would find memory for everything twice.
-            opened.forget_cached();
-            if content != (ContentId { digest: file.digest, len: file.len }) {
-                return Err(at(damaged("the content does not match the digest in the file name")));
-            }
-            let mut rest = &buffer[..];
-            for reachable in &file.reachable {
-                restore.take_block(&mut rest, *reachable).map_err(malformed).map_err(at)?;
-            }
+            read_data_file(&self.disk, file, buffer)?;
+            loader.add(file, buffer).map_err(|error| in_file(&data_name(file.digest), &error))?;
         }
         progress(manifest.files.len(), manifest.files.len());
-        let store = restore.finish().map_err(malformed)?;
-        if store.freeze().checkpoint().digest() != kept.digest {
-            return Err(damaged("the restored data does not match the manifest's digest"));
-        }
-        let base = manifest::base(manifest);
-        let (cluster, schedule) = (ClusterState::decode(manifest), manifest::schedule(manifest));
-        Ok(RestoredState {
-            is_received: manifest.is_received,
-            state: StateMachine::restore(base.position, store, cluster, schedule),
-            base,
-        })
+        loader.finish(manifest)
     }
+}
+
+/// Reads a data file that a manifest names, and leaves its content in `buffer`.
+pub(crate) fn read_data_file<D: Disk>(
+    disk: &D,
+    file: &DataFile,
+    buffer: &mut Vec<u8>,
+) -> io::Result<()> {
+    let name = data_name(file.digest);
+    let content = read_unless_removed(disk, &name, |opened| {
+        // Or the system would find memory for everything twice.
+        read_checked_file(opened, buffer).inspect(|_| opened.forget_cached())
+    });
+    match content {
+        Ok(content) if content == (ContentId { digest: file.digest, len: file.len }) => Ok(()),
+        Ok(_) => Err(damaged("the content does not match the digest in the file name")),
+        Err(error) => Err(error),
+    }
+    .map_err(|error| in_file(&name, &error))
 }
 
 /// Returns the names of the files of the newest `checkpoints`, as far as there are so many.
@@ -419,7 +411,7 @@ pub(crate) fn check_file<D: Disk>(
 }
 
 /// Reads a file that another thread may remove. It becomes shorter then: that is no damage, the file is not found.
-fn read_unless_removed<D: Disk, T>(
+pub(crate) fn read_unless_removed<D: Disk, T>(
     disk: &D,
     name: &str,
     read: impl FnOnce(&D::File) -> io::Result<T>,

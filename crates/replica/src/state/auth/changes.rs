@@ -19,6 +19,12 @@ impl Auth {
         let protects = |name: &str| self.is_enabled() && name == ROOT;
         match change.action() {
             Action::Enable => return self.enable(secret),
+            Action::SetTokenKey => {
+                if self.lacks_token_key() {
+                    self.token_key = secret;
+                }
+                return Ok(());
+            }
             Action::Disable if !self.is_enabled() => return Ok(()),
             Action::Disable => (self.enabled_at, self.token_key) = (0, Bytes::new()),
             Action::AddUser => self.add_user(user, (!change.has_no_password).then_some(secret))?,

@@ -159,6 +159,16 @@ impl Auth {
         &self.token_key
     }
 
+    /// Returns whether authentication is enabled without a key, as after a restore.
+    pub fn lacks_token_key(&self) -> bool {
+        self.is_enabled() && self.token_key.is_empty()
+    }
+
+    /// Returns the same users and roles without the key, which every reader of a backup may know.
+    pub(crate) fn without_token_key(self) -> Auth {
+        Auth { token_key: Bytes::new(), ..self }
+    }
+
     /// Returns a user.
     pub fn user(&self, name: &[u8]) -> Option<&User> {
         self.users.get(name).map(|user| &**user)

@@ -6,6 +6,7 @@
 
 pub(crate) mod alarms;
 pub(crate) mod members;
+pub(crate) mod times;
 
 use crate::reply::Reply;
 use crate::state::auth::Auth;
@@ -14,10 +15,14 @@ use alarms::{Alarm, Alarms};
 use hash64::Hasher;
 use members::{Member, Members};
 use prost::Message as _;
-use raft::NodeId;
+use raft::{Index, NodeId};
 use std::sync::Arc;
+use store::Revision;
+use times::{TimeSample, Times};
 use wire::checkpoint::Manifest;
-use wire::log::{AlarmChange, AuthChange, MemberAttributes, MemberChange, RaiseFeatureLevel};
+use wire::log::{
+    AlarmChange, AuthChange, MemberAttributes, MemberChange, RaiseFeatureLevel, TimeRecord,
+};
 
 /// The replicated state outside the key-value store: equal on all members at the same index.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,6 +35,10 @@ pub struct ClusterState {
     pub alarms: Alarms,
     /// The users and roles.
     pub auth: Arc<Auth>,
+    /// The map from time to revision.
+    pub times: Times,
+    /// The last entry that is known to be in the backup archive; 0 if none.
+    pub archived: Index,
 }
 
 /// A request that changes the [`ClusterState`].
@@ -40,6 +49,7 @@ pub(crate) enum ClusterCommand {
     RaiseLevel(RaiseFeatureLevel),
     ChangeAlarm(AlarmChange),
     ChangeAuth(AuthChange),
+    RecordTime(TimeRecord),
 }
 
 impl ClusterState {
@@ -50,6 +60,8 @@ impl ClusterState {
             members: Members::first(members),
             alarms: Alarms::default(),
             auth: Arc::default(),
+            times: Times::default(),
+            archived: Index(0),
         }
     }
 
@@ -68,6 +80,10 @@ impl ClusterState {
                     return Reply::Denied(refusal);
                 }
             }
+            ClusterCommand::RecordTime(TimeRecord { second, revision, archived, .. }) => {
+                self.times.record(TimeSample { second, revision: Revision(revision) });
+                self.archived = self.archived.max(Index(archived));
+            }
             ClusterCommand::RaiseLevel(RaiseFeatureLevel { level }) => {
                 self.feature_level = self.feature_level.max(FeatureLevel(level));
             }
@@ -77,7 +93,8 @@ impl ClusterState {
 
     /// Returns a manifest that holds this state, and nothing else.
     pub(crate) fn encode(&self) -> Manifest {
-        let ClusterState { feature_level, members, alarms, auth } = self;
+        let ClusterState { feature_level, members, alarms, auth, times, archived } = self;
+        let (time_seconds, time_revisions) = times.encode();
         let Members { version, all, leaving, removed } = members;
         Manifest {
             feature_level: feature_level.0,
@@ -87,6 +104,9 @@ impl ClusterState {
             removed_members: removed.iter().map(|id| id.0).collect(),
             alarms: alarms.iter().map(|alarm| alarm.encode().encode_to_vec().into()).collect(),
             auth: auth.encode(),
+            time_seconds,
+            time_revisions,
+            archived: archived.0,
             ..Manifest::default()
         }
     }
@@ -98,6 +118,8 @@ impl ClusterState {
             feature_level: FeatureLevel(manifest.feature_level),
             alarms: alarms.flatten().filter_map(Alarm::decode).collect(),
             auth: Arc::new(manifest.auth.as_ref().map(Auth::decode).unwrap_or_default()),
+            times: Times::decode(&manifest.time_seconds, &manifest.time_revisions),
+            archived: Index(manifest.archived),
             members: Members {
                 version: manifest.members_version,
                 all: manifest.members.iter().map(Member::from).collect(),
@@ -156,6 +178,8 @@ mod tests {
             feature_level: FeatureLevel(level),
             members,
             alarms: Alarms::from_iter([alarm]),
+            times: Times::decode(&[1_000_000, 1], &[2, 5]),
+            archived: Index(7),
         }
     }
 
@@ -170,7 +194,9 @@ mod tests {
 
     #[test]
     fn digest_covers_the_store_and_every_replicated_part() {
-        let changes: [fn(&mut ClusterState); 9] = [
+        let changes: [fn(&mut ClusterState); 11] = [
+            |state| state.times = Times::default(),
+            |state| state.archived.0 += 1,
             |state| state.auth = Arc::default(),
             |state| state.alarms = Alarms::default(),
             |state| state.feature_level.0 += 1,

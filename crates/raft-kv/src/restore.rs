@@ -1,0 +1,127 @@
+//! The second half of every restore: the flags that describe the new member, and its directory.
+
+use cli::Progress;
+use replica::Dataset;
+use server::RestoreTarget;
+use signal_hook::consts::{SIGINT, SIGTERM};
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// The member whose data directory is written. The flags are etcdutl's.
+#[derive(Debug, clap::Args)]
+pub struct Target {
+    /// Path of the new data directory, which must be empty or missing [default: NAME.raft-kv]
+    #[arg(long, value_name = "PATH")]
+    data_dir: Option<String>,
+    /// Name of this member, as listed in --initial-cluster
+    #[arg(long, default_value = "default")]
+    name: String,
+    /// All members of the restored cluster, as `name=url,...` [default: only this member]
+    #[arg(long, value_name = "MEMBERS")]
+    initial_cluster: Option<String>,
+    /// Token that gives clusters with the same peer URLs different IDs
+    #[arg(long, value_name = "TOKEN", default_value = "etcd-cluster")]
+    initial_cluster_token: String,
+    /// URLs at which peers reach this member
+    #[arg(long, value_name = "URLS", default_value = "http://localhost:2380")]
+    initial_advertise_peer_urls: String,
+    /// Raise the revision by this much, so that no revision that clients have seen is reused
+    #[arg(long, value_name = "REVISIONS")]
+    bump_revision: Option<u64>,
+    /// Compact the history at the raised revision, which cancels old watchers
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    mark_compacted: Option<bool>,
+}
+
+/// A target whose flags are valid, and whose directory was empty.
+pub struct CheckedTarget {
+    member: RestoreTarget,
+    bump: u64,
+}
+
+impl Target {
+    /// Checks the flags and the directory. Without `--bump-revision`, the revision is raised by
+    /// `default_bump`; if that is 0, the flag needs `--mark-compacted`, as in etcdutl.
+    ///
+    /// # Errors
+    /// The cause, and what to do.
+    pub fn check(&self, default_bump: u64) -> Result<CheckedTarget, String> {
+        let bump = self.bump_revision.unwrap_or(default_bump);
+        if self.mark_compacted.unwrap_or(default_bump > 0 && bump > 0) != (bump > 0) {
+            return Err(
+                "--mark-compacted and a --bump-revision above 0 need each other; give both \
+                        or neither"
+                    .to_owned(),
+            );
+        }
+        let flags = [
+            ("data-dir", self.data_dir.as_ref()),
+            ("name", Some(&self.name)),
+            ("initial-cluster", self.initial_cluster.as_ref()),
+            ("initial-cluster-token", Some(&self.initial_cluster_token)),
+            ("initial-advertise-peer-urls", Some(&self.initial_advertise_peer_urls)),
+        ];
+        let flags =
+            flags.into_iter().filter_map(|(name, value)| Some(format!("--{name}={}", value?)));
+        Ok(CheckedTarget { member: RestoreTarget::new(flags.collect())?, bump })
+    }
+}
+
+impl CheckedTarget {
+    /// Writes the data directory, and reports the result on standard error.
+    ///
+    /// # Errors
+    /// The cause, and what to do. Nothing is left behind.
+    pub fn write(self, mut dataset: Dataset) -> Result<(), String> {
+        let found = dataset.store.revision();
+        if self.bump > 0 {
+            dataset.store = (dataset.store.bumped(self.bump))
+                .ok_or("the revision would be too large; choose a smaller --bump-revision")?;
+        }
+        let (revision, keys) = (dataset.store.revision(), dataset.store.as_view().keys());
+        self.write_until_interrupted(dataset)?;
+        let (path, cluster) = (self.member.data_dir().display(), self.member.cluster());
+        cli::print_error(format_args!(
+            "Restored {keys} keys at revision {found} into {path}, as member {} of cluster {}.",
+            cluster.own, cluster.id
+        ));
+        cli::print_error(if self.bump > 0 {
+            format!("The revision is now {revision}, and all earlier ones are compacted.")
+        } else {
+            format!(
+                "Warning: revisions after {found} will be reused. Watchers and caches that have seen \
+                 them, such as those of Kubernetes, miss changes without an error. Unless the source \
+                 had no later writes, restart all clients, or restore with \
+                 --bump-revision=1000000000 --mark-compacted."
+            )
+        });
+        cli::print_error(match cluster.first.len() {
+            1 => "Warning: this is a cluster of one member. Members that are restored separately \
+                  form one cluster only if each gets the same --initial-cluster."
+                .to_owned(),
+            count => format!(
+                "Restore the same data on each of the {count} members, and stop all old members \
+                 before starting these."
+            ),
+        });
+        Ok(())
+    }
+
+    fn write_until_interrupted(&self, dataset: Dataset) -> Result<(), String> {
+        let is_interrupted = Arc::new(AtomicBool::new(false));
+        for signal in [SIGINT, SIGTERM] {
+            signal_hook::flag::register(signal, Arc::clone(&is_interrupted))
+                .map_err(|error| format!("cannot install a signal handler: {error}"))?;
+        }
+        let (mut progress, mut done, total) = (Progress::new("writing"), 0, dataset.store.memory());
+        self.member.write(dataset, &mut |bytes| {
+            done += bytes as u64;
+            progress.set(done, total);
+            if is_interrupted.load(Ordering::Relaxed) {
+                return Err(io::Error::other("interrupted; nothing was left behind"));
+            }
+            Ok(true)
+        })
+    }
+}

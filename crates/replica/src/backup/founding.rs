@@ -1,0 +1,78 @@
+//! The first data directories of a restored cluster.
+//!
+//! Each member gets the same checkpoint, and an empty log after it. The history is named by a hash
+//! of that checkpoint. So members that were restored from the same data form one cluster without
+//! having met, and refuse both the old members and those restored from other data.
+
+use crate::checkpoint::files::CheckpointFiles;
+use crate::checkpoint::work::{CheckpointEvent, CheckpointWork, Pace};
+use crate::disk::storage::{data_file_bytes, entry_id};
+use crate::state::auth::Auth;
+use crate::state::cluster::ClusterState;
+use crate::state::cluster::members::{Member, Members, VERSIONS_SKIPPED};
+use crate::state::cluster::times::Times;
+use crate::state::feature_level::FeatureLevel;
+use crate::state::machine::StateMachine;
+use crate::state::schedule::Schedule;
+use raft::{Incarnation, Index, LogBase, Membership, Position, Term};
+use std::io;
+use std::sync::Arc;
+use store::Store;
+use wal::{Batch, Disk, HardState, Identity, LockedDisk, Options, Wal};
+
+/// Everything that a restore carries over. Members and alarms belong to the old cluster.
+#[derive(Debug, Default)]
+pub struct Dataset {
+    /// Keys, history and leases.
+    pub store: Store,
+    /// Users and roles.
+    pub auth: Auth,
+    /// The map from time to revision.
+    pub times: Times,
+}
+
+/// Writes the checkpoint and the log of one of the `founders` of a cluster that begins with
+/// `dataset`, durably, into a directory that has neither. Returns the cluster's list of members.
+///
+/// # Errors
+/// The disk's, or that of `pace`. The directory may then hold files that no member starts from.
+pub fn found_cluster<D: Disk>(
+    locked: &LockedDisk<D>,
+    (identity, options): (Identity, Options),
+    founders: Vec<Member>,
+    dataset: Dataset,
+    pace: Pace<'_>,
+) -> io::Result<Members> {
+    let position = Position::new(Term(1), Index(1));
+    let membership = Some(Membership::new(founders.iter().map(|member| member.id)));
+    // As in a forced new cluster, this version tells the old members that these were not wiped.
+    let members = Members { version: VERSIONS_SKIPPED, ..Members::first(founders) };
+    let cluster = ClusterState {
+        feature_level: FeatureLevel::LATEST,
+        members: members.clone(),
+        auth: Arc::new(dataset.auth.without_token_key()),
+        times: dataset.times,
+        ..ClusterState::new(Vec::new())
+    };
+    let mut state = StateMachine::restore(position, dataset.store, cluster, Schedule::default());
+    state.sweep(i64::MAX, usize::MAX);
+    let history = state.cluster().digest_with(state.store_digest()).max(1);
+    let frozen = state.freeze_at(LogBase { position, history, membership, ..LogBase::default() });
+    let (disk, file_bytes) = (locked.disk().clone(), data_file_bytes(&options));
+    let (mut files, ..) =
+        CheckpointFiles::open(disk, identity.cluster, file_bytes, &mut |_, _| {})?;
+    let written = files.carry_out(CheckpointWork::Write(frozen, Vec::new()), pace)?;
+    if !matches!(written, Some(CheckpointEvent::Written(..))) {
+        return Err(io::Error::other(
+            "data was corrupted in memory or on the disk; check both, then retry",
+        ));
+    }
+    let mut wal = Wal::create_after(entry_id(position), locked.clone(), identity, options)
+        .map_err(io::Error::other)?;
+    let hard_state = Some(HardState { term: position.term.0, vote: 0 });
+    wal.append(&Batch { hard_state, ..Batch::default() })?;
+    // In a log that has entries and admits nobody, only a log that began empty does not count.
+    let Incarnation { start, id } = Incarnation::of_unnamed_log(wal.incarnation().id);
+    wal.begin_incarnation(wal::Incarnation { start, id })?;
+    Ok(members)
+}

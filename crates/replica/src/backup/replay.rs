@@ -1,0 +1,125 @@
+//! Recomputes a past state from a checkpoint and the entries after it, without a cluster.
+
+use crate::backup::founding::Dataset;
+use crate::backup::source::CheckpointManifest;
+use crate::checkpoint::files::damaged;
+use crate::checkpoint::files::loader::Loader;
+use crate::checkpoint::work::RestoredState;
+use crate::state::auth::Auth;
+use crate::state::command::parse;
+use crate::state::entry::Header;
+use crate::state::feature_level::FeatureLevel;
+use crate::state::kind::RequestKind;
+use crate::state::machine::StateMachine;
+use crate::state::unsupported::Unsupported;
+use raft::{Entry, EntryKind, Index, Mark, Membership, decode_membership};
+use std::io;
+use store::Revision;
+use wire::checkpoint::DataFile;
+use wire::log::TimeRecord;
+
+/// A checkpoint whose data files are being added.
+#[derive(Debug)]
+pub struct ReplayStart<'a> {
+    manifest: &'a CheckpointManifest,
+    loader: Loader,
+}
+
+/// The replicated state after some entry.
+#[derive(Debug)]
+pub struct Replay {
+    state: StateMachine,
+    /// The members that consensus counts, unless the checkpoint is too old to name them.
+    membership: Option<Membership>,
+    mark: Option<Mark>,
+}
+
+impl ReplayStart<'_> {
+    /// Begins to load a checkpoint.
+    ///
+    /// # Errors
+    /// When the manifest is malformed.
+    pub fn new(manifest: &CheckpointManifest) -> io::Result<ReplayStart<'_>> {
+        Ok(ReplayStart { manifest, loader: Loader::new(&manifest.decoded, None)? })
+    }
+
+    /// Adds the content of one of the manifest's files.
+    ///
+    /// # Errors
+    /// When it is malformed.
+    pub fn add(&mut self, file: &DataFile, content: &[u8]) -> io::Result<()> {
+        self.loader.add(file, content)
+    }
+
+    /// Returns the checkpoint's state.
+    ///
+    /// # Errors
+    /// When the files do not add up to the manifest's digest.
+    pub fn finish(self) -> io::Result<Replay> {
+        let RestoredState { state, base, .. } = self.loader.finish(&self.manifest.decoded)?;
+        Ok(Replay { state, membership: base.membership, mark: self.manifest.mark() })
+    }
+}
+
+impl Replay {
+    /// Applies the next entry, with the effect that it had in the cluster.
+    ///
+    /// # Errors
+    /// When it is not the next one, or only a newer release can apply it.
+    pub fn apply(&mut self, entry: &Entry) -> io::Result<()> {
+        if entry.at.index != self.index().next() {
+            return Err(damaged("the entries are not consecutive"));
+        }
+        let version = self.state.member_list().version;
+        self.state.replay(entry)?;
+        Unsupported::check_level(self.state.feature_level(), FeatureLevel::LATEST)?;
+        match entry.kind {
+            EntryKind::Noop => self.mark = Mark::decode(&entry.payload).or(self.mark),
+            EntryKind::Membership => self.membership = decode_membership(&entry.payload),
+            _ => {}
+        }
+        // Alarms depend on the members, and the effects of writes depend on alarms.
+        if (entry.kind == EntryKind::Membership || self.state.member_list().version != version)
+            && let Some(membership) = &self.membership
+        {
+            self.state.note_counted(membership);
+        }
+        Ok(())
+    }
+
+    /// Returns the index of the last entry that was applied.
+    pub fn index(&self) -> Index {
+        self.state.applied().index
+    }
+
+    /// Returns the mark in force at that entry, if it is known.
+    pub fn mark(&self) -> Option<Mark> {
+        self.mark
+    }
+
+    /// Returns the store's revision.
+    pub fn revision(&self) -> Revision {
+        self.state.revision()
+    }
+
+    /// Returns whether the store and the users equal those of a checkpoint that a member took.
+    pub fn equals(&self, checkpoint: &CheckpointManifest) -> bool {
+        let digest = checkpoint.decoded.store.as_ref().map(|store| store.digest);
+        digest == Some(self.state.store_digest())
+            && checkpoint.decoded.auth == self.state.cluster().auth.encode()
+    }
+
+    /// Returns what a restore carries over.
+    pub fn into_dataset(self) -> Dataset {
+        let cluster = self.state.cluster();
+        let (auth, times) = (Auth::clone(&cluster.auth), cluster.times.clone());
+        Dataset { store: self.state.into_store(), auth, times }
+    }
+}
+
+/// Returns the time record in an entry, if it is one.
+pub fn time_record(entry: &Entry) -> Option<TimeRecord> {
+    let is_record = entry.kind == EntryKind::Command
+        && entry.payload.get(1) == Some(&(RequestKind::TimeRecord as u8));
+    parse(is_record.then(|| Header::decode(&entry.payload))?.ok()?.1).ok()
+}
