@@ -3,7 +3,20 @@
 //! What flags set is in [`crate::config`]; what only describes a format stands where the format is read.
 
 use replica::{PIECE_BYTES_MAX, WRITE_BYTES_MAX};
+use std::ops::RangeInclusive;
 use std::time::Duration;
+
+// Continuous backup.
+
+/// The values of `--backup-interval`.
+pub const BACKUP_INTERVALS: RangeInclusive<Duration> =
+    Duration::from_millis(10)..=Duration::from_secs(600);
+/// Bytes of entries in one object of the archive. The uploader holds it in memory twice.
+pub const BACKUP_SEGMENT_BYTES: usize = 8 << 20;
+/// The time between two checks whether this member leads, and so uploads.
+pub const BACKUP_POLL: Duration = Duration::from_millis(50);
+/// The time in which a member that stops, or no longer leads, may upload its last entries.
+pub const BACKUP_FINISH_TIMEOUT: Duration = Duration::from_secs(2);
 
 // Flags.
 

@@ -6,6 +6,11 @@
 // Generated code follows its generator's style.
 #![allow(missing_docs, clippy::all, rustdoc::all)]
 
+/// Objects in a backup archive.
+pub mod archive {
+    include!("generated/raftkv.archive.v1.rs");
+}
+
 /// The manifest of a checkpoint.
 pub mod checkpoint {
     include!("generated/raftkv.checkpoint.v1.rs");

@@ -27,7 +27,7 @@ const PUBLIC_FILES: &[&str] = &[
 ];
 
 /// The files that become the crate `wire`.
-const INTERNAL_FILES: &[&str] = &["log.proto", "checkpoint.proto", "peer.proto"];
+const INTERNAL_FILES: &[&str] = &["log.proto", "checkpoint.proto", "peer.proto", "archive.proto"];
 
 /// Names that the conversion of etcd's field names to Rust's makes unreadable.
 const RENAMED: [(&str, &str); 2] = [("peer_ur_ls", "peer_urls"), ("client_ur_ls", "client_urls")];

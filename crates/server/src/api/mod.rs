@@ -5,6 +5,7 @@
 mod access;
 mod alarms;
 mod auth;
+mod backup;
 mod claims;
 mod cluster;
 mod election;

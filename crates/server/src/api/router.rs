@@ -2,7 +2,9 @@
 
 use super::rules::rule;
 use super::service::ApiService;
-use super::{auth, cluster, election, health, kv, lease, lock, maintenance, members, watch};
+use super::{
+    auth, backup, cluster, election, health, kv, lease, lock, maintenance, members, watch,
+};
 use crate::call::{Caller, Method, status};
 use replica::{Actor, LeaderContact};
 use tonic::Status;
@@ -64,6 +66,7 @@ fn method(service: &str, name: &str) -> Option<Method<ApiService>> {
         "v3lockpb.Lock" => lock::method(name),
         "v3electionpb.Election" => election::method(name),
         "raftkv.members.v1.Members" => members::method(name),
+        "raftkv.backup.v1.Backup" => backup::method(name),
         "grpc.health.v1.Health" => health::method(name),
         _ => None,
     }

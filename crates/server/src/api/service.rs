@@ -59,6 +59,8 @@ pub struct ApiService {
     pub leader_contact: watch::Sender<LeaderContact>,
     /// Notified whenever the store has grown, or was swept, by a noticeable part of the memory limit.
     pub memory_changed: Arc<Notify>,
+    /// The state of the backup while this member uploads it.
+    pub upload: watch::Sender<Option<archive::UploadStatus>>,
 }
 
 impl ApiService {

@@ -168,6 +168,18 @@ pub static FLAGS: &[Flag] = &[
     )
     .of(ValueType::Integer),
     served(
+        "backup-url",
+        "",
+        "archive for continuous backup, the same on all members: file:///path or s3://bucket/prefix",
+    ),
+    served("backup-interval", "1s", "time between two uploads of new writes to the archive")
+        .of(ValueType::Duration),
+    served(
+        "backup-retention",
+        "7d",
+        "time for which past states stay restorable, such as 36h or 30d; 0 keeps all",
+    ),
+    served(
         "heartbeat-interval",
         "100",
         "interval between the leader's heartbeats, in milliseconds",

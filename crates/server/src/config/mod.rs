@@ -1,6 +1,7 @@
 //! The configuration of a member, from flags, environment and data directory.
 
 mod addresses;
+pub(crate) mod backup;
 pub mod cluster;
 mod error;
 pub mod flag_table;

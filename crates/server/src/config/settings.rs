@@ -2,6 +2,7 @@
 
 use crate::auth::{AuthSettings, TokenKind};
 use crate::config::addresses::PeerAddresses;
+use crate::config::backup::{BackupConfig, backup_config};
 use crate::config::cluster::{Cluster, Join};
 use crate::config::error::ConfigError;
 use crate::config::flags::Flags;
@@ -84,6 +85,8 @@ pub struct Config {
     pub memory: MemoryBudgets,
     /// The quota, and the history that automatic compaction keeps.
     pub space: SpaceLimits,
+    /// Continuous backup, if it is on.
+    pub(crate) backup: Option<BackupConfig>,
     /// Time in which the member reads everything on its disk once, to find damage.
     pub scrub_interval: Duration,
     /// Interval in which quiet watchers that ask for it are told how far they are.
@@ -144,6 +147,7 @@ impl Config {
         let space = space_limits(given, &memory, &mut warnings)?;
         Ok(Config {
             data_dir,
+            backup: backup_config(given, &mut warnings)?,
             listen_peer_urls: listen_urls(given, "listen-peer-urls")?,
             listen_client_urls: listen_urls(given, "listen-client-urls")?,
             listen_http_urls: listen_urls(given, "listen-client-http-urls")?,

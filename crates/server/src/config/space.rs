@@ -47,7 +47,7 @@ pub fn space_limits(
         tombstone_bytes_max,
         reserve_bytes: DISK_RESERVE_BYTES,
         retention,
-        is_archived: false,
+        is_archived: !given.value("backup-url").is_empty(),
     })
 }
 

@@ -16,6 +16,7 @@ use crate::os::open_files::{ConnectionKind, FileBudget};
 use crate::peers::Outgoing;
 use crate::process::last_check::check_and_repair;
 use crate::process::start_error::StartError;
+use crate::threads::backup::BackupThread;
 use crate::threads::checkpoints::CheckpointThread;
 use crate::threads::disk::{DiskHandle, Work};
 use crate::threads::inbox::{NodeInbox, NodeMessage};
@@ -46,6 +47,7 @@ pub struct Running {
     pub(super) disk: JoinHandle<()>,
     pub(super) disk_work: DiskHandle,
     pub(super) checkpoints: CheckpointThread,
+    pub(super) backup: Option<BackupThread>,
     pub(super) file_check: FileCheck<FileDisk>,
     pub(super) networks: Vec<JoinHandle<()>>,
     /// Tasks that accept connections of clients.
@@ -307,6 +309,7 @@ impl Running {
         self.control.block_on(self.transfer_leadership());
         // Calls in flight still need the node: it ends last.
         self.drain_clients();
+        self.backup.take().into_iter().for_each(BackupThread::stop);
         // A removed member needs no files, and one that has applied nothing cannot rewrite any.
         let has_state = self.service.published.load().status.applied > raft::Index(0);
         let is_checked = has_state && !*self.service.is_removed.borrow();

@@ -24,18 +24,20 @@ use crate::process::open_data::open_data;
 use crate::process::running::{Loss, Running};
 use crate::process::start_error::StartError;
 use crate::process::{exclusion, foreign_files, join, members, moving, new_cluster};
+use crate::threads::backup::BackupThread;
 use crate::threads::checkpoints::CheckpointThread;
-use crate::threads::disk;
+use crate::threads::disk::{self, DiskHandle};
 use crate::threads::inbox::{NodeInbox, NodeMessage};
 use crate::threads::node::{self, NodePorts};
 use crate::threads::pending_requests::{self, PendingHandle, ReplyRouter};
 use crate::threads::scrubbing;
 use crate::threads::watching::WatchingThreads;
 use arc_swap::ArcSwap;
-use replica::{FeatureLevel, Replica, Scrubber, Started};
+use replica::{BackupSource, CheckpointWork, FeatureLevel, Replica, Scrubber, Started};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::mpsc::Sender;
 use std::thread::JoinHandle;
 use std::time::Duration;
 use tokio::runtime::Runtime;
@@ -68,12 +70,15 @@ pub(super) fn start_with_lock(
     let control = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (stop, stopped) = watch::channel(false);
     let (inbox, messages) = unbounded_channel();
-    let (replies, mut handles) = ReplyRouter::new(config.network_threads + 2, &inbox);
+    let (replies, mut handles) = ReplyRouter::new(config.network_threads + 3, &inbox);
     let replica = Replica::new(replica_config(&config)?, restored);
     let service = new_service(Arc::new(config), &replica, stopped.clone())?;
     let watching = WatchingThreads::new(service.config.network_threads);
     let outgoing = Arc::new(Outgoing::new(service.config.cluster.own.into()));
     let (scrubber, file_check) = (Scrubber::new(&storage), storage.file_check());
+    let [node_handle, control_handle, backup_handle] =
+        [(); 3].map(|()| handles.pop().expect("there are three more"));
+    let backup = BackupThread::start(&service, BackupSource::new(&storage), &inbox, backup_handle)?;
     let (disk_work, disk) = disk::start(storage, &inbox, disk_failed)?;
     let (checkpoint_work, checkpoints) = CheckpointThread::start(
         checkpoints,
@@ -81,15 +86,37 @@ pub(super) fn start_with_lock(
         &inbox,
         Arc::clone(&service.missing_bytes),
     )?;
-    let ports = NodePorts {
+    let work = (disk_work.clone(), checkpoint_work);
+    let ports = node_ports(&service, (&watching, &outgoing), work, replies);
+    scrubbing::start(scrubber, service.config.scrub_interval, inbox.clone())?;
+    let peers = (new_transport(&service, &outgoing, &inbox), listeners.peers, &files);
+    let node = start_node((replica, tick(&service.config)), (messages, node_handle), ports, peers)?;
+    let early = (listeners.early_pages, &files);
+    let accept_tasks = serve_early(&control, control_handle, early, &service, &stopped)?;
+    #[rustfmt::skip]
+    let running =
+        Running { service, outgoing, inbox, stop, control, node, disk, disk_work, checkpoints, backup, file_check, networks: Vec::new(), accept_tasks };
+    let (clients, pages) = ((listeners.clients, listeners.sockets), listeners.pages);
+    let running = running.serve(clients, pages, &files, (handles, &watching), &stopped)?;
+    moving::spawn(&running, new_urls);
+    wait_until_ready(running, &loss, cancelled)
+}
+
+fn node_ports(
+    service: &ApiService,
+    (watching, outgoing): (&Arc<WatchingThreads>, &Arc<Outgoing>),
+    (disk, checkpoints): (DiskHandle, Sender<CheckpointWork>),
+    replies: ReplyRouter,
+) -> NodePorts {
+    NodePorts {
         config: Arc::clone(&service.config),
         published: Arc::clone(&service.published),
-        watching: Arc::clone(&watching),
+        watching: Arc::clone(watching),
         is_news: false,
         has_caught_up: false,
-        peers: Arc::clone(&outgoing),
-        disk: disk_work.clone(),
-        checkpoints: checkpoint_work,
+        peers: Arc::clone(outgoing),
+        disk,
+        checkpoints,
         replies,
         started: tokio::time::Instant::now(),
         longest_turn: Arc::clone(&service.longest_turn),
@@ -97,21 +124,7 @@ pub(super) fn start_with_lock(
         members: service.members.clone(),
         memory_changed: Arc::clone(&service.memory_changed),
         leader_contact: service.leader_contact.clone(),
-    };
-    scrubbing::start(scrubber, service.config.scrub_interval, inbox.clone())?;
-    let [node_handle, control_handle] =
-        [(); 2].map(|()| handles.pop().expect("there are two more"));
-    let peers = (new_transport(&service, &outgoing, &inbox), listeners.peers, &files);
-    let node = start_node((replica, tick(&service.config)), (messages, node_handle), ports, peers)?;
-    let early = (listeners.early_pages, &files);
-    let accept_tasks = serve_early(&control, control_handle, early, &service, &stopped)?;
-    #[rustfmt::skip]
-    let running =
-        Running { service, outgoing, inbox, stop, control, node, disk, disk_work, checkpoints, file_check, networks: Vec::new(), accept_tasks };
-    let (clients, pages) = ((listeners.clients, listeners.sockets), listeners.pages);
-    let running = running.serve(clients, pages, &files, (handles, &watching), &stopped)?;
-    moving::spawn(&running, new_urls);
-    wait_until_ready(running, &loss, cancelled)
+    }
 }
 
 /// Returns the member once it serves clients. Stops it if it is cancelled or removed before.
@@ -214,6 +227,7 @@ fn new_service(
         stopped,
         lease_ids: LeaseIds::new(member),
         memory_changed: Arc::default(),
+        upload: watch::Sender::default(),
         leader_contact: watch::Sender::new(replica.read_state().leader_contact),
     }))
 }

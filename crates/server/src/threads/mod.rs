@@ -1,5 +1,6 @@
 //! The node's, the disk's and the reader threads, and the way of requests to the node.
 
+pub mod backup;
 mod checkpoint_pacer;
 pub mod checkpoints;
 pub mod disk;

@@ -1,0 +1,177 @@
+//! The thread that uploads to the backup archive while this member leads.
+
+use crate::api::ApiService;
+use crate::config::backup::BackupConfig;
+use crate::limits::{BACKUP_FINISH_TIMEOUT, BACKUP_POLL};
+use crate::threads::inbox::NodeInbox;
+use crate::threads::pending_requests::{self, PendingHandle};
+use archive::{Archive, Head, Leader, UploadStatus, Uploader};
+use replica::{BackupSource, FeatureLevel, Input, NodeEvent};
+use std::os::unix::fs::DirBuilderExt as _;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant, SystemTime};
+use std::{fs, io};
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
+use tracing::warn;
+use wal::FileDisk;
+
+/// Threads for file operations. An archive on a mount that hangs would take one at each attempt.
+const BLOCKING_THREADS_MAX: usize = 16;
+
+/// The thread.
+pub struct BackupThread {
+    stop: oneshot::Sender<()>,
+    thread: JoinHandle<()>,
+}
+
+/// The member as the uploader sees it.
+struct Member {
+    service: Arc<ApiService>,
+    config: BackupConfig,
+    files: BackupSource<FileDisk>,
+    inbox: NodeInbox,
+}
+
+impl BackupThread {
+    /// Starts the thread, if the member has an archive.
+    ///
+    /// # Errors
+    /// When the system gives no thread.
+    pub fn start(
+        service: &Arc<ApiService>,
+        files: BackupSource<FileDisk>,
+        inbox: &NodeInbox,
+        handle: PendingHandle,
+    ) -> io::Result<Option<BackupThread>> {
+        let Some(config) = service.config.backup.clone() else { return Ok(None) };
+        let member = Member { service: Arc::clone(service), config, files, inbox: inbox.clone() };
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .max_blocking_threads(BLOCKING_THREADS_MAX)
+            .thread_name("backup-io")
+            .build()?;
+        let (stop, stopped) = oneshot::channel();
+        let thread = std::thread::Builder::new().name("backup".to_owned()).spawn(move || {
+            runtime.block_on(async {
+                pending_requests::install(handle);
+                member.run(stopped).await;
+            });
+            runtime.shutdown_background();
+        })?;
+        Ok(Some(BackupThread { stop, thread }))
+    }
+
+    /// Lets a leader upload its last entries, and waits a short time for that.
+    pub fn stop(self) {
+        let (_, deadline) = (self.stop.send(()), Instant::now() + BACKUP_FINISH_TIMEOUT);
+        while !self.thread.is_finished() && Instant::now() < deadline {
+            std::thread::sleep(Duration::from_millis(1));
+        }
+    }
+}
+
+impl Member {
+    async fn run(&self, mut stopped: oneshot::Receiver<()>) {
+        self.create_directory();
+        loop {
+            tokio::select! {
+                _ = &mut stopped => return,
+                () = self.wait_until_uploading_is(true) => {}
+            }
+            let uploader = Uploader::new(self, self.config.schedule);
+            self.report(&UploadStatus::default());
+            let is_stopped = tokio::select! {
+                _ = &mut stopped => true,
+                () = self.wait_until_uploading_is(false) => false,
+                never = uploader.run() => match never {},
+            };
+            // The whole cluster may be stopping, so that no successor uploads these entries.
+            let finished = timeout(BACKUP_FINISH_TIMEOUT, uploader.finish()).await;
+            self.service.upload.send_replace(None);
+            if is_stopped {
+                if !matches!(finished, Ok(Ok(()))) {
+                    warn!("the last writes are not in the backup; the next leader uploads them");
+                }
+                return;
+            }
+        }
+    }
+
+    /// Creates the archive's directory, but no parent, which may be a missing mount. A failure is
+    /// reported when the archive is opened.
+    fn create_directory(&self) {
+        if let Some(directory) = self.config.location.directory() {
+            let _ = fs::DirBuilder::new().mode(0o700).create(directory);
+        }
+    }
+
+    async fn wait_until_uploading_is(&self, wanted: bool) {
+        let is_uploading = || {
+            let published = self.service.published.load();
+            published.status.leader == Some(published.status.id)
+                && published.cluster.feature_level >= FeatureLevel::TIMES
+        };
+        while is_uploading() != wanted {
+            sleep(BACKUP_POLL).await;
+        }
+    }
+
+    fn send(&self, input: Input) {
+        // The node ends only when the member stops.
+        let _ = self.inbox.send(NodeEvent::Inputs(vec![input]).into());
+    }
+}
+
+impl Leader for Member {
+    type Disk = FileDisk;
+
+    fn files(&self) -> &BackupSource<FileDisk> {
+        &self.files
+    }
+
+    fn archive(&self) -> io::Result<Archive> {
+        Archive::open(&self.config.location)
+    }
+
+    async fn head(&self) -> Head {
+        let head = {
+            let published = self.service.published.load();
+            let (index, revision) = (published.status.applied, published.view.revision());
+            let (cluster, lineage) = (self.service.config.cluster.id.0, &published.logs.lineage);
+            Head { cluster, index, revision, lineage: lineage.up_to(index) }
+        };
+        // A leader applies entries before its own disk has them.
+        while self.service.published.load().status.durable < head.index {
+            sleep(Duration::from_millis(2)).await;
+        }
+        head
+    }
+
+    async fn catch_up(&self) {
+        while self.service.read_barrier().await.is_err() {
+            sleep(BACKUP_POLL).await;
+        }
+    }
+
+    fn request_checkpoint(&self) {
+        self.send(Input::CheckpointWanted);
+    }
+
+    fn unix_time(&self) -> Duration {
+        SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()
+    }
+
+    fn report(&self, status: &UploadStatus) {
+        let mut status = status.clone();
+        let before = self.service.upload.borrow().clone();
+        // Until the first upload, the lag counts from the election.
+        let since = before.as_ref().and_then(|before| before.complete_at);
+        status.complete_at = status.complete_at.or(since).or(Some(tokio::time::Instant::now()));
+        if before.is_none_or(|before| before.index != status.index) {
+            self.send(Input::Archived(status.index));
+        }
+        self.service.upload.send_replace(Some(status));
+    }
+}
