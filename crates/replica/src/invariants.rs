@@ -38,8 +38,9 @@ impl Invariants {
         assert!(before.revision <= now.revision, "the revision never goes back");
         let grown = now.applied.0 - before.applied.0;
         let risen = (now.revision.0 - before.revision.0) as u64;
-        // An empty store is at revision 1.
-        assert!(risen <= grown + 1, "an entry makes one revision at most");
+        // The history of a restored cluster begins with a checkpoint at any revision.
+        let is_beginning = before.applied == Index(0);
+        assert!(is_beginning || risen <= grown, "an entry makes one revision at most");
         assert!(self.taken - self.answered == now.waiting, "every request is answered once");
         self.before = now;
     }
