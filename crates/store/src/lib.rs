@@ -48,7 +48,9 @@ mod checkpoint;
 mod command;
 mod cost;
 mod cost_limits;
+mod export;
 mod history;
+mod import;
 mod invariants;
 mod lazy;
 mod leases;
@@ -80,6 +82,8 @@ pub use command::{
 };
 pub use cost::Cost;
 pub use cost_limits::{BYTES_PER_KEY, CostLimits};
+pub use export::{Export, Version};
+pub use import::{Import, ImportError, Imported};
 pub use lazy::{LazyKeys, LazyOutcome};
 pub use leases::Lease;
 pub use long_command::LongOutcome;

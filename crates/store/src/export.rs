@@ -1,0 +1,105 @@
+//! Reads all versions of a store in history order, for a file of another format.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use crate::history::History;
+use crate::record::Address;
+use crate::view::View;
+
+/// One version of a key, as [`Export`] yields it and [`Import`](crate::Import) takes it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Version<'a> {
+    /// The key.
+    pub key: &'a [u8],
+    /// The value; empty in a tombstone.
+    pub value: Cow<'a, [u8]>,
+    /// The revision of this change.
+    pub mod_revision: i64,
+    /// The number of earlier changes at the same revision.
+    pub sub_revision: u64,
+    /// The revision that created the key; 0 in a tombstone.
+    pub create_revision: i64,
+    /// The number of puts since the key was created. 0 makes this version a tombstone.
+    pub version: i64,
+    /// The id of the lease, or 0.
+    pub lease: i64,
+}
+
+/// A cursor over the older versions that keys had at the compacted revision, followed by all
+/// changes from that revision on. The sequence does not depend on how far the store was swept.
+///
+/// It retains the view's history, but not its index. A clone is O(1).
+#[derive(Clone, Debug)]
+pub struct Export {
+    history: History,
+    /// The number of each block that begins before the changes, and a bit for each of its older
+    /// versions that is exported.
+    older: Arc<[(u64, u64)]>,
+    /// The index of the next block in `older`.
+    next_block: usize,
+    /// The element of `older` that is being read, without the bits that were yielded.
+    current: (u64, u64),
+    next_change: Address,
+}
+
+impl View {
+    /// Returns a cursor over all versions that reads and watchers can reach. Takes 16 bytes for
+    /// each compacted block, and time for those blocks and for the changes that await a sweep.
+    pub fn export(&self) -> Export {
+        let history = &self.history;
+        let changes = history.find(self.compacted);
+        let (tail_number, tail) = history.tail();
+        let blocks = history.blocks().map(|(number, block)| (number, block.reachable()));
+        let mut older: Vec<(u64, u64)> = blocks
+            .chain([(tail_number, tail.reachable())])
+            .take_while(|(number, _)| *number <= changes.block())
+            .map(|(number, reachable)| (number, reachable & !changes.changes_in(number)))
+            .collect();
+        // Leaves out the records that a complete sweep would discard.
+        let compacted = self.records(history.first());
+        for record in compacted.take_while(|record| record.mod_revision <= self.compacted) {
+            let superseded = record.link.map(|link| link.prev);
+            for at in superseded.into_iter().chain(record.is_tombstone().then_some(record.at)) {
+                if let Ok(found) = older.binary_search_by_key(&at.block(), |(number, _)| *number) {
+                    older[found].1 &= !(1 << at.index());
+                }
+            }
+        }
+        let (history, older) = (history.clone(), older.into());
+        Export { history, older, next_block: 0, current: (0, 0), next_change: changes }
+    }
+}
+
+impl Export {
+    /// Returns the next version, which borrows from the history.
+    pub fn next_version(&mut self) -> Option<Version<'_>> {
+        let at = self.next_older().or_else(|| self.next_change())?;
+        let record = self.history.get(at).expect("changes and reachable records are held");
+        Some(Version {
+            key: record.key,
+            value: record.value().read(),
+            mod_revision: record.mod_revision,
+            sub_revision: self.history.sub_revision(at),
+            create_revision: record.create_revision,
+            version: record.version,
+            lease: record.lease,
+        })
+    }
+
+    fn next_older(&mut self) -> Option<Address> {
+        while self.current.1 == 0 {
+            self.current = *self.older.get(self.next_block)?;
+            self.next_block += 1;
+        }
+        let (number, bits) = self.current;
+        self.current.1 &= bits - 1;
+        Some(Address::new(number, bits.trailing_zeros().into()))
+    }
+
+    fn next_change(&mut self) -> Option<Address> {
+        let at = Some(self.next_change).filter(|at| *at < self.history.end())?;
+        self.next_change = self.history.next(at);
+        Some(at)
+    }
+}
