@@ -117,8 +117,8 @@ pub use replica::Replica;
 pub use reply::{AlarmKind, LeaseQuery, Reply, RequestId};
 pub use space::disk::DiskLevel;
 pub use state::auth::{
-    AUTH_ITEMS_MAX, Action, Actor, Auth, AuthRefusal, LeaseChecks, NAME_BYTES_MAX, Permission,
-    ROOT, User,
+    AUTH_ITEMS_MAX, Action, Actor, Auth, AuthRefusal, EtcdAuth, InvalidAuth, LeaseChecks,
+    NAME_BYTES_MAX, Permission, ROOT, User,
 };
 pub use state::cluster::ClusterState;
 pub use state::cluster::alarms::{ALARMS_MAX, Alarm, AlarmCause, Alarms};

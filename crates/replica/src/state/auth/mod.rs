@@ -6,9 +6,11 @@
 mod authorize;
 mod changes;
 mod encoding;
+mod etcd;
 mod ranges;
 
 pub use authorize::{Action, LeaseChecks};
+pub use etcd::{EtcdAuth, InvalidAuth};
 
 use bytes::Bytes;
 use ranges::{Rights, RoleRanges};
