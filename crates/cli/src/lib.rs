@@ -33,6 +33,7 @@ mod endpoint;
 mod environment;
 mod failure;
 mod fields;
+mod file_report;
 mod json;
 mod keys;
 mod lease;
@@ -46,6 +47,7 @@ mod security;
 mod session;
 mod signals;
 mod simple;
+mod snapshot;
 mod spelling;
 mod stdio;
 mod table;
@@ -58,8 +60,10 @@ use std::process::ExitCode;
 
 pub use arguments::{Command, Global};
 use failure::Failure;
+pub use file_report::{FileReport, report_on_file};
 pub use progress::Progress;
 use session::Session;
+pub use snapshot::save_snapshot;
 pub use spelling::{UNSUPPORTED_COMMANDS, full_command_name, normalize};
 pub use stdio::{print, print_error};
 
@@ -86,33 +90,41 @@ fn dispatch(command: Command, global: &Global, mut program: clap::Command) -> Re
         return print(text)
             .map_err(|error| Failure::error(format!("cannot write to standard output: {error}")));
     }
+    in_session(global, async |session| match command {
+        Command::Put(put) => keys::put(session, put).await,
+        Command::Get(get) => keys::get(session, get).await,
+        Command::Del(del) => keys::del(session, del).await,
+        Command::Txn(txn) => transaction::txn(session, txn).await,
+        Command::Compaction(compaction) => keys::compaction(session, compaction).await,
+        Command::Watch(watch) => watch::watch(session, watch).await,
+        Command::Lease(command) => lease::run(session, command).await,
+        Command::Lock(command) => lock::lock(session, command).await,
+        Command::Elect(command) => lock::elect(session, command).await,
+        Command::Endpoint(command) => endpoint::run(session, command).await,
+        Command::Alarm(command) => alarm::run(session, command).await,
+        Command::Defrag(endpoints) => endpoint::defrag(session, &endpoints).await,
+        Command::Member(command) => member::run(session, command).await,
+        Command::MoveLeader { member } => member::move_leader(session, &member).await,
+        Command::Auth(command) => users::auth(session, command).await,
+        Command::User(command) => users::user(session, command).await,
+        Command::Role(command) => users::role(session, command).await,
+        Command::Bench(bench) => bench::run(session, bench).await,
+        Command::Completion { .. } | Command::Version => unreachable!("answered above"),
+    })
+}
+
+/// Runs a command that talks to a cluster, in a runtime of its own.
+fn in_session(
+    global: &Global,
+    command: impl AsyncFnOnce(&Session) -> Result<(), Failure>,
+) -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .map_err(|error| Failure::error(format!("cannot start the async runtime: {error}")))?;
     runtime.block_on(async {
         let session = Session::new(global)?;
-        let result = match command {
-            Command::Put(put) => keys::put(&session, put).await,
-            Command::Get(get) => keys::get(&session, get).await,
-            Command::Del(del) => keys::del(&session, del).await,
-            Command::Txn(txn) => transaction::txn(&session, txn).await,
-            Command::Compaction(compaction) => keys::compaction(&session, compaction).await,
-            Command::Watch(watch) => watch::watch(&session, watch).await,
-            Command::Lease(command) => lease::run(&session, command).await,
-            Command::Lock(command) => lock::lock(&session, command).await,
-            Command::Elect(command) => lock::elect(&session, command).await,
-            Command::Endpoint(command) => endpoint::run(&session, command).await,
-            Command::Alarm(command) => alarm::run(&session, command).await,
-            Command::Defrag(endpoints) => endpoint::defrag(&session, &endpoints).await,
-            Command::Member(command) => member::run(&session, command).await,
-            Command::MoveLeader { member } => member::move_leader(&session, &member).await,
-            Command::Auth(command) => users::auth(&session, command).await,
-            Command::User(command) => users::user(&session, command).await,
-            Command::Role(command) => users::role(&session, command).await,
-            Command::Bench(bench) => bench::run(&session, bench).await,
-            Command::Completion { .. } | Command::Version => unreachable!("answered above"),
-        };
+        let result = command(&session).await;
         result.map_err(|failure| if session.uses_tls() { failure } else { failure.suggest_tls() })
     })
 }

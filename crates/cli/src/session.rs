@@ -38,13 +38,7 @@ impl Session {
             timeout(global.dial_timeout, environment::DIAL_TIMEOUT, usual.connect_timeout)?;
         let request =
             timeout(global.command_timeout, environment::COMMAND_TIMEOUT, usual.request_timeout)?;
-        let format = match &global.write_out {
-            Some(name) => Format::named(name)?,
-            None => {
-                let name = environment.parse(environment::WRITE_OUT, |name| Ok(name.to_owned()))?;
-                name.map_or(Ok(Format::Simple), |name| Format::named(&name))?
-            }
-        };
+        let format = format(global, &environment)?;
         let hex = match global.hex {
             Some(hex) => hex,
             None => environment.parse(environment::HEX, environment::parse_bool)?.unwrap_or(false),
@@ -64,6 +58,11 @@ impl Session {
     /// Creates a client of all endpoints.
     pub(crate) fn client(&self) -> Result<Client, Failure> {
         Ok(Client::with_options(&self.endpoints, self.options.clone())?)
+    }
+
+    /// Creates a client of all endpoints with another request timeout.
+    pub(crate) fn client_with_timeout(&self, timeout: Duration) -> Result<Client, Failure> {
+        Ok(Client::with_options(&self.endpoints, self.options.clone().request_timeout(timeout))?)
     }
 
     /// Creates a client of one endpoint.
@@ -87,6 +86,17 @@ impl Session {
     pub(crate) fn print(&self, text: impl AsRef<[u8]>) -> Result<(), Failure> {
         stdio::print(text)
             .map_err(|error| Failure::error(format!("cannot write to standard output: {error}")))
+    }
+}
+
+/// Takes the output format from the flag, else from the environment, else the simple one.
+pub(crate) fn format(global: &Global, environment: &Environment) -> Result<Format, Failure> {
+    match &global.write_out {
+        Some(name) => Format::named(name),
+        None => {
+            let name = environment.parse(environment::WRITE_OUT, |name| Ok(name.to_owned()))?;
+            name.map_or(Ok(Format::Simple), |name| Format::named(&name))
+        }
     }
 }
 

@@ -7,8 +7,7 @@ use clap::{Arg, Args, Command, Subcommand};
 use crate::arguments::{self, Global};
 
 /// The commands of etcdctl that are not supported yet, so that the error can say so.
-pub const UNSUPPORTED_COMMANDS: [&str; 5] =
-    ["check", "downgrade", "hashkv", "make-mirror", "snapshot"];
+pub const UNSUPPORTED_COMMANDS: [&str; 3] = ["check", "downgrade", "make-mirror"];
 
 /// The flags that `lock` takes from among the words of its command, as etcdctl does: those that
 /// decide where and how the lock is held. The others stay with the command, as in `grep -w`.
@@ -32,6 +31,10 @@ pub fn full_command_name(word: &str) -> Option<String> {
 /// meaning when they are added.
 fn grammar() -> Command {
     let program = arguments::Command::augment_subcommands(Command::new("raft-kv"));
+    // The binary defines these two, because they need the server's crates to read a file.
+    let snapshot = ["save", "status", "restore"].map(Command::new);
+    let program = program
+        .subcommands([Command::new("hashkv"), Command::new("snapshot").subcommands(snapshot)]);
     Global::augment_args(program).subcommands(UNSUPPORTED_COMMANDS.map(Command::new))
 }
 

@@ -12,6 +12,7 @@ mod namespace;
 mod observer;
 mod options;
 mod request;
+mod snapshot;
 #[cfg(feature = "tls")]
 mod tls;
 mod to_bytes;
@@ -30,6 +31,7 @@ pub use login::is_token_error;
 pub use observer::{Observer, Owner};
 pub use options::Options;
 pub use request::{Delete, Get, Put, SortOrder, SortTarget, prefix_range};
+pub use snapshot::SnapshotStream;
 #[cfg(feature = "tls")]
 pub use tls::Tls;
 pub use to_bytes::ToBytes;

@@ -1,4 +1,4 @@
-//! Seeds that are generated for each run, because they hold keys or signatures.
+//! Seeds that are generated for each run, because they hold keys or signatures, or follow a writer.
 
 use std::path::PathBuf;
 
@@ -7,6 +7,7 @@ pub fn generated_seeds(target: &str) -> Vec<Vec<u8>> {
     match target {
         "tokens" => crate::tokens::valid_inputs(),
         "key_files" => crate::key_files::valid_inputs(),
+        "snapshot_files" => crate::snapshot_files::valid_inputs(),
         _ => Vec::new(),
     }
 }

@@ -15,6 +15,7 @@ mod log_format;
 mod log_recovery;
 mod peer_frames;
 mod peer_messages;
+mod snapshot_files;
 mod tokens;
 
 pub use client_calls::client_calls;
@@ -23,17 +24,19 @@ pub use key_files::key_files;
 pub use log_recovery::log_recovery;
 pub use peer_frames::peer_frames;
 pub use peer_messages::peer_messages;
+pub use snapshot_files::snapshot_files;
 pub use tokens::tokens;
 
 /// A target: takes an input, and panics if it breaks a rule.
 pub type Target = fn(&[u8]);
 
 /// All targets by name.
-pub const TARGETS: [(&str, Target); 6] = [
+pub const TARGETS: [(&str, Target); 7] = [
     ("peer_frames", peer_frames),
     ("peer_messages", peer_messages),
     ("log_recovery", log_recovery),
     ("client_calls", client_calls),
     ("tokens", tokens),
     ("key_files", key_files),
+    ("snapshot_files", snapshot_files),
 ];

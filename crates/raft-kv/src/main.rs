@@ -9,6 +9,7 @@ mod recover;
 #[cfg(test)]
 mod reference;
 mod restore;
+mod snapshots;
 
 use clap::error::{ContextKind, ContextValue};
 use clap::{CommandFactory, Parser, Subcommand};
@@ -51,6 +52,11 @@ enum Command {
     Doctor(doctor::Options),
     /// Create a new cluster from a surviving member after a permanent loss of quorum
     Recover(recover::Options),
+    /// Save, check and restore snapshots in etcd's format
+    #[command(subcommand)]
+    Snapshot(snapshots::Command),
+    /// Print the hash of the keys and their history in a snapshot
+    Hashkv(snapshots::HashKv),
     #[command(flatten)]
     Client(cli::Command),
 }
@@ -89,6 +95,8 @@ fn main() -> ExitCode {
         Command::Inspect(options) => inspect::run(&options, global.write_out()),
         Command::Doctor(options) => doctor::run(&options),
         Command::Recover(options) => recover::run(&options),
+        Command::Snapshot(command) => snapshots::run(command, &global),
+        Command::Hashkv(options) => snapshots::hash_kv(&options, &global),
         Command::Client(command) => cli::run(command, &global, Program::command()),
     }
 }

@@ -301,6 +301,8 @@ pub const RANGE_STREAM_PART_BYTES: usize = 256 << 10;
 /// Streamed ranges at once that cannot be read page by page: all their keys are found before the first is
 /// sent, some hundred bytes each.
 pub const UNPAGED_STREAMS_MAX: usize = 8;
+/// Maximum number of snapshots that a member sends at the same time. Further calls wait.
+pub const SNAPSHOTS_MAX: usize = 4;
 /// Keys that the sorted or filtered ranges of one transaction may hold, if that is more than twice the
 /// keys of the store.
 pub const HELD_KEYS_MIN: u64 = 200_000;

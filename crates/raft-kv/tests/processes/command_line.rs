@@ -146,7 +146,7 @@ fn spellings_of_etcdctl_are_accepted() {
                 "{words}: {output:?}"
             );
         }
-        assert!(stderr(&run("snap")).contains("is not supported yet"));
+        assert!(stderr(&run("down")).contains("is not supported yet"));
     });
 }
 

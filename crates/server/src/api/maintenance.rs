@@ -33,6 +33,9 @@ pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
         "Defragment" => {
             Method::Unary(|_, _, message, call| call.answer_in_task(message, defragment))
         }
+        "Snapshot" => Method::Streaming(|service, caller, requests, responses| {
+            Box::pin(service.snapshot(caller.actor.clone(), requests, responses))
+        }),
         _ => return None,
     })
 }

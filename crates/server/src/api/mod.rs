@@ -26,6 +26,7 @@ mod reads;
 mod router;
 mod rules;
 mod service;
+mod snapshot;
 #[cfg(test)]
 mod tests;
 mod watch;

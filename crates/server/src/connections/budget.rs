@@ -12,7 +12,7 @@ use crate::config::memory::MemoryBudgets;
 use crate::connections::request_budget::{ConnectionRequests, RequestBudget};
 use crate::limits::{
     ANSWER_OVERHEAD_BYTES, CONNECTION_UNSENT_BYTES_MAX, CONNECTION_UNSENT_BYTES_MIN,
-    COSTLY_WRITE_KEYS_MAX, UNANSWERED_RENEWALS_MAX,
+    COSTLY_WRITE_KEYS_MAX, SNAPSHOTS_MAX, UNANSWERED_RENEWALS_MAX,
 };
 use crate::threads::readers::Readers;
 use bytes::Bytes;
@@ -30,6 +30,8 @@ pub struct SharedResources {
     pub readers: Readers,
     /// Permits for streamed ranges that cannot be read page by page.
     pub unpaged_streams: Semaphore,
+    /// A permit for each snapshot that is being sent.
+    pub snapshots: Semaphore,
     /// Permits for the keys that costly writes visit: [`COSTLY_WRITE_KEYS_MAX`].
     pub costly_write_keys: Arc<Semaphore>,
     /// Permits for calls that last until their clients end them.
@@ -48,6 +50,7 @@ impl SharedResources {
         Ok(Arc::new(SharedResources {
             readers: Readers::start()?,
             unpaged_streams: Semaphore::new(memory.unpaged_streams),
+            snapshots: Semaphore::new(SNAPSHOTS_MAX),
             costly_write_keys: Arc::new(Semaphore::new(COSTLY_WRITE_KEYS_MAX as usize)),
             unsent: AtomicUsize::new(0),
             unsent_max: memory.unsent,

@@ -146,9 +146,10 @@ impl fmt::Display for StartError {
             ),
             StartError::NotOurs { path, .. } => write!(
                 f,
-                "data directory {} belongs to an etcd member, and Raft-KV cannot read etcd's \
-                 files: use a different --data-dir. Do not migrate with `etcdctl make-mirror`: it \
-                 lowers the revision and drops leases, so watchers silently miss changes",
+                "data directory {} belongs to an etcd member: use a different --data-dir. To move \
+                 the data there, run `raft-kv snapshot restore` on a snapshot of etcd. Do not \
+                 migrate with `etcdctl make-mirror`: it lowers the revision and drops leases, so \
+                 watchers silently miss changes",
                 path.display()
             ),
             StartError::OpenFiles(TooFewFiles { limit, needed }) => write!(

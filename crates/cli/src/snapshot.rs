@@ -1,0 +1,169 @@
+//! The command `snapshot save`.
+
+use std::fs::{self, File, Permissions, TryLockError};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use aws_lc_rs::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
+use bytes::Bytes;
+use raft_kv_client::{Client, Error};
+use tokio::sync::mpsc::{Receiver, Sender, channel};
+
+use crate::arguments::Global;
+use crate::failure::Failure;
+use crate::progress::Progress;
+use crate::session::Session;
+use crate::signals::Signals;
+
+/// The time that a member has for the first part, unless `--command-timeout` is given. It first
+/// waits for a quorum, for other snapshots, and until it has measured its store.
+const FIRST_PART_TIMEOUT: Duration = Duration::from_secs(120);
+/// Maximum number of blobs between the network and the disk. Each has 32 KiB.
+const QUEUED_BLOBS_MAX: usize = 256;
+/// A database is a multiple of this length, in bytes.
+const SECTOR_BYTES: u64 = 512;
+/// A snapshot holds all values and password hashes.
+const PRIVATE: u32 = 0o600;
+
+/// `FILE.part`, which is locked by this process, and is removed unless it was renamed.
+struct PartFile {
+    file: File,
+    path: PathBuf,
+    is_renamed: bool,
+}
+
+/// Saves a snapshot of the only endpoint, and returns the exit code that etcdctl would have.
+pub fn save_snapshot(path: &Path, global: &Global) -> ExitCode {
+    let saved = crate::in_session(global, async |session| {
+        let mut signals = Signals::catch()?;
+        // As in etcdctl, only the flag limits the whole download.
+        let limit = global.command_timeout.unwrap_or(Duration::MAX);
+        let timeout = "the snapshot was not complete within --command-timeout; raise or omit it";
+        tokio::select! {
+            saved = save(session, path, global.command_timeout) => saved,
+            _ = signals.next() => Err(Failure::interrupted("interrupted; nothing was saved")),
+            () = tokio::time::sleep(limit) => Err(Failure::interrupted(timeout)),
+        }
+    });
+    saved.map_or_else(Failure::report, |()| ExitCode::SUCCESS)
+}
+
+async fn save(session: &Session, path: &Path, timeout: Option<Duration>) -> Result<(), Failure> {
+    if session.endpoints.len() != 1 {
+        return Err(Failure::interrupted(format!(
+            "snapshot must be requested to one selected node, not multiple [{}]",
+            session.endpoints.join(" ")
+        )));
+    }
+    let client = session.client_with_timeout(timeout.unwrap_or(FIRST_PART_TIMEOUT))?;
+    let failed = |error: io::Error| {
+        Failure::interrupted(format!("cannot save the snapshot at {}: {error}", path.display()))
+    };
+    let part = PartFile::create(path).map_err(failed)?;
+    let (file, (sender, blobs)) =
+        (part.file.try_clone().map_err(failed)?, channel(QUEUED_BLOBS_MAX));
+    // Hashing and writing take as long as receiving, so they get a thread of their own.
+    let writer = tokio::task::spawn_blocking(move || write_and_verify(file, blobs));
+    let version = download(&client, sender).await.map_err(|error| {
+        Failure::interrupted(format!("cannot get a snapshot of {}: {error}", session.endpoints[0]))
+    })?;
+    writer.await.map_err(io::Error::other).flatten().map_err(failed)?;
+    part.rename(path).map_err(failed)?;
+    session.print(format!("Snapshot saved at {}\n", path.display()))?;
+    if version.is_empty() { Ok(()) } else { session.print(format!("Server version {version}\n")) }
+}
+
+/// Passes all blobs to the writer, or stops when that has failed. Returns the server's version.
+async fn download(client: &Client, writer: Sender<Bytes>) -> Result<String, Error> {
+    let mut stream = client.snapshot().await?;
+    let (mut progress, mut done, mut version) = (Progress::new("saving"), 0, String::new());
+    while let Some(part) = stream.part().await? {
+        done += part.blob.len() as u64;
+        progress.set(done, done.saturating_add(part.remaining_bytes));
+        version = part.version;
+        if writer.send(part.blob).await.is_err() {
+            break;
+        }
+    }
+    Ok(version)
+}
+
+/// Writes the blobs, checks that the last one is the SHA-256 of the others, and syncs the file.
+fn write_and_verify(mut file: File, mut blobs: Receiver<Bytes>) -> io::Result<()> {
+    let (mut hash, mut last, mut len) = (Context::new(&SHA256), Bytes::new(), 0);
+    while let Some(blob) = blobs.blocking_recv() {
+        file.write_all(&blob)?;
+        len += blob.len() as u64;
+        hash.update(&std::mem::replace(&mut last, blob));
+    }
+    if len % SECTOR_BYTES != SHA256_OUTPUT_LEN as u64 || hash.finish().as_ref() != last {
+        return Err(io::Error::other("the received data does not match its SHA-256; retry"));
+    }
+    file.sync_all()
+}
+
+impl PartFile {
+    fn create(target: &Path) -> io::Result<PartFile> {
+        let mut path = target.to_owned();
+        path.as_mut_os_string().push(".part");
+        // The rename would replace a device, and a link could redirect the secrets.
+        let is_other = |found: io::Result<fs::Metadata>| found.is_ok_and(|it| !it.is_file());
+        let is_unnamed = target.as_os_str().as_encoded_bytes().ends_with(b"/");
+        if is_unnamed || is_other(fs::metadata(target)) || is_other(fs::symlink_metadata(&path)) {
+            return Err(io::Error::other(
+                "the path or its .part is not a file; choose another name",
+            ));
+        }
+        let file =
+            File::options().write(true).create(true).truncate(false).mode(PRIVATE).open(&path)?;
+        if let Err(TryLockError::WouldBlock) = file.try_lock() {
+            return Err(io::Error::other("another save is writing it; choose another name"));
+        }
+        let part = PartFile { file, path, is_renamed: false };
+        // A killed save, or another program, may have left the file.
+        if part.file.metadata()?.permissions().mode() & 0o777 != PRIVATE {
+            // Some file systems have no modes.
+            let _ = part.file.set_permissions(Permissions::from_mode(PRIVATE));
+        }
+        part.file.set_len(0)?;
+        Ok(part)
+    }
+
+    fn rename(mut self, target: &Path) -> io::Result<()> {
+        fs::rename(&self.path, target)?;
+        self.is_renamed = true;
+        let parent = target.parent().filter(|parent| !parent.as_os_str().is_empty());
+        File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
+    }
+}
+
+impl Drop for PartFile {
+    fn drop(&mut self) {
+        if !self.is_renamed {
+            let _ = fs::remove_file(&self.path);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stream_with_a_wrong_or_missing_hash_is_refused() {
+        let database = Bytes::from(vec![7; 1024]);
+        let hash = Bytes::copy_from_slice(aws_lc_rs::digest::digest(&SHA256, &database).as_ref());
+        let write = |blobs: &[&Bytes]| {
+            let (sender, receiver) = channel(blobs.len());
+            blobs.iter().for_each(|&blob| sender.try_send(blob.clone()).unwrap());
+            drop(sender);
+            write_and_verify(tempfile::tempfile().unwrap(), receiver).is_ok()
+        };
+        assert!(write(&[&database, &hash]));
+        assert!(!write(&[&database]));
+        assert!(!write(&[&database.slice(..512), &hash]));
+    }
+}

@@ -1,0 +1,124 @@
+//! The commands `snapshot` and `hashkv`, with the flags of etcdctl and etcdutl.
+
+use crate::restore::Target;
+use clap::builder::BoolishValueParser;
+use cli::{FileReport, Global, Progress};
+use replica::{Dataset, KvHash};
+use snapshot::{Contents, HashCheck};
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+/// The subcommands of `snapshot`.
+#[derive(Debug, clap::Subcommand)]
+pub enum Command {
+    /// Save a snapshot of one endpoint, which may be Raft-KV or etcd
+    Save {
+        /// Path of the file; an existing one is replaced once the snapshot is complete
+        file: PathBuf,
+    },
+    /// Verify a snapshot, and print its hash, revision, number of keys, size and storage version
+    Status {
+        /// Path of the snapshot
+        file: PathBuf,
+    },
+    /// Write the data directory of one member of a new cluster from a snapshot
+    Restore(Restore),
+}
+
+/// The arguments of `snapshot restore`.
+#[derive(Debug, clap::Args)]
+pub struct Restore {
+    /// Path of a snapshot of Raft-KV or etcd, or of member/snap/db of a stopped etcd
+    file: PathBuf,
+    #[command(flatten)]
+    target: Target,
+    /// Do not verify the file's SHA-256; needed for member/snap/db, which has none
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true",
+        hide_possible_values = true, value_parser = BoolishValueParser::new(), value_name = "BOOL")]
+    skip_hash_check: Option<bool>,
+    /// Ignored, as by the server: the log is kept in the data directory
+    #[arg(long, value_name = "PATH")]
+    wal_dir: Option<String>,
+    /// Ignored: no file is mapped into memory
+    #[arg(long, value_name = "BYTES")]
+    initial_memory_map_size: Option<u64>,
+}
+
+/// The arguments of `hashkv`.
+#[derive(Debug, clap::Args)]
+pub struct HashKv {
+    /// Path of a snapshot, or of member/snap/db of a stopped etcd
+    file: PathBuf,
+    /// Revision up to which the history is hashed [default: the latest]
+    #[arg(long, value_parser = clap::value_parser!(i64).range(0..))]
+    rev: Option<i64>,
+}
+
+/// Runs a subcommand of `snapshot`.
+pub fn run(command: Command, global: &Global) -> ExitCode {
+    match command {
+        Command::Save { file } => cli::save_snapshot(&file, global),
+        Command::Status { file } => cli::report_on_file(global, || {
+            let snapshot::Status { hash, revision, keys, bytes, version } =
+                read(&file, |file, progress| snapshot::status(file, progress))?;
+            Ok(FileReport::Status { hash, revision, keys, bytes, version })
+        }),
+        Command::Restore(options) => match restore(&options) {
+            Ok(()) => ExitCode::SUCCESS,
+            Err(error) => {
+                cli::print_error(format_args!("Error: {error}"));
+                ExitCode::FAILURE
+            }
+        },
+    }
+}
+
+/// Prints the hash that `endpoint hashkv` would print for a member restored from the file.
+pub fn hash_kv(HashKv { file, rev }: &HashKv, global: &Global) -> ExitCode {
+    cli::report_on_file(global, || {
+        let view = load(file, HashCheck::IfPresent)?.store.view();
+        let (current, compacted) = (view.revision().0, view.compacted());
+        let revision = rev.filter(|rev| *rev != 0).unwrap_or(current);
+        let versions = view.versions(revision).map_err(|_| {
+            format!("the file has revisions {} to {current}; change --rev", compacted.max(1))
+        })?;
+        let mut hash = KvHash::default();
+        versions.for_each(|(sub_revision, change)| hash.add(sub_revision, &change));
+        Ok(FileReport::HashKv { hash: hash.value(), revision, compacted })
+    })
+}
+
+fn restore(options: &Restore) -> Result<(), String> {
+    let target = options.target.check(0)?;
+    if options.wal_dir.as_ref().is_some_and(|path| !path.is_empty()) {
+        cli::print_error("Warning: ignoring --wal-dir; the log is kept in the data directory.");
+    }
+    let is_skipped = options.skip_hash_check == Some(true);
+    let check = if is_skipped { HashCheck::Skipped } else { HashCheck::Required };
+    let Contents { store, auth, missing_leases } = load(&options.file, check)?;
+    if let Some(first) = missing_leases.first() {
+        cli::print_error(format_args!(
+            "Warning: keys are attached to {} leases that the snapshot lacks, such as {:016x}. As \
+             in etcd, these keys do not expire; `lease revoke` deletes them.",
+            missing_leases.len(),
+            first.0
+        ));
+    }
+    target.write(Dataset { store, auth, ..Dataset::default() })
+}
+
+fn load(path: &Path, check: HashCheck) -> Result<Contents, String> {
+    read(path, |file, progress| snapshot::load(file, check, progress))
+}
+
+/// Opens a snapshot and reads it with a progress bar. An error names the path.
+fn read<T>(
+    path: &Path,
+    read: impl FnOnce(&File, &mut dyn FnMut(u64, u64)) -> Result<T, snapshot::Error>,
+) -> Result<T, String> {
+    let mut progress = Progress::new("reading");
+    snapshot::open(path)
+        .and_then(|file| read(&file, &mut |done, total| progress.set(done, total)))
+        .map_err(|error| format!("cannot read {}: {error}", path.display()))
+}

@@ -1,0 +1,96 @@
+//! `Maintenance.Snapshot`: streams the published state as an etcd database, then its SHA-256.
+//!
+//! A reader thread encodes and hashes one chunk while the network thread sends the previous one, so
+//! a call holds two chunks and never blocks a thread on its client.
+
+use super::access::authorize;
+use super::service::{API_VERSION, ApiService};
+use crate::call::{Requests, Responses, decode};
+use crate::threads::readers::Length;
+use bytes::Bytes;
+use proto::etcdserverpb as pb;
+use replica::{Action, Actor};
+use snapshot::Encoder;
+use std::sync::Arc;
+use std::time::Instant;
+use tonic::Status;
+use tracing::{info, warn};
+
+/// The length of the blob in a message, as in etcd.
+const BLOB_BYTES: usize = 32 << 10;
+/// The bytes that a reader thread encodes in one step.
+const CHUNK_BYTES: usize = 16 * BLOB_BYTES;
+
+impl ApiService {
+    /// Sends a snapshot. The call is aborted if the member stops.
+    pub(super) async fn snapshot(
+        self: Arc<Self>,
+        actor: Actor,
+        requests: Requests,
+        mut responses: Responses,
+    ) -> Result<(), Status> {
+        let pb::SnapshotRequest {} = decode(requests.only().await?)?;
+        let sent = self.send_snapshot(actor, &mut responses);
+        Arc::clone(&self).serve_lasting(false, sent).await
+    }
+
+    async fn send_snapshot(
+        self: &Arc<Self>,
+        actor: Actor,
+        responses: &mut Responses,
+    ) -> Result<(), Status> {
+        let _permit = self.shared.snapshots.acquire().await;
+        // A snapshot is most needed after the loss of a quorum, so this is not an error.
+        if self.read_barrier().await.is_err() {
+            warn!("no quorum confirmed this member's state; the snapshot may lack recent writes");
+        }
+        let (service, start) = (Arc::clone(self), Instant::now());
+        // The view is taken only when a thread is free, so that a queued call retains no memory.
+        let measure = move |_: &dyn Fn() -> bool| {
+            let published = service.published.load_full();
+            authorize(&published, &actor, Action::Administer)?;
+            let view = &published.view;
+            let encoder = Box::new(Encoder::new(view, &published.cluster.auth));
+            Ok::<_, Status>((encoder, view.revision().0, view.swept_bytes()))
+        };
+        let (encoder, revision, swept) = self.shared.readers.run(Length::Long, measure).await?;
+        let bytes = encoder.database_bytes();
+        self.while_affordable(swept, self.send_chunks(encoder, responses)).await?;
+        info!(revision, bytes, took = ?start.elapsed(), "snapshot sent");
+        Ok(())
+    }
+
+    async fn send_chunks(
+        &self,
+        encoder: Box<Encoder>,
+        responses: &mut Responses,
+    ) -> Result<(), Status> {
+        let encode = |mut encoder: Box<Encoder>| {
+            let step = move |_: &dyn Fn() -> bool| (encoder.next_chunk(CHUNK_BYTES), encoder);
+            self.shared.readers.run(Length::Medium, step)
+        };
+        let mut remaining = encoder.database_bytes();
+        let mut next = encode(encoder);
+        loop {
+            let (chunk, encoder) = next.await;
+            if chunk.is_empty() {
+                // Dropping the encoder may free compacted history, which takes time.
+                let hash = self.shared.readers.run(Length::Medium, |_| encoder.finish()).await;
+                return responses.send(&message(hash.into(), 0)).await;
+            }
+            next = encode(encoder);
+            let mut chunk = Bytes::from(chunk);
+            while !chunk.is_empty() {
+                let blob = chunk.split_to(chunk.len().min(BLOB_BYTES));
+                remaining -= blob.len() as u64;
+                responses.send(&message(blob, remaining)).await?;
+            }
+            // Lets the other clients of this thread run, however fast this one reads.
+            tokio::task::yield_now().await;
+        }
+    }
+}
+
+fn message(blob: Bytes, remaining_bytes: u64) -> pb::SnapshotResponse {
+    pb::SnapshotResponse { header: None, remaining_bytes, blob, version: API_VERSION.to_owned() }
+}

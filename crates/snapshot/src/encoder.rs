@@ -1,0 +1,157 @@
+//! Encodes a store and its users as a snapshot, a chunk at a time.
+//!
+//! The bucket `meta` is that of etcd 3.5, and the bucket `cluster` is empty. etcd refuses a storage
+//! or cluster version above its own, and sets both when they are missing, so every release from 3.4
+//! on can run from the file.
+
+use crate::bolt::{Layout, Writer};
+use crate::schema::{self, BUCKETS, Bucket};
+use aws_lc_rs::digest::{Context, SHA256};
+use prost::Message;
+use replica::{Auth, EtcdAuth};
+use std::sync::Arc;
+use store::{Export, View};
+
+const PAGE_BYTES: usize = 4096;
+
+/// Produces the bytes of a snapshot. It retains the history of its view, and besides that a few
+/// pages and 16 bytes for each lease and compacted block.
+pub struct Encoder {
+    records: Records,
+    layout: Layout,
+    writer: Writer,
+    is_finished: bool,
+    hash: Context,
+}
+
+/// A cursor over the records of all buckets.
+#[derive(Clone)]
+struct Records {
+    versions: Export,
+    auth: Arc<EtcdAuth>,
+    /// The id and time-to-live of each lease, in the order of their keys.
+    leases: Arc<[(i64, i64)]>,
+    compacted: i64,
+    /// The index of the current bucket in [`BUCKETS`], and that of its next record.
+    bucket: usize,
+    position: usize,
+    buffer: Vec<u8>,
+}
+
+impl Encoder {
+    /// Measures the snapshot, in time proportional to the number of versions. Reads no value.
+    pub fn new(view: &View, auth: &Auth) -> Encoder {
+        Encoder::with_page_size(view, auth, PAGE_BYTES)
+    }
+
+    /// Does the same for pages of at least 128 bytes. Tests use small ones to get deep trees.
+    pub fn with_page_size(view: &View, auth: &Auth, page_bytes: usize) -> Encoder {
+        let mut leases: Vec<_> = view.leases().map(|lease| (lease.id.0, lease.ttl)).collect();
+        leases.sort_unstable_by_key(|(id, _)| id.cast_unsigned());
+        let records = Records {
+            versions: view.export(),
+            auth: Arc::new(auth.to_etcd()),
+            leases: leases.into(),
+            compacted: view.compacted(),
+            bucket: 0,
+            position: 0,
+            buffer: Vec::new(),
+        };
+        let (mut counted, mut counter) = (records.clone(), Writer::counting(page_bytes));
+        while counted.write_next(&mut counter) {}
+        let layout = counter.finish();
+        let (writer, hash) = (Writer::new(layout), Context::new(&SHA256));
+        Encoder { records, layout, writer, is_finished: false, hash }
+    }
+
+    /// Returns the length of the database in bytes, without the hash that follows it.
+    pub fn database_bytes(&self) -> u64 {
+        self.layout.bytes()
+    }
+
+    /// Returns the next bytes of the database: a multiple of `unit` bytes, except at the end. After
+    /// the end it returns no bytes.
+    pub fn next_chunk(&mut self, unit: usize) -> Vec<u8> {
+        // The last leaf goes beyond the unit.
+        self.writer.output().reserve(unit + unit / 2);
+        while !self.is_finished && self.writer.output().len() < unit {
+            if !self.records.write_next(&mut self.writer) {
+                assert_eq!(self.writer.finish(), self.layout, "both passes see the same records");
+                self.is_finished = true;
+            }
+        }
+        let output = self.writer.output();
+        let len = if self.is_finished { output.len() } else { output.len() / unit * unit };
+        let rest = output.split_off(len);
+        let chunk = std::mem::replace(output, rest);
+        self.hash.update(&chunk);
+        chunk
+    }
+
+    /// Returns the SHA-256 of all chunks, which ends the snapshot.
+    pub fn finish(self) -> Vec<u8> {
+        self.hash.finish().as_ref().to_vec()
+    }
+
+    /// Returns the whole snapshot at once.
+    pub fn into_bytes(mut self) -> Vec<u8> {
+        let mut bytes = self.next_chunk(self.database_bytes() as usize);
+        bytes.extend(self.finish());
+        bytes
+    }
+}
+
+impl Records {
+    /// Writes the next record, or ends a bucket. Returns false after the last bucket.
+    fn write_next(&mut self, writer: &mut Writer) -> bool {
+        let Some(&(name, bucket)) = BUCKETS.get(self.bucket) else { return false };
+        let written = if bucket == Bucket::Keys {
+            let add = |key: &[u8], value: &[&[u8]]| writer.add(key, value);
+            let version = self.versions.next_version();
+            version.map(|version| schema::encode_version(&version, &mut self.buffer, add))
+        } else {
+            self.record(bucket, self.position).map(|(key, value)| writer.add(&key, &[&value]))
+        };
+        self.position += 1;
+        if written.is_none() {
+            writer.end_bucket(name);
+            (self.bucket, self.position) = (self.bucket + 1, 0);
+        }
+        true
+    }
+
+    /// Returns the key and value of a record in a bucket other than `key`.
+    fn record(&self, bucket: Bucket, position: usize) -> Option<(Vec<u8>, Vec<u8>)> {
+        let EtcdAuth { is_enabled, revision, users, roles } = &*self.auth;
+        let pick = |records: &[(&[u8], &[u8])]| {
+            records.get(position).map(|(key, value)| (key.to_vec(), value.to_vec()))
+        };
+        match bucket {
+            Bucket::Auth => pick(&[
+                (schema::AUTH_ENABLED, &[u8::from(*is_enabled)]),
+                (schema::AUTH_REVISION, &revision.to_be_bytes()),
+            ]),
+            Bucket::Roles => roles.get(position).map(|it| (it.name.to_vec(), it.encode_to_vec())),
+            Bucket::Users => users.get(position).map(|it| (it.name.to_vec(), it.encode_to_vec())),
+            Bucket::Leases => self.leases.get(position).map(|&(id, ttl)| {
+                (id.to_be_bytes().to_vec(), schema::Lease { id, ttl }.encode_to_vec())
+            }),
+            Bucket::Meta => {
+                // etcd detects its schema by the Raft state, whose values a restore replaces.
+                let one = 1u64.to_be_bytes();
+                let compacted = schema::encode_revision(self.compacted, 0);
+                let mut records: Vec<(&[u8], &[u8])> = vec![
+                    (b"confState", br#"{"voters":[1],"auto_leave":false}"#),
+                    (b"consistent_index", &one),
+                ];
+                if self.compacted >= 0 {
+                    records.push((schema::FINISHED_COMPACTION, &compacted));
+                    records.push((schema::SCHEDULED_COMPACTION, &compacted));
+                }
+                records.push((b"term", &one));
+                pick(&records)
+            }
+            Bucket::Keys | Bucket::Other => None,
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! Tests of writing and reading files. The process tests compare both with etcd's programs.
+
+use crate::bolt::Writer;
+use crate::schema::{self, encode_revision};
+use crate::{Contents, Encoder, Error, HashCheck, load, status};
+use replica::Auth;
+use store::{Command, Compact, DeleteRange, LeaseGrant, LeaseId, Put, Revision, Store, Version};
+
+fn store(keys: usize, value_bytes: usize) -> Store {
+    let mut store = Store::new();
+    let mut apply = |command| drop(store.apply(&command).unwrap());
+    for id in [-1, 7].map(LeaseId) {
+        apply(Command::LeaseGrant(LeaseGrant { id, ttl: 60 }));
+    }
+    for n in 0..keys {
+        let (key, value) = (format!("{n:04}").into(), vec![n as u8; value_bytes].into());
+        let lease = LeaseId([0, -1, 7][n % 3]);
+        apply(Command::Put(Put { key, value, lease, ..Put::default() }));
+    }
+    let (key, range_end) = ("0001".into(), "0003".into());
+    apply(Command::DeleteRange(DeleteRange { key, range_end, prev_kv: false }));
+    apply(Command::Compact(Compact { revision: keys as i64 / 2 }));
+    store
+}
+
+fn encode(store: &Store, page_bytes: usize) -> Vec<u8> {
+    Encoder::with_page_size(store.as_view(), &Auth::default(), page_bytes).into_bytes()
+}
+
+fn read(file: &Vec<u8>, check: HashCheck) -> Result<Contents, Error> {
+    load(file, check, &mut |_, _| ())
+}
+
+/// Writes a database without a hash, from the records of the buckets `key` and `meta`.
+fn database(keys: &[(&[u8], &[u8])], meta: &[(&[u8], &[u8])]) -> Vec<u8> {
+    let write = |writer: &mut Writer| {
+        for (name, records) in [(&b"key"[..], keys), (b"meta", meta)] {
+            records.iter().for_each(|(key, value)| writer.add(key, &[value]));
+            writer.end_bucket(name);
+        }
+        writer.finish()
+    };
+    let mut writer = Writer::new(write(&mut Writer::counting(512)));
+    write(&mut writer);
+    std::mem::take(writer.output())
+}
+
+#[test]
+fn stores_of_every_tree_shape_survive_encoding() {
+    for keys in (0..70).chain([700]) {
+        let store = store(keys, 70);
+        let loaded = read(&encode(&store, 128), HashCheck::Skipped).unwrap().store;
+        let (ours, theirs) = (store.view(), loaded.view());
+        assert_eq!((ours.revision(), ours.compacted()), (theirs.revision(), theirs.compacted()));
+        assert!(ours.versions(0).unwrap().eq(theirs.versions(0).unwrap()), "{keys} keys");
+        assert!(ours.leases().eq(theirs.leases()));
+    }
+}
+
+#[test]
+fn chunks_are_whole_units_and_add_up_to_the_file() {
+    let store = store(40, 9000);
+    let mut encoder = Encoder::new(store.as_view(), &Auth::default());
+    let (len, mut file) = (encoder.database_bytes() as usize, Vec::new());
+    while file.len() < len {
+        assert_eq!(file.len() % 10_000, 0);
+        file.extend(encoder.next_chunk(10_000));
+    }
+    assert_eq!(encoder.next_chunk(10_000), []);
+    file.extend(encoder.finish());
+    assert!(file == encode(&store, 4096));
+    let found = status(&file, &mut |_, _| ()).unwrap();
+    assert_eq!((found.revision, found.keys, found.bytes), (42, 38, len as u64));
+}
+
+#[test]
+fn padding_is_small_for_values_of_any_size() {
+    let empty = encode(&store(0, 0), 4096).len();
+    for value_bytes in [1400, 2100, 3000, 4100, 9000] {
+        let len = encode(&store(200, value_bytes), 4096).len() - empty;
+        assert!(len < 200 * (value_bytes + 60) * 11 / 10, "{len} bytes for {value_bytes}");
+    }
+}
+
+#[test]
+fn truncated_and_corrupt_files_are_refused() {
+    let file = encode(&store(20, 50), 512);
+    let error = |file: &[u8]| read(&file.to_vec(), HashCheck::Required).unwrap_err();
+    assert!(matches!(error(b""), Error::NotASnapshot));
+    assert!(matches!(error(&file[..1024 + 32]), Error::Truncated { .. }));
+    assert!(matches!(error(&file[..file.len() - 1]), Error::HashMissing));
+    for at in (0..file.len()).step_by(97) {
+        let mut corrupt = file.clone();
+        corrupt[at] ^= 1;
+        assert!(matches!(error(&corrupt), Error::HashMismatch), "byte {at}");
+    }
+}
+
+#[test]
+fn corruption_without_a_hash_never_panics_and_is_found_in_page_headers() {
+    let file = encode(&store(8, 50), 128);
+    let root = file.len() - 32 - 128;
+    for at in 0..file.len() {
+        let mut corrupt = file.clone();
+        corrupt[at] ^= [0x01, 0x80, 0xff][at % 3];
+        let result = read(&corrupt, HashCheck::Skipped);
+        assert!(result.is_err() || !(root..root + 10).contains(&at), "byte {at}");
+    }
+}
+
+#[test]
+fn file_longer_than_its_database_with_a_torn_meta_page_is_read() {
+    let mut file = encode(&store(5, 50), 1024);
+    file.resize(1 << 16, 0);
+    file[40] ^= 1;
+    assert_eq!(read(&file, HashCheck::IfPresent).unwrap().store.view().keys(), 3);
+}
+
+#[test]
+fn bump_mark_and_scheduled_compaction_are_applied() {
+    let mut put = Vec::new();
+    let version = Version {
+        key: b"k",
+        mod_revision: 2,
+        create_revision: 2,
+        version: 1,
+        ..Default::default()
+    };
+    schema::encode_version(&version, &mut Vec::new(), |_, parts| put = parts.concat());
+    let (old, bumped) = (encode_revision(2, 0), encode_revision(1002, 0));
+    let file = database(
+        &[(&old, &put), (&bumped, b"")],
+        &[(schema::FINISHED_COMPACTION, &old), (schema::SCHEDULED_COMPACTION, &bumped)],
+    );
+    let view = read(&file, HashCheck::Skipped).unwrap().store.view();
+    assert_eq!((view.revision(), view.compacted(), view.keys()), (Revision(1002), 1002, 1));
+}
+
+#[test]
+fn newer_storage_version_is_refused() {
+    let read =
+        |version| read(&database(&[], &[(schema::STORAGE_VERSION, version)]), HashCheck::Skipped);
+    assert!(read(b"3.7.0").is_ok());
+    assert!(matches!(read(b"3.10.0"), Err(Error::TooNew(_))));
+}
