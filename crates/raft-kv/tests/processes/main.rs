@@ -40,6 +40,7 @@ mod secure_client;
 mod secure_commands;
 mod service_manager;
 mod slow_link;
+mod snapshots;
 mod space;
 mod stall;
 mod support;

@@ -37,7 +37,7 @@ impl Kind {
                 let own = Path::new(env!("CARGO_BIN_EXE_raft-kv"));
                 with_death_of_parent(program.unwrap_or(own), "server")
             }
-            Kind::Etcd => with_death_of_parent(peer::program(), "etcd"),
+            Kind::Etcd => with_death_of_parent(program.unwrap_or_else(|| peer::program()), "etcd"),
         }
     }
 }
