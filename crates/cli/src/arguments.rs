@@ -16,6 +16,8 @@ use std::time::Duration;
 use clap::builder::BoolishValueParser;
 use clap::{Arg, ArgAction, Args, Parser, Subcommand, ValueEnum};
 
+use crate::moment::Moment;
+
 /// Flags of every command.
 #[derive(Args, Clone, Debug)]
 pub struct Global {
@@ -218,6 +220,7 @@ pub struct Put {
   raft-kv get --prefix config/ --limit 10
   raft-kv get a f                      keys from a up to, but excluding, f
   raft-kv get color --rev 42           the value at revision 42
+  raft-kv get color --at '10m ago'
   raft-kv get --prefix '' --count-only -w fields
   raft-kv get color --print-value-only"
 )]
@@ -246,6 +249,10 @@ pub struct Get {
     /// Read at this revision; 0 for the current one
     #[arg(long, default_value_t = 0)]
     pub(crate) rev: i64,
+    /// Read at this time, such as `14:03`, `2026-12-27 14:03:05`, `10m ago` or RFC 3339; a number is
+    /// a revision
+    #[arg(long, value_name = "TIME", conflicts_with = "rev")]
+    pub(crate) at: Option<Moment>,
     /// Return keys without values
     #[arg(long)]
     pub(crate) keys_only: bool,

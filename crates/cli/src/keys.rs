@@ -13,6 +13,7 @@ use raft_kv_client::{SortOrder, SortTarget};
 use crate::answer::{Answer, Format, Style};
 use crate::arguments::{Compaction, Del, Get, Put};
 use crate::failure::Failure;
+use crate::past;
 use crate::session::Session;
 use crate::stdio::print_error;
 
@@ -26,10 +27,14 @@ pub(crate) async fn put(session: &Session, put: Put) -> Result<(), Failure> {
     session.print(Answer::Put(&answer).render(session.style())?)
 }
 
-pub(crate) async fn get(session: &Session, get: Get) -> Result<(), Failure> {
+pub(crate) async fn get(session: &Session, mut get: Get) -> Result<(), Failure> {
     let (count_only, value_only) = (get.count_only, get.print_value_only);
-    let request = get_request(get)?;
-    let answer = session.client()?.get(request).await?;
+    let at = get.at.take();
+    let (request, client) = (get_request(get)?, session.client()?);
+    let answer = match at {
+        Some(at) => past::get(&client, request, at).await?,
+        None => client.get(request).await?,
+    };
     if count_only && session.format != Format::Fields {
         return Err(Failure::arguments("--count-only is only for `--write-out=fields`"));
     }
@@ -112,6 +117,9 @@ pub(crate) fn get_request(get: Get) -> Result<client::Get, Failure> {
     if get.args.is_empty() {
         let text = "get command needs one argument as key and an optional argument as range_end";
         return Err(Failure::arguments(text));
+    }
+    if get.at.is_some() {
+        return Err(Failure::arguments("--at cannot be used in a transaction; use --rev"));
     }
     if get.prefix && get.from_key {
         return Err(Failure::arguments(BOTH_RANGES));

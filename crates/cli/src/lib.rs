@@ -28,6 +28,7 @@
 mod alarm;
 mod answer;
 mod arguments;
+mod backup_status;
 mod bench;
 mod endpoint;
 mod environment;
@@ -40,8 +41,10 @@ mod lease;
 mod lock;
 mod member;
 mod member_status;
+mod moment;
 mod output;
 mod password;
+mod past;
 mod progress;
 mod security;
 mod session;
@@ -52,6 +55,7 @@ mod spelling;
 mod stdio;
 mod table;
 mod transaction;
+mod undelete;
 mod users;
 mod watch;
 mod words;
@@ -59,13 +63,16 @@ mod words;
 use std::process::ExitCode;
 
 pub use arguments::{Command, Global};
+pub use backup_status::{backup_status, wants_json};
 use failure::Failure;
 pub use file_report::{FileReport, report_on_file};
+pub use moment::{Moment, local_time, parse_time};
 pub use progress::Progress;
 use session::Session;
 pub use snapshot::save_snapshot;
 pub use spelling::{UNSUPPORTED_COMMANDS, full_command_name, normalize};
 pub use stdio::{print, print_error};
+pub use undelete::{ArchiveQuery, ArchivedKeys, Undelete, undelete};
 
 /// Runs one command to its end and returns the exit code that etcdctl would have.
 ///

@@ -1,5 +1,6 @@
 #![doc = include_str!("../README.md")]
 
+mod backup;
 mod client;
 mod deadline;
 mod endpoints;
@@ -44,6 +45,6 @@ pub use watch_responses::WatchResponses;
 pub use bytes::Bytes;
 /// The protobuf request and response types.
 pub use proto::{
-    authpb::Permission, authpb::permission::Type as PermissionType, etcdserverpb as api,
-    members as members_api, mvccpb::KeyValue,
+    authpb::Permission, authpb::permission::Type as PermissionType, backup as backup_api,
+    etcdserverpb as api, members as members_api, mvccpb::KeyValue,
 };

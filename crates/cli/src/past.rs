@@ -1,0 +1,63 @@
+//! Finds the revision of a time in a running cluster, and reads at it.
+
+use proto::etcdserverpb::RangeResponse;
+use raft_kv_client::{Client, Code, Error, Get};
+
+use crate::failure::Failure;
+use crate::moment::{Moment, local_time};
+use crate::stdio::print_error;
+
+/// The result of asking a cluster for the revision of a moment.
+pub(crate) enum Resolved {
+    Revision(i64),
+    /// The reason why the cluster cannot tell. An archive may still have the time.
+    Unknown(String),
+}
+
+/// Returns the revision of a moment, and reports that of a time on standard error.
+pub(crate) async fn resolve(client: &Client, moment: Moment) -> Result<Resolved, Failure> {
+    let second = match moment {
+        Moment::Revision(revision) => return Ok(Resolved::Revision(revision)),
+        Moment::Time(second) => second,
+    };
+    let time = local_time(second);
+    match client.revision_at(second).await {
+        Ok(found) => {
+            print_error(format_args!("{time} is revision {}.", found.revision));
+            Ok(Resolved::Revision(found.revision))
+        }
+        Err(error) if error.code() == Code::Unimplemented => Ok(Resolved::Unknown(format!(
+            "the server cannot find the revision of {time}, because etcd and older releases of \
+             Raft-KV do not record times; give --at a revision"
+        ))),
+        Err(error) if error.code() == Code::OutOfRange => {
+            Ok(Resolved::Unknown(format!("the cluster has no revision for {time}: {error}")))
+        }
+        Err(error) => Err(Failure::error(format!("cannot find the revision of {time}: {error}"))),
+    }
+}
+
+/// Reads a range as it was at a moment.
+pub(crate) async fn get(
+    client: &Client,
+    request: Get,
+    moment: Moment,
+) -> Result<RangeResponse, Failure> {
+    let revision = match resolve(client, moment).await? {
+        Resolved::Revision(revision) => revision,
+        Resolved::Unknown(reason) => return Err(Failure::error(reason)),
+    };
+    match client.get(request.revision(revision)).await {
+        Err(error) if is_compacted(&error) => Err(Failure::error(format!(
+            "revision {revision} has been compacted. If the cluster has a backup archive, `raft-kv \
+             undelete PREFIX --at {revision} --dry-run` compares that revision with the current \
+             keys, and `raft-kv backup restore --to-revision {revision}` restores it into a new \
+             data directory"
+        ))),
+        result => Ok(result?),
+    }
+}
+
+pub(crate) fn is_compacted(error: &Error) -> bool {
+    error.code() == Code::OutOfRange && error.message().ends_with("has been compacted")
+}

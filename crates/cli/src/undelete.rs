@@ -1,0 +1,204 @@
+//! The command `undelete`, which writes the keys of a prefix back as they were at a moment.
+//!
+//! It reads everything that it will write before it writes anything. So the user confirms exactly
+//! what is written, and a compaction during the writes has no effect on them.
+
+mod pages;
+mod plan;
+mod retry;
+mod writer;
+
+use std::ffi::OsString;
+use std::io::{IsTerminal as _, Write as _, stderr, stdin};
+use std::process::ExitCode;
+
+use bytes::Bytes;
+use raft_kv_client::{Client, Get, KeyValue, prefix_range};
+
+use crate::answer::Format;
+use crate::arguments::Global;
+use crate::backup_status::leader_status;
+use crate::failure::Failure;
+use crate::keys::bytes;
+use crate::moment::Moment;
+use crate::past::{Resolved, is_compacted, resolve};
+use crate::session::Session;
+use crate::signals::Signals;
+use crate::stdio::print_error;
+use pages::Pages;
+use plan::Plan;
+use writer::Writer;
+
+/// The arguments of `raft-kv undelete`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  raft-kv undelete config/ --at '10m ago' --dry-run
+  raft-kv undelete config/ --at 14:03               recreate the keys that are missing
+  raft-kv undelete config/ --at 4711 --overwrite    also replace the values that differ
+
+The keys come from the cluster's history or, if that is compacted, from the backup archive. No key
+is deleted, and a key that another client writes meanwhile keeps that value. The keys are written
+in many transactions; after an interruption, run the command again with the same revision.")]
+pub struct Undelete {
+    /// Prefix of the keys; '' for all keys
+    prefix: OsString,
+    /// Time, such as `14:03`, `2026-12-27 14:03:05`, `10m ago` or RFC 3339; a number is a revision
+    #[arg(long, value_name = "TIME|REVISION")]
+    at: Moment,
+    /// Also replace current values that differ
+    #[arg(long)]
+    overwrite: bool,
+    /// Restore keys whose lease no longer exists, without a lease; they then never expire
+    #[arg(long)]
+    detach_expired_leases: bool,
+    /// Show what would change, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(long, short)]
+    yes: bool,
+    /// Archive to read if the history is compacted [default: $ETCD_BACKUP_URL or the leader's]
+    #[arg(long, value_name = "URL", env = "ETCD_BACKUP_URL", hide_env = true)]
+    backup_url: Option<String>,
+    /// Read this history of the archive, and not the cluster's own history (see `backup list`)
+    #[arg(long, value_name = "NAME")]
+    history: Option<String>,
+}
+
+/// The keys that `undelete` needs from an archive.
+pub struct ArchiveQuery {
+    /// The archive.
+    pub url: String,
+    /// The history; `None` for the only one.
+    pub history: Option<String>,
+    /// The point in that history.
+    pub at: Moment,
+    /// The first key and the end of the range, as in a range request.
+    pub range: (Bytes, Bytes),
+}
+
+/// The result of an [`ArchiveQuery`].
+pub struct ArchivedKeys {
+    /// The revision that was read.
+    pub revision: i64,
+    /// The keys, in ascending order.
+    pub kvs: Vec<KeyValue>,
+}
+
+/// Runs the command. The caller supplies `read_archive`, because that needs the server's crates.
+pub fn undelete(
+    options: &Undelete,
+    global: &Global,
+    read_archive: impl AsyncFnOnce(ArchiveQuery) -> Result<ArchivedKeys, String>,
+) -> ExitCode {
+    let done = crate::in_session(global, async |session| {
+        if session.format != Format::Simple {
+            return Err(Failure::feature("undelete prints only `-w simple`"));
+        }
+        if !(options.dry_run || options.yes || stdin().is_terminal()) {
+            return Err(Failure::arguments(
+                "cannot ask for confirmation, because standard input is not a terminal; check the \
+                 changes with --dry-run, then add --yes",
+            ));
+        }
+        let client = session.client()?;
+        let plan = options.plan(session, &client, read_archive).await?;
+        session.print(plan.describe(options))?;
+        if plan.writes.is_empty() || options.dry_run {
+            return session.print("Nothing was changed.\n");
+        }
+        if !options.yes && !confirm(plan.writes.len()) {
+            return Err(Failure::error("not confirmed; nothing was changed"));
+        }
+        options.write(session, &client, &plan).await
+    });
+    done.map_or_else(Failure::report, |()| ExitCode::SUCCESS)
+}
+
+impl Undelete {
+    fn range(&self) -> (Bytes, Bytes) {
+        prefix_range(bytes(self.prefix.clone()))
+    }
+
+    /// Compares the current keys with those of the history, or else with those of the archive.
+    async fn plan(
+        &self,
+        session: &Session,
+        client: &Client,
+        read_archive: impl AsyncFnOnce(ArchiveQuery) -> Result<ArchivedKeys, String>,
+    ) -> Result<Plan, Failure> {
+        // Later requests are retried for a long time; a wrong endpoint or user fails here at once.
+        client.get(Get::prefix(bytes(self.prefix.clone())).count_only()).await?;
+        let at = if self.history.is_some() {
+            // The cluster's own history may have other contents at the same revision.
+            self.at
+        } else {
+            match resolve(client, self.at).await? {
+                Resolved::Revision(revision) => {
+                    let past = Pages::of_cluster(client, self.range(), revision);
+                    match Plan::new(client, self, revision, past).await {
+                        Err(error) if is_compacted(&error) => print_error(format_args!(
+                            "Revision {revision} has been compacted; looking for it in the archive."
+                        )),
+                        plan => return Ok(plan?),
+                    }
+                    Moment::Revision(revision)
+                }
+                Resolved::Unknown(reason) => {
+                    print_error(format_args!("Looking in the archive: {reason}."));
+                    self.at
+                }
+            }
+        };
+        let (url, history) = self.archive(session).await?;
+        let query = ArchiveQuery { url, history, at, range: self.range() };
+        let ArchivedKeys { revision, kvs } = read_archive(query).await.map_err(Failure::error)?;
+        Ok(Plan::new(client, self, revision, Pages::of_list(client, kvs)).await?)
+    }
+
+    /// Returns the archive's URL and the history. The leader supplies those that no flag names.
+    async fn archive(&self, session: &Session) -> Result<(String, Option<String>), Failure> {
+        let given = self.backup_url.clone().filter(|url| !url.is_empty());
+        if let (Some(url), Some(_)) = (&given, &self.history) {
+            return Ok((url.clone(), self.history.clone()));
+        }
+        let status = leader_status(session).await;
+        let own = status.as_ref().ok().map(|status| status.history.clone());
+        let history = self.history.clone().or(own.filter(|name| !name.is_empty()));
+        let cause = match (given, status) {
+            (Some(url), _) => return Ok((url, history)),
+            (None, Ok(status)) if !status.url.is_empty() => return Ok((status.url, history)),
+            (None, Ok(_)) => "the leader has no --backup-url".to_owned(),
+            (None, Err(failure)) => failure.message().to_owned(),
+        };
+        Err(Failure::error(format!(
+            "no archive is known ({cause}); name one with --backup-url, or choose a later --at. \
+             Nothing was changed"
+        )))
+    }
+
+    async fn write(&self, session: &Session, client: &Client, plan: &Plan) -> Result<(), Failure> {
+        let mut signals = Signals::catch()?;
+        let mut writer = Writer::new(client, self.detach_expired_leases);
+        let result = tokio::select! {
+            result = writer.write(&plan.writes) => result.map_err(Failure::from),
+            _ = signals.next() => Err(Failure::interrupted("interrupted")),
+        };
+        session.print(writer.describe())?;
+        if result.is_err() {
+            // A time such as `10m ago` would name another revision by then.
+            print_error(format_args!(
+                "To restore the remaining keys, run the command again with --at {}.",
+                plan.revision
+            ));
+        }
+        result.and_then(|()| writer.check_none_refused())
+    }
+}
+
+fn confirm(keys: usize) -> bool {
+    let _ = write!(stderr(), "Write {}? [y/N] ", plan::count(keys));
+    let mut line = String::new();
+    stdin().read_line(&mut line).is_ok()
+        && matches!(line.trim().to_lowercase().as_str(), "y" | "yes")
+}

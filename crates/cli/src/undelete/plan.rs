@@ -1,0 +1,176 @@
+//! Compares the past keys with the current ones, and decides which to write.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use go_values::quote;
+use raft_kv_client::{Client, Error};
+use tokio::task::JoinSet;
+
+use super::Undelete;
+use super::pages::{Pages, size};
+use super::retry::retry;
+use crate::progress::Progress;
+
+/// Maximum number of keys that are shown of each group.
+const SAMPLE_KEYS_MAX: usize = 10;
+/// Longer keys are shown shortened.
+const SAMPLE_KEY_BYTES_MAX: usize = 200;
+const LEASE_QUERIES_IN_FLIGHT_MAX: usize = 64;
+
+/// A put, and its condition.
+pub(super) struct Write {
+    pub(super) key: Bytes,
+    pub(super) value: Bytes,
+    pub(super) lease: i64,
+    /// The `mod_revision` that the key had when it was compared; 0 if it was missing.
+    pub(super) seen_revision: i64,
+}
+
+/// A number of keys, and the first of them.
+#[derive(Default)]
+pub(super) struct Group {
+    pub(super) len: usize,
+    sample: Vec<Bytes>,
+}
+
+/// The changes that restore a range to a revision.
+#[derive(Default)]
+pub(super) struct Plan {
+    pub(super) revision: i64,
+    /// In ascending order of their keys.
+    pub(super) writes: Vec<Write>,
+    missing: Group,
+    differing: Group,
+    /// The keys that would be written if their leases existed.
+    expired: Group,
+    unchanged: usize,
+}
+
+impl Plan {
+    /// Compares `past`, which has the keys of `revision`, with the cluster's current keys.
+    pub(super) async fn new(
+        client: &Client,
+        options: &Undelete,
+        revision: i64,
+        mut past: Pages<'_>,
+    ) -> Result<Plan, Error> {
+        let mut plan = Plan { revision, ..Plan::default() };
+        let mut current = Pages::of_cluster(client, options.range(), 0);
+        let (mut progress, mut keys, mut bytes) = (Progress::new("comparing"), 0, 0);
+        while let Some(kv) = past.next().await? {
+            (keys, bytes) = (keys + 1, bytes + size(&kv) as u64);
+            progress.set(bytes, bytes + bytes / keys * past.remaining() as u64);
+            match current.seek(&kv.key).await? {
+                Some(now) if now.value == kv.value => plan.unchanged += 1,
+                Some(_) if !options.overwrite => plan.differing.add(&kv.key),
+                now => plan.writes.push(Write {
+                    // Copied, because a slice would retain the whole page.
+                    key: Bytes::copy_from_slice(&kv.key),
+                    value: Bytes::copy_from_slice(&kv.value),
+                    lease: kv.lease,
+                    seen_revision: now.map_or(0, |now| now.mod_revision),
+                }),
+            }
+        }
+        let expired = expired_leases(client, &plan.writes).await?;
+        plan.writes.retain_mut(|write| {
+            if expired.contains(&write.lease) {
+                plan.expired.add(&write.key);
+                write.lease = 0;
+                if !options.detach_expired_leases {
+                    return false;
+                }
+            }
+            let is_missing = write.seen_revision == 0;
+            (if is_missing { &mut plan.missing } else { &mut plan.differing }).add(&write.key);
+            true
+        });
+        Ok(plan)
+    }
+
+    pub(super) fn describe(&self, options: &Undelete) -> String {
+        let prefix = quote(options.prefix.as_encoded_bytes());
+        let differing = match options.overwrite {
+            true => "with a different value, to be overwritten",
+            false => "with a different value, to be kept (see --overwrite)",
+        };
+        let expired = match options.detach_expired_leases {
+            true => "of these whose lease no longer exists, to be written without a lease",
+            false => "whose lease no longer exists, to be skipped (see --detach-expired-leases)",
+        };
+        format!(
+            "Prefix {prefix} at revision {}, compared with now:\n{}{}{}{} unchanged\n",
+            self.revision,
+            self.missing.describe("missing, to be recreated"),
+            self.differing.describe(differing),
+            self.expired.describe(expired),
+            count(self.unchanged)
+        )
+    }
+}
+
+impl Group {
+    pub(super) fn add(&mut self, key: &[u8]) {
+        self.len += 1;
+        if self.sample.len() < SAMPLE_KEYS_MAX {
+            self.sample.push(Bytes::copy_from_slice(key));
+        }
+    }
+
+    /// Returns a line with the count, and the sample as quoted text; nothing for an empty group.
+    pub(super) fn describe(&self, label: &str) -> String {
+        if self.len == 0 {
+            return String::new();
+        }
+        let line = |key: &Bytes| match key.split_at_checked(SAMPLE_KEY_BYTES_MAX) {
+            Some((start, [_, ..])) => format!("  {}...\n", quote(start)),
+            _ => format!("  {}\n", quote(key)),
+        };
+        let mut text = format!("{} {label}:\n", count(self.len));
+        text.extend(self.sample.iter().map(line));
+        if self.len > self.sample.len() {
+            text += &format!("  and {} more\n", self.len - self.sample.len());
+        }
+        text
+    }
+}
+
+/// Returns `1 key` or `N keys`.
+pub(super) fn count(keys: usize) -> String {
+    format!("{keys} {}", if keys == 1 { "key" } else { "keys" })
+}
+
+/// Queries each lease by itself, because listing all leases needs permission for all their keys.
+async fn expired_leases(client: &Client, writes: &[Write]) -> Result<BTreeSet<i64>, Error> {
+    let leases: BTreeSet<i64> = writes.iter().map(|it| it.lease).filter(|id| *id != 0).collect();
+    let (mut leases, mut queries) = (leases.into_iter(), JoinSet::new());
+    let mut expired = BTreeSet::new();
+    loop {
+        for id in leases.by_ref().take(LEASE_QUERIES_IN_FLIGHT_MAX - queries.len()) {
+            let client = client.clone();
+            queries
+                .spawn(async move { (id, retry(|_| client.lease_time_to_live(id, false)).await) });
+        }
+        let Some(query) = queries.join_next().await else { return Ok(expired) };
+        let (id, response) = query.expect("a query neither panics nor is aborted");
+        if response?.ttl < 0 {
+            expired.insert(id);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sample_is_bounded_and_has_no_control_characters() {
+        let mut group = Group::default();
+        group.add(b"\x1b[2J\n\xff");
+        (0..11).for_each(|_| group.add(&[b'k'; 5000]));
+        let long = format!("  \"{}\"...\n", "k".repeat(SAMPLE_KEY_BYTES_MAX)).repeat(9);
+        let expected = format!("12 keys lost:\n  \"\\x1b[2J\\n\\xff\"\n{long}  and 2 more\n");
+        assert_eq!(group.describe("lost"), expected);
+    }
+}

@@ -1,0 +1,203 @@
+//! Writes the keys of a plan in batches. Each put has a compare of its own, so it replaces no
+//! concurrent write, and a batch with an unknown outcome can be sent again.
+
+use std::collections::BTreeSet;
+
+use proto::etcdserverpb::response_op::Response;
+use raft_kv_client::{Client, Code, Compare, Comparison, Error, Put, Txn};
+
+use super::plan::{Group, Write, count};
+use super::retry::retry;
+use crate::failure::Failure;
+use crate::progress::Progress;
+
+/// The default `--max-txn-ops` is 128, and the operations of a nested transaction count too.
+const BATCH_KEYS_MAX: usize = 127;
+/// Two thirds of the default `--max-request-bytes`.
+const BATCH_BYTES_MAX: usize = 1 << 20;
+
+/// The state and the results of the writes.
+pub(super) struct Writer<'a> {
+    client: &'a Client,
+    detaches_expired_leases: bool,
+    /// The limits of a batch, which are lowered when the server has lower ones.
+    keys_max: usize,
+    bytes_max: usize,
+    /// The leases that have ended since the plan was made.
+    expired_leases: BTreeSet<i64>,
+    restored: usize,
+    changed: Group,
+    expired: Group,
+    refused: Group,
+    /// The reason for the first of the refused keys.
+    refusal: Option<String>,
+}
+
+/// The refusals that a smaller batch may avoid.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Refusal {
+    TooManyOps,
+    TooLarge,
+    LeaseExpired,
+    /// Attaching a key to a lease needs write permission for all keys of that lease.
+    LeaseDenied,
+}
+
+impl<'a> Writer<'a> {
+    pub(super) fn new(client: &'a Client, detaches_expired_leases: bool) -> Self {
+        Writer {
+            client,
+            detaches_expired_leases,
+            keys_max: BATCH_KEYS_MAX,
+            bytes_max: BATCH_BYTES_MAX,
+            expired_leases: BTreeSet::new(),
+            restored: 0,
+            changed: Group::default(),
+            expired: Group::default(),
+            refused: Group::default(),
+            refusal: None,
+        }
+    }
+
+    pub(super) async fn write(&mut self, mut writes: &[Write]) -> Result<(), Error> {
+        let (mut progress, mut done, total) = (Progress::new("writing"), 0, size(writes));
+        let mut keys_max = BATCH_KEYS_MAX;
+        while !writes.is_empty() {
+            let (batch, rest) = writes.split_at(self.batch_len(writes, keys_max));
+            if let Err(error) = self.send(batch).await {
+                let refusal = Refusal::of(&error, batch).ok_or_else(|| error.clone())?;
+                if !self.on_refusal(refusal, &error, batch) {
+                    keys_max = batch.len().div_ceil(2);
+                    continue;
+                }
+            }
+            (writes, keys_max, done) =
+                (rest, 2 * batch.len().max(keys_max / 2), done + size(batch));
+            progress.set(done as u64, total as u64);
+        }
+        Ok(())
+    }
+
+    pub(super) fn describe(&self) -> String {
+        format!(
+            "Restored {}.\n{}{}{}",
+            count(self.restored),
+            self.changed.describe("skipped, because another client wrote or deleted them"),
+            self.expired.describe("skipped, because their lease has just ended"),
+            self.refused.describe("refused by the server")
+        )
+    }
+
+    pub(super) fn check_none_refused(&self) -> Result<(), Failure> {
+        let Some(refusal) = &self.refusal else { return Ok(()) };
+        Err(Failure::error(format!("{} could not be restored: {refusal}", count(self.refused.len))))
+    }
+
+    /// Returns the number of writes in the next batch, which is at least 1.
+    fn batch_len(&self, writes: &[Write], keys_max: usize) -> usize {
+        let mut bytes = 0;
+        let fits = |write: &&Write| {
+            bytes += size(std::slice::from_ref(write));
+            bytes <= self.bytes_max
+        };
+        writes.iter().take(keys_max.min(self.keys_max)).take_while(fits).count().max(1)
+    }
+
+    /// Returns false if the writes must be sent again.
+    fn on_refusal(&mut self, refusal: Refusal, error: &Error, batch: &[Write]) -> bool {
+        let advice = match (refusal, batch) {
+            (Refusal::LeaseExpired, [write]) if self.expired_leases.insert(write.lease) => {
+                return false;
+            }
+            (Refusal::LeaseExpired, [_]) => "run the command again",
+            (Refusal::LeaseDenied, [_]) => "use a user who may write all keys of their leases",
+            (Refusal::TooLarge, [_]) => "raise the members' --max-request-bytes by a few KiB",
+            (Refusal::TooManyOps, [_]) => "raise the members' --max-txn-ops",
+            (Refusal::TooLarge, _) => {
+                self.bytes_max = size(batch) / 2;
+                return false;
+            }
+            (Refusal::TooManyOps, _) => {
+                self.keys_max = batch.len() / 2;
+                return false;
+            }
+            (Refusal::LeaseExpired | Refusal::LeaseDenied, _) => return false,
+        };
+        self.refused.add(&batch[0].key);
+        self.refusal.get_or_insert_with(|| format!("{error}; {advice}"));
+        true
+    }
+
+    /// Writes a batch, and counts the results unless the server refuses it.
+    async fn send(&mut self, batch: &[Write]) -> Result<(), Error> {
+        let (skipped, sent): (Vec<_>, Vec<_>) = batch.iter().partition(|write| {
+            !self.detaches_expired_leases && self.expired_leases.contains(&write.lease)
+        });
+        let (applied, was_retried) = self.apply(&sent).await?;
+        skipped.iter().for_each(|write| self.expired.add(&write.key));
+        for (write, is_applied) in sent.into_iter().zip(applied) {
+            // The compare also fails if an attempt with an unknown outcome has written the key.
+            if is_applied || (was_retried && self.has_value(write).await?) {
+                self.restored += 1;
+            } else {
+                self.changed.add(&write.key);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether the compare of each write held, and whether the request was retried.
+    async fn apply(&self, writes: &[&Write]) -> Result<(Vec<bool>, bool), Error> {
+        let txn = match writes {
+            [] => return Ok((Vec::new(), false)),
+            [write] => self.guarded_put(write),
+            _ => writes.iter().fold(Txn::new(), |txn, write| txn.then(self.guarded_put(write))),
+        };
+        let mut was_retried = false;
+        let response = retry(|failures| {
+            was_retried = failures > 0;
+            self.client.txn(txn.clone())
+        });
+        let response = response.await?;
+        let held =
+            |nth: usize| match response.responses.get(nth).and_then(|it| it.response.as_ref()) {
+                Some(Response::ResponseTxn(nested)) => nested.succeeded,
+                Some(_) => response.succeeded,
+                None => false,
+            };
+        Ok(((0..writes.len()).map(held).collect(), was_retried))
+    }
+
+    fn guarded_put(&self, write: &Write) -> Txn {
+        let lease = if self.expired_leases.contains(&write.lease) { 0 } else { write.lease };
+        Txn::new()
+            .when(Compare::mod_revision(write.key.clone(), Comparison::Equal, write.seen_revision))
+            .then(Put::new(write.key.clone(), write.value.clone()).lease(lease))
+    }
+
+    async fn has_value(&self, write: &Write) -> Result<bool, Error> {
+        let found = retry(|_| self.client.get(write.key.clone())).await?;
+        Ok(found.kvs.first().is_some_and(|kv| kv.value == write.value))
+    }
+}
+
+impl Refusal {
+    fn of(error: &Error, batch: &[Write]) -> Option<Refusal> {
+        let says = |text| error.message().contains(text);
+        match error.code() {
+            Code::InvalidArgument if says("too many operations") => Some(Refusal::TooManyOps),
+            Code::InvalidArgument if says("request is too large") => Some(Refusal::TooLarge),
+            Code::ResourceExhausted if says("larger than max") => Some(Refusal::TooLarge),
+            Code::NotFound if says("lease not found") => Some(Refusal::LeaseExpired),
+            Code::PermissionDenied if batch.iter().any(|write| write.lease != 0) => {
+                Some(Refusal::LeaseDenied)
+            }
+            _ => None,
+        }
+    }
+}
+
+/// Returns about the bytes that writes take in a request. The compare repeats the key.
+fn size(writes: &[Write]) -> usize {
+    writes.iter().map(|write| 2 * write.key.len() + write.value.len()).sum()
+}
