@@ -24,6 +24,9 @@ const UPLOAD_BYTES_PER_SECOND_MIN: usize = 32 << 10;
 /// The age at which the temporary file of an upload must be that of a killed member.
 const ABANDONED_AFTER: Duration = Duration::from_secs(3600);
 
+/// The length at which the error of an object store is cut.
+const ERROR_CHARS_MAX: usize = 800;
+
 /// A directory or a bucket with histories.
 #[derive(Clone, Debug)]
 pub struct Archive {
@@ -286,7 +289,9 @@ fn with_cause(error: &(dyn std::error::Error + 'static)) -> String {
     let cause = std::iter::successors(Some(error), |error| error.source()).last();
     let (text, cause) = (error.to_string(), cause.map(ToString::to_string).unwrap_or_default());
     let text = if text.contains(&cause) { text } else { format!("{text}: {cause}") };
-    text.replace(char::is_control, " ")
+    // The rest of an S3 error may repeat the request with its session token.
+    let text = text.split("</Message>").next().unwrap_or_default();
+    text.replace(char::is_control, " ").chars().take(ERROR_CHARS_MAX).collect()
 }
 
 fn at(place: &str, error: &io::Error) -> io::Error {

@@ -71,6 +71,8 @@ pub(crate) struct SegmentName {
 pub(crate) struct GapName {
     pub(crate) first: Index,
     pub(crate) last: Index,
+    /// The newest revision before them that can be restored.
+    pub(crate) revision: Revision,
 }
 
 fn revision(number: u64) -> Option<Revision> {
@@ -125,11 +127,11 @@ impl Name for GapName {
     const FOLDER: &str = "gap";
 
     fn numbers(&self) -> Vec<u64> {
-        vec![self.last.0, self.first.0]
+        vec![self.last.0, self.first.0, self.revision.0 as u64]
     }
 
     fn of_numbers(numbers: &[u64]) -> Option<GapName> {
-        let &[last, first] = numbers else { return None };
-        Some(GapName { first: Index(first), last: Index(last) })
+        let &[last, first, number] = numbers else { return None };
+        Some(GapName { first: Index(first), last: Index(last), revision: revision(number)? })
     }
 }

@@ -17,6 +17,11 @@ pub(crate) fn encode(path: &str, content: Bytes) -> PutPayload {
     [header, content, hash].into_iter().collect()
 }
 
+/// Returns the length of an object whose content has this length.
+pub(crate) fn object_bytes(content_bytes: u64) -> u64 {
+    content_bytes.saturating_add((HEADER_BYTES + HASH_BYTES) as u64)
+}
+
 /// Verifies an object, and returns its content.
 pub(crate) fn decode(path: &str, mut object: Bytes) -> io::Result<Bytes> {
     if object.len() < HEADER_BYTES + HASH_BYTES {

@@ -25,7 +25,7 @@ pub enum Point {
     Latest,
     /// The one at the beginning of this second of Unix time.
     Time(u64),
-    /// The first one with this revision.
+    /// The first one with this revision that the archive has.
     Revision(Revision),
 }
 
@@ -67,8 +67,10 @@ impl History {
     pub async fn load(&self, point: Point, progress: Progress<'_>) -> io::Result<Loaded> {
         let catalog = self.catalog().await?;
         let (range, goal) = self.find(&catalog, point).await?;
+        // Not a later base with the same revision, so that the result does not depend on which exist.
         let is_usable = |base: &&BaseName| {
-            (range.first.index..=goal.index).contains(&base.index) && base.revision <= goal.revision
+            (range.first.index..=goal.index).contains(&base.index)
+                && (base.revision < goal.revision || base.index == range.first.index)
         };
         let (mut bases, mut warnings) = (catalog.bases.iter().filter(is_usable).rev(), Vec::new());
         let mut replay = loop {

@@ -16,7 +16,7 @@ use std::convert::Infallible;
 use std::io;
 use std::time::Duration;
 use store::Revision;
-use tail::Tail;
+use tail::{Tail, last_gap};
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 use wal::Disk;
@@ -39,7 +39,7 @@ pub trait Leader {
     ///
     /// # Errors
     /// Those of [`Archive::open`].
-    fn archive(&self) -> io::Result<Archive>;
+    fn archive(&self) -> impl Future<Output = io::Result<Archive>>;
     /// Returns the state that it has applied, once those entries are on its own disk.
     fn head(&self) -> impl Future<Output = Head>;
     /// Waits until it has applied all entries that were committed before the call.
@@ -63,6 +63,8 @@ pub struct Head {
     pub revision: Revision,
     /// The marks of the log up to there.
     pub lineage: Lineage,
+    /// Whether any leader of this log has uploaded to an archive.
+    pub was_archived: bool,
 }
 
 /// The timing of uploads.
@@ -91,17 +93,21 @@ pub struct UploadStatus {
     pub has_base: bool,
     /// The last moment at which the member's whole state could be restored.
     pub complete_at: Option<Instant>,
-    /// The revisions on both sides of the last gap that this uploader has found. The second one is
+    /// The revisions on both sides of the last gap. The second one is
     /// 0 until a new base is complete.
     pub gap: Option<(Revision, Revision)>,
-    /// The error of the last attempt, if it failed.
+    /// The error of the last attempt to upload entries, if it failed.
     pub error: Option<String>,
+    /// The same for a base.
+    pub base_error: Option<String>,
 }
 
 /// Uploads a leader's entries and checkpoints, and applies the retention.
 pub struct Uploader<'a, L: Leader> {
     leader: &'a L,
     schedule: Schedule,
+    /// The Unix time of its creation, which names a history that it begins.
+    began: u64,
     /// The end of the history; `None` until it is listed, and after an error.
     tail: RefCell<Option<Tail>>,
     status: RefCell<UploadStatus>,
@@ -110,7 +116,8 @@ pub struct Uploader<'a, L: Leader> {
 impl<'a, L: Leader> Uploader<'a, L> {
     /// Creates the uploader of a member that has become the leader.
     pub fn new(leader: &'a L, schedule: Schedule) -> Uploader<'a, L> {
-        Uploader { leader, schedule, tail: RefCell::default(), status: RefCell::default() }
+        let began = leader.unix_time().as_secs();
+        Uploader { leader, schedule, began, tail: RefCell::default(), status: RefCell::default() }
     }
 
     /// Uploads until the future is dropped, which is safe at any moment. Retries after errors.
@@ -126,7 +133,7 @@ impl<'a, L: Leader> Uploader<'a, L> {
                 warn_at = Instant::now() + WARNING_INTERVAL;
                 warn!(%error, "backup failed, so new writes are not archived; retrying. Check --backup-url");
             }
-            // A full archive may only need this. It cannot run meanwhile, because uploads fail first.
+            // A full archive may only need this, and the next attempt may fail before it.
             if let Some(Tail { history, .. }) = self.tail.take() {
                 let _ = self.expire(&history).await;
             }
@@ -144,19 +151,28 @@ impl<'a, L: Leader> Uploader<'a, L> {
     }
 
     async fn upload(&self) -> io::Result<Infallible> {
-        let tail = Tail::find(self.leader).await?;
+        let tail = Tail::find(self.leader, self.began).await?;
         if self.status.borrow().history != tail.history.name() {
-            info!(history = tail.history.name(), "this member uploads the backup");
+            let gap = last_gap(&tail.history).await?;
+            let history = tail.history.name();
+            if tail.is_new && self.leader.head().await.was_archived {
+                warn!(
+                    history,
+                    "the archive lacks this cluster's earlier backup; starting a new history. \
+                     Check that all members have the same --backup-url, and that it is mounted"
+                );
+            }
+            info!(history, "this member uploads the backup");
             self.update(|status| {
-                let (history, error) = (tail.history.name().to_owned(), status.error.take());
-                *status = UploadStatus { history, error, ..UploadStatus::default() };
+                let (history, error) = (history.to_owned(), status.error.take());
+                *status = UploadStatus { history, error, gap, ..UploadStatus::default() };
             });
         }
         self.tail.replace(Some(tail));
         tokio::select! {
             biased;
             failed = self.follow_entries() => failed,
-            failed = self.follow_checkpoints() => failed,
+            never = self.follow_checkpoints() => match never {},
         }
     }
 

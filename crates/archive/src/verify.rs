@@ -17,15 +17,30 @@ impl History {
     /// # Errors
     /// The first fault. A gap is one if an object was lost, or no base follows it.
     pub async fn verify(&self, progress: Progress<'_>) -> io::Result<Loaded> {
-        let catalog = self.catalog().await?;
+        loop {
+            let catalog = self.catalog().await?;
+            let verified = self.verify_catalog(&catalog, progress).await;
+            // Retention may have removed the oldest objects meanwhile.
+            if verified.is_ok() || self.names::<BaseName>().await?.first() == catalog.bases.first()
+            {
+                return verified;
+            }
+        }
+    }
+
+    async fn verify_catalog(
+        &self,
+        catalog: &Catalog,
+        progress: Progress<'_>,
+    ) -> io::Result<Loaded> {
         let (newest, older) = catalog.ranges.split_last().ok_or_else(|| self.no_base())?;
         if let Some(gap) = catalog.gaps.iter().find(|it| !it.is_recorded || it.before.is_none()) {
             return Err(io::Error::other(gap.to_string()));
         }
         for range in older {
-            self.verify_range(&catalog, *range, progress).await?;
+            self.verify_range(catalog, *range, progress).await?;
         }
-        let dataset = self.verify_range(&catalog, *newest, progress).await?.into_dataset();
+        let dataset = self.verify_range(catalog, *newest, progress).await?.into_dataset();
         let warnings = catalog.gaps.iter().map(ToString::to_string).collect();
         Ok(Loaded { dataset, range: *newest, is_newest: true, warnings })
     }

@@ -15,6 +15,8 @@ pub const BACKUP_INTERVALS: RangeInclusive<Duration> =
 pub const BACKUP_SEGMENT_BYTES: usize = 8 << 20;
 /// The time between two checks whether this member leads, and so uploads.
 pub const BACKUP_POLL: Duration = Duration::from_millis(50);
+/// The time after which a mount counts as hanging.
+pub const BACKUP_OPEN_TIMEOUT: Duration = Duration::from_secs(20);
 /// The time in which a member that stops, or no longer leads, may upload its last entries.
 pub const BACKUP_FINISH_TIMEOUT: Duration = Duration::from_secs(2);
 

@@ -2,9 +2,10 @@
 //! retention.
 
 use super::tail::usable_checkpoint;
-use super::{Leader, POLL, Uploader, next_second};
+use super::{Leader, POLL, RETRY_MAX, Uploader, WARNING_INTERVAL, next_second};
 use crate::history::{Base, History};
 use crate::names::{BaseName, DataName, SegmentName};
+use crate::objects::object_bytes;
 use crate::restore::is_fault_of_object;
 use futures_util::{StreamExt as _, stream};
 use raft::Index;
@@ -15,37 +16,53 @@ use std::io;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
+use wire::checkpoint::DataFile;
 
 /// The longest time between two bases while keys change, and between two checks of the history. It
 /// bounds the segments that a restore reads.
 const PERIOD_MAX: Duration = Duration::from_secs(3600);
+/// The longest time until a base that is due is begun.
+const CHECK_MAX: Duration = Duration::from_secs(1);
 /// Data files that are uploaded at the same time.
 const PARALLEL_FILES: usize = 2;
 
+/// Data files in the archive, by the digest of their content and the length of their object.
+type Uploaded = BTreeMap<(u64, u64), DataName>;
+
 impl<L: Leader> Uploader<'_, L> {
-    pub(super) async fn follow_checkpoints(&self) -> io::Result<Infallible> {
+    /// Retries by itself, so that entries are uploaded while only bases fail.
+    pub(super) async fn follow_checkpoints(&self) -> Infallible {
         let period = self.schedule.retention.map_or(PERIOD_MAX, |it| PERIOD_MAX.min(it / 4));
-        let (mut check_at, mut base_bytes) = (Instant::now(), 0);
+        let (mut check_at, mut warn_at, mut base_bytes) = (Instant::now(), Instant::now(), 0);
         loop {
-            if Instant::now() >= check_at {
-                check_at = Instant::now() + period;
-                base_bytes = self.check_history().await?;
-                // Uploads continue if the archive lets nothing be removed.
-                if let Err(error) = self.expire(&self.tail().history).await {
-                    warn!(%error, "cannot remove expired backups; allow it, or set --backup-retention=0");
+            let attempt = async {
+                if Instant::now() >= check_at {
+                    base_bytes = self.check_history().await?;
+                    check_at = Instant::now() + period;
+                    if let Err(error) = self.expire(&self.tail().history).await {
+                        warn!(%error, "cannot remove expired backups; allow it, or set --backup-retention=0");
+                    }
                 }
+                if let Some(oldest) = self.due_base(period, base_bytes)? {
+                    base_bytes = self.upload_base(oldest).await?;
+                }
+                io::Result::Ok(())
+            };
+            let error = attempt.await.err().map(|error| error.to_string());
+            if let Some(error) = error.as_ref().filter(|_| Instant::now() >= warn_at) {
+                warn_at = Instant::now() + WARNING_INTERVAL;
+                warn!(error, "cannot upload a base to the backup; retrying. Check --backup-url");
             }
-            if let Some(oldest) = self.due_base(period, base_bytes)? {
-                base_bytes = self.upload_base(oldest).await?;
-            }
-            sleep(self.schedule.interval.min(Duration::from_secs(1))).await;
+            let pause =
+                if error.is_some() { RETRY_MAX } else { CHECK_MAX.min(self.schedule.interval) };
+            self.update(|status| status.base_error = error);
+            sleep(pause).await;
         }
     }
 
     pub(super) async fn expire(&self, history: &History) -> io::Result<()> {
-        let cutoff = self.schedule.retention.and_then(|it| self.leader.unix_time().checked_sub(it));
-        let Some(cutoff) = cutoff else { return Ok(()) };
-        history.expire(cutoff.as_secs()).await
+        let Some(retention) = self.schedule.retention else { return Ok(()) };
+        history.expire(self.leader.unix_time(), retention).await
     }
 
     /// Returns the oldest checkpoint that will do as the next base, if one is due.
@@ -69,7 +86,7 @@ impl<L: Leader> Uploader<'_, L> {
     async fn check_history(&self) -> io::Result<u64> {
         let tail = self.tail();
         let Some(name) = tail.base.filter(|_| tail.has_base()) else { return Ok(0) };
-        let data: BTreeSet<DataName> = tail.history.names().await?.into_iter().collect();
+        let data = tail.history.list(Index(0)).await?.into_iter().collect();
         let segments = tail.history.list::<SegmentName>(name.index).await?;
         let fault = match tail.history.check_base(name, &data).await {
             Err(error) if !is_fault_of_object(&error) => return Err(error),
@@ -104,7 +121,7 @@ impl<L: Leader> Uploader<'_, L> {
         while self.tail().index < name.index {
             sleep(POLL).await;
         }
-        let files = manifest.files().iter().map(|file| uploaded[&file.digest]).collect();
+        let files = manifest.files().iter().map(|file| uploaded[&key(file)]).collect();
         let base = Base { files, manifest };
         history.put_base(name, &base).await?;
         if !self.tail().has_base() {
@@ -118,8 +135,8 @@ impl<L: Leader> Uploader<'_, L> {
         Ok(data_bytes(&base.manifest))
     }
 
-    /// Returns the objects that no retention removes, by digest: those of the newest base, and later ones.
-    async fn reusable_files(&self) -> io::Result<BTreeMap<u64, DataName>> {
+    /// Returns the objects that no retention removes: those of the newest base, and later ones.
+    async fn reusable_files(&self) -> io::Result<Uploaded> {
         let tail = self.tail();
         let mut of_base = BTreeSet::new();
         if let Some(name) = tail.base {
@@ -129,36 +146,39 @@ impl<L: Leader> Uploader<'_, L> {
                 Err(error) => return Err(error),
             }
         }
-        let is_kept = |file: &DataName| {
+        let is_kept = |(file, _): &(DataName, u64)| {
             of_base.contains(file) || tail.base.is_none_or(|base| file.index >= base.index)
         };
-        let files = tail.history.names().await?.into_iter().filter(is_kept);
-        Ok(files.map(|file| (file.digest, file)).collect())
+        let files = tail.history.list(Index(0)).await?.into_iter().filter(is_kept);
+        Ok(files.map(|(file, bytes)| ((file.digest, bytes), file)).collect())
     }
 
     /// Uploads the files that are not `uploaded` yet. Returns false if the member has removed any.
     async fn upload_files(
         &self,
         manifest: &CheckpointManifest,
-        uploaded: &mut BTreeMap<u64, DataName>,
+        uploaded: &mut Uploaded,
     ) -> io::Result<bool> {
         let (history, files) = (&self.tail().history, manifest.files());
-        let lacking: Vec<_> =
-            files.iter().filter(|it| !uploaded.contains_key(&it.digest)).collect();
+        let lacking: Vec<_> = files.iter().filter(|it| !uploaded.contains_key(&key(it))).collect();
         let mut uploads = stream::iter(lacking)
             .map(|file| async move {
                 let name = DataName { index: manifest.index(), digest: file.digest };
                 let Some(content) = unless_removed(self.leader.files().data_file(file))? else {
                     return Ok(None);
                 };
-                history.put(name, content.into()).await.map(|_| Some(name))
+                history.put(name, content.into()).await.map(|_| Some((key(file), name)))
             })
             .buffer_unordered(PARALLEL_FILES);
-        while let Some(name) = uploads.next().await {
-            uploaded.extend(name?.map(|name| (name.digest, name)));
+        while let Some(file) = uploads.next().await {
+            uploaded.extend(file?);
         }
-        Ok(files.iter().all(|file| uploaded.contains_key(&file.digest)))
+        Ok(files.iter().all(|file| uploaded.contains_key(&key(file))))
     }
+}
+
+fn key(file: &DataFile) -> (u64, u64) {
+    (file.digest, object_bytes(file.len))
 }
 
 fn data_bytes(manifest: &CheckpointManifest) -> u64 {

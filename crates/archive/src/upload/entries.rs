@@ -18,12 +18,13 @@ impl<L: Leader> Uploader<'_, L> {
             let began = Instant::now();
             self.upload_entries().await?;
             self.change_tail(|_| {});
-            if self.tail().has_base() {
-                if self.status.borrow().error.is_some() {
-                    info!("backup resumed");
-                }
-                self.update(|status| (status.complete_at, status.error) = (Some(began), None));
+            if self.status.borrow().error.is_some() {
+                info!("backup resumed");
             }
+            self.update(|status| {
+                status.error = None;
+                status.complete_at = status.has_base.then_some(began).or(status.complete_at);
+            });
             sleep_until(began + self.schedule.interval).await;
         }
     }
@@ -77,9 +78,10 @@ impl<L: Leader> Uploader<'_, L> {
         let tail = self.tail();
         let first = tail.index.next();
         let (last, revision, _) = usable_checkpoint(self.leader, first).await?;
-        tail.history.put(GapName { first, last }, Bytes::new()).await?;
+        let gap = GapName { first, last, revision: tail.restorable_revision() };
+        tail.history.put(gap, Bytes::new()).await?;
         warn!(
-            after_revision = tail.revision.0,
+            after_revision = gap.revision.0,
             before_revision = revision.0,
             "the backup has a gap, because the log was cut before it could be uploaded; starting \
              a new base. The revisions in between cannot be restored"

@@ -1,9 +1,9 @@
 //! Finds the history that a leader's log continues, and its end.
 
-use super::{Head, Leader, POLL, next_second};
+use super::{Head, Leader, POLL};
 use crate::catalog::Catalog;
 use crate::history::{History, cluster_of};
-use crate::names::{BaseName, SegmentName};
+use crate::names::{BaseName, GapName, SegmentName};
 use raft::{Index, Mark};
 use std::io;
 use store::Revision;
@@ -16,6 +16,8 @@ const POLLS_PER_REQUEST: u32 = 50;
 #[derive(Clone, Debug)]
 pub(super) struct Tail {
     pub(super) history: History,
+    /// Whether the history was empty when it was listed.
+    pub(super) is_new: bool,
     /// The last entry that is uploaded, or that a base will cover.
     pub(super) index: Index,
     /// A lower bound of the revision after it.
@@ -33,8 +35,8 @@ pub(super) struct Tail {
 impl Tail {
     /// Returns the end of the newest history that the leader's log continues, or a new history. A
     /// cluster that was restored, by whatever means, has other marks than its source.
-    pub(super) async fn find(leader: &impl Leader) -> io::Result<Tail> {
-        let (archive, cluster) = (leader.archive()?, leader.head().await.cluster);
+    pub(super) async fn find(leader: &impl Leader, second: u64) -> io::Result<Tail> {
+        let (archive, cluster) = (leader.archive().await?, leader.head().await.cluster);
         let names = archive.histories().await?;
         for name in names.iter().rev().filter(|name| cluster_of(name) == Some(cluster)) {
             let Some((tail, mark)) = Tail::of(archive.history(name)).await? else { continue };
@@ -45,10 +47,14 @@ impl Tail {
                 return Ok(tail);
             }
         }
-        let (index, revision, mark) = usable_checkpoint(leader, Index(0)).await?;
-        let history = archive.new_history(next_second(leader) - 1, cluster, mark);
+        leader.catch_up().await;
+        let Head { index, lineage, .. } = leader.head().await;
+        // The leader's own mark, so that each of its attempts chooses the same name.
+        let mark = lineage.at(index).ok_or_else(|| io::Error::other("the log has no mark yet"))?;
+        let history = archive.new_history(second, cluster, mark);
         history.create_directory()?;
-        Ok(Tail::before_base(history, index, revision))
+        let (index, revision, _) = usable_checkpoint(leader, Index(0)).await?;
+        Ok(Tail { is_new: true, ..Tail::before_base(history, index, revision) })
     }
 
     /// Returns whether the entries at the end can be restored.
@@ -69,6 +75,7 @@ impl Tail {
     fn before_base(history: History, index: Index, revision: Revision) -> Tail {
         Tail {
             history,
+            is_new: false,
             index,
             revision,
             unbroken_after: index,
@@ -102,6 +109,13 @@ impl Tail {
         };
         Ok(Some((tail, mark)))
     }
+}
+
+/// Returns the revisions on both sides of the last recorded gap; the second is 0 if no base follows.
+pub(super) async fn last_gap(history: &History) -> io::Result<Option<(Revision, Revision)>> {
+    let Some(gap) = history.names::<GapName>().await?.into_iter().max() else { return Ok(None) };
+    let bases = history.list::<BaseName>(gap.last).await?;
+    Ok(Some((gap.revision, bases.first().map_or(Revision(0), |(base, _)| base.revision))))
 }
 
 /// Waits for a checkpoint at or after `oldest` whose later entries are still in the log, and

@@ -50,6 +50,10 @@ pub struct RevisionAtResponse {
     /// requested time.
     #[prost(uint64, tag = "2")]
     pub second: u64,
+    /// Records of that age are thinned, so the store may have had a later revision
+    /// at the requested time. The backup archive has all records.
+    #[prost(bool, tag = "3")]
+    pub is_approximate: bool,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]

@@ -40,7 +40,7 @@ impl ApiService {
         let error = if published.cluster.feature_level < FeatureLevel::TIMES {
             Some("backup begins once all members run a release that supports it".to_owned())
         } else {
-            upload.error
+            upload.error.or(upload.base_error)
         };
         response.set_state(match (status.leader == Some(status.id), &error, upload.has_base) {
             (false, ..) => pb::State::Standby,
@@ -81,6 +81,10 @@ impl ApiService {
                 None => "the cluster has recorded no time yet; use a revision".to_owned(),
             })
         })?;
-        Ok(pb::RevisionAtResponse { revision: sample.revision.0, second: sample.second })
+        Ok(pb::RevisionAtResponse {
+            revision: sample.revision.0,
+            second: sample.second,
+            is_approximate: sample.second < second && times.may_be_thinned_after(sample),
+        })
     }
 }

@@ -2,17 +2,19 @@
 
 use crate::api::ApiService;
 use crate::config::backup::BackupConfig;
-use crate::limits::{BACKUP_FINISH_TIMEOUT, BACKUP_POLL};
+use crate::limits::{BACKUP_FINISH_TIMEOUT, BACKUP_OPEN_TIMEOUT, BACKUP_POLL};
 use crate::threads::inbox::NodeInbox;
 use crate::threads::pending_requests::{self, PendingHandle};
 use archive::{Archive, Head, Leader, UploadStatus, Uploader};
 use replica::{BackupSource, FeatureLevel, Input, NodeEvent};
+use std::cell::Cell;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime};
 use std::{fs, io};
 use tokio::sync::oneshot;
+use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 use wal::FileDisk;
@@ -32,6 +34,8 @@ struct Member {
     config: BackupConfig,
     files: BackupSource<FileDisk>,
     inbox: NodeInbox,
+    /// Whether a missing directory is created. Only the first attempt after a start does that.
+    may_create: Cell<bool>,
 }
 
 impl BackupThread {
@@ -46,7 +50,8 @@ impl BackupThread {
         handle: PendingHandle,
     ) -> io::Result<Option<BackupThread>> {
         let Some(config) = service.config.backup.clone() else { return Ok(None) };
-        let member = Member { service: Arc::clone(service), config, files, inbox: inbox.clone() };
+        let (service, inbox) = (Arc::clone(service), inbox.clone());
+        let member = Member { service, config, files, inbox, may_create: Cell::new(true) };
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .max_blocking_threads(BLOCKING_THREADS_MAX)
@@ -74,7 +79,13 @@ impl BackupThread {
 
 impl Member {
     async fn run(&self, mut stopped: oneshot::Receiver<()>) {
-        self.create_directory();
+        // Every member, so that a wrong URL shows before the member leads.
+        tokio::select! {
+            _ = &mut stopped => return,
+            opened = self.archive() => if let Err(error) = opened {
+                warn!(%error, "cannot open the backup archive; check --backup-url");
+            }
+        }
         loop {
             tokio::select! {
                 _ = &mut stopped => return,
@@ -96,14 +107,6 @@ impl Member {
                 }
                 return;
             }
-        }
-    }
-
-    /// Creates the archive's directory, but no parent, which may be a missing mount. A failure is
-    /// reported when the archive is opened.
-    fn create_directory(&self) {
-        if let Some(directory) = self.config.location.directory() {
-            let _ = fs::DirBuilder::new().mode(0o700).create(directory);
         }
     }
 
@@ -131,8 +134,18 @@ impl Leader for Member {
         &self.files
     }
 
-    fn archive(&self) -> io::Result<Archive> {
-        Archive::open(&self.config.location)
+    async fn archive(&self) -> io::Result<Archive> {
+        let (location, creates) = (self.config.location.clone(), self.may_create.replace(false));
+        let opened = spawn_blocking(move || {
+            // No parent is created, because it may be a missing mount. Opening reports a failure.
+            if let Some(directory) = location.directory().filter(|_| creates) {
+                let _ = fs::DirBuilder::new().mode(0o700).create(directory);
+            }
+            Archive::open(&location)
+        });
+        let hangs =
+            |_| io::Error::other("the archive's directory does not respond; check its mount");
+        timeout(BACKUP_OPEN_TIMEOUT, opened).await.map_err(hangs)??
     }
 
     async fn head(&self) -> Head {
@@ -140,7 +153,8 @@ impl Leader for Member {
             let published = self.service.published.load();
             let (index, revision) = (published.status.applied, published.view.revision());
             let (cluster, lineage) = (self.service.config.cluster.id.0, &published.logs.lineage);
-            Head { cluster, index, revision, lineage: lineage.up_to(index) }
+            let was_archived = published.cluster.archived.0 > 0;
+            Head { cluster, index, revision, lineage: lineage.up_to(index), was_archived }
         };
         // A leader applies entries before its own disk has them.
         while self.service.published.load().status.durable < head.index {

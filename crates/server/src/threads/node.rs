@@ -31,7 +31,7 @@ use store::View;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
-use tracing::{error, info};
+use tracing::{error, info, warn};
 
 /// The receivers of everything that the loop delivers.
 pub struct NodePorts {
@@ -142,6 +142,18 @@ impl NodePorts {
         }
         if now.leader_contact != before.leader_contact {
             self.leader_contact.send_replace(now.leader_contact);
+        }
+        let leads =
+            |state: &ReadState| state.has_quorum && state.status.leader == Some(state.status.id);
+        if self.config.backup.is_none()
+            && now.cluster.archived.0 > 0
+            && leads(now)
+            && !leads(before)
+        {
+            warn!(
+                "nothing is backed up while this member leads, although the cluster has had a \
+                 backup; give all members the same --backup-url, unless you have turned it off"
+            );
         }
         if now.membership.is_voter(now.status.id) && !before.membership.is_voter(now.status.id) {
             info!("this member became a voter");

@@ -3,9 +3,12 @@
 use std::sync::Arc;
 use store::Revision;
 
-/// Maximum number of samples. Beyond it, every second one of the older half is dropped, so the
-/// newest 32,768 seconds with writes are always exact.
-const SAMPLES_MAX: usize = if cfg!(test) { 16 } else { 1 << 16 };
+/// Maximum number of samples. Beyond it the older half is thinned, so the newest 32,768 seconds with
+/// writes are always exact.
+const SAMPLES_MAX: usize = if cfg!(test) { 256 } else { 1 << 16 };
+
+/// Thinned samples are their age divided by this apart: five minutes after a week.
+const AGE_PER_DISTANCE: u64 = SAMPLES_MAX as u64 / 32;
 
 /// Number of new samples that are kept apart, so that a copy of the state does not copy the others.
 const RECENT_MAX: usize = if cfg!(test) { 3 } else { 256 };
@@ -45,13 +48,18 @@ impl Times {
             return;
         }
         self.recent.push(sample);
-        let is_full = self.older.len() + self.recent.len() > SAMPLES_MAX;
-        if is_full || self.recent.len() >= RECENT_MAX {
-            let is_kept = |nth: usize| !is_full || nth.is_multiple_of(2) || nth >= SAMPLES_MAX / 2;
-            let kept = self.iter().enumerate().filter(|(nth, _)| is_kept(*nth));
-            self.older = kept.map(|(_, sample)| sample).collect();
-            self.recent.clear();
+        if self.older.len() + self.recent.len() > SAMPLES_MAX {
+            (self.older, self.recent) = (thinned(self.iter().collect(), sample.second), Vec::new());
+        } else if self.recent.len() >= RECENT_MAX {
+            (self.older, self.recent) = (self.iter().collect(), Vec::new());
         }
+    }
+
+    /// Returns whether a later sample may have been dropped that [`Times::at`] would return in
+    /// place of this one.
+    pub fn may_be_thinned_after(&self, sample: TimeSample) -> bool {
+        let last_thinned = self.iter().nth_back(SAMPLES_MAX / 2);
+        last_thinned.is_some_and(|last| sample.revision <= last.revision)
     }
 
     /// Returns the differences between consecutive seconds, and those between revisions.
@@ -73,6 +81,17 @@ impl Times {
         let older = seconds.iter().zip(revisions).scan(TimeSample::default(), add).collect();
         Times { older, recent: Vec::new() }
     }
+}
+
+/// Drops samples of the older half that are close together for their age at the second `now`.
+fn thinned(mut samples: Vec<TimeSample>, now: u64) -> Arc<[TimeSample]> {
+    let exact = samples.split_off(samples.len() - SAMPLES_MAX / 2);
+    samples.dedup_by(|next, kept| {
+        next.second.abs_diff(kept.second) < now.saturating_sub(next.second) / AGE_PER_DISTANCE
+    });
+    // Only clocks that jump back and forth leave so many.
+    let excess = samples.len().saturating_sub(SAMPLES_MAX / 8 * 3);
+    samples.drain(excess..).chain(exact).collect()
 }
 
 impl PartialEq for Times {
@@ -103,19 +122,29 @@ mod tests {
     }
 
     #[test]
-    fn thinning_keeps_the_first_and_the_newest_samples_across_checkpoints() {
+    fn thinning_keeps_recent_samples_exact_and_old_ones_close_across_checkpoints() {
         let (mut running, mut restarted) = (Times::default(), Times::default());
-        for n in 1..200 {
-            running.record(sample(1000 + n, n as i64));
-            restarted.record(sample(1000 + n, n as i64));
-            let (seconds, revisions) = restarted.encode();
-            restarted = Times::decode(&seconds, &revisions);
-            assert_eq!(running, restarted);
-            assert!(running.iter().count() <= SAMPLES_MAX);
-            assert_eq!(running.at(1001), Some(sample(1001, 1)));
-            for exact in (1..=n).rev().take(SAMPLES_MAX / 2) {
-                assert_eq!(running.at(1000 + exact), Some(sample(1000 + exact, exact as i64)));
+        for n in 1..=10_000 {
+            running.record(sample(n, n as i64));
+            restarted.record(sample(n, n as i64));
+            if n % 97 == 0 {
+                let (seconds, revisions) = restarted.encode();
+                restarted = Times::decode(&seconds, &revisions);
             }
         }
+        assert!(running == restarted && running.iter().count() <= SAMPLES_MAX);
+        for second in 1..=10_000 {
+            let (found, age) = (running.at(second).unwrap(), 10_000 - second);
+            assert!(second - found.second <= 3 * age / AGE_PER_DISTANCE, "{found:?} at {second}");
+            assert!(found.second == second || running.may_be_thinned_after(found));
+            assert!(age >= SAMPLES_MAX as u64 / 2 || !running.may_be_thinned_after(found));
+        }
+    }
+
+    #[test]
+    fn jumping_clocks_do_not_exceed_the_maximum() {
+        let mut times = Times::default();
+        (0..2000).for_each(|n| times.record(sample(n % 2 * 1_000_000, n as i64)));
+        assert!(times.iter().count() <= SAMPLES_MAX);
     }
 }

@@ -1,0 +1,191 @@
+//! An archive that is away, full, slow or corrupt.
+
+use crate::bucket::Faults;
+use crate::member::*;
+use archive::{Leader, Point, Schedule};
+use std::collections::BTreeSet;
+use std::time::Duration;
+use store::Revision;
+use wal::Disk;
+
+const AWAY: Faults =
+    Faults { is_away: true, capacity: None, put_takes: Duration::ZERO, data_takes: Duration::ZERO };
+
+fn segments(node: &Node) -> usize {
+    node.disk.names().unwrap().iter().filter(|name| name.ends_with(".wal")).count()
+}
+
+async fn filled() -> Node {
+    let node = Node::new().await;
+    let scenario = async { (node.drain().await, node.run(120, 4).await, node.drain().await) };
+    node.upload(SCHEDULE, scenario).await;
+    node
+}
+
+#[tokio::test(start_paused = true)]
+async fn outage_of_several_checkpoints_leaves_no_gap() {
+    let node = Node::new().await;
+    let scenario = async {
+        node.drain().await;
+        node.bucket.set(AWAY);
+        // Without the archive, a member keeps the log of two checkpoints.
+        let mut checkpoints = BTreeSet::new();
+        while checkpoints.len() < 8 {
+            node.run(1, 1).await;
+            checkpoints.insert(node.files().newest_checkpoint().unwrap());
+        }
+        assert!(node.status.borrow().error.as_ref().unwrap().contains("connection refused"));
+        node.bucket.set(Faults::default());
+        node.drain().await;
+    };
+    node.upload(SCHEDULE, scenario).await;
+    assert_eq!(node.verify().await.unwrap(), [""; 0]);
+    let seconds = node.seconds.borrow().clone();
+    for (second, revision) in seconds {
+        assert_eq!(node.restore(Point::Time(second)).await.unwrap(), revision);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn long_outage_bounds_the_log_and_records_a_gap() {
+    let node = Node::new().await;
+    let scenario = async {
+        node.run(20, 2).await;
+        node.drain().await;
+        let before = node.revision();
+        node.bucket.set(AWAY);
+        node.run(100, 12).await;
+        let (bound, inside) = (segments(&node), (node.revision(), node.unix_time().as_secs()));
+        node.run(100, 12).await;
+        assert!(segments(&node) <= bound + bound / 4, "{} after {bound}", segments(&node));
+        node.bucket.set(Faults::default());
+        node.drain().await;
+        (before, inside)
+    };
+    let (before, (revision, second)) = node.upload(SCHEDULE, scenario).await;
+    let gap = node.history().catalog().await.unwrap().gaps[0];
+    assert!(gap.is_recorded && gap.after.revision == before, "{gap:?}");
+    assert_eq!(node.status.borrow().gap, Some((before, gap.before.unwrap().revision)));
+    assert_eq!(node.verify().await.unwrap(), [gap.to_string()]);
+    for point in [Point::Revision(revision), Point::Time(second)] {
+        assert!(node.restore(point).await.unwrap_err().to_string().contains("has a gap"));
+    }
+    assert_eq!(node.restore(Point::Revision(before)).await.unwrap(), before);
+    assert_eq!(node.restore(Point::Latest).await.unwrap(), node.revision());
+    let node = node.restart().await;
+    node.upload(SCHEDULE, node.drain()).await;
+    assert_eq!(node.status.borrow().gap, Some((before, gap.before.unwrap().revision)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn full_archive_recovers_when_its_old_states_expire() {
+    let node = filled().await;
+    let capacity = Some(node.bucket.bytes().await);
+    node.bucket.set(Faults { capacity, ..Faults::default() });
+    let scenario = async {
+        node.run(20, 1).await;
+        assert!(node.status.borrow().error.as_ref().unwrap().contains("no space left"));
+        node.drain().await;
+    };
+    node.upload(Schedule { retention: Some(Duration::from_secs(30)), ..SCHEDULE }, scenario).await;
+    assert_eq!(node.restore(Point::Latest).await.unwrap(), node.revision());
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_base_does_not_delay_entries() {
+    let node = Node::new().await;
+    let scenario = async {
+        node.drain().await;
+        node.bucket.set(Faults { data_takes: Duration::from_secs(15), ..Faults::default() });
+        for _ in 0..15 {
+            let written = node.revision();
+            node.run(12, 4).await;
+            assert!(node.status.borrow().revision >= written);
+        }
+        assert_eq!(node.bucket.paths("base").await.len(), 1);
+        node.run(4000, 0).await;
+    };
+    node.upload(SCHEDULE, scenario).await;
+    assert_eq!(node.bucket.paths("base").await.len(), 2);
+    assert_eq!(node.verify().await.unwrap(), [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn failing_bases_are_reported_and_do_not_stop_entries() {
+    let node = Node::new().await;
+    let scenario = async {
+        node.drain().await;
+        node.bucket.set(Faults { data_takes: Duration::from_secs(9999), ..Faults::default() });
+        node.run(100, 4).await;
+        node.run(300, 0).await;
+        let status = node.status.borrow().clone();
+        assert!(status.base_error.unwrap().contains("no response"));
+        assert_eq!((status.revision, status.error), (node.revision(), None));
+    };
+    node.upload(SCHEDULE, scenario).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn emptied_archive_gets_a_new_history() {
+    let node = filled().await;
+    let scenario = async {
+        node.drain().await;
+        for folder in ["base", "data", "log"] {
+            for path in node.bucket.paths(folder).await {
+                node.bucket.remove(&path).await;
+            }
+        }
+        node.run(20, 1).await;
+        node.drain().await;
+    };
+    node.upload(SCHEDULE, scenario).await;
+    assert_eq!(node.restore(Point::Latest).await.unwrap(), node.revision());
+}
+
+#[tokio::test(start_paused = true)]
+async fn lost_object_fails_verify_and_never_yields_a_wrong_state() {
+    let node = filled().await;
+    let (log, mut objects) = (node.bucket.paths("log").await, node.bucket.paths("data").await);
+    // The loss of the newest segment looks like a backup that has not come as far.
+    objects.extend_from_slice(&log[..log.len() - 1]);
+    let mut failures = 0;
+    for _ in 0..12 {
+        let path = &objects[below(objects.len() as u64) as usize];
+        let content = node.bucket.read(path).await;
+        let mut changed = content.clone();
+        match below(3) {
+            0 => changed[below(content.len() as u64) as usize] ^= 1 << below(8),
+            1 => changed.truncate(below(content.len() as u64) as usize),
+            _ => changed = node.bucket.read(&log[log.len() - 1]).await,
+        }
+        node.bucket.write(path, changed).await;
+        let error = node.verify().await.map(drop).map_err(|error| error.to_string());
+        // A file that was uploaded for a replaced checkpoint is in no base.
+        assert!(error.is_err() || path.as_ref().contains("/data/"), "{path}");
+        assert!(error.as_ref().err().is_none_or(|text| text.contains(path.as_ref())), "{error:?}");
+        node.bucket.remove(path).await;
+        assert_eq!(node.verify().await.is_err(), error.is_err(), "{path}");
+        assert!(
+            node.restore(Point::Latest).await.ok().is_none_or(|found| found == node.revision())
+        );
+        failures += u32::from(error.is_err());
+        node.bucket.write(path, content).await;
+    }
+    assert!(failures > 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn restore_falls_back_to_an_older_base_and_the_leader_replaces_a_lost_one() {
+    let node = filled().await;
+    let bases = node.bucket.paths("base").await;
+    node.bucket.write(bases.last().unwrap(), b"overwritten".to_vec()).await;
+    let loaded = node.history().load(Point::Latest, &mut |_, _, _| {}).await.unwrap();
+    assert_eq!((loaded.dataset.store.revision(), loaded.warnings.len()), (node.revision(), 1));
+    for path in node.bucket.paths("data").await {
+        node.bucket.write(&path, b"truncated".to_vec()).await;
+    }
+    node.upload(SCHEDULE, async { (node.run(30, 0).await, node.drain().await) }).await;
+    let loaded = node.history().load(Point::Latest, &mut |_, _, _| {}).await.unwrap();
+    assert_eq!((loaded.dataset.store.revision(), loaded.warnings.len()), (node.revision(), 0));
+    assert_eq!(node.restore(Point::Revision(Revision(2))).await.unwrap(), Revision(2));
+}

@@ -1,0 +1,10 @@
+//! Tests of the archive with a real replica, an object store in memory and a simulated clock.
+
+#![allow(clippy::unwrap_used)]
+
+mod bucket;
+mod faults;
+mod locations;
+mod member;
+mod restoring;
+mod retention;
