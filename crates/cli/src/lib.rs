@@ -72,6 +72,7 @@ use session::Session;
 pub use snapshot::save_snapshot;
 pub use spelling::{UNSUPPORTED_COMMANDS, full_command_name, normalize};
 pub use stdio::{print, print_error};
+pub use table::size as format_size;
 pub use undelete::{ArchiveQuery, ArchivedKeys, Undelete, undelete};
 
 /// Runs one command to its end and returns the exit code that etcdctl would have.

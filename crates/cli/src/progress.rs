@@ -13,6 +13,7 @@ const BAR_CELLS: u64 = 30;
 #[derive(Debug)]
 pub struct Progress {
     label: &'static str,
+    shows_size: bool,
     is_terminal: bool,
     is_drawn: bool,
     shown_at: Instant,
@@ -22,10 +23,22 @@ impl Progress {
     /// Begins a step, whose `label` is a verb such as `writing`.
     pub fn new(label: &'static str) -> Progress {
         let is_terminal = std::io::stderr().is_terminal();
-        Progress { label, is_terminal, is_drawn: false, shown_at: Instant::now() }
+        Progress { label, shows_size: true, is_terminal, is_drawn: false, shown_at: Instant::now() }
     }
 
-    /// Notes that `done` of about `total` bytes are done.
+    /// Begins a step whose parts need not be bytes, so that only a percentage is shown.
+    pub fn without_size(label: &'static str) -> Progress {
+        let mut progress = Progress::new(label);
+        progress.shows_size = false;
+        progress
+    }
+
+    /// Continues with another step, without restarting the interval between two drawings.
+    pub fn rename(&mut self, label: &'static str) {
+        self.label = label;
+    }
+
+    /// Notes that `done` of about `total` bytes, or other parts, are done.
     pub fn set(&mut self, done: u64, total: u64) {
         if self.shown_at.elapsed() < if self.is_terminal { DRAW_INTERVAL } else { LINE_INTERVAL } {
             return;
@@ -33,7 +46,10 @@ impl Progress {
         self.shown_at = Instant::now();
         let (label, total) = (self.label, total.max(done).max(1));
         let part = |whole: u64| (u128::from(done) * u128::from(whole) / u128::from(total)) as usize;
-        let amount = format!("{:3}% of {} MiB", part(100), total.div_ceil(1 << 20));
+        let mut amount = format!("{:3}%", part(100));
+        if self.shows_size {
+            amount += &format!(" of {} MiB", total.div_ceil(1 << 20));
+        }
         let text = if self.is_terminal {
             self.is_drawn = true;
             let (bar, width) = ("#".repeat(part(BAR_CELLS)), BAR_CELLS as usize);

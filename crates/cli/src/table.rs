@@ -133,7 +133,7 @@ pub(crate) fn statuses(list: &[(String, StatusResponse)]) -> Table {
 }
 
 /// Formats bytes in decimal units, with one decimal place below ten.
-pub(crate) fn size(bytes: i64) -> String {
+pub fn size(bytes: i64) -> String {
     let bytes = bytes.max(0) as f64;
     let units = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];
     if bytes < 10.0 {

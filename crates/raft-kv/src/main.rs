@@ -1,5 +1,6 @@
 //! The binary: runs a member, a playground, an inspection of a log, or a client command.
 
+mod backup;
 mod cert;
 mod directory_state;
 mod doctor;
@@ -57,6 +58,11 @@ enum Command {
     Snapshot(snapshots::Command),
     /// Print the hash of the keys and their history in a snapshot
     Hashkv(snapshots::HashKv),
+    /// Check, list, verify and restore the archive of continuous backup
+    #[command(subcommand)]
+    Backup(backup::Command),
+    /// Write the keys of a prefix back as they were at a time or a revision
+    Undelete(cli::Undelete),
     #[command(flatten)]
     Client(cli::Command),
 }
@@ -97,6 +103,8 @@ fn main() -> ExitCode {
         Command::Recover(options) => recover::run(&options),
         Command::Snapshot(command) => snapshots::run(command, &global),
         Command::Hashkv(options) => snapshots::hash_kv(&options, &global),
+        Command::Backup(command) => backup::run(command, &global),
+        Command::Undelete(options) => cli::undelete(&options, &global, backup::read_archive),
         Command::Client(command) => cli::run(command, &global, Program::command()),
     }
 }

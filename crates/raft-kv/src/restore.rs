@@ -80,7 +80,7 @@ impl CheckedTarget {
                 .ok_or("the revision would be too large; choose a smaller --bump-revision")?;
         }
         let (revision, keys) = (dataset.store.revision(), dataset.store.as_view().keys());
-        self.write_until_interrupted(dataset)?;
+        write_directory(&self.member, dataset, &Interrupt::catch()?)?;
         let (path, cluster) = (self.member.data_dir().display(), self.member.cluster());
         cli::print_error(format_args!(
             "Restored {keys} keys at revision {found} into {path}, as member {} of cluster {}.",
@@ -107,21 +107,50 @@ impl CheckedTarget {
         });
         Ok(())
     }
+}
 
-    fn write_until_interrupted(&self, dataset: Dataset) -> Result<(), String> {
+/// Records SIGINT and SIGTERM, so that a command can remove its files before it exits.
+pub struct Interrupt(Arc<AtomicBool>);
+
+impl Interrupt {
+    /// Catches both signals for the rest of the process.
+    ///
+    /// # Errors
+    /// When a handler cannot be installed.
+    pub fn catch() -> Result<Interrupt, String> {
         let is_interrupted = Arc::new(AtomicBool::new(false));
         for signal in [SIGINT, SIGTERM] {
             signal_hook::flag::register(signal, Arc::clone(&is_interrupted))
                 .map_err(|error| format!("cannot install a signal handler: {error}"))?;
         }
-        let (mut progress, mut done, total) = (Progress::new("writing"), 0, dataset.store.memory());
-        self.member.write(dataset, &mut |bytes| {
-            done += bytes as u64;
-            progress.set(done, total);
-            if is_interrupted.load(Ordering::Relaxed) {
-                return Err(io::Error::other("interrupted; nothing was left behind"));
-            }
-            Ok(true)
-        })
+        Ok(Interrupt(is_interrupted))
     }
+
+    /// Checks whether the command may continue.
+    ///
+    /// # Errors
+    /// When a signal has arrived.
+    pub fn check(&self) -> io::Result<()> {
+        if self.0.load(Ordering::Relaxed) {
+            return Err(io::Error::other("interrupted; nothing was left behind"));
+        }
+        Ok(())
+    }
+}
+
+/// Writes a member's data directory with a progress bar.
+///
+/// # Errors
+/// The disk's, or an interruption. Nothing is left behind.
+pub fn write_directory(
+    member: &RestoreTarget,
+    dataset: Dataset,
+    interrupt: &Interrupt,
+) -> Result<(), String> {
+    let (mut progress, mut done, total) = (Progress::new("writing"), 0, dataset.store.memory());
+    member.write(dataset, &mut |bytes| {
+        done += bytes as u64;
+        progress.set(done, total);
+        interrupt.check().map(|()| true)
+    })
 }

@@ -68,6 +68,13 @@ pub struct Restored {
     pub(crate) on_disk: BytesOnDisk,
 }
 
+impl Restored {
+    /// Returns the store of the newest checkpoint, if there is one.
+    pub fn view(&self) -> Option<store::View> {
+        self.state.as_ref().map(StateMachine::view)
+    }
+}
+
 /// The bytes that a start finds, so that it does not postpone the next checkpoint.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct BytesOnDisk {

@@ -1,0 +1,123 @@
+//! The command `backup verify`.
+
+use super::source::{ArchiveUrl, show_progress};
+use crate::restore::{Interrupt, write_directory};
+use archive::{History, Loaded};
+use replica::{Dataset, KvHash, Storage};
+use server::RestoreTarget;
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use store::{Revision, View};
+use tempfile::TempDir;
+use wal::FileDisk;
+
+/// The time between two checks for a signal while the archive is read.
+const SIGNAL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The arguments of `backup verify`.
+#[derive(Debug, clap::Args)]
+pub struct Options {
+    #[command(flatten)]
+    archive: ArchiveUrl,
+    /// History to verify, as `backup list` names it [default: all]
+    #[arg(long, value_name = "NAME")]
+    history: Option<String>,
+    /// Existing directory in which a data directory is written and removed [default: $TMPDIR]
+    #[arg(long, value_name = "PATH")]
+    scratch_dir: Option<PathBuf>,
+}
+
+/// Verifies each history, also after a fault in an earlier one.
+pub(super) async fn run(options: &Options) -> Result<(), String> {
+    let histories = options.archive.open()?.histories(options.history.as_deref()).await?;
+    let parent = options.scratch_dir.clone().unwrap_or_else(std::env::temp_dir);
+    let (interrupt, mut faults) = (Interrupt::catch()?, 0);
+    for history in &histories {
+        let scratch = scratch_directory(&parent)?;
+        let verified = tokio::select! {
+            verified = verify(history, scratch.path(), &interrupt) => verified,
+            error = interrupted(&interrupt) => Err(error),
+        };
+        let path = scratch.path().to_owned();
+        scratch.close().map_err(|error| format!("cannot remove {}: {error}", path.display()))?;
+        interrupt.check().map_err(|error| error.to_string())?;
+        faults += usize::from(verified.is_err());
+        let result = match verified {
+            Ok((revision, hash)) => format!("ok, revision {revision}, hash {hash}"),
+            Err(fault) => format!("failed: {fault}"),
+        };
+        super::print(format!("history {}: {result}\n", history.name()))?;
+    }
+    if faults > 0 {
+        return Err(format!(
+            "{faults} of {} histories failed verification; do not rely on them, and save a \
+             snapshot if the cluster still runs",
+            histories.len()
+        ));
+    }
+    Ok(())
+}
+
+/// Creates a directory for its owner alone, because it will hold all values and password hashes.
+fn scratch_directory(parent: &Path) -> Result<TempDir, String> {
+    let mut builder = tempfile::Builder::new();
+    builder.prefix("raft-kv-verify-").permissions(Permissions::from_mode(0o700));
+    builder.tempdir_in(parent).map_err(|error| {
+        format!("cannot create a scratch directory: {error}; choose another --scratch-dir")
+    })
+}
+
+async fn interrupted(interrupt: &Interrupt) -> String {
+    loop {
+        if let Err(error) = interrupt.check() {
+            return error.to_string();
+        }
+        tokio::time::sleep(SIGNAL_INTERVAL).await;
+    }
+}
+
+/// Returns the newest revision of a history, and its hash.
+async fn verify(
+    history: &History,
+    scratch: &Path,
+    interrupt: &Interrupt,
+) -> Result<(Revision, u32), String> {
+    let loaded = history.verify(&mut show_progress()).await;
+    let Loaded { dataset, warnings, .. } = loaded.map_err(|error| error.to_string())?;
+    for warning in warnings {
+        cli::print_error(format_args!("Warning: history {}: {warning}.", history.name()));
+    }
+    let replayed = hash_kv(dataset.store.as_view());
+    let restored = hash_kv(&write_and_open(dataset, scratch, interrupt)?);
+    if restored != replayed {
+        return Err(format!(
+            "the replay has revision {} and hash {}, but the data directory written from it has \
+             revision {} and hash {}; check this machine's memory and the disk of --scratch-dir",
+            replayed.0, replayed.1, restored.0, restored.1
+        ));
+    }
+    Ok(restored)
+}
+
+/// Writes a data directory, and returns the store that a member would start with.
+fn write_and_open(dataset: Dataset, path: &Path, interrupt: &Interrupt) -> Result<View, String> {
+    let text = path.to_str().ok_or("the path of --scratch-dir is not UTF-8; choose another")?;
+    let member = RestoreTarget::new(vec![format!("--data-dir={text}")])?;
+    write_directory(&member, dataset, interrupt)?;
+    let failed = |why: String| format!("a member could not start from the restored data: {why}");
+    let disk = FileDisk::create(path.to_owned()).map_err(|error| failed(error.to_string()))?;
+    // The draw names the log's next incarnation, which no other member will see.
+    let started = Storage::start(disk, member.cluster().identity(), wal::Options::default(), 1);
+    let restored = started.map_err(|error| failed(error.to_string()))?.restored;
+    restored.view().ok_or_else(|| failed("it has no checkpoint".to_owned()))
+}
+
+/// Returns the revision and the hash that `endpoint hashkv` would print.
+fn hash_kv(view: &View) -> (Revision, u32) {
+    let versions = view.versions(view.revision().0).expect("the current revision is readable");
+    let mut hash = KvHash::default();
+    versions.for_each(|(sub_revision, change)| hash.add(sub_revision, &change));
+    (view.revision(), hash.value())
+}
