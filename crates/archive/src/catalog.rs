@@ -54,6 +54,14 @@ pub struct Gap {
 }
 
 impl History {
+    /// Returns whether any base is complete.
+    ///
+    /// # Errors
+    /// When the archive cannot be listed.
+    pub async fn has_base(&self) -> io::Result<bool> {
+        Ok(!self.names::<BaseName>().await?.is_empty())
+    }
+
     /// Lists all objects. Reads none of them.
     ///
     /// # Errors

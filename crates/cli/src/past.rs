@@ -10,6 +10,8 @@ use crate::stdio::print_error;
 /// The result of asking a cluster for the revision of a moment.
 pub(crate) enum Resolved {
     Revision(i64),
+    /// The revision of a somewhat earlier time, because the cluster thins old records.
+    Earlier(i64),
     /// The reason why the cluster cannot tell. An archive may still have the time.
     Unknown(String),
 }
@@ -22,6 +24,15 @@ pub(crate) async fn resolve(client: &Client, moment: Moment) -> Result<Resolved,
     };
     let time = local_time(second);
     match client.revision_at(second).await {
+        Ok(found) if found.is_approximate => {
+            print_error(format_args!(
+                "Warning: the cluster's last record before {time} is that of {}, revision {}. Only \
+                 a backup archive has the writes in between.",
+                local_time(found.second),
+                found.revision
+            ));
+            Ok(Resolved::Earlier(found.revision))
+        }
         Ok(found) => {
             print_error(format_args!("{time} is revision {}.", found.revision));
             Ok(Resolved::Revision(found.revision))
@@ -44,7 +55,7 @@ pub(crate) async fn get(
     moment: Moment,
 ) -> Result<RangeResponse, Failure> {
     let revision = match resolve(client, moment).await? {
-        Resolved::Revision(revision) => revision,
+        Resolved::Revision(revision) | Resolved::Earlier(revision) => revision,
         Resolved::Unknown(reason) => return Err(Failure::error(reason)),
     };
     match client.get(request.revision(revision)).await {

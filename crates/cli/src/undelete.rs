@@ -134,7 +134,8 @@ impl Undelete {
             self.at
         } else {
             match resolve(client, self.at).await? {
-                Resolved::Revision(revision) => {
+                Resolved::Earlier(_) if self.archive(session).await.is_ok() => self.at,
+                Resolved::Revision(revision) | Resolved::Earlier(revision) => {
                     let past = Pages::of_cluster(client, self.range(), revision);
                     match Plan::new(client, self, revision, past).await {
                         Err(error) if is_compacted(&error) => print_error(format_args!(

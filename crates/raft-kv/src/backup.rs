@@ -100,7 +100,21 @@ async fn restore(options: &Restore) -> Result<(), String> {
         (None, Some(revision)) => Point::Revision(Revision(revision)),
         (None, None) => Point::Latest,
     };
-    target.write(options.archive.open()?.load(options.history.as_deref(), point).await?)
+    let source = options.archive.open()?;
+    let dataset = source.load(options.history.as_deref(), point).await?;
+    let (bumped, highest) =
+        (target.bumped(dataset.store.revision()), source.highest_revision().await?);
+    target.write(dataset)?;
+    // Only a warning, because the members that are restored first may already be running.
+    if bumped.is_some_and(|bumped| bumped <= highest) {
+        cli::print_error(format_args!(
+            "Warning: a history in the archive has reached revision {highest}, so clients of that \
+             cluster may miss changes. Unless it is the one that you are restoring now, restore \
+             all members again with --bump-revision={}.",
+            DEFAULT_BUMP.saturating_add_signed(highest)
+        ));
+    }
+    Ok(())
 }
 
 fn block_on(command: impl Future<Output = Result<(), String>>) -> Result<(), String> {

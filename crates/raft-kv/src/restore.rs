@@ -7,6 +7,7 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use store::Revision;
 
 /// The member whose data directory is written. The flags are etcdutl's.
 #[derive(Debug, clap::Args)]
@@ -69,6 +70,11 @@ impl Target {
 }
 
 impl CheckedTarget {
+    /// Returns the revision to which that of the data is raised, if it is.
+    pub fn bumped(&self, found: Revision) -> Option<i64> {
+        (self.bump > 0).then(|| found.0.saturating_add_unsigned(self.bump))
+    }
+
     /// Writes the data directory, and reports the result on standard error.
     ///
     /// # Errors

@@ -45,7 +45,7 @@ impl Source {
         Ok(catalogs)
     }
 
-    /// Returns the history with this name, or else all of them. There is at least one.
+    /// Returns the history with this name, or else all that have a base. There is at least one.
     pub(super) async fn histories(&self, name: Option<&str>) -> Result<Vec<History>, String> {
         let mut names = self.names().await?;
         if names.is_empty() {
@@ -55,7 +55,25 @@ impl Source {
         if let (Some(name), []) = (name, &names[..]) {
             return Err(self.choice(&format!("the archive has no history {name:?}")).await);
         }
-        Ok(names.iter().map(|name| self.archive.history(name)).collect())
+        let all: Vec<History> = names.iter().map(|name| self.archive.history(name)).collect();
+        let mut usable = Vec::new();
+        for history in &all {
+            match history.has_base().await.map_err(|error| format!("{}: {error}", self.location))? {
+                true => usable.push(history.clone()),
+                false => cli::print_error(format_args!(
+                    "Warning: the history {} has no base yet.",
+                    history.name()
+                )),
+            }
+        }
+        Ok(if usable.is_empty() { all } else { usable })
+    }
+
+    /// Returns the highest revision of any history.
+    pub(super) async fn highest_revision(&self) -> Result<i64, String> {
+        let catalogs = self.catalogs().await?;
+        let ends = catalogs.iter().filter_map(|(_, catalog)| catalog.ranges.last());
+        Ok(ends.map(|range| range.last.revision.0).max().unwrap_or(0))
     }
 
     pub(super) fn no_history(&self) -> String {
