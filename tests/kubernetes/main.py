@@ -1,7 +1,7 @@
 """Runs three Kubernetes control plane nodes with kubeadm's flags and certificates on Raft-KV.
 
-Objects are created and watched while the leader is killed and the etcd CA is rotated. Start this
-through `run`, which creates the namespaces.
+Objects are created and watched while the leader is killed and the etcd CA is rotated, or while the
+data moves from etcd and back. Start this through `run`, which creates the namespaces.
 """
 
 import signal
@@ -11,16 +11,24 @@ from pathlib import Path
 
 import network
 from checks import Failure, require, wait_until
+from migration import Lease, Migration, System
 from node import Node, Pod, kubernetes_version
 from rotation import Rotation
 from workload import Workload
 
 
-def main(binary: str, folder: Path) -> None:
+def main(binary: str, folder: Path, peer: str) -> None:
     network.create_bridge()
     nodes = [Node(folder, number) for number in (1, 2, 3)]
     for node in nodes:
         node.configure(nodes, binary)
+    if peer:
+        migrate_and_return(nodes, binary, peer)
+    else:
+        kill_and_rotate(folder, nodes)
+
+
+def kill_and_rotate(folder: Path, nodes: list[Node]) -> None:
     start([node.member for node in nodes])
     start([node.api_server for node in nodes])
     report(f"three members and three API servers {kubernetes_version()} pass their probes")
@@ -37,6 +45,55 @@ def main(binary: str, folder: Path) -> None:
     finally:
         report_failures(workload)
     report(f"all {workload.created()} acknowledged objects exist; each watcher saw each once")
+
+
+def migrate_and_return(nodes: list[Node], binary: str, peer: str) -> None:
+    """`peer` is the program of tests/peer. Only the first node runs an API server."""
+    etcd = System("etcd", [peer, "etcd"], [peer, "etcdutl", "snapshot", "restore"])
+    raft_kv = System("raft-kv", [binary, "server"], [binary, "snapshot", "restore"])
+    for node in nodes:
+        node.member = Pod(node, "etcd", etcd.server)
+    start([node.member for node in nodes])
+    start([nodes[0].api_server])
+    report(f"three members of etcd and an API server {kubernetes_version()} pass their probes")
+
+    migration = Migration(nodes, binary)
+    workload = Workload(nodes[:1])
+    leases: dict[str, Lease] = {}
+    try:
+        workload.start()
+        workload.wait_for_progress(workload.nodes)
+        for system in (raft_kv, etcd):
+            key = workload.create_event(f"before-{system.name}")
+            leases[key] = migration.lease_of(key)
+            move(migration, system, workload)
+            for key, lease in leases.items():
+                require(migration.lease_of(key) == lease, f"{key} no longer has {lease}")
+        workload.stop_and_verify()
+        require_no_failures(workload, "after the moves")
+    finally:
+        report_failures(workload)
+    report(
+        f"all {workload.created()} acknowledged objects exist; one watch saw each once; "
+        f"{len(leases)} Events kept their leases"
+    )
+
+
+def move(migration: Migration, system: System, workload: Workload) -> None:
+    """Writes may fail during the move, but the watch must stay open."""
+    require_no_failures(workload, f"before the move to {system.name}")
+    workload.longest_pause_seconds = 0
+    migration.move_to(system)
+    workload.wait_for_progress(workload.nodes)
+    # The API server is started only once, and `passes_probes` fails if that process has exited.
+    api_server = workload.nodes[0].api_server
+    wait_until(f"{api_server.name} passes its probes", api_server.passes_probes)
+    require(not workload.failed_watches, f"the watch ended during the move to {system.name}")
+    report(
+        f"moved to {system.name}: writes paused for {workload.longest_pause_seconds:.1f} s, and "
+        f"{len(workload.failed_requests)} requests failed"
+    )
+    report_failures(workload)
 
 
 def start(pods: list[Pod]) -> None:
@@ -104,6 +161,6 @@ if __name__ == "__main__":
     # The first process of a PID namespace receives only the signals that it handles.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("FAILED: received SIGTERM"))
     try:
-        main(sys.argv[1], Path(sys.argv[2]))
+        main(sys.argv[1], Path(sys.argv[2]), sys.argv[3])
     except Failure as failure:
         sys.exit(f"FAILED: {failure}")

@@ -5,6 +5,7 @@ import http.client
 import itertools
 import json
 import threading
+import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from typing import Any
@@ -16,6 +17,7 @@ from manifest import find
 from node import Node, run
 
 CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
+EVENTS = "/api/v1/namespaces/default/events"
 REQUEST_ERRORS = (OSError, http.client.HTTPException, Failure)
 # The pause between a writer's requests, which leaves CPU time for API servers that restart.
 PAUSE_SECONDS = 0.05
@@ -33,6 +35,8 @@ class Workload:
         self.failed_requests: list[str] = []
         self.failed_watches: list[str] = []
         self.stale_lists: list[str] = []
+        # The longest time between two acknowledged writes of one writer.
+        self.longest_pause_seconds = 0.0
         self.stopping = threading.Event()
         self.writers = [threading.Thread(target=self.write, args=[n], daemon=True) for n in nodes]
 
@@ -74,6 +78,13 @@ class Workload:
     def created(self) -> int:
         return sum(map(len, self.acknowledged.values()))
 
+    def create_event(self, name: str) -> str:
+        """Creates an Event, which the API server attaches to a lease, and returns its key."""
+        subject = {"kind": "ConfigMap", "namespace": "default", "name": name}
+        body = json.dumps({"metadata": {"name": name}, "involvedObject": subject})
+        with self.request(self.nodes[0], EVENTS, body):
+            return f"/registry/events/default/{name}"
+
     def stop_and_verify(self) -> None:
         self.stopping.set()
         for writer in self.writers:
@@ -91,6 +102,7 @@ class Workload:
                 require(expected == received, f"{node.name}: watched {received}, not {expected}")
 
     def write(self, home: Node) -> None:
+        acknowledged_at = time.monotonic()
         for number in itertools.count():
             if self.stopping.wait(PAUSE_SECONDS):
                 return
@@ -100,6 +112,9 @@ class Workload:
                     body = json.dumps({"metadata": {"name": name}, "data": {"text": "x" * 1000}})
                     with self.request(node, CONFIG_MAPS, body) as response:
                         self.acknowledged[home].append(identify(json.load(response)))
+                    previous, acknowledged_at = acknowledged_at, time.monotonic()
+                    pause = acknowledged_at - previous
+                    self.longest_pause_seconds = max(self.longest_pause_seconds, pause)
                     if number % 10 == 0:
                         self.list_one(node, name)
                 except REQUEST_ERRORS as error:
