@@ -212,10 +212,10 @@ impl Replica {
         in_log + self.forwards.accepted_bytes()
     }
 
-    /// Returns whether this leader's log has no room for so many more bytes.
-    fn is_full(&self, bytes: usize) -> bool {
-        let unfinished = self.unfinished_bytes();
-        unfinished > 0 && unfinished + bytes > self.context.limits.admitted_bytes_max
+    /// Returns whether this leader's log admits no further write. The size of that write does not
+    /// matter, because small writes could otherwise keep a large one out until its deadline.
+    fn is_full(&self) -> bool {
+        self.unfinished_bytes() >= self.context.limits.admitted_bytes_max
     }
 
     /// Bytes of entries that the log holds in memory.
@@ -397,7 +397,7 @@ impl Replica {
         let level = self.context.state.feature_level();
         for proposal in self.forwards.take_new(from, term, proposals) {
             // A peer may have applied a higher level already. It asks again.
-            let has_room = !self.is_full(proposal.len()) && self.has_space_for(&proposal);
+            let has_room = !self.is_full() && self.has_space_for(&proposal);
             if leads && has_room && is_of_level(&proposal, level) {
                 self.forwards.accept(term, proposal);
             } else {

@@ -204,6 +204,44 @@ fn burst_beyond_the_admitted_bytes_waits_and_starves_no_follower() {
     assert!(put_at(cluster.reply(forwarded)).unwrap() < revisions[10]);
 }
 
+/// The log admits 4096 bytes, and holds one small write whenever the forward arrives.
+#[test]
+fn forward_larger_than_the_free_capacity_is_not_starved_by_small_writes() {
+    for value_bytes in [4000, 5000] {
+        let (mut cluster, leader) = Cluster::led(3, 9);
+        let follower = cluster.follower();
+        let large = cluster.put(follower, "large", &"v".repeat(value_bytes));
+        while cluster.reply(large).is_none() {
+            let small = cluster.put(leader, "small", &"v".repeat(200));
+            cluster.round(follower, vec![Input::Tick]);
+            for forward in cluster.take(|envelope| is_forward(&envelope.message)) {
+                cluster.deliver(forward);
+            }
+            cluster.settle();
+            assert!(put_at(cluster.reply(small)).is_some());
+        }
+        let reply = cluster.reply(large);
+        assert!(put_at(reply).is_some(), "a put of {value_bytes} bytes got {reply:?}");
+    }
+}
+
+#[test]
+fn forward_is_refused_once_an_earlier_one_has_exceeded_the_admitted_bytes() {
+    let (mut cluster, leader) = Cluster::led(3, 9);
+    let follower = cluster.follower();
+    cluster.put(leader, "small", "v");
+    let large = cluster.put(follower, "large", &"v".repeat(5000));
+    let next = cluster.put(follower, "next", "v");
+    for forward in cluster.take(|envelope| is_forward(&envelope.message)) {
+        cluster.deliver(forward);
+    }
+    cluster.settle();
+    assert!(put_at(cluster.reply(large)).is_some());
+    assert_eq!(cluster.reply(next), None, "a refused forward is retried at the next tick");
+    cluster.tick(2);
+    assert!(put_at(cluster.reply(next)).is_some());
+}
+
 #[test]
 fn a_forward_that_is_lost_times_out() {
     let (mut cluster, _) = Cluster::led(3, 10);
@@ -784,5 +822,6 @@ fn forwards_of_all_peers_in_one_round_share_the_bound() {
     let inputs = forwards.into_iter().map(|forward| Input::Peer(forward.from, forward.message));
     cluster.round(leader, inputs.collect());
     let bytes = cluster.status(leader).pinned_bytes;
-    assert!(bytes <= 4096, "{bytes} bytes");
+    // Only the last forward of the whole round may exceed the bound, not one for each peer.
+    assert!(bytes <= 4096 + 600, "{bytes} bytes");
 }
