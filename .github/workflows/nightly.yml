@@ -15,14 +15,14 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [sim, consensus, models, faults, planted, fuzz, upgrade, clients, kubernetes, release,
-          bench, deps]
+        part: [sim, consensus, models, faults, planted, fuzz, upgrade, backup, clients, kubernetes,
+          release, bench, deps]
     steps:
       - uses: actions/checkout@v4
         with:
           # The upgrade part builds earlier releases from the history.
           fetch-depth: 0
-      - if: matrix.part == 'kubernetes'
+      - if: matrix.part == 'kubernetes' || matrix.part == 'backup'
         uses: mamba-org/setup-micromamba@v2
       - run: sudo env "PATH=$PATH" "HOME=$HOME" .ci/nightly ${{ matrix.part }}
       - if: failure()

@@ -6,6 +6,8 @@
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod auth;
+mod backup;
+mod backup_stores;
 mod bad_input;
 mod capacity;
 mod checkpoints;
@@ -46,4 +48,5 @@ mod stall;
 mod support;
 mod tls;
 mod tutorial;
+mod undelete;
 mod upgrade;

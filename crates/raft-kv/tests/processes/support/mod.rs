@@ -1,6 +1,7 @@
 //! Clusters of real processes on loopback, for the tests beside this folder.
 
 pub mod answers;
+pub mod archive;
 pub mod cluster;
 pub mod comparison;
 pub mod http2;
