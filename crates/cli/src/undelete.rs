@@ -189,7 +189,8 @@ impl Undelete {
         if result.is_err() {
             // A time such as `10m ago` would name another revision by then.
             print_error(format_args!(
-                "To restore the remaining keys, run the command again with --at {}.",
+                "The keys of the last transaction may have been restored too. To restore the \
+                 remaining keys, run the command again with --at {}.",
                 plan.revision
             ));
         }

@@ -58,7 +58,7 @@ pub fn run(command: Command, global: &Global) -> ExitCode {
     let done = match command {
         Command::Status => return cli::backup_status(global),
         Command::List(archive) => block_on(list::run(&archive, global)),
-        Command::Verify(options) => block_on(verify::run(&options)),
+        Command::Verify(options) => block_on(verify::run(&options, global)),
         Command::Restore(options) => block_on(restore(&options)),
     };
     match done {

@@ -90,7 +90,7 @@ impl Source {
             format!("{error}; `raft-kv backup list` shows the ranges of each history")
         })?;
         for warning in warnings {
-            cli::print_error(format_args!("Warning: used an older base, because of {warning}."));
+            cli::print_error(format_args!("Warning: {warning}; an older base was used instead."));
         }
         let (revision, name) = (dataset.store.revision(), history.name());
         cli::print_error(format_args!("Read revision {revision} of the history {name}."));

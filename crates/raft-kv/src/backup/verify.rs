@@ -3,7 +3,9 @@
 use super::source::{ArchiveUrl, show_progress};
 use crate::restore::{Interrupt, write_directory};
 use archive::{History, Loaded};
+use cli::Global;
 use replica::{Dataset, KvHash, Storage};
+use serde_json::json;
 use server::RestoreTarget;
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
@@ -30,7 +32,8 @@ pub struct Options {
 }
 
 /// Verifies each history, also after a fault in an earlier one.
-pub(super) async fn run(options: &Options) -> Result<(), String> {
+pub(super) async fn run(options: &Options, global: &Global) -> Result<(), String> {
+    let is_json = cli::wants_json(global)?;
     let histories = options.archive.open()?.histories(options.history.as_deref()).await?;
     let parent = options.scratch_dir.clone().unwrap_or_else(std::env::temp_dir);
     let (interrupt, mut faults) = (Interrupt::catch()?, 0);
@@ -44,16 +47,21 @@ pub(super) async fn run(options: &Options) -> Result<(), String> {
         scratch.close().map_err(|error| format!("cannot remove {}: {error}", path.display()))?;
         interrupt.check().map_err(|error| error.to_string())?;
         faults += usize::from(verified.is_err());
-        let result = match verified {
-            Ok((revision, hash)) => format!("ok, revision {revision}, hash {hash}"),
-            Err(fault) => format!("failed: {fault}"),
+        let name = history.name();
+        let line = match verified {
+            Ok((revision, hash)) if is_json => {
+                json!({"history": name, "revision": revision.0, "hash": hash}).to_string()
+            }
+            Err(fault) if is_json => json!({"history": name, "error": fault}).to_string(),
+            Ok((revision, hash)) => format!("history {name}: ok, revision {revision}, hash {hash}"),
+            Err(fault) => format!("history {name}: failed: {fault}"),
         };
-        super::print(format!("history {}: {result}\n", history.name()))?;
+        super::print(line + "\n")?;
     }
     if faults > 0 {
         return Err(format!(
-            "{faults} of {} histories failed verification; do not rely on them, and save a \
-             snapshot if the cluster still runs",
+            "{faults} of {} histories failed verification; if the archive is at fault and the \
+             cluster still runs, save a snapshot now",
             histories.len()
         ));
     }

@@ -221,7 +221,8 @@ fn missing_or_corrupt_object_fails_verify_and_restore() {
             }
             fs::write(object, whole).unwrap();
         }
-        assert_prints(&archive.command(&verify).await, true, &["ok, revision 5,"]);
+        let repaired = archive.command(&format!("{verify} -w json")).await;
+        assert_prints(&repaired, true, &[r#""revision":5"#]);
         assert_eq!(fs::read_dir(scratch.path()).unwrap().count(), 0);
     });
 }
