@@ -15,8 +15,8 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [sim, consensus, models, faults, planted, fuzz, upgrade, backup, clients, kubernetes,
-          release, bench, deps]
+        part: [sim, consensus, models, faults, planted, fuzz, upgrade, snapshots, backup, clients,
+          kubernetes, space, release, bench, deps]
     steps:
       - uses: actions/checkout@v4
         with:

@@ -36,7 +36,7 @@ pub struct Range {
 pub struct Bound {
     /// The last entry that the state has applied.
     pub index: Index,
-    /// Its revision. In the middle of a backlog, a slightly later one may be restorable too.
+    /// The revision. In the middle of a backlog, a slightly later one may be restorable too.
     pub revision: Revision,
     /// The Unix time at which the cluster had this state, or shortly afterwards.
     pub second: u64,

@@ -13,7 +13,7 @@ use crate::state::feature_level::FeatureLevel;
 use crate::state::frozen::FrozenState;
 use crate::state::machine::StateMachine;
 use crate::state::schedule::Schedule;
-use raft::{Lineage, LogBase, Membership, Position};
+use raft::{Index, Lineage, LogBase, Membership, Position};
 use std::io;
 use std::sync::Arc;
 use store::Revision;
@@ -67,6 +67,7 @@ pub fn force_new_cluster<D: Disk>(
     let cluster = Arc::make_mut(&mut frozen.cluster);
     cluster.members = members.clone();
     cluster.alarms.forget_removed(&members);
+    cluster.archived = Index(0);
     cluster.feature_level = cluster.feature_level.max(FeatureLevel::MEMBERS);
     // As a repair, which leaves no earlier checkpoint.
     let written =

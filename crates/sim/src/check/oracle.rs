@@ -22,6 +22,7 @@
 //! | each entry changed what it changes in the model | `check_changes` |
 //! | what history can be read is the model's, whatever was swept | `check_history` |
 //! | what was compacted is gone when a member says so | `check_swept` |
+//! | a time record names the revision after an earlier entry | `commit` |
 //! | no request takes effect twice | `commit` |
 //! | a member says that its name is known when the log has it | `note_named` |
 //! | a message that claims something about a disk leaves when it is true | `check_claim` |
@@ -391,6 +392,10 @@ impl Oracle {
             if self.admits((at.index, origin.member), (&actor, kind, &body), marks) {
                 self.execute(at, kind, body);
             }
+        }
+        if let Some(record) = replica::time_record(&logged.entry) {
+            let revision = self.states.get(record.index as usize).map(|state| state.revision.0);
+            assert!(revision == Some(record.revision), "{at} records a state that never was");
         }
         self.committed.push(logged);
         // Terms in which things become known need not ascend; what they bound does.

@@ -4,10 +4,11 @@
 use crate::clients::pending::Purpose;
 use crate::cluster::{Cluster, Event};
 use crate::marks::Mark;
+use crate::node::expected_log::Logged;
 use crate::node::process::Death;
 use crate::scenario::Micros;
 use raft::{Index, NodeId, RoleName, Term};
-use replica::Input;
+use replica::{Header, Input, RequestKind};
 use std::time::Duration;
 
 /// Duration of a message or a write.
@@ -55,10 +56,20 @@ impl Cluster {
         }
     }
 
-    /// Returns the leader, its term, and the end of its log.
+    /// Returns the leader, its term, and the last committed entry that no time record accounts for.
+    /// Those follow other entries by up to two seconds, and their padding may bring a checkpoint.
     fn leadership(&self) -> Option<(NodeId, Term, Index)> {
         let status = self.leader().and_then(|leader| self.status(leader))?;
-        Some((status.id, status.term, status.last.index))
+        let kind = |logged: &Logged| Header::decode(&logged.entry.payload).ok().map(|it| it.0.kind);
+        let is_for_time = |pair: &[Logged]| {
+            matches!(
+                (kind(&pair[0]), kind(&pair[1])),
+                (_, Some(RequestKind::TimeRecord))
+                    | (Some(RequestKind::TimeRecord), Some(RequestKind::TakeCheckpoint))
+            )
+        };
+        let last = self.oracle.committed.windows(2).rfind(|pair| !is_for_time(pair))?;
+        Some((status.id, status.term, last[1].entry.at.index))
     }
 
     /// Checks that an idle cluster keeps its leader and appends nothing to its log.
