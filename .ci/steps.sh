@@ -33,7 +33,22 @@ step() {
     return "$status"
 }
 
+# start_beside PROGRAM...: runs a program in the CPU time that the next steps leave unused.
+start_beside() {
+    rm -f target/ci/beside.status
+    nice -n 19 timeout 20m bash -c '"$@"; echo $? >target/ci/beside.status' beside "$@" \
+        </dev/null >target/ci/beside.log 2>&1 &
+    export beside=$!
+}
+
+# Waits for that program, prints its output, and fails unless it has succeeded.
+finish_beside() {
+    tail --pid="$beside" --follow --lines=+1 target/ci/beside.log
+    [ "$(cat target/ci/beside.status)" = 0 ]
+}
+
 print_summary() {
+    [ -z "${beside:-}" ] || [ -e target/ci/beside.status ] || kill "$beside" 2>/dev/null || true
     [ -z "${running:-}" ] || kill "$running" 2>/dev/null || true
     printf '\n%7s  %7s  %-7s  %s\n' time timeout result step
     printf '%s\n' "${summary[@]}"
