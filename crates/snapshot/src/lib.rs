@@ -1,7 +1,7 @@
 //! Reads and writes etcd's snapshot files: a bbolt database, followed by its SHA-256.
 //!
-//! [`Encoder`] streams a view of the store as such a file. [`load`] and [`status`] read one, and
-//! return a result only if the whole file is valid. The module `bolt` has the container format, and
+//! [`Encoder`] streams a view of the store as such a file. [`load()`] and [`status()`] read one,
+//! and return a result only if the whole file is valid. The module `bolt` has the container format, and
 //! `schema` has etcd's buckets.
 //!
 //! **Never**: writes to a disk, maps a file, or panics on a file's contents.
