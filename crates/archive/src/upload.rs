@@ -145,29 +145,35 @@ impl<'a, L: Leader> Uploader<'a, L> {
     /// Uploads the remaining entries, after [`Uploader::run`] was dropped.
     ///
     /// # Errors
-    /// The archive's.
+    /// When writes remain that cannot be restored.
     pub async fn finish(&self) -> io::Result<()> {
-        if self.tail.borrow().is_some() { self.upload_entries().await } else { Ok(()) }
+        if self.tail.borrow().is_some() {
+            self.upload_entries().await?;
+        }
+        let revision = self.leader.head().await.revision;
+        let is_complete = self.status.borrow().revision >= revision;
+        is_complete.then_some(()).ok_or_else(|| io::Error::other("the backup is behind"))
     }
 
     async fn upload(&self) -> io::Result<Infallible> {
         let tail = Tail::find(self.leader, self.began).await?;
-        if self.status.borrow().history != tail.history.name() {
-            let gap = last_gap(&tail.history).await?;
-            let history = tail.history.name();
-            if tail.is_new && self.leader.head().await.was_archived {
-                warn!(
-                    history,
-                    "the archive lacks this cluster's earlier backup; starting a new history. \
-                     Check that all members have the same --backup-url, and that it is mounted"
-                );
-            }
-            info!(history, "this member uploads the backup");
-            self.update(|status| {
-                let (history, error) = (history.to_owned(), status.error.take());
-                *status = UploadStatus { history, error, gap, ..UploadStatus::default() };
-            });
+        let (history, gap) = (tail.history.name(), last_gap(&tail.history).await?);
+        let before = self.status.borrow().clone();
+        let is_other = before.history != history;
+        if tail.is_new && (before.has_base || is_other && self.leader.head().await.was_archived) {
+            warn!(
+                history,
+                "the archive lacks this cluster's earlier backup; starting a new history. Check \
+                 that all members have the same --backup-url, and that it is mounted"
+            );
         }
+        if is_other {
+            info!(history, "this member uploads the backup");
+        }
+        // The archive may have less than before.
+        let (history, revision, has_base) =
+            (history.to_owned(), tail.restorable_revision(), tail.has_base());
+        self.update(|status| *status = UploadStatus { history, revision, has_base, gap, ..before });
         self.tail.replace(Some(tail));
         tokio::select! {
             biased;

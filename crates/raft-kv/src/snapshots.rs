@@ -105,7 +105,7 @@ fn restore(options: &Restore) -> Result<(), String> {
             first.0
         ));
     }
-    target.write(Dataset { store, auth, ..Dataset::default() })
+    target.write(Dataset { store, auth })
 }
 
 fn load(path: &Path, check: HashCheck) -> Result<Contents, String> {

@@ -8,14 +8,23 @@ use raft::Entry;
 use replica::time_record;
 use std::convert::Infallible;
 use std::io;
+use std::time::Duration;
 use store::Revision;
 use tokio::time::{Instant, sleep_until};
 use tracing::{info, warn};
 
+/// The time after which the archive is checked even without writes.
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(30);
+
 impl<L: Leader> Uploader<'_, L> {
     pub(super) async fn follow_entries(&self) -> io::Result<Infallible> {
+        let mut check_at = Instant::now() + IDLE_CHECK_INTERVAL;
         loop {
             let began = Instant::now();
+            if began >= check_at {
+                check_at = began + IDLE_CHECK_INTERVAL;
+                self.tail().check_presence().await?;
+            }
             self.upload_entries().await?;
             self.change_tail(|_| {});
             if self.status.borrow().error.is_some() {
@@ -34,9 +43,8 @@ impl<L: Leader> Uploader<'_, L> {
         let head = self.leader.head().await;
         let until = next_second(self.leader);
         let tail = self.tail();
-        // Without this check, uploads would continue into an archive that was emptied or unmounted.
-        if let Some(base) = tail.base.filter(|_| tail.index < head.index) {
-            tail.history.check_presence(base).await?;
+        if tail.index < head.index {
+            tail.check_presence().await?;
         }
         while self.tail().index < head.index {
             let (first, bytes_max) = (self.tail().index.next(), self.schedule.segment_bytes_max);
@@ -67,7 +75,7 @@ impl<L: Leader> Uploader<'_, L> {
         let name = SegmentName { first, last, mark, revision, recorded: record.second, until };
         let bytes = tail.history.put_segment(name, entries).await?;
         self.change_tail(|tail| {
-            (tail.index, tail.revision) = (last, revision);
+            (tail.index, tail.revision, tail.segment) = (last, revision, Some(name));
             tail.bytes_after_base += bytes;
         });
         Ok(())

@@ -26,6 +26,8 @@ pub(super) struct Tail {
     pub(super) unbroken_after: Index,
     /// The newest base.
     pub(super) base: Option<BaseName>,
+    /// The newest segment.
+    pub(super) segment: Option<SegmentName>,
     /// The newest revision that could be restored when `unbroken_after` last passed the base.
     pub(super) revision_before_gap: Revision,
     /// The length of the segments after the newest base, in bytes.
@@ -62,6 +64,18 @@ impl Tail {
         self.base.is_some_and(|base| base.index >= self.unbroken_after)
     }
 
+    /// Checks that the newest object still exists. Otherwise uploads would continue into an archive
+    /// that was emptied, unmounted or put back to an older copy.
+    pub(super) async fn check_presence(&self) -> io::Result<()> {
+        match (self.segment, self.base) {
+            (Some(segment), base) if base.is_none_or(|base| base.index < segment.last) => {
+                self.history.check_presence(segment).await
+            }
+            (_, Some(base)) => self.history.check_presence(base).await,
+            (_, None) => Ok(()),
+        }
+    }
+
     pub(super) fn restorable_revision(&self) -> Revision {
         if self.has_base() { self.revision } else { self.revision_before_gap }
     }
@@ -80,6 +94,7 @@ impl Tail {
             revision,
             unbroken_after: index,
             base: None,
+            segment: None,
             revision_before_gap: Revision(0),
             bytes_after_base: 0,
         }
@@ -103,6 +118,7 @@ impl Tail {
         let tail = Tail {
             unbroken_after,
             base,
+            segment: segments.iter().map(|(name, _)| *name).max_by_key(|name| name.last),
             revision_before_gap: ranges.last().map_or(Revision(0), |range| range.last.revision),
             bytes_after_base: segments.iter().map(|(_, bytes)| bytes).sum(),
             ..Tail::before_base(history, index, revision)

@@ -143,6 +143,26 @@ async fn emptied_archive_gets_a_new_history() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn archive_that_loses_its_end_is_completed_with_or_without_writes() {
+    let node = Node::new().await;
+    let scenario = async {
+        node.drain().await;
+        for (ticks, writes) in [(12, 1), (320, 0)] {
+            node.run(12, 1).await;
+            node.drain().await;
+            node.bucket.remove(node.bucket.paths("log").await.last().unwrap()).await;
+            node.run(ticks, writes).await;
+            node.drain().await;
+            assert_eq!(node.verify().await.unwrap(), [""; 0]);
+            assert_eq!(node.bucket.paths("gap").await, []);
+            let newest = node.history().catalog().await.unwrap().ranges[0].last;
+            assert_eq!(newest.index, node.state().status.applied);
+        }
+    };
+    node.upload(SCHEDULE, scenario).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn lost_object_fails_verify_and_never_yields_a_wrong_state() {
     let node = filled().await;
     let (log, mut objects) = (node.bucket.paths("log").await, node.bucket.paths("data").await);

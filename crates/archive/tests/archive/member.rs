@@ -64,7 +64,7 @@ impl Node {
     pub async fn restored(dataset: Dataset, bucket: &Arc<Bucket>) -> Node {
         let disk = MemoryDisk::default();
         let (locked, log) = (disk.clone().locked().unwrap(), (IDENTITY, options()));
-        found_cluster(&locked, log, members(), dataset, &mut |_| Ok(true)).unwrap();
+        found_cluster((&locked, disk.clone()), log, members(), dataset, &mut |_| Ok(true)).unwrap();
         drop(locked);
         Node::start(disk, Arc::clone(bucket)).await
     }

@@ -87,7 +87,7 @@ impl Source {
         };
         let loaded = history.load(point, &mut show_progress()).await;
         let Loaded { dataset, range, is_newest, warnings } = loaded.map_err(|error| {
-            format!("{error}; `raft-kv backup list` shows the ranges of each history")
+            format!("{error}; `raft-kv backup list` shows the ranges of each history, and --history chooses one")
         })?;
         for warning in warnings {
             cli::print_error(format_args!("Warning: {warning}; an older base was used instead."));

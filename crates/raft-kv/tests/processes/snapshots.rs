@@ -221,9 +221,14 @@ fn members_restored_from_one_file_form_a_cluster_that_excludes_other_data() {
         // The third member first keeps its old data, then gets that of the other file.
         let [one, two, third] = &mut cluster.members[..] else { unreachable!() };
         third.kill();
-        for member in [&mut *one, &mut *two] {
-            start_restored(member, &file, &BUMP);
-        }
+        let logged = one.log().len();
+        start_restored(one, &file, &BUMP);
+        one.says("waiting for a leader", logged).await;
+        // Two members with empty directories could outvote the restored one.
+        fs::remove_dir_all(two.data_dir()).unwrap();
+        two.start();
+        assert!(!two.ends().await.success() && two.log().contains("restore this member too"));
+        start_restored(two, &file, &BUMP);
         wait_until_member_serves(one).await;
         put(&connect(one), "restored", 1).await.unwrap();
         for other in [None, Some(&without_quorum)] {

@@ -10,7 +10,6 @@ use crate::disk::storage::{data_file_bytes, entry_id};
 use crate::state::auth::Auth;
 use crate::state::cluster::ClusterState;
 use crate::state::cluster::members::{Member, Members, VERSIONS_SKIPPED};
-use crate::state::cluster::times::Times;
 use crate::state::feature_level::FeatureLevel;
 use crate::state::machine::StateMachine;
 use crate::state::schedule::Schedule;
@@ -20,24 +19,24 @@ use std::sync::Arc;
 use store::Store;
 use wal::{Batch, Disk, HardState, Identity, LockedDisk, Options, Wal};
 
-/// Everything that a restore carries over. Members and alarms belong to the old cluster.
+/// Everything that a restore carries over. Members and alarms belong to the old cluster. So does
+/// the map of times, in which the restored state would stand for all times up to the restore.
 #[derive(Debug, Default)]
 pub struct Dataset {
     /// Keys, history and leases.
     pub store: Store,
     /// Users and roles.
     pub auth: Auth,
-    /// The map from time to revision.
-    pub times: Times,
 }
 
 /// Writes the checkpoint and the log of one of the `founders` of a cluster that begins with
-/// `dataset`, durably, into a directory that has neither. Returns the cluster's list of members.
+/// `dataset`, durably, into a directory that has neither. The checkpoint is written
+/// through `disk`, a handle of the same directory. Returns the cluster's list of members.
 ///
 /// # Errors
 /// The disk's, or that of `pace`. The directory may then hold files that no member starts from.
 pub fn found_cluster<D: Disk>(
-    locked: &LockedDisk<D>,
+    (locked, disk): (&LockedDisk<D>, impl Disk),
     (identity, options): (Identity, Options),
     founders: Vec<Member>,
     dataset: Dataset,
@@ -51,14 +50,13 @@ pub fn found_cluster<D: Disk>(
         feature_level: FeatureLevel::LATEST,
         members: members.clone(),
         auth: Arc::new(dataset.auth.without_token_key()),
-        times: dataset.times,
         ..ClusterState::new(Vec::new())
     };
     let mut state = StateMachine::restore(position, dataset.store, cluster, Schedule::default());
     state.sweep(i64::MAX, usize::MAX);
     let history = state.cluster().digest_with(state.store_digest()).max(1);
     let frozen = state.freeze_at(LogBase { position, history, membership, ..LogBase::default() });
-    let (disk, file_bytes) = (locked.disk().clone(), data_file_bytes(&options));
+    let file_bytes = data_file_bytes(&options);
     let (mut files, ..) =
         CheckpointFiles::open(disk, identity.cluster, file_bytes, &mut |_, _| {})?;
     let written = files.carry_out(CheckpointWork::Write(frozen, Vec::new()), pace)?;

@@ -111,9 +111,8 @@ impl Replay {
 
     /// Returns what a restore carries over.
     pub fn into_dataset(self) -> Dataset {
-        let cluster = self.state.cluster();
-        let (auth, times) = (Auth::clone(&cluster.auth), cluster.times.clone());
-        Dataset { store: self.state.into_store(), auth, times }
+        let auth = Auth::clone(&self.state.cluster().auth);
+        Dataset { store: self.state.into_store(), auth }
     }
 }
 

@@ -160,6 +160,12 @@ impl Standing {
         self.is_peer_gone || self.admitted.is_some()
     }
 
+    /// Returns whether this member was restored from a backup and waits for others that were too.
+    /// Founders with empty logs could outvote it.
+    pub fn awaits_restored_peers(&self) -> bool {
+        self.members_version >= VERSIONS_SKIPPED && !self.has_quorum
+    }
+
     /// Returns whether the two members are known to have committed different entries.
     pub fn diverges_from(&self, peer: &Standing) -> bool {
         self.began_apart_from(peer)

@@ -78,11 +78,13 @@ async fn ask(config: &Config, founder: NodeId, url: Url) -> Option<Witness> {
     is_known.then_some(Witness { url: Some(url) })
 }
 
-/// Returns whether the sender of a handshake knows a log of this member.
+/// Returns whether the sender of a handshake knows a log of this member, or expects a restored one.
 fn is_known_to(config: &Config, hello: &Hello) -> bool {
+    let standing = Standing::decode(hello);
     // The cluster of a sole founder has no other member before the founder has had a log.
     config.cluster.first.len() == 1 && hello.cluster_id == config.cluster.id.0
-        || hello::is_for(config, hello) && Standing::decode(hello).knows_peer()
+        || hello::is_for(config, hello)
+            && (standing.knows_peer() || standing.awaits_restored_peers())
 }
 
 /// Waits until a witness dials. Other connections are closed, so founders never wait for each other.

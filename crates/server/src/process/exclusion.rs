@@ -40,8 +40,8 @@ pub fn exit(config: &Config, state: &ReadState, exclusion: Exclusion, via: Optio
 pub fn already_bootstrapped(data_dir: &Path, via: Option<&Url>) -> String {
     format!(
         "this member has already been bootstrapped, but data directory {} has none of its data: \
-         check --data-dir. If the data is lost, replace the member: start it with its usual flags \
-         and {}",
+         check --data-dir. If the cluster is being restored from a backup, restore this member \
+         too. If the data is lost, replace the member: start it with its usual flags and {}",
         data_dir.display(),
         join_flag(via)
     )

@@ -17,3 +17,4 @@ pub mod running;
 pub mod space;
 pub mod start_error;
 pub mod startup;
+mod write_behind;

@@ -4,6 +4,7 @@ use crate::config::cluster::Cluster;
 use crate::config::flags::{self, Invocation};
 use crate::config::{Config, founding_cluster};
 use crate::process::data_dir;
+use crate::process::write_behind::WriteBehind;
 use replica::{Dataset, Pace, found_cluster};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -30,6 +31,9 @@ impl RestoreTarget {
         else {
             return Err("expected the flags of a member".to_owned());
         };
+        if given.given("data-dir") == Some("") {
+            return Err("--data-dir is empty; name a directory".to_owned());
+        }
         let cluster = founding_cluster(&given).map_err(|error| error.to_string())?;
         let target = RestoreTarget { data_dir: Config::data_dir_of(&given), cluster };
         check_empty(&target.data_dir).map_err(|error| target.failure(&error))?;
@@ -75,7 +79,8 @@ impl RestoreTarget {
         pace: Pace<'_>,
     ) -> io::Result<()> {
         let log = (self.cluster.identity(), wal::Options::default());
-        let known = found_cluster(locked, log, self.cluster.first.clone(), dataset, pace)?;
+        let files = WriteBehind::start(locked.disk().clone())?;
+        let known = found_cluster((locked, files), log, self.cluster.first.clone(), dataset, pace)?;
         data_dir::write_members(&self.data_dir, &Cluster { known, ..self.cluster.clone() })
     }
 

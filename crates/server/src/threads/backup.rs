@@ -100,11 +100,17 @@ impl Member {
             };
             // The whole cluster may be stopping, so that no successor uploads these entries.
             let finished = timeout(BACKUP_FINISH_TIMEOUT, uploader.finish()).await;
-            self.service.upload.send_replace(None);
+            let status = self.service.upload.send_replace(None).unwrap_or_default();
+            // A member that stops hands its leadership over first.
+            let is_reported = is_stopped || status.error.is_some();
+            if is_reported && !matches!(finished, Ok(Ok(()))) {
+                warn!(
+                    archived_revision = status.revision.0,
+                    revision = self.service.published.load().view.revision().0,
+                    "the last writes are not in the backup; the next leader uploads them"
+                );
+            }
             if is_stopped {
-                if !matches!(finished, Ok(Ok(()))) {
-                    warn!("the last writes are not in the backup; the next leader uploads them");
-                }
                 return;
             }
         }
