@@ -142,7 +142,7 @@ fn every_rpc_is_refused_without_a_user_and_administration_without_root() {
             for_users.join(" "),
             "Alarm AuthStatus Authenticate DeleteRange LeaseGrant LeaseKeepAlive LeaseLeases \
              LeaseRevoke LeaseTimeToLive MemberList Proclaim Progress Put Range RangeStream Resign \
-             Status Status Txn"
+             RevisionAt Status Status Txn"
         );
     });
 }

@@ -212,7 +212,9 @@ mod tests {
         let mut auth = Auth::default();
         for action in [Action::AddUser, Action::GrantRole, Action::Enable] {
             let (action, user, role) = (action.into(), "root".into(), "root".into());
-            auth.apply(&AuthChange { action, user, role, ..AuthChange::default() }).unwrap();
+            let secret = "secret".into();
+            auth.apply(&AuthChange { action, user, role, secret, ..AuthChange::default() })
+                .unwrap();
         }
         let (tokens, ttl) = (TokenKind::Simple, Duration::from_secs(100));
         let member =

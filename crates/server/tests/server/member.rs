@@ -211,7 +211,7 @@ fn member_hashes_its_keys_and_defragments() {
         assert_eq!(status.db_size_in_use, status.db_size);
         let defragmented = maintenance.defragment(pb::DefragmentRequest {}).await.unwrap();
         assert_eq!(defragmented.into_inner().header, None);
-        let refused = maintenance.snapshot(pb::SnapshotRequest {}).await.unwrap_err();
+        let refused = maintenance.downgrade(pb::DowngradeRequest::default()).await.unwrap_err();
         assert_eq!(refused.code(), Code::Unimplemented);
     });
     member.stop();

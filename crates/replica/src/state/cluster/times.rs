@@ -7,7 +7,7 @@ use store::Revision;
 /// writes are always exact.
 const SAMPLES_MAX: usize = if cfg!(test) { 256 } else { 1 << 16 };
 
-/// Thinned samples are their age divided by this apart: five minutes after a week.
+/// Thinned samples are at most their age divided by this apart: five minutes after a week.
 const AGE_PER_DISTANCE: u64 = SAMPLES_MAX as u64 / 32;
 
 /// Number of new samples that are kept apart, so that a copy of the state does not copy the others.
@@ -84,14 +84,18 @@ impl Times {
 }
 
 /// Drops samples of the older half that are close together for their age at the second `now`.
-fn thinned(mut samples: Vec<TimeSample>, now: u64) -> Arc<[TimeSample]> {
-    let exact = samples.split_off(samples.len() - SAMPLES_MAX / 2);
-    samples.dedup_by(|next, kept| {
-        next.second.abs_diff(kept.second) < now.saturating_sub(next.second) / AGE_PER_DISTANCE
-    });
-    // Only clocks that jump back and forth leave so many.
-    let excess = samples.len().saturating_sub(SAMPLES_MAX / 8 * 3);
-    samples.drain(excess..).chain(exact).collect()
+fn thinned(samples: Vec<TimeSample>, now: u64) -> Arc<[TimeSample]> {
+    let exact_from = samples.len() - SAMPLES_MAX / 2;
+    let mut kept: Vec<TimeSample> = Vec::new();
+    for (sample, next) in samples[..exact_from].iter().zip(&samples[1..]) {
+        let distance_max = now.saturating_sub(next.second) / AGE_PER_DISTANCE;
+        if kept.last().is_none_or(|last| next.second.abs_diff(last.second) > distance_max) {
+            kept.push(*sample);
+        }
+    }
+    // Only years of writes, or clocks that jump back and forth, leave so many.
+    let excess = kept.len().saturating_sub(SAMPLES_MAX / 8 * 3);
+    kept[excess..].iter().chain(&samples[exact_from..]).copied().collect()
 }
 
 impl PartialEq for Times {
@@ -135,7 +139,7 @@ mod tests {
         assert!(running == restarted && running.iter().count() <= SAMPLES_MAX);
         for second in 1..=10_000 {
             let (found, age) = (running.at(second).unwrap(), 10_000 - second);
-            assert!(second - found.second <= 3 * age / AGE_PER_DISTANCE, "{found:?} at {second}");
+            assert!(second - found.second <= age / AGE_PER_DISTANCE, "{found:?} at {second}");
             assert!(found.second == second || running.may_be_thinned_after(found));
             assert!(age >= SAMPLES_MAX as u64 / 2 || !running.may_be_thinned_after(found));
         }
