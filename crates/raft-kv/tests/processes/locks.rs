@@ -286,6 +286,7 @@ fn a_call_gets_its_lock_though_an_earlier_one_with_its_lease_gives_up() {
         let earlier = tokio::spawn(call(clients.lock.clone()));
         clients.until_exists("a/12", true).await;
         let applied = async || status(&cluster.endpoints()[0]).await.map(|s| s.raft_applied_index);
+        timeout(LIMIT, until_time_is_recorded(&cluster.endpoints()[0])).await.unwrap();
         let before = applied().await.unwrap();
         let later = tokio::spawn(call(clients.lock.clone()));
         timeout(LIMIT, async { while applied().await <= Some(before) {} }).await.unwrap();
@@ -295,6 +296,19 @@ fn a_call_gets_its_lock_though_an_earlier_one_with_its_lease_gives_up() {
         timeout(LIMIT, later).await.unwrap().unwrap().unwrap();
         assert!(clients.exists("a/12").await);
     });
+}
+
+/// Waits for the time record that follows the last write, so that the next entry is a client's.
+async fn until_time_is_recorded(endpoint: &str) {
+    let client = raft_kv_client::Client::new(endpoint).unwrap();
+    let revision = status(endpoint).await.unwrap().header.unwrap().revision;
+    loop {
+        match client.revision_at(std::time::UNIX_EPOCH.elapsed().unwrap().as_secs()).await {
+            Ok(found) if found.revision == revision => return,
+            Err(error) if error.code() == raft_kv_client::Code::Unimplemented => return,
+            _ => tokio::time::sleep(std::time::Duration::from_millis(20)).await,
+        }
+    }
 }
 
 #[test]

@@ -149,11 +149,13 @@ fn a_damaged_member_says_what_no_majority_can_give_it_and_waits() {
         let (damaged, behind) = ((leader + 1) % 3, (leader + 2) % 3);
         cluster.members[behind].kill();
         let (connection, mut revision) = (Connection::new(&endpoints[leader], START_LIMIT), 0);
+        let began = Instant::now();
         for number in 0..20 {
             revision = put(&connection, number).await;
         }
         let expected = hash(&endpoints[leader], revision).await;
         [leader, damaged].into_iter().for_each(|member| cluster.members[member].kill());
+        let seconds = began.elapsed().as_secs() + 1;
         let segment = cluster.members[damaged].data_dir().join("0000000000000001.wal");
         let segment = OpenOptions::new().write(true).open(segment).unwrap();
         segment.write_all_at(&[0xa5; SECTOR], 3 << 20).unwrap();
@@ -163,7 +165,9 @@ fn a_damaged_member_says_what_no_majority_can_give_it_and_waits() {
         let range = lost.strip_prefix("entries ").and_then(|range| range.split_once(" to "));
         let (first, last) = range.expect(lost);
         // Each put takes a little more than a quarter of a MiB, and 11 are in front of the damage.
-        assert_eq!(last.parse::<u64>().unwrap() - first.parse::<u64>().unwrap() + 1, 20 - 11);
+        // Each second that began meanwhile may have added a time record.
+        let entries = last.parse::<u64>().unwrap() - first.parse::<u64>().unwrap() + 1;
+        assert!((20 - 11..=20 - 11 + seconds).contains(&entries), "{lost} in {seconds} s");
         assert!(inspected.stdout.ends_with(format!("and loses {lost}\n").as_bytes()));
         [damaged, behind].into_iter().for_each(|member| cluster.members[member].start());
         cluster.members[damaged].says(WAITING, 0).await;
