@@ -23,7 +23,8 @@ pub struct Config {
     pub request_ticks_max: u32,
     /// The most bytes of writes that this member admits to its log while it leads, until they are
     /// applied and on its disk, whether somebody still waits for them or not. Further ones wait; the
-    /// last one may exceed it. Its own clients get half, so that they cannot starve its peers' clients.
+    /// last one may exceed it. Its own clients get at most half. While the log is full, the members
+    /// take turns, and the leader holds one further write of each peer.
     pub admitted_bytes_max: usize,
     /// Limits of the work between two looks at the clock.
     pub budget: RoundBudget,

@@ -3,6 +3,7 @@
 mod applying;
 mod histories;
 mod member_changes;
+mod proposing;
 mod space;
 mod time_records;
 
@@ -20,20 +21,17 @@ use crate::peer::message::PeerMessage;
 use crate::peer::supported_levels::SupportedLevels;
 use crate::read_state::{Exclusion, LeaderContact, ReadState};
 use crate::reply::{Reply, RequestId};
-use crate::requests::forwards::{Forwards, forward, refuse};
+use crate::requests::forwards::{Forwards, forward};
 use crate::requests::proposals::Proposals;
 use crate::requests::reads::Reads;
 use crate::state::cluster::members::Member;
 use crate::state::committed::Committed;
-use crate::state::entry::{Proposal, is_of_level};
+use crate::state::entry::Proposal;
 use crate::state::feature_level::FeatureLevel;
 use crate::state::kind::RequestKind;
 use crate::state::machine::StateMachine;
 use crate::state::unsupported::Unsupported;
-use bytes::Bytes;
-use raft::{
-    Entry, Fetch, Membership, Node, NodeId, Notice, Ready, RequestError, Status, Term, Ticket,
-};
+use raft::{Entry, Fetch, Membership, Node, NodeId, Notice, Ready, Status, Term, Ticket};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -212,12 +210,6 @@ impl Replica {
         in_log + self.forwards.accepted_bytes()
     }
 
-    /// Returns whether this leader's log admits no further write. The size of that write does not
-    /// matter, because small writes could otherwise keep a large one out until its deadline.
-    fn is_full(&self) -> bool {
-        self.unfinished_bytes() >= self.context.limits.admitted_bytes_max
-    }
-
     /// Bytes of entries that the log holds in memory.
     pub fn log_bytes(&self) -> usize {
         self.context.node.log_bytes()
@@ -383,30 +375,6 @@ impl Replica {
         }
     }
 
-    /// Proposes a peer's writes, if we lead in the term that it thinks we do: it can tell from
-    /// the log then what became of them.
-    fn on_forward(&mut self, from: NodeId, term: Term, proposals: Vec<Bytes>, outbox: &mut Outbox) {
-        let leads = self.context.leads(term);
-        if leads {
-            self.forwards.lead(term);
-        }
-        // Refused again, if the first refusal was lost.
-        let refused_before = self.forwards.refused_before(from, term, &proposals);
-        refuse(&refused_before, outbox);
-        let mut refused = Vec::new();
-        let level = self.context.state.feature_level();
-        for proposal in self.forwards.take_new(from, term, proposals) {
-            // A peer may have applied a higher level already. It asks again.
-            let has_room = !self.is_full() && self.has_space_for(&proposal);
-            if leads && has_room && is_of_level(&proposal, level) {
-                self.forwards.accept(term, proposal);
-            } else {
-                refused.push(proposal);
-            }
-        }
-        self.forwards.refuse(term, &refused, outbox);
-    }
-
     /// Handles a new connection. Writes on their way to a leader whose connection broke may be lost, and so
     /// may their refusals. They are sent again: a leader tells by their numbers what it has decided about.
     fn on_connected(&mut self, peer: NodeId, outbox: &mut Outbox) {
@@ -524,40 +492,6 @@ impl Replica {
         {
             self.context.supported_levels.note_proposed(applied.term, FeatureLevel(level));
         }
-    }
-
-    /// Gives what waits to the leader, whoever that is.
-    fn propose(&mut self, outbox: &mut Outbox) {
-        let Status { leader: Some(leader), term, .. } = self.status() else { return };
-        if leader == self.context.id {
-            let bytes_max = self.context.limits.admitted_bytes_max;
-            let room = bytes_max.saturating_sub(self.unfinished_bytes());
-            let proposals = &mut self.context.proposals;
-            proposals.set_own_window(bytes_max.div_ceil(2).min(proposals.pending_bytes() + room));
-        }
-        let waits = self.context.proposals.is_waiting(leader, term);
-        if leader != self.context.id {
-            if waits {
-                let proposals = self.context.proposals.take_waiting(leader, term);
-                forward(leader, term, proposals, self.context.limits.forward_bytes_max, outbox);
-            }
-            return;
-        }
-        let forwarded = self.forwards.take_accepted();
-        if !waits && forwarded.is_empty() {
-            return;
-        }
-        // Asked with nothing: during a transfer ours wait, and those of others go home, from
-        // where they find the new leader.
-        if self.context.node.propose(Vec::new()) == Err(RequestError::Transferring) {
-            self.forwards.refuse(term, &forwarded, outbox);
-            return;
-        }
-        let own = self.context.proposals.take_waiting(leader, term);
-        let mut all: Vec<Bytes> = forwarded.into_iter().chain(own).collect();
-        self.leases.note_revocations(&all);
-        self.judge_member_changes(&mut all);
-        self.context.node.propose(all).expect("it leads and hands nothing over");
     }
 
     fn ask_for_reads(&mut self) {

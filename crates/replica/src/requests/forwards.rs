@@ -25,6 +25,18 @@ pub(crate) struct Forwards {
     /// `term`, to be refused.
     accepted: Vec<(Term, Bytes)>,
     accepted_bytes: usize,
+    /// Members that found the log full, in order of arrival, each at most once. Without the queue,
+    /// other members could take all capacity that becomes free, until a write's deadline.
+    queue: VecDeque<Queued>,
+}
+
+/// A member's place in the queue for the capacity of the leader's log.
+#[derive(Debug)]
+pub(crate) struct Queued {
+    pub(crate) member: NodeId,
+    pub(crate) term: Term,
+    /// The forwarded write. The leader's own writes stay in `Proposals`, so its place has none.
+    pub(crate) proposal: Option<Bytes>,
 }
 
 /// Refused writes that are remembered: about as many as one forward brings.
@@ -64,13 +76,35 @@ impl Forwards {
         self.accepted.drain(..).map(|(_, proposal)| proposal).collect()
     }
 
-    /// Refuses what was accepted in terms that this member does not lead any more.
+    /// Returns whether a member waits for capacity.
+    pub(crate) fn has_queue(&self) -> bool {
+        !self.queue.is_empty()
+    }
+
+    /// Appends a place to the queue. If its member already has one, returns its write instead.
+    pub(crate) fn enqueue(&mut self, place: Queued) -> Option<Bytes> {
+        if self.queue.iter().any(|queued| queued.member == place.member) {
+            return place.proposal;
+        }
+        self.queue.push_back(place);
+        None
+    }
+
+    /// Removes the first place of the queue.
+    pub(crate) fn dequeue(&mut self) -> Option<Queued> {
+        self.queue.pop_front()
+    }
+
+    /// Refuses the writes that were accepted or queued in terms that this member no longer leads.
     pub(crate) fn refuse_deposed(&mut self, leads: impl Fn(Term) -> bool, outbox: &mut Outbox) {
         let deposed: Vec<(Term, Bytes)> =
             self.accepted.extract_if(.., |(term, _)| !leads(*term)).collect();
         for (term, proposal) in deposed {
             self.accepted_bytes -= proposal.len();
             self.refuse(term, &[proposal], outbox);
+        }
+        while let Some(place) = self.queue.pop_front_if(|place| !leads(place.term)) {
+            self.refuse(place.term, place.proposal.as_slice(), outbox);
         }
     }
 

@@ -37,7 +37,7 @@ pub(crate) struct Proposals {
     /// Leaders that were given something and lead no more as far as is known, and when what they were
     /// given is given up: when nobody is elected for long, the log's word does not come.
     lost: BTreeMap<Leadership, u64>,
-    /// The leader that last refused; it is asked again after the next tick.
+    /// The leader that last refused. It is retried after the next tick, or once a write is applied.
     refused_by: Option<Leadership>,
     /// Bytes of writes under way to a leader; more wait until those are applied. Little after a refusal,
     /// and more with each write that is applied.
@@ -210,6 +210,7 @@ impl Proposals {
         self.abandoned -= usize::from(pending.request.is_none());
         self.pending_bytes -= pending.encoded.len();
         self.window = WINDOW_MAX.min(self.window + pending.encoded.len());
+        self.refused_by = None;
         Some(pending)
     }
 

@@ -226,20 +226,34 @@ fn forward_larger_than_the_free_capacity_is_not_starved_by_small_writes() {
 }
 
 #[test]
-fn forward_is_refused_once_an_earlier_one_has_exceeded_the_admitted_bytes() {
+fn full_leader_queues_one_forward_of_a_member_and_refuses_the_next() {
     let (mut cluster, leader) = Cluster::led(3, 9);
     let follower = cluster.follower();
-    cluster.put(leader, "small", "v");
-    let large = cluster.put(follower, "large", &"v".repeat(5000));
-    let next = cluster.put(follower, "next", "v");
+    cluster.put(leader, "large", &"v".repeat(5000));
+    let requests = ["queued", "refused"].map(|key| cluster.put(follower, key, "v"));
     for forward in cluster.take(|envelope| is_forward(&envelope.message)) {
         cluster.deliver(forward);
     }
+    assert_eq!(cluster.network.iter().filter(|it| is_refused(&it.message)).count(), 1);
     cluster.settle();
-    assert!(put_at(cluster.reply(large)).is_some());
-    assert_eq!(cluster.reply(next), None, "a refused forward is retried at the next tick");
-    cluster.tick(2);
-    assert!(put_at(cluster.reply(next)).is_some());
+    assert_eq!(requests.map(|request| put_at(cluster.reply(request))), [Some(3), Some(4)]);
+}
+
+/// Every write fills the log, and no tick passes.
+#[test]
+fn members_take_turns_at_a_saturated_leader() {
+    let (mut cluster, _) = Cluster::led(5, 9);
+    let value = "v".repeat(5000);
+    let mut writes = Vec::new();
+    for member in cluster.alive() {
+        writes.push([0; 6].map(|_| cluster.put(member, "k", &value)));
+    }
+    cluster.settle();
+    for requests in writes {
+        let revisions = requests.map(|request| put_at(cluster.reply(request)).expect("applied"));
+        assert!(revisions[0] <= 7, "{revisions:?}");
+        assert!(revisions.windows(2).all(|pair| pair[1] - pair[0] <= 10), "{revisions:?}");
+    }
 }
 
 #[test]

@@ -76,20 +76,11 @@ impl Cluster {
         // Where one clock is fast and the others are slow, all time is over before anybody campaigns.
         let has_failed = has_failed && !(leader_changed.is_some() && self.clocks_differ(130));
         let has_failed = has_failed && !self.lags(id) && !self.installs_now(id);
-        let has_failed = has_failed && !(*reply == Reply::NoLeader && self.found_no_room(asked));
         // A write that hung when the faults ended may last longer.
         let quiet_from = self.faults.disturbed_until + self.scenario.members.election();
         let is_quiet = self.events.now() > quiet_from;
         let must_succeed = self.is_healthy || what == Purpose::CatchUp && is_quiet;
         assert!(!must_succeed || !has_failed, "without faults n{id} answers {reply:?}: {asked:?}");
-    }
-
-    /// Returns whether a write waited for a leader whose log is full with a single write. Such a
-    /// leader keeps no share for forwards, so one can be refused each time until its deadline.
-    fn found_no_room(&self, asked: &PendingRequest) -> bool {
-        let bytes_max = self.scenario.members.admitted_bytes_max as u64;
-        let refused = self.requests.last_refusal.get(&asked.member);
-        2 * self.scenario.load.value_bytes_max > bytes_max && refused >= Some(&asked.at)
     }
 
     /// Returns whether a member goes on from another one's checkpoint in this turn. It answers then what it cannot know

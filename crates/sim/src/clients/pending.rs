@@ -19,8 +19,6 @@ pub struct Requests {
     pub count: u64,
     /// The member that last went on from another one's checkpoint, and when. One that comes too late is not used.
     pub last_install: Option<(NodeId, Micros)>,
-    /// The time at which a leader last refused a write that each member had forwarded.
-    pub last_refusal: BTreeMap<NodeId, Micros>,
     /// Members that are asked for a read while they receive a checkpoint. Nobody gives that up, so it must be served
     /// when the member has caught up.
     pub asked_if_they_lag: Vec<NodeId>,

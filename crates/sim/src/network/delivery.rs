@@ -28,9 +28,6 @@ impl Cluster {
                 self.marks.sometimes(Mark::ManyForwarded, forwarded >= 4);
                 let is_refusal = matches!(others, PeerMessage::Refused { .. });
                 self.marks.sometimes(Mark::ForwardRefused, is_refusal);
-                if is_refusal {
-                    self.requests.last_refusal.insert(to, now);
-                }
                 self.trace.line(now, || format!("n{from} -> n{to} {others}"));
             }
         }
