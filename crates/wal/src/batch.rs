@@ -186,7 +186,7 @@ pub(crate) fn sectors_for(count: usize, payload_bytes: u64) -> Option<u32> {
     let content = CONTENT as u64;
     let together = front.checked_mul(2)?.checked_add(payload_bytes)?;
     let mut sectors = together.div_ceil(content).next_multiple_of(BLOCK_SECTORS as u64);
-    if (sectors * content - front) / content <= (front - 1) / content {
+    if (sectors.checked_mul(content)? - front) / content <= (front - 1) / content {
         sectors += BLOCK_SECTORS as u64;
     }
     u32::try_from(sectors).ok()
@@ -207,6 +207,8 @@ mod tests {
                 assert!((sectors * CONTENT - front) / CONTENT > (front - 1) / CONTENT);
             }
         }
-        assert_eq!(sectors_for(1, u64::MAX), None);
+        for below_max in 0..8192 {
+            assert_eq!(sectors_for(1, u64::MAX - below_max), None);
+        }
     }
 }
