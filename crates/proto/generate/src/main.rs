@@ -1,4 +1,5 @@
-//! Writes the Rust of the `proto` and `wire` crates from the `.proto` files, without protoc.
+//! Writes the Rust of the `proto` and `wire` crates, and the descriptors of `proto-json`, from the
+//! `.proto` files, without protoc.
 //!
 //! ```text
 //! cargo run --manifest-path crates/proto/generate/Cargo.toml             # write
@@ -29,6 +30,10 @@ const PUBLIC_FILES: &[&str] = &[
 /// The files that become the crate `wire`.
 const INTERNAL_FILES: &[&str] = &["log.proto", "checkpoint.proto", "peer.proto", "archive.proto"];
 
+/// The files whose services the JSON gateway serves, and the file that receives their descriptors.
+const GATEWAY_FILES: &[&str] = &["rpc.proto", "lock.proto", "election.proto"];
+const DESCRIPTORS: &str = "../proto-json/src/descriptors.bin";
+
 /// Names that the conversion of etcd's field names to Rust's makes unreadable.
 const RENAMED: [(&str, &str); 2] = [("peer_ur_ls", "peer_urls"), ("client_ur_ls", "client_urls")];
 
@@ -53,6 +58,12 @@ fn main() -> Result<ExitCode, Box<dyn Error>> {
         } else {
             wanted.iter().try_for_each(|(name, text)| fs::write(folder.join(name), text))?;
         }
+    }
+    let (path, wanted) = (proto.join(DESCRIPTORS), descriptors(&proto.join("proto"))?);
+    if !check {
+        fs::write(path, wanted)?;
+    } else if fs::read(&path).ok() != Some(wanted) {
+        stale.push(path);
     }
     for path in &stale {
         eprintln!("{} differs from the .proto files", path.display());
@@ -104,6 +115,12 @@ fn compile(sources: &Path, (builder, files): Target, out: &Path) -> Result<(), B
     config.bytes(["."]);
     builder.out_dir(out).compile_fds_with_config(compiler.file_descriptor_set(), config)?;
     Ok(())
+}
+
+fn descriptors(sources: &Path) -> Result<Vec<u8>, Box<dyn Error>> {
+    let mut compiler = protox::Compiler::new([sources])?;
+    compiler.include_imports(true).open_files(GATEWAY_FILES)?;
+    Ok(compiler.encode_file_descriptor_set())
 }
 
 fn read_back(out: &Path) -> Result<BTreeMap<String, String>, Box<dyn Error>> {
