@@ -10,6 +10,7 @@
 mod client_calls;
 mod generated_seeds;
 mod input;
+mod json_requests;
 mod key_files;
 mod log_format;
 mod log_recovery;
@@ -20,6 +21,7 @@ mod tokens;
 
 pub use client_calls::client_calls;
 pub use generated_seeds::{generated_seeds, write_generated_seeds};
+pub use json_requests::json_requests;
 pub use key_files::key_files;
 pub use log_recovery::log_recovery;
 pub use peer_frames::peer_frames;
@@ -31,11 +33,12 @@ pub use tokens::tokens;
 pub type Target = fn(&[u8]);
 
 /// All targets by name.
-pub const TARGETS: [(&str, Target); 7] = [
+pub const TARGETS: [(&str, Target); 8] = [
     ("peer_frames", peer_frames),
     ("peer_messages", peer_messages),
     ("log_recovery", log_recovery),
     ("client_calls", client_calls),
+    ("json_requests", json_requests),
     ("tokens", tokens),
     ("key_files", key_files),
     ("snapshot_files", snapshot_files),

@@ -1,5 +1,5 @@
 //! The dispatcher: assigns each client connection to a network thread, detects its protocol, and
-//! passes its requests to gRPC or to the HTTP pages.
+//! passes its requests to gRPC or to plain HTTP.
 
 use crate::api::{self, ApiService};
 use crate::call::Client;
@@ -9,7 +9,7 @@ use crate::connections::budget::ConnectionBudget;
 use crate::connections::security::Incoming;
 use crate::connections::socket::Socket;
 use crate::grpc;
-use crate::http::{http1, pages};
+use crate::http::{http1, serve_stream};
 use crate::http2::{self, ConnectionLimits};
 use crate::limits::{
     CLIENT_HANDSHAKE_TIMEOUT, CLIENT_HELD_BYTES_MAX, CLIENT_UNSENT_BYTES_MAX, PEER_URLS_BYTES_MAX,
@@ -17,11 +17,12 @@ use crate::limits::{
 };
 use crate::peers::OtherCalls;
 use crate::peers::pieces::{FETCH_PIECES, PieceServer};
+use crate::tls::Protocols;
 use bytes::Bytes;
 use coalescing_socket::Coalescing;
 use h2::RecvStream;
 use h2::server::SendResponse;
-use http::{HeaderMap, HeaderValue, Method, Request, header};
+use http::Request;
 use std::sync::Arc;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 use tokio::sync::watch;
@@ -47,8 +48,9 @@ pub async fn serve(
         if let Ok(socket) = socket.attach() {
             let (service, stop) = (Arc::clone(&service), stop.clone());
             tokio::spawn(async move {
+                let protocols = security.protocols;
                 if let Some(socket) = security.open(socket).await {
-                    connection(service, socket, stop).await;
+                    connection(service, (socket, protocols), stop).await;
                 }
                 drop(permit);
             });
@@ -91,37 +93,47 @@ pub fn peer_port_calls(service: &Arc<ApiService>) -> OtherCalls {
     })
 }
 
-async fn connection(service: Arc<ApiService>, socket: Socket, stop: watch::Receiver<bool>) {
+async fn connection(
+    service: Arc<ApiService>,
+    (socket, protocols): (Socket, Protocols),
+    mut stop: watch::Receiver<bool>,
+) {
     let (client, distrusted) = (Client::of(&socket), socket.distrusted());
     // Not every socket and system has this option.
     let _ = crate::os::tcp::limit_unsent_bytes(&socket, CLIENT_UNSENT_BYTES_MAX);
     let mut socket = Coalescing::new(socket, CLIENT_HELD_BYTES_MAX);
-    match tokio::time::timeout(CLIENT_HANDSHAKE_TIMEOUT, socket.announces_http2()).await {
-        Ok(Ok(true)) => {
-            if !is_to_be_answered(&service, &mut socket, stop.clone()).await {
-                return;
-            }
-            let limits = connection_limits(&service.config);
-            let server = grpc::Server {
-                route: api::route,
-                message_bytes_max: service.config.request_bytes_max + REQUEST_SLACK_BYTES,
-                budget: ConnectionBudget::new(Arc::clone(&service.shared)),
-                service,
-            };
-            let serve_request =
-                |request, respond| serve_request(&server, &client, request, respond);
-            let mut stop = stop;
-            let stop = async {
-                tokio::select! {
-                    _ = stop.wait_for(|stop| *stop) => {}
-                    () = distrusted => {}
-                }
-            };
-            http2::serve(socket, limits, stop, &server.budget, serve_request).await;
+    let detected = tokio::time::timeout(CLIENT_HANDSHAKE_TIMEOUT, socket.announces_http2());
+    let is_http2 = match detected.await {
+        Ok(Ok(true)) if protocols == Protocols::Http1 => {
+            return debug!("closing an HTTP/2 connection to --listen-client-http-urls");
         }
-        Ok(Ok(false)) => http1::serve(service, socket, stop).await,
-        Ok(Err(error)) => debug!(%error, "client connection closed before its first request"),
-        Err(_) => debug!("closing a client connection that sent nothing"),
+        Ok(Ok(is_http2)) => is_http2,
+        Ok(Err(error)) => {
+            return debug!(%error, "client connection closed before its first request");
+        }
+        Err(_) => return debug!("closing a client connection that sent nothing"),
+    };
+    if is_http2 && !is_to_be_answered(&service, &mut socket, stop.clone()).await {
+        return;
+    }
+    let limits = connection_limits(&service.config);
+    let server = Arc::new(grpc::Server {
+        route: api::route,
+        message_bytes_max: service.config.request_bytes_max + REQUEST_SLACK_BYTES,
+        budget: ConnectionBudget::new(Arc::clone(&service.shared)),
+        service,
+    });
+    let stop = async {
+        tokio::select! {
+            _ = stop.wait_for(|stop| *stop) => {}
+            () = distrusted => {}
+        }
+    };
+    if is_http2 {
+        let serve_request = |request, respond| serve_request(&server, &client, request, respond);
+        http2::serve(socket, limits, stop, &server.budget, serve_request).await;
+    } else {
+        http1::serve_client(&server, &client, socket, stop).await;
     }
 }
 
@@ -150,35 +162,17 @@ fn connection_limits(config: &Config) -> ConnectionLimits {
     }
 }
 
-/// Serves one request: a call of gRPC, or a page.
+/// Serves one request of HTTP/2.
 fn serve_request(
-    server: &grpc::Server<ApiService>,
+    server: &Arc<grpc::Server<ApiService>>,
     client: &Arc<Client>,
     request: Request<RecvStream>,
-    mut respond: SendResponse<Bytes>,
+    respond: SendResponse<Bytes>,
 ) {
-    if is_call(request.headers()) {
+    if grpc::is_call(request.headers()) {
         return server.serve(client, request, respond);
     }
-    let service = Arc::clone(&server.service);
-    tokio::spawn(async move {
-        let (head, page) = pages::answer(&service, &request).await.into_parts();
-        let (head, is_head) =
-            (http::Response::from_parts(head, ()), request.method() == Method::HEAD);
-        if let Ok(mut stream) = respond.send_response(head, is_head)
-            && !is_head
-        {
-            let _ = stream.send_data(page, true);
-        }
-    });
-}
-
-/// Returns whether a request is a call of gRPC. Its content type may name the encoding of messages or have
-/// parameters; `grpc-web` is another protocol.
-fn is_call(headers: &HeaderMap) -> bool {
-    let kind = headers.get(header::CONTENT_TYPE).map(HeaderValue::as_bytes);
-    let rest = kind.and_then(|kind| kind.strip_prefix(b"application/grpc"));
-    rest.is_some_and(|rest| matches!(rest.first(), None | Some(b'+' | b';')))
+    tokio::spawn(serve_stream(Arc::clone(server), Arc::clone(client), request, respond));
 }
 
 #[cfg(test)]

@@ -43,6 +43,7 @@ mod call;
 pub mod config;
 mod connections;
 mod dispatch;
+mod gateway;
 mod grpc;
 mod http;
 mod http2;

@@ -161,8 +161,8 @@ pub const TCP_KEEPALIVE_RETRIES: u32 = 3;
 
 // A client's connection.
 
-/// Time for each step of a client's handshake: the first bytes, HTTP/2's settings, the head of a request over
-/// HTTP/1.
+/// Time for each step of a client's handshake: the first bytes, HTTP/2's settings, the head of a request on a
+/// metrics port.
 pub const CLIENT_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Bytes that a client's socket holds back to send them with one system call.
 pub const CLIENT_HELD_BYTES_MAX: usize = 64 << 10;
@@ -247,7 +247,13 @@ pub const REQUEST_ARRIVAL_TIMEOUT: Duration = Duration::from_secs(120);
 /// Compressed streams that one gzip message may consist of. Nobody sends more than one, and an empty one costs
 /// microseconds for 20 bytes: 2 MiB of them took half a second.
 pub const GZIP_MEMBERS_MAX: usize = 16;
-/// The longest message that a network thread converts (compresses or decompresses) itself: a millisecond's work.
+/// Bytes of JSON that a request may have for each byte of the longest message. Base64 takes 4/3.
+pub const JSON_BYTES_PER_MESSAGE_BYTE: usize = 2;
+/// Values in the JSON of a request. Parsing takes up to 400 bytes of memory for each.
+pub const JSON_VALUES_MAX: usize = 200_000;
+/// Time for which the unread rest of an HTTP/1 request is discarded, before its connection is closed.
+pub const DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
+/// The longest message that a network thread converts (gzip or JSON) at once: a millisecond's work.
 pub const INLINE_CONVERSION_BYTES_MAX: usize = 32 << 10;
 /// The longest message from which fields of a wrong wire type are taken out. Each field is decoded once for
 /// each message around it, and nobody sends longer ones.

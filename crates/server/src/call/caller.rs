@@ -15,6 +15,8 @@ use std::sync::Arc;
 pub struct Client {
     /// The remote address; `None` on a Unix socket.
     pub address: Option<SocketAddr>,
+    /// Whether the connection is encrypted.
+    pub is_tls: bool,
     /// The common name, possibly empty, if the client has presented a verified certificate.
     pub common_name: Option<Bytes>,
     /// The token that the connection used last, so that it is verified only once.
@@ -27,7 +29,8 @@ impl Client {
     /// Describes the other end of a socket.
     pub fn of(socket: &Socket) -> Arc<Client> {
         let common_name = socket.certificate().map(|it| it.common_name.clone().into());
-        Arc::new(Client { address: socket.remote_address(), common_name, ..Client::default() })
+        let (address, is_tls) = (socket.remote_address(), matches!(socket, Socket::Tls(_)));
+        Arc::new(Client { address, is_tls, common_name, ..Client::default() })
     }
 }
 

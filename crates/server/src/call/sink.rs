@@ -2,6 +2,7 @@
 //! every call with a status.
 
 use crate::call::status;
+use crate::gateway::JsonSink;
 use crate::grpc::GrpcSink;
 use bytes::Bytes;
 use std::task::{Context, Poll};
@@ -54,6 +55,8 @@ pub trait ResponseSink {
 pub enum Transport {
     /// gRPC over HTTP/2.
     Grpc(GrpcSink),
+    /// JSON over HTTP.
+    Json(JsonSink),
     /// Channels, for tests.
     #[cfg(test)]
     Memory(super::memory::MemorySink),
@@ -76,6 +79,7 @@ impl Response {
     pub(super) fn sink(&mut self) -> &mut dyn ResponseSink {
         match &mut self.transport {
             Transport::Grpc(sink) => sink,
+            Transport::Json(sink) => sink,
             #[cfg(test)]
             Transport::Memory(sink) => sink,
         }

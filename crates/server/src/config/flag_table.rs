@@ -109,13 +109,17 @@ pub static FLAGS: &[Flag] = &[
     served(
         "listen-client-http-urls",
         "",
-        "additional URLs that serve only the HTTP endpoints (health, version)",
+        "additional URLs that serve the HTTP endpoints and the JSON gateway, but not gRPC",
     ),
     served(
         "listen-metrics-urls",
         "",
         "additional URLs that serve the HTTP endpoints, even before the member is ready",
     ),
+    served("enable-grpc-gateway", "true", "serve the API as JSON over HTTP, below `/v3/`")
+        .of(ValueType::Switch),
+    served("cors", "", "other origins whose web pages may use the JSON gateway; `*` for all"),
+    served("host-whitelist", "*", "hosts that an HTTP request without TLS may name"),
     served(
         "initial-advertise-peer-urls",
         "http://localhost:2380",
@@ -385,11 +389,8 @@ pub static FLAGS: &[Flag] = &[
     ignored("backend-bbolt-freelist-type", "map"),
     ignored("compaction-batch-limit", "1000").of(ValueType::Integer),
     ignored("compaction-sleep-interval", "10ms").of(ValueType::Duration),
-    ignored("cors", "*"),
-    ignored("host-whitelist", "*"),
     ignored("metrics", "basic"),
     ignored("enable-pprof", "false").off(),
-    ignored("enable-grpc-gateway", "true").of(ValueType::Switch),
     ignored("logger", "zap").of(ValueType::OneOf(&["zap"])),
     ignored("enable-log-rotation", "false").off(),
     ignored("log-rotation-config-json", ""),

@@ -6,6 +6,7 @@ pub mod cluster;
 mod error;
 pub mod flag_table;
 pub mod flags;
+mod http;
 pub mod identity;
 mod local_member;
 mod membership;
@@ -19,6 +20,7 @@ pub mod urls;
 
 pub use addresses::PeerAddresses;
 pub use error::ConfigError;
+pub use http::HttpConfig;
 pub use local_member::LocalMember;
 pub(crate) use membership::founding_cluster;
 pub use settings::{Config, LogConfig, LogOutput};

@@ -6,6 +6,7 @@ use crate::config::backup::{BackupConfig, backup_config};
 use crate::config::cluster::{Cluster, Join};
 use crate::config::error::ConfigError;
 use crate::config::flags::Flags;
+use crate::config::http::HttpConfig;
 use crate::config::membership::{Membership, advertise_peer_urls, read_membership};
 use crate::config::memory::MemoryBudgets;
 use crate::config::space::space_limits;
@@ -34,7 +35,7 @@ pub struct Config {
     pub listen_peer_urls: Vec<Url>,
     /// URLs on which it listens for clients; at least one.
     pub listen_client_urls: Vec<Url>,
-    /// More URLs on which it serves HTTP pages.
+    /// More URLs on which it serves HTTP pages and the gateway.
     pub listen_http_urls: Vec<Url>,
     /// URLs on which it serves HTTP pages even before it serves clients.
     pub listen_metrics_urls: Vec<Url>,
@@ -44,6 +45,8 @@ pub struct Config {
     pub advertise_peer_urls: Option<Vec<Url>>,
     /// The certificates of the client and metrics ports, if any.
     pub(crate) client_tls: Option<Arc<Credentials>>,
+    /// The gateway, and the hosts and origins that may use HTTP.
+    pub(crate) http: HttpConfig,
     /// How clients are identified.
     pub(crate) auth: AuthSettings,
     /// The cluster, as it was known at the start.
@@ -145,6 +148,7 @@ impl Config {
         let network_threads = network_threads(given)?;
         let memory = MemoryBudgets::of_flags(given, request_bytes_max)?;
         let space = space_limits(given, &memory, &mut warnings)?;
+        let advertise_client_urls = advertise_client_urls(given)?;
         Ok(Config {
             data_dir,
             backup: backup_config(given, &mut warnings)?,
@@ -152,7 +156,8 @@ impl Config {
             listen_client_urls: listen_urls(given, "listen-client-urls")?,
             listen_http_urls: listen_urls(given, "listen-client-http-urls")?,
             listen_metrics_urls: listen_urls(given, "listen-metrics-urls")?,
-            advertise_client_urls: advertise_client_urls(given)?,
+            http: HttpConfig::of_flags(given, &advertise_client_urls)?,
+            advertise_client_urls,
             advertise_peer_urls: advertise_peer_urls(given, &cluster)?,
             client_tls: credentials(given, Side::Clients, &mut warnings)?,
             auth: AuthSettings::of_flags(given, &mut warnings).map_err(ConfigError::Conflict)?,

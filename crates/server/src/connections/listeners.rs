@@ -28,8 +28,6 @@ pub struct Listeners {
     pub clients: Vec<Port>,
     /// Unix sockets for clients on this machine.
     pub sockets: Vec<ClientSocket>,
-    /// Ports for HTTP pages.
-    pub pages: Vec<Port>,
     /// Ports for HTTP pages that are served even before clients are.
     pub early_pages: Vec<Port>,
 }
@@ -45,16 +43,14 @@ impl Listeners {
             clients.iter().partition(|url| url.socket_path().is_some());
         let for_peers = (config.addresses.dialer.tls.as_ref(), Protocols::Both);
         let (for_clients, for_pages) = ((tls, Protocols::Both), (tls, Protocols::Http1));
+        let peers = bind(&config.listen_peer_urls, "listen-peer-urls", for_peers, Port::bind)?;
+        let mut clients = bind(clients, "listen-client-urls", for_clients, Port::bind)?;
+        let http_urls = &config.listen_http_urls;
+        clients.extend(bind(http_urls, "listen-client-http-urls", for_pages, Port::bind)?);
         Ok(Listeners {
-            peers: bind(&config.listen_peer_urls, "listen-peer-urls", for_peers, Port::bind)?,
-            clients: bind(clients, "listen-client-urls", for_clients, Port::bind)?,
+            peers,
+            clients,
             sockets: bind(sockets, "listen-client-urls", for_clients, ClientSocket::bind)?,
-            pages: bind(
-                &config.listen_http_urls,
-                "listen-client-http-urls",
-                for_pages,
-                Port::bind,
-            )?,
             early_pages: bind(
                 &config.listen_metrics_urls,
                 "listen-metrics-urls",
@@ -80,9 +76,9 @@ fn bind<'a, T>(
         url.socket_path().is_none() && urls.iter().any(is_twin)
     };
     let named = |url: &&Url| {
-        let tls = credentials.filter(|_| url.is_tls()).map(|it| (Arc::clone(it), protocols));
+        let tls = credentials.filter(|_| url.is_tls()).cloned();
         assert_eq!(tls.is_some(), url.is_tls(), "the settings have certificates for TLS URLs");
-        bind(url, Security { tls, is_tls_optional: has_twin(url) })
+        bind(url, Security { tls, protocols, is_tls_optional: has_twin(url) })
             .map_err(|error| StartError::Bind { url: url.to_string(), flag, error })
     };
     urls.iter().filter(|url| url.is_tls() || !has_twin(url)).map(named).collect()

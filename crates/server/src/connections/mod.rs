@@ -7,3 +7,4 @@ pub mod request_budget;
 pub mod resolver;
 pub mod security;
 pub mod socket;
+pub mod stall;

@@ -11,8 +11,10 @@ const HANDSHAKE_RECORD: u8 = 0x16;
 /// The transport security of a port.
 #[derive(Clone, Debug, Default)]
 pub struct Security {
-    /// The certificates and protocols, if the port has an `https` or `unixs` URL.
-    pub tls: Option<(Arc<Credentials>, Protocols)>,
+    /// The certificates, if the port has an `https` or `unixs` URL.
+    pub tls: Option<Arc<Credentials>>,
+    /// The versions of HTTP that it serves.
+    pub protocols: Protocols,
     /// Whether it has an `http` URL for the same address too.
     pub is_tls_optional: bool,
 }
@@ -20,7 +22,7 @@ pub struct Security {
 impl Security {
     /// Completes the TLS handshake of a new connection, if it needs one. `None` if that fails.
     pub async fn open(self, socket: Socket) -> Option<Socket> {
-        let Some((credentials, protocols)) = self.tls else { return Some(socket) };
+        let Some(credentials) = self.tls else { return Some(socket) };
         if let (true, Socket::Tcp(stream)) = (self.is_tls_optional, &socket) {
             let mut first = [0];
             let peek = tokio::time::timeout(TLS_HANDSHAKE_TIMEOUT, stream.peek(&mut first));
@@ -30,7 +32,7 @@ impl Security {
             }
         }
         // Boxed, so that the task of a plain connection does not carry this future's state.
-        Box::pin(credentials.accept(socket, protocols)).await
+        Box::pin(credentials.accept(socket, self.protocols)).await
     }
 }
 

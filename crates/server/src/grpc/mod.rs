@@ -13,6 +13,8 @@ mod tests;
 mod timeout;
 mod trailers;
 
+pub use frame::too_large;
 pub use response::GrpcSink;
-pub use serving::Server;
-pub use trailers::{head, refuse, success};
+pub use serving::{Server, is_call};
+pub use timeout::timeout;
+pub use trailers::{head, refuse, reject, success};

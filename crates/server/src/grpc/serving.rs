@@ -10,7 +10,7 @@ use bytes::Bytes;
 use h2::RecvStream;
 use h2::server::SendResponse;
 use http::request::Parts;
-use http::{Request, StatusCode};
+use http::{HeaderMap, HeaderValue, Request, StatusCode, header};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -19,7 +19,7 @@ use tonic::Status;
 /// Finds the handler for a path, `/package.Service/Method`, or the reason to reject the call.
 pub type Router<S> = fn(&S, &mut Caller, &str) -> Result<Method<S>, Status>;
 
-/// Serves the gRPC calls of one connection.
+/// Serves the gRPC calls of one connection. The JSON gateway uses its handlers and limits too.
 pub struct Server<S> {
     /// The state that is passed to handlers.
     pub service: Arc<S>,
@@ -57,6 +57,14 @@ impl<S: Send + Sync + 'static> Server<S> {
             Err(status) => call.refuse(&status),
         }
     }
+}
+
+/// Returns whether a request is a call of gRPC. Its content type may name the encoding of messages or have
+/// parameters; `grpc-web` is another protocol.
+pub fn is_call(headers: &HeaderMap) -> bool {
+    let kind = headers.get(header::CONTENT_TYPE).map(HeaderValue::as_bytes);
+    let rest = kind.and_then(|kind| kind.strip_prefix(b"application/grpc"));
+    rest.is_some_and(|rest| matches!(rest.first(), None | Some(b'+' | b';')))
 }
 
 /// Returns the deadline of a request. Fails as etcd does if the request is not valid gRPC, or if its

@@ -1,18 +1,27 @@
-//! HTTP/1 connections, which serve pages only.
+//! HTTP/1 connections.
 
+use super::half_close::{EndOfInput, HalfClosable};
+use super::{Body, pages, whole};
 use crate::api::ApiService;
+use crate::call::Client;
 use crate::connections::accept::LimitedListener;
-use crate::http::pages;
+use crate::connections::socket::Socket;
+use crate::connections::stall::Stall;
+use crate::gateway::RequestBody;
+use crate::grpc;
 use crate::limits::CLIENT_HANDSHAKE_TIMEOUT;
-use http::Request;
-use http_body_util::Full;
+use coalescing_socket::Coalescing;
+use futures_util::future::Either;
+use http::{Method, Request, Response};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use std::convert::Infallible;
+use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 use tracing::debug;
@@ -25,38 +34,68 @@ pub async fn serve_port(
 ) {
     loop {
         let (incoming, _, permit) = listener.next().await;
-        let (service, stop) = (Arc::clone(&service), stop.clone());
+        let (service, mut stop) = (Arc::clone(&service), stop.clone());
         tokio::spawn(async move {
             if let Some(socket) = incoming.open().await {
-                serve(service, socket, stop).await;
+                let service = &service;
+                let page = |request| async move { whole(pages::answer(service, &request).await) };
+                let stop = async { _ = stop.wait_for(|stop| *stop).await };
+                serve(socket, Some(CLIENT_HANDSHAKE_TIMEOUT), stop, page).await;
             }
             drop(permit);
         });
     }
 }
 
-/// Serves HTTP pages until the connection ends, or until the member stops: then a request under way is
-/// finished and no other accepted.
-pub async fn serve(
-    service: Arc<ApiService>,
-    socket: impl AsyncRead + AsyncWrite + Unpin + 'static,
-    mut stop: watch::Receiver<bool>,
+/// Serves the pages and the gateway on a client's connection.
+pub async fn serve_client(
+    server: &grpc::Server<ApiService>,
+    client: &Arc<Client>,
+    socket: Coalescing<Socket>,
+    stop: impl Future<Output = ()>,
 ) {
-    let service = service_fn(move |request: Request<Incoming>| {
-        let service = Arc::clone(&service);
-        async move {
-            let page = pages::answer(&service, &request).await;
-            Ok::<_, Infallible>(page.map(Full::new))
+    let (budget, mut stall) = (&server.budget, Stall::new(socket.taken()));
+    let answer = |request: Request<Incoming>| {
+        super::serve(server, client, request.map(|body| RequestBody::Http1(Some(body))))
+    };
+    // Closing an idle connection would race with a pool's next POST, which no client retries.
+    let mut served = pin!(serve(socket, None, stop, answer));
+    poll_fn(|context| {
+        budget.register_task(context.waker());
+        if budget.has_waiting() {
+            budget.wake_task_when_room();
+            budget.resume_waiting();
         }
+        let served = served.as_mut().poll(context);
+        if served.is_ready() { served } else { stall.poll_stalled(budget, context) }
+    })
+    .await;
+    budget.close();
+}
+
+/// Serves a connection until it ends, or sends no complete request head for `idle_max`. Once `stop`
+/// is ready, it finishes the request in flight and accepts no other.
+async fn serve<F: Future<Output = Response<Body>>>(
+    socket: impl AsyncRead + AsyncWrite + Unpin + 'static,
+    idle_max: Option<Duration>,
+    stop: impl Future<Output = ()>,
+    answer: impl Fn(Request<Incoming>) -> F,
+) {
+    let end = Arc::new(EndOfInput::default());
+    let socket = TokioIo::new(HalfClosable(socket, Arc::clone(&end)));
+    let service = service_fn(|request: Request<Incoming>| {
+        let response = match *request.method() {
+            Method::POST => Either::Left(answer(request)),
+            _ => Either::Right(Arc::clone(&end).hidden_during(answer(request))),
+        };
+        async { Ok::<_, Infallible>(response.await) }
     });
     let mut builder = http1::Builder::new();
-    builder.timer(TokioTimer::new()).header_read_timeout(CLIENT_HANDSHAKE_TIMEOUT);
-    // A client may close its half of the connection after its request, and is answered all the same.
-    builder.half_close(true);
-    let mut connection = pin!(builder.serve_connection(TokioIo::new(socket), service));
+    builder.timer(TokioTimer::new()).header_read_timeout(idle_max);
+    let mut connection = pin!(builder.serve_connection(socket, service));
     let ended = tokio::select! {
         ended = connection.as_mut() => Some(ended),
-        () = async { let _ = stop.wait_for(|stop| *stop).await; } => None,
+        () = stop => None,
     };
     let ended = match ended {
         Some(ended) => ended,

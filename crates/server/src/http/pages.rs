@@ -1,6 +1,7 @@
 //! The pages over plain HTTP: health, version and status.
 
 use crate::api::{API_VERSION, ApiService, alarm_type};
+use crate::http::{JSON, TEXT, response};
 use bytes::Bytes;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use replica::{Alarm, AlarmCause, AlarmKind};
@@ -114,11 +115,11 @@ pub async fn answer<B>(service: &ApiService, request: &Request<B>) -> Response<B
     };
     let known = checks.is_some() || matches!(path, "/version" | "/health" | "/status");
     if !known {
-        return page(StatusCode::NOT_FOUND, TEXT, "404 page not found\n".to_owned());
+        return response(StatusCode::NOT_FOUND, TEXT, "404 page not found\n".to_owned());
     }
     if request.method() != Method::GET {
         let mut refused =
-            page(StatusCode::METHOD_NOT_ALLOWED, TEXT, "Method Not Allowed\n".to_owned());
+            response(StatusCode::METHOD_NOT_ALLOWED, TEXT, "Method Not Allowed\n".to_owned());
         refused.headers_mut().insert(header::ALLOW, HeaderValue::from_static("GET"));
         return refused;
     }
@@ -160,7 +161,7 @@ fn status(service: &ApiService) -> Response<Bytes> {
         ("dropped_messages", dropped.into()),
         ("version", env!("CARGO_PKG_VERSION").into()),
     ]) + "\n";
-    page(StatusCode::OK, JSON, text)
+    response(StatusCode::OK, JSON, text)
 }
 
 /// Returns all checks, or the one that is named after the slash.
@@ -180,7 +181,7 @@ fn version() -> Response<Bytes> {
         ("storage", API_VERSION.into()),
         ("raft-kv", env!("CARGO_PKG_VERSION").into()),
     ]);
-    page(StatusCode::OK, JSON, text)
+    response(StatusCode::OK, JSON, text)
 }
 
 async fn health(service: &ApiService, query: &Query<'_>) -> Response<Bytes> {
@@ -199,7 +200,7 @@ async fn health(service: &ApiService, query: &Query<'_>) -> Response<Bytes> {
         ("health", reason.is_none().to_string().into()),
         ("reason", reason.unwrap_or_default().into()),
     ]);
-    page(status, TEXT, text)
+    response(status, TEXT, text)
 }
 
 /// Serializes an object with its fields in the given order; `serde_json::Map` would sort them.
@@ -230,21 +231,11 @@ async fn run_checks(
     }
     if sound {
         let lines = if query.verbose { lines } else { String::new() };
-        page(StatusCode::OK, TEXT, lines + "ok\n")
+        response(StatusCode::OK, TEXT, lines + "ok\n")
     } else {
         let name = root.trim_start_matches('/');
-        page(StatusCode::SERVICE_UNAVAILABLE, TEXT, format!("{lines}{name} check failed\n"))
+        response(StatusCode::SERVICE_UNAVAILABLE, TEXT, format!("{lines}{name} check failed\n"))
     }
-}
-
-const TEXT: &str = "text/plain; charset=utf-8";
-const JSON: &str = "application/json";
-
-fn page(status: StatusCode, kind: &'static str, text: String) -> Response<Bytes> {
-    let mut response = Response::new(Bytes::from(text));
-    *response.status_mut() = status;
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
-    response
 }
 
 #[cfg(test)]

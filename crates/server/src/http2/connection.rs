@@ -4,33 +4,36 @@
 use crate::call::{metadata_bytes, status};
 use crate::connections::budget::ConnectionBudget;
 use crate::connections::socket::Socket;
+use crate::connections::stall::Stall;
 use crate::grpc;
 use crate::http2::header_filter::HeaderFilter;
 use crate::limits::{
-    ADVERTISED_METADATA_BYTES, CLIENT_HANDSHAKE_TIMEOUT, CONNECTION_STALL_TIMEOUT,
-    CONNECTION_WINDOW_BYTES, LOCAL_RESETS_MAX, METADATA_BYTES_MAX, PING_INTERVAL_MAX,
-    STREAM_WINDOW_BYTES, UNACCEPTED_RESETS_MAX, UNREAD_FRAMES_BYTES_MAX, WAITING_CALLS_MIN,
-    WAITING_METADATA_BYTES_MAX,
+    ADVERTISED_METADATA_BYTES, CLIENT_HANDSHAKE_TIMEOUT, CONNECTION_WINDOW_BYTES, LOCAL_RESETS_MAX,
+    METADATA_BYTES_MAX, PING_INTERVAL_MAX, STREAM_WINDOW_BYTES, UNACCEPTED_RESETS_MAX,
+    UNREAD_FRAMES_BYTES_MAX, WAITING_CALLS_MIN, WAITING_METADATA_BYTES_MAX,
 };
 use bytes::Bytes;
 use coalescing_socket::Coalescing;
 use h2::server::{Builder, Connection, SendResponse};
 use h2::{Ping, PingPong, RecvStream};
-use http::Request;
+use http::{Request, StatusCode};
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::task::{Context, Poll, Waker, ready};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use tokio::time::{Instant, Sleep};
 use tonic::Status;
 use tracing::debug;
 
 /// Calls that never wait for room, because their responses are counted apart.
-const STREAMED_PATHS: [&str; 2] =
-    ["/etcdserverpb.Lease/LeaseKeepAlive", "/etcdserverpb.Watch/Watch"];
+const STREAMED_PATHS: [&str; 4] = [
+    "/etcdserverpb.Lease/LeaseKeepAlive",
+    "/etcdserverpb.Watch/Watch",
+    "/v3/lease/keepalive",
+    "/v3/watch",
+];
 
 /// Settings of a client's connection.
 #[derive(Clone, Copy)]
@@ -67,10 +70,10 @@ pub async fn serve(
     let pings = connection.ping_pong().expect("it is asked for once");
     let mut keep_alive = KeepAlive::new(pings, limits.keepalive_interval, limits.keepalive_timeout);
     let take = |(request, mut respond): ReceivedRequest| match refusal(&request, budget) {
-        Some(status) => grpc::refuse(&mut respond, &status),
+        Some(status) => refuse(&request, &mut respond, &status),
         None => serve_request(request, respond),
     };
-    let mut stall = Stall { taken, before: 0, due: None };
+    let mut stall = Stall::new(taken);
     let (mut waiting, mut purge_at) = (VecDeque::new(), WAITING_CALLS_MIN);
     let (mut more, mut window) = (true, CONNECTION_WINDOW_BYTES);
     while more {
@@ -127,6 +130,13 @@ fn refusal(request: &Request<RecvStream>, budget: &ConnectionBudget) -> Option<S
         .then(|| status::metadata_too_large(METADATA_BYTES_MAX))
 }
 
+/// Refuses a request. gRPC's status 200 would tell any other client that it has succeeded.
+fn refuse(request: &Request<RecvStream>, respond: &mut SendResponse<Bytes>, status: &Status) {
+    let is_call = grpc::is_call(request.headers());
+    let http_status = if is_call { StatusCode::OK } else { StatusCode::TOO_MANY_REQUESTS };
+    grpc::reject(respond, http_status, status);
+}
+
 /// Takes requests while there is room, so that the answers to those that arrived together leave
 /// together. Of the last `arrived` ones, also takes those that need no room, and refuses those with too
 /// much metadata to wait.
@@ -144,7 +154,7 @@ fn take_waiting(
         if STREAMED_PATHS.contains(&request.uri().path()) {
             take((request, respond));
         } else if metadata_bytes(request.headers()) > WAITING_METADATA_BYTES_MAX {
-            grpc::refuse(&mut respond, &status::busy());
+            refuse(&request, &mut respond, &status::busy());
         } else {
             waiting.push_back((request, respond));
         }
@@ -180,37 +190,6 @@ fn poll_all(
             Poll::Pending => {
                 budget.wake_task_when_room();
                 return if budget.has_room() { Poll::Ready(true) } else { Poll::Pending };
-            }
-        }
-    }
-}
-
-/// Notices a client that has answers to take, and takes none.
-struct Stall {
-    /// Bytes that the socket has taken: the counter, and its value at the last look.
-    taken: Arc<AtomicU64>,
-    before: u64,
-    /// Time of the next look; none while there is nothing to take.
-    due: Option<Pin<Box<Sleep>>>,
-}
-
-impl Stall {
-    /// Ready when the client has stalled.
-    fn poll_stalled(&mut self, budget: &ConnectionBudget, context: &mut Context<'_>) -> Poll<()> {
-        loop {
-            let Some(due) = &mut self.due else {
-                if budget.unsent() == 0 {
-                    return Poll::Pending;
-                }
-                self.before = self.taken.load(Ordering::Relaxed);
-                self.due = Some(Box::pin(tokio::time::sleep(CONNECTION_STALL_TIMEOUT)));
-                continue;
-            };
-            ready!(due.as_mut().poll(context));
-            self.due = None;
-            if budget.unsent() > 0 && self.taken.load(Ordering::Relaxed) == self.before {
-                debug!("closing a client connection that reads no responses");
-                return Poll::Ready(());
             }
         }
     }

@@ -9,7 +9,6 @@ use crate::config::urls::Url;
 use crate::connections::accept::LimitedListener;
 use crate::connections::listeners::{ClientSocket, Port};
 use crate::dispatch;
-use crate::http::http1;
 use crate::limits::{DRAIN_TIMEOUT, JOIN_WARNING_INTERVAL};
 use crate::os::exit::fatal;
 use crate::os::open_files::{ConnectionKind, FileBudget};
@@ -206,7 +205,6 @@ impl Running {
     pub(super) fn serve(
         mut self,
         (clients, sockets): (Vec<Port>, Vec<ClientSocket>),
-        pages: Vec<Port>,
         files: &FileBudget,
         (handles, watching): (Vec<PendingHandle>, &Arc<WatchingThreads>),
         stopped: &watch::Receiver<bool>,
@@ -238,11 +236,6 @@ impl Running {
             }
             for socket in sockets {
                 tasks.push(accept_later(service, socket.accept(files.clone(), senders.clone())));
-            }
-            for listener in pages {
-                let listener = LimitedListener::new(listener, ConnectionKind::Pages, files)?;
-                let pages = http1::serve_port(listener, Arc::clone(service), stopped.clone());
-                tasks.push(accept_later(service, pages));
             }
             Ok::<_, io::Error>(())
         })?;

@@ -96,8 +96,8 @@ pub(super) fn start_with_lock(
     #[rustfmt::skip]
     let running =
         Running { service, outgoing, inbox, stop, control, node, disk, disk_work, checkpoints, backup, file_check, networks: Vec::new(), accept_tasks };
-    let (clients, pages) = ((listeners.clients, listeners.sockets), listeners.pages);
-    let running = running.serve(clients, pages, &files, (handles, &watching), &stopped)?;
+    let clients = (listeners.clients, listeners.sockets);
+    let running = running.serve(clients, &files, (handles, &watching), &stopped)?;
     moving::spawn(&running, new_urls);
     wait_until_ready(running, &loss, cancelled)
 }

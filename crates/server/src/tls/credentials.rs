@@ -28,9 +28,10 @@ static FAILURES: RecentWarnings = RecentWarnings::new();
 const PEER_BUFFER_BYTES: Option<usize> = Some(2 * PEER_HELD_BYTES_MAX);
 
 /// The application protocols that a port offers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Protocols {
     /// HTTP/2 and HTTP/1.1.
+    #[default]
     Both,
     /// HTTP/1.1 alone.
     Http1,

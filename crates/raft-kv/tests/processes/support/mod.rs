@@ -4,6 +4,7 @@ pub mod answers;
 pub mod archive;
 pub mod cluster;
 pub mod comparison;
+pub mod http1;
 pub mod http2;
 pub mod kv;
 pub mod network;

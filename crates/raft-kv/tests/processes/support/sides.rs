@@ -172,7 +172,7 @@ fn seen(
 }
 
 /// Updates the revision that the program assumes: every answer starts with a header.
-fn note(program: &mut Program, step: &Step, answer: &Answered) {
+pub fn note(program: &mut Program, step: &Step, answer: &Answered) {
     let Ok(answer) = answer else { return };
     if let Some(header) =
         pb::CompactionResponse::decode(answer.clone()).ok().and_then(|answer| answer.header)

@@ -1,0 +1,210 @@
+//! The JSON gateway: streams, limits, tokens, origins, and both versions of HTTP.
+
+use std::net::Shutdown;
+
+use bytes::Bytes;
+use serde_json::{Value, json};
+
+use crate::support::block_on;
+use crate::support::cluster::{Cluster, Kind, free_port};
+use crate::support::http1::{Http, base64};
+use crate::support::store::until;
+
+async fn member(flags: &[&str]) -> (Cluster, String) {
+    let cluster = Cluster::start(Kind::RaftKv, 1, flags).await;
+    let endpoint = cluster.members[0].endpoint();
+    (cluster, endpoint)
+}
+
+fn put(key: &str, value: impl AsRef<[u8]>) -> Value {
+    json!({"key": base64(key), "value": base64(value)})
+}
+
+fn keys(http: &mut Http) -> Value {
+    http.ok("/v3/kv/range", json!({"key": "AA==", "range_end": "AA==", "count_only": true}))["count"]
+        .take()
+}
+
+#[test]
+fn streams_send_each_line_at_once_while_their_request_is_open() {
+    block_on(async {
+        let (_cluster, endpoint) = member(&[]).await;
+        let [mut http, mut watch, mut observe] = [(); 3].map(|()| Http::new(&endpoint));
+        watch.write("POST /v3/watch HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n");
+        for (id, key) in [(1, "a"), (2, "b")] {
+            let create =
+                json!({"create_request": {"key": base64(key), "watch_id": id}}).to_string();
+            watch.write(&format!("{:x}\r\n{create}\r\n", create.len()));
+            assert!(id > 1 || watch.status() == 200);
+            assert_eq!(watch.line()["result"]["created"], true);
+            // The second one is long enough to be converted in pieces.
+            let value = vec![0xfb; 1 + (id - 1) * 1_000_000];
+            http.ok("/v3beta/kv/put", put(key, &value));
+            assert!(watch.line()["result"]["events"][0]["kv"]["value"] == base64(value));
+        }
+
+        http.ok("/v3/lease/grant", json!({"ID": 7, "TTL": 600}));
+        let campaign = json!({"name": base64("e"), "lease": 7, "value": base64("first")});
+        let leader = http.ok("/v3/election/campaign", campaign)["leader"].take();
+        observe.send("POST /v3/election/observe", json!({"name": base64("e")}));
+        assert_eq!(observe.status(), 200);
+        assert_eq!(observe.line()["result"]["kv"]["value"], base64("first"));
+        http.ok("/v3/election/proclaim", json!({"leader": leader, "value": base64("second")}));
+        assert_eq!(observe.line()["result"]["kv"]["value"], base64("second"));
+
+        watch.write("3\r\n[1]\r\n");
+        assert_eq!(watch.line()["error"]["code"], 3);
+        assert_eq!(watch.body(), "");
+    });
+}
+
+#[test]
+fn closed_connection_cancels_a_call_but_not_a_health_check() {
+    block_on(async {
+        let (_cluster, endpoint) = member(&[]).await;
+        let [mut holder, mut waiter, mut probe] = [(); 3].map(|()| Http::new(&endpoint));
+        for (lease, http) in [(1, &mut holder), (2, &mut waiter)] {
+            http.ok("/v3/lease/grant", json!({"ID": lease, "TTL": 600}));
+        }
+        holder.ok("/v3/lock/lock", json!({"name": base64("l"), "lease": 1}));
+        waiter.send("POST /v3/lock/lock", json!({"name": base64("l"), "lease": 2}));
+        until("the waiter is queued", async || keys(&mut Http::new(&endpoint)) == "2").await;
+        drop(waiter);
+        until("the waiter has left", async || keys(&mut Http::new(&endpoint)) == "1").await;
+
+        probe.send("GET /health", "");
+        probe.socket.get_ref().shutdown(Shutdown::Write).unwrap();
+        assert_eq!(probe.status(), 200);
+    });
+}
+
+#[test]
+fn bad_requests_are_refused_and_leave_the_connection_usable() {
+    block_on(async {
+        let (_cluster, endpoint) = member(&["--max-request-bytes=100000"]).await;
+        let mut http = Http::new(&endpoint);
+        for (body, expected, text) in [
+            ("{\"key\":\"YQ==\"".to_owned(), 400, "unexpected EOF"),
+            ("{'key':1}".to_owned(), 400, "line 1 column 2"),
+            (format!("{{\"x\":{}", "[".repeat(100_000)), 400, "nested more than 127"),
+            (json!({"lease": "x".repeat(9000), "prev_kv": 1}).to_string(), 400, "invalid JSON"),
+            (put("k", vec![0; 200_000]).to_string(), 400, "request is too large"),
+            (put("k", vec![0; 700_000]).to_string(), 429, "larger than max"),
+            (put("k", vec![0; 6_000_000]).to_string(), 413, "--max-request-bytes"),
+            (format!("{{\"x\":[{}0]}}", "0,".repeat(200_000)), 413, "200000 values"),
+        ] {
+            let (status, error) = http.post("/v3/kv/put", &body);
+            let message = error["message"].as_str().unwrap();
+            assert!(status == expected && message.contains(text), "{status}: {message}");
+        }
+        assert_eq!(keys(&mut http), Value::Null);
+
+        http.write("POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nContent-Length: 9000000000\r\n\r\n");
+        assert_eq!(http.status(), 413, "it does not wait for the body");
+    });
+}
+
+#[test]
+fn calls_need_the_tokens_and_permissions_of_grpc() {
+    block_on(async {
+        let (_cluster, endpoint) = member(&["--bcrypt-cost=4"]).await;
+        let mut anonymous = Http::new(&endpoint);
+        for name in ["root", "reader"] {
+            anonymous.ok("/v3/auth/user/add", json!({"name": name, "password": "secret"}));
+            anonymous.ok("/v3/auth/role/add", json!({"name": name}));
+            anonymous.ok("/v3/auth/user/grant", json!({"user": name, "role": name}));
+        }
+        let permission = json!({"permType": "READ", "key": base64("k")});
+        anonymous.ok("/v3/auth/role/grant", json!({"name": "reader", "perm": permission}));
+        anonymous.ok("/v3/auth/enable", "");
+        let login = json!({"name": "reader", "password": "secret"});
+        let token = anonymous.ok("/v3/auth/authenticate", login)["token"].take();
+        assert_eq!(anonymous.post("/v3/kv/range", put("k", "")).0, 400);
+        for header in ["Authorization: ", "Authorization: Bearer ", "Grpc-Metadata-Token: "] {
+            let mut http =
+                Http::new(&endpoint).with(&(header.to_owned() + token.as_str().unwrap()));
+            http.ok("/v3/kv/range", put("k", ""));
+            assert_eq!(http.post("/v3/kv/put", put("k", "v")).0, 403);
+            let (status, error) = http.post("/v3/maintenance/snapshot", "");
+            assert_eq!((status, &error["error"]["code"]), (403, &json!(7)));
+        }
+        let mut expired = Http::new(&endpoint).with("Authorization: old");
+        assert_eq!(expired.post("/v3/kv/put", put("k", vec![0; 1_000_000])).0, 401);
+    });
+}
+
+#[test]
+fn foreign_origins_and_hosts_change_nothing() {
+    block_on(async {
+        let (_cluster, endpoint) =
+            member(&["--cors=https://ui.test", "--host-whitelist=127.0.0.1"]).await;
+        let mut foreign = Http::new(&endpoint).with("Origin: https://other.test");
+        assert_eq!(foreign.post("/v3/kv/put", put("foreign", "")).0, 403);
+        assert!(!foreign.head.contains("access-control"), "{}", foreign.head);
+        let mut rebound = Http::new(&endpoint);
+        rebound.headers = "Host: rebound.test\r\n".to_owned();
+        rebound.send("POST /v3/kv/put", put("rebound", ""));
+        assert_eq!(rebound.status(), 421);
+
+        let mut listed = Http::new(&endpoint).with("Origin: https://ui.test");
+        listed.send("OPTIONS /v3/kv/put", "");
+        assert_eq!((listed.status(), listed.body()), (200, String::new()));
+        assert!(listed.head.contains("access-control-allow-origin: https://ui.test\r\n"));
+        listed.ok("/v3/kv/put", put("listed", ""));
+        assert_eq!(keys(&mut listed), "1");
+    });
+}
+
+#[test]
+fn gateway_is_served_on_http_urls_but_not_on_metrics_urls_or_when_disabled() {
+    block_on(async {
+        let status = |endpoint: &str| {
+            let mut http = Http::new(endpoint);
+            http.send("POST /v3/maintenance/status", "");
+            http.status()
+        };
+        let [http, metrics] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
+        let http_urls = format!("--listen-client-http-urls=http://{http}");
+        let metrics_urls = format!("--listen-metrics-urls=http://{metrics}");
+        let (_cluster, _) = member(&[&http_urls, &metrics_urls]).await;
+        assert_eq!((status(&http), status(&metrics)), (200, 404));
+        assert!(!crate::support::kv::answers(&http).await, "it serves no gRPC");
+        let (_cluster, endpoint) = member(&["--enable-grpc-gateway=false"]).await;
+        assert_eq!(status(&endpoint), 404);
+    });
+}
+
+/// The requests exceed the connection's window together, and the response that of its stream.
+#[test]
+fn http2_carries_many_large_calls_at_once() {
+    block_on(async {
+        let (_cluster, endpoint) = member(&[]).await;
+        let socket = tokio::net::TcpStream::connect(&endpoint).await.unwrap();
+        let (client, connection) = h2::client::handshake(socket).await.unwrap();
+        tokio::spawn(connection);
+        let post = |path: &str, body: Value| {
+            let request = http::Request::post(format!("http://{endpoint}{path}")).body(()).unwrap();
+            let (response, mut stream) = client.clone().send_request(request, false).unwrap();
+            stream.send_data(Bytes::from(body.to_string()), true).unwrap();
+            tokio::spawn(async move {
+                let (head, mut body) = response.await.unwrap().into_parts();
+                let mut json = Vec::new();
+                while let Some(part) = body.data().await.transpose().unwrap() {
+                    body.flow_control().release_capacity(part.len()).unwrap();
+                    json.extend(part);
+                }
+                assert_eq!(head.status, 200, "{}", String::from_utf8_lossy(&json));
+                serde_json::from_slice::<Value>(&json).unwrap()
+            })
+        };
+        let value = vec![7; 300_000];
+        let puts: Vec<_> =
+            (0..20).map(|key| post("/v3/kv/put", put(&key.to_string(), &value))).collect();
+        for put in puts {
+            put.await.unwrap();
+        }
+        let all = post("/v3/kv/range", json!({"key": "AA==", "range_end": "AA=="})).await.unwrap();
+        let (kvs, value) = (all["kvs"].as_array().unwrap(), base64(value));
+        assert!(kvs.len() == 20 && kvs.iter().all(|kv| kv["value"] == value));
+    });
+}
