@@ -69,6 +69,7 @@ pub use file_report::{FileReport, report_on_file};
 pub use moment::{Moment, local_time, parse_time};
 pub use progress::Progress;
 use session::Session;
+pub use signals::exit_signals;
 pub use snapshot::save_snapshot;
 pub use spelling::{UNSUPPORTED_COMMANDS, full_command_name, normalize};
 pub use stdio::{print, print_error};
