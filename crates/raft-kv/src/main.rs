@@ -5,6 +5,7 @@ mod cert;
 mod directory_state;
 mod doctor;
 mod inspect;
+mod kv_hash;
 mod playground;
 mod recover;
 #[cfg(test)]

@@ -1,9 +1,10 @@
 //! The commands `snapshot` and `hashkv`, with the flags of etcdctl and etcdutl.
 
+use crate::kv_hash::kv_hash;
 use crate::restore::Target;
 use clap::builder::BoolishValueParser;
 use cli::{FileReport, Global, Progress};
-use replica::{Dataset, KvHash};
+use replica::Dataset;
 use snapshot::{Contents, HashCheck};
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -80,12 +81,10 @@ pub fn hash_kv(HashKv { file, rev }: &HashKv, global: &Global) -> ExitCode {
         let view = load(file, HashCheck::IfPresent)?.store.view();
         let (current, compacted) = (view.revision().0, view.compacted());
         let revision = rev.filter(|rev| *rev != 0).unwrap_or(current);
-        let versions = view.versions(revision).map_err(|_| {
+        let hash = kv_hash(&view, revision).map_err(|_| {
             format!("the file has revisions {} to {current}; change --rev", compacted.max(1))
         })?;
-        let mut hash = KvHash::default();
-        versions.for_each(|(sub_revision, change)| hash.add(sub_revision, &change));
-        Ok(FileReport::HashKv { hash: hash.value(), revision, compacted })
+        Ok(FileReport::HashKv { hash, revision, compacted })
     })
 }
 

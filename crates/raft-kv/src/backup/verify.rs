@@ -1,10 +1,11 @@
 //! The command `backup verify`.
 
 use super::source::{ArchiveUrl, show_progress};
+use crate::kv_hash::kv_hash;
 use crate::restore::{Interrupt, write_directory};
 use archive::{History, Loaded};
 use cli::Global;
-use replica::{Dataset, KvHash, Storage};
+use replica::{Dataset, Storage};
 use serde_json::json;
 use server::RestoreTarget;
 use std::fs::Permissions;
@@ -124,8 +125,6 @@ fn write_and_open(dataset: Dataset, path: &Path, interrupt: &Interrupt) -> Resul
 
 /// Returns the revision and the hash that `endpoint hashkv` would print.
 fn hash_kv(view: &View) -> (Revision, u32) {
-    let versions = view.versions(view.revision().0).expect("the current revision is readable");
-    let mut hash = KvHash::default();
-    versions.for_each(|(sub_revision, change)| hash.add(sub_revision, &change));
-    (view.revision(), hash.value())
+    let revision = view.revision();
+    (revision, kv_hash(view, revision.0).expect("the current revision is readable"))
 }
