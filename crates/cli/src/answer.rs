@@ -15,6 +15,7 @@ pub(crate) enum Format {
     Json,
     Fields,
     Table,
+    Protobuf,
 }
 
 impl Format {
@@ -24,6 +25,7 @@ impl Format {
             "json" => Ok(Format::Json),
             "fields" => Ok(Format::Fields),
             "table" => Ok(Format::Table),
+            "protobuf" => Ok(Format::Protobuf),
             _ => Err(Failure::feature("unsupported output format")),
         }
     }

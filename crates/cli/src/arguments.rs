@@ -34,8 +34,8 @@ pub struct Global {
     #[arg(long, global = true, value_parser = parse_duration, value_name = "DURATION", help_heading = "Global options")]
     pub(crate) command_timeout: Option<Duration>,
 
-    /// Output format: simple, json, fields, or table for commands that print rows [default:
-    /// $ETCDCTL_WRITE_OUT or simple]
+    /// Output format: simple, json, fields, protobuf, or table for commands that print rows
+    /// [default: $ETCDCTL_WRITE_OUT or simple]
     #[arg(
         long,
         short = 'w',

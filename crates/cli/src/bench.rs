@@ -39,6 +39,9 @@ pub(crate) async fn run(session: &Session, bench: Bench) -> Result<(), Failure> 
     if matches!(session.format, Format::Fields) {
         return Err(Failure::feature("fields not supported as output format"));
     }
+    if session.format == Format::Protobuf {
+        return Err(crate::protobuf::unsupported());
+    }
     let endpoints = targets(session, &bench).await?;
     let local = tokio::task::LocalSet::new();
     let connections = local.run_until(connect(session, &endpoints, &bench)).await?;

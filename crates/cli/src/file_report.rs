@@ -7,7 +7,7 @@ use crate::arguments::Global;
 use crate::environment::Environment;
 use crate::failure::Failure;
 use crate::table::{Table, size};
-use crate::{session, stdio};
+use crate::{protobuf, session, stdio};
 
 /// The result of a command that reads a snapshot file.
 #[derive(Clone, Debug)]
@@ -43,6 +43,9 @@ pub fn report_on_file(
     read: impl FnOnce() -> Result<FileReport, String>,
 ) -> ExitCode {
     let printed = session::format(global, &Environment::read()).and_then(|format| {
+        if format == Format::Protobuf {
+            return Err(protobuf::unsupported());
+        }
         stdio::print(read().map_err(Failure::error)?.render(format))
             .map_err(|error| Failure::error(format!("cannot write to standard output: {error}")))
     });
@@ -53,6 +56,7 @@ impl FileReport {
     fn render(&self, format: Format) -> String {
         match (format, self) {
             (Format::Simple, _) => self.table().rows[0].join(", ") + "\n",
+            (Format::Protobuf, _) => unreachable!("refused before the file is read"),
             (Format::Table, _) => self.table().draw(),
             (Format::Json, FileReport::Status { hash, revision, keys, bytes, version }) => format!(
                 "{{\"hash\":{hash},\"revision\":{revision},\"totalKey\":{keys},\

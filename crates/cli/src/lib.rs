@@ -46,6 +46,7 @@ mod output;
 mod password;
 mod past;
 mod progress;
+mod protobuf;
 mod security;
 mod session;
 mod signals;

@@ -1,5 +1,6 @@
 //! The commands member and move-leader.
 
+use prost::Message;
 use proto::etcdserverpb::{self as pb, MemberListResponse};
 use raft_kv_client::{Client, Error};
 
@@ -57,10 +58,11 @@ pub(crate) async fn move_leader(session: &Session, member: &str) -> Result<(), F
         let Ok(asked) = session.client_of(endpoint) else { continue };
         let Ok(pb::StatusResponse { header, leader, .. }) = asked.status().await else { continue };
         if header.is_some_and(|header| header.member_id == leader) {
-            asked.move_leader(target).await?;
+            let response = asked.move_leader(target).await?;
             return session.print(match session.format {
-                Format::Json => json::to_line(&json::Object::default()),
-                _ => format!("Leadership transferred from {leader:x} to {target:x}\n"),
+                Format::Json => json::to_line(&json::Object::default()).into(),
+                Format::Protobuf => response.encode_to_vec(),
+                _ => format!("Leadership transferred from {leader:x} to {target:x}\n").into(),
             });
         }
     }
@@ -76,7 +78,11 @@ async fn add(
     check_format(session)?;
     let (client, advertised) = (session.client()?, peer_urls.join(","));
     let answer = client.member_add(peer_urls, is_learner).await;
-    let pb::MemberAddResponse { header, member, members } = explained(&client, answer).await?;
+    let response = explained(&client, answer).await?;
+    if session.format == Format::Protobuf {
+        return session.print(response.encode_to_vec());
+    }
+    let pb::MemberAddResponse { header, member, members } = response;
     let (added, list) = (member.unwrap_or_default(), MemberListResponse { header, members });
     let done = if is_learner { "added as learner to" } else { "added to" };
     print_change(session, (added.id, done), &list, Some(&added))?;
@@ -102,15 +108,17 @@ fn print_change(
 ) -> Result<(), Failure> {
     let cluster = list.header.unwrap_or_default().cluster_id;
     session.print(match session.format {
-        Format::Json => json::to_line(&json::members(list, added, session.hex)),
-        _ => format!("Member {id:16x} {done} cluster {cluster:16x}\n"),
+        Format::Json => json::to_line(&json::members(list, added, session.hex)).into(),
+        // The responses to a removal, an update and a promotion have the fields of a list.
+        Format::Protobuf => list.encode_to_vec(),
+        _ => format!("Member {id:16x} {done} cluster {cluster:16x}\n").into(),
     })
 }
 
 /// Refuses a format in which a change cannot be printed, before anything is changed.
 fn check_format(session: &Session) -> Result<(), Failure> {
     match session.format {
-        Format::Simple | Format::Json => Ok(()),
+        Format::Simple | Format::Json | Format::Protobuf => Ok(()),
         Format::Fields => Err(Failure::feature("fields not supported as output format")),
         Format::Table => Err(Failure::feature("table not supported as output format")),
     }

@@ -37,6 +37,7 @@ pub(crate) async fn show(session: &Session) -> Result<(), Failure> {
             json::to_line(&members.collect::<Vec<_>>())
         }
         Format::Fields => return Err(Failure::feature("fields not supported as output format")),
+        Format::Protobuf => return Err(crate::protobuf::unsupported()),
     })
 }
 

@@ -2,7 +2,7 @@
 
 use crate::answer::{Answer, Format, Style};
 use crate::failure::Failure;
-use crate::{fields, json, simple, table};
+use crate::{fields, json, protobuf, simple, table};
 
 impl Answer<'_> {
     pub(crate) fn render(&self, style: Style) -> Result<Vec<u8>, Failure> {
@@ -11,6 +11,7 @@ impl Answer<'_> {
             Format::Json => Ok(json::render(self, style.hex).into_bytes()),
             Format::Fields => Ok(fields::render(self, style.hex).into_bytes()),
             Format::Table => table::render(self).map(String::into_bytes),
+            Format::Protobuf => protobuf::render(self),
         }
     }
 }

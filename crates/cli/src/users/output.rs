@@ -2,9 +2,10 @@
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use go_values::quote;
+use prost::Message;
 use proto::etcdserverpb::{
-    AuthRoleGetResponse, AuthRoleListResponse, AuthStatusResponse, AuthUserGetResponse,
-    AuthUserListResponse, ResponseHeader,
+    AuthRoleGetResponse, AuthRoleListResponse, AuthStatusResponse, AuthUserAddResponse,
+    AuthUserGetResponse, AuthUserListResponse, ResponseHeader,
 };
 use raft_kv_client::{Permission, PermissionType, prefix_range};
 
@@ -18,6 +19,7 @@ use crate::session::Session;
 pub(super) struct Output {
     simple: Vec<u8>,
     json: Object,
+    protobuf: Vec<u8>,
     /// The header and the lines after it, unless etcdctl lacks the fields format for this response.
     fields: Option<(Option<ResponseHeader>, String)>,
 }
@@ -26,7 +28,14 @@ impl Output {
     /// Describes the response to a change, which has only a header. `line` is its simple format.
     pub(super) fn change(header: Option<ResponseHeader>, mut line: Vec<u8>) -> Output {
         line.push(b'\n');
-        Output { simple: line, json: with_header(header), fields: Some((header, String::new())) }
+        // All of these responses have the same encoding.
+        let protobuf = AuthUserAddResponse { header }.encode_to_vec();
+        Output {
+            simple: line,
+            json: with_header(header),
+            protobuf,
+            fields: Some((header, String::new())),
+        }
     }
 
     pub(super) fn status(response: &AuthStatusResponse) -> Output {
@@ -37,6 +46,7 @@ impl Output {
             json: with_header(header)
                 .nonempty("enabled", enabled)
                 .nonempty("authRevision", auth_revision),
+            protobuf: response.encode_to_vec(),
             fields: None,
         }
     }
@@ -46,13 +56,19 @@ impl Output {
         Output {
             simple: format!("User: {name}\nRoles:{roles}\n").into(),
             json: with_header(response.header).nonempty("roles", &response.roles),
+            protobuf: response.encode_to_vec(),
             fields: None,
         }
     }
 
     pub(super) fn users(response: &AuthUserListResponse) -> Output {
         let json = with_header(response.header).nonempty("users", &response.users);
-        Output { simple: lines(&response.users), json, fields: None }
+        Output {
+            simple: lines(&response.users),
+            json,
+            protobuf: response.encode_to_vec(),
+            fields: None,
+        }
     }
 
     pub(super) fn roles(response: &AuthRoleListResponse) -> Output {
@@ -60,6 +76,7 @@ impl Output {
         Output {
             simple: lines(&response.roles),
             json: with_header(response.header).nonempty("roles", &response.roles),
+            protobuf: response.encode_to_vec(),
             fields: Some((response.header, format!("\"Roles\" :{}\n", quoted.collect::<String>()))),
         }
     }
@@ -79,6 +96,7 @@ impl Output {
         Output {
             simple: permissions(name, &response.perm),
             json: with_header(response.header).nonempty("perm", json.collect::<Vec<_>>()),
+            protobuf: response.encode_to_vec(),
             fields: Some((response.header, fields.collect())),
         }
     }
@@ -92,6 +110,7 @@ impl Output {
         match (session.format, self.fields) {
             (Format::Simple, _) => session.print(self.simple),
             (Format::Json, _) => session.print(to_line(&self.json)),
+            (Format::Protobuf, _) => session.print(self.protobuf),
             (Format::Fields, Some((header, rest))) => {
                 session.print(fields::header(header.as_ref(), session.hex) + &rest)
             }

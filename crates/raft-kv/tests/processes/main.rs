@@ -38,6 +38,7 @@ mod moving;
 mod names;
 mod pieces;
 mod playground;
+mod protobuf_output;
 mod released;
 mod repair;
 mod secure_client;
