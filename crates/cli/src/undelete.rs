@@ -3,9 +3,7 @@
 //! It reads everything that it will write before it writes anything. So the user confirms exactly
 //! what is written, and a compaction during the writes has no effect on them.
 
-mod pages;
 mod plan;
-mod retry;
 mod writer;
 
 use std::ffi::OsString;
@@ -21,11 +19,11 @@ use crate::backup_status::leader_status;
 use crate::failure::Failure;
 use crate::keys::bytes;
 use crate::moment::Moment;
+use crate::pages::Pages;
 use crate::past::{Resolved, is_compacted, resolve};
 use crate::session::Session;
 use crate::signals::Signals;
 use crate::stdio::print_error;
-use pages::Pages;
 use plan::Plan;
 use writer::Writer;
 

@@ -8,9 +8,9 @@ use raft_kv_client::{Client, Error};
 use tokio::task::JoinSet;
 
 use super::Undelete;
-use super::pages::{Pages, size};
-use super::retry::retry;
+use crate::pages::{Pages, size};
 use crate::progress::Progress;
+use crate::retry::retry;
 
 /// Maximum number of keys that are shown of each group.
 const SAMPLE_KEYS_MAX: usize = 10;

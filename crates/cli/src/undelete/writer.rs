@@ -7,9 +7,9 @@ use proto::etcdserverpb::response_op::Response;
 use raft_kv_client::{Client, Code, Compare, Comparison, Error, Put, Txn};
 
 use super::plan::{Group, Write, count};
-use super::retry::retry;
 use crate::failure::Failure;
 use crate::progress::Progress;
+use crate::retry::retry;
 
 /// The default `--max-txn-ops` is 128, and the operations of a nested transaction count too.
 const BATCH_KEYS_MAX: usize = 127;

@@ -13,6 +13,7 @@ pub mod pki;
 #[path = "../../../../server/tests/server/ports.rs"]
 pub mod ports;
 pub mod program;
+pub mod running;
 pub mod sides;
 pub mod store;
 pub mod terminal;

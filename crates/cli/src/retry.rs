@@ -1,4 +1,4 @@
-//! Retries the requests of `undelete` while the cluster is unavailable or overloaded.
+//! Retries requests while the cluster is unavailable or overloaded.
 
 use std::time::{Duration, Instant};
 
@@ -9,7 +9,7 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Repeats a request that is safe to repeat. `request` receives the number of failed attempts.
-pub(super) async fn retry<T, F: Future<Output = Result<T, Error>>>(
+pub(crate) async fn retry<T, F: Future<Output = Result<T, Error>>>(
     mut request: impl FnMut(u32) -> F,
 ) -> Result<T, Error> {
     let (start, mut failures) = (Instant::now(), 0);

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use raft_kv_client::{Client, Error, Get, KeyValue};
 
-use super::retry::retry;
+use crate::retry::retry;
 
 /// The first page is short, because the size of the values is not known yet.
 const FIRST_PAGE_KEYS: usize = 64;
@@ -14,7 +14,7 @@ const PAGE_KEYS_MAX: usize = 32_768;
 const PAGE_BYTES: usize = 4 << 20;
 
 /// A cursor over a range.
-pub(super) struct Pages<'a> {
+pub(crate) struct Pages<'a> {
     client: &'a Client,
     /// The keys that were fetched and not yet returned.
     fetched: VecDeque<KeyValue>,
@@ -28,22 +28,22 @@ pub(super) struct Pages<'a> {
 
 impl<'a> Pages<'a> {
     /// Reads a range at a revision. With 0, each page is read at the revision that is current then.
-    pub(super) fn of_cluster(client: &'a Client, range: (Bytes, Bytes), revision: i64) -> Self {
+    pub(crate) fn of_cluster(client: &'a Client, range: (Bytes, Bytes), revision: i64) -> Self {
         Pages { rest: Some(range), revision, ..Pages::of_list(client, Vec::new()) }
     }
 
     /// Returns the keys of a sorted list, and sends no request.
-    pub(super) fn of_list(client: &'a Client, kvs: Vec<KeyValue>) -> Self {
+    pub(crate) fn of_list(client: &'a Client, kvs: Vec<KeyValue>) -> Self {
         let (fetched, page_keys) = (kvs.into(), FIRST_PAGE_KEYS);
         Pages { client, fetched, rest: None, rest_keys: 0, revision: 0, page_keys }
     }
 
     /// Returns the number of keys that are left.
-    pub(super) fn remaining(&self) -> usize {
+    pub(crate) fn remaining(&self) -> usize {
         self.fetched.len() + self.rest_keys
     }
 
-    pub(super) async fn next(&mut self) -> Result<Option<KeyValue>, Error> {
+    pub(crate) async fn next(&mut self) -> Result<Option<KeyValue>, Error> {
         if self.fetched.is_empty() {
             self.fetch().await?;
         }
@@ -51,7 +51,7 @@ impl<'a> Pages<'a> {
     }
 
     /// Skips all keys before `key`, and returns that key if it exists.
-    pub(super) async fn seek(&mut self, key: &Bytes) -> Result<Option<KeyValue>, Error> {
+    pub(crate) async fn seek(&mut self, key: &Bytes) -> Result<Option<KeyValue>, Error> {
         while self.fetched.pop_front_if(|kv| kv.key < *key).is_some() {}
         if self.fetched.is_empty()
             && let Some((start, _)) = &mut self.rest
@@ -82,6 +82,6 @@ impl<'a> Pages<'a> {
 }
 
 /// Returns the bytes of the key and the value.
-pub(super) fn size(kv: &KeyValue) -> usize {
+pub(crate) fn size(kv: &KeyValue) -> usize {
     kv.key.len() + kv.value.len()
 }
