@@ -1,11 +1,13 @@
 //! Defines the arguments of all commands.
 
 mod member;
+mod mirror;
 mod rare;
 mod security;
 mod users;
 
 pub use member::MemberCommand;
+pub use mirror::MakeMirror;
 pub(crate) use rare::RareFlags;
 pub(crate) use security::{Secret, SecurityFlags};
 pub use users::{AuthCommand, KeyRange, NewUser, RoleCommand, UserCommand};
@@ -145,6 +147,8 @@ pub enum Command {
     /// Add, show and delete roles, and change their permissions
     #[command(subcommand)]
     Role(RoleCommand),
+    /// Copy keys to another cluster, and keep writing their changes there
+    MakeMirror(MakeMirror),
     /// Measure throughput and latency; Ctrl-C stops early and prints the report
     Bench(Bench),
     /// Print the version of this program and of the API

@@ -55,6 +55,12 @@ impl Failure {
         Failure::new(128, message)
     }
 
+    /// Adds a line that is printed after the message.
+    pub(crate) fn with_hint(mut self, hint: &'static str) -> Failure {
+        self.hints.push(hint);
+        self
+    }
+
     /// Adds a hint if the server closed the connection or did not respond with HTTP/2, as a TLS
     /// port does to a plain-text client.
     pub(crate) fn suggest_tls(mut self) -> Failure {
@@ -68,7 +74,8 @@ impl Failure {
             "invalid size",
         ];
         let message = self.message.to_lowercase();
-        if SYMPTOMS.iter().any(|symptom| message.contains(symptom)) {
+        let has_hint = self.hints.iter().any(|hint| hint.contains("TLS"));
+        if !has_hint && SYMPTOMS.iter().any(|symptom| message.contains(symptom)) {
             self.hints.push("If the server uses TLS, use https:// endpoints or set --cacert.");
         }
         self

@@ -41,6 +41,7 @@ mod lease;
 mod lock;
 mod member;
 mod member_status;
+mod mirror;
 mod moment;
 mod output;
 mod pages;
@@ -120,6 +121,7 @@ fn dispatch(command: Command, global: &Global, mut program: clap::Command) -> Re
         Command::Auth(command) => users::auth(session, command).await,
         Command::User(command) => users::user(session, command).await,
         Command::Role(command) => users::role(session, command).await,
+        Command::MakeMirror(options) => mirror::run(session, options).await,
         Command::Bench(bench) => bench::run(session, bench).await,
         Command::Completion { .. } | Command::Version => unreachable!("answered above"),
     })

@@ -43,6 +43,7 @@ impl<'a> Pages<'a> {
         self.fetched.len() + self.rest_keys
     }
 
+    /// Returns the next key. After an error, the next call tries again.
     pub(crate) async fn next(&mut self) -> Result<Option<KeyValue>, Error> {
         if self.fetched.is_empty() {
             self.fetch().await?;
@@ -63,7 +64,7 @@ impl<'a> Pages<'a> {
     }
 
     async fn fetch(&mut self) -> Result<(), Error> {
-        let Some((start, end)) = self.rest.take() else { return Ok(()) };
+        let Some((start, end)) = self.rest.clone() else { return Ok(()) };
         let page = retry(|failures| {
             // The cause of a timeout may be values that are much larger than those before them.
             let limit = self.page_keys.unbounded_shr(2 * failures).max(1) as i64;

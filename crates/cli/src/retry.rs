@@ -1,8 +1,10 @@
-//! Retries requests while the cluster is unavailable or overloaded.
+//! Retries requests while the cluster is unavailable or overloaded, and classifies errors.
 
 use std::time::{Duration, Instant};
 
-use raft_kv_client::Error;
+use raft_kv_client::{Code, Error};
+
+use crate::stdio::print_error;
 
 /// The time for which one request is retried.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -22,8 +24,59 @@ pub(crate) async fn retry<T, F: Future<Output = Result<T, Error>>>(
     }
 }
 
-fn is_transient(error: &Error) -> bool {
+/// Returns whether the same request may succeed later.
+pub(crate) fn is_transient(error: &Error) -> bool {
     use Error::{OutcomeUnknown, Unavailable, Unreachable};
     matches!(error, Unreachable { .. } | Unavailable { .. } | OutcomeUnknown { .. })
         || error.message() == "etcdserver: too many requests"
+}
+
+/// Paces retries that have no time limit, and reports the start and the end of an outage.
+pub(crate) struct Outage {
+    cluster: &'static str,
+    has_begun: bool,
+}
+
+impl Outage {
+    /// `cluster` is the noun by which the messages name the cluster.
+    pub(crate) fn of(cluster: &'static str) -> Outage {
+        Outage { cluster, has_begun: false }
+    }
+
+    /// Waits before the next attempt.
+    pub(crate) async fn pause(&mut self, error: &Error) {
+        if !std::mem::replace(&mut self.has_begun, true) {
+            let (cluster, why) = (self.cluster, error.message());
+            print_error(format_args!(
+                "Warning: a request to the {cluster} failed, retrying: {why}"
+            ));
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+
+    /// Notes that a request has succeeded.
+    pub(crate) fn end(&mut self) {
+        if std::mem::take(&mut self.has_begun) {
+            print_error(format_args!("The {} responds again.", self.cluster));
+        }
+    }
+}
+
+/// The limit of the server that a refused request exceeds. A smaller request may succeed.
+#[derive(Clone, Copy)]
+pub(crate) enum TooBig {
+    Ops,
+    Bytes,
+}
+
+impl TooBig {
+    pub(crate) fn of(error: &Error) -> Option<TooBig> {
+        let says = |text| error.message().contains(text);
+        match error.code() {
+            Code::InvalidArgument if says("too many operations") => Some(TooBig::Ops),
+            Code::InvalidArgument if says("request is too large") => Some(TooBig::Bytes),
+            Code::ResourceExhausted if says("larger than max") => Some(TooBig::Bytes),
+            _ => None,
+        }
+    }
 }

@@ -10,13 +10,25 @@ use crate::failure::Failure;
 use crate::password;
 use crate::stdio::print_error;
 
+/// The names by which messages refer to a set of [`SecurityFlags`].
+#[derive(Clone, Copy)]
+pub(crate) struct Names {
+    /// The beginning of each flag.
+    dashes: &'static str,
+    prompt: &'static str,
+}
+
+pub(crate) const GLOBAL: Names = Names { dashes: "--", prompt: "Password: " };
+pub(crate) const DESTINATION: Names = Names { dashes: "--dest-", prompt: "Destination Password: " };
+
 /// Adds TLS settings and credentials to `options`. Prompts for a password if one is missing.
 pub(crate) fn apply(
     options: Options,
     flags: &SecurityFlags,
     environment: &Environment,
+    Names { dashes, prompt }: Names,
 ) -> Result<Options, Failure> {
-    let options = match tls(flags, environment)? {
+    let options = match tls(flags, environment, dashes)? {
         Some(tls) => options.tls(tls),
         None => options,
     };
@@ -30,21 +42,27 @@ pub(crate) fn apply(
     let password = text(&flags.password, environment::PASSWORD);
     let Some(user) = text(&flags.user, environment::USER) else {
         if password.is_some() {
-            print_error("Warning: ignoring the password, because --user is not set");
+            print_error(format_args!(
+                "Warning: ignoring the password, because {dashes}user is not set"
+            ));
         }
         return Ok(options);
     };
     let (name, password) = match (password, user.split_once(':')) {
         (Some(password), _) => (user.as_str(), password),
         (None, Some((name, password))) => (name, password.to_owned()),
-        (None, None) => (user.as_str(), password::prompt("Password: ")?),
+        (None, None) => (user.as_str(), password::prompt(prompt)?),
     };
     // Without a password etcdctl does not log in, and a client certificate identifies the user.
     Ok(if password.is_empty() { options } else { options.user(name, password) })
 }
 
 /// Returns the TLS settings, or `None` if no flag or variable turns TLS on.
-fn tls(flags: &SecurityFlags, environment: &Environment) -> Result<Option<Tls>, Failure> {
+fn tls(
+    flags: &SecurityFlags,
+    environment: &Environment,
+    dashes: &str,
+) -> Result<Option<Tls>, Failure> {
     let path =
         |flag: &Option<PathBuf>, name| flag.clone().or(environment.get(name).map(PathBuf::from));
     let switch = |flag: Option<bool>, name| match flag {
@@ -59,8 +77,12 @@ fn tls(flags: &SecurityFlags, environment: &Environment) -> Result<Option<Tls>, 
     }
     match (path(&flags.cert, environment::CERT), path(&flags.key, environment::KEY)) {
         (Some(cert), Some(key)) => tls = Some(tls.unwrap_or_default().identity_files(cert, key)),
-        (Some(_), None) => return Err(Failure::arguments("--cert needs --key")),
-        (None, Some(_)) => return Err(Failure::arguments("--key needs --cert")),
+        (Some(_), None) => {
+            return Err(Failure::arguments(format!("{dashes}cert needs {dashes}key")));
+        }
+        (None, Some(_)) => {
+            return Err(Failure::arguments(format!("{dashes}key needs {dashes}cert")));
+        }
         (None, None) => {}
     }
     if switch(flags.insecure_skip_tls_verify, environment::SKIP_TLS_VERIFY)? == Some(true) {

@@ -6,7 +6,7 @@ use raft_kv_client::transport::Endpoint;
 use raft_kv_client::{Client, Options};
 
 use crate::answer::{Format, Style};
-use crate::arguments::{Global, RareFlags, parse_duration};
+use crate::arguments::{Global, RareFlags, SecurityFlags, parse_duration};
 use crate::environment::{self, Environment};
 use crate::failure::Failure;
 use crate::{security, stdio};
@@ -17,6 +17,8 @@ pub(crate) struct Session {
     pub(crate) format: Format,
     pub(crate) hex: bool,
     options: Options,
+    /// The same options without TLS settings and credentials.
+    timeouts: Options,
 }
 
 impl Session {
@@ -45,9 +47,10 @@ impl Session {
         };
         let endpoints = endpoints(&global.endpoints, environment.endpoints())?;
         let options = usual.connect_timeout(connect).request_timeout(request);
-        let options = with_keepalive(options, &global.rare);
-        let options = security::apply(options, &global.security, &environment)?;
-        Ok(Session { endpoints, format, hex, options })
+        let timeouts = with_keepalive(options, &global.rare);
+        let options =
+            security::apply(timeouts.clone(), &global.security, &environment, security::GLOBAL)?;
+        Ok(Session { endpoints, format, hex, options, timeouts })
     }
 
     /// The style in which answers are printed.
@@ -68,6 +71,18 @@ impl Session {
     /// Creates a client of one endpoint.
     pub(crate) fn client_of(&self, endpoint: &str) -> Result<Client, Failure> {
         Ok(Client::with_options([endpoint], self.options.clone())?)
+    }
+
+    /// Creates a client of another cluster. It shares only the timeouts, so that the credentials of
+    /// this session are never sent there.
+    pub(crate) fn destination_client(
+        &self,
+        endpoints: &[&str],
+        flags: &SecurityFlags,
+    ) -> Result<Client, Failure> {
+        let (timeouts, environment) = (self.timeouts.clone(), Environment::default());
+        let options = security::apply(timeouts, flags, &environment, security::DESTINATION)?;
+        Ok(Client::with_options(endpoints, options)?)
     }
 
     /// Parses one endpoint, for a connection that bypasses the client's failover.

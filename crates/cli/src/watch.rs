@@ -18,7 +18,7 @@ use crate::session::Session;
 use crate::stdio::{self, print_error};
 use crate::words::{without_bom, words};
 
-const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
+pub(crate) const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 
 pub(crate) async fn watch(session: &Session, watch: Watch) -> Result<(), Failure> {
     if watch.interactive {
@@ -126,7 +126,7 @@ async fn follow(
 }
 
 /// Waits for a response with events, progress or a cancellation. Warns once for each outage.
-async fn next_response(stream: &mut WatchResponses) -> Result<WatchResponse, Failure> {
+pub(crate) async fn next_response(stream: &mut WatchResponses) -> Result<WatchResponse, Failure> {
     let mut has_warned = false;
     loop {
         match stream.response().await {

@@ -9,7 +9,7 @@ use raft_kv_client::{Client, Code, Compare, Comparison, Error, Put, Txn};
 use super::plan::{Group, Write, count};
 use crate::failure::Failure;
 use crate::progress::Progress;
-use crate::retry::retry;
+use crate::retry::{TooBig, retry};
 
 /// The default `--max-txn-ops` is 128, and the operations of a nested transaction count too.
 const BATCH_KEYS_MAX: usize = 127;
@@ -183,13 +183,13 @@ impl<'a> Writer<'a> {
 
 impl Refusal {
     fn of(error: &Error, batch: &[Write]) -> Option<Refusal> {
-        let says = |text| error.message().contains(text);
-        match error.code() {
-            Code::InvalidArgument if says("too many operations") => Some(Refusal::TooManyOps),
-            Code::InvalidArgument if says("request is too large") => Some(Refusal::TooLarge),
-            Code::ResourceExhausted if says("larger than max") => Some(Refusal::TooLarge),
-            Code::NotFound if says("lease not found") => Some(Refusal::LeaseExpired),
-            Code::PermissionDenied if batch.iter().any(|write| write.lease != 0) => {
+        match (TooBig::of(error), error.code()) {
+            (Some(TooBig::Ops), _) => Some(Refusal::TooManyOps),
+            (Some(TooBig::Bytes), _) => Some(Refusal::TooLarge),
+            (None, Code::NotFound) if error.message().contains("lease not found") => {
+                Some(Refusal::LeaseExpired)
+            }
+            (None, Code::PermissionDenied) if batch.iter().any(|write| write.lease != 0) => {
                 Some(Refusal::LeaseDenied)
             }
             _ => None,

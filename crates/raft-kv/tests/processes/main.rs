@@ -34,6 +34,7 @@ mod locks;
 mod lost_disk;
 mod members;
 mod members_file;
+mod mirror;
 mod moving;
 mod names;
 mod pieces;

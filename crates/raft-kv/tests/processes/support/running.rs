@@ -4,6 +4,7 @@ use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use rustix::process::{Pid, Signal, kill_process};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::time::timeout;
 
@@ -29,13 +30,19 @@ impl Running {
         Running { child: command.spawn().unwrap(), lines }
     }
 
-    /// Waits for a line of standard output or standard error that begins with `text`.
-    pub async fn prints(&mut self, text: &str) {
+    /// Waits for a line of standard output or standard error that begins with `text`, and returns
+    /// it.
+    pub async fn prints(&mut self, text: &str) -> String {
         let mut seen: Vec<String> = Vec::new();
         while !seen.last().is_some_and(|line| line.starts_with(text)) {
             let line = timeout(LIMIT, self.lines.recv()).await.ok().flatten();
             seen.push(line.unwrap_or_else(|| panic!("no {text:?} in {seen:?}")));
         }
+        seen.pop().unwrap()
+    }
+
+    pub fn signal(&self, signal: Signal) {
+        kill_process(Pid::from_child(&self.child), signal).unwrap();
     }
 }
 
