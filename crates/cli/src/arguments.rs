@@ -1,11 +1,13 @@
 //! Defines the arguments of all commands.
 
+mod check;
 mod member;
 mod mirror;
 mod rare;
 mod security;
 mod users;
 
+pub use check::{CheckCommand, CheckPerf};
 pub use member::MemberCommand;
 pub use mirror::MakeMirror;
 pub(crate) use rare::RareFlags;
@@ -149,6 +151,9 @@ pub enum Command {
     Role(RoleCommand),
     /// Copy keys to another cluster, and keep writing their changes there
     MakeMirror(MakeMirror),
+    /// Check whether the cluster sustains one of etcdctl's standard loads
+    #[command(subcommand)]
+    Check(CheckCommand),
     /// Measure throughput and latency; Ctrl-C stops early and prints the report
     Bench(Bench),
     /// Print the version of this program and of the API
@@ -573,6 +578,10 @@ pub struct Bench {
     /// Start requests at this fixed rate per second [default: as fast as responses arrive]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub(crate) rate: Option<u32>,
+    /// Whether latency counts from when a request is sent, as in etcdctl, and not from when it was
+    /// due. Requests that are overdue at the end are then not sent.
+    #[arg(skip)]
+    pub(crate) measures_from_send: bool,
     /// Percentage of gets in a mixed load
     #[arg(long, default_value_t = 80, value_parser = clap::value_parser!(u8).range(0..=100))]
     pub(crate) reads: u8,

@@ -10,6 +10,7 @@ mod requests;
 mod statistics;
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::io::{IsTerminal, Write};
 use std::pin::pin;
 use std::rc::Rc;
@@ -84,6 +85,35 @@ pub(crate) async fn run(session: &Session, bench: Bench) -> Result<(), Failure> 
     } else {
         Ok(())
     }
+}
+
+/// The main results of a load. The latencies are those of the successful requests.
+pub(crate) struct Summary {
+    /// The number of failed requests for each error.
+    pub(crate) errors: BTreeMap<String, u64>,
+    /// The successful requests per second.
+    pub(crate) per_second: f64,
+    pub(crate) slowest: Duration,
+    /// The standard deviation of the latency.
+    pub(crate) deviation: Duration,
+}
+
+/// Runs a load at all endpoints without a report. Also returns the signal that ended it, if any.
+pub(crate) async fn summarize(
+    session: &Session,
+    bench: Bench,
+) -> Result<(Summary, Option<Signal>), Failure> {
+    let local = tokio::task::LocalSet::new();
+    let connections = local.run_until(connect(session, &session.endpoints, &bench)).await?;
+    let (run, _, signal) = local.run_until(drive(&connections, bench)).await?;
+    let Statistics { latencies, errors, .. } = &*run.statistics.borrow();
+    let summary = Summary {
+        errors: errors.clone(),
+        per_second: latencies.len() as f64 / run.measured.elapsed().as_secs_f64(),
+        slowest: Duration::from_micros(latencies.max()),
+        deviation: Duration::from_micros(latencies.stdev() as u64),
+    };
+    Ok((summary, signal))
 }
 
 /// Runs the load to its end, or to a signal; returns the run, the CPU time of its measured part, and the signal.

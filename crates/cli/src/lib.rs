@@ -30,6 +30,7 @@ mod answer;
 mod arguments;
 mod backup_status;
 mod bench;
+mod check;
 mod endpoint;
 mod environment;
 mod failure;
@@ -122,6 +123,7 @@ fn dispatch(command: Command, global: &Global, mut program: clap::Command) -> Re
         Command::User(command) => users::user(session, command).await,
         Command::Role(command) => users::role(session, command).await,
         Command::MakeMirror(options) => mirror::run(session, options).await,
+        Command::Check(command) => check::run(session, command).await,
         Command::Bench(bench) => bench::run(session, bench).await,
         Command::Completion { .. } | Command::Version => unreachable!("answered above"),
     })

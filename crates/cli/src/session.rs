@@ -73,6 +73,15 @@ impl Session {
         Ok(Client::with_options([endpoint], self.options.clone())?)
     }
 
+    /// Creates a client of one endpoint with another request timeout.
+    pub(crate) fn client_of_with_timeout(
+        &self,
+        endpoint: &str,
+        timeout: Duration,
+    ) -> Result<Client, Failure> {
+        Ok(Client::with_options([endpoint], self.options.clone().request_timeout(timeout))?)
+    }
+
     /// Creates a client of another cluster. It shares only the timeouts, so that the credentials of
     /// this session are never sent there.
     pub(crate) fn destination_client(

@@ -7,7 +7,7 @@ use clap::{Arg, Args, Command, Subcommand};
 use crate::arguments::{self, Global};
 
 /// The commands of etcdctl that are not supported yet, so that the error can say so.
-pub const UNSUPPORTED_COMMANDS: [&str; 2] = ["check", "downgrade"];
+pub const UNSUPPORTED_COMMANDS: [&str; 1] = ["downgrade"];
 
 /// The flags that `lock` takes from among the words of its command, as etcdctl does: those that
 /// decide where and how the lock is held. The others stay with the command, as in `grep -w`.

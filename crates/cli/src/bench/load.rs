@@ -68,7 +68,10 @@ impl Run {
             Some((permits, rate)) => {
                 permits.acquire().await.ok()?.forget();
                 let n = self.issued.replace(self.issued.get() + 1);
-                Timing { due: due(self.start, n, *rate), started: Instant::now() }
+                let started = Instant::now();
+                let due =
+                    if self.bench.measures_from_send { started } else { due(self.start, n, *rate) };
+                Timing { due, started }
             }
         };
         if self.is_over(timing.due) {

@@ -10,6 +10,7 @@ mod backup;
 mod backup_stores;
 mod bad_input;
 mod capacity;
+mod check_perf;
 mod checkpoints;
 mod client;
 mod clients;

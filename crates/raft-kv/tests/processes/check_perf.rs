@@ -1,0 +1,42 @@
+//! The command `check perf`. A whole run takes a minute, so the test interrupts it.
+
+use std::os::unix::process::ExitStatusExt;
+
+use raft_kv_client::{Client, Get};
+use rustix::process::Signal;
+
+use crate::support::archive::{assert_prints, client};
+use crate::support::block_on;
+use crate::support::cluster::{Cluster, Kind};
+use crate::support::running::Running;
+use crate::support::store::until;
+
+#[test]
+fn interrupted_check_deletes_only_its_keys_and_a_used_prefix_is_refused() {
+    block_on(async {
+        let cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
+        let store = Client::new(cluster.endpoints()).unwrap();
+        let kvs = async || store.get(Get::prefix("")).await.unwrap().kvs;
+        let mut check =
+            Running::start(&cluster.endpoints(), "check perf --prefix=p/ --auto-compact");
+        until("the check writes", async || kvs().await.len() >= 10).await;
+        let first = &kvs().await[0];
+        assert_eq!((first.key.len(), first.value.len()), (2 + 256, 1024));
+        store.put("p/other", "kept").await.unwrap();
+        check.signal(Signal::INT);
+        check.prints("Interrupted; the keys of the check were deleted").await;
+        assert_eq!(check.child.wait().unwrap().signal(), Some(Signal::INT.as_raw()));
+        assert!(store.get(Get::key("p/other").revision(1)).await.is_ok(), "nothing is compacted");
+
+        for (words, code, text) in [
+            ("check perf --prefix=p/", 3, "prefix \"p/\" has keys"),
+            ("check perf --load=huge", 4, "unknown load option huge"),
+            ("check datascale --load=s", 4, "not supported yet"),
+        ] {
+            let output = client(&cluster, words).await;
+            assert_prints(&output, false, &[text]);
+            assert_eq!(output.status.code(), Some(code));
+        }
+        assert_eq!(kvs().await.into_iter().map(|kv| kv.key).collect::<Vec<_>>(), ["p/other"]);
+    });
+}
