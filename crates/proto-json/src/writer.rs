@@ -15,7 +15,7 @@ const WHOLE_BYTES_MAX: usize = 16 << 10;
 /// and its length as a big-endian `u32`.
 ///
 /// In a long message, the elements of a repeated field must be adjacent, and no other field may
-/// occur twice. The member's encoders do both.
+/// occur twice. Otherwise the writer fails, because a parser would drop one of two equal names.
 #[derive(Debug)]
 pub struct Writer {
     response: MessageDescriptor,
@@ -34,6 +34,8 @@ struct OpenMessage {
     remaining: usize,
     /// The field that was begun last.
     field: Option<FieldDescriptor>,
+    /// The numbers of all fields that were begun.
+    begun: Vec<u32>,
 }
 
 impl Writer {
@@ -76,7 +78,7 @@ impl Writer {
         let remaining = remaining.ok_or_else(malformed)?;
         if let (Kind::Message(kind), true) = (field.kind(), len > WHOLE_BYTES_MAX) {
             message.remaining = remaining;
-            message.begin(field, json);
+            message.begin(field, json)?;
             self.open_message(kind, len, json);
             return Ok(Some(head));
         }
@@ -87,7 +89,7 @@ impl Writer {
         // `alone` is `{"name":value}`, `{"name":[value]}`, or `{}` for a default value.
         if let Some(colon) = alone.iter().position(|byte| *byte == b':') {
             let brackets = usize::from(field.is_list());
-            message.begin(field, json);
+            message.begin(field, json)?;
             json.extend_from_slice(&alone[colon + 1 + brackets..alone.len() - 1 - brackets]);
         }
         Ok(Some(encoded.len()))
@@ -112,7 +114,7 @@ impl Writer {
 
     fn open_message(&mut self, kind: MessageDescriptor, len: usize, json: &mut Vec<u8>) {
         json.push(b'{');
-        self.open.push(OpenMessage { kind, remaining: len, field: None });
+        self.open.push(OpenMessage { kind, remaining: len, field: None, begun: Vec::new() });
     }
 
     fn close_complete(&mut self, json: &mut Vec<u8>) {
@@ -128,15 +130,21 @@ impl Writer {
 
 impl OpenMessage {
     /// Writes the text that precedes a value of this field.
-    fn begin(&mut self, field: FieldDescriptor, json: &mut Vec<u8>) {
-        if self.field.as_ref() == Some(&field) {
-            return json.push(b',');
+    fn begin(&mut self, field: FieldDescriptor, json: &mut Vec<u8>) -> io::Result<()> {
+        if field.is_list() && self.field.as_ref() == Some(&field) {
+            json.push(b',');
+            return Ok(());
         }
+        if self.begun.contains(&field.number()) {
+            return Err(malformed());
+        }
+        self.begun.push(field.number());
         json.extend(self.end_of_field());
         json.extend(self.field.is_some().then_some(b','));
         json.extend([b"\"", field.name().as_bytes(), b"\":"].concat());
         json.extend(field.is_list().then_some(b'['));
         self.field = Some(field);
+        Ok(())
     }
 
     fn end_of_field(&self) -> Option<u8> {
@@ -161,7 +169,7 @@ fn write_whole(kind: MessageDescriptor, encoded: &[u8], json: &mut Vec<u8>) -> i
 }
 
 fn malformed() -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, "a field does not belong to its message")
+    io::Error::new(io::ErrorKind::InvalidData, "a field is unknown, too long, or out of order")
 }
 
 #[cfg(test)]
@@ -197,6 +205,17 @@ mod tests {
             assert!(json == expected, "{path} in pieces of {piece_bytes} bytes");
             assert!(!writer.is_inside_response());
         }
+    }
+
+    #[test]
+    fn list_that_another_field_interrupts_is_an_error() {
+        let header = Some(pb::ResponseHeader::default());
+        let page =
+            |header| pb::RangeResponse { header, kvs: vec![key(9000)], ..Default::default() };
+        let pages = [page(None).encode_to_vec(), page(header).encode_to_vec()].concat();
+        let input = [&[0][..], &(pages.len() as u32).to_be_bytes(), &pages].concat();
+        let mut writer = Writer::new(&Rpc::find("/etcdserverpb.KV/Range").unwrap());
+        assert!(writer.write(&input, &mut Vec::new()).is_err());
     }
 
     #[test]

@@ -164,6 +164,9 @@ pub const TCP_KEEPALIVE_RETRIES: u32 = 3;
 /// Time for each step of a client's handshake: the first bytes, HTTP/2's settings, the head of a request on a
 /// metrics port.
 pub const CLIENT_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time in which an HTTP/1 client must send its next request. It is long, because closing an idle
+/// connection races with a pool's next POST, which clients do not retry.
+pub const HTTP1_IDLE_TIMEOUT: Duration = Duration::from_secs(100 * 60);
 /// Bytes that a client's socket holds back to send them with one system call.
 pub const CLIENT_HELD_BYTES_MAX: usize = 64 << 10;
 /// Bytes that the kernel takes for a client without having sent them. A lease renewal's response
@@ -251,7 +254,9 @@ pub const GZIP_MEMBERS_MAX: usize = 16;
 pub const JSON_BYTES_PER_MESSAGE_BYTE: usize = 2;
 /// Values in the JSON of a request. Parsing takes up to 400 bytes of memory for each.
 pub const JSON_VALUES_MAX: usize = 200_000;
-/// Time for which the unread rest of an HTTP/1 request is discarded, before its connection is closed.
+/// The longest line of a JSON stream that is collected, so that it leaves as one HTTP chunk.
+pub const JSON_LINE_BYTES_MAX: usize = 16 << 20;
+/// Time for which the unread rest of a gateway request is discarded, before it is reset.
 pub const DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest message that a network thread converts (gzip or JSON) at once: a millisecond's work.
 pub const INLINE_CONVERSION_BYTES_MAX: usize = 32 << 10;

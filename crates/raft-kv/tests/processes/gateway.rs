@@ -58,6 +58,35 @@ fn streams_send_each_line_at_once_while_their_request_is_open() {
     });
 }
 
+/// Each length and kind of range has an encoder of its own.
+#[test]
+fn long_responses_have_all_their_keys() {
+    block_on(async {
+        let (_cluster, endpoint) = member(&["--max-txn-ops=2500"]).await;
+        let mut http = Http::new(&endpoint);
+        let puts = (0..2500).map(|key| json!({"request_put": put(&format!("{key:04}"), "v")}));
+        http.ok("/v3/kv/txn", json!({"success": puts.collect::<Vec<_>>()}));
+        let len = |list: &Value| list.as_array().unwrap().len();
+        let mut all = json!({"key": "AA==", "range_end": "AA==", "prev_kv": true});
+        for (field, value) in [("limit", 2400), ("min_mod_revision", 2), ("sort_order", 2)] {
+            all[field] = value.into();
+            assert_eq!(len(&http.ok("/v3/kv/range", &all)["kvs"]), 2400, "{all}");
+            let txn = http.ok("/v3/kv/txn", json!({"success": [{"request_range": all}]}));
+            assert_eq!(len(&txn["responses"][0]["response_range"]["kvs"]), 2400, "{all}");
+        }
+        assert_eq!(len(&http.ok("/v3/kv/deleterange", &all)["prev_kvs"]), 2500);
+
+        all["start_revision"] = 1.into();
+        http.send("POST /v3/watch", json!({"create_request": all}));
+        assert_eq!((http.status(), &http.line()["result"]["created"]), (200, &json!(true)));
+        let mut events = 0;
+        while events < 5000 {
+            events += len(&http.line()["result"]["events"]);
+        }
+        assert_eq!(events, 5000);
+    });
+}
+
 #[test]
 fn closed_connection_cancels_a_call_but_not_a_health_check() {
     block_on(async {
@@ -68,6 +97,7 @@ fn closed_connection_cancels_a_call_but_not_a_health_check() {
         }
         holder.ok("/v3/lock/lock", json!({"name": base64("l"), "lease": 1}));
         waiter.send("POST /v3/lock/lock", json!({"name": base64("l"), "lease": 2}));
+        waiter.write("GET /pipelined");
         until("the waiter is queued", async || keys(&mut Http::new(&endpoint)) == "2").await;
         drop(waiter);
         until("the waiter has left", async || keys(&mut Http::new(&endpoint)) == "1").await;

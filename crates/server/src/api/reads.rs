@@ -12,6 +12,7 @@ use crate::limits::{
     NESTED_READ_OPS_MAX, RANGE_PAGE_KEYS, SHORT_READ_KEYS_MAX,
 };
 use crate::threads::readers::Length;
+use proto::etcdserverpb::RangeResponse;
 use replica::{Action, Actor};
 use std::sync::Arc;
 use store::{
@@ -212,10 +213,13 @@ fn encode_whole(
     is_wanted: &dyn Fn() -> bool,
 ) -> Result<Option<Encoded>, Status> {
     let mut response = LongMessage::new(charge);
-    while let Some(part) = pages.next(RANGE_PAGE_KEYS, INLINE_ANSWER_BYTES_MAX) {
+    while let Some(mut part) = pages.next(RANGE_PAGE_KEYS, INLINE_ANSWER_BYTES_MAX) {
         if !fits(response.encoded_len()) {
             return Ok(None);
         }
+        // The last page's header follows its keys, because JSON needs all keys in one list.
+        let kvs = std::mem::take(&mut part.kvs);
+        response.add(&RangeResponse { kvs, ..Default::default() });
         response.add(&part);
         check_wanted(is_wanted)?;
     }

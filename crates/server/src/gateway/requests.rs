@@ -1,77 +1,21 @@
 //! The receiving half of a gateway call: splits the body into JSON objects, and converts them.
 
 use super::errors::{unparsable, unsplittable};
+use super::request_body::RequestBody;
 use crate::call::{RequestSource, status};
 use crate::connections::budget::ConnectionBudget;
 use crate::connections::request_budget::RequestCharge;
 use crate::grpc::too_large;
 use crate::limits::{
-    DISCARD_TIMEOUT, INLINE_CONVERSION_BYTES_MAX, JSON_BYTES_PER_MESSAGE_BYTE, JSON_VALUES_MAX,
-    STREAM_WINDOW_BYTES,
+    INLINE_CONVERSION_BYTES_MAX, JSON_BYTES_PER_MESSAGE_BYTE, JSON_VALUES_MAX, STREAM_WINDOW_BYTES,
 };
 use crate::threads::readers::Length;
 use bytes::Bytes;
-use h2::RecvStream;
-use http_body_util::BodyExt as _;
-use hyper::body::{Body as _, Incoming};
 use proto_json::{Rpc, SplitError, Splitter};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use tonic::Status;
-
-/// The body of an HTTP request.
-pub enum RequestBody {
-    /// Of HTTP/1; `None` once it has ended.
-    Http1(Option<Incoming>),
-    /// Of HTTP/2.
-    Http2(RecvStream),
-}
-
-impl RequestBody {
-    /// Polls for the next bytes. While `may_grow` is false, the client cannot send further ones.
-    fn poll_part(
-        &mut self,
-        may_grow: bool,
-        charge: &mut RequestCharge,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Bytes, Status>>> {
-        match self {
-            RequestBody::Http1(None) => Poll::Ready(None),
-            RequestBody::Http1(_) if !may_grow => Poll::Pending,
-            RequestBody::Http1(Some(body)) => {
-                let frame = ready!(Pin::new(body).poll_frame(context));
-                if frame.is_none() {
-                    *self = RequestBody::Http1(None);
-                }
-                let part = frame.map(|frame| frame.map(|it| it.into_data().unwrap_or_default()));
-                Poll::Ready(part.map(|part| part.map_err(|_| status::client_gone())))
-            }
-            RequestBody::Http2(body) => {
-                let windows = body.flow_control();
-                if may_grow {
-                    let _ = windows.release_capacity(windows.used_capacity());
-                }
-                charge.set_withheld(windows.used_capacity());
-                body.poll_data(context).map_err(|_| status::client_gone())
-            }
-        }
-    }
-}
-
-impl Drop for RequestBody {
-    /// Discards the rest of an HTTP/1 body. Closing the connection instead would reset it, and a
-    /// client that is still sending would never read the response.
-    fn drop(&mut self) {
-        if let RequestBody::Http1(body) = self
-            && let Some(mut body) = body.take().filter(|body| !body.is_end_stream())
-            && let Ok(runtime) = tokio::runtime::Handle::try_current()
-        {
-            let discard = async move { while let Some(Ok(_)) = body.frame().await {} };
-            runtime.spawn(async { tokio::time::timeout(DISCARD_TIMEOUT, discard).await });
-        }
-    }
-}
 
 type Conversion = Pin<Box<dyn Future<Output = Result<Bytes, Status>> + Send>>;
 

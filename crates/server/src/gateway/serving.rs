@@ -1,7 +1,8 @@
 //! Turns an HTTP request into a call.
 
 use super::errors::error_response;
-use super::requests::{JsonSource, RequestBody};
+use super::request_body::RequestBody;
+use super::requests::JsonSource;
 use super::response::JsonBody;
 use super::routes::{self, Route};
 use crate::api::ApiService;

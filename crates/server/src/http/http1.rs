@@ -1,6 +1,6 @@
 //! HTTP/1 connections.
 
-use super::half_close::{EndOfInput, HalfClosable};
+use super::read_ahead::ReadAhead;
 use super::{Body, pages, whole};
 use crate::api::ApiService;
 use crate::call::Client;
@@ -9,9 +9,8 @@ use crate::connections::socket::Socket;
 use crate::connections::stall::Stall;
 use crate::gateway::RequestBody;
 use crate::grpc;
-use crate::limits::CLIENT_HANDSHAKE_TIMEOUT;
+use crate::limits::{CLIENT_HANDSHAKE_TIMEOUT, HTTP1_IDLE_TIMEOUT};
 use coalescing_socket::Coalescing;
-use futures_util::future::Either;
 use http::{Method, Request, Response};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -21,6 +20,8 @@ use std::convert::Infallible;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Poll;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
@@ -40,7 +41,7 @@ pub async fn serve_port(
                 let service = &service;
                 let page = |request| async move { whole(pages::answer(service, &request).await) };
                 let stop = async { _ = stop.wait_for(|stop| *stop).await };
-                serve(socket, Some(CLIENT_HANDSHAKE_TIMEOUT), stop, page).await;
+                serve(socket, CLIENT_HANDSHAKE_TIMEOUT, stop, page).await;
             }
             drop(permit);
         });
@@ -55,19 +56,24 @@ pub async fn serve_client(
     stop: impl Future<Output = ()>,
 ) {
     let (budget, mut stall) = (&server.budget, Stall::new(socket.taken()));
+    let ([socket, input], is_call) = (ReadAhead::pair(socket), AtomicBool::new(false));
     let answer = |request: Request<Incoming>| {
-        super::serve(server, client, request.map(|body| RequestBody::Http1(Some(body))))
+        is_call.store(request.method() == Method::POST, Ordering::Relaxed);
+        super::serve(server, client, request.map(RequestBody::of_http1))
     };
-    // Closing an idle connection would race with a pool's next POST, which no client retries.
-    let mut served = pin!(serve(socket, None, stop, answer));
+    let mut served = pin!(serve(socket, HTTP1_IDLE_TIMEOUT, stop, answer));
     poll_fn(|context| {
         budget.register_task(context.waker());
         if budget.has_waiting() {
             budget.wake_task_when_room();
             budget.resume_waiting();
         }
-        let served = served.as_mut().poll(context);
-        if served.is_ready() { served } else { stall.poll_stalled(budget, context) }
+        if served.as_mut().poll(context).is_ready()
+            || is_call.load(Ordering::Relaxed) && input.poll_ended(context).is_ready()
+        {
+            return Poll::Ready(());
+        }
+        stall.poll_stalled(budget, context)
     })
     .await;
     budget.close();
@@ -77,22 +83,19 @@ pub async fn serve_client(
 /// is ready, it finishes the request in flight and accepts no other.
 async fn serve<F: Future<Output = Response<Body>>>(
     socket: impl AsyncRead + AsyncWrite + Unpin + 'static,
-    idle_max: Option<Duration>,
+    idle_max: Duration,
     stop: impl Future<Output = ()>,
     answer: impl Fn(Request<Incoming>) -> F,
 ) {
-    let end = Arc::new(EndOfInput::default());
-    let socket = TokioIo::new(HalfClosable(socket, Arc::clone(&end)));
-    let service = service_fn(|request: Request<Incoming>| {
-        let response = match *request.method() {
-            Method::POST => Either::Left(answer(request)),
-            _ => Either::Right(Arc::clone(&end).hidden_during(answer(request))),
-        };
+    let service = service_fn(|request| {
+        let response = answer(request);
         async { Ok::<_, Infallible>(response.await) }
     });
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(idle_max);
-    let mut connection = pin!(builder.serve_connection(socket, service));
+    // A probe may close its half of the connection after its request, and is answered all the same.
+    builder.half_close(true);
+    let mut connection = pin!(builder.serve_connection(TokioIo::new(socket), service));
     let ended = tokio::select! {
         ended = connection.as_mut() => Some(ended),
         () = stop => None,

@@ -1,9 +1,9 @@
 //! HTTP other than gRPC: connections, the checks of hosts and origins, and the pages.
 
 mod access;
-mod half_close;
 pub mod http1;
 pub mod pages;
+mod read_ahead;
 pub mod repairing;
 mod serving;
 

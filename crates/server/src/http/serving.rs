@@ -45,7 +45,7 @@ pub async fn serve_stream(
 ) -> Option<()> {
     let is_head = request.method() == Method::HEAD;
     let (head, mut body) = tokio::select! {
-        response = serve(&server, &client, request.map(RequestBody::Http2)) => response.into_parts(),
+        response = serve(&server, &client, request.map(RequestBody::of_http2)) => response.into_parts(),
         _ = poll_fn(|context| respond.poll_reset(context)) => return None,
     };
     let is_empty = is_head || body.is_end_stream();

@@ -67,14 +67,11 @@ impl Http {
         String::from_utf8(std::mem::take(&mut self.unread)).unwrap()
     }
 
-    /// Reads the next line of a streamed response.
+    /// Reads the next line of a streamed response, which must be one chunk.
     pub fn line(&mut self) -> Value {
-        loop {
-            if let Some(end) = self.unread.iter().position(|byte| *byte == b'\n') {
-                return serde_json::from_slice(self.unread.drain(..=end).as_slice()).unwrap();
-            }
-            assert!(self.read_chunk(), "the stream has ended");
-        }
+        assert!(self.read_chunk(), "the stream has ended");
+        assert_eq!(self.unread.last(), Some(&b'\n'));
+        serde_json::from_slice(&std::mem::take(&mut self.unread)).unwrap()
     }
 
     /// Makes a call whose response is one object.
