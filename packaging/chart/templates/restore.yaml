@@ -1,0 +1,67 @@
+{{- /*
+Restores pod 0 as a cluster of one member while no member runs. The others join it after the next
+upgrade, so all have the same data. An init container would run again at each restart of the pod.
+*/}}
+{{- if .Values.restore.enabled }}
+{{- $name := include "raft-kv.name" . }}
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: data-{{ $name }}-0
+  labels: {{- include "raft-kv.memberLabels" . | nindent 4 }}
+  annotations:
+    helm.sh/resource-policy: keep
+spec: {{- include "raft-kv.claimSpec" . | nindent 2 }}
+---
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ $name }}-restore
+  labels: {{- include "raft-kv.labels" . | nindent 4 }}
+  annotations:
+    # The Job stays after it has succeeded, because its log names the restored revision.
+    helm.sh/hook: post-install
+spec:
+  backoffLimit: 0
+  template:
+    metadata:
+      labels: {{- include "raft-kv.labels" . | nindent 8 }}
+    spec:
+      {{- include "raft-kv.pod" . | nindent 6 }}
+      restartPolicy: Never
+      containers:
+        - name: restore
+          {{- include "raft-kv.container" . | nindent 10 }}
+          args:
+            - backup
+            - restore
+            - {{ printf "--backup-url=%s" .Values.backup.url | quote }}
+            - --data-dir=/var/lib/raft-kv/data
+            - --name={{ $name }}-0
+            - --initial-advertise-peer-urls={{ include "raft-kv.peerUrl" (list . (printf "%s-0" $name)) }}
+            {{- with .Values.restore.history }}
+            - {{ printf "--history=%s" . | quote }}
+            {{- end }}
+            {{- with .Values.restore.toTime }}
+            - {{ printf "--to-time=%s" . | quote }}
+            {{- end }}
+            {{- with .Values.restore.toRevision }}
+            - --to-revision={{ int64 . }}
+            {{- end }}
+          {{- with include "raft-kv.archiveEnv" . | trim }}
+          env: {{- nindent 12 . }}
+          {{- end }}
+          resources: {{- toYaml .Values.resources | nindent 12 }}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/raft-kv}
+            {{- if .Values.backup.claimName }}
+            - {name: backup, mountPath: /backup, readOnly: true}
+            {{- end }}
+      volumes:
+        - name: data
+          persistentVolumeClaim: {claimName: data-{{ $name }}-0}
+        {{- with .Values.backup.claimName }}
+        - name: backup
+          persistentVolumeClaim: {claimName: {{ quote . }}}
+        {{- end }}
+{{- end }}

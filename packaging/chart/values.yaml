@@ -1,0 +1,95 @@
+# docs/helm.md in Raft-KV's repository explains these values and the procedures.
+
+image:
+  # Required, because no image is published. Build one from packaging/container/Dockerfile.
+  repository: ""
+  # Defaults to the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  # Names of Secrets for the registry.
+  pullSecrets: []
+
+# Number of members. Three tolerate the loss of one, and five the loss of two.
+replicas: 3
+# An upgrade lowers `replicas` only to this number. Run `raft-kv member remove` first.
+confirmScaleDownTo: 0
+# If false, members only ever join an existing cluster. Tools that render the chart without access
+# to the Kubernetes API must set it to false after the first install.
+allowFounding: true
+
+# The member derives its quota from the memory limit: 1Gi holds about 430 MiB of keys and history.
+resources:
+  requests:
+    cpu: 250m
+    memory: 1Gi
+  limits:
+    memory: 1Gi
+
+# Kubernetes does not allow changing these after the install.
+storage:
+  size: 8Gi
+  # Defaults to the cluster's default StorageClass.
+  className: ""
+
+# Each Secret has the keys tls.crt, tls.key and ca.crt. An empty name turns TLS off for that port.
+tls:
+  client:
+    secretName: ""
+    # Requires client certificates that ca.crt verifies, and uses their common names as user names.
+    requireCertificate: true
+  peer:
+    # Once authentication is enabled, members can join only with peer TLS.
+    secretName: ""
+
+backup:
+  # s3://bucket/prefix?region=..., or file:///backup/NAME with `claimName`. Empty turns backup off.
+  url: ""
+  interval: 1s
+  retention: 7d
+  # Secret with the keys AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Without it, members use the
+  # role of their service account or node.
+  secretName: ""
+  # Existing ReadWriteMany PersistentVolumeClaim, which is mounted at /backup.
+  claimName: ""
+
+# Makes `helm install` restore backup.url instead of founding an empty cluster.
+restore:
+  enabled: false
+  # Folder of the archive; required if it has several.
+  history: ""
+  # A time in RFC 3339, or a revision. With neither, the newest state is restored.
+  toTime: ""
+  toRevision: ""
+
+# `required` allows one member per node. `preferred` lets members share a node, and fail together.
+antiAffinity: required
+nodeSelector: {}
+tolerations: []
+topologySpreadConstraints: []
+priorityClassName: ""
+# Existing ServiceAccount, for example one with a role for S3.
+serviceAccountName: ""
+podAnnotations: {}
+clusterDomain: cluster.local
+
+# Time that a member may take to load or repair its data before it is restarted.
+startupTimeoutSeconds: 1800
+
+# Further server flags, each as --flag=value, such as --auto-compaction-retention=1h.
+extraArgs: []
+# Further environment variables, such as AWS_REGION. Set server flags in `extraArgs`.
+extraEnv: []
+
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile:
+    type: RuntimeDefault
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities:
+    drop: [ALL]
