@@ -16,13 +16,13 @@ jobs:
       fail-fast: false
       matrix:
         part: [sim, consensus, models, faults, planted, fuzz, upgrade, snapshots, backup, clients,
-          kubernetes, space, release, bench, deps]
+          kubernetes, chart, space, release, bench, deps]
     steps:
       - uses: actions/checkout@v4
         with:
           # The upgrade part builds earlier releases from the history.
           fetch-depth: 0
-      - if: matrix.part == 'kubernetes' || matrix.part == 'backup'
+      - if: matrix.part == 'kubernetes' || matrix.part == 'chart' || matrix.part == 'backup'
         uses: mamba-org/setup-micromamba@v2
       - run: sudo env "PATH=$PATH" "HOME=$HOME" .ci/nightly ${{ matrix.part }}
       - if: failure()

@@ -7,6 +7,8 @@ import ctypes
 import socket
 import ssl
 import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 SUBNET = "192.0.2"
@@ -34,11 +36,17 @@ def create_namespace(name: str, address: str) -> None:
 
 
 def connect(namespace: str, host: str, port: int, timeout: float) -> socket.socket:
-    """Connects from inside a node. A socket stays in the namespace in which it was created."""
+    with inside(namespace):
+        return socket.create_connection((host, port), timeout)
+
+
+@contextmanager
+def inside(namespace: str) -> Iterator[None]:
+    """Moves this thread into a node. A socket stays in the namespace in which it was created."""
     with open("/proc/thread-self/ns/net") as own, open(f"/run/netns/{namespace}") as other:
         enter(other.fileno())
         try:
-            return socket.create_connection((host, port), timeout)
+            yield
         finally:
             enter(own.fileno())
 

@@ -45,19 +45,7 @@ class Pod:
 
     def get(self, probe: Probe, path: str) -> tuple[int, bytes]:
         """Requests a path from the address of a probe, and returns the status and the body."""
-        stream = network.connect(self.namespace, probe.host, probe.port, probe.timeout_seconds)
-        if probe.scheme == "HTTPS":
-            # The kubelet does not verify certificates in probes either.
-            context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-            context.check_hostname = False
-            context.verify_mode = ssl.CERT_NONE
-            stream = context.wrap_socket(stream)
-        with stream:
-            connection = http.client.HTTPConnection(probe.host, probe.port)
-            connection.sock = stream
-            connection.request("GET", path)
-            response = connection.getresponse()
-            return response.status, response.read()
+        return http_get(self.namespace, probe, path)
 
 
 class Node:
@@ -111,6 +99,23 @@ class Node:
 
     def reloads(self) -> int:
         return self.member.log.read_text().count("reloaded TLS files")
+
+
+def http_get(namespace: str, probe: Probe, path: str) -> tuple[int, bytes]:
+    """Sends the request of a probe from inside a network namespace."""
+    stream = network.connect(namespace, probe.host, probe.port, probe.timeout_seconds)
+    if probe.scheme == "HTTPS":
+        # The kubelet does not verify certificates in probes either.
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.check_hostname = False
+        context.verify_mode = ssl.CERT_NONE
+        stream = context.wrap_socket(stream)
+    with stream:
+        connection = http.client.HTTPConnection(probe.host, probe.port)
+        connection.sock = stream
+        connection.request("GET", path)
+        response = connection.getresponse()
+        return response.status, response.read()
 
 
 def kubernetes_version() -> str:
