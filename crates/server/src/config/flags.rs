@@ -2,7 +2,8 @@
 //!
 //! This file reads names and syntax; the meaning of a value is in [`crate::config`].
 
-use crate::config::flag_table::{FLAGS, Flag, ONCE_EXPERIMENTAL, RETIRED, Use, ValueType};
+use crate::config::flag_names::{self, current_name, find, nearest, retired};
+use crate::config::flag_table::{FLAGS, RETIRED, Use, ValueType};
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -144,7 +145,8 @@ pub fn read(
         last_switch = None;
         let Some(flag) = find(name) else {
             let Some(known) = retired(name) else {
-                return Err(FlagError::Unknown { name: name.to_owned(), nearest: nearest(name) });
+                let nearest = nearest(name, flag_names::all());
+                return Err(FlagError::Unknown { name: name.to_owned(), nearest });
             };
             let has_value = !RETIRED.contains(&name);
             let value = value.or_else(|| words.next_if(|next| has_value && !next.starts_with('-')));
@@ -247,48 +249,6 @@ pub fn default_of(name: &str) -> &'static str {
     find(name).expect("a flag of the table").default
 }
 
-fn find(name: &str) -> Option<&'static Flag> {
-    FLAGS.iter().find(|flag| flag.name == name)
-}
-
-/// Returns the current name of a served flag, if `name` is its old one.
-fn current_name(name: &str) -> Option<&'static str> {
-    let name = name.strip_prefix("experimental-")?;
-    ONCE_EXPERIMENTAL.iter().copied().find(|current| *current == name)
-}
-
-/// Returns a warning, if this is a flag of an older etcd: manifests still carry them.
-fn retired(name: &str) -> Option<String> {
-    (name.starts_with("experimental-") || RETIRED.contains(&name))
-        .then(|| format!("--{name} is a flag of an older etcd release and is ignored"))
-}
-
-/// Returns the flag with the most similar name, if it is similar at all.
-fn nearest(name: &str) -> Option<&'static str> {
-    let allowed = name.len() / 3;
-    FLAGS
-        .iter()
-        .map(|flag| (edits(name, flag.name), flag.name))
-        .min()
-        .filter(|&(edits, _)| edits <= allowed.max(2))
-        .map(|(_, name)| name)
-}
-
-/// Counts the single-character edits that turn one name into the other.
-fn edits(from: &str, to: &str) -> usize {
-    let mut row: Vec<usize> = (0..=to.len()).collect();
-    for (i, a) in from.bytes().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = i + 1;
-        for (j, b) in to.bytes().enumerate() {
-            let change = diagonal + usize::from(a != b);
-            diagonal = row[j + 1];
-            row[j + 1] = change.min(diagonal + 1).min(row[j] + 1);
-        }
-    }
-    row[to.len()]
-}
-
 /// Returns the help text.
 pub fn help() -> String {
     use std::fmt::Write as _;
@@ -322,6 +282,7 @@ pub fn help() -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::flag_table::ONCE_EXPERIMENTAL;
 
     fn run(arguments: &[&str], environment: &[(&str, &str)]) -> Result<Flags, FlagError> {
         let invocation = read(

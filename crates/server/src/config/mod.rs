@@ -4,6 +4,7 @@ mod addresses;
 pub(crate) mod backup;
 pub mod cluster;
 mod error;
+mod flag_names;
 pub mod flag_table;
 pub mod flags;
 mod http;
