@@ -22,6 +22,14 @@ pub const BACKUP_FINISH_TIMEOUT: Duration = Duration::from_secs(2);
 
 // Flags.
 
+/// Maximum size of a configuration file in bytes, also with its aliases expanded.
+pub const CONFIG_FILE_BYTES_MAX: usize = 1 << 20;
+/// Maximum number of keys and values in a configuration file, with its aliases expanded.
+pub const CONFIG_FILE_NODES_MAX: usize = 2000;
+/// Maximum nesting of lists and sections in a configuration file.
+pub const CONFIG_FILE_DEPTH_MAX: usize = 16;
+/// Maximum length of a key in a configuration file, in bytes.
+pub const CONFIG_FILE_KEY_BYTES_MAX: usize = 100;
 /// The longest `--election-timeout`, in milliseconds: etcd's bound.
 pub const ELECTION_MILLIS_MAX: u64 = 50_000;
 /// The shortest election timeout, in heartbeat intervals: etcd's rule.

@@ -16,6 +16,8 @@ An unknown flag is an error. The other commands are in the [CLI reference](cli.m
 Each flag can also be set by a variable: `ETCD_`, then the flag's name in upper case with
 underscores, such as `ETCD_DATA_DIR` for `--data-dir`. Setting both the flag and its variable is an
 error. An empty variable counts as unset. An `ETCD_` variable that matches no flag causes a warning.
+
+Each flag is also a key of the [configuration file](config-file.md).
 ";
 
 pub fn page() -> String {

@@ -16,6 +16,7 @@ mod client;
 mod clients;
 mod command_failover;
 mod command_line;
+mod config_file;
 mod conformance;
 mod conformance_of_auth;
 mod conformance_of_gateway;

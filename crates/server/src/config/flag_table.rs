@@ -280,6 +280,11 @@ pub static FLAGS: &[Flag] = &[
         "",
         "comma-separated hosts, one of which a client's certificate must name",
     ),
+    served(
+        "client-cert-allowed-cn",
+        "",
+        "comma-separated common names, one of which a client's certificate must have",
+    ),
     served("auto-tls", "", "serve clients with a self-signed certificate, created at each start")
         .off(),
     served("peer-cert-file", "", "certificate chain for connections between members, in PEM"),
@@ -353,9 +358,10 @@ pub static FLAGS: &[Flag] = &[
         "number of threads that serve clients; 0 means half the cores, at most 8",
     )
     .of(ValueType::Unsigned),
-    refused(
+    served(
         "config-file",
-        "configuration files are not supported yet: use flags or ETCD_* variables",
+        "",
+        "YAML or JSON file with these settings; etcd's other flags and variables are then ignored",
     ),
     ignored("client-cert-file", ""),
     ignored("client-key-file", ""),
@@ -419,6 +425,19 @@ pub static FLAGS: &[Flag] = &[
     ignored("proxy-dial-timeout", "1000"),
     ignored("proxy-write-timeout", "5000"),
     ignored("proxy-read-timeout", "0"),
+];
+
+/// The flags that etcd lacks. They also apply beside a configuration file, because no command line
+/// written for etcd relies on their being ignored, and an ignored `--join` would found a cluster.
+pub const NOT_IN_ETCD: &[&str] = &[
+    "join",
+    "replace",
+    "backup-url",
+    "backup-interval",
+    "backup-retention",
+    "memory-limit",
+    "network-threads",
+    "client-cert-allowed-cn",
 ];
 
 /// Served flags whose names began with `experimental-` in older releases of etcd. The old names

@@ -1,9 +1,11 @@
-//! The flags of a member, by etcd's names, on the command line and in the environment.
+//! The flags of a member, by etcd's names, on the command line, in the environment and in a
+//! configuration file.
 //!
 //! This file reads names and syntax; the meaning of a value is in [`crate::config`].
 
+use crate::config::file::ConfigFile;
 use crate::config::flag_names::{self, current_name, find, nearest, retired};
-use crate::config::flag_table::{FLAGS, RETIRED, Use, ValueType};
+use crate::config::flag_table::{FLAGS, NOT_IN_ETCD, RETIRED, Use, ValueType};
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -22,6 +24,7 @@ pub enum Invocation {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Flags {
     values: BTreeMap<&'static str, String>,
+    file: Option<ConfigFile>,
     /// Warnings, one line each, to be logged once logging has started.
     pub warnings: Vec<String>,
 }
@@ -38,6 +41,16 @@ impl Flags {
     /// Returns the value of a flag, if one was given.
     pub fn given(&self, name: &str) -> Option<&str> {
         self.values.get(name).map(String::as_str)
+    }
+
+    /// Returns a message with the keys and lines of the flags that it names, if the flags come
+    /// from a configuration file.
+    pub fn locate(&self, message: &impl fmt::Display) -> String {
+        let message = message.to_string();
+        match self.file.as_ref().and_then(|file| file.places_of_flags_in(&message)) {
+            Some(places) => format!("{message} ({places})"),
+            None => message,
+        }
     }
 }
 
@@ -78,6 +91,8 @@ pub enum FlagError {
         /// The missing feature.
         reason: &'static str,
     },
+    /// The configuration file cannot be used. The text names the file, and the key and line if any.
+    File(String),
 }
 
 impl fmt::Display for FlagError {
@@ -105,13 +120,15 @@ impl fmt::Display for FlagError {
                 variable(name)
             ),
             FlagError::Unserved { name, reason } => write!(f, "--{name}: {reason}"),
+            FlagError::File(text) => f.write_str(text),
         }
     }
 }
 
 impl std::error::Error for FlagError {}
 
-/// Reads a command line (without the program's and the subcommand's name) and an environment.
+/// Reads a command line (without the program's and the subcommand's name) and an environment,
+/// and the configuration file that one of them names.
 ///
 /// # Errors
 /// The first error, in the order of the command line.
@@ -166,10 +183,69 @@ pub fn read(
         };
         given.values.insert(flag.name, value);
     }
+    complete(given, by_old_name, environment.into_iter().collect()).map(Invocation::Run)
+}
+
+/// Adds the environment and the configuration file to the flags of the command line.
+fn complete(
+    mut given: Flags,
+    mut by_old_name: BTreeMap<&'static str, String>,
+    mut environment: Vec<(String, String)>,
+) -> Result<Flags, FlagError> {
+    // As in etcd, this flag wins over its variable.
+    let in_environment = environment.extract_if(.., |(name, _)| name == "ETCD_CONFIG_FILE").last();
+    let path = given.values.remove("config-file").filter(|path| !path.is_empty());
+    let path = path.or(in_environment.map(|(_, path)| path)).filter(|path| !path.is_empty());
+    if let Some(path) = path {
+        let file = ConfigFile::read(path, &mut given.warnings).map_err(FlagError::File)?;
+        override_with(file, &mut given, &mut by_old_name, &mut environment);
+    }
     read_environment(&mut given, &mut by_old_name, environment)?;
     add_old_names(&mut given, by_old_name);
-    validate(&mut given)?;
-    Ok(Invocation::Run(given))
+    match validate(&mut given) {
+        Ok(()) => Ok(given),
+        Err(error) if given.file.is_some() => Err(FlagError::File(given.locate(&error))),
+        Err(error) => Err(error),
+    }
+}
+
+/// Replaces the flags and variables with the settings of a file, as etcd does, and warns of them.
+/// Those in [`NOT_IN_ETCD`] remain unless the file sets them.
+fn override_with(
+    file: ConfigFile,
+    given: &mut Flags,
+    by_old_name: &mut BTreeMap<&'static str, String>,
+    environment: &mut Vec<(String, String)>,
+) {
+    let is_overridden = |name: &str| !NOT_IN_ETCD.contains(&name) || file.sets(name);
+    let flags = given.values.extract_if(.., |name, _| is_overridden(name));
+    let mut overridden: Vec<String> = flags.map(|(name, _)| format!("--{name}")).collect();
+    let old_names = std::mem::take(by_old_name).into_keys();
+    overridden.extend(old_names.map(|name| format!("--experimental-{name}")));
+    let variables = environment.extract_if(.., |(variable, value)| {
+        let Some(name) = flag_name(variable).filter(|_| !value.is_empty()) else { return false };
+        (find(&name).is_some() || current_name(&name).is_some()) && is_overridden(&name)
+    });
+    overridden.extend(variables.map(|(variable, _)| variable));
+    if !overridden.is_empty() {
+        given.warnings.push(format!(
+            "the configuration file {} overrides these flags and variables, which are ignored: {}",
+            file.path(),
+            overridden.join(", ")
+        ));
+    }
+    given.values.extend(file.values());
+    // etcd requires the second flag on the command line, but not in a file.
+    if file.sets("listen-client-urls") && !file.sets("advertise-client-urls") {
+        let url = default_of("advertise-client-urls");
+        given.values.insert("advertise-client-urls", url.to_owned());
+        given.warnings.push(format!(
+            "{} sets listen-client-urls but not advertise-client-urls, so this member advertises \
+             {url} to clients",
+            file.path()
+        ));
+    }
+    given.file = Some(file);
 }
 
 /// Adds the flags that the environment sets, by their current or their old names.
@@ -179,11 +255,7 @@ fn read_environment(
     environment: impl IntoIterator<Item = (String, String)>,
 ) -> Result<(), FlagError> {
     for (variable, value) in environment {
-        let Some(tail) = variable.strip_prefix("ETCD_") else { continue };
-        if value.is_empty() {
-            continue;
-        }
-        let name = tail.to_ascii_lowercase().replace('_', "-");
+        let Some(name) = flag_name(&variable).filter(|_| !value.is_empty()) else { continue };
         if let Some(current) = current_name(&name) {
             by_old_name.entry(current).or_insert(value);
             continue;
@@ -214,6 +286,7 @@ fn add_old_names(given: &mut Flags, by_old_name: BTreeMap<&'static str, String>)
 
 /// Checks the syntax of values, refuses flags that may not be ignored, and warns of those that are.
 fn validate(given: &mut Flags) -> Result<(), FlagError> {
+    let mut ignored = Vec::new();
     for (name, value) in &mut given.values {
         let flag = find(name).expect("only flags of the table are kept");
         if let Some(expected) = flag.kind.mismatch(value) {
@@ -225,13 +298,14 @@ fn validate(given: &mut Flags) -> Result<(), FlagError> {
         match flag.usage {
             Use::Served => {}
             _ if value == flag.default => {}
-            Use::Ignored => {
-                given.warnings.push(format!("--{name} is not supported and is ignored"));
-            }
+            Use::Ignored => ignored.push(format!("--{name} is not supported and is ignored")),
             Use::Refused(reason) => {
                 return Err(FlagError::Unserved { name: flag.name, reason });
             }
         }
+    }
+    for warning in ignored {
+        given.warnings.push(given.locate(&warning));
     }
     Ok(())
 }
@@ -239,6 +313,11 @@ fn validate(given: &mut Flags) -> Result<(), FlagError> {
 /// Returns the environment variable of a flag.
 fn variable(name: &str) -> String {
     format!("ETCD_{}", name.to_ascii_uppercase().replace('-', "_"))
+}
+
+/// Returns the name of the flag that an `ETCD_` variable would set.
+fn flag_name(variable: &str) -> Option<String> {
+    Some(variable.strip_prefix("ETCD_")?.to_ascii_lowercase().replace('_', "-"))
 }
 
 /// Returns the default value of a flag.
@@ -267,7 +346,7 @@ pub fn help() -> String {
     }
     text.push_str(
         "\nOther etcd flags are ignored with a warning.\n\
-         --config-file and the flags that turn on TLS or discovery are rejected.\n\n\
+         The flags that turn on discovery are rejected.\n\n\
          Example, the first of three members on one machine:\n  \
          raft-kv server --name n1 --data-dir /tmp/n1 \\\n    \
          --listen-client-urls http://127.0.0.1:2379 \
@@ -397,12 +476,6 @@ mod tests {
 
     #[test]
     fn what_may_not_be_ignored_is_refused() {
-        let say = |arguments: &[&str]| run(arguments, &[]).unwrap_err().to_string();
-        assert_eq!(
-            say(&["--config-file", "/c"]),
-            "--config-file: configuration files are not supported yet: use flags or ETCD_* \
-             variables"
-        );
         assert!(run(&["--discovery="], &[]).is_ok());
         assert!(run(&["--discovery=x"], &[]).is_err());
     }

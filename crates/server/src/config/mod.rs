@@ -1,9 +1,10 @@
-//! The configuration of a member, from flags, environment and data directory.
+//! The configuration of a member, from flags, environment, configuration file and data directory.
 
 mod addresses;
 pub(crate) mod backup;
 pub mod cluster;
 mod error;
+mod file;
 mod flag_names;
 pub mod flag_table;
 pub mod flags;

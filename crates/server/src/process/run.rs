@@ -42,17 +42,18 @@ pub fn run(
     // First, because the settings include the member list in the data directory.
     let mut lock = DataDirLock::new(Config::data_dir_of(&given));
     if let Err(error) = lock.take_if_used() {
-        return refuse(EXIT_FAILURE, &error.to_string());
+        return refuse(EXIT_FAILURE, &given.locate(&error));
     }
     let config = match Config::new(&given) {
         Ok(config) => config,
-        Err(error) => return refuse(EXIT_USAGE, &error.to_string()),
+        Err(error) => return refuse(EXIT_USAGE, &given.locate(&error)),
     };
     if let Err(line) = logging::start(&config.log) {
-        return refuse(EXIT_FAILURE, &line);
+        return refuse(EXIT_FAILURE, &given.locate(&line));
     }
     abort_on_panic();
-    for warning in given.warnings.iter().chain(&config.warnings) {
+    let located = config.warnings.iter().map(|warning| given.locate(warning));
+    for warning in given.warnings.iter().cloned().chain(located) {
         tracing::warn!("{warning}");
     }
     open_files::raise_limit();
@@ -61,7 +62,7 @@ pub fn run(
             logging::flush();
             ExitCode::SUCCESS
         }
-        Err(error) => refuse(EXIT_FAILURE, &error.to_string()),
+        Err(error) => refuse(EXIT_FAILURE, &given.locate(&error)),
     }
 }
 

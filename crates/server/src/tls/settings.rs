@@ -36,6 +36,7 @@ pub(super) struct FlagNames {
     pub(super) crl: &'static str,
     auto: &'static str,
     cert_auth: &'static str,
+    allowed_cn: &'static str,
     allowed_hosts: &'static str,
 }
 
@@ -50,6 +51,7 @@ impl Side {
                 crl: "client-crl-file",
                 auto: "auto-tls",
                 cert_auth: "client-cert-auth",
+                allowed_cn: "client-cert-allowed-cn",
                 allowed_hosts: "client-cert-allowed-hostname",
             },
             Side::Peers => FlagNames {
@@ -60,6 +62,7 @@ impl Side {
                 crl: "peer-crl-file",
                 auto: "peer-auto-tls",
                 cert_auth: "peer-client-cert-auth",
+                allowed_cn: "peer-cert-allowed-cn",
                 allowed_hosts: "peer-cert-allowed-hostname",
             },
         }
@@ -142,9 +145,8 @@ fn check_combinations(given: &Flags, side: Side, is_self_signed: bool) -> Result
         }
     }
     let ca = flags.ca;
-    let allowed_cn = (side == Side::Peers).then_some("peer-cert-allowed-cn");
     let mut checks =
-        [flags.cert_auth, flags.crl, flags.allowed_hosts].into_iter().chain(allowed_cn);
+        [flags.cert_auth, flags.crl, flags.allowed_hosts, flags.allowed_cn].into_iter();
     if let Some(flag) = checks.find(|flag| is_set(flag)).filter(|_| !is_set(ca)) {
         return Err(format!("--{flag} needs --{ca} with the CA that signs the certificates"));
     }
@@ -172,13 +174,10 @@ fn warn_of_plain_text(given: &Flags, side: Side, urls: &[&Url], warnings: &mut V
 }
 
 fn allowed_names(given: &Flags, side: Side) -> Result<AllowedNames, String> {
-    let common_names = match side {
-        Side::Clients => Vec::new(),
-        Side::Peers => list(given, "peer-cert-allowed-cn"),
-    };
-    let hosts = list(given, side.flags().allowed_hosts);
+    let FlagNames { allowed_cn, allowed_hosts, .. } = side.flags();
+    let (common_names, hosts) = (list(given, allowed_cn), list(given, allowed_hosts));
     if !common_names.is_empty() && !hosts.is_empty() {
-        return Err("give --peer-cert-allowed-cn or --peer-cert-allowed-hostname, not both".into());
+        return Err(format!("give --{allowed_cn} or --{allowed_hosts}, not both"));
     }
     Ok(AllowedNames { common_names, hosts })
 }
