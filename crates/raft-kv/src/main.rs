@@ -1,9 +1,11 @@
 //! The binary: runs a member, a playground, an inspection of a log, or a client command.
+//! Through a link named `etcd`, `etcdctl` or `etcdutl`, it behaves as that program.
 
 mod backup;
 mod cert;
 mod directory_state;
 mod doctor;
+mod etcd_tools;
 mod inspect;
 mod kv_hash;
 mod playground;
@@ -16,7 +18,10 @@ mod snapshots;
 use clap::error::{ContextKind, ContextValue};
 use clap::{CommandFactory, Parser, Subcommand};
 use cli::UNSUPPORTED_COMMANDS;
-use std::ffi::OsString;
+use etcd_tools::Tool;
+use server::ServerName;
+use std::ffi::{OsStr, OsString};
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 #[global_allocator]
@@ -86,28 +91,57 @@ fn main() -> ExitCode {
     // hundreds of small ones: the p99 of puts doubles. A kernel that refuses leaves it at that.
     #[cfg(target_os = "linux")]
     let _ = rustix::thread::disable_transparent_huge_pages(true);
+    let mut words = std::env::args_os();
+    let path = PathBuf::from(words.next().unwrap_or_default());
+    match path.file_name().and_then(OsStr::to_str) {
+        Some("etcd") => return run_as_etcd(words.collect()),
+        Some("etcdctl") => return Tool::Etcdctl.run(),
+        Some("etcdutl") => return Tool::Etcdutl.run(),
+        _ => {}
+    }
     // A member's flags are etcd's, read by its own rules: `-name`, environment and all.
-    let mut words = std::env::args_os().skip(1);
     let is_member = words.next().is_some_and(|first| first == "server");
     let ends_with_playground = playground::end_with_playground();
     if is_member {
-        return if ends_with_playground { server::run(words, COMMIT) } else { ExitCode::FAILURE };
+        return if ends_with_playground {
+            server::run(ServerName::RaftKv, words, COMMIT)
+        } else {
+            ExitCode::FAILURE
+        };
     }
-    let Program { global, command } = Program::try_parse_from(cli::normalize(std::env::args_os()))
-        .unwrap_or_else(|error| exit_with(&error));
-    match command {
-        Command::Server { flags } => server::run(flags, COMMIT),
-        Command::Playground(options) => playground::run(&options),
-        Command::Cert(options) => cert::run(options, &global),
-        Command::Inspect(options) => inspect::run(&options, global.write_out()),
-        Command::Doctor(options) => doctor::run(&options),
-        Command::Recover(options) => recover::run(&options),
-        Command::Snapshot(command) => snapshots::run(command, &global),
-        Command::Hashkv(options) => snapshots::hash_kv(&options, &global),
-        Command::Backup(command) => backup::run(command, &global),
-        Command::Undelete(options) => cli::undelete(&options, &global, backup::read_archive),
-        Command::Client(command) => cli::run(command, &global, Program::command()),
+    Program::try_parse_from(cli::normalize(std::env::args_os()))
+        .unwrap_or_else(|error| exit_with(&error))
+        .run(Program::command())
+}
+
+impl Program {
+    /// Runs the command. `grammar` is the command line that `completion` describes.
+    fn run(self, grammar: clap::Command) -> ExitCode {
+        let Program { global, command } = self;
+        match command {
+            Command::Server { flags } => server::run(ServerName::RaftKv, flags, COMMIT),
+            Command::Playground(options) => playground::run(&options),
+            Command::Cert(options) => cert::run(options, &global),
+            Command::Inspect(options) => inspect::run(&options, global.write_out()),
+            Command::Doctor(options) => doctor::run(&options),
+            Command::Recover(options) => recover::run(&options),
+            Command::Snapshot(command) => snapshots::run(command, &global),
+            Command::Hashkv(options) => snapshots::hash_kv(&options, &global),
+            Command::Backup(command) => backup::run(command, &global),
+            Command::Undelete(options) => cli::undelete(&options, &global, backup::read_archive),
+            Command::Client(command) => cli::run(command, &global, grammar),
+        }
     }
+}
+
+fn run_as_etcd(words: Vec<OsString>) -> ExitCode {
+    if let Some(proxy @ ("gateway" | "grpc-proxy")) = words.first().and_then(|word| word.to_str()) {
+        cli::print_error(format_args!(
+            "Error: this is Raft-KV, which has no `etcd {proxy}`: give clients the members' endpoints"
+        ));
+        return ExitCode::FAILURE;
+    }
+    server::run(ServerName::Etcd, words, COMMIT)
 }
 
 /// Whether the program has a command of this name or abbreviation.

@@ -2,7 +2,7 @@
 
 use cli::Progress;
 use replica::Dataset;
-use server::RestoreTarget;
+use server::{RestoreTarget, ServerName};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -41,6 +41,11 @@ pub struct CheckedTarget {
 }
 
 impl Target {
+    /// Makes the default data directory the one that a server of this name opens.
+    pub fn default_to_data_dir_of(&mut self, server: ServerName) {
+        self.data_dir.get_or_insert_with(|| server.default_data_dir(&self.name));
+    }
+
     /// Checks the flags and the directory. Without `--bump-revision`, the revision is raised by
     /// `default_bump`; if that is 0, the flag needs `--mark-compacted`, as in etcdutl.
     ///

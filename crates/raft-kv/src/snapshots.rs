@@ -5,6 +5,7 @@ use crate::restore::Target;
 use clap::builder::BoolishValueParser;
 use cli::{FileReport, Global, Progress};
 use replica::Dataset;
+use server::ServerName;
 use snapshot::{Contents, HashCheck};
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -25,6 +26,15 @@ pub enum Command {
     },
     /// Write the data directory of one member of a new cluster from a snapshot
     Restore(Restore),
+}
+
+impl Command {
+    /// Makes a restore write, by default, the data directory that a server of this name opens.
+    pub fn default_to_data_dir_of(&mut self, server: ServerName) {
+        if let Command::Restore(restore) = self {
+            restore.target.default_to_data_dir_of(server);
+        }
+    }
 }
 
 /// The arguments of `snapshot restore`.

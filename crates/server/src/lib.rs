@@ -65,5 +65,6 @@ pub use process::new_cluster::{force_new_cluster, unchecked_members};
 pub use process::restore::RestoreTarget;
 pub use process::run::run;
 pub use process::running::Running;
+pub use process::server_name::ServerName;
 pub use process::start_error::StartError;
 pub use process::startup::start;

@@ -22,6 +22,7 @@ mod conformance_of_auth;
 mod conformance_of_gateway;
 mod conformance_of_members;
 mod draining;
+mod etcd_names;
 mod etcdctl;
 mod faults;
 mod first_start;

@@ -43,6 +43,11 @@ impl Flags {
         self.values.get(name).map(String::as_str)
     }
 
+    /// Gives a flag a value that the command line left open.
+    pub(crate) fn set(&mut self, name: &'static str, value: String) {
+        self.values.insert(name, value);
+    }
+
     /// Returns a message with the keys and lines of the flags that it names, if the flags come
     /// from a configuration file.
     pub fn locate(&self, message: &impl fmt::Display) -> String {

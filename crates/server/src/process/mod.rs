@@ -14,6 +14,7 @@ mod repair;
 pub mod restore;
 pub mod run;
 pub mod running;
+pub mod server_name;
 pub mod space;
 pub mod start_error;
 pub mod startup;

@@ -1,6 +1,5 @@
 //! A member as a process: command line, signals, exit code.
 
-use crate::API_VERSION;
 use crate::config::Config;
 use crate::config::flags::{self, Invocation};
 use crate::key_files::start_reloader;
@@ -8,6 +7,7 @@ use crate::logging;
 use crate::os::exit::{EXIT_FAILURE, EXIT_USAGE, IS_STOPPING, abort_on_panic, fatal, refuse};
 use crate::os::{open_files, service_manager};
 use crate::process::lock::DataDirLock;
+use crate::process::server_name::ServerName;
 use crate::process::start_error::StartError;
 use crate::process::startup::start_with_lock;
 use std::io::Write as _;
@@ -21,6 +21,7 @@ use tokio::signal::unix::{SignalKind, signal};
 ///
 /// `commit` is the git commit that `--version` prints, if it is known.
 pub fn run(
+    name: ServerName,
     arguments: impl IntoIterator<Item = std::ffi::OsString>,
     commit: Option<&str>,
 ) -> ExitCode {
@@ -33,12 +34,13 @@ pub fn run(
     }
     let environment = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
-    let given = match flags::read(words, environment) {
+    let mut given = match flags::read(words, environment) {
         Ok(Invocation::Run(given)) => given,
-        Ok(Invocation::Help) => return print(&flags::help()),
-        Ok(Invocation::Version) => return print(&version(commit)),
+        Ok(Invocation::Help) => return print(&name.help()),
+        Ok(Invocation::Version) => return print(&name.version(commit)),
         Err(error) => return refuse(EXIT_USAGE, &error.to_string()),
     };
+    name.add_data_dir(&mut given);
     // First, because the settings include the member list in the data directory.
     let mut lock = DataDirLock::new(Config::data_dir_of(&given));
     if let Err(error) = lock.take_if_used() {
@@ -114,11 +116,6 @@ fn watch_signals(
         });
     })?;
     Ok(())
-}
-
-fn version(commit: Option<&str>) -> String {
-    let commit = commit.map(|commit| format!("commit: {commit}\n")).unwrap_or_default();
-    format!("raft-kv {}\nAPI: etcd {API_VERSION}\n{commit}", env!("CARGO_PKG_VERSION"))
 }
 
 fn print(text: &str) -> ExitCode {
