@@ -140,6 +140,9 @@ pub enum Command {
         /// Member ID in hexadecimal, or member name
         member: String,
     },
+    /// Downgrade an etcd cluster by one minor version; Raft-KV refuses every version
+    #[command(subcommand)]
+    Downgrade(DowngradeCommand),
     /// Enable or disable authentication, or show its status
     #[command(subcommand)]
     Auth(AuthCommand),
@@ -172,6 +175,23 @@ pub enum AlarmCommand {
     List,
     /// Clear all alarms, and list them; a member raises its alarm again if the cause persists
     Disarm,
+}
+
+/// The subcommands of `downgrade`.
+#[derive(Clone, Debug, Subcommand)]
+pub enum DowngradeCommand {
+    /// Check whether the cluster can be downgraded to a version
+    Validate {
+        /// Target version, such as 3.6
+        version: String,
+    },
+    /// Begin a downgrade to a version
+    Enable {
+        /// Target version, such as 3.6
+        version: String,
+    },
+    /// Cancel the downgrade in progress, if there is one
+    Cancel,
 }
 
 /// One line of a transaction.

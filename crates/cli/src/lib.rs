@@ -31,6 +31,7 @@ mod arguments;
 mod backup_status;
 mod bench;
 mod check;
+mod downgrade;
 mod endpoint;
 mod environment;
 mod failure;
@@ -76,7 +77,7 @@ pub use progress::Progress;
 use session::Session;
 pub use signals::exit_signals;
 pub use snapshot::save_snapshot;
-pub use spelling::{UNSUPPORTED_COMMANDS, full_command_name, normalize};
+pub use spelling::{full_command_name, normalize};
 pub use stdio::{print, print_error};
 pub use table::size as format_size;
 pub use undelete::{ArchiveQuery, ArchivedKeys, Undelete, undelete};
@@ -119,6 +120,7 @@ fn dispatch(command: Command, global: &Global, mut program: clap::Command) -> Re
         Command::Defrag(endpoints) => endpoint::defrag(session, &endpoints).await,
         Command::Member(command) => member::run(session, command).await,
         Command::MoveLeader { member } => member::move_leader(session, &member).await,
+        Command::Downgrade(command) => downgrade::run(session, command).await,
         Command::Auth(command) => users::auth(session, command).await,
         Command::User(command) => users::user(session, command).await,
         Command::Role(command) => users::role(session, command).await,

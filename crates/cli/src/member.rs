@@ -116,7 +116,7 @@ fn print_change(
 }
 
 /// Refuses a format in which a change cannot be printed, before anything is changed.
-fn check_format(session: &Session) -> Result<(), Failure> {
+pub(crate) fn check_format(session: &Session) -> Result<(), Failure> {
     match session.format {
         Format::Simple | Format::Json | Format::Protobuf => Ok(()),
         Format::Fields => Err(Failure::feature("fields not supported as output format")),

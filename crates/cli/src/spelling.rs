@@ -6,9 +6,6 @@ use clap::{Arg, Args, Command, Subcommand};
 
 use crate::arguments::{self, Global};
 
-/// The commands of etcdctl that are not supported yet, so that the error can say so.
-pub const UNSUPPORTED_COMMANDS: [&str; 1] = ["downgrade"];
-
 /// The flags that `lock` takes from among the words of its command, as etcdctl does: those that
 /// decide where and how the lock is held. The others stay with the command, as in `grep -w`.
 const LOCK_FLAGS: [&str; 6] =
@@ -22,20 +19,19 @@ pub fn normalize(words: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     rewrite(&words).unwrap_or(words)
 }
 
-/// Returns the client command, supported or not, that `word` names or is a unique prefix of.
+/// Returns the client command that `word` names or is a unique prefix of.
 pub fn full_command_name(word: &str) -> Option<String> {
     subcommand(&grammar(), word.as_ref()).map(|command| command.get_name().to_owned())
 }
 
-/// Returns the client commands. The unsupported ones count too, so that an abbreviation keeps its
-/// meaning when they are added.
+/// Returns the client commands.
 fn grammar() -> Command {
     let program = arguments::Command::augment_subcommands(Command::new("raft-kv"));
     // The binary defines these two, because they need the server's crates to read a file.
     let snapshot = ["save", "status", "restore"].map(Command::new);
     let program = program
         .subcommands([Command::new("hashkv"), Command::new("snapshot").subcommands(snapshot)]);
-    Global::augment_args(program).subcommands(UNSUPPORTED_COMMANDS.map(Command::new))
+    Global::augment_args(program)
 }
 
 /// Returns `None` if the words name no client command.

@@ -2,6 +2,7 @@
 
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::cluster_client::ClusterClient;
+use proto::etcdserverpb::downgrade_request::DowngradeAction;
 use proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use proto::members::members_client::MembersClient;
 use proto::members::{StatusRequest, StatusResponse};
@@ -75,5 +76,21 @@ impl Client {
             MaintenanceClient::new(channel).move_leader(request).await
         };
         self.endpoints.call(Repeat::Unsafe, pb::MoveLeaderRequest { target_id }, rpc).await
+    }
+
+    /// Validates, enables or cancels the downgrade of an etcd cluster to `version`, such as `3.6`.
+    /// Raft-KV refuses every version.
+    pub async fn downgrade(
+        &self,
+        action: DowngradeAction,
+        version: &str,
+    ) -> Result<pb::DowngradeResponse, Error> {
+        let rpc = |channel, request| async move {
+            MaintenanceClient::new(channel).downgrade(request).await
+        };
+        let repeat =
+            if action == DowngradeAction::Validate { Repeat::Safe } else { Repeat::Unsafe };
+        let request = pb::DowngradeRequest { action: action.into(), version: version.to_owned() };
+        self.endpoints.call(repeat, request, rpc).await
     }
 }

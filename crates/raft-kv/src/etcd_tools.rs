@@ -140,7 +140,7 @@ impl Tool {
             _ if !self.has(name) && Program::command().find_subcommand(name).is_some() => {
                 format!("`{name}` is not a command of {}; run `raft-kv {name}`", self.name())
             }
-            _ => crate::exit_with(error),
+            _ => error.exit(),
         };
         cli::print_error(format_args!("Error: {text}"));
         ExitCode::FAILURE

@@ -15,9 +15,7 @@ mod reference;
 mod restore;
 mod snapshots;
 
-use clap::error::{ContextKind, ContextValue};
 use clap::{CommandFactory, Parser, Subcommand};
-use cli::UNSUPPORTED_COMMANDS;
 use etcd_tools::Tool;
 use server::ServerName;
 use std::ffi::{OsStr, OsString};
@@ -110,7 +108,7 @@ fn main() -> ExitCode {
         };
     }
     Program::try_parse_from(cli::normalize(std::env::args_os()))
-        .unwrap_or_else(|error| exit_with(&error))
+        .unwrap_or_else(|error| error.exit())
         .run(Program::command())
 }
 
@@ -148,23 +146,4 @@ fn run_as_etcd(words: Vec<OsString>) -> ExitCode {
 fn is_command(name: &str) -> bool {
     let name = cli::full_command_name(name).unwrap_or_else(|| name.to_owned());
     name == "help" || Program::command().find_subcommand(name).is_some()
-}
-
-/// The error text for an unknown command.
-fn unknown_command(name: &str) -> String {
-    if UNSUPPORTED_COMMANDS.contains(&name) {
-        return format!("etcdctl's `{name}` is not supported yet");
-    }
-    format!("unknown command `{name}`")
-}
-
-/// Ends the program with clap's error or help text.
-fn exit_with(error: &clap::Error) -> ! {
-    if let Some(ContextValue::String(name)) = error.get(ContextKind::InvalidSubcommand)
-        && UNSUPPORTED_COMMANDS.contains(&name.as_str())
-    {
-        cli::print_error(format_args!("error: {}", unknown_command(name)));
-        std::process::exit(2);
-    }
-    error.exit()
 }

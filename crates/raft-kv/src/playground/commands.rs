@@ -121,8 +121,7 @@ impl Commands<'_> {
                 Err(Error(text.to_owned()))
             }
             [first, ..] if !first.starts_with('-') && !crate::is_command(first) => {
-                let unknown = crate::unknown_command(first);
-                Err(Error(format!("{unknown}; `help` lists the commands")))
+                Err(Error(format!("unknown command `{first}`; `help` lists the commands")))
             }
             _ => return None,
         })

@@ -3,7 +3,7 @@
 use clap::{Arg, Command, CommandFactory};
 
 use super::{code, split_default, table};
-use crate::{Program, UNSUPPORTED_COMMANDS};
+use crate::Program;
 
 const INTRODUCTION: &str = "\
 # Command line
@@ -20,12 +20,8 @@ after the command replaces the same flag before it.
 pub fn page() -> String {
     let mut program = Program::command().disable_help_subcommand(true);
     program.build();
-    let unsupported = UNSUPPORTED_COMMANDS.map(|name| format!("`{name}`")).join(", ");
     let global = arguments(program.get_arguments().filter(|arg| arg.is_global_set()));
-    let mut text = format!(
-        "{INTRODUCTION}\nThese etcdctl commands are not supported yet: {unsupported}.\n\n\
-         ## Global flags\n{global}"
-    );
+    let mut text = format!("{INTRODUCTION}\n## Global flags\n{global}");
     for command in program.get_subcommands_mut().filter(|command| command.get_name() != "server") {
         text += &section(command, "##", "");
     }

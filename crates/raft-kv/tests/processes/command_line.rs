@@ -137,6 +137,7 @@ fn spellings_of_etcdctl_are_accepted() {
             ("get a --insecure-transport --insecure-skip-tls-verify=false", "a\n1\n"),
             ("bench get --total 1 --warm-up 0s --quiet=true", "errors            0"),
             ("lock job --ttl 5 echo -n locked", "locked"),
+            ("down c", "Downgrade cancel success"),
             ("mem add x --learner=true --peer-urls=http://127.0.0.1:1", "as learner"),
         ];
         for (words, printed) in table {
@@ -146,7 +147,6 @@ fn spellings_of_etcdctl_are_accepted() {
                 "{words}: {output:?}"
             );
         }
-        assert!(stderr(&run("down")).contains("is not supported yet"));
     });
 }
 

@@ -74,7 +74,7 @@ fn the_prompt_is_about_its_own_members_whatever_the_shell_says() {
 #[test]
 fn lines_from_a_pipe_are_commands_with_their_input() {
     let folder = data_dir(1);
-    let lines = "txn\nversion(\"a\") = \"0\"\n\nput a 1\n\n\nget a\nnonsense\nkill\nlog m1 x\ndowngrade a\nresume m1\nput a '\nkill m1\nmembers";
+    let lines = "txn\nversion(\"a\") = \"0\"\n\nput a 1\n\n\nget a\nnonsense\nkill\nlog m1 x\ndowngrade cancel\nresume m1\nput a '\nkill m1\nmembers";
     let output = run(playground(folder.path()), lines);
     let stdout = text(&output.stdout);
     for found in [
@@ -82,7 +82,7 @@ fn lines_from_a_pipe_are_commands_with_their_input() {
         "unknown command `nonsense`;",
         "kill needs one member name: m1, or leader\n",
         "x is not a number of lines\n",
-        "etcdctl's `downgrade` is not supported yet;",
+        "Downgrade cancel success, cluster version 3.7\n",
         "m1 is not paused\n",
         "a closing quotation mark is missing\n",
         "m1 exited (signal: 9 (SIGKILL))\n",

@@ -28,6 +28,9 @@ pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
         "MoveLeader" => Method::Unary(|service, _, message, call| {
             call.answer_in_task(message, |request| Arc::clone(service).move_leader(request));
         }),
+        "Downgrade" => Method::Unary(|service, _, message, call| {
+            call.answer_in_task(message, |request| Arc::clone(service).downgrade(request));
+        }),
         "HashKV" => Method::Unary(ApiService::hash_kv),
         "Hash" => Method::Unary(ApiService::hash),
         "Defragment" => {

@@ -8,6 +8,7 @@ mod auth;
 mod backup;
 mod claims;
 mod cluster;
+mod downgrade;
 mod election;
 mod health;
 mod keep_alive;

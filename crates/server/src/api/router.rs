@@ -55,7 +55,7 @@ pub fn route_on_peer_port(
 }
 
 /// Finds a method of `package.Service`. Each service knows its own.
-fn method(service: &str, name: &str) -> Option<Method<ApiService>> {
+pub(super) fn method(service: &str, name: &str) -> Option<Method<ApiService>> {
     match service {
         "etcdserverpb.KV" => kv::method(name),
         "etcdserverpb.Watch" => watch::method(name),

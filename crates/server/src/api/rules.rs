@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_rpc_of_a_client_port_has_a_rule() {
+    fn every_rpc_of_a_client_port_has_a_rule_and_a_handler() {
         let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../proto/proto");
         let mut count = 0;
         for file in std::fs::read_dir(directory).unwrap() {
@@ -84,7 +84,9 @@ mod tests {
                     ["package", name, ..] => package = name,
                     ["service", name, ..] => service = name,
                     ["rpc", name, ..] if package != "raftkv.peer.v1" => {
-                        assert!(rule(&format!("{package}.{service}"), name).is_some(), "{name}");
+                        let service = format!("{package}.{service}");
+                        assert!(rule(&service, name).is_some(), "{name}");
+                        assert!(super::super::router::method(&service, name).is_some(), "{name}");
                         count += 1;
                     }
                     _ => {}

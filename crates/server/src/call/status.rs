@@ -273,8 +273,8 @@ mod tests {
     #[test]
     fn what_is_not_served_says_so() {
         assert_eq!(
-            unimplemented("/etcdserverpb.Maintenance/Downgrade").message(),
-            "raft-kv does not serve etcdserverpb.Maintenance/Downgrade yet"
+            unimplemented("/etcdserverpb.KV/Future").message(),
+            "raft-kv does not serve etcdserverpb.KV/Future yet"
         );
         assert_eq!(unimplemented("/a.B/C").message(), "unknown service a.B");
     }

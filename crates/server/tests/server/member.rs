@@ -80,11 +80,8 @@ fn nonsense_gets_etcds_codes_and_texts() {
         let channel = places.channel(0).await;
         let mut maintenance = pb::maintenance_client::MaintenanceClient::new(channel);
         let status = maintenance.downgrade(pb::DowngradeRequest::default()).await.unwrap_err();
-        assert_eq!(status.code(), Code::Unimplemented);
-        assert_eq!(
-            status.message(),
-            "raft-kv does not serve etcdserverpb.Maintenance/Downgrade yet"
-        );
+        assert_eq!(status.code(), Code::InvalidArgument);
+        assert_eq!(status.message(), "etcdserver: wrong downgrade target version format");
         kv.put(put("k", "it still serves")).await.unwrap();
     });
     member.stop();
@@ -211,8 +208,13 @@ fn member_hashes_its_keys_and_defragments() {
         assert_eq!(status.db_size_in_use, status.db_size);
         let defragmented = maintenance.defragment(pb::DefragmentRequest {}).await.unwrap();
         assert_eq!(defragmented.into_inner().header, None);
-        let refused = maintenance.downgrade(pb::DowngradeRequest::default()).await.unwrap_err();
-        assert_eq!(refused.code(), Code::Unimplemented);
+        let downgrade = |action| pb::DowngradeRequest { action, version: "3.6".to_owned() };
+        for (action, code) in
+            [(0, Code::FailedPrecondition), (1, Code::FailedPrecondition), (3, Code::Unknown)]
+        {
+            assert_eq!(maintenance.downgrade(downgrade(action)).await.unwrap_err().code(), code);
+        }
+        assert_eq!(maintenance.downgrade(downgrade(2)).await.unwrap().into_inner().version, "3.7");
     });
     member.stop();
 }
