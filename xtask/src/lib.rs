@@ -37,7 +37,7 @@ pub fn sources(ending: &str) -> Vec<Source> {
 
 /// All text that people write: sources, scripts, patches and documents.
 pub fn texts() -> Vec<Source> {
-    let mut found = below(&[".ci", ".github", "crates", "docs", "tests", "xtask"], "");
+    let mut found = below(&[".ci", ".github", "crates", "docs", "packaging", "tests", "xtask"], "");
     for name in ["ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md", "README.md", "SECURITY.md"] {
         let text = std::fs::read_to_string(root().join(name)).expect("a document of the project");
         found.push(Source { path: name.into(), lines: text.lines().map(str::to_string).collect() });
