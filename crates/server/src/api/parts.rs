@@ -24,9 +24,9 @@ pub(super) enum Part {
     Start(u32, usize),
     /// The fields of a transaction's response, without its operations.
     Txn(pb::TxnResponse),
-    /// The number of deleted keys.
-    Deleted(i64),
-    /// Keys as the field with this number, followed by the header and a range's totals.
+    /// The fields before the keys: any response's header, and the number of deleted keys.
+    Head(pb::DeleteRangeResponse),
+    /// Keys as the field with this number, followed by a range's totals.
     Keys(u32, Box<RangePages>),
     /// A part that has been encoded.
     Done,
@@ -45,7 +45,7 @@ impl Part {
         match std::mem::replace(self, Part::Done) {
             Part::Start(field, len) => pieces.put_start(field, len),
             Part::Txn(fields) => pieces.put_fields(&fields),
-            Part::Deleted(deleted) => pieces.put_fields(&deletion(deleted)),
+            Part::Head(fields) => pieces.put_fields(&fields),
             Part::Keys(..) | Part::Done => return false,
         }
         true
@@ -80,17 +80,15 @@ impl Layout<'_> {
         match outcome {
             LazyOutcome::Range(_, keys) => {
                 let pages = self.open(header, keys)?;
-                self.add_keys(KVS, pages)
+                self.add_keys(0, KVS, pages)
             }
             LazyOutcome::Put(_, prev) => {
                 let pages = self.open(header, prev)?;
-                self.add_keys(PREV_KV, pages.without_totals())
+                self.add_keys(0, PREV_KV, pages.without_totals())
             }
             LazyOutcome::DeleteRange(_, deleted, prevs) => {
-                self.len += deletion(deleted).encoded_len();
-                self.parts.push(Part::Deleted(deleted));
                 let pages = self.open(header, prevs)?;
-                self.add_keys(PREV_KVS, pages.without_totals())
+                self.add_keys(deleted, PREV_KVS, pages.without_totals())
             }
             LazyOutcome::Txn(succeeded, outcomes) => {
                 let fields = pb::TxnResponse { header: Some(header), succeeded, responses: vec![] };
@@ -134,7 +132,11 @@ impl Layout<'_> {
         Ok(pages)
     }
 
-    fn add_keys(&mut self, field: u32, pages: RangePages) -> Result<(), Status> {
+    fn add_keys(&mut self, deleted: i64, field: u32, mut pages: RangePages) -> Result<(), Status> {
+        let head =
+            pb::DeleteRangeResponse { header: pages.take_header(), deleted, prev_kvs: vec![] };
+        self.len += head.encoded_len();
+        self.parts.push(Part::Head(head));
         let mut measured = pages.clone();
         // The tags of all three fields have one byte, so a page's length holds for each.
         while let Some(page) = measured.next(RANGE_PAGE_KEYS, usize::MAX) {
@@ -151,10 +153,6 @@ impl Layout<'_> {
         }
         check_wanted(self.is_wanted)
     }
-}
-
-fn deletion(deleted: i64) -> pb::DeleteRangeResponse {
-    pb::DeleteRangeResponse { deleted, ..Default::default() }
 }
 
 #[cfg(test)]
@@ -209,7 +207,7 @@ mod tests {
             std::iter::from_fn(|| pieces.pop()).flat_map(|it| it.bytes()).collect();
         let Outcome::Txn(whole) = lazy.evaluate() else { panic!("not a transaction") };
         assert_eq!(bytes.len(), len);
-        assert_eq!(pb::TxnResponse::decode(&bytes[..]).unwrap(), outcome::txn(Some(header), whole));
+        assert!(bytes == outcome::txn(Some(header), whole).encode_to_vec());
     }
 
     #[test]

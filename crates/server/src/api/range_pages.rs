@@ -87,6 +87,11 @@ impl RangePages {
         RangePages { last, ..self }
     }
 
+    /// Takes the header out of the last part. One message has it first, so that its keys are adjacent.
+    pub(super) fn take_header(&mut self) -> Option<pb::ResponseHeader> {
+        self.last.as_mut()?.header.take()
+    }
+
     /// Reads the next page.
     fn read_page(&mut self) {
         let Some((view, range)) = self.rest.take() else { return };

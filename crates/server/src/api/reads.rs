@@ -213,13 +213,11 @@ fn encode_whole(
     is_wanted: &dyn Fn() -> bool,
 ) -> Result<Option<Encoded>, Status> {
     let mut response = LongMessage::new(charge);
-    while let Some(mut part) = pages.next(RANGE_PAGE_KEYS, INLINE_ANSWER_BYTES_MAX) {
+    response.add(&RangeResponse { header: pages.take_header(), ..Default::default() });
+    while let Some(part) = pages.next(RANGE_PAGE_KEYS, INLINE_ANSWER_BYTES_MAX) {
         if !fits(response.encoded_len()) {
             return Ok(None);
         }
-        // The last page's header follows its keys, because JSON needs all keys in one list.
-        let kvs = std::mem::take(&mut part.kvs);
-        response.add(&RangeResponse { kvs, ..Default::default() });
         response.add(&part);
         check_wanted(is_wanted)?;
     }
@@ -289,8 +287,8 @@ mod tests {
                     assert!(long.is_err());
                     continue;
                 };
-                let long = pb::RangeResponse::decode(long.unwrap().unwrap().protobuf()).unwrap();
-                assert_eq!(long, outcome::range(Some(header), whole), "{range:?} of {keys}");
+                let whole = outcome::range(Some(header), whole).encode_to_vec();
+                assert!(long.unwrap().unwrap().protobuf() == whole, "{range:?} of {keys}");
             }
         }
         let long_ones = short.iter().filter(|short| !**short).count();
