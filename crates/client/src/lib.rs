@@ -9,6 +9,7 @@ mod lease;
 mod lock;
 mod login;
 mod members;
+mod monitor;
 mod namespace;
 mod observer;
 mod options;

@@ -14,6 +14,7 @@
 //! | [`checkpoint`] | `raftkv.checkpoint.v1` | the manifest of a checkpoint |
 //! | [`members`] | `raftkv.members.v1` | joining a cluster, and how far members are behind |
 //! | [`backup`] | `raftkv.backup.v1` | the state of continuous backup, and revisions by time |
+//! | [`monitor`] | `raftkv.monitor.v1` | observing a member |
 //!
 //! [`peer`], [`log`] and [`checkpoint`] are internal formats, and these modules
 //! are frozen so that programs that use them keep compiling. They lack the
@@ -102,4 +103,9 @@ package!(
     /// The state of continuous backup, and revisions by time (package `raftkv.backup.v1`).
     backup,
     "generated/raftkv.backup.v1"
+);
+package!(
+    /// Observing a member (package `raftkv.monitor.v1`).
+    monitor,
+    "generated/raftkv.monitor.v1"
 );

@@ -178,7 +178,7 @@ impl Replica {
     }
 
     /// Counts the leases that have gone because this member found them expired.
-    pub(crate) fn expired_leases(&self) -> u64 {
+    pub fn expired_leases(&self) -> u64 {
         self.leases.expired
     }
 
@@ -213,6 +213,16 @@ impl Replica {
     /// Bytes of entries that the log holds in memory.
     pub fn log_bytes(&self) -> usize {
         self.context.node.log_bytes()
+    }
+
+    /// Returns the number of this member's writes that are not yet applied.
+    pub fn pending_writes(&self) -> usize {
+        self.context.proposals.waiting_requests()
+    }
+
+    /// Returns whether writes wait for capacity in the leader's log.
+    pub fn has_backlog(&self) -> bool {
+        self.context.proposals.waiting_bytes() > 0 && self.status().leader.is_some()
     }
 
     /// How many requests wait for something.

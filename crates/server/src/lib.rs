@@ -50,6 +50,7 @@ mod http2;
 mod key_files;
 mod limits;
 mod logging;
+mod metrics;
 pub mod null_server;
 mod os;
 pub mod parsers;

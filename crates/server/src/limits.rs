@@ -444,3 +444,12 @@ pub const PASSWORD_QUEUE_MAX: usize = 4096;
 pub const TOKEN_BYTES_MAX: usize = 16 << 10;
 /// Maximum number of verified tokens that a member remembers beyond their connections.
 pub const SESSIONS_MAX: usize = 65_536;
+
+/// Minimum duration of a sync, or of work of the node's thread, that can explain a slow request.
+pub const STALL_MIN: Duration = Duration::from_millis(10);
+/// Number of such stalls that are remembered, of each kind.
+pub const STALLS_MAX: usize = 1024;
+/// Minimum interval between two log lines about slow requests with the same cause.
+pub const SLOW_REQUEST_INTERVAL: Duration = Duration::from_secs(1);
+/// Bytes of a request's key that are kept to describe the request.
+pub const RECORDED_KEY_BYTES: usize = 64;

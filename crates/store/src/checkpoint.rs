@@ -339,7 +339,8 @@ impl Restore {
             }
         }
         let cost_limits = CostLimits::default();
-        let view = View { tree, history, leases, revision, compacted, cost_limits };
+        let tally = crate::Tally::default();
+        let view = View { tree, history, leases, revision, compacted, cost_limits, tally };
         Ok(Store::restored(view))
     }
 }

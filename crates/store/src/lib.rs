@@ -91,7 +91,7 @@ pub use model::{Model, Savepoint};
 pub use outcome::{Change, OpOutcome, Outcome, RangeResult, TxnOutcome};
 pub use record::Address;
 pub use span::Span;
-pub use view::View;
+pub use view::{Tally, View};
 
 /// Configures a property test to run `cases` cases, drawn from the seed of the test run.
 #[cfg(test)]

@@ -10,7 +10,7 @@ use crate::long_command::{LongCommand, LongOutcome};
 use crate::outcome::Outcome;
 use crate::record::{Address, KeyPointer};
 use crate::tree::Tree;
-use crate::view::{VERSION_OVERHEAD, View};
+use crate::view::{Tally, VERSION_OVERHEAD, View};
 use crate::write_txn::WriteTxn;
 
 /// Good value for the argument of [`Store::sweep`].
@@ -46,8 +46,8 @@ impl Store {
     /// Returns an empty store with other cost limits than the default ones.
     pub fn with_cost_limits(cost_limits: CostLimits) -> Store {
         let (tree, history) = (Tree::default(), History::default());
-        let leases = Leases::default();
-        let view = View { tree, history, leases, revision: 1, compacted: -1, cost_limits };
+        let (leases, tally) = (Leases::default(), Tally::default());
+        let view = View { tree, history, leases, revision: 1, compacted: -1, cost_limits, tally };
         Store::restored(view)
     }
 
@@ -166,11 +166,23 @@ impl Store {
         wants_result: bool,
     ) -> Result<Option<Outcome>, Refusal> {
         assert!(self.long.is_none(), "commands are applied one after the other");
+        self.count(command);
         let outcome = self.execute(command, wants_result);
         self.invariants.check(&self.view, outcome.is_err());
         match outcome {
             Ok(outcome) => Ok(Some(outcome)),
             Err(refusal) => self.begin_long(command, refusal).map(|()| None),
+        }
+    }
+
+    /// Tallies a command before it begins, because a long one continues in a copy of the view.
+    fn count(&mut self, command: &Command) {
+        let View { tally, leases, .. } = &mut self.view;
+        match command {
+            Command::Txn(_) => tally.txns += 1,
+            Command::LeaseGrant(grant) if leases.get(grant.id).is_none() => tally.grants += 1,
+            Command::LeaseRevoke(it) if leases.get(it.id).is_some() => tally.revocations += 1,
+            _ => {}
         }
     }
 

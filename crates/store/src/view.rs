@@ -30,6 +30,23 @@ pub struct View {
     pub(crate) compacted: i64,
     /// The limits of a command's cost.
     pub(crate) cost_limits: CostLimits,
+    pub(crate) tally: Tally,
+}
+
+/// The operations that a store has applied since it was created or loaded. Only for metrics: it is
+/// not stored, and differs between members.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Tally {
+    /// Puts, also those in transactions.
+    pub puts: u64,
+    /// Deleted keys.
+    pub deletes: u64,
+    /// Transactions that went through the log.
+    pub txns: u64,
+    /// Granted leases.
+    pub grants: u64,
+    /// Revoked and expired leases.
+    pub revocations: u64,
 }
 
 /// Bytes of memory that a key takes in the tree, as `tests/store_memory.rs` measures it.
@@ -93,6 +110,11 @@ impl View {
     /// Returns the oldest revision that can be read; -1 if nothing was ever compacted.
     pub fn compacted(&self) -> i64 {
         self.compacted
+    }
+
+    /// Returns the operations that were applied.
+    pub fn tally(&self) -> Tally {
+        self.tally
     }
 
     /// Returns the number of keys that exist.

@@ -51,6 +51,7 @@ impl<'a> WriteTxn<'a> {
     pub(crate) fn put(&mut self, put: &Put) -> Option<KeyValue> {
         let sub_revision = self.changes;
         self.changes += 1;
+        self.view.tally.puts += 1;
         let View { tree, history, compacted, leases, .. } = &mut *self.view;
         let at = history.end();
         let before = tree.put(history, &put.key, KeyPointer::new(at, true));
@@ -139,6 +140,7 @@ impl<'a> WriteTxn<'a> {
             at
         });
         self.changes += deleted;
+        self.view.tally.deletes += deleted;
         deleted
     }
 

@@ -123,6 +123,11 @@ impl Hub {
         self.watchers.is_empty()
     }
 
+    /// Returns the number of watchers, and the bytes that they take.
+    pub fn size(&self) -> (usize, usize) {
+        (self.watchers.len(), self.bytes)
+    }
+
     /// Returns whether a stream is open, or still has watchers.
     pub fn has_streams(&self) -> bool {
         !self.streams.is_empty()

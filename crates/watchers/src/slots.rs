@@ -14,6 +14,10 @@ impl<T> Default for Slots<T> {
 }
 
 impl<T> Slots<T> {
+    pub(crate) fn len(&self) -> usize {
+        self.slots.len() - self.free.len()
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.slots.len() == self.free.len()
     }

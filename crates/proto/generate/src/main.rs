@@ -25,6 +25,7 @@ const PUBLIC_FILES: &[&str] = &[
     "health.proto",
     "members.proto",
     "backup.proto",
+    "monitor.proto",
 ];
 
 /// The files that become the crate `wire`.

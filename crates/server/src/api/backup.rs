@@ -1,7 +1,7 @@
 //! The service `raftkv.backup.v1.Backup`: the state of continuous backup, and revisions by time.
 
 use super::service::ApiService;
-use crate::call::Method;
+use crate::call::{Method, decode};
 use proto::backup as pb;
 use replica::FeatureLevel;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use tonic::Status;
 pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
     Some(match name {
         "Status" => Method::Unary(|service, _, message, call| {
-            call.answer_in_task(message, |request| Arc::clone(service).backup_status(request));
+            call.answer(decode(message).map(|_: pb::StatusRequest| service.backup_status()));
         }),
         "RevisionAt" => Method::Unary(|service, _, message, call| {
             call.answer_in_task(message, |request| Arc::clone(service).revision_at(request));
@@ -22,10 +22,8 @@ pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
 }
 
 impl ApiService {
-    async fn backup_status(
-        self: Arc<Self>,
-        _: pb::StatusRequest,
-    ) -> Result<pb::StatusResponse, Status> {
+    /// Returns the state of continuous backup at this member.
+    pub fn backup_status(&self) -> pb::StatusResponse {
         let published = self.published.load();
         let (status, revision) = (published.status, published.view.revision());
         let mut response = pb::StatusResponse {
@@ -34,7 +32,7 @@ impl ApiService {
             revision: revision.0,
             ..pb::StatusResponse::default()
         };
-        let Some(backup) = &self.config.backup else { return Ok(response) };
+        let Some(backup) = &self.config.backup else { return response };
         response.url = backup.location.to_string();
         let upload = self.upload.borrow().clone().unwrap_or_default();
         let error = if published.cluster.feature_level < FeatureLevel::TIMES {
@@ -50,7 +48,7 @@ impl ApiService {
         });
         let lag = upload.complete_at.filter(|_| upload.revision < revision).map(|at| at.elapsed());
         let (gap_after, gap_before) = upload.gap.unwrap_or_default();
-        Ok(pb::StatusResponse {
+        pb::StatusResponse {
             history: upload.history,
             archived_revision: upload.revision.0,
             lag_milliseconds: lag.unwrap_or_default().as_millis() as u64,
@@ -58,7 +56,7 @@ impl ApiService {
             gap_after_revision: gap_after.0,
             gap_before_revision: gap_before.0,
             ..response
-        })
+        }
     }
 
     async fn revision_at(

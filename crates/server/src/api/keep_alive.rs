@@ -6,6 +6,7 @@ use super::writes::unexpected;
 use crate::auth::ClientCredentials;
 use crate::call::{Requests, Responses, decode};
 use crate::limits::LEASE_REQUESTS_MAX;
+use crate::metrics::METRICS;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{join_all, try_join};
@@ -119,6 +120,7 @@ impl ApiService {
         let (header, asked_at) = (Some(self.header_of(&self.published.load())), Instant::now());
         let reply = self.ask_of_lease(LeaseId(request.id), LeaseQuery::Renew).await?;
         let Reply::LeaseRenewed { ttl } = reply else { return Err(unexpected(&reply)) };
+        METRICS.clients.renewals.inc();
         Ok(Renewal {
             response: pb::LeaseKeepAliveResponse { header, id: request.id, ttl },
             asked_at,

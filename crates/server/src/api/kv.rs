@@ -6,10 +6,11 @@ use super::range_pages::RangePages;
 use super::reads::{self, Read};
 use super::service::ApiService;
 use super::writes::{Answer, unexpected};
-use crate::call::{Call, Caller, Method, Requests, Responses, decode, decode_sound, status};
+use crate::call::{Call, Caller, Method, Requests, Responses, Stage, decode, decode_sound, status};
 use crate::limits::{
     RANGE_PAGE_KEYS, RANGE_STREAM_FIRST_KEYS, RANGE_STREAM_PART_BYTES, TXN_STEPS_DECODED_MAX,
 };
+use crate::metrics::METRICS;
 use crate::threads::pending_requests::{self, DeadlinePassed};
 use bytes::Bytes;
 use proto::etcdserverpb as pb;
@@ -37,19 +38,18 @@ pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
 impl ApiService {
     fn range(self: &Arc<Self>, caller: &Caller, message: Bytes, call: Call) {
         match checked_range(message) {
-            Ok((range, Consistency::Serializable)) => {
-                self.read(call, caller.actor.clone(), Read::Range(range))
-            }
-            Ok((range, Consistency::Linearizable)) => {
-                self.read_linearizable(call, caller.actor.clone(), Read::Range(range))
+            Ok((range, consistency)) => {
+                self.start_read(call, caller, Read::Range(range), consistency)
             }
             Err(status) => call.refuse(&status),
         }
     }
 
-    fn put(self: &Arc<Self>, caller: &Caller, mut message: Bytes, call: Call) {
-        let put = decode_sound(&mut message).map(|put| Command::Put(replica::put(put)));
-        let checked = put.and_then(|put| self.check(&put));
+    fn put(self: &Arc<Self>, caller: &Caller, mut message: Bytes, mut call: Call) {
+        let checked = decode_sound(&mut message).map(replica::put).and_then(|put| {
+            call.describe(&put.key, Stage::Write);
+            self.check(&Command::Put(put))
+        });
         let proposal =
             checked.and_then(|()| self.proposal(&caller.actor, RequestKind::Put, &message));
         self.propose(call, proposal, |service, outcome, revision| match outcome {
@@ -61,9 +61,10 @@ impl ApiService {
         });
     }
 
-    fn delete_range(self: &Arc<Self>, caller: &Caller, mut message: Bytes, call: Call) {
+    fn delete_range(self: &Arc<Self>, caller: &Caller, mut message: Bytes, mut call: Call) {
         let delete = decode_sound(&mut message).map(replica::delete_range);
         let checked = delete.and_then(|delete| {
+            call.describe(&delete.key, Stage::Write);
             let cost = self.published.load().view.delete_cost(&delete);
             self.check(&Command::DeleteRange(delete)).map(|()| cost)
         });
@@ -81,12 +82,13 @@ impl ApiService {
         });
     }
 
-    fn txn(self: &Arc<Self>, caller: &Caller, mut message: Bytes, call: Call) {
+    fn txn(self: &Arc<Self>, caller: &Caller, mut message: Bytes, mut call: Call) {
         let (txn, consistency) = match self.checked_txn(&mut message) {
             Ok(checked) => checked,
             Err(status) => return call.refuse(&status),
         };
         if !reads::is_read(&self.published.load().view, &txn) {
+            call.describe(reads::first_key(&txn), Stage::Write);
             let proposal = self.proposal(&caller.actor, RequestKind::Txn, &message);
             let cost = self.published.load().view.txn_cost(&txn);
             let answer: Answer<pb::TxnResponse> = |service, outcome, revision| match outcome {
@@ -95,12 +97,7 @@ impl ApiService {
             };
             return self.propose_costly(call, proposal, cost, answer);
         }
-        match consistency {
-            Consistency::Serializable => self.read(call, caller.actor.clone(), Read::Txn(txn)),
-            Consistency::Linearizable => {
-                self.read_linearizable(call, caller.actor.clone(), Read::Txn(txn))
-            }
-        }
+        self.start_read(call, caller, Read::Txn(txn), consistency);
     }
 
     fn checked_txn(&self, message: &mut Bytes) -> Result<(Txn, Consistency), Status> {
@@ -190,14 +187,32 @@ impl ApiService {
         Ok((self.shared.readers.run(length, pages).await?, swept, permit))
     }
 
-    /// Reads after the published state holds every write that was acknowledged before the call.
-    fn read_linearizable(self: &Arc<Self>, call: Call, actor: Actor, read: Read) {
+    /// Reads at once, or after the published state holds every write that was acknowledged before
+    /// the call.
+    fn start_read(
+        self: &Arc<Self>,
+        mut call: Call,
+        caller: &Caller,
+        read: Read,
+        consistency: Consistency,
+    ) {
+        let actor = caller.actor.clone();
+        if consistency == Consistency::Serializable {
+            call.describe(read.first_key(), Stage::Apply);
+            return self.read(call, actor, read);
+        }
+        call.describe(read.first_key(), Stage::Read);
         let service = Arc::clone(self);
         let deadline = call.deadline;
         let next = move |reply| match reply {
             Ok(Reply::Readable) => service.read(call, actor, read),
-            Ok(reply) => call.refuse(&status::failed(&reply, status::Access::Read)),
-            Err(DeadlinePassed) => call.refuse(&status::deadline()),
+            failed => {
+                METRICS.clients.failed_reads.inc();
+                call.refuse(&match failed {
+                    Ok(reply) => status::failed(&reply, status::Access::Read),
+                    Err(DeadlinePassed) => status::deadline(),
+                });
+            }
         };
         pending_requests::submit(deadline, |request| Input::Read { request }, next);
     }

@@ -19,6 +19,7 @@ mod lock;
 mod maintenance;
 mod member_status;
 mod members;
+mod monitor;
 mod outcome;
 mod parts;
 mod piecewise;
@@ -36,5 +37,5 @@ mod writes;
 
 pub use alarms::alarm_type;
 pub use lease_ids::LeaseIds;
-pub use router::{route, route_on_peer_port};
+pub use router::{register_rpcs, route, route_on_peer_port};
 pub use service::{API_VERSION, ApiService};

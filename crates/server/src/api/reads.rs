@@ -11,6 +11,7 @@ use crate::limits::{
     INLINE_ANSWER_BYTES_MAX, MEDIUM_ANSWER_BYTES_MAX, MEDIUM_READ_KEYS_MAX, NESTED_READ_KEYS_MAX,
     NESTED_READ_OPS_MAX, RANGE_PAGE_KEYS, SHORT_READ_KEYS_MAX,
 };
+use crate::metrics::METRICS;
 use crate::threads::readers::Length;
 use proto::etcdserverpb::RangeResponse;
 use replica::{Action, Actor};
@@ -37,11 +38,29 @@ impl Read {
             Read::Txn(txn) => Action::Txn(txn),
         }
     }
+
+    pub(super) fn first_key(&self) -> &[u8] {
+        match self {
+            Read::Range(range) => &range.key,
+            Read::Txn(txn) => first_key(txn),
+        }
+    }
+}
+
+/// Returns the key of a transaction's first compare, or else of its first operation.
+pub(super) fn first_key(txn: &Txn) -> &[u8] {
+    match (txn.compare.first(), txn.success.first()) {
+        (Some(Compare { key, .. }), _) | (None, Some(Op::Range(Range { key, .. }))) => key,
+        (None, Some(Op::Put(put))) => &put.key,
+        (None, Some(Op::DeleteRange(delete))) => &delete.key,
+        (None, Some(Op::Txn(_) | Op::Empty) | None) => &[],
+    }
 }
 
 impl ApiService {
     /// Reads the published state once the client has room for the answer.
     pub(super) fn read(self: &Arc<Self>, call: Call, actor: Actor, read: Read) {
+        METRICS.clients.reads.inc();
         let service = Arc::clone(self);
         call.when_room(move |call| service.read_now(call, actor, read));
     }

@@ -1,14 +1,49 @@
 //! Finds the handler of each call.
 
-use super::rules::rule;
+use super::rules::{RULES, Rule};
 use super::service::ApiService;
 use super::{
-    auth, backup, cluster, election, health, kv, lease, lock, maintenance, members, watch,
+    auth, backup, cluster, election, health, kv, lease, lock, maintenance, members, monitor, watch,
 };
 use crate::call::{Caller, Method, status};
+use crate::metrics::{RpcMetrics, RpcType};
 use replica::{Actor, LeaderContact};
+use std::sync::LazyLock;
 use tonic::Status;
 use tracing::debug;
+
+/// The RPCs of a client port.
+static RPCS: LazyLock<Vec<Rpc>> = LazyLock::new(|| {
+    let of_row = |(service, rule, names): &(&'static str, Rule, &'static [&'static str])| {
+        let (service, rule) = (*service, *rule);
+        names.iter().map(move |name| Rpc::new(service, name, rule))
+    };
+    RULES.iter().flat_map(of_row).collect()
+});
+
+struct Rpc {
+    path: String,
+    service: &'static str,
+    rule: Rule,
+    metrics: RpcMetrics,
+}
+
+impl Rpc {
+    fn new(service: &'static str, name: &'static str, rule: Rule) -> Rpc {
+        let kind = match method(service, name) {
+            _ if rule == Rule::EachRequest => RpcType::BidiStream,
+            Some(Method::Streaming(_)) => RpcType::ServerStream,
+            _ => RpcType::Unary,
+        };
+        let metrics = RpcMetrics::new(service, name, kind);
+        Rpc { path: format!("/{service}/{name}"), service, rule, metrics }
+    }
+}
+
+/// Creates the metrics of the RPCs, so that they exist before the first call.
+pub fn register_rpcs() {
+    LazyLock::force(&RPCS);
+}
 
 /// Finds the handler of a call on a client port.
 ///
@@ -19,9 +54,11 @@ pub fn route(
     caller: &mut Caller,
     path: &str,
 ) -> Result<Method<ApiService>, Status> {
+    let rpc = RPCS.iter().find(|rpc| rpc.path == path);
+    caller.rpc = rpc.map(|rpc| &rpc.metrics);
     let guarded = |caller: &mut Caller| {
-        let (package, name) = path.strip_prefix('/')?.split_once('/')?;
-        Some(service.guard(caller, rule(package, name)?, method(package, name)?))
+        let Rpc { service: package, rule, metrics, .. } = rpc?;
+        Some(service.guard(caller, *rule, method(package, metrics.method)?))
     };
     admit(service, caller)
         .and_then(|()| guarded(caller).ok_or_else(|| status::unimplemented(path)))
@@ -67,6 +104,7 @@ pub(super) fn method(service: &str, name: &str) -> Option<Method<ApiService>> {
         "v3electionpb.Election" => election::method(name),
         "raftkv.members.v1.Members" => members::method(name),
         "raftkv.backup.v1.Backup" => backup::method(name),
+        "raftkv.monitor.v1.Monitor" => monitor::method(name),
         "grpc.health.v1.Health" => health::method(name),
         _ => None,
     }

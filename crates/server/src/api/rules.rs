@@ -3,6 +3,8 @@
 //! An RPC without a rule is not served. Handlers and the state machine then authorize the keys and
 //! leases that a request names.
 
+use Rule::{Admin, EachRequest, Open, User};
+
 /// The check that a call passes before its handler starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Rule {
@@ -16,57 +18,37 @@ pub(super) enum Rule {
     Admin,
 }
 
-/// Returns the rule of a method.
-pub(super) fn rule(service: &str, method: &str) -> Option<Rule> {
-    use Rule::{Admin, EachRequest, Open, User};
-    Some(match (service, method) {
-        ("etcdserverpb.KV", "Put" | "Range" | "Txn" | "DeleteRange" | "RangeStream") => User,
-        ("etcdserverpb.KV", "Compact") => Admin,
-        ("etcdserverpb.Watch", "Watch") | ("etcdserverpb.Lease", "LeaseKeepAlive") => EachRequest,
-        (
-            "etcdserverpb.Lease",
-            "LeaseGrant" | "LeaseRevoke" | "LeaseTimeToLive" | "LeaseLeases",
-        ) => User,
-        ("etcdserverpb.Cluster", "MemberList") => User,
-        (
-            "etcdserverpb.Cluster",
-            "MemberAdd" | "MemberRemove" | "MemberUpdate" | "MemberPromote",
-        ) => Admin,
-        ("etcdserverpb.Maintenance", "Status" | "Alarm") => User,
-        (
-            "etcdserverpb.Maintenance",
-            "Defragment" | "Hash" | "HashKV" | "Snapshot" | "MoveLeader" | "Downgrade",
-        ) => Admin,
-        ("etcdserverpb.Auth", "Authenticate" | "AuthStatus") => Open,
-        ("etcdserverpb.Auth", "UserGet" | "RoleGet") => User,
-        (
-            "etcdserverpb.Auth",
-            "AuthEnable"
-            | "AuthDisable"
-            | "UserAdd"
-            | "UserList"
-            | "UserDelete"
-            | "UserChangePassword"
-            | "UserGrantRole"
-            | "UserRevokeRole"
-            | "RoleAdd"
-            | "RoleList"
-            | "RoleDelete"
-            | "RoleGrantPermission"
-            | "RoleRevokePermission",
-        ) => Admin,
-        ("v3lockpb.Lock", "Lock" | "Unlock") => User,
-        ("v3electionpb.Election", "Campaign" | "Proclaim" | "Leader" | "Observe" | "Resign") => {
-            User
-        }
-        ("raftkv.members.v1.Members", "Status" | "Progress") => User,
-        ("raftkv.members.v1.Members", "Join") => Admin,
-        ("raftkv.backup.v1.Backup", "RevisionAt") => User,
-        ("raftkv.backup.v1.Backup", "Status") => Admin,
-        ("grpc.health.v1.Health", "Check" | "Watch" | "List") => Open,
-        _ => return None,
-    })
-}
+/// The methods of each service with their rule. A call is looked up in this order, so the frequent
+/// ones come first.
+#[rustfmt::skip]
+pub(super) const RULES: &[(&str, Rule, &[&str])] = &[
+    ("etcdserverpb.KV", User, &["Range", "Put", "Txn", "DeleteRange", "RangeStream"]),
+    ("etcdserverpb.KV", Admin, &["Compact"]),
+    ("etcdserverpb.Watch", EachRequest, &["Watch"]),
+    ("etcdserverpb.Lease", EachRequest, &["LeaseKeepAlive"]),
+    ("etcdserverpb.Lease", User, &["LeaseGrant", "LeaseRevoke", "LeaseTimeToLive", "LeaseLeases"]),
+    ("etcdserverpb.Cluster", User, &["MemberList"]),
+    ("etcdserverpb.Cluster", Admin, &["MemberAdd", "MemberRemove", "MemberUpdate", "MemberPromote"]),
+    ("etcdserverpb.Maintenance", User, &["Status", "Alarm"]),
+    ("etcdserverpb.Maintenance", Admin, &[
+        "Defragment", "Hash", "HashKV", "Snapshot", "MoveLeader", "Downgrade",
+    ]),
+    ("etcdserverpb.Auth", Open, &["Authenticate", "AuthStatus"]),
+    ("etcdserverpb.Auth", User, &["UserGet", "RoleGet"]),
+    ("etcdserverpb.Auth", Admin, &[
+        "AuthEnable", "AuthDisable", "UserAdd", "UserList", "UserDelete", "UserChangePassword",
+        "UserGrantRole", "UserRevokeRole", "RoleAdd", "RoleList", "RoleDelete",
+        "RoleGrantPermission", "RoleRevokePermission",
+    ]),
+    ("v3lockpb.Lock", User, &["Lock", "Unlock"]),
+    ("v3electionpb.Election", User, &["Campaign", "Proclaim", "Leader", "Observe", "Resign"]),
+    ("raftkv.members.v1.Members", User, &["Status", "Progress"]),
+    ("raftkv.members.v1.Members", Admin, &["Join"]),
+    ("raftkv.backup.v1.Backup", User, &["RevisionAt"]),
+    ("raftkv.backup.v1.Backup", Admin, &["Status"]),
+    ("raftkv.monitor.v1.Monitor", Admin, &["LogLevel"]),
+    ("grpc.health.v1.Health", Open, &["Check", "Watch", "List"]),
+];
 
 #[cfg(test)]
 mod tests {
@@ -85,7 +67,9 @@ mod tests {
                     ["service", name, ..] => service = name,
                     ["rpc", name, ..] if package != "raftkv.peer.v1" => {
                         let service = format!("{package}.{service}");
-                        assert!(rule(&service, name).is_some(), "{name}");
+                        let has_rule =
+                            RULES.iter().any(|it| it.0 == service && it.2.contains(&name));
+                        assert!(has_rule, "{name}");
                         assert!(super::super::router::method(&service, name).is_some(), "{name}");
                         count += 1;
                     }

@@ -3,6 +3,7 @@
 use super::service::ApiService;
 use crate::call::{Call, status, within};
 use crate::limits::{COSTLY_WRITE_KEYS_MAX, COSTLY_WRITE_KEYS_MIN, REQUEST_ENVELOPE_BYTES};
+use crate::metrics::METRICS;
 use crate::threads::pending_requests::{self, DeadlinePassed};
 use prost::Message;
 use replica::{Actor, FeatureLevel, Input, Proposal, Reply, RequestKind};
@@ -133,7 +134,7 @@ impl ApiService {
             Ok(Ok(reply)) => self.answer_write(call, reply, answer),
             // The thread is exiting. Dropping the call reports that the outcome is unknown.
             Ok(Err(_)) => {}
-            Err(status) => call.refuse(&status),
+            Err(_) => self.answer_write(call, Err(DeadlinePassed), answer),
         }
     }
 
@@ -157,6 +158,9 @@ impl ApiService {
         reply: Result<Reply, DeadlinePassed>,
         answer: Answer<M>,
     ) {
+        if let Err(_) | Ok(Reply::NoLeader | Reply::TimedOut | Reply::OutcomeUnknown) = reply {
+            METRICS.clients.failed_writes.inc();
+        }
         let result = match reply {
             Ok(Reply::Applied { outcome, revision }) => outcome
                 .map_err(|refusal| status::refused(&refusal))

@@ -2,6 +2,7 @@
 
 use crate::auth::LastSession;
 use crate::connections::socket::Socket;
+use crate::metrics::RpcMetrics;
 use bytes::Bytes;
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, HeaderName, HeaderValue};
@@ -46,9 +47,16 @@ pub struct Caller {
     pub metadata: HeaderMap,
     /// The party that makes the call, once the router has identified it.
     pub actor: Actor,
+    /// The metrics of the called method, once the router has found it.
+    pub rpc: Option<&'static RpcMetrics>,
 }
 
 impl Caller {
+    /// Creates a caller that is not identified yet.
+    pub fn new(client: &Arc<Client>, metadata: HeaderMap) -> Caller {
+        Caller { client: Arc::clone(client), metadata, actor: Actor::Anonymous, rpc: None }
+    }
+
     /// Returns whether the client wants the call to fail when the member has no leader.
     pub fn requires_leader(&self) -> bool {
         self.metadata.get("hasleader").is_some_and(|value| value == "true")
@@ -69,7 +77,13 @@ impl Caller {
 
 impl fmt::Display for Caller {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.client.address {
+        self.client.fmt(formatter)
+    }
+}
+
+impl fmt::Display for Client {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.address {
             Some(address) => address.fmt(formatter),
             None => formatter.write_str("local"),
         }

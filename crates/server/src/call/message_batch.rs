@@ -13,19 +13,22 @@ pub struct MessageBatch {
     chunks: Vec<Bytes>,
     last: BytesMut,
     len: usize,
+    /// The number of messages.
+    pub(super) count: u64,
     /// Whether each message is a chunk of its own, and the batch full with one.
     is_for_one: bool,
 }
 
 impl MessageBatch {
     pub(super) fn new(is_for_one: bool) -> MessageBatch {
-        MessageBatch { chunks: Vec::new(), last: BytesMut::new(), len: 0, is_for_one }
+        MessageBatch { chunks: Vec::new(), last: BytesMut::new(), len: 0, count: 0, is_for_one }
     }
 
     /// Adds the message that consists of the fields of `head` and of these encoded ones.
     pub fn push(&mut self, head: &impl Message, fields: &[Bytes]) {
         let len = head.encoded_len() + fields.iter().map(Bytes::len).sum::<usize>();
         self.len += PREFIX_BYTES + len;
+        self.count += 1;
         if self.is_for_one && !self.last.is_empty() {
             self.chunks.push(self.last.split().freeze());
         }

@@ -4,6 +4,7 @@ use crate::call::caller::Caller;
 use crate::call::deadline::within;
 use crate::call::requests::{RequestSource, Requests, only_message};
 use crate::call::responses::{Responses, SharedResponse};
+use crate::call::slow::Stage;
 use crate::call::status;
 use crate::call::unary::Call;
 use crate::connections::request_budget::RequestCharge;
@@ -56,12 +57,13 @@ impl<S: Send + Sync + 'static> Method<S> {
         source: impl RequestSource,
         mut call: Call,
     ) {
+        call.with_record(|record| record.note_actor(&caller.actor));
         match self {
             Method::Unary(handler) => start_unary(handler, service, caller, source, call),
             Method::Streaming(handler) => {
                 let Call { response, budget, request, deadline } = call;
-                let requests = Requests::new(source, &budget);
-                let responses = Responses::new(response, budget);
+                let responses = Responses::new(response, Arc::clone(&budget));
+                let requests = Requests::new(source, &budget, responses.origin());
                 let response = responses.response();
                 let served = handler(Arc::clone(service), &caller, requests, responses);
                 tokio::spawn(run(within(deadline, served), response, request));
@@ -97,6 +99,7 @@ fn start_unary<S: Send + Sync + 'static>(
         move |service: &Arc<S>, caller: &Caller, message: Result<Bytes, _>, mut call: Call| {
             match message {
                 Ok(message) => {
+                    call.with_record(|record| record.received_bytes = message.len());
                     call.request.start_progress(message.len());
                     handler(service, caller, message, call);
                 }
@@ -109,7 +112,9 @@ fn start_unary<S: Send + Sync + 'static>(
         Poll::Pending if call.request.add(caller.memory_bytes()) => {
             let service = Arc::clone(service);
             tokio::spawn(async move {
+                call.enter(Stage::Queue);
                 let message = only_message(&mut source, &mut call.request, call.deadline).await;
+                call.enter(Stage::Write);
                 drop(source);
                 handle(&service, &caller, message, call);
             });

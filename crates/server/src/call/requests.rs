@@ -2,6 +2,7 @@
 //! messages that have arrived in part.
 
 use crate::call::deadline::within;
+use crate::call::record::Origin;
 use crate::call::status;
 use crate::connections::budget::ConnectionBudget;
 use crate::connections::request_budget::RequestCharge;
@@ -44,14 +45,20 @@ pub struct Requests {
     budget: Arc<ConnectionBudget>,
     /// Covers the source's buffer while a message is incomplete, even if the wait is interrupted.
     charge: RequestCharge,
+    origin: Option<Arc<Origin>>,
 }
 
 impl Requests {
-    pub(super) fn new(source: impl RequestSource, budget: &Arc<ConnectionBudget>) -> Requests {
+    pub(super) fn new(
+        source: impl RequestSource,
+        budget: &Arc<ConnectionBudget>,
+        origin: Option<Arc<Origin>>,
+    ) -> Requests {
         Requests {
             source: Box::new(source),
             budget: Arc::clone(budget),
             charge: RequestCharge::new(budget),
+            origin,
         }
     }
 
@@ -72,6 +79,9 @@ impl Requests {
             next => next,
         });
         let next = next.await;
+        if let (Ok(Some(message)), Some(origin)) = (&next, &self.origin) {
+            origin.note_received(message.len());
+        }
         self.charge.release();
         if !self.charge.add(self.source.buffered_bytes()) {
             return Err(status::busy());
@@ -93,7 +103,9 @@ impl Requests {
     /// # Errors
     /// As for [`Requests::next`], and when there is no message.
     pub async fn only(mut self) -> Result<Bytes, Status> {
-        only_message(&mut *self.source, &mut self.charge, None).await
+        let message = only_message(&mut *self.source, &mut self.charge, None).await?;
+        self.origin.inspect(|origin| origin.note_received(message.len()));
+        Ok(message)
     }
 }
 

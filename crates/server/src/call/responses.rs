@@ -2,6 +2,7 @@
 
 use crate::call::message::{Encoded, LongMessage, put_prefix};
 use crate::call::message_batch::MessageBatch;
+use crate::call::record::Origin;
 use crate::call::sink::{Closed, Converter, Response, ResponseSink};
 use crate::call::status;
 use crate::connections::budget::{Charge, ConnectionBudget};
@@ -34,6 +35,7 @@ pub struct Responses {
     unconverted: Option<Box<(LongMessage, usize)>>,
     /// Time in which the client must take each piece of a message. Tests shorten it.
     pub stall_timeout: Duration,
+    origin: Option<Arc<Origin>>,
 }
 
 /// The response of a streaming call, shared by its future, which sends, and the task that runs the future,
@@ -86,6 +88,7 @@ impl Responses {
     /// Creates the sender of a call's messages.
     pub(super) fn new(mut response: Response, budget: Arc<ConnectionBudget>) -> Responses {
         let converter = response.sink().converter();
+        let origin = response.record.as_ref().map(|record| Arc::new(record.origin.clone()));
         let response = SharedResponse { response: Arc::new(Mutex::new(Some(response))) };
         Responses {
             response,
@@ -94,6 +97,18 @@ impl Responses {
             is_lasting: false,
             unconverted: None,
             stall_timeout: STREAM_STALL_TIMEOUT,
+            origin,
+        }
+    }
+
+    /// Returns the method and the client, if the call is recorded.
+    pub fn origin(&self) -> Option<Arc<Origin>> {
+        self.origin.clone()
+    }
+
+    fn count_messages(&self, count: u64) {
+        if let Some(origin) = &self.origin {
+            origin.rpc.note_messages(0, count);
         }
     }
 
@@ -159,6 +174,7 @@ impl Responses {
             return Err(status::answer_too_large(ANSWER_BYTES_MAX));
         }
         self.room().await?;
+        self.count_messages(1);
         self.send_whole(Encoded::new(message, len, self.charge(len))).await
     }
 
@@ -168,6 +184,7 @@ impl Responses {
     /// # Errors
     /// When the client is gone, or takes nothing for too long.
     pub async fn start_message(&mut self, len: usize) -> Result<(), Status> {
+        self.count_messages(1);
         if self.converter.is_some() && self.budget.shared.has_ample_room_for(len) {
             self.unconverted = Some(Box::new((LongMessage::new(self.charge(len)), len)));
             return Ok(());
@@ -216,6 +233,9 @@ impl Responses {
     }
 
     async fn send_bytes(&mut self, mut bytes: Bytes) -> Result<(), Status> {
+        if let Some(origin) = &self.origin {
+            origin.note_traffic(0, bytes.len());
+        }
         while !bytes.is_empty() {
             let mut piece = bytes.split_to(bytes.len().min(ANSWER_PIECE_BYTES));
             self.act(|sink, context| sink.poll_send(&mut piece, context)).await?;
@@ -234,6 +254,7 @@ impl Responses {
     /// # Errors
     /// When the client is gone, or takes nothing for too long.
     pub async fn send_batch(&mut self, batch: MessageBatch) -> Result<(), Status> {
+        self.count_messages(batch.count);
         for chunk in batch.into_chunks(&self.budget) {
             // Without a converter, the boundaries of chunks do not matter.
             self.send_whole(Encoded(chunk)).await?;

@@ -1,12 +1,13 @@
 //! The sending half of a call: the interface that transports implement, and the guard that ends
 //! every call with a status.
 
+use crate::call::record::CallRecord;
 use crate::call::status;
 use crate::gateway::JsonSink;
 use crate::grpc::GrpcSink;
 use bytes::Bytes;
-use std::task::{Context, Poll};
-use tonic::Status;
+use std::task::{Context, Poll, Waker};
+use tonic::{Code, Status};
 
 /// Converts one protobuf message to the bytes that a transport sends for it, such as a compressed
 /// gRPC frame. Long messages are converted on a reader thread.
@@ -69,11 +70,12 @@ pub enum Transport {
 pub(super) struct Response {
     transport: Transport,
     has_ended: bool,
+    pub(super) record: Option<Box<CallRecord>>,
 }
 
 impl Response {
     pub(super) fn new(transport: Transport) -> Response {
-        Response { transport, has_ended: false }
+        Response { transport, has_ended: false, record: None }
     }
 
     pub(super) fn sink(&mut self) -> &mut dyn ResponseSink {
@@ -85,23 +87,39 @@ impl Response {
         }
     }
 
+    /// Returns whether the client has cancelled the call.
+    pub(super) fn is_cancelled(&mut self) -> bool {
+        self.sink().poll_cancelled(&mut Context::from_waker(Waker::noop())).is_ready()
+    }
+
     /// Ends the response with a status.
     pub(super) fn end(mut self, result: Result<(), &Status>) {
-        self.has_ended = true;
+        self.close(result.map_or_else(Status::code, |()| Code::Ok));
         self.sink().end(result);
     }
 
     /// Ends the response at once; see [`ResponseSink::abort`].
     pub(super) fn abort(mut self) {
-        self.has_ended = true;
+        self.close(Code::Internal);
         self.sink().abort();
+    }
+
+    /// Ends the record. A call whose client has left counts as cancelled, not as a failure.
+    fn close(&mut self, code: Code) {
+        self.has_ended = true;
+        let has_left = !matches!(code, Code::Ok | Code::DeadlineExceeded) && self.is_cancelled();
+        if let Some(record) = &mut self.record {
+            record.end(if has_left { Code::Cancelled } else { code });
+        }
     }
 }
 
 impl Drop for Response {
     fn drop(&mut self) {
         if !self.has_ended {
-            self.sink().end(Err(&status::dropped()));
+            let status = status::dropped();
+            self.close(status.code());
+            self.sink().end(Err(&status));
         }
     }
 }

@@ -1,10 +1,13 @@
 //! Calls with one message each way.
 
+use crate::call::caller::Caller;
 use crate::call::deadline::within;
 use crate::call::message::{Encoded, decode};
 use crate::call::method::run;
+use crate::call::record::CallRecord;
 use crate::call::responses::Responses;
 use crate::call::sink::{Converter, Response, Transport};
+use crate::call::slow::Stage;
 use crate::call::status;
 use crate::connections::budget::{Charge, ConnectionBudget};
 use crate::connections::request_budget::RequestCharge;
@@ -18,7 +21,7 @@ use prost::Message;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
+use std::task::Poll;
 use tokio::sync::oneshot::channel;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
@@ -45,6 +48,29 @@ impl Call {
         Call { response: Response::new(transport), budget: Arc::clone(budget), request, deadline }
     }
 
+    /// Begins to record the call for the metrics, if the router has found its method.
+    pub fn begin_record(&mut self, caller: &Caller) {
+        self.response.record = CallRecord::begin(caller);
+    }
+
+    /// Notes the first key of the request, and the stage in which the call has been so far.
+    pub fn describe(&mut self, key: &[u8], stage: Stage) {
+        self.with_record(|record| {
+            record.note_key(key);
+            record.rename_stage(stage);
+        });
+    }
+
+    pub(super) fn with_record(&mut self, change: impl FnOnce(&mut CallRecord)) {
+        if let Some(record) = &mut self.response.record {
+            change(record);
+        }
+    }
+
+    pub(super) fn enter(&mut self, stage: Stage) {
+        self.with_record(|record| record.enter(stage));
+    }
+
     /// Calls `next` once the client has taken enough earlier answers. A call whose client has given up by
     /// then is dropped.
     pub fn when_room(mut self, next: impl FnOnce(Call) + Send + 'static) {
@@ -52,20 +78,16 @@ impl Call {
         if self.budget.has_room() && !self.budget.has_waiting() {
             return next(self);
         }
+        self.enter(Stage::Queue);
         Arc::clone(&self.budget).when_room(move || {
             let mut call = self;
             let is_late = call.deadline.is_some_and(|deadline| deadline <= Instant::now());
             if is_late {
                 call.refuse(&status::deadline());
-            } else if !call.is_cancelled() {
+            } else if !call.response.is_cancelled() {
                 next(call);
             }
         });
-    }
-
-    /// Returns whether the client has cancelled the call.
-    fn is_cancelled(&mut self) -> bool {
-        self.response.sink().poll_cancelled(&mut Context::from_waker(Waker::noop())).is_ready()
     }
 
     /// Answers with a message, or with an error.
@@ -99,6 +121,7 @@ impl Call {
         work: impl FnOnce(&dyn Fn() -> bool) -> Result<T, Status> + Send + 'static,
         next: impl FnOnce(Call, T) + Send + 'static,
     ) {
+        self.enter(Stage::Apply);
         let result = self.budget.shared.readers.run(length, work);
         tokio::spawn(async move {
             match self.unless_cancelled(result).await {
@@ -123,6 +146,7 @@ impl Call {
         F: Future<Output = Result<(), Status>> + Send + 'static,
     {
         self.request.end_progress();
+        self.enter(Stage::Apply);
         let charge = self.charge(PIECEWISE_ANSWER_HELD_BYTES);
         let responses = Responses::new(self.response, self.budget);
         let response = responses.response();
@@ -155,7 +179,8 @@ impl Call {
     ) -> Option<Result<OwnedSemaphorePermit, Status>> {
         let (budget, permits) = (Arc::clone(&self.budget), Arc::clone(permits));
         self.request.end_progress();
-        self.unless_cancelled(async {
+        self.enter(Stage::Queue);
+        let permit = self.unless_cancelled(async {
             loop {
                 let (ready, has_room) = channel();
                 budget.when_room(move || {
@@ -169,8 +194,10 @@ impl Call {
                     return Ok(permit.expect("nobody closes a budget"));
                 }
             }
-        })
-        .await
+        });
+        let permit = permit.await;
+        self.enter(Stage::Write);
+        permit
     }
 
     /// Sends a message and success. Converts the message first, if the transport requires that.
@@ -191,6 +218,7 @@ impl Call {
     }
 
     fn finish(mut self, bytes: Bytes) {
+        self.with_record(|record| record.sent_bytes = bytes.len());
         self.response.sink().send(bytes);
         self.response.end(Ok(()));
     }

@@ -353,6 +353,19 @@ pub static FLAGS: &[Flag] = &[
         "comma-separated log outputs: stderr (default), stdout or a file path",
     ),
     served(
+        "warning-unary-request-duration",
+        "300ms",
+        "duration from which a request on keys or leases is logged as slow",
+    )
+    .of(ValueType::Duration),
+    served(
+        "warning-apply-duration",
+        "100ms",
+        "duration of applying or reading from which a request is logged as slow",
+    )
+    .of(ValueType::Duration),
+    served("metrics", "basic", "basic, or extensive for a histogram of each RPC's duration"),
+    served(
         "network-threads",
         "0",
         "number of threads that serve clients; 0 means half the cores, at most 8",
@@ -395,13 +408,10 @@ pub static FLAGS: &[Flag] = &[
     ignored("backend-bbolt-freelist-type", "map"),
     ignored("compaction-batch-limit", "1000").of(ValueType::Integer),
     ignored("compaction-sleep-interval", "10ms").of(ValueType::Duration),
-    ignored("metrics", "basic"),
     ignored("enable-pprof", "false").off(),
     ignored("logger", "zap").of(ValueType::OneOf(&["zap"])),
     ignored("enable-log-rotation", "false").off(),
     ignored("log-rotation-config-json", ""),
-    ignored("warning-apply-duration", "100ms").of(ValueType::Duration),
-    ignored("warning-unary-request-duration", "300ms").of(ValueType::Duration),
     ignored("compact-hash-check-time", "1m").of(ValueType::Duration),
     ignored("downgrade-check-time", "5s").of(ValueType::Duration),
     ignored("memory-mlock", "false").off(),
@@ -442,8 +452,13 @@ pub const NOT_IN_ETCD: &[&str] = &[
 
 /// Served flags whose names began with `experimental-` in older releases of etcd. The old names
 /// work too.
-pub const ONCE_EXPERIMENTAL: &[&str] =
-    &["corrupt-check-time", "max-learners", "watch-progress-notify-interval"];
+pub const ONCE_EXPERIMENTAL: &[&str] = &[
+    "corrupt-check-time",
+    "max-learners",
+    "warning-apply-duration",
+    "warning-unary-request-duration",
+    "watch-progress-notify-interval",
+];
 
 /// Flags of older releases of etcd that etcd still takes and ignores. Those without a value are switches.
 pub const RETIRED: &[&str] = &[

@@ -13,6 +13,7 @@ pub mod identity;
 mod local_member;
 mod membership;
 pub mod memory;
+pub(crate) mod monitoring;
 pub(crate) mod rebuild;
 mod settings;
 mod space;

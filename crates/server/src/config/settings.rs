@@ -9,6 +9,7 @@ use crate::config::flags::Flags;
 use crate::config::http::HttpConfig;
 use crate::config::membership::{Membership, advertise_peer_urls, read_membership};
 use crate::config::memory::MemoryBudgets;
+use crate::config::monitoring::MonitoringConfig;
 use crate::config::space::space_limits;
 use crate::config::tls::credentials;
 use crate::config::typed_values::{duration, invalid, number, urls};
@@ -98,6 +99,8 @@ pub struct Config {
     pub network_threads: usize,
     /// Where and how to log.
     pub log: LogConfig,
+    /// The detail of metrics, and the thresholds of slow requests.
+    pub(crate) monitoring: MonitoringConfig,
 }
 
 /// Where and how to log.
@@ -190,6 +193,7 @@ impl Config {
                 .max(PROGRESS_INTERVAL_MIN),
             network_threads,
             log: log_config(given)?,
+            monitoring: MonitoringConfig::of_flags(given),
             name,
         })
     }
@@ -202,6 +206,12 @@ impl Config {
             TokenKind::Nothing | TokenKind::Simple => None,
         };
         tls.chain(jwt).collect()
+    }
+
+    /// Returns the flag, the subject and the Unix time of expiry of each certificate in use.
+    pub(crate) fn certificates(&self) -> Vec<(&'static str, String, i64)> {
+        let sides = self.client_tls.iter().chain(&self.addresses.dialer.tls);
+        sides.flat_map(|side| side.expiries()).collect()
     }
 
     /// Returns the time in which a request is answered at the latest: as long as in etcd.
@@ -298,13 +308,8 @@ fn learners_max(given: &Flags) -> u32 {
 }
 
 fn log_config(given: &Flags) -> Result<LogConfig, ConfigError> {
-    let level = match given.value("log-level").to_ascii_lowercase().as_str() {
-        "debug" => tracing::Level::DEBUG,
-        "" | "info" => tracing::Level::INFO,
-        "warn" | "warning" => tracing::Level::WARN,
-        "error" | "dpanic" | "panic" | "fatal" => tracing::Level::ERROR,
-        _ => return Err(invalid(given, "log-level", "expected debug, info, warn or error")),
-    };
+    let level = crate::logging::parse_level(given.value("log-level"))
+        .ok_or_else(|| invalid(given, "log-level", "expected debug, info, warn or error"))?;
     let json = match given.value("log-format") {
         "json" => true,
         "" | "text" | "console" => false,

@@ -59,6 +59,16 @@ impl SharedResources {
         }))
     }
 
+    /// Returns the bytes of all responses that sockets have not taken.
+    pub fn unsent_bytes(&self) -> usize {
+        self.unsent.load(Ordering::Relaxed)
+    }
+
+    /// Returns the bytes of all requests that have no response yet.
+    pub fn request_bytes(&self) -> usize {
+        self.requests.bytes.load(Ordering::Relaxed)
+    }
+
     /// Returns whether an answer of so many bytes leaves half of the bound of all connections free.
     pub fn has_ample_room_for(&self, bytes: usize) -> bool {
         self.has_room_for(bytes.saturating_add(self.unsent_max / 2))

@@ -25,7 +25,7 @@ use tokio::time::{Sleep, sleep};
 
 /// A bound on the bytes of requests, for one connection or for all.
 pub(super) struct RequestBudget {
-    bytes: AtomicUsize,
+    pub(super) bytes: AtomicUsize,
     bytes_max: usize,
     /// A permit for each byte of the messages that have their turn.
     turns: Arc<Semaphore>,

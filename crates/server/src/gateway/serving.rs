@@ -33,12 +33,7 @@ pub async fn serve(
     let source = JsonSource::new((body, length), &route.rpc, server.message_bytes_max, budget);
     let (sink, response) = JsonBody::new(&route.rpc, budget);
     let call = Call::new(Transport::Json(sink), budget, deadline);
-    let (client, metadata) = (Arc::clone(client), metadata(head.headers));
-    let mut caller = Caller { client, metadata, actor: replica::Actor::Anonymous };
-    match (server.route)(&server.service, &mut caller, route.grpc_path) {
-        Ok(method) => method.start(&server.service, caller, source, call),
-        Err(status) => call.refuse(&status),
-    }
+    server.start(route.grpc_path, Caller::new(client, metadata(head.headers)), source, call);
     response.into_response().await
 }
 

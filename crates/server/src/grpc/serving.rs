@@ -1,6 +1,6 @@
 //! Turns an HTTP/2 request into a call.
 
-use crate::call::{Call, Caller, Client, Method, Transport, status};
+use crate::call::{Call, Caller, Client, Method, RequestSource, Transport, status};
 use crate::connections::budget::ConnectionBudget;
 use crate::grpc::requests::{Encoding, GrpcSource};
 use crate::grpc::response::GrpcSink;
@@ -47,13 +47,22 @@ impl<S: Send + Sync + 'static> Server<S> {
         let encoding = Encoding::of(&head.headers);
         let sink = GrpcSink::new(respond, encoding.compresses_responses(&head.headers));
         let call = Call::new(Transport::Grpc(sink), &self.budget, deadline);
-        let (client, metadata) = (Arc::clone(client), head.headers);
-        let mut caller = Caller { client, metadata, actor: replica::Actor::Anonymous };
-        match (self.route)(&self.service, &mut caller, head.uri.path()) {
-            Ok(method) => {
-                let source = GrpcSource::new(body, encoding, self.message_bytes_max, &self.budget);
-                method.start(&self.service, caller, source, call);
-            }
+        let source = GrpcSource::new(body, encoding, self.message_bytes_max, &self.budget);
+        self.start(head.uri.path(), Caller::new(client, head.headers), source, call);
+    }
+
+    /// Passes a call of any transport to the handler of its path, or refuses it.
+    pub fn start(
+        &self,
+        path: &str,
+        mut caller: Caller,
+        source: impl RequestSource,
+        mut call: Call,
+    ) {
+        let method = (self.route)(&self.service, &mut caller, path);
+        call.begin_record(&caller);
+        match method {
+            Ok(method) => method.start(&self.service, caller, source, call),
             Err(status) => call.refuse(&status),
         }
     }

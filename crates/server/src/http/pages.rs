@@ -1,13 +1,16 @@
-//! The pages over plain HTTP: health, version and status.
+//! The pages over plain HTTP: health, version, status and metrics.
 
 use crate::api::{API_VERSION, ApiService, alarm_type};
 use crate::http::{JSON, TEXT, response};
+use crate::metrics::{self, METRICS};
+use crate::threads::readers::Length;
 use bytes::Bytes;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use replica::{Alarm, AlarmCause, AlarmKind};
 use serde::Serializer as _;
 use serde_json::Value;
 use std::fmt::Write as _;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use store::Range;
 use tonic::Status;
@@ -103,7 +106,7 @@ impl<'a> Query<'a> {
 }
 
 /// Answers a request for a page.
-pub async fn answer<B>(service: &ApiService, request: &Request<B>) -> Response<Bytes> {
+pub async fn answer<B>(service: &Arc<ApiService>, request: &Request<B>) -> Response<Bytes> {
     let path = request.uri().path();
     let query = Query::of(request.uri().query().unwrap_or(""));
     let (root, checks) = match path
@@ -113,7 +116,7 @@ pub async fn answer<B>(service: &ApiService, request: &Request<B>) -> Response<B
         Some(("/readyz", rest)) => ("/readyz", select(READYZ, rest)),
         _ => (path, None),
     };
-    let known = checks.is_some() || matches!(path, "/version" | "/health" | "/status");
+    let known = checks.is_some() || matches!(path, "/version" | "/health" | "/status" | "/metrics");
     if !known {
         return response(StatusCode::NOT_FOUND, TEXT, "404 page not found\n".to_owned());
     }
@@ -127,6 +130,12 @@ pub async fn answer<B>(service: &ApiService, request: &Request<B>) -> Response<B
         Some(checks) => run_checks(service, root, &checks, &query).await,
         None if path == "/version" => version(),
         None if path == "/status" => status(service),
+        None if path == "/metrics" => {
+            let member = Arc::clone(service);
+            let page =
+                service.shared.readers.run(Length::Medium, move |_| metrics::render(&member));
+            response(StatusCode::OK, metrics::CONTENT_TYPE, page.await)
+        }
         None => health(service, &query).await,
     }
 }
@@ -195,7 +204,11 @@ async fn health(service: &ApiService, query: &Query<'_>) -> Response<Bytes> {
             if query.serializable { Check::SerializableRead } else { Check::LinearizableRead };
         check.run(service).await.err().map(|status| format!("RANGE ERROR:{}", status.message()))
     };
-    let status = if reason.is_none() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    let (status, counter) = match reason {
+        None => (StatusCode::OK, &METRICS.clients.health_successes),
+        Some(_) => (StatusCode::SERVICE_UNAVAILABLE, &METRICS.clients.health_failures),
+    };
+    counter.inc();
     let text = json_object(&[
         ("health", reason.is_none().to_string().into()),
         ("reason", reason.unwrap_or_default().into()),
@@ -219,9 +232,12 @@ async fn run_checks(
     let mut lines = String::new();
     let mut sound = true;
     for check in checks.iter().filter(|check| !query.exclude.contains(&check.name())) {
-        let name = check.name();
+        let (name, result) = (check.name(), check.run(service).await);
+        let (kind, outcome) = (&root[1..], if result.is_ok() { "success" } else { "error" });
+        METRICS.clients.check_results.with_label_values(&[kind, name]).set(result.is_ok().into());
+        METRICS.clients.checks.with_label_values(&[kind, name, outcome]).inc();
         // Writing to a String does not fail.
-        let _ = match check.run(service).await {
+        let _ = match result {
             Ok(()) => writeln!(lines, "[+]{name} ok"),
             Err(status) => {
                 sound = false;

@@ -203,6 +203,8 @@ pub struct KeepAlive {
     /// Time of the next ping, or at which the answer to the last one is overdue.
     due: Pin<Box<Sleep>>,
     waiting: bool,
+    /// The round trip of the last ping, until it is taken.
+    pub round_trip: Option<Duration>,
 }
 
 impl KeepAlive {
@@ -215,6 +217,7 @@ impl KeepAlive {
             timeout: timeout.min(PING_INTERVAL_MAX),
             due: Box::pin(tokio::time::sleep(interval)),
             waiting: false,
+            round_trip: None,
         }
     }
 
@@ -229,6 +232,7 @@ impl KeepAlive {
     pub fn poll_timed_out(&mut self, context: &mut Context<'_>) -> Poll<()> {
         if self.waiting && self.pings.poll_pong(context).is_ready() {
             self.waiting = false;
+            self.round_trip = Some((self.due.deadline() - self.timeout).elapsed());
             self.due.as_mut().reset(Instant::now() + self.interval);
         }
         while self.due.as_mut().poll(context).is_ready() {

@@ -1,7 +1,9 @@
 //! The member's diagnostic log: outputs, their queues, and rate-limited warnings.
 
+mod level;
 mod outputs;
 mod queue;
 pub mod warnings;
 
+pub use level::{level, parse_level, set_level};
 pub use outputs::{flush, print_error, start};

@@ -2,13 +2,16 @@
 
 use crate::config::{LogConfig, LogOutput};
 use crate::limits::LOG_FLUSH_TIMEOUT;
+use crate::logging::level::filter;
 use crate::logging::queue::LogQueue;
 use std::fs::OpenOptions;
 use std::io::{self, IsTerminal, Write};
 use std::sync::mpsc::channel;
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
+use tracing_subscriber::Layer as _;
 use tracing_subscriber::fmt::MakeWriter;
+use tracing_subscriber::layer::SubscriberExt as _;
 
 /// The outputs of this process, once it logs.
 static OUTPUTS: OnceLock<Outputs> = OnceLock::new();
@@ -64,24 +67,12 @@ pub fn start(config: &LogConfig) -> Result<(), String> {
         LogOutput::File(_) => false,
     });
     let outputs = OUTPUTS.get_or_init(|| Outputs(Arc::new(queues))).clone();
-    let builder = tracing_subscriber::fmt()
-        .with_max_level(config.level)
-        .with_writer(outputs)
-        .with_target(false)
-        .with_ansi(colours);
+    let lines = tracing_subscriber::fmt::layer().with_writer(outputs).with_target(false);
+    let lines = lines.with_ansi(colours);
+    let lines = if config.json { lines.json().flatten_event(true).boxed() } else { lines.boxed() };
+    let subscriber = tracing_subscriber::registry().with(lines.with_filter(filter(config.level)));
     // In a test several members share a process, and the first one's log.
-    let _ = if config.json {
-        let format = tracing_subscriber::fmt::format().json().flatten_event(true);
-        let format = format.with_target(false);
-        tracing::subscriber::set_global_default(
-            builder
-                .fmt_fields(tracing_subscriber::fmt::format::JsonFields::new())
-                .event_format(format)
-                .finish(),
-        )
-    } else {
-        tracing::subscriber::set_global_default(builder.finish())
-    };
+    let _ = tracing::subscriber::set_global_default(subscriber);
     Ok(())
 }
 

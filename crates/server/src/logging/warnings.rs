@@ -3,19 +3,25 @@
 use crate::limits::{PEER_WARNING_INTERVAL, PEER_WARNINGS_MAX, WARNING_INTERVAL};
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tracing::warn;
 
 /// Counts an event, and tells when a line about it is due.
 pub struct WarnInterval {
     /// The time of the last line, and the count since; taken for a few instructions.
     state: Mutex<(Option<Instant>, u64)>,
+    interval: Duration,
 }
 
 impl WarnInterval {
     /// Creates a count of zero.
     pub const fn new() -> WarnInterval {
-        WarnInterval { state: Mutex::new((None, 0)) }
+        WarnInterval::every(WARNING_INTERVAL)
+    }
+
+    /// Creates a count of zero, with another interval than the usual one.
+    pub const fn every(interval: Duration) -> WarnInterval {
+        WarnInterval { state: Mutex::new((None, 0)), interval }
     }
 
     /// Counts one event. Returns the count since the last line, if one is due now.
@@ -23,7 +29,7 @@ impl WarnInterval {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let (last, times) = &mut *state;
         *times += 1;
-        if last.is_some_and(|last| now.duration_since(last) < WARNING_INTERVAL) {
+        if last.is_some_and(|last| now.duration_since(last) < self.interval) {
             return None;
         }
         *last = Some(now);

@@ -4,6 +4,7 @@ pub mod exit;
 pub mod memory;
 pub mod open_files;
 pub mod priority;
+pub mod process_stats;
 pub mod random;
 pub mod service_manager;
 pub mod tcp;

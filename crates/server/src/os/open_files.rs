@@ -101,7 +101,7 @@ impl FileBudget {
 }
 
 /// Counts the files that this process has open; guesses where the system does not say.
-fn open_now() -> usize {
+pub(super) fn open_now() -> usize {
     std::fs::read_dir("/dev/fd").map_or(16, Iterator::count)
 }
 

@@ -6,12 +6,14 @@ use crate::limits::{
     PEER_CALLS_MAX, PEER_FRAME_BYTES, PEER_HANDSHAKE_TIMEOUT, PEER_HELD_BYTES_MAX,
     PEER_PING_INTERVAL, PEER_PING_TIMEOUT, PEER_UNSENT_BYTES_MAX, PEER_WINDOW_BYTES,
 };
+use crate::metrics::PeerMetrics;
 use crate::os::tcp;
 use bytes::Bytes;
 use coalescing_socket::Coalescing;
 use futures_util::TryFutureExt;
 use h2::PingPong;
 use replica::WRITE_BYTES_MAX;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 /// Why a stream ended that the peer closed.
@@ -63,6 +65,19 @@ pub async fn open(
 /// Pings a peer as long as its connection lives.
 pub fn keep_alive(pings: Option<PingPong>) -> KeepAlive {
     KeepAlive::new(pings.expect("it is asked for once"), PEER_PING_INTERVAL, PEER_PING_TIMEOUT)
+}
+
+/// Pings a peer when that is due, and measures the round trips. Ready when a ping has timed out.
+pub fn poll_silent(
+    keep_alive: &mut KeepAlive,
+    metrics: Option<&PeerMetrics>,
+    context: &mut Context<'_>,
+) -> Poll<()> {
+    let silent = keep_alive.poll_timed_out(context);
+    if let (Some(time), Some(metrics)) = (keep_alive.round_trip.take(), metrics) {
+        metrics.round_trips.observe(time.as_secs_f64());
+    }
+    silent
 }
 
 /// Waits for a result no longer than `timeout`.

@@ -9,12 +9,14 @@ use std::future::poll_fn;
 pub(super) struct Frames {
     body: RecvStream,
     decoder: FrameDecoder,
+    /// The bytes that were read since the last time that they were counted.
+    pub(super) uncounted_bytes: u64,
 }
 
 impl Frames {
     /// Reads the frames in the body of a call.
     pub(super) fn new(body: RecvStream) -> Frames {
-        Frames { body, decoder: FrameDecoder::default() }
+        Frames { body, decoder: FrameDecoder::default(), uncounted_bytes: 0 }
     }
 
     /// Waits for the next frame, or a part of one; `None` at the end. Loses nothing when it is dropped.
@@ -30,6 +32,7 @@ impl Frames {
         };
         let bytes = bytes.map_err(root_cause)?;
         let _ = self.body.flow_control().release_capacity(bytes.len());
+        self.uncounted_bytes += bytes.len() as u64;
         self.decoder.push(&bytes);
         Ok(Some(self.decoder.next()?.unwrap_or(Received::Bytes)))
     }

@@ -2,6 +2,7 @@
 //! [`PeerQueue`] decides what leaves when, and what is dropped.
 
 use crate::limits::STREAM_SETTLING_TIME;
+use crate::metrics::PeerMetrics;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use prost::Message;
@@ -70,6 +71,7 @@ impl Outgoing {
         }
         let mut peers = BTreeMap::clone(&self.peers.load());
         peers.remove(&peer);
+        PeerMetrics::remove(peer);
         self.peers.store(Arc::new(peers));
     }
 

@@ -13,7 +13,8 @@ use crate::limits::{
     PEERS_MAX, PIECE_TIMEOUT, SECOND_DIALLER_DELAY,
 };
 use crate::logging::warnings::warn_rate_limited;
-use crate::peers::connection::{self, CLOSED, SILENT, keep_alive, root_cause, within};
+use crate::metrics::PeerMetrics;
+use crate::peers::connection::{self, CLOSED, SILENT, keep_alive, poll_silent, root_cause, within};
 use crate::peers::frames::Frames;
 use crate::peers::handshake::{Handshake, PeerIdentity};
 use crate::peers::hello::CONNECT;
@@ -35,8 +36,7 @@ use std::convert::Infallible;
 use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 use std::time::Instant;
 use tokio::sync::watch;
@@ -123,18 +123,17 @@ impl Inner {
         let client = Client::of(&socket);
         let mut connection = connection::accept(socket).await?;
         let mut keep_alive = keep_alive(connection.ping_pong());
-        let is_peer = Arc::new(AtomicBool::new(false));
+        // Set once the other end has proved to be a peer.
+        let peer = Arc::new(OnceLock::new());
         let began = tokio::time::Instant::now();
         // Time for the connection's handshake, then for that of its stream: a stranger holds it no longer.
         let mut handshake_deadline = pin!(tokio::time::sleep(2 * PEER_HANDSHAKE_TIMEOUT));
         loop {
             let next = poll_fn(|context| {
-                if !is_peer.load(Ordering::Relaxed)
-                    && handshake_deadline.as_mut().poll(context).is_ready()
-                {
+                if peer.get().is_none() && handshake_deadline.as_mut().poll(context).is_ready() {
                     return Poll::Ready(Err("timed out waiting for a peer handshake".to_owned()));
                 }
-                match keep_alive.poll_timed_out(context) {
+                match poll_silent(&mut keep_alive, peer.get(), context) {
                     Poll::Ready(()) => Poll::Ready(Err(SILENT.to_owned())),
                     Poll::Pending => connection.poll_accept(context).map(Ok),
                 }
@@ -144,7 +143,7 @@ impl Inner {
                 None => return Err(CLOSED.to_owned()),
             };
             if request.uri().path() == CONNECT {
-                tokio::spawn(Arc::clone(&self).answer(request, respond, Arc::clone(&is_peer)));
+                tokio::spawn(Arc::clone(&self).answer(request, respond, Arc::clone(&peer)));
             } else {
                 match request.uri().path() {
                     JOIN => handshake_deadline.as_mut().reset(began + JOIN_TIMEOUT),
@@ -161,14 +160,14 @@ impl Inner {
         self: Arc<Self>,
         request: Request<RecvStream>,
         mut respond: SendResponse<Bytes>,
-        is_peer: Arc<AtomicBool>,
+        metrics: Arc<OnceLock<PeerMetrics>>,
     ) {
         let mut frames = Frames::new(request.into_body());
         let peer = match self.handshake.receive(&mut frames).await {
             Ok(peer) => peer,
             Err(status) => return grpc::refuse(&mut respond, &status),
         };
-        is_peer.store(true, Ordering::Relaxed);
+        let metrics = metrics.get_or_init(|| PeerMetrics::of(peer.id));
         let Ok(mut out) = respond.send_response(grpc::head(), false) else { return };
         if http2::send::send(&mut out, encode_hello(self.handshake.hello(peer.id))).await.is_ok()
             && self.is_confirmed(peer.id, &mut frames).await
@@ -176,15 +175,20 @@ impl Inner {
         {
             tokio::select! {
                 biased;
-                () = self.receive(peer, number, &mut frames) => {}
-                () = self.send(peer.id, number, &mut out) => {}
+                () = self.receive(peer, number, (&mut frames, metrics)) => {}
+                () = self.send(peer.id, number, (&mut out, metrics)) => {}
             }
         }
     }
 
     /// Sends queued messages until another stream is used instead. If this one breaks, the reading side
     /// notices and ends both.
-    async fn send(&self, to: NodeId, number: u64, out: &mut SendStream<Bytes>) {
+    async fn send(
+        &self,
+        to: NodeId,
+        number: u64,
+        (out, metrics): (&mut SendStream<Bytes>, &PeerMetrics),
+    ) {
         let sending = StreamSender::new(&self.outgoing, to, number);
         loop {
             poll_fn(|context| sending.poll_ready(context)).await;
@@ -192,14 +196,18 @@ impl Inner {
             // come.
             let mut sent = http2::send::wait_for_room(out, WRITE_BYTES_MAX).await;
             if sent.is_ok() {
+                let mut send = |bytes: Bytes| {
+                    metrics.sent_bytes.inc_by(bytes.len() as u64);
+                    out.send_data(bytes, false)
+                };
                 sent = match sending.next_frame() {
                     NextFrame::Batch(messages) => {
                         let messages = messages.into_iter().map(PeerMessage::encode).collect();
-                        out.send_data(encode_batch(messages), false)
+                        send(encode_batch(messages))
                     }
-                    NextFrame::Part { bytes, rest } => out
-                        .send_data(encode_part_head(&bytes, rest), false)
-                        .and_then(|()| out.send_data(bytes, false)),
+                    NextFrame::Part { bytes, rest } => {
+                        send(encode_part_head(&bytes, rest)).and_then(|()| send(bytes))
+                    }
                     NextFrame::Wait => Ok(()),
                     NextFrame::Ended => return,
                 };
@@ -247,7 +255,12 @@ impl Inner {
     }
 
     /// Gives the messages of a peer to the node until the stream breaks.
-    async fn receive(&self, peer: PeerIdentity, number: u64, frames: &mut Frames) {
+    async fn receive(
+        &self,
+        peer: PeerIdentity,
+        number: u64,
+        (frames, metrics): (&mut Frames, &PeerMetrics),
+    ) {
         let from = peer.id;
         let mut inbound = InboundMessages::new(from, self.inbox.clone(), self.config.heartbeat / 4);
         let why = loop {
@@ -256,6 +269,7 @@ impl Inner {
                 Err(NodeGone) = inbound.send_held(), if inbound.has_held() => return,
                 received = frames.next() => received,
             };
+            metrics.received_bytes.inc_by(std::mem::take(&mut frames.uncounted_bytes));
             if self.outgoing.stream_of(from) != Some(number) {
                 return; // A newer stream took over.
             }
@@ -293,6 +307,7 @@ impl Inner {
             return;
         }
         if !self.is_gone(peer) {
+            PeerMetrics::of(peer).failures.inc();
             warn!(peer = self.handshake.label(peer), reason = why, "lost the connection to a peer");
         }
         let _ = self.inbox.send(NodeEvent::Inputs(vec![Input::Disconnected(peer)]).into());
@@ -310,6 +325,7 @@ impl Inner {
     async fn keep_dialling(self: Arc<Self>, peer: NodeId) {
         let mut backoff = DIAL_BACKOFF_MIN;
         let mut routes: BTreeMap<Url, Route> = BTreeMap::new();
+        let metrics = PeerMetrics::of(peer);
         for attempt in 0.. {
             self.outgoing.disconnected(peer).await;
             if self.own < peer {
@@ -323,7 +339,7 @@ impl Inner {
             let url = urls[attempt % urls.len()].clone();
             let route = routes.entry(url.clone()).or_insert_with(|| Route::new(url));
             let began = Instant::now();
-            match self.try_route(peer, route).await {
+            match self.try_route((peer, &metrics), route).await {
                 Ok(()) => {
                     backoff = DIAL_BACKOFF_MIN;
                     // A stream that was in use is replaced at once: without it, the peer may wait for a
@@ -333,6 +349,7 @@ impl Inner {
                     }
                 }
                 Err(why) => {
+                    metrics.failures.inc();
                     let (peer, url) = (self.handshake.label(peer), &route.url);
                     warn_rate_limited(format!("cannot reach peer {peer} at {url}: {why}"));
                     backoff = (backoff * 2).min(DIAL_BACKOFF_MAX);
@@ -343,7 +360,11 @@ impl Inner {
     }
 
     /// Dials the addresses of a URL in turn, until there was a stream to one.
-    async fn try_route(&self, peer: NodeId, route: &mut Route) -> Result<(), String> {
+    async fn try_route(
+        &self,
+        peer: (NodeId, &PeerMetrics),
+        route: &mut Route,
+    ) -> Result<(), String> {
         let addresses = route.addresses().await?;
         let mut failures = Vec::new();
         for &address in &addresses {
@@ -360,18 +381,24 @@ impl Inner {
     }
 
     /// Dials an address, and uses the stream until it ends.
-    async fn try_dial(&self, peer: NodeId, url: &Url, address: SocketAddr) -> Result<(), String> {
+    async fn try_dial(
+        &self,
+        (peer, metrics): (NodeId, &PeerMetrics),
+        url: &Url,
+        address: SocketAddr,
+    ) -> Result<(), String> {
         let socket = self.config.addresses.dialer.dial_address(url, address).await?;
         let (calls, mut connection) = connection::open(socket).await?;
         let mut keep_alive = keep_alive(connection.ping_pong());
         let mut connection = pin!(connection);
-        let mut ended = poll_fn(|context| match keep_alive.poll_timed_out(context) {
-            Poll::Ready(()) => Poll::Ready(SILENT.to_owned()),
-            Poll::Pending => connection.as_mut().poll(context).map(|ended| match ended {
-                Ok(()) => CLOSED.to_owned(),
-                Err(error) => root_cause(error),
-            }),
-        });
+        let mut ended =
+            poll_fn(|context| match poll_silent(&mut keep_alive, Some(metrics), context) {
+                Poll::Ready(()) => Poll::Ready(SILENT.to_owned()),
+                Poll::Pending => connection.as_mut().poll(context).map(|ended| match ended {
+                    Ok(()) => CLOSED.to_owned(),
+                    Err(error) => root_cause(error),
+                }),
+            });
         let handshake = within(PEER_HANDSHAKE_TIMEOUT, self.handshake.exchange(peer, url, calls));
         let (identity, mut frames, mut out) = tokio::select! {
             biased;
@@ -382,8 +409,8 @@ impl Inner {
         tokio::select! {
             biased;
             why = &mut ended => self.broken(peer, number, &why),
-            () = self.receive(identity, number, &mut frames) => {}
-            () = self.send(peer, number, &mut out) => {}
+            () = self.receive(identity, number, (&mut frames, metrics)) => {}
+            () = self.send(peer, number, (&mut out, metrics)) => {}
         }
         Ok(())
     }

@@ -3,6 +3,7 @@
 use crate::config::Config;
 use crate::connections::listeners::Listeners;
 use crate::limits::PROGRESS_INTERVAL;
+use crate::metrics::METRICS;
 use crate::os::open_files::FileBudget;
 use crate::os::random::random_u64;
 use crate::process::lock::DataDirLock;
@@ -52,6 +53,7 @@ pub(super) fn open_data(
     let mut damage = None;
     let started = match started {
         Err(error) if error.can_be_repaired() => {
+            METRICS.disk.repairs.inc();
             match repair((config, disk.disk()), ports, (start, error), cancelled)? {
                 Repaired::Started(started) => Ok(*started),
                 Repaired::StartOver(error) => {

@@ -1,7 +1,8 @@
 //! The start of a member: it binds its ports, opens its data, and starts its threads.
 
-use crate::api::{ApiService, LeaseIds};
+use crate::api::{self, ApiService, LeaseIds};
 use crate::auth::{Identifier, Passwords};
+use crate::call;
 use crate::config::identity::Id;
 use crate::config::{Config, ConfigError};
 use crate::connections::accept::LimitedListener;
@@ -208,6 +209,9 @@ fn new_service(
     replica: &Replica,
     stopped: watch::Receiver<bool>,
 ) -> io::Result<Arc<ApiService>> {
+    call::configure_records(config.monitoring);
+    call::register_slow_requests();
+    api::register_rpcs();
     let (Id(member), shared) = (config.cluster.own, SharedResources::start(&config.memory)?);
     Ok(Arc::new(ApiService {
         identifier: Identifier::new(config.auth.clone()),

@@ -1,6 +1,7 @@
 //! The thread that writes checkpoints, beside the log and never before it.
 
 use crate::config::memory::{MemoryBudgets, mebibytes};
+use crate::metrics::METRICS;
 use crate::os::exit::{fatal, start_again};
 use crate::threads::checkpoint_pacer::Pacer;
 use crate::threads::inbox::NodeInbox;
@@ -62,6 +63,7 @@ fn on_error(error: &io::Error, is_received: bool, is_full: &mut bool) {
     if is_received && error.kind() == io::ErrorKind::Unsupported {
         fatal(&format!("cannot install the checkpoint of a peer: {error}"));
     }
+    METRICS.disk.checkpoint_failures.inc();
     let was_full = std::mem::replace(is_full, wal::is_full(error));
     if !(was_full && *is_full) {
         warn!(
@@ -95,6 +97,7 @@ fn run<D: Disk>(
             // The next chunk is asked for after this.
             CheckpointWork::Take(chunk) => pacer.admit_chunk(chunk.bytes.len()),
             CheckpointWork::Repair(_, damage) => {
+                METRICS.disk.repairs.inc();
                 warn!(
                     error = %damage,
                     "found a corrupt file; rewriting its data from memory. Check the disk"
@@ -139,6 +142,9 @@ fn note(event: &CheckpointEvent, began: Instant) {
     let milliseconds = began.elapsed().as_millis() as u64;
     match event {
         CheckpointEvent::Written(Written { at, bytes, bytes_in_all, .. }, _) => {
+            METRICS.disk.checkpoints.inc();
+            METRICS.disk.checkpoint_bytes.inc_by(*bytes);
+            METRICS.disk.checkpoint_seconds.inc_by(began.elapsed().as_secs_f64());
             info!(
                 index = at.index.0,
                 bytes,
@@ -148,6 +154,7 @@ fn note(event: &CheckpointEvent, began: Instant) {
             );
         }
         CheckpointEvent::Received(restored) => {
+            METRICS.disk.installs.inc();
             info!(index = restored.at().index.0, "installed a checkpoint from a peer");
         }
         // The repair that follows logs the file.

@@ -2,9 +2,10 @@
 //! only the peer that needs it, and no commit.
 
 use crate::limits::SPACE_INTERVAL;
+use crate::metrics::{METRICS, stalls};
 use crate::threads::inbox::NodeInbox;
 use raft::{Fetch, NodeId, Persist};
-use replica::{ChunkId, DiskReader, DiskWriter, NodeEvent, Release, Storage};
+use replica::{ChunkId, DiskReader, DiskWriter, Input, NodeEvent, Release, Storage};
 use std::io;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::JoinHandle;
@@ -95,7 +96,11 @@ fn write<D: Disk>(
     loop {
         if writer.has_changed_space() || Instant::now() >= measure_at {
             measure_at = Instant::now() + SPACE_INTERVAL;
-            let _ = inbox.send(NodeEvent::Inputs(vec![writer.measure_space()?]).into());
+            let measured = writer.measure_space()?;
+            if let Input::DiskSpace(space) = &measured {
+                METRICS.disk.free_bytes.set(space.free_bytes.try_into().unwrap_or(i64::MAX));
+            }
+            let _ = inbox.send(NodeEvent::Inputs(vec![measured]).into());
         }
         // A blocked write is retried after each request, because that may be a release.
         let first = match queue.recv_timeout(SPACE_INTERVAL) {
@@ -104,17 +109,27 @@ fn write<D: Disk>(
         };
         for write in first.into_iter().chain(queue.try_iter()) {
             match write {
-                Write::Persist(persist) => writer.push(persist),
+                Write::Persist(persist) => {
+                    let bytes = persist.entries.iter().map(|entry| entry.payload.len() as u64);
+                    METRICS.disk.logged_bytes.inc_by(bytes.sum());
+                    writer.push(persist);
+                }
                 Write::Release(release) => writer.release(release),
                 Write::Stop => stop = true,
             }
         }
         while writer.is_blocked() || writer.begin() {
-            if let Some(persisted) = writer.finish()? {
+            stalls::DISK.begin(Instant::now());
+            let persisted = writer.finish()?;
+            let has_written = persisted.is_some();
+            if let Some(persisted) = persisted {
                 let _ = inbox.send(NodeEvent::Persisted(persisted).into());
             }
             if writer.is_blocked() {
                 break;
+            }
+            if let Some(duration) = stalls::DISK.end(Instant::now()).filter(|_| has_written) {
+                METRICS.disk.syncs.observe(duration.as_secs_f64());
             }
         }
         if stop {
@@ -154,7 +169,6 @@ mod tests {
     use crate::threads::inbox::NodeMessage;
     use bytes::Bytes;
     use raft::{Entry, EntryKind, FetchFor, HardState, Index, NodeId, Position, Term, Ticket};
-    use replica::Input;
     use std::sync::Mutex;
     use std::time::Duration;
     use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};

@@ -9,6 +9,7 @@
 use crate::config::Config;
 use crate::config::cluster::label;
 use crate::limits::RETENTION_CHECKS;
+use crate::metrics::{METRICS, stalls};
 use crate::os::exit::fatal;
 use crate::os::service_manager::Watchdog;
 use crate::peers::Outgoing;
@@ -110,6 +111,8 @@ pub async fn run(
                 NodeMessage::Stop => return,
             }
         }
+        let began = Instant::now().into_std();
+        stalls::APPLY.begin(began);
         event_loop.turn(events.drain(..), &mut ports);
         if let Some(unsupported) = event_loop.replica().unsupported() {
             fatal(&format!("cannot apply the log: {unsupported}"));
@@ -119,11 +122,31 @@ pub async fn run(
             ports.watching.wake();
         }
         permits.clear();
-        ports.watchdog.note_turn(started.elapsed());
+        let now = Instant::now();
+        ports.watchdog.note_turn(now - started);
+        measure_turn(&event_loop, began, now.into_std());
         note_leader(event_loop.replica(), &ports, &mut leader);
         let longest = event_loop.longest_turn().as_micros() as u64;
         ports.longest_turn.store(longest, Ordering::Relaxed);
     }
+}
+
+/// Updates the metrics and the stalls after a turn.
+fn measure_turn(event_loop: &EventLoop, began: std::time::Instant, now: std::time::Instant) {
+    let (replica, metrics) = (event_loop.replica(), &METRICS.node);
+    if !event_loop.has_work() {
+        stalls::APPLY.end(now);
+    }
+    if replica.has_backlog() {
+        stalls::BACKLOG.begin(now);
+    } else {
+        stalls::BACKLOG.end(now);
+    }
+    metrics.busy_seconds.inc_by((now - began).as_secs_f64());
+    metrics.pending_writes.set(replica.pending_writes() as i64);
+    metrics.admitted_bytes.store(replica.admitted_bytes(), Ordering::Relaxed);
+    let counted = metrics.expired_leases.get();
+    metrics.expired_leases.inc_by(replica.expired_leases().saturating_sub(counted));
 }
 
 impl NodePorts {
@@ -279,6 +302,7 @@ fn note_leader(
     }
     let before = known.and_then(|(leader, _)| leader);
     *known = now;
+    METRICS.node.leader_changes.inc_by(status.leader.is_some().into());
     let term = status.term.0;
     match status.leader {
         Some(leader) if leader == status.id => info!(term, "this member became the leader"),

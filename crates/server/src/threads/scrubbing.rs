@@ -2,11 +2,12 @@
 //! has in memory what it took.
 
 use crate::limits::{SCRUB_REST_MAX, SCRUB_RETRY_INTERVAL};
+use crate::metrics::METRICS;
 use crate::os::priority;
 use crate::threads::inbox::NodeInbox;
 use replica::{Input, NodeEvent, Scrubber};
 use std::io;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 use tracing::{info, warn};
 use wal::Disk;
 
@@ -33,6 +34,8 @@ fn run<D: Disk>(mut scrubber: Scrubber<D>, interval: Duration, inbox: &NodeInbox
         let began = Instant::now();
         match read_all(&mut scrubber, interval, rest_until) {
             Ok(bytes) => {
+                let now = UNIX_EPOCH.elapsed().unwrap_or_default();
+                METRICS.disk.scrubbed_at.set(now.as_secs().cast_signed());
                 info!(bytes, "disk scrub found no corruption");
                 rest_until(began + interval);
             }

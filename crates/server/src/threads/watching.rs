@@ -8,6 +8,7 @@ use crate::limits::{
     PIECEWISE_ANSWER_BYTES_MAX, REQUEST_SLACK_BYTES, WATCH_CAUGHT_UP_INTERVAL, WATCH_LONG_BYTES,
     WATCH_RESPONSE_BYTES, WATCH_WORK_MAX,
 };
+use crate::metrics::METRICS;
 use arc_swap::ArcSwap;
 use futures_util::task::AtomicWaker;
 use proto::etcdserverpb::{ResponseHeader, WatchRequest, WatchResponse};
@@ -66,6 +67,8 @@ struct Watching {
     task: Option<Waker>,
     /// All threads, and the number of this one.
     threads: (Arc<WatchingThreads>, usize),
+    /// The hub's size as the metrics have it.
+    counted: (usize, usize),
 }
 
 thread_local! {
@@ -97,6 +100,7 @@ pub fn install(
         streams: Vec::new(),
         task: None,
         threads: (threads, number),
+        counted: (0, 0),
     }));
     tokio::spawn(async move {
         let mut retry = None;
@@ -160,8 +164,16 @@ impl Watching {
         has_more
     }
 
-    /// Wakes the streams that have something to do.
+    /// Wakes the streams that have something to do, and updates the metrics. Follows each change of
+    /// the hub.
     fn wake_ready(&mut self) {
+        let (count, bytes) = self.hub.size();
+        if (count, bytes) != self.counted {
+            let clients = &METRICS.clients;
+            clients.watchers.add(count as i64 - self.counted.0 as i64);
+            clients.watcher_bytes.fetch_add(bytes.wrapping_sub(self.counted.1), Ordering::Relaxed);
+            self.counted = (count, bytes);
+        }
         while let Some(StreamId(stream)) = self.hub.pop_ready() {
             if let Some(task) = self.streams.get_mut(stream as usize).and_then(Option::take) {
                 task.wake();
@@ -191,6 +203,7 @@ impl WatchStream {
                 watching.report(Watched { seen: -1, caught_up: -1 });
                 watching.wake_task();
             }
+            METRICS.clients.watch_streams.inc();
             WatchStream(watching.hub.open())
         })
     }
@@ -251,6 +264,7 @@ impl WatchStream {
 
 impl Drop for WatchStream {
     fn drop(&mut self) {
+        METRICS.clients.watch_streams.dec();
         // While the thread ends, its watchers may be gone.
         let _ = WATCHING.try_with(|watching| {
             if let Ok(mut watching) = watching.try_borrow_mut()

@@ -75,6 +75,12 @@ impl Credentials {
         Arc::clone(&self.files) as _
     }
 
+    /// Returns the flag, the subject and the Unix time of expiry of each certificate in use.
+    pub fn expiries(&self) -> Vec<(&'static str, String, i64)> {
+        let material = self.files.current();
+        material.expiring.iter().map(|(flag, it)| (*flag, it.subject.clone(), it.valid.1)).collect()
+    }
+
     /// Completes the handshake of an accepted connection. Logs the reason if that fails.
     pub async fn accept(self: Arc<Self>, socket: Socket, protocols: Protocols) -> Option<Socket> {
         let source =

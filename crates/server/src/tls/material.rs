@@ -33,7 +33,7 @@ pub struct Material {
     /// Whether the CA bundle verifies the member's own certificate.
     is_own_trusted: bool,
     /// The certificates whose expiry is announced, with their flags.
-    expiring: Vec<(&'static str, Certificate)>,
+    pub(super) expiring: Vec<(&'static str, Certificate)>,
     /// The reason why peers with the same files would refuse this member, until it is logged.
     flaw: Mutex<Option<String>>,
     /// The Unix time from which the next warning may be logged.

@@ -1,0 +1,15 @@
+//! Prometheus metrics, under etcd's names wherever the same thing exists.
+//!
+//! Events are counted where they happen, in statics of the process. Everything that the published
+//! state or the system already knows is read when `/metrics` is requested.
+
+mod calls;
+mod counters;
+mod page;
+mod peers;
+pub mod stalls;
+
+pub use calls::{RpcMetrics, RpcType, code_name};
+pub use counters::METRICS;
+pub use page::{CONTENT_TYPE, render};
+pub use peers::PeerMetrics;
