@@ -15,6 +15,7 @@
 //! | [`members`] | `raftkv.members.v1` | joining a cluster, and how far members are behind |
 //! | [`backup`] | `raftkv.backup.v1` | the state of continuous backup, and revisions by time |
 //! | [`monitor`] | `raftkv.monitor.v1` | observing a member |
+//! | [`keys`] | `raftkv.keys.v1` | browsing keys: folders, sizes, search and history |
 //!
 //! [`peer`], [`log`] and [`checkpoint`] are internal formats, and these modules
 //! are frozen so that programs that use them keep compiling. They lack the
@@ -108,4 +109,9 @@ package!(
     /// Observing a member (package `raftkv.monitor.v1`).
     monitor,
     "generated/raftkv.monitor.v1"
+);
+package!(
+    /// Browsing keys (package `raftkv.keys.v1`).
+    keys,
+    "generated/raftkv.keys.v1"
 );

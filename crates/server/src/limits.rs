@@ -453,3 +453,23 @@ pub const STALLS_MAX: usize = 1024;
 pub const SLOW_REQUEST_INTERVAL: Duration = Duration::from_secs(1);
 /// Bytes of a request's key that are kept to describe the request.
 pub const RECORDED_KEY_BYTES: usize = 64;
+/// Number of slow requests that are kept for the console.
+pub const RECENT_SLOW_REQUESTS_MAX: usize = 100;
+/// Number of log lines that are kept for the console.
+pub const RECENT_LINES_MAX: usize = 200;
+/// Characters that are kept of such a line's message, and of its fields.
+pub const RECENT_LINE_CHARS_MAX: usize = 1000;
+
+/// The time for which a call of `Top` counts by default.
+pub const TOP_TIME: Duration = Duration::from_secs(1);
+/// The longest time for which it counts.
+pub const TOP_TIME_MAX: Duration = Duration::from_secs(10);
+/// Number of parts of a key that form its prefix by default.
+pub const TOP_DEPTH: usize = 2;
+/// Number of rows of each list by default.
+pub const TOP_ROWS: usize = 100;
+/// Combinations of client, user and prefix that one call tells apart. It counts as many again
+/// without their prefix, so its table takes at most 3 MiB.
+pub const TOP_NAMES_MAX: usize = 4096;
+/// Calls of `Top` that count at the same time, because each costs every request time. Others wait.
+pub const TOP_WINDOWS_MAX: usize = 8;

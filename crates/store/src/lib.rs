@@ -42,6 +42,7 @@
 //! has expired somebody else knows, and has it revoked.
 
 mod block;
+mod browsing;
 mod changes;
 mod check;
 mod checkpoint;
@@ -71,6 +72,7 @@ mod write_txn;
 
 pub use crate::quota::PUT_QUOTA_BYTES;
 pub use crate::store::{SWEEP_BYTES, Store};
+pub use browsing::{RevisionEnd, VersionRef};
 pub use changes::{ChangeRef, Changes};
 pub use checkpoint::{
     Checkpoint, CheckpointBlock, Frozen, Malformed, Remainder, Restore, key_range,

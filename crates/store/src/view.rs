@@ -206,13 +206,19 @@ impl View {
     /// What [`Range::check`] says, [`Refusal::Compacted`] or [`Refusal::FutureRevision`].
     pub fn range(&self, range: &Range) -> Result<RangeResult, Refusal> {
         range.check()?;
-        if range.revision > self.revision {
+        self.check_readable(range.revision)?;
+        Ok(self.read(range))
+    }
+
+    /// Checks that a revision can be read. One below 1 names the view's own.
+    pub(crate) fn check_readable(&self, revision: i64) -> Result<(), Refusal> {
+        if revision > self.revision {
             return Err(Refusal::FutureRevision);
         }
-        if range.revision > 0 && range.revision < self.compacted {
+        if revision > 0 && revision < self.compacted {
             return Err(Refusal::Compacted);
         }
-        Ok(self.read(range))
+        Ok(())
     }
 
     /// Returns the first keys of a range that [`View::range`] accepts, at most `keys_max`, in key

@@ -187,9 +187,19 @@ impl Hub {
     }
 
     /// Returns whether `holds` is true for the keys of each watcher of a stream.
-    pub fn all_spans(&self, StreamId(id): StreamId, holds: impl Fn(Span<'_>) -> bool) -> bool {
-        let numbers = self.streams.get(id).into_iter().flat_map(|stream| stream.watchers.values());
-        numbers.filter_map(|number| self.watchers.get(*number)).all(|it| holds(it.range.span()))
+    pub fn all_spans(&self, stream: StreamId, holds: impl Fn(Span<'_>) -> bool) -> bool {
+        self.spans(stream, i64::MIN).all(|(_, span)| holds(span))
+    }
+
+    /// Yields the id and the keys of a stream's watchers, ascending from the id `first`.
+    pub fn spans(
+        &self,
+        StreamId(id): StreamId,
+        first: i64,
+    ) -> impl Iterator<Item = (i64, Span<'_>)> {
+        let numbers =
+            self.streams.get(id).into_iter().flat_map(move |it| it.watchers.range(first..));
+        numbers.filter_map(|(id, number)| Some((*id, self.watchers.get(*number)?.range.span())))
     }
 
     /// Creates a watcher. Returns its id, or the reason why there is none.

@@ -26,17 +26,24 @@ const PUBLIC_FILES: &[&str] = &[
     "members.proto",
     "backup.proto",
     "monitor.proto",
+    "keys.proto",
 ];
 
 /// The files that become the crate `wire`.
 const INTERNAL_FILES: &[&str] = &["log.proto", "checkpoint.proto", "peer.proto", "archive.proto"];
 
 /// The files whose services the JSON gateway serves, and the file that receives their descriptors.
-const GATEWAY_FILES: &[&str] = &["rpc.proto", "lock.proto", "election.proto"];
+const GATEWAY_FILES: &[&str] = &["rpc.proto", "lock.proto", "election.proto", "members.proto", "monitor.proto", "keys.proto"];
 const DESCRIPTORS: &str = "../proto-json/src/descriptors.bin";
 
-/// Names that the conversion of etcd's field names to Rust's makes unreadable.
-const RENAMED: [(&str, &str); 2] = [("peer_ur_ls", "peer_urls"), ("client_ur_ls", "client_urls")];
+/// Names that the conversion of etcd's field names to Rust's makes unreadable, and paths that assume
+/// a nested module for each part of a package's name.
+const RENAMED: [(&str, &str); 4] = [
+    ("peer_ur_ls", "peer_urls"),
+    ("client_ur_ls", "client_urls"),
+    ("super::super::super::", "crate::"),
+    ("super::super::backup::v1::", "crate::backup::"),
+];
 
 /// Configures the generator for one crate, and names its files.
 type Target = (tonic_prost_build::Builder, &'static [&'static str]);

@@ -11,6 +11,229 @@ pub struct LogLevelResponse {
     #[prost(string, tag = "1")]
     pub level: ::prost::alloc::string::String,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OverviewRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct OverviewResponse {
+    #[prost(message, optional, tag = "1")]
+    pub header: ::core::option::Option<
+        crate::etcdserverpb::ResponseHeader,
+    >,
+    /// The member's clock, and its start, in Unix time.
+    #[prost(uint64, tag = "2")]
+    pub now_milliseconds: u64,
+    #[prost(uint64, tag = "3")]
+    pub start_second: u64,
+    /// 0 if the member knows none.
+    #[prost(uint64, tag = "4")]
+    pub leader: u64,
+    #[prost(uint64, tag = "5")]
+    pub commit: u64,
+    #[prost(uint64, tag = "6")]
+    pub applied: u64,
+    /// All members, this one included, ascending by id.
+    #[prost(message, repeated, tag = "7")]
+    pub members: ::prost::alloc::vec::Vec<Peer>,
+    #[prost(message, repeated, tag = "8")]
+    pub alarms: ::prost::alloc::vec::Vec<Alarm>,
+    #[prost(uint64, tag = "9")]
+    pub keys: u64,
+    #[prost(uint64, tag = "10")]
+    pub leases: u64,
+    #[prost(uint64, tag = "11")]
+    pub watchers: u64,
+    /// 0 if there was no compaction.
+    #[prost(int64, tag = "12")]
+    pub compact_revision: i64,
+    #[prost(uint64, tag = "13")]
+    pub store_bytes: u64,
+    /// 0 if there is no quota.
+    #[prost(uint64, tag = "14")]
+    pub quota_bytes: u64,
+    /// 0 where the system does not report it.
+    #[prost(uint64, tag = "15")]
+    pub resident_bytes: u64,
+    #[prost(uint64, tag = "16")]
+    pub memory_limit_bytes: u64,
+    #[prost(uint64, tag = "17")]
+    pub disk_free_bytes: u64,
+    /// Ranges, puts, deletes and transactions since the start, and the reads and
+    /// writes that timed out or found no leader.
+    #[prost(message, optional, tag = "18")]
+    pub requests: ::core::option::Option<Durations>,
+    #[prost(uint64, tag = "19")]
+    pub failed_requests: u64,
+    /// Writes to the log, each with its sync.
+    #[prost(message, optional, tag = "20")]
+    pub syncs: ::core::option::Option<Durations>,
+    /// Only the leader uploads. The URL and the error are for administrators.
+    #[prost(message, optional, tag = "21")]
+    pub backup: ::core::option::Option<crate::backup::StatusResponse>,
+    #[prost(message, repeated, tag = "22")]
+    pub certificates: ::prost::alloc::vec::Vec<Certificate>,
+    /// The caller's name; empty without authentication.
+    #[prost(bytes = "bytes", tag = "23")]
+    pub user: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Peer {
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "3")]
+    pub client_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(bool, tag = "4")]
+    pub is_voter: bool,
+    /// The responding member is this one, or has a connection to it.
+    #[prost(bool, tag = "5")]
+    pub is_connected: bool,
+    /// Raft-KV's version at the last connection; empty if it is not known.
+    #[prost(string, tag = "6")]
+    pub version: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Alarm {
+    #[prost(uint64, tag = "1")]
+    pub member_id: u64,
+    /// NOSPACE or CORRUPT.
+    #[prost(string, tag = "2")]
+    pub r#type: ::prost::alloc::string::String,
+    /// The cause, and what to do.
+    #[prost(string, tag = "3")]
+    pub advice: ::prost::alloc::string::String,
+}
+/// A histogram that only grows. Subtract an earlier one to get an interval.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Durations {
+    #[prost(uint64, tag = "1")]
+    pub count: u64,
+    #[prost(double, tag = "2")]
+    pub sum_seconds: f64,
+    /// Ascending upper bounds, and for each the number of durations up to it.
+    #[prost(double, repeated, tag = "3")]
+    pub bounds: ::prost::alloc::vec::Vec<f64>,
+    #[prost(uint64, repeated, tag = "4")]
+    pub counts: ::prost::alloc::vec::Vec<u64>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Certificate {
+    /// The flag that names its file, without dashes.
+    #[prost(string, tag = "1")]
+    pub flag: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub subject: ::prost::alloc::string::String,
+    /// Unix time.
+    #[prost(int64, tag = "3")]
+    pub expiry_second: i64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EventsRequest {}
+/// Both lists are newest first, and are lost when the member restarts.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct EventsResponse {
+    /// The last 200 log lines of the level info or above, whatever the log's level,
+    /// without slow requests.
+    #[prost(message, repeated, tag = "1")]
+    pub events: ::prost::alloc::vec::Vec<Event>,
+    /// The last 100.
+    #[prost(message, repeated, tag = "2")]
+    pub slow_requests: ::prost::alloc::vec::Vec<SlowRequest>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Event {
+    /// Unix time.
+    #[prost(uint64, tag = "1")]
+    pub milliseconds: u64,
+    /// info, warn or error.
+    #[prost(string, tag = "2")]
+    pub level: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub message: ::prost::alloc::string::String,
+    /// The line's fields, as `name=value` with spaces between.
+    #[prost(string, tag = "4")]
+    pub fields: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SlowRequest {
+    /// The Unix time of its end.
+    #[prost(uint64, tag = "1")]
+    pub milliseconds: u64,
+    /// For example `Put`.
+    #[prost(string, tag = "2")]
+    pub method: ::prost::alloc::string::String,
+    /// Address and port, or `local` for a Unix socket.
+    #[prost(string, tag = "3")]
+    pub client: ::prost::alloc::string::String,
+    /// Empty without authentication.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub user: ::prost::bytes::Bytes,
+    /// The first 64 bytes of its first key, if it has one.
+    #[prost(bytes = "bytes", tag = "5")]
+    pub key: ::prost::bytes::Bytes,
+    /// The gRPC status, for example `OK`.
+    #[prost(string, tag = "6")]
+    pub code: ::prost::alloc::string::String,
+    /// The name of the largest of the four parts of its duration.
+    #[prost(string, tag = "7")]
+    pub cause: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "8")]
+    pub disk_milliseconds: u64,
+    #[prost(uint64, tag = "9")]
+    pub quorum_milliseconds: u64,
+    #[prost(uint64, tag = "10")]
+    pub queue_milliseconds: u64,
+    #[prost(uint64, tag = "11")]
+    pub apply_milliseconds: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TopRequest {
+    /// The time to count for; 1,000 if it is 0, and at most 10,000.
+    #[prost(uint32, tag = "1")]
+    pub milliseconds: u32,
+    /// A key's prefix ends with its `depth`th "/", not counting one at its start,
+    /// or else with its last; 2 if it is 0. Only 64 bytes of a key are looked at.
+    #[prost(uint32, tag = "2")]
+    pub depth: u32,
+    /// The most rows of each list; 100 if it is 0.
+    #[prost(uint32, tag = "3")]
+    pub limit: u32,
+}
+/// Each list is sorted by requests, then by bytes, then by watchers. It ends with
+/// a row `is_others` if there were too many names.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TopResponse {
+    /// The time that was counted for.
+    #[prost(uint64, tag = "1")]
+    pub microseconds: u64,
+    /// By IP address, or `local`.
+    #[prost(message, repeated, tag = "2")]
+    pub clients: ::prost::alloc::vec::Vec<Load>,
+    /// Without authentication, the name is empty.
+    #[prost(message, repeated, tag = "3")]
+    pub users: ::prost::alloc::vec::Vec<Load>,
+    /// The name is empty for requests without a key, for keys without "/", and for
+    /// the bytes of streams.
+    #[prost(message, repeated, tag = "4")]
+    pub prefixes: ::prost::alloc::vec::Vec<Load>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Load {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub name: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "2")]
+    pub is_others: bool,
+    /// Calls with one response, and messages that were received on streams.
+    #[prost(uint64, tag = "3")]
+    pub requests: u64,
+    #[prost(uint64, tag = "4")]
+    pub received_bytes: u64,
+    #[prost(uint64, tag = "5")]
+    pub sent_bytes: u64,
+    /// At the end of the time.
+    #[prost(uint64, tag = "6")]
+    pub watchers: u64,
+}
 /// Generated client implementations.
 #[cfg(feature = "grpc")]
 pub mod monitor_client {
@@ -118,6 +341,76 @@ pub mod monitor_client {
                 .insert(GrpcMethod::new("raftkv.monitor.v1.Monitor", "LogLevel"));
             self.inner.unary(req, path, codec).await
         }
+        /// The member's state and counters. For any user.
+        pub async fn overview(
+            &mut self,
+            request: impl tonic::IntoRequest<super::OverviewRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::OverviewResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/raftkv.monitor.v1.Monitor/Overview",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("raftkv.monitor.v1.Monitor", "Overview"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// The member's last log lines and slow requests. For administrators.
+        pub async fn events(
+            &mut self,
+            request: impl tonic::IntoRequest<super::EventsRequest>,
+        ) -> std::result::Result<tonic::Response<super::EventsResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/raftkv.monitor.v1.Monitor/Events",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("raftkv.monitor.v1.Monitor", "Events"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Counts the member's requests for a moment, and then responds. For
+        /// administrators.
+        pub async fn top(
+            &mut self,
+            request: impl tonic::IntoRequest<super::TopRequest>,
+        ) -> std::result::Result<tonic::Response<super::TopResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/raftkv.monitor.v1.Monitor/Top",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("raftkv.monitor.v1.Monitor", "Top"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -143,6 +436,25 @@ pub mod monitor_server {
             tonic::Response<super::LogLevelResponse>,
             tonic::Status,
         >;
+        /// The member's state and counters. For any user.
+        async fn overview(
+            &self,
+            request: tonic::Request<super::OverviewRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::OverviewResponse>,
+            tonic::Status,
+        >;
+        /// The member's last log lines and slow requests. For administrators.
+        async fn events(
+            &self,
+            request: tonic::Request<super::EventsRequest>,
+        ) -> std::result::Result<tonic::Response<super::EventsResponse>, tonic::Status>;
+        /// Counts the member's requests for a moment, and then responds. For
+        /// administrators.
+        async fn top(
+            &self,
+            request: tonic::Request<super::TopRequest>,
+        ) -> std::result::Result<tonic::Response<super::TopResponse>, tonic::Status>;
     }
     #[derive(Debug)]
     pub struct MonitorServer<T> {
@@ -248,6 +560,135 @@ pub mod monitor_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = LogLevelSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/raftkv.monitor.v1.Monitor/Overview" => {
+                    #[allow(non_camel_case_types)]
+                    struct OverviewSvc<T: Monitor>(pub Arc<T>);
+                    impl<T: Monitor> tonic::server::UnaryService<super::OverviewRequest>
+                    for OverviewSvc<T> {
+                        type Response = super::OverviewResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::OverviewRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Monitor>::overview(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = OverviewSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/raftkv.monitor.v1.Monitor/Events" => {
+                    #[allow(non_camel_case_types)]
+                    struct EventsSvc<T: Monitor>(pub Arc<T>);
+                    impl<T: Monitor> tonic::server::UnaryService<super::EventsRequest>
+                    for EventsSvc<T> {
+                        type Response = super::EventsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::EventsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Monitor>::events(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = EventsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/raftkv.monitor.v1.Monitor/Top" => {
+                    #[allow(non_camel_case_types)]
+                    struct TopSvc<T: Monitor>(pub Arc<T>);
+                    impl<T: Monitor> tonic::server::UnaryService<super::TopRequest>
+                    for TopSvc<T> {
+                        type Response = super::TopResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::TopRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Monitor>::top(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = TopSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -46,11 +46,12 @@ impl ApiService {
 
     fn admit_caller(&self, caller: &mut Caller, rule: Rule) -> Result<(), Status> {
         let state = self.published.load();
-        if matches!(rule, Rule::Open | Rule::EachRequest) || !state.cluster.auth.is_enabled() {
+        if rule == Rule::Open || !state.cluster.auth.is_enabled() {
             return Ok(());
         }
-        let credentials = (&*caller.client, caller.token());
-        caller.actor = self.identifier.identify(credentials, &state.cluster.auth)?;
+        let actor = self.identifier.identify((&caller.client, caller.token()), &state.cluster.auth);
+        // Such a stream uses this actor only to attribute its load.
+        caller.actor = if rule == Rule::EachRequest { actor.unwrap_or_default() } else { actor? };
         if rule == Rule::Admin {
             authorize(&state, &caller.actor, Action::Administer)
         } else {

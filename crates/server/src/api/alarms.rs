@@ -21,6 +21,31 @@ pub fn alarm_type(alarm: &Alarm) -> AlarmType {
     }
 }
 
+/// Returns the cause of an alarm in words, and what to do.
+pub fn alarm_advice(cause: AlarmCause) -> &'static str {
+    match cause {
+        AlarmCause::ManualNoSpace | AlarmCause::ManualCorrupt => {
+            "an operator activated it; writes are refused until `raft-kv alarm disarm`"
+        }
+        AlarmCause::Quota => {
+            "the store has reached that member's quota, so puts are refused. Delete keys and \
+             compact, or raise the quota; the alarm then clears itself"
+        }
+        AlarmCause::Disk => {
+            "that member's disk is full, so puts are refused. Add space, or delete keys and \
+             compact; the alarm then clears itself"
+        }
+        AlarmCause::Disagreement => {
+            "the members' data differs and no majority agrees, so writes are refused. Start all \
+             members; if the alarm stays, compare their data and replace the wrong one"
+        }
+        AlarmCause::Outvoted => {
+            "that member's data differed from the majority's, and it is repairing itself. Test \
+             its machine's memory"
+        }
+    }
+}
+
 impl ApiService {
     pub(super) async fn alarm(
         self: Arc<Self>,

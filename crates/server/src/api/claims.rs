@@ -201,7 +201,7 @@ impl ApiService {
         &self,
         create: pb::WatchCreateRequest,
     ) -> Result<WatchStream, Status> {
-        let stream = WatchStream::open();
+        let stream = WatchStream::open(None);
         let published = self.published.load();
         let now = Now { view: &published.view, header: self.header_of(&published) };
         let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };

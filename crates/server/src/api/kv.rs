@@ -203,19 +203,24 @@ impl ApiService {
         }
         call.describe(read.first_key(), Stage::Read);
         let service = Arc::clone(self);
-        let deadline = call.deadline;
-        let next = move |reply| match reply {
-            Ok(Reply::Readable) => service.read(call, actor, read),
-            failed => {
-                METRICS.clients.failed_reads.inc();
-                call.refuse(&match failed {
-                    Ok(reply) => status::failed(&reply, status::Access::Read),
-                    Err(DeadlinePassed) => status::deadline(),
-                });
-            }
-        };
-        pending_requests::submit(deadline, |request| Input::Read { request }, next);
+        after_read_barrier(call, move |call| service.read(call, actor, read));
     }
+}
+
+/// Calls `read` once the published state holds every write that was acknowledged before the call.
+pub(super) fn after_read_barrier(call: Call, read: impl FnOnce(Call) + Send + 'static) {
+    let deadline = call.deadline;
+    let next = move |reply| match reply {
+        Ok(Reply::Readable) => read(call),
+        failed => {
+            METRICS.clients.failed_reads.inc();
+            call.refuse(&match failed {
+                Ok(reply) => status::failed(&reply, status::Access::Read),
+                Err(DeadlinePassed) => status::deadline(),
+            });
+        }
+    };
+    pending_requests::submit(deadline, |request| Input::Read { request }, next);
 }
 
 /// The state that a read must see.

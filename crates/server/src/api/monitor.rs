@@ -1,9 +1,13 @@
 //! The service `raftkv.monitor.v1.Monitor`: observing this member.
 
 use super::service::ApiService;
-use crate::call::{Caller, Method, decode};
+use crate::call::{Caller, LoadWindow, Method, decode, recent_slow_requests};
+use crate::limits::{TOP_DEPTH, TOP_ROWS, TOP_TIME, TOP_TIME_MAX};
 use crate::logging;
+use crate::threads::readers::Length;
 use proto::monitor as pb;
+use std::sync::Arc;
+use std::time::Duration;
 use tonic::Status;
 use tracing::{Level, warn};
 
@@ -12,6 +16,23 @@ pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
     Some(match name {
         "LogLevel" => Method::Unary(|_, caller, message, call| {
             call.answer(decode(message).and_then(|request| log_level(caller, &request)));
+        }),
+        "Overview" => Method::Unary(|service, caller, _, call| {
+            let (service, actor) = (Arc::clone(service), caller.actor.clone());
+            call.after_reader(
+                Length::Medium,
+                move |_| Ok(service.overview(&actor)),
+                |call, overview| call.answer(Ok(overview)),
+            );
+        }),
+        "Events" => Method::Unary(|_, _, _, call| {
+            call.when_room(|call| {
+                let (events, slow_requests) = (logging::recent_lines(), recent_slow_requests());
+                call.answer(Ok(pb::EventsResponse { events, slow_requests }));
+            });
+        }),
+        "Top" => Method::Unary(|service, _, message, call| {
+            call.answer_in_task(message, |request| Arc::clone(service).top(request));
         }),
         _ => return None,
     })
@@ -32,4 +53,22 @@ fn log_level(
         logging::set_level(level);
     }
     Ok(pb::LogLevelResponse { level: name(logging::level()) })
+}
+
+impl ApiService {
+    async fn top(self: Arc<Self>, request: pb::TopRequest) -> Result<pb::TopResponse, Status> {
+        let or = |given: u32, default: usize| if given == 0 { default } else { given as usize };
+        let time = match Duration::from_millis(request.milliseconds.into()) {
+            Duration::ZERO => TOP_TIME,
+            time => time.min(TOP_TIME_MAX),
+        };
+        let window = LoadWindow::open(or(request.depth, TOP_DEPTH)).await;
+        let mut stopped = self.stopped.clone();
+        // A member that stops responds early, so that it does not wait for this call.
+        let _ = tokio::time::timeout(time, stopped.wait_for(|stopped| *stopped)).await;
+        let (table, time) = window.close();
+        let table = self.watching.count_watchers(table).await;
+        let rank = move |_: &dyn Fn() -> bool| table.ranked(or(request.limit, TOP_ROWS), time);
+        Ok(self.shared.readers.run(Length::Medium, rank).await)
+    }
 }

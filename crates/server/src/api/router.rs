@@ -3,7 +3,8 @@
 use super::rules::{RULES, Rule};
 use super::service::ApiService;
 use super::{
-    auth, backup, cluster, election, health, kv, lease, lock, maintenance, members, monitor, watch,
+    auth, backup, cluster, election, health, keys, kv, lease, lock, maintenance, members, monitor,
+    watch,
 };
 use crate::call::{Caller, Method, status};
 use crate::metrics::{RpcMetrics, RpcType};
@@ -105,6 +106,7 @@ pub(super) fn method(service: &str, name: &str) -> Option<Method<ApiService>> {
         "raftkv.members.v1.Members" => members::method(name),
         "raftkv.backup.v1.Backup" => backup::method(name),
         "raftkv.monitor.v1.Monitor" => monitor::method(name),
+        "raftkv.keys.v1.Keys" => keys::method(name),
         "grpc.health.v1.Health" => health::method(name),
         _ => None,
     }

@@ -46,7 +46,9 @@ pub(super) const RULES: &[(&str, Rule, &[&str])] = &[
     ("raftkv.members.v1.Members", Admin, &["Join"]),
     ("raftkv.backup.v1.Backup", User, &["RevisionAt"]),
     ("raftkv.backup.v1.Backup", Admin, &["Status"]),
-    ("raftkv.monitor.v1.Monitor", Admin, &["LogLevel"]),
+    ("raftkv.monitor.v1.Monitor", User, &["Overview"]),
+    ("raftkv.monitor.v1.Monitor", Admin, &["LogLevel", "Events", "Top"]),
+    ("raftkv.keys.v1.Keys", User, &["List", "Usage", "Find", "History"]),
     ("grpc.health.v1.Health", Open, &["Check", "Watch", "List"]),
 ];
 

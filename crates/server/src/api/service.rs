@@ -7,13 +7,14 @@ use crate::config::Config;
 use crate::config::identity::Id;
 use crate::connections::budget::SharedResources;
 use crate::threads::pending_requests;
+use crate::threads::watching::WatchingThreads;
 use arc_swap::ArcSwap;
 use proto::etcdserverpb::ResponseHeader;
 use proto::members::StatusResponse;
 use replica::{Input, LeaderContact, Members, ReadState, Reply};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::time::Instant;
+use std::time::{Instant, SystemTime};
 use store::Revision;
 use tokio::sync::{Mutex, Notify, SetOnce, watch};
 use tonic::Status;
@@ -41,6 +42,10 @@ pub struct ApiService {
     pub longest_turn: Arc<AtomicU64>,
     /// Threads and budgets that the connections of all clients share.
     pub shared: Arc<SharedResources>,
+    /// The threads that may have watchers.
+    pub watching: Arc<WatchingThreads>,
+    /// The time of this member's start.
+    pub started: SystemTime,
     /// Set when connections of clients are accepted: when the member is ready, or has been catching up for long.
     pub accepting: SetOnce<()>,
     /// Set when the member has caught up with a leader, after its start. Until then calls are refused.

@@ -60,7 +60,7 @@ impl ApiService {
         let call = WatchCall {
             service: self,
             access,
-            stream: WatchStream::open(),
+            stream: WatchStream::open(responses.origin()),
             requests,
             has_requests: true,
             responses: responses.lasting(),

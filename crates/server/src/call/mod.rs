@@ -11,6 +11,7 @@
 
 mod caller;
 mod deadline;
+mod load;
 #[cfg(test)]
 pub mod memory;
 mod message;
@@ -27,12 +28,13 @@ mod wire_types;
 
 pub use caller::{Caller, Client, metadata_bytes};
 pub use deadline::within;
+pub use load::{LoadTable, LoadWindow};
 pub use message::{Encoded, LongMessage, PREFIX_BYTES, decode, decode_sound};
 pub use message_batch::MessageBatch;
 pub use method::Method;
-pub use record::configure_records;
+pub use record::{Origin, configure_records};
 pub use requests::{RequestSource, Requests};
 pub use responses::Responses;
 pub use sink::{Closed, Converter, ResponseSink, Transport};
-pub use slow::{Stage, register_slow_requests};
+pub use slow::{Stage, recent_slow_requests, register_slow_requests};
 pub use unary::Call;

@@ -1,6 +1,7 @@
 //! The record of a call, from which its metrics and the report of a slow request are made.
 
 use crate::call::caller::{Caller, Client};
+use crate::call::load;
 use crate::call::slow::{self, Parts, Stage};
 use crate::config::monitoring::MonitoringConfig;
 use crate::limits::RECORDED_KEY_BYTES;
@@ -92,7 +93,8 @@ impl CallRecord {
         let (now, config) = (Instant::now(), CONFIG.get().unwrap_or(&MonitoringConfig::DEFAULT));
         let duration = now - self.began;
         self.origin.rpc.note_end(code, duration, config.is_extensive);
-        self.origin.note_traffic(self.received_bytes, self.sent_bytes);
+        let counts = [self.origin.rpc.is_unary().into(), self.received_bytes, self.sent_bytes];
+        self.origin.note_traffic(&self.key[..self.key_len], counts);
         if self.origin.rpc.may_be_slow && duration >= config.slow_apply.min(config.slow_request) {
             self.report_if_slow(code, (now, duration), config);
         }
@@ -120,10 +122,16 @@ impl Origin {
     /// Counts a message that was received on a stream.
     pub(super) fn note_received(&self, bytes: usize) {
         self.rpc.note_messages(1, 0);
-        self.note_traffic(bytes, 0);
+        self.note_traffic(&[], [1, bytes, 0]);
     }
 
-    pub(super) fn note_traffic(&self, received_bytes: usize, sent_bytes: usize) {
+    /// Counts requests, received bytes and sent bytes.
+    pub(super) fn note_traffic(
+        &self,
+        key: &[u8],
+        counts @ [_, received_bytes, sent_bytes]: [usize; 3],
+    ) {
+        load::note(self, key, counts);
         let clients = &METRICS.clients;
         clients.received_bytes.inc_by(received_bytes as u64);
         clients.sent_bytes.inc_by(sent_bytes as u64);

@@ -234,7 +234,7 @@ impl Responses {
 
     async fn send_bytes(&mut self, mut bytes: Bytes) -> Result<(), Status> {
         if let Some(origin) = &self.origin {
-            origin.note_traffic(0, bytes.len());
+            origin.note_traffic(&[], [0, 0, bytes.len()]);
         }
         while !bytes.is_empty() {
             let mut piece = bytes.split_to(bytes.len().min(ANSWER_PIECE_BYTES));

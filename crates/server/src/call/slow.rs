@@ -1,10 +1,13 @@
 //! Finds the cause of a slow request, and logs it.
 
 use crate::call::caller::Client;
-use crate::limits::{SLOW_REQUEST_INTERVAL, STALL_MIN};
+use crate::limits::{RECENT_SLOW_REQUESTS_MAX, SLOW_REQUEST_INTERVAL, STALL_MIN};
+use crate::logging::Recent;
 use crate::logging::warnings::WarnInterval;
 use crate::metrics::{METRICS, code_name, stalls};
-use std::time::{Duration, Instant};
+use bytes::Bytes;
+use proto::monitor::SlowRequest;
+use std::time::{Duration, Instant, UNIX_EPOCH};
 use tonic::Code;
 use tracing::warn;
 
@@ -18,6 +21,8 @@ const CAUSES: [(&str, &str); 4] = [
 
 static LINES: [WarnInterval; CAUSES.len()] =
     [const { WarnInterval::every(SLOW_REQUEST_INTERVAL) }; CAUSES.len()];
+
+static RECENT: Recent<SlowRequest> = Recent::new(RECENT_SLOW_REQUESTS_MAX);
 
 /// The thing that a call waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,7 +85,12 @@ pub fn register_slow_requests() {
     }
 }
 
-/// Counts a slow request, and logs it unless one with the same cause was logged a moment ago.
+/// Returns the last slow requests, newest first.
+pub fn recent_slow_requests() -> Vec<SlowRequest> {
+    RECENT.to_vec()
+}
+
+/// Records a slow request, and logs it unless one with the same cause was logged a moment ago.
 pub(super) fn report(
     (method, code): (&'static str, Code),
     (client, user): (&Client, &[u8]),
@@ -91,8 +101,21 @@ pub(super) fn report(
     let largest = (0..all.len()).max_by_key(|at| all[*at]).unwrap_or_default();
     let (cause, advice) = CAUSES[largest];
     METRICS.clients.slow_requests.with_label_values(&[cause]).inc();
-    let Some(count) = LINES[largest].count(Instant::now()) else { return };
     let [disk_ms, quorum_ms, queue_ms, apply_ms] = all.map(|part| part.as_millis() as u64);
+    RECENT.push(SlowRequest {
+        milliseconds: UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64,
+        method: method.to_owned(),
+        client: client.to_string(),
+        user: Bytes::copy_from_slice(user),
+        key: Bytes::copy_from_slice(key),
+        code: code_name(code).to_owned(),
+        cause: cause.to_owned(),
+        disk_milliseconds: disk_ms,
+        quorum_milliseconds: quorum_ms,
+        queue_milliseconds: queue_ms,
+        apply_milliseconds: apply_ms,
+    });
+    let Some(count) = LINES[largest].count(Instant::now()) else { return };
     warn!(
         cause,
         method,

@@ -132,6 +132,23 @@ impl Call {
         });
     }
 
+    /// Responds with the result of `work` on a reader thread, once the client has taken enough
+    /// earlier responses.
+    pub fn answer_on_reader<M: Message + 'static>(
+        self,
+        length: Length,
+        work: impl FnOnce(&dyn Fn() -> bool) -> Result<M, Status> + Send + 'static,
+    ) {
+        self.when_room(move |call| {
+            // Charged in advance, so that a client that reads nothing cannot queue many responses.
+            let charge = call.charge(INLINE_ANSWER_BYTES_MAX);
+            call.after_reader(length, work, |call, response| {
+                drop(charge);
+                call.answer(Ok(response));
+            });
+        });
+    }
+
     /// Returns whether an answer of about so many bytes should be sent piece by piece. That costs a
     /// second pass over it, but little memory.
     pub fn prefers_pieces(&self, bytes: usize) -> bool {

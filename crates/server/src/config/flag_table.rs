@@ -118,6 +118,8 @@ pub static FLAGS: &[Flag] = &[
     ),
     served("enable-grpc-gateway", "true", "serve the API as JSON over HTTP, below `/v3/`")
         .of(ValueType::Switch),
+    served("enable-ui", "true", "serve the web console at `/ui/`; it needs the JSON gateway")
+        .of(ValueType::Switch),
     served("cors", "", "other origins whose web pages may use the JSON gateway; `*` for all"),
     served("host-whitelist", "*", "hosts that an HTTP request without TLS may name"),
     served(
@@ -448,6 +450,7 @@ pub const NOT_IN_ETCD: &[&str] = &[
     "memory-limit",
     "network-threads",
     "client-cert-allowed-cn",
+    "enable-ui",
 ];
 
 /// Served flags whose names began with `experimental-` in older releases of etcd. The old names

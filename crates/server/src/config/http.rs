@@ -7,10 +7,12 @@ use crate::config::urls::Url;
 use http::Uri;
 
 /// The HTTP requests that the client ports serve.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct HttpConfig {
     /// Whether the JSON gateway is served.
     pub has_gateway: bool,
+    /// Whether the console is served. It needs the gateway.
+    pub has_console: bool,
     /// Other origins whose scripts may call the gateway, as browsers write them; `*` for all.
     pub origins: Vec<String>,
     /// The hosts that a request without TLS may name; `None` for all.
@@ -27,10 +29,12 @@ impl HttpConfig {
     pub fn of_flags(given: &Flags, advertised: &[Url]) -> Result<HttpConfig, ConfigError> {
         let list = |flag| given.value(flag).split(',').map(str::trim).filter(|it| !it.is_empty());
         let host = |name: &str| name.trim_matches(['[', ']']).to_owned();
-        let origins: Option<_> = list("cors").map(origin).collect();
+        let origins: Option<_> = list("cors").map(origin_of).collect();
         let hosts: Vec<String> = list("host-whitelist").map(host).collect();
+        let has_gateway = given.value("enable-grpc-gateway") == "true";
         Ok(HttpConfig {
-            has_gateway: given.value("enable-grpc-gateway") == "true",
+            has_gateway,
+            has_console: has_gateway && given.value("enable-ui") == "true",
             origins: origins.ok_or_else(|| {
                 invalid(given, "cors", "expected `*` or origins such as https://example.com:8443")
             })?,
@@ -41,7 +45,7 @@ impl HttpConfig {
 }
 
 /// Returns an origin as a browser sends it: in lower case, without a path or a default port.
-fn origin(text: &str) -> Option<String> {
+pub fn origin_of(text: &str) -> Option<String> {
     if text == "*" {
         return Some(text.to_owned());
     }
@@ -57,8 +61,8 @@ mod tests {
 
     #[test]
     fn origins_are_written_as_browsers_send_them() {
-        assert_eq!(origin("HTTPS://UI.test:443/").as_deref(), Some("https://ui.test"));
-        assert_eq!(origin("http://ui.test:8080").as_deref(), Some("http://ui.test:8080"));
-        assert_eq!(origin("ui.test"), None);
+        assert_eq!(origin_of("HTTPS://UI.test:443/").as_deref(), Some("https://ui.test"));
+        assert_eq!(origin_of("http://ui.test:8080").as_deref(), Some("http://ui.test:8080"));
+        assert_eq!(origin_of("ui.test"), None);
     }
 }

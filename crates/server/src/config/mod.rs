@@ -24,6 +24,7 @@ pub mod urls;
 pub use addresses::PeerAddresses;
 pub use error::ConfigError;
 pub use http::HttpConfig;
+pub(crate) use http::origin_of;
 pub use local_member::LocalMember;
 pub(crate) use membership::founding_cluster;
 pub use settings::{Config, LogConfig, LogOutput};

@@ -57,6 +57,17 @@ const PATHS: &[(&str, &str)] = &[
     ("election/leader", "/v3electionpb.Election/Leader"),
     ("election/observe", "/v3electionpb.Election/Observe"),
     ("election/resign", "/v3electionpb.Election/Resign"),
+    ("raftkv/keys/list", "/raftkv.keys.v1.Keys/List"),
+    ("raftkv/keys/usage", "/raftkv.keys.v1.Keys/Usage"),
+    ("raftkv/keys/find", "/raftkv.keys.v1.Keys/Find"),
+    ("raftkv/keys/history", "/raftkv.keys.v1.Keys/History"),
+    ("raftkv/monitor/overview", "/raftkv.monitor.v1.Monitor/Overview"),
+    ("raftkv/monitor/events", "/raftkv.monitor.v1.Monitor/Events"),
+    ("raftkv/monitor/top", "/raftkv.monitor.v1.Monitor/Top"),
+    ("raftkv/monitor/loglevel", "/raftkv.monitor.v1.Monitor/LogLevel"),
+    ("raftkv/members/status", "/raftkv.members.v1.Members/Status"),
+    ("raftkv/backup/status", "/raftkv.backup.v1.Backup/Status"),
+    ("raftkv/backup/revisionat", "/raftkv.backup.v1.Backup/RevisionAt"),
 ];
 
 static ROUTES: LazyLock<HashMap<&str, Route>> = LazyLock::new(|| {

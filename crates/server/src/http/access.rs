@@ -4,7 +4,8 @@
 //! the CORS headers would not prevent a write; the request itself must be refused.
 
 use super::{TEXT, response};
-use crate::config::HttpConfig;
+use crate::api::ApiService;
+use crate::config::{HttpConfig, origin_of};
 use crate::gateway::error_response;
 use bytes::Bytes;
 use http::header::{self, HOST, ORIGIN};
@@ -13,15 +14,15 @@ use http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
 use std::net::IpAddr;
 use tonic::Status;
 
-/// Returns the response to a request for a host that is not whitelisted, or to a gateway call from
-/// an origin that is not allowed.
+/// Returns the response to a request for a host that is not whitelisted, or from another origin if
+/// it `needs_same_origin`.
 pub fn refusal<B>(
     config: &HttpConfig,
     is_tls: bool,
-    is_call: bool,
+    needs_same_origin: bool,
     request: &Request<B>,
 ) -> Option<Response<Bytes>> {
-    let origin = request.headers().get(ORIGIN).filter(|_| is_call);
+    let origin = request.headers().get(ORIGIN).filter(|_| needs_same_origin);
     if origin.is_none() && config.hosts.is_none() {
         return None;
     }
@@ -43,19 +44,31 @@ pub fn refusal<B>(
         || names(&config.own_hosts);
     let scheme = if is_tls { "https" } else { "http" };
     let own_origin = format!("{scheme}://{}", authority.as_ref().map_or("", Authority::as_str));
-    let is_same = is_own_host && origin?.as_bytes().eq_ignore_ascii_case(own_origin.as_bytes());
-    let is_allowed = origin.is_none() || allowed_origin(config, request.headers()).is_some();
+    let is_same = origin?.as_bytes().eq_ignore_ascii_case(own_origin.as_bytes()) && is_own_host;
     let text = "requests from another origin are refused; add the origin to --cors";
-    (!is_same && !is_allowed).then(|| error_response(&Status::permission_denied(text)))
+    (!is_same).then(|| error_response(&Status::permission_denied(text)))
 }
 
-/// Returns the value of `Access-Control-Allow-Origin`, if `--cors` allows the request's origin.
-pub fn allowed_origin(config: &HttpConfig, headers: &HeaderMap) -> Option<HeaderValue> {
+/// Returns the value of `Access-Control-Allow-Origin`, if the request's origin is named by `--cors`,
+/// or is the console of a member.
+pub fn allowed_origin(service: &ApiService, headers: &HeaderMap) -> Option<HeaderValue> {
+    let config = &service.config.http;
     if config.origins.iter().any(|allowed| allowed == "*") {
         return Some(HeaderValue::from_static("*"));
     }
-    let is_allowed = |origin: &&HeaderValue| config.origins.iter().any(|it| *origin == it);
-    headers.get(ORIGIN).filter(is_allowed).cloned()
+    let origin = headers.get(ORIGIN)?;
+    let is_among = |origins: &[String]| origins.iter().any(|it| origin == it);
+    let is_allowed =
+        is_among(&config.origins) || config.has_console && is_among(&member_origins(service));
+    is_allowed.then(|| origin.clone())
+}
+
+/// Returns the origins of the members' client URLs. The console calls every member, so that it keeps
+/// working when the one that served it fails.
+pub fn member_origins(service: &ApiService) -> Vec<String> {
+    let members = &service.published.load().known_members;
+    let urls = members.present().flat_map(|member| &member.client_urls);
+    urls.filter(|url| url.starts_with("http")).filter_map(|url| origin_of(url)).collect()
 }
 
 /// Lets the scripts of an origin send requests and read the responses.
@@ -64,6 +77,7 @@ pub fn add_cors_headers(headers: &mut HeaderMap, origin: HeaderValue) {
     for (name, value) in [
         (header::ACCESS_CONTROL_ALLOW_METHODS, "POST, GET, OPTIONS, PUT, DELETE"),
         (header::ACCESS_CONTROL_ALLOW_HEADERS, "accept, content-type, authorization"),
+        (header::ACCESS_CONTROL_MAX_AGE, "600"),
         (header::VARY, "origin"),
     ] {
         headers.insert(name, HeaderValue::from_static(value));
@@ -84,12 +98,10 @@ mod tests {
     }
 
     #[test]
-    fn only_the_own_origin_and_listed_ones_may_call() {
-        let (origins, own_hosts) = (vec!["https://ui.test".into()], vec!["m1.test".into()]);
-        let config = HttpConfig { has_gateway: true, origins, hosts: None, own_hosts };
+    fn only_the_own_origin_counts_as_the_same() {
+        let config = HttpConfig { own_hosts: vec!["m1.test".into()], ..HttpConfig::default() };
         for (is_tls, host, origin, expected) in [
             (false, "any.test:2379", "", 200),
-            (false, "any.test:2379", "https://ui.test", 200),
             (false, "127.0.0.1:2379", "http://127.0.0.1:2379", 200),
             (false, "[::1]:2379", "http://[::1]:2379", 200),
             (false, "M1.test:2379", "http://m1.test:2379", 200),
@@ -98,7 +110,7 @@ mod tests {
             (false, "127.0.0.1:2379", "http://127.0.0.1:8080", 403),
             (false, "127.0.0.1:2379", "null", 403),
             (true, "any.test", "http://any.test", 403),
-            (true, "any.test", "https://ui.test.other.test", 403),
+            (true, "any.test", "https://any.test.other.test", 403),
             (true, "", "https://other.test", 403),
         ] {
             assert_eq!(status(&config, is_tls, host, origin), expected, "{host} from {origin}");
@@ -108,7 +120,7 @@ mod tests {
     #[test]
     fn host_whitelist_applies_without_tls_only() {
         let hosts = Some(vec!["kv.test".into(), "::1".into()]);
-        let config = HttpConfig { has_gateway: true, origins: vec![], hosts, own_hosts: vec![] };
+        let config = HttpConfig { hosts, ..HttpConfig::default() };
         for (is_tls, host, origin, expected) in [
             (false, "kv.test:2379", "http://kv.test:2379", 200),
             (false, "[::1]:2379", "", 200),

@@ -1,6 +1,7 @@
-//! HTTP other than gRPC: connections, the checks of hosts and origins, and the pages.
+//! HTTP other than gRPC: connections, the checks of hosts and origins, the pages and the console.
 
 mod access;
+mod console_files;
 pub mod http1;
 pub mod pages;
 mod read_ahead;

@@ -1,6 +1,6 @@
-//! Passes an HTTP request on a client port to the gateway or to a page.
+//! Passes an HTTP request on a client port to the gateway, the console or a page.
 
-use super::{Body, access, pages, whole};
+use super::{Body, access, console_files, pages, whole};
 use crate::api::ApiService;
 use crate::call::Client;
 use crate::gateway::{self, RequestBody};
@@ -23,12 +23,16 @@ pub async fn serve(
 ) -> Response<Body> {
     let config = &server.service.config.http;
     let is_call = config.has_gateway && gateway::route_name(request.uri().path()).is_some();
-    let origin = access::allowed_origin(config, request.headers());
-    let mut response = match access::refusal(config, client.is_tls, is_call, &request) {
+    let origin = access::allowed_origin(&server.service, request.headers());
+    let is_checked = is_call && origin.is_none();
+    let mut response = match access::refusal(config, client.is_tls, is_checked, &request) {
         Some(refusal) => whole(refusal),
         None if is_call && request.method() == Method::OPTIONS => whole(Response::default()),
         None if is_call => gateway::serve(server, client, request).await,
-        None => whole(pages::answer(&server.service, &request.map(drop)).await),
+        None => match console_files::answer(&server.service, &request) {
+            Some(file) => whole(file),
+            None => whole(pages::answer(&server.service, &request.map(drop)).await),
+        },
     };
     if let Some(origin) = origin {
         access::add_cors_headers(response.headers_mut(), origin);

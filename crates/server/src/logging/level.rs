@@ -46,7 +46,7 @@ pub fn set_level(level: Level) {
 }
 
 /// Libraries log only warnings and errors: below that, they describe each frame and each retry.
-fn targets(level: Level) -> Targets {
+pub(super) fn targets(level: Level) -> Targets {
     let own = [("server", level), ("archive", level)];
     Targets::new().with_default(level.min(Level::WARN)).with_targets(own)
 }

@@ -3,7 +3,9 @@
 mod level;
 mod outputs;
 mod queue;
+mod recent;
 pub mod warnings;
 
 pub use level::{level, parse_level, set_level};
 pub use outputs::{flush, print_error, start};
+pub use recent::{Recent, recent_lines};

@@ -70,7 +70,8 @@ pub fn start(config: &LogConfig) -> Result<(), String> {
     let lines = tracing_subscriber::fmt::layer().with_writer(outputs).with_target(false);
     let lines = lines.with_ansi(colours);
     let lines = if config.json { lines.json().flatten_event(true).boxed() } else { lines.boxed() };
-    let subscriber = tracing_subscriber::registry().with(lines.with_filter(filter(config.level)));
+    let layers = lines.with_filter(filter(config.level)).and_then(super::recent::layer());
+    let subscriber = tracing_subscriber::registry().with(layers);
     // In a test several members share a process, and the first one's log.
     let _ = tracing::subscriber::set_global_default(subscriber);
     Ok(())

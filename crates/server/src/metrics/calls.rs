@@ -1,7 +1,7 @@
 //! The metrics of each RPC. A series appears when it is first used, except those that dashboards
 //! and alerts divide or subtract.
 
-use super::counters::{counters, histograms, latency_bounds};
+use super::counters::{counters, durations_of, histograms, latency_bounds};
 use prometheus::{DEFAULT_BUCKETS, Histogram, HistogramVec, IntCounter, IntCounterVec};
 use std::sync::{LazyLock, OnceLock};
 use std::time::Duration;
@@ -97,6 +97,11 @@ impl RpcMetrics {
         metrics
     }
 
+    /// Returns whether a call has one message each way.
+    pub fn is_unary(&self) -> bool {
+        self.messages.is_none()
+    }
+
     /// Counts the beginning of a call.
     pub fn note_start(&self) {
         self.started().inc();
@@ -136,6 +141,11 @@ impl RpcMetrics {
             FAMILIES.handled.with_label_values(&[kind, service, method, code_name(code)])
         })
     }
+}
+
+/// Returns the durations of all requests on keys.
+pub fn request_durations() -> proto::monitor::Durations {
+    durations_of(&FAMILIES.durations)
 }
 
 /// Returns the name of a status code, as etcd's metrics have it.

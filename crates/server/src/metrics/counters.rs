@@ -5,6 +5,7 @@ use prometheus::{
     Counter, Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge,
     IntGaugeVec, Opts, Registry,
 };
+use proto::monitor::Durations;
 use std::sync::LazyLock;
 use std::sync::atomic::AtomicUsize;
 
@@ -133,6 +134,21 @@ impl ClientMetrics {
 /// Returns the buckets of etcd's histograms for requests and syncs, 1 ms to 8 s, and three below.
 pub(super) fn latency_bounds() -> Vec<f64> {
     (-3..14).map(|power| 0.001 * 2f64.powi(power)).collect()
+}
+
+/// Adds up the series of a histogram that has the [`latency_bounds`].
+pub fn durations_of(histogram: &dyn Collector) -> Durations {
+    let bounds = latency_bounds();
+    let mut sum = Durations { counts: vec![0; bounds.len()], bounds, ..Durations::default() };
+    for series in histogram.collect().iter().flat_map(|family| family.get_metric()) {
+        let series = series.get_histogram();
+        sum.count += series.get_sample_count();
+        sum.sum_seconds += series.get_sample_sum();
+        for (count, bucket) in sum.counts.iter_mut().zip(series.get_bucket()) {
+            *count += bucket.cumulative_count();
+        }
+    }
+    sum
 }
 
 pub(super) fn counters(name: &str, help: &str, labels: &[&str]) -> IntCounterVec {

@@ -9,7 +9,7 @@ mod page;
 mod peers;
 pub mod stalls;
 
-pub use calls::{RpcMetrics, RpcType, code_name};
-pub use counters::METRICS;
+pub use calls::{RpcMetrics, RpcType, code_name, request_durations};
+pub use counters::{METRICS, durations_of};
 pub use page::{CONTENT_TYPE, render};
 pub use peers::PeerMetrics;

@@ -31,7 +31,9 @@ pub struct PeerIdentity {
 }
 
 impl PeerIdentity {
-    fn of(hello: &Hello) -> PeerIdentity {
+    /// Reads a valid handshake, and records the peer's version.
+    fn accept(hello: &Hello) -> PeerIdentity {
+        super::releases::note(NodeId(hello.from), &hello.release);
         let Hello { incarnation_start: start, incarnation_id: id, .. } = *hello;
         // Releases before level 2 do not say it.
         let feature_level = FeatureLevel(hello.feature_level).max(FeatureLevel::FIRST);
@@ -81,7 +83,7 @@ impl Handshake {
             warn_rate_limited(format!("refused a stream from {}: {why}", self.label(from)));
             return Err(hello::refusal(why, &self.hello(from)));
         }
-        Ok(PeerIdentity::of(&hello))
+        Ok(PeerIdentity::accept(&hello))
     }
 
     /// Opens a stream to a peer that was dialled, and exchanges handshakes.
@@ -98,7 +100,7 @@ impl Handshake {
             )),
             Response::Accepted(hello, frames, out) => {
                 self.validate(&hello)?;
-                Ok((PeerIdentity::of(&hello), frames, out))
+                Ok((PeerIdentity::accept(&hello), frames, out))
             }
             Response::Refused(why, hello) => {
                 if why == was_removed(self.config.cluster.own.0) {

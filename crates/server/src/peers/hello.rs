@@ -36,6 +36,7 @@ pub(super) fn addressed(config: &Config, to: NodeId, hello: Hello) -> Hello {
         protocol_version: PROTOCOL_VERSION,
         protocol_version_min: PROTOCOL_VERSION_MIN,
         feature_level: FeatureLevel::LATEST.0,
+        release: super::releases::OWN.to_owned(),
         ..hello
     }
 }

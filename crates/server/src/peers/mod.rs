@@ -18,6 +18,7 @@ mod hello;
 mod incoming;
 mod outgoing;
 pub mod pieces;
+pub mod releases;
 mod repair_port;
 mod transport;
 

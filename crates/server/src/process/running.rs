@@ -20,7 +20,7 @@ use crate::threads::checkpoints::CheckpointThread;
 use crate::threads::disk::{DiskHandle, Work};
 use crate::threads::inbox::{NodeInbox, NodeMessage};
 use crate::threads::pending_requests::{self, PendingHandle};
-use crate::threads::watching::{self, WatchingThreads};
+use crate::threads::watching;
 use replica::{FileCheck, Input, LostEntries, Proposal, Reply, RequestKind};
 use std::io;
 use std::sync::Arc;
@@ -206,7 +206,7 @@ impl Running {
         mut self,
         (clients, sockets): (Vec<Port>, Vec<ClientSocket>),
         files: &FileBudget,
-        (handles, watching): (Vec<PendingHandle>, &Arc<WatchingThreads>),
+        handles: Vec<PendingHandle>,
         stopped: &watch::Receiver<bool>,
     ) -> Result<Running, StartError> {
         let mut senders = Vec::new();
@@ -215,7 +215,8 @@ impl Running {
             senders.push(sender);
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
             let (member, stopped) = (Arc::clone(&self.service), stopped.clone());
-            let (watching, published) = (Arc::clone(watching), Arc::clone(&member.published));
+            let (watching, published) =
+                (Arc::clone(&member.watching), Arc::clone(&member.published));
             let thread = std::thread::Builder::new().name(format!("net-{number}"));
             self.networks.push(thread.spawn(move || {
                 runtime.block_on(async move {

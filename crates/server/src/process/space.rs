@@ -1,13 +1,13 @@
 //! Log lines about space: the limits at the start, a store or disk that fills, and alarms.
 
-use crate::api::{ApiService, alarm_type};
+use crate::api::{ApiService, alarm_advice, alarm_type};
 use crate::config::Config;
 use crate::config::cluster::label;
 use crate::config::memory::mebibytes;
 use crate::limits::{QUOTA_WARNING_INTERVAL, QUOTA_WARNING_PERCENT, SPACE_INTERVAL};
 use crate::os::exit::fatal;
 use crate::threads::readers::Length;
-use replica::{AlarmCause, AlarmKind, Alarms, DiskLevel, ReadState};
+use replica::{AlarmKind, Alarms, DiskLevel, ReadState};
 use std::sync::Arc;
 use std::time::Instant;
 use tracing::{error, info, warn};
@@ -61,32 +61,8 @@ pub fn note_alarms(before: Option<&ReadState>, now: &ReadState) {
             member,
             alarm = alarm_type(&alarm).as_str_name(),
             "alarm raised: {}",
-            advice(alarm.cause)
+            alarm_advice(alarm.cause)
         );
-    }
-}
-
-fn advice(cause: AlarmCause) -> &'static str {
-    match cause {
-        AlarmCause::ManualNoSpace | AlarmCause::ManualCorrupt => {
-            "an operator activated it; writes are refused until `raft-kv alarm disarm`"
-        }
-        AlarmCause::Quota => {
-            "the store has reached that member's quota, so puts are refused. Delete keys and \
-             compact, or raise the quota; the alarm then clears itself"
-        }
-        AlarmCause::Disk => {
-            "that member's disk is full, so puts are refused. Add space, or delete keys and \
-             compact; the alarm then clears itself"
-        }
-        AlarmCause::Disagreement => {
-            "the members' data differs and no majority agrees, so writes are refused. Start all \
-             members; if the alarm stays, compare their data and replace the wrong one"
-        }
-        AlarmCause::Outvoted => {
-            "that member's data differed from the majority's, and it is repairing itself. Test \
-             its machine's memory"
-        }
     }
 }
 

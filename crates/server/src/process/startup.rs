@@ -74,7 +74,6 @@ pub(super) fn start_with_lock(
     let (replies, mut handles) = ReplyRouter::new(config.network_threads + 3, &inbox);
     let replica = Replica::new(replica_config(&config)?, restored);
     let service = new_service(Arc::new(config), &replica, stopped.clone())?;
-    let watching = WatchingThreads::new(service.config.network_threads);
     let outgoing = Arc::new(Outgoing::new(service.config.cluster.own.into()));
     let (scrubber, file_check) = (Scrubber::new(&storage), storage.file_check());
     let [node_handle, control_handle, backup_handle] =
@@ -88,7 +87,7 @@ pub(super) fn start_with_lock(
         Arc::clone(&service.missing_bytes),
     )?;
     let work = (disk_work.clone(), checkpoint_work);
-    let ports = node_ports(&service, (&watching, &outgoing), work, replies);
+    let ports = node_ports(&service, &outgoing, work, replies);
     scrubbing::start(scrubber, service.config.scrub_interval, inbox.clone())?;
     let peers = (new_transport(&service, &outgoing, &inbox), listeners.peers, &files);
     let node = start_node((replica, tick(&service.config)), (messages, node_handle), ports, peers)?;
@@ -98,21 +97,21 @@ pub(super) fn start_with_lock(
     let running =
         Running { service, outgoing, inbox, stop, control, node, disk, disk_work, checkpoints, backup, file_check, networks: Vec::new(), accept_tasks };
     let clients = (listeners.clients, listeners.sockets);
-    let running = running.serve(clients, &files, (handles, &watching), &stopped)?;
+    let running = running.serve(clients, &files, handles, &stopped)?;
     moving::spawn(&running, new_urls);
     wait_until_ready(running, &loss, cancelled)
 }
 
 fn node_ports(
     service: &ApiService,
-    (watching, outgoing): (&Arc<WatchingThreads>, &Arc<Outgoing>),
+    outgoing: &Arc<Outgoing>,
     (disk, checkpoints): (DiskHandle, Sender<CheckpointWork>),
     replies: ReplyRouter,
 ) -> NodePorts {
     NodePorts {
         config: Arc::clone(&service.config),
         published: Arc::clone(&service.published),
-        watching: Arc::clone(watching),
+        watching: Arc::clone(&service.watching),
         is_news: false,
         has_caught_up: false,
         peers: Arc::clone(outgoing),
@@ -216,6 +215,8 @@ fn new_service(
     Ok(Arc::new(ApiService {
         identifier: Identifier::new(config.auth.clone()),
         passwords: Passwords::default(),
+        watching: WatchingThreads::new(config.network_threads),
+        started: std::time::SystemTime::now(),
         config,
         published: Arc::new(ArcSwap::from_pointee(replica.read_state())),
         longest_turn: Arc::default(),

@@ -3,6 +3,7 @@
 //! The node wakes a thread after it has published a new state, unless nobody watches there, and goes on. Everything else
 //! happens on the thread of the connection, without locks, and in steps between which the thread serves others.
 
+use crate::call::{LoadTable, Origin};
 use crate::config::Config;
 use crate::limits::{
     PIECEWISE_ANSWER_BYTES_MAX, REQUEST_SLACK_BYTES, WATCH_CAUGHT_UP_INTERVAL, WATCH_LONG_BYTES,
@@ -14,19 +15,23 @@ use futures_util::task::AtomicWaker;
 use proto::etcdserverpb::{ResponseHeader, WatchRequest, WatchResponse};
 use replica::{ReadState, Watched};
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Waker};
+use store::Span;
+use tokio::runtime::Handle;
 use tokio::time::{Sleep, sleep};
 use watchers::{Hub, Limits, Next, Now, StreamId};
 
 /// The node's view of the threads that may have watchers.
 pub struct WatchingThreads(Box<[WatchingThread]>);
 
-/// The waker of a thread, and the fields of its [`Watched`].
+/// The runtime and the waker of a thread, and the fields of its [`Watched`].
 struct WatchingThread {
+    runtime: OnceLock<Handle>,
     news: AtomicWaker,
     seen: AtomicI64,
     caught_up: AtomicI64,
@@ -37,6 +42,7 @@ impl WatchingThreads {
     pub fn new(threads: usize) -> Arc<WatchingThreads> {
         let Watched { seen, caught_up } = Watched::UNWATCHED;
         let thread = |_| WatchingThread {
+            runtime: OnceLock::new(),
             news: AtomicWaker::new(),
             seen: seen.into(),
             caught_up: caught_up.into(),
@@ -52,6 +58,23 @@ impl WatchingThreads {
         })
     }
 
+    /// Adds the watchers of all threads to a table.
+    pub async fn count_watchers(&self, mut table: LoadTable) -> LoadTable {
+        for runtime in self.0.iter().filter_map(|thread| thread.runtime.get()) {
+            let count = runtime.spawn(async move {
+                let mut position = Some((0, i64::MIN));
+                while let Some(from) = position {
+                    position = with(|watching| watching.count_some(from, &mut table));
+                    tokio::task::yield_now().await;
+                }
+                table
+            });
+            // It fails only while the member stops.
+            table = count.await.unwrap_or_default();
+        }
+        table
+    }
+
     /// Says that a new state is published. Costs next to nothing where nobody watches.
     pub fn wake(&self) {
         self.0.iter().for_each(|thread| thread.news.wake());
@@ -63,6 +86,8 @@ struct Watching {
     hub: Hub,
     /// The tasks of streams that wait until there is something for them.
     streams: Vec<Option<Waker>>,
+    /// The client of each stream that is not internal.
+    origins: BTreeMap<u32, Arc<Origin>>,
     /// The task that looks at new changes.
     task: Option<Waker>,
     /// All threads, and the number of this one.
@@ -95,9 +120,11 @@ pub fn install(
         long_bytes: WATCH_LONG_BYTES,
         watchers_bytes_max: config.memory.watchers / threads.0.len(),
     });
+    let _ = threads.0[number].runtime.set(Handle::current());
     WATCHING.set(Some(Watching {
         hub,
         streams: Vec::new(),
+        origins: BTreeMap::new(),
         task: None,
         threads: (threads, number),
         counted: (0, 0),
@@ -181,6 +208,22 @@ impl Watching {
         }
     }
 
+    /// Adds some watchers to a table, from a stream and a watcher's id on. Returns the next of these.
+    fn count_some(&self, from: (u32, i64), table: &mut LoadTable) -> Option<(u32, i64)> {
+        let mut watchers = self.origins.range(from.0..).flat_map(|(stream, origin)| {
+            let first = if *stream == from.0 { from.1 } else { i64::MIN };
+            self.hub
+                .spans(StreamId(*stream), first)
+                .map(move |(id, span)| ((*stream, id), origin, span))
+        });
+        for (_, origin, Span::One(key) | Span::From(key, _)) in
+            watchers.by_ref().take(WATCH_WORK_MAX)
+        {
+            table.add_watcher(origin, key);
+        }
+        watchers.next().map(|(position, ..)| position)
+    }
+
     fn wake_task(&mut self) {
         if let Some(task) = self.task.take() {
             task.wake();
@@ -192,11 +235,11 @@ impl Watching {
 pub struct WatchStream(StreamId);
 
 impl WatchStream {
-    /// Opens a stream.
+    /// Opens a stream, for a client or for the member itself.
     ///
     /// # Panics
     /// On a thread without [`install`].
-    pub fn open() -> WatchStream {
+    pub fn open(origin: Option<Arc<Origin>>) -> WatchStream {
         with(|watching| {
             if !watching.hub.has_streams() {
                 // Before any view is loaded, so that no sweep passes the first watcher's start.
@@ -204,7 +247,9 @@ impl WatchStream {
                 watching.wake_task();
             }
             METRICS.clients.watch_streams.inc();
-            WatchStream(watching.hub.open())
+            let stream = watching.hub.open();
+            watching.origins.extend(origin.map(|origin| (stream.0, origin)));
+            WatchStream(stream)
         })
     }
 
@@ -236,7 +281,7 @@ impl WatchStream {
     }
 
     /// Checks the keys of all watchers, as [`Hub::all_spans`].
-    pub fn all_spans(&self, holds: impl Fn(store::Span<'_>) -> bool) -> bool {
+    pub fn all_spans(&self, holds: impl Fn(Span<'_>) -> bool) -> bool {
         with(|watching| watching.hub.all_spans(self.0, holds))
     }
 
@@ -273,6 +318,7 @@ impl Drop for WatchStream {
                 // The memory of a task is kept for as long as it could be woken.
                 let StreamId(stream) = self.0;
                 watching.streams.get_mut(stream as usize).and_then(Option::take);
+                watching.origins.remove(&stream);
                 watching.hub.close(self.0);
                 watching.wake_ready();
                 watching.wake_task();

@@ -117,6 +117,9 @@ pub struct Hello {
     /// The sender has no log yet, and only asks for the receiver's Hello.
     #[prost(bool, tag = "14")]
     pub is_probe: bool,
+    /// The sender's version, for display only. Early releases send none.
+    #[prost(string, tag = "15")]
+    pub release: ::prost::alloc::string::String,
 }
 /// The facts from which two members decide whether they share a history, and
 /// which of them must stop if they do not.

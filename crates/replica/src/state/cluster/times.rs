@@ -37,6 +37,18 @@ impl Times {
         self.iter().filter(|sample| sample.second <= second).max_by_key(|sample| sample.second)
     }
 
+    /// Returns the second in which a revision was written, and whether it may have been an earlier
+    /// one; `None` if that second has not been recorded yet.
+    pub fn second_of(&self, revision: Revision) -> Option<(u64, bool)> {
+        let before = |samples: &[TimeSample]| samples.partition_point(|it| it.revision < revision);
+        let at = before(&self.older) + before(&self.recent);
+        let sample =
+            |at: usize| self.older.get(at).or_else(|| self.recent.get(at - self.older.len()));
+        let second = sample(at)?.second.saturating_sub(1);
+        let previous = at.checked_sub(1).and_then(sample);
+        Some((second, previous.is_none_or(|it| self.may_be_thinned_after(*it))))
+    }
+
     /// Iterates over all samples, in the order in which they were recorded.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = TimeSample> {
         self.older.iter().chain(&self.recent).copied()
@@ -112,6 +124,20 @@ mod tests {
 
     fn sample(second: u64, revision: i64) -> TimeSample {
         TimeSample { second, revision: Revision(revision) }
+    }
+
+    #[test]
+    fn second_of_a_revision_precedes_the_first_sample_that_includes_it() {
+        let mut times = Times::default();
+        for (second, revision) in [(100, 5), (101, 6), (150, 9), (170, 10), (200, 12)] {
+            times.record(TimeSample { second, revision: Revision(revision) });
+        }
+        let seconds = [2, 6, 7, 9, 12, 13].map(|revision| times.second_of(Revision(revision)));
+        let exact = |second| Some((second, false));
+        assert_eq!(
+            seconds,
+            [Some((99, true)), exact(100), exact(149), exact(149), exact(199), None]
+        );
     }
 
     #[test]

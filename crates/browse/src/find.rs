@@ -1,0 +1,96 @@
+//! Searches the names or the values of keys.
+
+use crate::level::prefix_end;
+use crate::list::existing;
+use crate::page::{Error, IsWanted, Page, key_value};
+use bytes::Bytes;
+use proto::keys::{FindRequest, FindResponse, Match};
+use regex::bytes::{Regex, RegexBuilder};
+use std::ops::ControlFlow::{Break, Continue};
+use std::ops::Range;
+use store::{VersionRef, View};
+
+/// Maximum length of a pattern, in bytes.
+const PATTERN_BYTES_MAX: usize = 4096;
+/// Maximum memory of a compiled pattern, in bytes. It bounds the work for each searched byte.
+const COMPILED_BYTES_MAX: usize = 1 << 20;
+/// Maximum length of an excerpt, in bytes.
+const EXCERPT_BYTES_MAX: usize = 160;
+/// Bytes before a match with which an excerpt begins.
+const CONTEXT_BYTES: usize = 40;
+
+/// Searches the keys of one page.
+///
+/// # Errors
+/// When the pattern is invalid, the revision cannot be read, or the client is gone.
+pub fn find(
+    view: &View,
+    request: &FindRequest,
+    is_wanted: IsWanted<'_>,
+) -> Result<FindResponse, Error> {
+    let (pattern, past) = (compile(request)?, view.end_of(request.revision)?);
+    let (from, end) = ((&request.start).max(&request.prefix), prefix_end(&request.prefix));
+    let (mut page, mut response) = (Page::new(request.limit, is_wanted), FindResponse::default());
+    view.scan_newest((from, end.as_deref()), past.is_some(), &mut |newest| {
+        if page.is_full(response.matches.len()) {
+            response.next = Bytes::copy_from_slice(newest.key());
+            return Break(());
+        }
+        response.scanned += 1;
+        let version = existing(newest, past).filter(|it| !request.only_leased || it.lease() != 0);
+        let text = version.map(|it| if request.in_values { it.value() } else { it.key().into() });
+        page.examine(text.as_ref().map_or(0, |text| text.len()));
+        if let Some((version, text)) = version.zip(text)
+            && let Some(found) = pattern.find(&text)
+        {
+            let found = to_match(&version, request.in_values.then_some(&text), found.range());
+            page.add_bytes(version.key().len() + found.excerpt.len());
+            response.matches.push(found);
+        }
+        Continue(())
+    });
+    page.finish(response)
+}
+
+fn compile(request: &FindRequest) -> Result<Regex, Error> {
+    let invalid = |why: &str| Error::Invalid(format!("the pattern cannot be used: {why}"));
+    if request.pattern.len() > PATTERN_BYTES_MAX {
+        return Err(invalid(&format!("it is longer than {PATTERN_BYTES_MAX} bytes")));
+    }
+    let (text, is_unicode) = match (str::from_utf8(&request.pattern), request.is_regex) {
+        (Ok(text), true) => (text.to_owned(), !text.is_ascii()),
+        (Ok(text), false) => (regex::escape(text), !text.is_ascii()),
+        (Err(_), true) => return Err(invalid(r"it is not UTF-8; write such bytes as \xFF")),
+        (Err(_), false) => {
+            (request.pattern.iter().map(|it| format!(r"\x{it:02x}")).collect(), false)
+        }
+    };
+    let mut builder = RegexBuilder::new(&text);
+    builder.unicode(is_unicode).case_insensitive(request.ignores_case);
+    builder.size_limit(COMPILED_BYTES_MAX).build().map_err(|error| {
+        // The earlier lines of a syntax error repeat the pattern.
+        let why = error.to_string();
+        invalid(why.lines().last().unwrap_or_default().trim_start_matches("error: "))
+    })
+}
+
+/// Describes a match in a value, or else in the key.
+fn to_match(version: &VersionRef<'_>, value: Option<&[u8]>, found: Range<usize>) -> Match {
+    let (mut start, mut end) = (0, found.end);
+    let excerpt = value.map_or_else(Bytes::new, |value| {
+        let is_inside_character = |at: usize| value.get(at).is_some_and(|it| it & 0xc0 == 0x80);
+        start = found.start.saturating_sub(CONTEXT_BYTES);
+        start += (start..found.start).take(3).take_while(|at| is_inside_character(*at)).count();
+        end = value.len().min(start + EXCERPT_BYTES_MAX);
+        end -=
+            (found.end + 1..=end).rev().take(3).take_while(|at| is_inside_character(*at)).count();
+        Bytes::copy_from_slice(&value[start..end])
+    });
+    Match {
+        kv: Some(key_value(version, false)),
+        value_bytes: version.value_len() as u64,
+        excerpt,
+        match_start: (found.start - start) as u32,
+        match_end: (found.end.min(end) - start) as u32,
+    }
+}

@@ -1,0 +1,75 @@
+//! The overview of a member: the state that the console shows, in one response.
+
+use super::access::authorize;
+use super::alarms::{alarm_advice, alarm_type};
+use super::service::ApiService;
+use crate::metrics::{self, METRICS};
+use crate::os::process_stats::resident_bytes;
+use crate::peers::releases;
+use proto::monitor as pb;
+use replica::{Action, Actor, Alarm, Member, ReadState};
+use std::time::UNIX_EPOCH;
+
+impl ApiService {
+    /// Reads a file of the system, so it must not run on a network thread.
+    pub(super) fn overview(&self, actor: &Actor) -> pb::OverviewResponse {
+        let (state, clients, disk) = (self.published.load(), &METRICS.clients, &METRICS.disk);
+        let mut backup = self.backup_status();
+        if authorize(&state, actor, Action::Administer).is_err() {
+            (backup.url, backup.error) = Default::default();
+        }
+        let certificate = |(flag, subject, expiry_second): (&str, String, i64)| pb::Certificate {
+            flag: flag.to_owned(),
+            subject,
+            expiry_second,
+        };
+        pb::OverviewResponse {
+            header: Some(self.header_of(&state)),
+            now_milliseconds: UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64,
+            start_second: self.started.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs(),
+            leader: state.status.leader.map_or(0, |leader| leader.0),
+            commit: state.status.commit.0,
+            applied: state.status.applied.0,
+            members: state.known_members.present().map(|member| peer(&state, member)).collect(),
+            alarms: state.cluster.alarms.iter().map(alarm).collect(),
+            keys: state.view.keys(),
+            leases: state.view.lease_count() as u64,
+            watchers: clients.watchers.get().max(0) as u64,
+            compact_revision: state.view.compacted().max(0),
+            store_bytes: state.view.memory(),
+            quota_bytes: self.config.space.quota_bytes.unwrap_or_default(),
+            resident_bytes: resident_bytes().unwrap_or_default(),
+            memory_limit_bytes: self.config.memory.limit,
+            disk_free_bytes: disk.free_bytes.get().max(0) as u64,
+            requests: Some(metrics::request_durations()),
+            failed_requests: clients.failed_reads.get() + clients.failed_writes.get(),
+            syncs: Some(metrics::durations_of(&disk.syncs)),
+            backup: Some(backup),
+            certificates: self.config.certificates().into_iter().map(certificate).collect(),
+            user: match actor {
+                Actor::User { name, .. } => name.clone(),
+                _ => Default::default(),
+            },
+        }
+    }
+}
+
+fn peer(state: &ReadState, member: &Member) -> pb::Peer {
+    let is_own = member.id == state.status.id;
+    pb::Peer {
+        id: member.id.0,
+        name: member.name.clone(),
+        client_urls: member.client_urls.clone(),
+        is_voter: state.membership.is_voter(member.id),
+        is_connected: is_own || state.connected.contains(&member.id),
+        version: if is_own { releases::OWN.to_owned() } else { releases::of(member.id) },
+    }
+}
+
+fn alarm(alarm: Alarm) -> pb::Alarm {
+    pb::Alarm {
+        member_id: alarm.member.0,
+        r#type: alarm_type(&alarm).as_str_name().to_owned(),
+        advice: alarm_advice(alarm.cause).to_owned(),
+    }
+}
