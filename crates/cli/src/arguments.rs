@@ -1,5 +1,6 @@
 //! Defines the arguments of all commands.
 
+pub(crate) mod browse;
 mod check;
 mod member;
 mod mirror;
@@ -7,7 +8,7 @@ mod rare;
 mod security;
 mod users;
 
-pub use check::{CheckCommand, CheckPerf};
+pub use check::{CheckCommand, CheckOptions};
 pub use member::MemberCommand;
 pub use mirror::MakeMirror;
 pub(crate) use rare::RareFlags;

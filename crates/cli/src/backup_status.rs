@@ -46,7 +46,7 @@ pub fn wants_json(global: &Global) -> Result<bool, String> {
     format.and_then(is_json).map_err(|failure| failure.message().to_owned())
 }
 
-fn is_json(format: Format) -> Result<bool, Failure> {
+pub(crate) fn is_json(format: Format) -> Result<bool, Failure> {
     match format {
         Format::Simple | Format::Json => Ok(format == Format::Json),
         _ => Err(Failure::feature("this command prints only `-w simple` and `-w json`")),

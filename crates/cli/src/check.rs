@@ -1,12 +1,13 @@
-//! The command `check perf`: runs one of etcdctl's loads, and applies etcdctl's thresholds.
+//! The commands `check perf` and `check datascale`, with etcdctl's loads and thresholds.
 
 use std::time::Duration;
 
 use go_values::quote;
 use raft_kv_client::{Delete, Get};
 
-use crate::arguments::{Bench, CheckCommand, CheckPerf, Load};
+use crate::arguments::{Bench, CheckCommand, CheckOptions, Load};
 use crate::bench::{self, Summary};
+use crate::browse::explained;
 use crate::failure::Failure;
 use crate::retry::retry;
 use crate::session::Session;
@@ -14,11 +15,11 @@ use crate::signals::Signals;
 use crate::stdio::print_error;
 
 const DURATION: Duration = Duration::from_secs(60);
-/// The length of a key after its prefix, and that of a value.
-const KEY_BYTES: u32 = 256;
-const VALUE_BYTES: u32 = 1024;
-/// The zeros with which each key begins after its prefix: the rest is a `u64` in decimal.
-const KEY_ZEROS: usize = KEY_BYTES as usize - 20;
+/// The length of a key after its prefix, and that of a value, for each check.
+const PERF_BYTES: (u32, u32) = (256, 1024);
+const DATASCALE_BYTES: (u32, u32) = (512, 512);
+/// Each key is a `u64` in decimal after its prefix, with zeros before these digits.
+const KEY_DIGITS: usize = 20;
 /// The timeout for the deletion, the compaction and each defragmentation.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -30,15 +31,48 @@ const DEVIATION_MAX: Duration = Duration::from_millis(100);
 pub(crate) async fn run(session: &Session, command: CheckCommand) -> Result<(), Failure> {
     match command {
         CheckCommand::Perf(options) => perf(session, &options).await,
-        CheckCommand::Datascale { .. } => Err(Failure::feature(
-            "etcdctl's `check datascale` is not supported yet; to measure a data size, write keys \
-             with `raft-kv bench put` and compare `raft-kv endpoint status` before and after",
-        )),
+        CheckCommand::Datascale(options) => datascale(session, &options).await,
     }
 }
 
-async fn perf(session: &Session, options: &CheckPerf) -> Result<(), Failure> {
-    let (rate, clients) = rate_and_clients(&options.load)?;
+async fn perf(session: &Session, options: &CheckOptions) -> Result<(), Failure> {
+    let (rate, _, clients) = sizes(&options.load)?;
+    let bench = Bench {
+        duration: Some(DURATION),
+        rate: Some(rate),
+        ..load(&options.prefix, clients, PERF_BYTES)
+    };
+    measure(session, options, bench, async |summary| Ok(verdict(summary, rate))).await
+}
+
+async fn datascale(session: &Session, options: &CheckOptions) -> Result<(), Failure> {
+    let (_, keys, clients) = sizes(&options.load)?;
+    let member = session.client_of(&session.endpoints[0])?;
+    let resident_bytes = async || match member.overview().await.map_err(explained)?.resident_bytes {
+        0 => Err(Failure::error("the member's system does not report its resident memory")),
+        bytes => Ok(bytes as f64),
+    };
+    let (before, bytes) = (resident_bytes().await?, DATASCALE_BYTES.0 + DATASCALE_BYTES.1);
+    session.print(format!(
+        "Start data scale check for work load [{keys} key-value pairs, {bytes} bytes per key-value, \
+         {clients} concurrent clients].\n"
+    ))?;
+    let bench = Bench { total: Some(keys), ..load(&options.prefix, clients, DATASCALE_BYTES) };
+    measure(session, options, bench, async |summary| {
+        let used = (resident_bytes().await? - before) / f64::from(1 << 20);
+        let passed = || format!("PASS: Approximate system memory used : {used:.2} MB.\n");
+        Ok(error_lines(summary).map_or_else(|| (passed(), true), |text| (text, false)))
+    })
+    .await
+}
+
+/// Runs a load, has `judge` make the text and the result of the check, and deletes the load's keys.
+async fn measure(
+    session: &Session,
+    options: &CheckOptions,
+    bench: Bench,
+    judge: impl AsyncFnOnce(&Summary) -> Result<(String, bool), Failure>,
+) -> Result<(), Failure> {
     let prefix = &options.prefix;
     let found = session.client()?.get(Get::prefix(prefix.as_str()).keys_only().limit(1)).await?;
     if !found.kvs.is_empty() {
@@ -48,8 +82,10 @@ async fn perf(session: &Session, options: &CheckPerf) -> Result<(), Failure> {
             quote(prefix.as_bytes())
         )));
     }
-    let (summary, signal) = bench::summarize(session, load(prefix, rate, clients)).await?;
-    let deleted = delete_keys(session, prefix).await;
+    let zeros = bench.key_size as usize - KEY_DIGITS;
+    let (summary, signal) = bench::summarize(session, bench).await?;
+    let judged = judge(&summary).await;
+    let deleted = delete_keys(session, prefix, zeros).await;
     if let Some(signal) = signal {
         deleted?;
         print_error("Interrupted; the keys of the check were deleted.");
@@ -61,36 +97,36 @@ async fn perf(session: &Session, options: &CheckPerf) -> Result<(), Failure> {
         Err(failure) => Err(failure),
     };
     // The measurement is valid even if the cleanup has failed.
-    let (text, has_passed) = verdict(&summary, rate);
+    let (text, has_passed) = judged?;
     session.print(text)?;
     cleaned?;
     if has_passed { Ok(()) } else { Err(Failure::error("")) }
 }
 
-/// Returns the puts per second and the number of clients of a load.
-fn rate_and_clients(name: &str) -> Result<(u32, u32), Failure> {
+/// Returns the puts per second of `perf`, the keys of `datascale`, and the clients of a load.
+fn sizes(name: &str) -> Result<(u32, u64, u32), Failure> {
     match name {
-        "s" | "small" => Ok((150, 50)),
-        "m" | "medium" => Ok((1_000, 200)),
-        "l" | "large" => Ok((8_000, 500)),
-        "xl" | "xLarge" => Ok((15_000, 1_000)),
+        "s" | "small" => Ok((150, 10_000, 50)),
+        "m" | "medium" => Ok((1_000, 100_000, 200)),
+        "l" | "large" => Ok((8_000, 1_000_000, 500)),
+        "xl" | "xLarge" => Ok((15_000, 3_000_000, 1_000)),
         _ => Err(Failure::feature(format!("unknown load option {name}; use s, m, l or xl"))),
     }
 }
 
-fn load(prefix: &str, rate: u32, clients: u32) -> Bench {
+fn load(prefix: &str, clients: u32, (key_size, value_size): (u32, u32)) -> Bench {
     Bench {
         load: Load::Put,
         clients,
         connections: None,
         key_prefix: prefix.to_owned(),
-        key_size: KEY_BYTES,
+        key_size,
         key_space: u64::MAX,
         sequential: false,
-        value_size: VALUE_BYTES,
+        value_size,
         total: None,
-        duration: Some(DURATION),
-        rate: Some(rate),
+        duration: None,
+        rate: None,
         measures_from_send: true,
         reads: 0,
         limit: 1,
@@ -103,9 +139,9 @@ fn load(prefix: &str, rate: u32, clients: u32) -> Bench {
 
 /// Deletes the keys of the load, and returns the revision afterwards. Keys that other clients wrote
 /// under the prefix meanwhile are kept. A further signal cancels the wait.
-async fn delete_keys(session: &Session, prefix: &str) -> Result<i64, Failure> {
+async fn delete_keys(session: &Session, prefix: &str, zeros: usize) -> Result<i64, Failure> {
     let client = session.client_with_timeout(CLEANUP_TIMEOUT)?;
-    let (own, mut signals) = (format!("{prefix}{}", "0".repeat(KEY_ZEROS)), Signals::catch()?);
+    let (own, mut signals) = (format!("{prefix}{}", "0".repeat(zeros)), Signals::catch()?);
     let why = tokio::select! {
         deleted = retry(|_| client.delete(Delete::prefix(own.as_str()))) => match deleted {
             Ok(response) => return Ok(response.header.unwrap_or_default().revision),
@@ -120,7 +156,11 @@ async fn delete_keys(session: &Session, prefix: &str) -> Result<i64, Failure> {
 }
 
 /// Compacts and defragments if the flags ask for it. A signal cancels the remaining steps.
-async fn free_space(session: &Session, options: &CheckPerf, revision: i64) -> Result<(), Failure> {
+async fn free_space(
+    session: &Session,
+    options: &CheckOptions,
+    revision: i64,
+) -> Result<(), Failure> {
     let mut signals = Signals::catch()?;
     let steps = async {
         if options.auto_compact {
@@ -141,14 +181,18 @@ async fn free_space(session: &Session, options: &CheckPerf, revision: i64) -> Re
     }
 }
 
+/// Returns etcdctl's lines for the errors of a load, if it had any.
+fn error_lines(summary: &Summary) -> Option<String> {
+    let lines =
+        summary.errors.iter().map(|(why, count)| format!("FAIL: ERROR({why}) -> {count}\n"));
+    (!summary.errors.is_empty())
+        .then(|| format!("FAIL: too many errors\n{}", String::from_iter(lines)))
+}
+
 /// Returns etcdctl's lines for a load with this rate, and whether the check has passed.
 fn verdict(summary: &Summary, rate: u32) -> (String, bool) {
     let Summary { errors, per_second, slowest, deviation } = summary;
-    let mut text = String::new();
-    if !errors.is_empty() {
-        text += "FAIL: too many errors\n";
-        text.extend(errors.iter().map(|(why, count)| format!("FAIL: ERROR({why}) -> {count}\n")));
-    }
+    let mut text = error_lines(summary).unwrap_or_default();
     let checks = [
         (
             per_second / f64::from(rate) > THROUGHPUT_PART_MIN,

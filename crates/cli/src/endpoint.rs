@@ -29,7 +29,10 @@ pub(crate) async fn run(session: &Session, command: Endpoint) -> Result<(), Fail
     }
 }
 
-async fn endpoints(session: &Session, which: &Endpoints) -> Result<Vec<String>, Failure> {
+pub(crate) async fn endpoints(
+    session: &Session,
+    which: &Endpoints,
+) -> Result<Vec<String>, Failure> {
     if !which.cluster {
         return Ok(session.endpoints.clone());
     }
@@ -97,7 +100,7 @@ async fn check_health(client: &Client, start: Instant) -> (String, std::time::Du
 }
 
 /// Asks each endpoint by itself, and reports those that fail. Returns the answers and the last error.
-async fn ask_each<T>(
+pub(crate) async fn ask_each<T>(
     session: &Session,
     which: &Endpoints,
     what: &str,

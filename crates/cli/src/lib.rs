@@ -30,6 +30,7 @@ mod answer;
 mod arguments;
 mod backup_status;
 mod bench;
+mod browse;
 mod check;
 mod downgrade;
 mod endpoint;
@@ -68,8 +69,10 @@ mod words;
 
 use std::process::ExitCode;
 
+pub use arguments::browse::BrowseCommand;
 pub use arguments::{Command, Global};
 pub use backup_status::{backup_status, wants_json};
+pub use browse::browse;
 use failure::Failure;
 pub use file_report::{FileReport, report_on_file};
 pub use moment::{Moment, local_time, parse_time};

@@ -48,16 +48,21 @@ pub(crate) async fn resolve(client: &Client, moment: Moment) -> Result<Resolved,
     }
 }
 
+/// Returns the revision of a moment, or of the closest earlier time that the cluster has recorded.
+pub(crate) async fn revision(client: &Client, moment: Moment) -> Result<i64, Failure> {
+    match resolve(client, moment).await? {
+        Resolved::Revision(revision) | Resolved::Earlier(revision) => Ok(revision),
+        Resolved::Unknown(reason) => Err(Failure::error(reason)),
+    }
+}
+
 /// Reads a range as it was at a moment.
 pub(crate) async fn get(
     client: &Client,
     request: Get,
     moment: Moment,
 ) -> Result<RangeResponse, Failure> {
-    let revision = match resolve(client, moment).await? {
-        Resolved::Revision(revision) | Resolved::Earlier(revision) => revision,
-        Resolved::Unknown(reason) => return Err(Failure::error(reason)),
-    };
+    let revision = revision(client, moment).await?;
     match client.get(request.revision(revision)).await {
         Err(error) if is_compacted(&error) => Err(Failure::error(format!(
             "revision {revision} has been compacted. If the cluster has a backup archive, `raft-kv \

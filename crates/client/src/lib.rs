@@ -5,6 +5,7 @@ mod client;
 mod deadline;
 mod endpoints;
 mod error;
+mod keys;
 mod lease;
 mod lock;
 mod login;
@@ -47,5 +48,6 @@ pub use bytes::Bytes;
 /// The protobuf request and response types.
 pub use proto::{
     authpb::Permission, authpb::permission::Type as PermissionType, backup as backup_api,
-    etcdserverpb as api, members as members_api, mvccpb::KeyValue,
+    etcdserverpb as api, keys as keys_api, members as members_api, monitor as monitor_api,
+    mvccpb::KeyValue,
 };

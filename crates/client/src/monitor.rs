@@ -1,7 +1,7 @@
 //! Raft-KV's own calls for observing a member. etcd implements none of them.
 
-use proto::monitor::LogLevelRequest;
 use proto::monitor::monitor_client::MonitorClient;
+use proto::monitor::{LogLevelRequest, OverviewRequest, OverviewResponse, TopRequest, TopResponse};
 
 use crate::endpoints::Repeat;
 use crate::{Client, Error};
@@ -14,5 +14,19 @@ impl Client {
         let rpc =
             |channel, request| async move { MonitorClient::new(channel).log_level(request).await };
         Ok(self.endpoints.call(Repeat::Safe, request, rpc).await?.level)
+    }
+
+    /// Returns the state and the counters of the responding member.
+    pub async fn overview(&self) -> Result<OverviewResponse, Error> {
+        let rpc =
+            |channel, request| async move { MonitorClient::new(channel).overview(request).await };
+        self.endpoints.call(Repeat::Safe, OverviewRequest {}, rpc).await
+    }
+
+    /// Has the responding member count its requests by client, user and prefix. The call takes the
+    /// time that the request names, which must be below the request timeout.
+    pub async fn top(&self, request: TopRequest) -> Result<TopResponse, Error> {
+        let rpc = |channel, request| async move { MonitorClient::new(channel).top(request).await };
+        self.endpoints.call(Repeat::Safe, request, rpc).await
     }
 }

@@ -52,9 +52,7 @@ impl Namespace {
 
     /// Takes the prefix off the keys of an answer.
     pub(crate) fn leave<'a>(&self, kvs: impl IntoIterator<Item = &'a mut KeyValue>) {
-        for kv in kvs {
-            kv.key = self.relative(&kv.key).unwrap_or_default();
-        }
+        self.leave_names(kvs.into_iter().map(|kv| &mut kv.key));
     }
 
     /// Takes the prefix off the keys in the answer to a transaction, and to those inside it.
@@ -69,12 +67,20 @@ impl Namespace {
         }
     }
 
+    /// Takes the prefix off the names in a response. An empty name stays empty.
+    pub(crate) fn leave_names<'a>(&self, names: impl IntoIterator<Item = &'a mut Bytes>) {
+        for name in names {
+            *name = self.relative(name).unwrap_or_default();
+        }
+    }
+
     /// Returns the name of a key in this namespace; `None` if it lies outside.
     pub(crate) fn relative(&self, key: &Bytes) -> Option<Bytes> {
         key.starts_with(&self.0).then(|| key.slice(self.0.len()..))
     }
 
-    fn full(&self, key: &[u8]) -> Bytes {
+    /// Returns the name that a key or a prefix of this namespace has in the store.
+    pub(crate) fn full(&self, key: &[u8]) -> Bytes {
         let mut full = BytesMut::with_capacity(self.0.len() + key.len());
         full.extend_from_slice(&self.0);
         full.extend_from_slice(key);

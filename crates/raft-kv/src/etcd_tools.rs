@@ -18,6 +18,12 @@ const NOT_IN_ETCDCTL: &[&str] = &[
     "hashkv",
     "backup",
     "undelete",
+    "ls",
+    "du",
+    "find",
+    "history",
+    "top",
+    "log-level",
     "bench",
 ];
 

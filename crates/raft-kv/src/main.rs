@@ -68,6 +68,8 @@ enum Command {
     /// Write the keys of a prefix back as they were at a time or a revision
     Undelete(cli::Undelete),
     #[command(flatten)]
+    Browse(cli::BrowseCommand),
+    #[command(flatten)]
     Client(cli::Command),
 }
 
@@ -127,6 +129,7 @@ impl Program {
             Command::Hashkv(options) => snapshots::hash_kv(&options, &global),
             Command::Backup(command) => backup::run(command, &global),
             Command::Undelete(options) => cli::undelete(&options, &global, backup::read_archive),
+            Command::Browse(command) => cli::browse(command, &global),
             Command::Client(command) => cli::run(command, &global, grammar),
         }
     }

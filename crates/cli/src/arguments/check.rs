@@ -1,7 +1,5 @@
 //! The arguments of `check`.
 
-use std::ffi::OsString;
-
 use clap::{Args, Subcommand};
 
 use super::with_go_syntax;
@@ -10,17 +8,7 @@ use super::with_go_syntax;
 #[derive(Clone, Debug, Subcommand)]
 pub enum CheckCommand {
     /// Write at a fixed rate for 60 s, and check the throughput and the latency
-    Perf(CheckPerf),
-    /// Not supported yet, because it reads a member's memory use from `/metrics`
-    Datascale {
-        #[arg(hide = true, allow_hyphen_values = true)]
-        args: Vec<OsString>,
-    },
-}
-
-#[derive(Args, Clone, Debug)]
-#[command(mut_args(with_go_syntax))]
-#[command(after_help = "Loads:
+    #[command(after_help = "Loads:
   s, small       150 puts/s from   50 clients
   m, medium    1,000 puts/s from  200 clients
   l, large     8,000 puts/s from  500 clients
@@ -32,12 +20,29 @@ than 0.5 s, and the standard deviation of the latency is at most 0.1 s.
 
 The keys are deleted afterwards, also after Ctrl-C. They count towards the quota until the history
 is compacted. An interrupted check prints no verdict, and neither compacts nor defragments.")]
-pub struct CheckPerf {
+    #[command(mut_arg("prefix", |arg| arg.default_value("/etcdctl-check-perf/")))]
+    Perf(CheckOptions),
+    /// Write a number of keys, and print the memory that the first endpoint takes for them
+    #[command(after_help = "Loads, each with keys and values of 512 bytes:
+  s, small       10,000 keys
+  m, medium     100,000 keys
+  l, large    1,000,000 keys
+  xl, xLarge  3,000,000 keys
+
+The keys are deleted afterwards, also after Ctrl-C. They count towards the quota until the history
+is compacted. For a cluster of etcd, use etcdctl.")]
+    #[command(mut_arg("prefix", |arg| arg.default_value("/etcdctl-check-datascale/")))]
+    Datascale(CheckOptions),
+}
+
+#[derive(Args, Clone, Debug)]
+#[command(mut_args(with_go_syntax))]
+pub struct CheckOptions {
     /// Size of the load: s, m, l or xl
     #[arg(long, default_value = "s")]
     pub(crate) load: String,
     /// Prefix of the written keys; it must have no keys yet
-    #[arg(long, default_value = "/etcdctl-check-perf/")]
+    #[arg(long, required = false)]
     pub(crate) prefix: String,
     /// Afterwards, compact the history of all keys, not only of those under the prefix
     #[arg(long)]

@@ -1,4 +1,4 @@
-//! The command `check perf`. A whole run takes a minute, so the test interrupts it.
+//! The command `check`. A whole run of `check perf` takes a minute, so its test interrupts it.
 
 use std::os::unix::process::ExitStatusExt;
 
@@ -31,12 +31,23 @@ fn interrupted_check_deletes_only_its_keys_and_a_used_prefix_is_refused() {
         for (words, code, text) in [
             ("check perf --prefix=p/", 3, "prefix \"p/\" has keys"),
             ("check perf --load=huge", 4, "unknown load option huge"),
-            ("check datascale --load=s", 4, "not supported yet"),
+            ("check datascale --prefix=p/", 3, "prefix \"p/\" has keys"),
         ] {
             let output = client(&cluster, words).await;
             assert_prints(&output, false, &[text]);
             assert_eq!(output.status.code(), Some(code));
         }
         assert_eq!(kvs().await.into_iter().map(|kv| kv.key).collect::<Vec<_>>(), ["p/other"]);
+    });
+}
+
+#[test]
+fn datascale_reports_the_memory_and_leaves_no_keys() {
+    block_on(async {
+        let cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
+        let texts = ["[10000 key-value pairs, 1024 bytes", "PASS: Approximate system memory used"];
+        assert_prints(&client(&cluster, "check datascale").await, true, &texts);
+        let all = Client::new(cluster.endpoints()).unwrap().get(Get::prefix("")).await.unwrap();
+        assert_eq!((all.count, all.header.unwrap().revision), (0, 10_002));
     });
 }

@@ -47,7 +47,7 @@ fn reads_continue_while_the_disk_stalls() {
         for n in 0..SYNCS_BEFORE_STALL + 2 {
             let reads = reads_during_put(&connection, n).await;
             if reads.min(previous) >= READS_PER_PUT {
-                return;
+                return cluster.members[0].says("cause=\"disk\" method=\"Put\"", 0).await;
             }
             previous = reads;
         }

@@ -74,6 +74,12 @@ impl Http {
         serde_json::from_slice(&std::mem::take(&mut self.unread)).unwrap()
     }
 
+    /// Requests a page, and returns its status and its text.
+    pub fn get(&mut self, path: &str) -> (u16, String) {
+        self.send(&format!("GET {path}"), "");
+        (self.status(), self.body())
+    }
+
     /// Makes a call whose response is one object.
     pub fn post(&mut self, path: &str, body: impl ToString) -> (u16, Value) {
         self.send(&format!("POST {path}"), body);

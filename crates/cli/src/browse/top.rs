@@ -1,0 +1,129 @@
+//! The command `top`, which has each member count for an interval, and adds up their lists.
+
+use std::collections::BTreeMap;
+use std::io::IsTerminal as _;
+use std::time::Duration;
+
+use bytes::Bytes;
+use proto::monitor::{Load, TopRequest, TopResponse};
+use raft_kv_client::{Client, Error};
+
+use super::{Output, base64, explained, size};
+use crate::arguments::browse::Top;
+use crate::endpoint::endpoints;
+use crate::failure::Failure;
+use crate::json::{self, Object};
+use crate::retry::is_transient;
+use crate::stdio::print_error;
+
+/// The time beyond the interval in which a member must respond.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Rows that each member sends, so that the sums of the printed rows are nearly always complete.
+const MEMBER_ROWS: u32 = 1000;
+const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
+
+/// Requests, received bytes and sent bytes per second, and watchers.
+type Rates = [f64; 4];
+/// A name with its rates. The sum of the others has no name.
+type Row = (Option<Bytes>, Rates);
+
+pub(super) async fn top(out: &Output<'_>, options: &Top) -> Result<(), Failure> {
+    let (mut members, timeout) = (Vec::new(), options.interval + RESPONSE_TIMEOUT);
+    for endpoint in endpoints(out.session, &options.endpoints).await? {
+        members.push((out.session.client_of_with_timeout(&endpoint, timeout)?, endpoint));
+    }
+    let is_live = std::io::stdout().is_terminal() && !out.is_json;
+    let milliseconds = options.interval.as_millis() as u32;
+    let request = TopRequest { milliseconds, depth: options.depth, limit: MEMBER_ROWS };
+    let mut is_complete = true;
+    for _ in 0..options.count.unwrap_or(if is_live { u64::MAX } else { 1 }) {
+        let (responses, mut errors) = call_all(&members, request).await?;
+        let fatal = errors.iter().position(|(_, it)| !is_transient(it) || responses.is_empty());
+        if let Some(at) = fatal {
+            return Err(explained(errors.swap_remove(at).1));
+        }
+        let list = |of: fn(&TopResponse) -> &Vec<Load>| merged(&responses, of, options.limit);
+        let lists = [list(|it| &it.clients), list(|it| &it.users), list(|it| &it.prefixes)];
+        let text = if out.is_json { as_json(&lists) } else { as_text(out, &lists) };
+        out.session.print(if is_live { format!("{CLEAR_SCREEN}{text}") } else { text })?;
+        for (endpoint, error) in errors {
+            print_error(format_args!("The requests to {endpoint} are missing ({error})"));
+            is_complete = false;
+        }
+    }
+    if is_complete { Ok(()) } else { Err(Failure::error("")) }
+}
+
+/// Calls all members at once. Returns the responses, and the endpoints that failed.
+async fn call_all(
+    members: &[(Client, String)],
+    request: TopRequest,
+) -> Result<(Vec<TopResponse>, Vec<(&str, Error)>), Failure> {
+    let call = |client: Client| tokio::spawn(async move { client.top(request).await });
+    let calls: Vec<_> = members.iter().map(|(client, name)| (call(client.clone()), name)).collect();
+    let (mut responses, mut errors) = (Vec::new(), Vec::new());
+    for (call, endpoint) in calls {
+        match call.await.map_err(|error| Failure::error(error.to_string()))? {
+            Ok(response) => responses.push(response),
+            Err(error) => errors.push((endpoint.as_str(), error)),
+        }
+    }
+    Ok((responses, errors))
+}
+
+/// Adds up one list of all members. Returns the `limit` largest rows, and then the others.
+fn merged(responses: &[TopResponse], list: fn(&TopResponse) -> &Vec<Load>, limit: u32) -> Vec<Row> {
+    let add = |sum: &mut Rates, rates: Rates| (0..rates.len()).for_each(|at| sum[at] += rates[at]);
+    let mut sums: BTreeMap<Option<Bytes>, Rates> = BTreeMap::new();
+    for response in responses {
+        let per_second = |count: u64| count as f64 * 1e6 / response.microseconds.max(1) as f64;
+        for load in list(response) {
+            let [requests, received, sent] =
+                [load.requests, load.received_bytes, load.sent_bytes].map(per_second);
+            let name = Some(load.name.clone()).filter(|_| !load.is_others);
+            add(sums.entry(name).or_default(), [requests, received, sent, load.watchers as f64]);
+        }
+    }
+    let mut others = sums.remove(&None).unwrap_or_default();
+    let mut rows = Vec::from_iter(sums);
+    let rank = |[requests, received, sent, watchers]: Rates| [requests, received + sent, watchers];
+    rows.sort_by_key(|(_, rates)| std::cmp::Reverse(rank(*rates).map(|it| (it * 1000.0) as u64)));
+    rows.drain(rows.len().min(limit as usize)..).for_each(|(_, rates)| add(&mut others, rates));
+    rows.extend((others != Rates::default()).then_some((None, others)));
+    rows
+}
+
+fn as_text(out: &Output<'_>, lists: &[Vec<Row>; 3]) -> String {
+    let mut text = String::new();
+    for (heading, rows) in ["CLIENT", "USER", "PREFIX"].iter().zip(lists) {
+        text += &format!("REQUESTS/S  RECEIVED/S      SENT/S    WATCHERS  {heading}\n");
+        for (name, [requests, received, sent, watchers]) in rows {
+            let name = match name {
+                None => "(others)".to_owned(),
+                Some(name) if name.is_empty() => "(none)".to_owned(),
+                Some(name) => out.text(name),
+            };
+            let (received, sent) = (size(*received as u64), size(*sent as u64));
+            text +=
+                &format!("{requests:>10.1}  {received:>10}  {sent:>10}  {watchers:>10}  {name}\n");
+        }
+        text.push('\n');
+    }
+    text
+}
+
+fn as_json(lists: &[Vec<Row>; 3]) -> String {
+    let row = |(name, [requests, received, sent, watchers]): &Row| {
+        Object::default()
+            .optional("name", name.as_deref().map(base64))
+            .nonempty("isOthers", name.is_none())
+            .decimal("requestsPerSecond", *requests, 1)
+            .decimal("receivedBytesPerSecond", *received, 0)
+            .decimal("sentBytesPerSecond", *sent, 0)
+            .decimal("watchers", *watchers, 0)
+    };
+    let named = ["clients", "users", "prefixes"].into_iter().zip(lists);
+    json::to_line(&named.fold(Object::default(), |object, (name, rows)| {
+        object.field(name, rows.iter().map(row).collect::<Vec<_>>())
+    }))
+}
