@@ -8,6 +8,7 @@ mod certificates;
 mod client;
 mod cluster;
 mod commands;
+mod demo;
 mod display;
 mod error;
 mod events;
@@ -44,6 +45,9 @@ pub struct Options {
     /// runs with that directory do so too
     #[arg(long)]
     secure: bool,
+    /// Write sample data, and keep a light load running
+    #[arg(long)]
+    demo: bool,
 }
 
 /// Runs the playground until it is told to stop.
@@ -64,7 +68,11 @@ fn play(options: &Options) -> error::Result {
     // Before there are members: nothing that ends the playground may leave them behind.
     events::watch_signals(events.clone())?;
     print_line(format_args!("starting {} members", cluster.members.len()));
-    let started = cluster.start_all(&incoming);
+    let mut started = cluster.start_all(&incoming);
+    if options.demo && matches!(started, Ok(true)) {
+        print_line("writing sample data");
+        started = demo::start(&cluster.client()).map(|()| true);
+    }
     if let Ok(true) = started {
         print_line(display::welcome(&cluster));
         execute_lines(&mut cluster, &events, &incoming);

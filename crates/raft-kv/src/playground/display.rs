@@ -22,6 +22,7 @@ members
   quit                 stop all members and keep their data (also Ctrl-D, or Ctrl-C on an empty line)
 client commands, the same as `raft-kv COMMAND` (try `get --help`)
   put KEY VALUE, get KEY, get --prefix KEY, del KEY, txn, compaction REVISION,
+  ls PREFIX, du PREFIX, find TEXT, history KEY, top --cluster,
   endpoint status, endpoint health, member status, bench put, ...
   Ctrl-C stops a running command.
   Append ` &` to run a command in the background: `watch --prefix \"\" &` prints every change.
@@ -38,8 +39,11 @@ pub fn welcome(cluster: &Cluster) -> String {
     let (binary, endpoints) = (client.binary.display(), &client.endpoints);
     let tls = client.certificates.as_ref().map(|files| files.client_flags(&Subject::root()));
     let tls = tls.map(|flags| format!(" {}", shell_words(&flags, " "))).unwrap_or_default();
+    let first = endpoints.split(',').next().unwrap_or_default();
+    let scheme = if client.certificates.is_some() { "" } else { "http://" };
     format!(
         "{} members are running; their data and logs are in {}\n\n{}\n\
+         the console: {scheme}{first}/ui/\n\n\
          from another terminal:\n  \
          {binary} --endpoints={endpoints}{tls} put greeting hello\n  \
          etcdctl --endpoints={endpoints}{tls} get greeting\n\n\

@@ -266,3 +266,14 @@ fn members_are_added_replaced_and_removed_at_the_prompt() {
     assert!(stdout.contains("\nkept\n") && stdout.contains("m3, voter (leader)"), "{stdout}");
     assert_eq!(stdout.matches("gone, safe to stop").count(), 2, "{stdout}");
 }
+
+#[test]
+fn demo_has_sample_data_and_the_address_of_the_console_is_printed() {
+    let folder = data_dir(1);
+    let mut command = playground(folder.path());
+    command.arg("--demo");
+    let output = run(command, "ls /registry/\n");
+    let printed = text(&output.stdout);
+    assert!(output.status.success() && printed.contains("600 keys  /registry/pods/"), "{output:?}");
+    assert!(printed.contains("the console: http://127.0.0.1:"), "{printed}");
+}
