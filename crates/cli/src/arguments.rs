@@ -2,6 +2,7 @@
 
 pub(crate) mod browse;
 mod check;
+mod discovery;
 mod member;
 mod mirror;
 mod rare;
@@ -9,6 +10,7 @@ mod security;
 mod users;
 
 pub use check::{CheckCommand, CheckOptions};
+pub(crate) use discovery::DiscoveryFlags;
 pub use member::MemberCommand;
 pub use mirror::MakeMirror;
 pub(crate) use rare::RareFlags;
@@ -59,6 +61,9 @@ pub struct Global {
 
     #[command(flatten)]
     pub(crate) security: SecurityFlags,
+
+    #[command(flatten)]
+    pub(crate) discovery: DiscoveryFlags,
 
     #[command(flatten)]
     pub(crate) rare: RareFlags,

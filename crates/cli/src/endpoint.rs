@@ -34,7 +34,7 @@ pub(crate) async fn endpoints(
     which: &Endpoints,
 ) -> Result<Vec<String>, Failure> {
     if !which.cluster {
-        return Ok(session.endpoints.clone());
+        return Ok(session.each_endpoint.clone());
     }
     let list = session.client()?.member_list(true).await.map_err(|error| {
         let text = "failed to fetch endpoints from etcd cluster member list";

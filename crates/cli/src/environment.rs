@@ -18,10 +18,12 @@ pub(crate) const SKIP_TLS_VERIFY: &str = "ETCDCTL_INSECURE_SKIP_TLS_VERIFY";
 pub(crate) const USER: &str = "ETCDCTL_USER";
 pub(crate) const PASSWORD: &str = "ETCDCTL_PASSWORD";
 pub(crate) const JWT: &str = "ETCDCTL_AUTH_JWT_TOKEN";
+pub(crate) const DISCOVERY_SRV: &str = "ETCDCTL_DISCOVERY_SRV";
+pub(crate) const DISCOVERY_SRV_NAME: &str = "ETCDCTL_DISCOVERY_SRV_NAME";
+pub(crate) const INSECURE_DISCOVERY: &str = "ETCDCTL_INSECURE_DISCOVERY";
 
 /// Variables and values that ask for what this client does anyway.
-const DEFAULT_BEHAVIOR: [(&str, &str); 3] =
-    [("ETCDCTL_API", "3"), ("ETCDCTL_DEBUG", "false"), ("ETCDCTL_INSECURE_DISCOVERY", "true")];
+const DEFAULT_BEHAVIOR: [(&str, &str); 2] = [("ETCDCTL_API", "3"), ("ETCDCTL_DEBUG", "false")];
 
 /// The variables of this process that are meant for a client and are not empty.
 #[derive(Default)]
@@ -60,6 +62,7 @@ impl Environment {
                 || [DIAL_TIMEOUT, COMMAND_TIMEOUT, WRITE_OUT, HEX].contains(&name)
                 || [CACERT, CERT, KEY, INSECURE_TRANSPORT, SKIP_TLS_VERIFY].contains(&name)
                 || [USER, PASSWORD, JWT].contains(&name)
+                || [DISCOVERY_SRV, DISCOVERY_SRV_NAME, INSECURE_DISCOVERY].contains(&name)
         };
         let is_default = |name: &str, value: &str| DEFAULT_BEHAVIOR.contains(&(name, value));
         let ignored =
@@ -105,12 +108,12 @@ mod tests {
             ("ETCDCTL_API", "3"),
             ("ETCDCTL_CACERT", "ca.pem"),
             ("ETCDCTL_ENDPOINTS", "c:3"),
-            ("ETCDCTL_INSECURE_DISCOVERY", "false"),
+            ("ETCDCTL_DEBUG", "true"),
             ("ETCDCTL_USER", "root:secret"),
             ("ETCD_NAME", "m1"),
             ("RAFTKV_ENDPOINT", "misspelt:1"),
         ];
-        let named = ["ETCDCTL_INSECURE_DISCOVERY", "RAFTKV_ENDPOINT"];
+        let named = ["ETCDCTL_DEBUG", "RAFTKV_ENDPOINT"];
         assert_eq!(environment(&set).without_effect(), named);
     }
 }

@@ -32,6 +32,7 @@ mod backup_status;
 mod bench;
 mod browse;
 mod check;
+mod discovery;
 mod downgrade;
 mod endpoint;
 mod environment;

@@ -26,11 +26,13 @@ pub(crate) fn apply(
     options: Options,
     flags: &SecurityFlags,
     environment: &Environment,
+    server_name: Option<String>,
     Names { dashes, prompt }: Names,
 ) -> Result<Options, Failure> {
-    let options = match tls(flags, environment, dashes)? {
-        Some(tls) => options.tls(tls),
-        None => options,
+    let options = match (tls(flags, environment, dashes)?, server_name) {
+        (tls, Some(name)) => options.tls(tls.unwrap_or_default().server_name(name)),
+        (Some(tls), None) => options.tls(tls),
+        (None, None) => options,
     };
     let text = |flag: &Option<Secret>, name| {
         let text = flag.as_ref().map(|secret| secret.0.as_str()).or(environment.get(name));

@@ -7,6 +7,7 @@ use raft_kv_client::{Client, Options};
 
 use crate::answer::{Format, Style};
 use crate::arguments::{Global, RareFlags, SecurityFlags, parse_duration};
+use crate::discovery::{Discovered, discover};
 use crate::environment::{self, Environment};
 use crate::failure::Failure;
 use crate::{security, stdio};
@@ -14,6 +15,9 @@ use crate::{security, stdio};
 /// The global flags, completed from the environment and by defaults.
 pub(crate) struct Session {
     pub(crate) endpoints: Vec<String>,
+    /// The endpoints of commands that act on each one. Here `--endpoints` outranks discovery, so
+    /// that `defrag` of one member does not reach all.
+    pub(crate) each_endpoint: Vec<String>,
     pub(crate) format: Format,
     pub(crate) hex: bool,
     options: Options,
@@ -45,12 +49,22 @@ impl Session {
             Some(hex) => hex,
             None => environment.parse(environment::HEX, environment::parse_bool)?.unwrap_or(false),
         };
-        let endpoints = endpoints(&global.endpoints, environment.endpoints())?;
+        let Discovered { endpoints: discovered, server_name } =
+            discover(&global.discovery, &environment)?;
+        let named = endpoints(&global.endpoints, environment.endpoints())?;
+        let endpoints = if discovered.is_empty() { named.clone() } else { discovered };
+        let has_named = !global.endpoints.is_empty() || environment.endpoints().is_some();
+        let each_endpoint = if has_named { named } else { endpoints.clone() };
         let options = usual.connect_timeout(connect).request_timeout(request);
         let timeouts = with_keepalive(options, &global.rare);
-        let options =
-            security::apply(timeouts.clone(), &global.security, &environment, security::GLOBAL)?;
-        Ok(Session { endpoints, format, hex, options, timeouts })
+        let options = security::apply(
+            timeouts.clone(),
+            &global.security,
+            &environment,
+            server_name,
+            security::GLOBAL,
+        )?;
+        Ok(Session { endpoints, each_endpoint, format, hex, options, timeouts })
     }
 
     /// The style in which answers are printed.
@@ -90,7 +104,7 @@ impl Session {
         flags: &SecurityFlags,
     ) -> Result<Client, Failure> {
         let (timeouts, environment) = (self.timeouts.clone(), Environment::default());
-        let options = security::apply(timeouts, flags, &environment, security::DESTINATION)?;
+        let options = security::apply(timeouts, flags, &environment, None, security::DESTINATION)?;
         Ok(Client::with_options(endpoints, options)?)
     }
 

@@ -7,9 +7,19 @@ use clap::{Arg, Args, Command, Subcommand};
 use crate::arguments::{self, Global};
 
 /// The flags that `lock` takes from among the words of its command, as etcdctl does: those that
-/// decide where and how the lock is held. The others stay with the command, as in `grep -w`.
-const LOCK_FLAGS: [&str; 6] =
-    ["endpoints", "ttl", "dial-timeout", "command-timeout", "keepalive-time", "keepalive-timeout"];
+/// decide where and how the lock is held. The others stay with the command, as in `grep -w`,
+/// and so do short forms, as in `ls -d`.
+const LOCK_FLAGS: [&str; 9] = [
+    "endpoints",
+    "discovery-srv",
+    "discovery-srv-name",
+    "insecure-discovery",
+    "ttl",
+    "dial-timeout",
+    "command-timeout",
+    "keepalive-time",
+    "keepalive-timeout",
+];
 
 /// Rewrites a command line, which begins with the program's name. It completes abbreviated
 /// commands, and moves flags behind the name of their command and in front of the name of a lock.
@@ -80,7 +90,8 @@ fn rewrite_lock(
         let has_command = name_and_command.len() > 1;
         // In `--endpoints=A lock job raft-kv put k v --endpoints=B`, B is the command's.
         let is_for_lock = |flag: &Arg| {
-            flag.get_long().is_some_and(|long| LOCK_FLAGS.contains(&long))
+            word.as_encoded_bytes().starts_with(b"--")
+                && flag.get_long().is_some_and(|long| LOCK_FLAGS.contains(&long))
                 && !line.iter().any(|given| names(given, flag))
         };
         match find_flag(lock, word).or_else(|| find_flag(program, word)) {
@@ -180,6 +191,7 @@ mod tests {
                 "lock job -w json --ttl=5 -- cmd --ttl=6",
                 "lock -w json --ttl=5 -- job -- cmd --ttl=6",
             ),
+            ("lock job ls -d x --discovery-srv=D", "lock --discovery-srv=D -- job ls -d x"),
             ("lock job --help", "lock --help -- job"),
             ("lock job cmd --endpoints", "lock --endpoints -- job cmd"),
         ];

@@ -29,6 +29,7 @@ pub(crate) use session::Session;
 #[derive(Clone, Default)]
 pub struct Tls {
     files: Files,
+    server_name: Option<String>,
     /// The last valid set of files, shared by clones. Locked only to clone or replace it.
     loaded: Arc<Mutex<Option<Arc<Loaded>>>>,
 }
@@ -47,23 +48,30 @@ impl Tls {
 
     /// Trusts the CA certificates in this file instead of the system's.
     pub fn ca_file(self, path: impl Into<PathBuf>) -> Tls {
-        Tls::with(Files { ca: Some(path.into()), ..self.files })
+        Tls::with(Files { ca: Some(path.into()), ..self.files }, self.server_name)
     }
 
     /// Presents a client certificate, which may be followed by its intermediate CAs. The key is
     /// RSA, ECDSA or Ed25519, in unencrypted PKCS#1, SEC1 or PKCS#8. Both may be in one file.
     pub fn identity_files(self, certificate: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Tls {
-        Tls::with(Files { identity: Some((certificate.into(), key.into())), ..self.files })
+        let identity = Some((certificate.into(), key.into()));
+        Tls::with(Files { identity, ..self.files }, self.server_name)
     }
 
     /// Accepts any server certificate. Use it only for tests, because an attacker on the network
     /// can then impersonate the server and read passwords.
     pub fn insecure_skip_verify(self) -> Tls {
-        Tls::with(Files { skips_verification: true, ..self.files })
+        Tls::with(Files { skips_verification: true, ..self.files }, self.server_name)
     }
 
-    fn with(files: Files) -> Tls {
-        Tls { files, loaded: Arc::default() }
+    /// Requires server certificates for this DNS name or IP address instead of each endpoint's
+    /// host.
+    pub fn server_name(self, name: impl Into<String>) -> Tls {
+        Tls { server_name: Some(name.into()), ..self }
+    }
+
+    fn with(files: Files, server_name: Option<String>) -> Tls {
+        Tls { files, server_name, loaded: Arc::default() }
     }
 
     /// Returns the configuration for the current files, or else the last valid one.
@@ -97,8 +105,8 @@ pub(crate) struct Connector {
 }
 
 impl Connector {
-    /// Checks the files. The server's certificate must be valid for the host in `uri` or, as in
-    /// etcd's client, for the file name of `socket` without a port.
+    /// Checks the files. The server's certificate must be valid for [`Tls::server_name`], or else
+    /// for the host in `uri` or, as in etcd's client, the file name of `socket` without a port.
     pub(crate) fn new(
         tls: Tls,
         endpoint: &str,
@@ -109,7 +117,12 @@ impl Connector {
         let file_name = file_name.map(|name| name.rsplit_once(':').map_or(name, |(host, _)| host));
         let parse =
             |host: &str| ServerName::try_from(host.trim_matches(['[', ']']).to_owned()).ok();
-        let server_name = file_name.and_then(parse).or_else(|| parse(uri.host()?));
+        let server_name = match &tls.server_name {
+            Some(name) => Some(parse(name).ok_or_else(|| Error::Options {
+                message: format!("the TLS server name {name:?} is not a DNS name or an IP address"),
+            })?),
+            None => file_name.and_then(parse).or_else(|| parse(uri.host()?)),
+        };
         let server_name = server_name.ok_or_else(|| Error::Endpoint {
             endpoint: endpoint.to_owned(),
             reason: "TLS needs a host that is a DNS name or an IP address".into(),

@@ -20,11 +20,6 @@ pub(crate) struct RareFlags {
     /// Accepted without effect
     #[arg(long, global = true, hide = true, num_args = 0..=1, require_equals = true,
         default_missing_value = "true", value_parser = parse_bool)]
-    insecure_discovery: Option<bool>,
-
-    /// Accepted without effect
-    #[arg(long, global = true, hide = true, num_args = 0..=1, require_equals = true,
-        default_missing_value = "true", value_parser = parse_bool)]
     debug: Option<bool>,
 
     /// Accepted without effect; only the server limits a request

@@ -100,11 +100,11 @@ fn variables_of_etcdctl_are_honoured_or_named() {
         let empty = run("get a", &[("ETCDCTL_COMMAND_TIMEOUT", ""), ("ETCDCTL_HEX", "")]);
         assert_eq!(stdout(&empty), "a\n1\n");
 
-        let ignored = run("get a", &[("ETCDCTL_DISCOVERY_SRV", "a"), ("ETCDCTL_DEBUG", "true")]);
+        let ignored = run("get a", &[("ETCDCTL_UNKNOWN", "a"), ("ETCDCTL_DEBUG", "true")]);
         assert_eq!(stdout(&ignored), "a\n1\n");
         assert_eq!(
             stderr(&ignored),
-            "Warning: ignoring unsupported environment variables: ETCDCTL_DEBUG, ETCDCTL_DISCOVERY_SRV\n"
+            "Warning: ignoring unsupported environment variables: ETCDCTL_DEBUG, ETCDCTL_UNKNOWN\n"
         );
         let wrong = run("get a", &[("ETCDCTL_COMMAND_TIMEOUT", "soon")]);
         assert!(

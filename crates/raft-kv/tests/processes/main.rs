@@ -23,6 +23,7 @@ mod conformance_of_auth;
 mod conformance_of_gateway;
 mod conformance_of_members;
 mod console;
+mod discovery;
 mod draining;
 mod etcd_names;
 mod etcdctl;

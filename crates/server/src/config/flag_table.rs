@@ -98,7 +98,8 @@ impl Flag {
     }
 }
 
-const NO_DISCOVERY: &str = "discovery is not supported: list the members in --initial-cluster";
+const NO_DISCOVERY: &str =
+    "discovery through another cluster is not supported: use --initial-cluster or DNS SRV records";
 
 /// All flags, in the order of the help text.
 pub static FLAGS: &[Flag] = &[
@@ -147,6 +148,16 @@ pub static FLAGS: &[Flag] = &[
         "initial-cluster-token",
         "etcd-cluster",
         "token that gives clusters with the same peer URLs different IDs",
+    ),
+    served(
+        "discovery-srv",
+        "",
+        "domain whose DNS SRV records list the initial members; used at the first start",
+    ),
+    served(
+        "discovery-srv-name",
+        "",
+        "suffix of the SRV service name, for clusters that share a domain",
     ),
     served(
         "join",
@@ -383,8 +394,6 @@ pub static FLAGS: &[Flag] = &[
     refused("discovery", NO_DISCOVERY),
     refused("discovery-token", NO_DISCOVERY),
     refused("discovery-endpoints", NO_DISCOVERY),
-    refused("discovery-srv", NO_DISCOVERY),
-    refused("discovery-srv-name", NO_DISCOVERY),
     ignored("discovery-fallback", "exit").of(ValueType::OneOf(&["exit"])),
     ignored("discovery-proxy", ""),
     ignored("discovery-dial-timeout", "2s").of(ValueType::Duration),

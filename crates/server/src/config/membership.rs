@@ -2,6 +2,7 @@
 
 use crate::config::addresses::PeerAddresses;
 use crate::config::cluster::{Cluster, Join, label, peer_urls, voter};
+use crate::config::discovery::{self, Discovery};
 use crate::config::error::ConfigError;
 use crate::config::flags::Flags;
 use crate::config::identity;
@@ -86,13 +87,16 @@ fn join(given: &Flags, name: &str) -> Result<Option<Join>, ConfigError> {
         };
         let urls: Result<_, _> = given.value("join").split_terminator(',').map(url).collect();
         urls.map_err(|error| ConfigError::Url { flag: "join", error })?
-    } else if given.value("initial-cluster-state") == "existing" {
+    } else if given.value("initial-cluster-state") != "existing" {
+        return Ok(None);
+    } else if given.value("discovery-srv").is_empty() {
         let mut members = initial_cluster(given, name, &own)?;
         own = own_entry(&members, name)?.to_vec();
         members.remove(name);
         members.into_values().flatten().collect()
     } else {
-        return Ok(None);
+        // Discovery fills in the URLs.
+        Vec::new()
     };
     let request = JoinRequest { adds, replaces, ..Join::request(name, &own) };
     Ok(Some(Join { urls, request }))
@@ -102,6 +106,7 @@ fn join(given: &Flags, name: &str) -> Result<Option<Join>, ConfigError> {
 #[derive(Default)]
 pub struct Membership {
     pub join: Option<Join>,
+    pub discovery: Option<Discovery>,
     pub cluster: Cluster,
     pub addresses: PeerAddresses,
     pub urls_to_compare: Option<(Vec<Url>, Vec<Url>)>,
@@ -113,11 +118,19 @@ pub fn read_membership(
     data_dir: &Path,
     warnings: &mut Vec<String>,
 ) -> Result<Membership, ConfigError> {
-    let flags = initial(given, name).ok().map(|(flags, _)| flags);
+    let discovery = match discovery::domain(given)? {
+        Some(domain) => Some(Discovery::new(given, domain, advertised(given)?)),
+        None => None,
+    };
+    let flags = initial(given, name).ok().filter(|_| discovery.is_none()).map(|(flags, _)| flags);
     let stored = match stored_cluster(given, flags.as_ref(), data_dir, warnings) {
         Some(Stored::Complete(stored)) => stored,
-        Some(Stored::Partial(partial)) => return ask_peers(given, name, &partial),
+        Some(Stored::Partial(partial)) => return ask_peers(given, name, &partial, discovery),
+        None if discovery.is_some() => {
+            return Ok(Membership { join: join(given, name)?, discovery, ..Membership::default() });
+        }
         None => {
+            discovery::check_without_domain(given)?;
             let join = join(given, name)?;
             let is_added = join.as_ref().is_some_and(|join| join.request.adds);
             let (cluster, urls_to_compare) =
@@ -132,7 +145,7 @@ pub fn read_membership(
     let is_first = stored.first.iter().any(|member| member.id == stored.own.into());
     if !is_first || !given.value("join").is_empty() {
         check_not_new_member(given, &stored, name)?;
-    } else if !is_as_founded {
+    } else if !is_as_founded && discovery.is_none() {
         warnings.push(format!(
             "the IDs derived from --initial-cluster and --initial-cluster-token apply to the first \
              start only: the data directory belongs to member {} of cluster {}",
@@ -188,8 +201,14 @@ fn stored_cluster(
     stored
 }
 
-/// Prepares a request for the member list, to every address that the flags or the log have.
-fn ask_peers(given: &Flags, name: &str, partial: &Cluster) -> Result<Membership, ConfigError> {
+/// Prepares a request for the member list, to every address that the flags or the log have. DNS is
+/// used only if they have none.
+fn ask_peers(
+    given: &Flags,
+    name: &str,
+    partial: &Cluster,
+    discovery: Option<Discovery>,
+) -> Result<Membership, ConfigError> {
     let addresses = addresses_with_hints(given, name, partial);
     let mut urls = join(given, name)?.map_or_else(Vec::new, |join| join.urls);
     let others = partial.known.present().filter(|member| member.id != partial.own.into());
@@ -201,8 +220,9 @@ fn ask_peers(given: &Flags, name: &str, partial: &Cluster) -> Result<Membership,
             urls.push(url);
         }
     }
+    let discovery = discovery.filter(|_| urls.is_empty());
     let join = Some(Join { urls, request: Join::request(name, &advertised(given)?) });
-    Ok(Membership { join, addresses, ..Membership::default() })
+    Ok(Membership { join, discovery, addresses, ..Membership::default() })
 }
 
 /// Checks that a member does not start under the name of another one, as it does when two

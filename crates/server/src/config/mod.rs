@@ -3,6 +3,7 @@
 mod addresses;
 pub(crate) mod backup;
 pub mod cluster;
+mod discovery;
 mod error;
 mod file;
 mod flag_names;
@@ -22,6 +23,7 @@ mod typed_values;
 pub mod urls;
 
 pub use addresses::PeerAddresses;
+pub(crate) use discovery::Discovery;
 pub use error::ConfigError;
 pub use http::HttpConfig;
 pub(crate) use http::origin_of;

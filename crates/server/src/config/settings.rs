@@ -4,6 +4,7 @@ use crate::auth::{AuthSettings, TokenKind};
 use crate::config::addresses::PeerAddresses;
 use crate::config::backup::{BackupConfig, backup_config};
 use crate::config::cluster::{Cluster, Join};
+use crate::config::discovery::Discovery;
 use crate::config::error::ConfigError;
 use crate::config::flags::Flags;
 use crate::config::http::HttpConfig;
@@ -54,6 +55,8 @@ pub struct Config {
     pub cluster: Cluster,
     /// The request by which the start finds out the cluster, if neither the flags nor the data directory tell it.
     pub join: Option<Join>,
+    /// The DNS lookup that completes `cluster` and `join`, if the data directory cannot.
+    pub(crate) discovery: Option<Discovery>,
     /// The addresses at which members are reached.
     pub addresses: PeerAddresses,
     /// This member's URLs in `--initial-cluster` and in `--initial-advertise-peer-urls`, if only a resolver
@@ -144,7 +147,7 @@ impl Config {
         let (heartbeat, election) = intervals(given)?;
         let data_dir = Config::data_dir_of(given);
         let mut warnings = Vec::new();
-        let Membership { join, cluster, mut addresses, urls_to_compare } =
+        let Membership { join, discovery, cluster, mut addresses, urls_to_compare } =
             read_membership(given, &name, &data_dir, &mut warnings)?;
         addresses.dialer.tls = credentials(given, Side::Peers, &mut warnings)?;
         let request_bytes_max = request_bytes_max(given, &mut warnings)?;
@@ -166,6 +169,7 @@ impl Config {
             auth: AuthSettings::of_flags(given, &mut warnings).map_err(ConfigError::Conflict)?,
             cluster,
             join,
+            discovery,
             addresses,
             urls_to_compare,
             warnings,

@@ -17,6 +17,8 @@ use tokio::net::TcpStream;
 pub struct Dialer {
     /// This member's peer certificates, if it has any.
     pub tls: Option<Arc<Credentials>>,
+    /// The name that peer certificates must have instead of the dialled host.
+    pub server_name: Option<String>,
 }
 
 impl Dialer {
@@ -39,7 +41,9 @@ impl Dialer {
     async fn secure(&self, socket: Socket, url: &Url) -> Result<Socket, String> {
         match &self.tls {
             _ if !url.is_tls() => Ok(socket),
-            Some(credentials) => credentials.connect(socket, url.host()).await,
+            Some(credentials) => {
+                credentials.connect(socket, self.server_name.as_deref().unwrap_or(url.host())).await
+            }
             None => Err("it uses TLS, and this member has no --peer-cert-file".to_owned()),
         }
     }

@@ -1,6 +1,7 @@
 //! The process of a member: how it starts, runs and stops.
 
 pub mod data_dir;
+mod discovery;
 pub mod exclusion;
 mod foreign_files;
 mod join;

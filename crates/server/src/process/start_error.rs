@@ -46,6 +46,8 @@ pub enum StartError {
     },
     /// `--initial-cluster-state existing` without data, and without other members to ask.
     NothingThere(PathBuf),
+    /// DNS does not list the members. The text says why.
+    Discovery(String),
     /// The cluster does not take this member, or does not answer. The text says why.
     Join(String),
     /// The cluster knows another log of this member. The text says what to do.
@@ -103,6 +105,7 @@ impl fmt::Display for StartError {
                  --data-dir",
                 path.display()
             ),
+            StartError::Discovery(why) => write!(f, "--discovery-srv failed: {why}"),
             StartError::Join(why) => write!(f, "cannot join the cluster: {why}"),
             StartError::Excluded(why) => f.write_str(why),
             StartError::Removed(path) => write!(

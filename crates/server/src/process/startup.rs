@@ -24,7 +24,7 @@ use crate::process::lock::DataDirLock;
 use crate::process::open_data::open_data;
 use crate::process::running::{Loss, Running};
 use crate::process::start_error::StartError;
-use crate::process::{exclusion, foreign_files, join, members, moving, new_cluster};
+use crate::process::{discovery, exclusion, foreign_files, join, members, moving, new_cluster};
 use crate::threads::backup::BackupThread;
 use crate::threads::checkpoints::CheckpointThread;
 use crate::threads::disk::{self, DiskHandle};
@@ -151,6 +151,13 @@ fn prepare(
 ) -> Result<Option<(Listeners, FileBudget)>, StartError> {
     lock.take_if_used()?;
     check_data_dir(config, cancelled)?;
+    // Before the ports are bound, because other founders wait for a port that is not served yet.
+    if let Some(pending) = config.discovery.take() {
+        match unless_cancelled(discovery::discover(&pending, config), cancelled)? {
+            Some(result) => result.map_err(StartError::Discovery)?,
+            None => return Ok(None),
+        }
+    }
     let listeners = Listeners::bind(config)?;
     let files = FileBudget::new(config.network_threads, config.cluster.known.all.len())
         .map_err(StartError::OpenFiles)?;

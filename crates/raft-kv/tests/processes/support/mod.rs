@@ -7,6 +7,7 @@ pub mod comparison;
 pub mod http1;
 pub mod http2;
 pub mod kv;
+pub mod name_server;
 pub mod network;
 pub mod peer;
 pub mod pki;
