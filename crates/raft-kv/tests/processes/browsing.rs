@@ -59,9 +59,14 @@ fn commands_show_folders_sizes_matches_and_versions() {
         store.compact(6, false).await.unwrap();
         assert_prints(&client(&cluster, "history a/port").await, true, &["8080", "is compacted"]);
         assert_prints(&client(&cluster, "ls --at 5").await, false, &["has been compacted"]);
+    });
+}
 
-        // More than one page, and a namespace.
-        let inner = store.namespace("n/");
+#[test]
+fn commands_read_all_pages_and_a_namespace_hides_its_prefix() {
+    block_on(async {
+        let cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
+        let inner = Client::new(cluster.endpoints()).unwrap().namespace("n/");
         for first in (0..1100).step_by(100) {
             let puts = (first..first + 100).map(|n| Put::new(format!("{n:04}"), ""));
             inner.txn(puts.fold(Txn::new(), Txn::then)).await.unwrap();

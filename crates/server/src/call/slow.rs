@@ -31,7 +31,7 @@ pub enum Stage {
     Write,
     /// A quorum.
     Read,
-    /// Its turn, or its client: to send the rest of the request, or to take earlier responses.
+    /// A turn behind other requests, or a client that sends or reads slowly.
     Queue,
     /// The reading of keys and the encoding of its response.
     Apply,

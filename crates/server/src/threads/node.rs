@@ -126,8 +126,7 @@ pub async fn run(
         ports.watchdog.note_turn(now - started);
         measure_turn(&event_loop, began, now.into_std());
         note_leader(event_loop.replica(), &ports, &mut leader);
-        let longest = event_loop.longest_turn().as_micros() as u64;
-        ports.longest_turn.store(longest, Ordering::Relaxed);
+        ports.longest_turn.store(event_loop.longest_turn().as_micros() as u64, Ordering::Relaxed);
     }
 }
 
