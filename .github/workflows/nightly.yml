@@ -16,7 +16,7 @@ jobs:
       fail-fast: false
       matrix:
         part: [sim, consensus, models, faults, planted, fuzz, upgrade, snapshots, backup, clients,
-          patroni, kubernetes, chart, space, release, bench, deps]
+          patroni, kubernetes, chart, packages, space, release, bench, deps]
     steps:
       - uses: actions/checkout@v4
         with:

@@ -25,6 +25,7 @@ const NOT_IN_ETCDCTL: &[&str] = &[
     "top",
     "log-level",
     "bench",
+    "man",
 ];
 
 const IN_ETCDUTL: &[&str] = &["snapshot", "hashkv", "version", "completion"];

@@ -8,6 +8,7 @@ mod doctor;
 mod etcd_tools;
 mod inspect;
 mod kv_hash;
+mod man;
 mod playground;
 mod recover;
 #[cfg(test)]
@@ -67,6 +68,8 @@ enum Command {
     Backup(backup::Command),
     /// Write the keys of a prefix back as they were at a time or a revision
     Undelete(cli::Undelete),
+    /// Write the man pages of all commands into a directory
+    Man(man::Options),
     #[command(flatten)]
     Browse(cli::BrowseCommand),
     #[command(flatten)]
@@ -130,6 +133,7 @@ impl Program {
             Command::Backup(command) => backup::run(command, &global),
             Command::Undelete(options) => cli::undelete(&options, &global, backup::read_archive),
             Command::Browse(command) => cli::browse(command, &global),
+            Command::Man(options) => man::run(&options, grammar),
             Command::Client(command) => cli::run(command, &global, grammar),
         }
     }
