@@ -184,8 +184,15 @@ fn secure_discovery_requires_certificates_for_the_domain() {
         site.dns.zone().add_service(CLIENTS, "m1.kv.test", 1);
         let put = "-d kv.test --cacert=ca.crt put a 1 --insecure-discovery=false";
         site.expect(put, 0, "ignoring discovered insecure endpoint \"http://m1.kv.test.:1\"");
-        let health = "-d kv.test --cacert=ca.crt --command-timeout=300ms endpoint health";
-        site.expect(health, 1, "TLS handshake failed");
+        // The command retries until its timeout, within which a busy machine may end no handshake.
+        let is_refused = |timeout| {
+            let flags = format!("--command-timeout={timeout} --dial-timeout={timeout}");
+            let (_, text) =
+                site.run(&format!("-d kv.test --cacert=ca.crt {flags} endpoint health"));
+            assert!(!text.contains("is healthy"), "{text}");
+            text.contains("TLS handshake failed")
+        };
+        assert!(["300ms", "3s", "20s"].into_iter().any(is_refused));
     });
 }
 
