@@ -1,0 +1,80 @@
+// Reads and changes users and roles.
+
+import { fromBase64 } from "../lib/bytes.js";
+import { isSingleKey, NO_END, rangeFields, singleKey } from "../lib/ranges.js";
+import { storeCredentials } from "./credentials.js";
+import { read, write } from "./endpoints.js";
+import { repeated } from "./http.js";
+
+/** @import { KeyRange } from "../lib/ranges.js" */
+/** @import { Json } from "./http.js" */
+
+/**
+ * `stored` is the range as the role has it, which a revocation must repeat exactly.
+ * @typedef {KeyRange & { type: string, stored: object }} Permission
+ */
+
+/** @param {Json} permission @returns {Permission} */
+function toPermission({ key, range_end, permType = "READ" }) {
+  const [first, end] = [fromBase64(key), fromBase64(range_end)];
+  const range = end
+    ? { key: first === "\0" && end === "\0" ? "" : first, end: end === "\0" ? NO_END : end }
+    : singleKey(first);
+  return { ...range, type: permType, stored: { key, range_end } };
+}
+
+/** Gets a token, and uses it from then on. @param {string} name @param {string} password */
+export async function logIn(name, password) {
+  storeCredentials(name, (await read("auth/authenticate", { name, password })).token);
+}
+
+/** @param {AbortSignal} [signal] */
+export const isAuthEnabled = async (signal) =>
+  Boolean((await read("auth/status", {}, signal)).enabled);
+
+/** @param {AbortSignal} [signal] */
+export const userNames = async (signal) =>
+  repeated((await read("auth/user/list", {}, signal)).users, String);
+
+/** @param {AbortSignal} [signal] */
+export const roleNames = async (signal) =>
+  repeated((await read("auth/role/list", {}, signal)).roles, String);
+
+/** @param {string} name @param {AbortSignal} [signal] */
+export const rolesOf = async (name, signal) =>
+  repeated((await read("auth/user/get", { name }, signal)).roles, String);
+
+/** @param {string} role @param {AbortSignal} [signal] */
+export const permissionsOf = async (role, signal) =>
+  repeated((await read("auth/role/get", { role }, signal)).perm, toPermission);
+
+/** @param {string} name @param {string} password */
+export const addUser = (name, password) => write("auth/user/add", { name, password });
+
+/** @param {string} name */
+export const deleteUser = (name) => write("auth/user/delete", { name });
+
+/** @param {string} name @param {string} password */
+export const changePassword = (name, password) => write("auth/user/changepw", { name, password });
+
+/** @param {string} user @param {string} role */
+export const grantRole = (user, role) => write("auth/user/grant", { user, role });
+
+/** @param {string} name @param {string} role */
+export const revokeRole = (name, role) => write("auth/user/revoke", { name, role });
+
+/** @param {string} name */
+export const addRole = (name) => write("auth/role/add", { name });
+
+/** @param {string} role */
+export const deleteRole = (role) => write("auth/role/delete", { role });
+
+/** @param {string} name @param {string} permType @param {KeyRange} range */
+export function grantPermission(name, permType, range) {
+  const fields = isSingleKey(range) ? { key: btoa(range.key) } : rangeFields(range);
+  return write("auth/role/grant", { name, perm: { permType, ...fields } });
+}
+
+/** @param {string} role @param {Permission} permission */
+export const revokePermission = (role, permission) =>
+  write("auth/role/revoke", { role, ...permission.stored });

@@ -1,0 +1,150 @@
+// Reads the state and the load of members.
+
+import { fromBase64 } from "../lib/bytes.js";
+import { read } from "./endpoints.js";
+import { number, repeated } from "./http.js";
+
+/** @import { Endpoint } from "./endpoints.js" */
+/** @import { Json } from "./http.js" */
+/** @typedef {ReturnType<typeof toOverview>} Overview */
+/** @typedef {ReturnType<typeof toPeer>} Peer */
+/** @typedef {ReturnType<typeof toDurations>} Durations */
+/** @typedef {ReturnType<typeof toMemberStatus>} MemberStatus */
+/** @typedef {ReturnType<typeof toEvent>} LogEvent */
+/** @typedef {ReturnType<typeof toSlowRequest>} SlowRequest */
+/** @typedef {ReturnType<typeof toLoad>} Load */
+
+/** @param {Json} peer */
+const toPeer = (peer) => ({
+  id: String(peer.id),
+  name: String(peer.name ?? ""),
+  clientUrls: repeated(peer.client_urls, String),
+  isVoter: Boolean(peer.is_voter),
+  isConnected: Boolean(peer.is_connected),
+  version: String(peer.version ?? ""),
+});
+
+/** @param {Json} durations */
+const toDurations = (durations = {}) => ({
+  count: number(durations.count),
+  bounds: repeated(durations.bounds, number),
+  counts: repeated(durations.counts, number),
+});
+
+/** @param {Json} backup */
+const toBackup = (backup = {}) => ({
+  state: String(backup.state ?? "OFF"),
+  url: String(backup.url ?? ""),
+  error: String(backup.error ?? ""),
+  archivedRevision: number(backup.archived_revision),
+  lagMilliseconds: number(backup.lag_milliseconds),
+  gapAfter: number(backup.gap_after_revision),
+  gapBefore: number(backup.gap_before_revision),
+});
+
+/** @param {Json} overview */
+const toOverview = (overview) => ({
+  clusterId: String(overview.header.cluster_id),
+  memberId: String(overview.header.member_id),
+  revision: number(overview.header.revision),
+  term: number(overview.header.raft_term),
+  user: fromBase64(overview.user),
+  nowMilliseconds: number(overview.now_milliseconds),
+  startSecond: number(overview.start_second),
+  leader: String(overview.leader ?? ""),
+  members: repeated(overview.members, toPeer),
+  alarms: repeated(overview.alarms, (alarm) => ({
+    memberId: String(alarm.member_id ?? 0),
+    type: String(alarm.type),
+    advice: String(alarm.advice ?? ""),
+  })),
+  keys: number(overview.keys),
+  leases: number(overview.leases),
+  watchers: number(overview.watchers),
+  compactRevision: number(overview.compact_revision),
+  storeBytes: number(overview.store_bytes),
+  quotaBytes: number(overview.quota_bytes),
+  residentBytes: number(overview.resident_bytes),
+  memoryLimitBytes: number(overview.memory_limit_bytes),
+  diskFreeBytes: number(overview.disk_free_bytes),
+  requests: toDurations(overview.requests),
+  failedRequests: number(overview.failed_requests),
+  syncs: toDurations(overview.syncs),
+  backup: toBackup(overview.backup),
+  certificates: repeated(overview.certificates, (certificate) => ({
+    flag: String(certificate.flag),
+    subject: String(certificate.subject ?? ""),
+    expirySecond: number(certificate.expiry_second),
+  })),
+});
+
+/** @param {Json} member */
+const toMemberStatus = (member) => ({
+  id: String(member.id),
+  state: String(member.state ?? "JOINING"),
+  /** The member responds to the member that was called. */
+  responds: Boolean(member.lag),
+  lagEntries: number(member.lag?.entries),
+  lagBytes: number(member.lag?.bytes),
+  /** The time until it has caught up; absent if it comes no closer. */
+  milliseconds: member.lag?.milliseconds ? number(member.lag.milliseconds) : undefined,
+});
+
+/** @param {Json} event */
+const toEvent = (event) => ({
+  milliseconds: number(event.milliseconds),
+  level: String(event.level),
+  message: String(event.message),
+  fields: String(event.fields ?? ""),
+});
+
+/** @param {Json} slow */
+const toSlowRequest = (slow) => ({
+  milliseconds: number(slow.milliseconds),
+  method: String(slow.method),
+  client: String(slow.client ?? ""),
+  user: fromBase64(slow.user),
+  key: fromBase64(slow.key),
+  code: String(slow.code ?? ""),
+  cause: String(slow.cause ?? ""),
+  parts: ["disk", "quorum", "queue", "apply"].map((name) => ({
+    name,
+    milliseconds: number(slow[`${name}_milliseconds`]),
+  })),
+});
+
+/** Converts a row to rates per second. @param {Json} load @param {number} seconds */
+const toLoad = (load, seconds) => ({
+  name: fromBase64(load.name),
+  isOthers: Boolean(load.is_others),
+  requests: number(load.requests) / seconds,
+  receivedBytes: number(load.received_bytes) / seconds,
+  sentBytes: number(load.sent_bytes) / seconds,
+  watchers: number(load.watchers),
+});
+
+/** @param {Endpoint} endpoint @param {AbortSignal} [signal] */
+export async function overview(endpoint, signal) {
+  return toOverview(await endpoint.call("raftkv/monitor/overview", {}, signal));
+}
+
+/** Returns the state and the lag of all members. @param {AbortSignal} signal */
+export async function memberStatuses(signal) {
+  return repeated((await read("raftkv/members/status", {}, signal)).members, toMemberStatus);
+}
+
+/** Returns a member's last log lines and slow requests. @param {Endpoint} endpoint @param {AbortSignal} signal */
+export async function events(endpoint, signal) {
+  const response = await endpoint.call("raftkv/monitor/events", {}, signal);
+  const slowRequests = repeated(response.slow_requests, toSlowRequest);
+  return { events: repeated(response.events, toEvent), slowRequests };
+}
+
+/** Counts a member's requests for two seconds. @param {Endpoint} endpoint @param {number} depth @param {AbortSignal} signal */
+export async function top(endpoint, depth, signal) {
+  const response = await endpoint.call("raftkv/monitor/top", { milliseconds: 2000, depth }, signal);
+  /** @param {Json[]} rows */
+  const rates = (rows) => repeated(rows, (row) => toLoad(row, number(response.microseconds) / 1e6));
+  const { clients, users, prefixes } = response;
+  return { clients: rates(clients), users: rates(users), prefixes: rates(prefixes) };
+}

@@ -1,0 +1,100 @@
+// The figures at the top of the cluster's page, and the problems that need an operator.
+
+import { current, memberName, members } from "../../cluster/state.js";
+import { h } from "../../lib/dom.js";
+import {
+  capitalize,
+  dateTime,
+  hexId,
+  integer,
+  percent,
+  plural,
+  size,
+  span,
+} from "../../lib/format.js";
+import { nameText } from "../../ui/text.js";
+import { meter, muted, notice, stat } from "../../ui/widgets.js";
+
+/** These match the points from which a member's log warns. */
+const QUOTA_WARNING_SHARE = 0.8;
+const CERTIFICATE_WARNING_SECONDS = 30 * 86400;
+
+const BACKUP_WARNING_MILLISECONDS = 60_000;
+
+export function clusterFacts() {
+  const { clusterId, term } = current();
+  return muted("Cluster ", h("span", "mono", hexId(clusterId)), ` · term ${integer(term)}`);
+}
+
+export function summary() {
+  const { keys, revision, watchers, leases } = current();
+  const reached = members().flatMap((member) => member.overview ?? []);
+  const allWatchers = reached.length ? reached.reduce((n, it) => n + it.watchers, 0) : watchers;
+  return h(
+    "div",
+    "stats",
+    stat("Keys", integer(keys), `at revision ${integer(revision)}`),
+    storeStat(),
+    stat("Watchers", integer(allWatchers), `and ${plural(leases, "lease")}`),
+    backupStat(),
+    certificateStat(),
+  );
+}
+
+export function problems() {
+  const { alarms, backup } = current();
+  /** @param {string} title @param {string} text */
+  const message = (title, text) => [
+    h("strong", "", nameText(title)),
+    " ",
+    nameText(capitalize(text)),
+  ];
+  const gap = `revisions between ${backup.gapAfter} and ${backup.gapBefore} cannot be restored.`;
+  return [
+    alarms.map(({ type, memberId, advice }) => {
+      return notice("bad", message(`${type} at ${memberName(memberId)}.`, advice));
+    }),
+    backup.state === "FAILING" && notice("bad", message("The backup fails.", backup.error)),
+    backup.gapBefore > 0 && notice("warn", message("The backup has a gap.", gap)),
+  ];
+}
+
+function storeStat() {
+  const { storeBytes, quotaBytes } = current();
+  if (!quotaBytes) return stat("Store size", size(storeBytes), "no quota");
+  const share = storeBytes / quotaBytes;
+  const tone = share >= 1 ? "bad" : share >= QUOTA_WARNING_SHARE ? "warn" : "";
+  const detail = [`${percent(share)} of ${size(quotaBytes)}`, meter([tone || "accent", share])];
+  return stat("Store size", size(storeBytes), detail, tone);
+}
+
+function backupStat() {
+  const { state, lagMilliseconds, archivedRevision } = current().backup;
+  if (state === "OFF") return stat("Backup", "Off", "set --backup-url");
+  if (state === "STANDBY") return stat("Backup", "Unknown", "only the leader reports it");
+  if (state === "STARTING")
+    return stat("Backup", "Starting", "new writes are not safe yet", "warn");
+  const age = lagMilliseconds < 1000 ? "Up to date" : `${span(lagMilliseconds / 1000)} old`;
+  if (state === "FAILING") return stat("Backup", "Failing", age.toLowerCase(), "bad");
+  const tone = lagMilliseconds > BACKUP_WARNING_MILLISECONDS ? "warn" : "";
+  return stat("Backup", age, `to revision ${integer(archivedRevision)}`, tone);
+}
+
+/** Shows the certificate that expires first. */
+function certificateStat() {
+  const all = members().flatMap(({ name, overview }) =>
+    (overview?.certificates ?? []).map((certificate) => ({ ...certificate, name })),
+  );
+  const first = all.sort((a, b) => a.expirySecond - b.expirySecond).at(0);
+  if (!first) return stat("Certificates", "None", "no certificate files");
+  const left = first.expirySecond - current().nowMilliseconds / 1000;
+  const title = `${first.subject}, until ${dateTime(first.expirySecond * 1000)}`;
+  const detail = h("span", { title }, nameText(`--${first.flag} of ${first.name}`));
+  if (left <= 0) return stat("Certificates", "Expired", detail, "bad");
+  return stat(
+    "Certificates",
+    `${span(left)} left`,
+    detail,
+    left < CERTIFICATE_WARNING_SECONDS ? "warn" : "",
+  );
+}

@@ -1,0 +1,164 @@
+// Creates, edits and restores a key. Each write shows its diff first, and is a compare-and-swap.
+
+import { get, putIfUnchanged } from "../../api/keys.js";
+import {
+  escapeKey,
+  fromHex,
+  fromText,
+  isPlainText,
+  toHex,
+  toText,
+  unescapeKey,
+} from "../../lib/bytes.js";
+import { h, update } from "../../lib/dom.js";
+import { integer } from "../../lib/format.js";
+import { isJson } from "../../lib/json.js";
+import { openDialog, openLoadedDialog } from "../../ui/dialog.js";
+import { navigate } from "../../ui/router.js";
+import { keyText } from "../../ui/text.js";
+import { errorNotice, field, notice, segmented, textInput } from "../../ui/widgets.js";
+import { diffView } from "./diff-view.js";
+import { openLink } from "./links.js";
+
+/** @import { KeyValue } from "../../api/keys.js" */
+/** @import { Bytes } from "../../lib/bytes.js" */
+/** @import { Step } from "../../ui/dialog.js" */
+
+/** A write that awaits its confirmation. `seen` is the key as its diff shows it. @typedef {{ key: Bytes, value: Bytes, seen?: KeyValue, warning?: Node, back?: () => Step }} Write */
+
+/** @param {Bytes} prefix */
+export function createKey(prefix) {
+  const name = textInput({ class: "mono", value: escapeKey(prefix) });
+  const input = valueInput("");
+  /** @type {Step} */
+  const step = {
+    title: "New key",
+    isWide: true,
+    body: [
+      field("Key", name, "Write \\xNN for any byte, and \\\\ for a backslash."),
+      input.element,
+    ],
+    confirm: "Review",
+    action: async () => {
+      const [key, value] = [unescapeKey(name.value), input.read()];
+      const seen = await get(key, 0);
+      const warning = seen && notice("warn", "This key exists. Saving replaces its value.");
+      return review({ key, value, seen, warning, back: () => step });
+    },
+  };
+  openDialog(step);
+  name.selectionStart = name.value.length;
+}
+
+/** @param {KeyValue} seen */
+export function editKey(seen) {
+  const input = valueInput(seen.value);
+  /** @type {Step} */
+  const step = {
+    title: "Edit key",
+    isWide: true,
+    body: [h("p", "", keyText(seen.key)), input.element],
+    confirm: "Review",
+    action: async () => {
+      const value = input.read();
+      const breaksJson = isJson(seen.value) && !isJson(value);
+      const warning = breaksJson ? notice("warn", "The value is no longer valid JSON.") : undefined;
+      return review({ key: seen.key, value, seen, warning, back: () => step });
+    },
+  };
+  openDialog(step);
+}
+
+/** Writes an earlier value as a new version. @param {KeyValue} version */
+export function restoreVersion({ key, value, modRevision }) {
+  const title = `Restore revision ${integer(modRevision)}`;
+  openLoadedDialog(title, async () => ({
+    ...review({ key, value, seen: await get(key, 0) }),
+    title,
+    confirm: "Restore",
+  }));
+}
+
+/** @param {Write} write @returns {Step} */
+function review(write) {
+  const { key, value, seen, warning, back } = write;
+  const condition = seen
+    ? `Saved only if the key is still at revision ${integer(seen.modRevision)}.`
+    : "Saved only if the key still does not exist.";
+  return {
+    title: "Review the change",
+    isWide: true,
+    body: [
+      warning,
+      h("p", "", keyText(key)),
+      diffView(seen?.value, value),
+      h("small", "", condition, seen?.lease && " It keeps its lease."),
+    ],
+    confirm: "Save",
+    back,
+    action: async () => {
+      if (!(await putIfUnchanged(key, value, seen))) return conflict(write, await get(key, 0));
+      if (!seen) navigate(openLink(key, false));
+      return "Saved";
+    },
+  };
+}
+
+/** Shows the other client's change, and offers to replace it. @param {Write} write @param {KeyValue | undefined} now @returns {Step} */
+function conflict(write, now) {
+  const event = now ? `changed at revision ${integer(now.modRevision)}` : "was deleted";
+  const warning = h(
+    "div",
+    "stack",
+    notice("warn", `Nothing was saved, because the key ${event} in the meantime.`),
+    h("h3", "", "The other change"),
+    diffView(write.seen?.value, now?.value),
+    h("h3", "", "Your value, compared with the current one"),
+  );
+  const step = review({ ...write, seen: now, warning });
+  return { ...step, title: "Conflict", confirm: "Overwrite", isDestructive: true };
+}
+
+/** A field for a value. Bytes that a text field would alter can be edited only as hex. @param {Bytes} initial */
+function valueInput(initial) {
+  const area = h("textarea", {
+    class: "mono",
+    rows: 14,
+    spellcheck: "false",
+    "aria-label": "Value",
+  });
+  const [tools, problem] = [h("div", "tools"), h("div", "problem")];
+  let isHex = false;
+  const read = () => (isHex ? fromHex(area.value) : fromText(area.value));
+  /** @param {Bytes} value @param {boolean} wantsHex */
+  const show = (value, wantsHex) => {
+    if (!wantsHex && !isPlainText(value)) {
+      throw new Error("This value has control characters or invalid UTF-8, so edit it as hex.");
+    }
+    isHex = wantsHex;
+    area.value = isHex ? toHex(value).replace(/(.{47}) /g, "$1\n") : toText(value);
+    update(problem);
+    update(
+      tools,
+      segmented(
+        "Edit as",
+        [
+          ["text", "Text"],
+          ["hex", "Hex"],
+        ],
+        isHex ? "hex" : "text",
+        choose,
+      ),
+    );
+  };
+  /** @param {string} format */
+  const choose = (format) => {
+    try {
+      show(read(), format === "hex");
+    } catch (error) {
+      update(problem, errorNotice(error));
+    }
+  };
+  show(initial, !isPlainText(initial));
+  return { element: h("div", "stack", tools, area, problem), read };
+}

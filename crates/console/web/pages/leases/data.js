@@ -1,0 +1,105 @@
+// Finds leases and locks, and keeps the details of those on the screen.
+
+import { Code, hasCode } from "../../api/http.js";
+import { find, get } from "../../api/keys.js";
+import { leaseIds, timeToLive } from "../../api/leases.js";
+import { readablePrefixes } from "../../cluster/access.js";
+import { hexId } from "../../lib/format.js";
+import { mapLimited } from "../../lib/lists.js";
+
+/** @import { Match } from "../../api/keys.js" */
+/** @import { Lease } from "../../api/leases.js" */
+/** @import { Bytes } from "../../lib/bytes.js" */
+/** The first claim holds the lock, and the others wait in this order. @typedef {{ name: Bytes, claims: Match[] }} Lock */
+
+const REFRESH_MILLISECONDS = 1500;
+/** The keys of a larger lease are fetched only once. */
+const REFRESHED_KEYS_MAX = 100;
+
+/** Returns the ids of all leases, or of those with a key that the user may read. @param {AbortSignal} signal */
+export async function listLeases(signal) {
+  const ids = await leaseIds(signal).catch(async (error) => {
+    if (!hasCode(error, Code.PERMISSION_DENIED)) throw error;
+    return [...new Set((await leasedKeys("^", signal)).map((match) => match.lease))];
+  });
+  return ids.sort();
+}
+
+/** Returns the locks and elections. A claim is a key `NAME/LEASE` with that lease. @param {AbortSignal} signal @returns {Promise<Lock[]>} */
+export async function findLocks(signal) {
+  const candidates = await leasedKeys("/-?[0-9a-f]{1,16}$", signal);
+  const claims = candidates.filter(({ key, lease }) => key.endsWith(`/${hexId(lease)}`));
+  const byName = Map.groupBy(claims, ({ key }) => key.slice(0, key.lastIndexOf("/")));
+  return Array.from(byName, ([name, queue]) => ({
+    name,
+    claims: queue.sort((a, b) => a.createRevision - b.createRevision),
+  }));
+}
+
+/** @param {string} pattern @param {AbortSignal} signal */
+async function leasedKeys(pattern, signal) {
+  const pages = [];
+  for await (const page of find(
+    readablePrefixes(),
+    { pattern, isRegex: true, onlyLeased: true },
+    10_000,
+    0,
+    signal,
+  )) {
+    pages.push(page.matches.filter((match) => match.lease));
+  }
+  return pages.flat();
+}
+
+/** The details that a view has asked for. `refresh` loads those, and forgets all others. */
+export class LeaseCache {
+  /** @type {Map<string, Lease & { loadedAt: number, areKeysHidden: boolean }>} */
+  #leases = new Map();
+  /** The values of claims, by revision. @type {Map<number, Bytes>} */
+  #values = new Map();
+  /** @type {Set<string>} */
+  #wantedLeases = new Set();
+  /** @type {Map<number, Bytes>} */
+  #wantedValues = new Map();
+
+  /** @param {string} id */
+  lease(id) {
+    this.#wantedLeases.add(id);
+    return this.#leases.get(id);
+  }
+
+  /** Returns the value of a claim, which in an election names the candidate. @param {Match} claim */
+  value({ key, modRevision, valueBytes }) {
+    if (valueBytes) this.#wantedValues.set(modRevision, key);
+    return this.#values.get(modRevision);
+  }
+
+  /** @param {AbortSignal} signal */
+  async refresh(signal) {
+    const [ids, claims] = [[...this.#wantedLeases], [...this.#wantedValues]];
+    this.#wantedLeases.clear();
+    this.#wantedValues.clear();
+    const leases = await mapLimited(ids, (id) => this.#load(id, signal));
+    this.#leases = new Map(leases.map((lease) => [lease.id, lease]));
+    const values = await mapLimited(
+      claims,
+      async ([revision, key]) => this.#values.get(revision) ?? (await get(key, 0, signal))?.value,
+    );
+    this.#values = new Map(claims.map(([revision], index) => [revision, values[index] ?? ""]));
+  }
+
+  /** @param {string} id @param {AbortSignal} signal */
+  async #load(id, signal) {
+    const [old, loadedAt] = [this.#leases.get(id), performance.now()];
+    if (old && loadedAt - old.loadedAt < REFRESH_MILLISECONDS) return old;
+    if (old && (old.areKeysHidden || old.keys.length > REFRESHED_KEYS_MAX)) {
+      return { ...old, ...(await timeToLive(id, false, signal)), keys: old.keys, loadedAt };
+    }
+    try {
+      return { ...(await timeToLive(id, true, signal)), loadedAt, areKeysHidden: false };
+    } catch (error) {
+      if (!hasCode(error, Code.PERMISSION_DENIED)) throw error;
+      return { ...(await timeToLive(id, false, signal)), loadedAt, areKeysHidden: true };
+    }
+  }
+}

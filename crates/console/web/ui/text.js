@@ -1,0 +1,34 @@
+// Shows keys, values and names. Bytes that would be invisible or misleading appear as marked escapes.
+
+import { fromText, pieces } from "../lib/bytes.js";
+import { h } from "../lib/dom.js";
+import { isPrefix, isSingleKey, NO_END } from "../lib/ranges.js";
+
+/** @import { Bytes } from "../lib/bytes.js" */
+
+/** A key may be as long as a value, and is cut to this length in lists. */
+const LABEL_BYTES_MAX = 512;
+
+/** Returns text and marked escapes. @param {Bytes} bytes @param {string} [kept] see `pieces` */
+export const escaped = (bytes, kept) =>
+  pieces(bytes, kept).map(({ text, isEscape }) => (isEscape ? h("span", "escape", text) : text));
+
+/** Shows a key, isolated from the direction of the text around it. @param {Bytes} key */
+export function keyText(key) {
+  const rest = key.length > LABEL_BYTES_MAX && "…";
+  return h("bdi", { class: "mono", dir: "ltr" }, escaped(key.slice(0, LABEL_BYTES_MAX)), rest);
+}
+
+/** Shows a name or a message from the cluster. @param {string} name */
+export const nameText = (name) => h("bdi", { dir: "ltr" }, escaped(fromText(name)));
+
+/** Describes a range of keys. @param {import("../lib/ranges.js").KeyRange} range */
+export function rangeText(range) {
+  const word = (/** @type {string} */ text) => h("span", "muted", text);
+  if (isSingleKey(range)) return [keyText(range.key)];
+  if (isPrefix(range)) return range.key ? [keyText(range.key), word("…")] : ["All keys"];
+  return [
+    keyText(range.key),
+    range.end === NO_END ? word(" and after") : [word(" up to "), keyText(range.end)],
+  ];
+}
