@@ -47,7 +47,9 @@ export function members() {
     .map((peer) => {
       const overview = liveOverview(peer.id);
       // A paused process keeps its connections, so a member that this browser has lost counts as down.
-      const isLost = endpoints.slice(1).some((it) => it.memberId === peer.id) && !overview;
+      const isLost = endpoints.some(
+        (it) => it.memberId === peer.id && peer.clientUrls.includes(it.origin),
+      );
       const isUp = Boolean(overview) || (isOnline && peer.isConnected && !isLost);
       const name = peer.name || hexId(peer.id);
       return { ...peer, name, overview, isUp, isLeader: isUp && peer.id === leader };

@@ -32,3 +32,6 @@ export function rangeText(range) {
     range.end === NO_END ? word(" and after") : [word(" up to "), keyText(range.end)],
   ];
 }
+
+/** Returns an entry's name without its folder. A key named like its folder keeps its whole name. @param {Bytes} prefix @param {Bytes} name */
+export const shortName = (prefix, name) => keyText(name.slice(prefix.lastIndexOf("/") + 1) || name);

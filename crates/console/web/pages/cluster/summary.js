@@ -12,6 +12,7 @@ import {
   size,
   span,
 } from "../../lib/format.js";
+import { sum } from "../../lib/lists.js";
 import { nameText } from "../../ui/text.js";
 import { meter, muted, notice, stat } from "../../ui/widgets.js";
 
@@ -29,13 +30,13 @@ export function clusterFacts() {
 export function summary() {
   const { keys, revision, watchers, leases } = current();
   const reached = members().flatMap((member) => member.overview ?? []);
-  const allWatchers = reached.length ? reached.reduce((n, it) => n + it.watchers, 0) : watchers;
+  const allWatchers = reached.length ? sum(reached, (it) => it.watchers) : watchers;
   return h(
     "div",
     "stats",
     stat("Keys", integer(keys), `at revision ${integer(revision)}`),
     storeStat(),
-    stat("Watchers", integer(allWatchers), `and ${plural(leases, "lease")}`),
+    stat("Watchers", integer(allWatchers), plural(leases, "lease")),
     backupStat(),
     certificateStat(),
   );

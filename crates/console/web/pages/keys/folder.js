@@ -9,11 +9,19 @@ import { integer, plural, size } from "../../lib/format.js";
 import { prefixRange } from "../../lib/ranges.js";
 import { icon } from "../../ui/icons.js";
 import { link, linkWith, navigate } from "../../ui/router.js";
-import { badge, button, emptyState, errorNotice, loadingState, table } from "../../ui/widgets.js";
+import { shortName } from "../../ui/text.js";
+import {
+  badge,
+  button,
+  emptyState,
+  errorNotice,
+  loadingState,
+  muted,
+  table,
+} from "../../ui/widgets.js";
 import { deletePrefix } from "./deletion.js";
 import { exportPrefix } from "./export.js";
 import { detailHeader, openLink } from "./links.js";
-import { shortName } from "./tree-row.js";
 
 /** @import { Entry } from "../../api/keys.js" */
 /** @import { Bytes } from "../../lib/bytes.js" */
@@ -86,7 +94,11 @@ function entriesTable(prefix, entries, hasMore) {
       (entry) => (entry.isFolder ? plural(entry.keys, "key") : size(entry.valueBytes ?? 0)),
       "number",
     ],
-    ["Revision", (entry) => !entry.isFolder && integer(entry.modRevision), "number optional"],
+    [
+      "Revision",
+      (entry) => (entry.isFolder ? muted("–") : integer(entry.modRevision)),
+      "number optional",
+    ],
   ]);
   return [
     rows,

@@ -49,7 +49,7 @@ export function showHistory(key, revision, signal) {
       next > 0 && turn("Older", () => starts.push(next)),
       isCut && h("small", "", `History before revision ${integer(compactRevision)} is compacted.`),
     );
-    showChange(chosen);
+    showChange(chosen, !revision && starts.length === 1 && chosen === versions[0]?.modRevision);
   });
   return h("div", "history", list, change);
 }
@@ -62,9 +62,7 @@ function versionLink(version, isChosen) {
     "data-id": modRevision,
     "aria-current": String(isChosen),
   };
-  const what = isDeletion
-    ? "deleted"
-    : `${version.version === 1 ? "created, " : ""}${size(valueBytes)}`;
+  const what = isDeletion ? "deleted" : version.version === 1 ? "created" : size(valueBytes);
   return h(
     "a",
     props,
@@ -76,31 +74,33 @@ function versionLink(version, isChosen) {
 /** Returns a function that shows the change of a revision in `element`. @param {HTMLElement} element @param {Bytes} key @param {AbortSignal} signal */
 function changeLoader(element, key, signal) {
   const nextSignal = superseding(signal);
-  /** @type {number | undefined} */
-  let shown = -1;
-  return async (/** @type {number | undefined} */ revision) => {
-    if (revision === shown) return;
-    shown = revision;
+  let shown = "";
+  /** @param {number | undefined} revision @param {boolean} isNewest */
+  return async (revision, isNewest) => {
+    if (shown === `${revision} ${isNewest}`) return;
+    shown = `${revision} ${isNewest}`;
     const own = nextSignal();
     try {
       const versions = revision ? (await history(key, revision, 2, false, own)).versions : [];
       update(
         element,
-        versions.length ? changeView(versions[0], versions[1]) : emptyState("clock", "No versions"),
+        versions.length
+          ? changeView(versions[0], versions[1], isNewest)
+          : emptyState("clock", "No versions"),
       );
     } catch (error) {
       if (own.aborted) return;
-      shown = -1;
+      shown = "";
       update(element, errorNotice(error, "read the version"));
     }
   };
 }
 
-/** @param {Version} version @param {Version | undefined} previous */
-function changeView(version, previous) {
+/** @param {Version} version @param {Version | undefined} previous @param {boolean} isNewest */
+function changeView(version, previous, isNewest) {
   /** @param {Version | undefined} it */
   const value = (it) => (it?.isDeletion ? undefined : it?.value);
-  const restorable = version.isDeletion ? previous : version;
+  const restorable = version.isDeletion ? previous : !isNewest && version;
   const label = version.isDeletion ? "Restore the deleted value" : "Restore this version";
   const restore =
     restorable &&

@@ -12,6 +12,7 @@ import { showKey } from "./key.js";
 import { showResults } from "./results.js";
 import { SEARCH_PARAMS, SearchForm } from "./search-form.js";
 import { chooseTime, pastNotice } from "./time-travel.js";
+import { Folder } from "./tree-model.js";
 import { TreeView } from "./tree-view.js";
 
 /** @type {import("../../ui/router.js").Page} */
@@ -25,8 +26,10 @@ export function keysPage(root, signal) {
 
   /** @type {TreeView | undefined} */
   let tree;
+  let top = new Folder("", 0);
   const refreshList = onChangeOf(["rev", ...SEARCH_PARAMS], signal, (listSignal) => {
-    tree = param("q") ? undefined : new TreeView(numberParam("rev"), listSignal);
+    top = top.at(numberParam("rev"));
+    tree = param("q") ? undefined : new TreeView(top, listSignal);
     list.replaceChildren(tree?.element ?? showResults(listSignal));
   });
   const refreshDetail = onChangeOf(["rev", "key", "prefix", "tab"], signal, (detailSignal) => {

@@ -51,6 +51,13 @@ export class Folder {
     return child;
   }
 
+  /** Returns an unloaded copy for another revision, with the same open folders. @param {number} revision */
+  at(revision) {
+    const copy = new Folder(this.prefix, revision, this.range);
+    for (const [name, child] of this.children) copy.children.set(name, child.at(revision));
+    return copy;
+  }
+
   /** Returns the rows of this folder and of its open folders. @returns {Row[]} */
   rows(depth = 0) {
     return this.pages.flatMap((page) => {
@@ -106,17 +113,24 @@ export class Folder {
   async #fetch(page, signal) {
     const revision = this.#wantedRevision();
     // The margin lets a page grow without splitting off a tiny one at each new key.
-    const limit = page.items && page !== this.pages.at(-1) ? 2 * PAGE_ENTRIES : PAGE_ENTRIES;
+    const limit = page.items ? 2 * PAGE_ENTRIES : PAGE_ENTRIES;
     const range = this.range && { key: page.start || this.range.key, end: this.range.end };
     const { entries, next } = await (range
       ? listRange(range, limit, this.revision, signal)
       : list(this.prefix, page.start, limit, this.revision, signal));
     const index = this.pages.indexOf(page);
     if (index < 0) return;
-    const end = this.pages[index + 1]?.start ?? NO_END;
-    const start = range ? next : entryName(this.prefix, next);
-    if (next && start < end) this.pages.splice(index + 1, 0, { start, isSkipped: page.isSkipped });
+    const reached = next ? (range ? next : entryName(this.prefix, next)) : NO_END;
+    const endOf = (/** @type {number} */ at) => this.pages[at + 1]?.start ?? NO_END;
+    // Following pages that the response covers are merged, so a large deletion shows at once.
+    while (this.pages[index + 1] && endOf(index + 1) <= reached) this.pages.splice(index + 1, 1);
+    const end = endOf(index);
+    if (reached < end)
+      this.pages.splice(index + 1, 0, { start: reached, isSkipped: page.isSkipped });
     const items = entries.filter((entry) => entry.name < end);
+    // If all keys begin with "/", the tree would otherwise start as one closed folder.
+    if (!this.prefix && !page.items && !page.start && items.length === 1 && items[0].isFolder)
+      this.open(items[0]);
     Object.assign(page, { items, revision, isSkipped: false });
     if (items.length === 0 && index > 0) this.pages.splice(index, 1);
   }

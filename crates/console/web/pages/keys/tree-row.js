@@ -3,18 +3,14 @@
 import { h } from "../../lib/dom.js";
 import { integer, size } from "../../lib/format.js";
 import { icon } from "../../ui/icons.js";
-import { keyText, rangeText } from "../../ui/text.js";
+import { rangeText, shortName } from "../../ui/text.js";
 import { muted } from "../../ui/widgets.js";
 
-/** @import { Bytes } from "../../lib/bytes.js" */
 /** @import { Row } from "./tree-model.js" */
 
 /** Tells whether the row is an open folder. @param {Row} row */
 export const isOpen = ({ folder, item }) =>
   Boolean(item?.isFolder && folder.children.has(item.name));
-
-/** Returns an entry's name without its folder. A key named like its folder keeps its whole name. @param {Bytes} prefix @param {Bytes} name */
-export const shortName = (prefix, name) => keyText(name.slice(prefix.lastIndexOf("/") + 1) || name);
 
 /** @param {Row} row @param {() => void} toggle */
 export function rowContent({ item, page, folder }, toggle) {

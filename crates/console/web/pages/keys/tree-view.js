@@ -6,10 +6,10 @@ import { poll } from "../../lib/poll.js";
 import { navigate } from "../../ui/router.js";
 import { errorNotice } from "../../ui/widgets.js";
 import { openLink } from "./links.js";
-import { Folder, itemId } from "./tree-model.js";
+import { itemId } from "./tree-model.js";
 import { isOpen, rowContent } from "./tree-row.js";
 
-/** @import { Row } from "./tree-model.js" */
+/** @import { Folder, Row } from "./tree-model.js" */
 
 /** Must equal the height of `.tree-row`. */
 const ROW_PIXELS = 28;
@@ -30,9 +30,9 @@ export class TreeView {
   #selected = "";
   #cursor = "";
 
-  /** @param {number} revision @param {AbortSignal} signal */
-  constructor(revision, signal) {
-    this.root = new Folder("", revision);
+  /** @param {Folder} root @param {AbortSignal} signal */
+  constructor(root, signal) {
+    this.root = root;
     this.signal = signal;
     this.#viewport.onscroll = () => this.#paint();
     this.#viewport.onkeydown = (event) => this.#onKey(event);

@@ -3,7 +3,8 @@
 import { h, update } from "../../lib/dom.js";
 import { hexId, plural } from "../../lib/format.js";
 import { poll } from "../../lib/poll.js";
-import { keyParam, linkWith, navigate, param } from "../../ui/router.js";
+import { filterInput } from "../../ui/filter.js";
+import { keyParam, param } from "../../ui/router.js";
 import {
   card,
   emptyState,
@@ -12,7 +13,6 @@ import {
   muted,
   Pager,
   pageHeader,
-  textInput,
 } from "../../ui/widgets.js";
 import { findLocks, LeaseCache, listLeases } from "./data.js";
 import { leasesTable } from "./leases.js";
@@ -25,13 +25,7 @@ const SCAN_SLOWDOWN = 9;
 
 /** @type {import("../../ui/router.js").Page} */
 export function leasesPage(root, signal) {
-  const filter = textInput({
-    type: "search",
-    required: false,
-    placeholder: "Filter by lease ID or lock name",
-    "aria-label": "Filter",
-  });
-  filter.oninput = () => navigate(linkWith({ q: filter.value }), true);
+  const filter = filterInput("Filter by lease ID or lock name", signal);
   const body = h("div", "stack");
   root.append(pageHeader("Leases and locks", filter), body);
 
@@ -67,10 +61,7 @@ export function leasesPage(root, signal) {
     locks: await findLocks(signal),
   }));
   keepLoading("read the leases", 250, 0, () => cache.refresh(signal));
-  return () => {
-    if (document.activeElement !== filter) filter.value = param("q");
-    render();
-  };
+  return render;
 }
 
 /** @param {Lock[] | undefined} all @param {Pager} pager @param {LeaseCache} cache */

@@ -7,8 +7,8 @@ import { integer, percent, size } from "../../lib/format.js";
 import { sum } from "../../lib/lists.js";
 import { breadcrumbs } from "../../ui/breadcrumbs.js";
 import { icon } from "../../ui/icons.js";
-import { keyLink, keyParam, link } from "../../ui/router.js";
-import { keyText } from "../../ui/text.js";
+import { keyLink, keyParam, link, navigate } from "../../ui/router.js";
+import { shortName } from "../../ui/text.js";
 import {
   button,
   emptyState,
@@ -51,6 +51,9 @@ export function spacePage(root, signal) {
       render(true);
       for await (sizes of measure(prefix, signal)) render(true);
       render(false);
+      // If all keys begin with "/", a picture of that one folder says nothing.
+      if (!prefix && sizes.length === 1 && sizes[0].isFolder)
+        navigate(spaceLink(sizes[0].name), true);
     } catch (error) {
       render(false, error);
     }
@@ -66,7 +69,7 @@ function report(prefix, sizes) {
   /** @param {Size} entry */
   const describe = ({ name, isFolder }) => ({
     href: name ? (isFolder ? spaceLink(name) : keyLink(name)) : undefined,
-    label: name ? keyText(name.slice(prefix.lastIndexOf("/") + 1) || name) : "Smaller entries",
+    label: name ? shortName(prefix, name) : "Smaller entries",
   });
   /** @param {Size} entry */
   const nameCell = (entry) => {
@@ -88,12 +91,7 @@ function report(prefix, sizes) {
     ["Live", (it) => size(it.liveBytes), "number"],
     ["History", (it) => size(it.historyBytes), "number"],
   ]);
-  const legend = h(
-    "div",
-    "tools",
-    legendItem("accent", "Live"),
-    legendItem("past", "History (pale)"),
-  );
+  const legend = h("div", "tools", legendItem("accent", "Live"), legendItem("past", "History"));
   return [
     h(
       "div",

@@ -1,4 +1,4 @@
-// Sizes as a treemap. The pale top of a tile is its history.
+// Sizes as a treemap. The pale bottom of a tile is its history.
 
 import { h } from "../../lib/dom.js";
 import { plural, size } from "../../lib/format.js";

@@ -5,27 +5,15 @@ import { access } from "../../cluster/access.js";
 import { h, update } from "../../lib/dom.js";
 import { mapLimited } from "../../lib/lists.js";
 import { poll, superseding } from "../../lib/poll.js";
-import { linkWith, navigate, param } from "../../ui/router.js";
-import {
-  errorNotice,
-  loadingState,
-  notice,
-  Pager,
-  pageHeader,
-  textInput,
-} from "../../ui/widgets.js";
+import { filterInput } from "../../ui/filter.js";
+import { param } from "../../ui/router.js";
+import { errorNotice, loadingState, notice, Pager, pageHeader } from "../../ui/widgets.js";
 import { rolesCard } from "./roles.js";
 import { usersCard } from "./users.js";
 
 /** @type {import("../../ui/router.js").Page} */
 export function usersPage(root, signal) {
-  const filter = textInput({
-    type: "search",
-    required: false,
-    placeholder: "Filter by name",
-    "aria-label": "Filter",
-  });
-  filter.oninput = () => navigate(linkWith({ q: filter.value }), true);
+  const filter = filterInput("Filter by name", signal);
   const [problem, body] = [h("div", "problem"), h("div", "stack", loadingState())];
   root.append(pageHeader("Users and roles", access.isAdmin && filter), problem, body);
 
@@ -41,10 +29,7 @@ export function usersPage(root, signal) {
   };
   const [userPager, rolePager] = [new Pager(20, refresh), new Pager(20, refresh)];
   poll(signal, 5000, refresh);
-  return () => {
-    if (document.activeElement !== filter) filter.value = param("q");
-    refresh();
-  };
+  return refresh;
 }
 
 /** @param {Pager} userPager @param {Pager} rolePager @param {() => void} onChange @param {AbortSignal} signal */
