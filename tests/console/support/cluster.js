@@ -142,10 +142,10 @@ export class Cluster {
   }
 
   /** @param {string[]} keys */
-  async putAll(keys, value = "x") {
-    for (let first = 0; first < keys.length; first += 128) {
+  async putAll(keys, value = "x", batch = 128) {
+    for (let first = 0; first < keys.length; first += batch) {
       const success = keys
-        .slice(first, first + 128)
+        .slice(first, first + batch)
         .map((key) => ({ request_put: { key: btoa(key), value: btoa(value) } }));
       await this.call("kv/txn", { success });
     }

@@ -5,8 +5,9 @@ import { access } from "../../cluster/access.js";
 import { recentEvents, refreshJournal } from "../../cluster/journal.js";
 import { memberName, onClusterChange } from "../../cluster/state.js";
 import { h, update } from "../../lib/dom.js";
-import { clock, plural } from "../../lib/format.js";
+import { clock } from "../../lib/format.js";
 import { poll } from "../../lib/poll.js";
+import { linkWith, navigate, param } from "../../ui/router.js";
 import { nameText } from "../../ui/text.js";
 import {
   badge,
@@ -16,11 +17,15 @@ import {
   muted,
   Pager,
   pageHeader,
+  segmented,
   table,
 } from "../../ui/widgets.js";
 import { createCharts } from "./charts.js";
 import { membersTable, recordStatuses } from "./members.js";
 import { clusterFacts, problems, summary } from "./summary.js";
+
+/** Messages of a healthy member, which would soon push an election off the first page. */
+const ROUTINE = /^(wrote a checkpoint|disk scrub found no corruption|removed expired backups)/;
 
 /** @type {import("../../ui/router.js").Page} */
 export function clusterPage(root, signal) {
@@ -52,11 +57,23 @@ export function clusterPage(root, signal) {
     if (access.isAdmin) error = await refreshJournal(signal).catch((failure) => failure);
     renderEvents();
   });
+  return renderEvents;
 }
 
 /** @param {Pager} pager @param {unknown} error */
 function eventsCard(pager, error) {
-  const events = recentEvents();
+  const events = recentEvents().filter(({ message }) => param("events") || !ROUTINE.test(message));
+  /** @param {string} choice */
+  const choose = (choice) => navigate(linkWith({ events: choice }), true);
+  const filter = segmented(
+    "Events",
+    [
+      ["", "Notable"],
+      ["all", "All"],
+    ],
+    param("events"),
+    choose,
+  );
   const hint = access.isAdmin
     ? "Elections, repairs and warnings appear here."
     : "Elections and outages appear here. Only administrators see the members' logs.";
@@ -70,7 +87,7 @@ function eventsCard(pager, error) {
   ]);
   return card(
     "Recent events",
-    pager.controls(events.length) || muted(plural(events.length, "event")),
+    [pager.controls(events.length), access.isAdmin && filter],
     errorNotice(error, "read the members' logs"),
     events.length ? rows : emptyState("clock", "No events yet", hint),
   );

@@ -41,7 +41,12 @@ export function rolesCard(roles, paging, onChange) {
         access.isAdmin &&
         iconButton("Revoke permission", "close", () => revoke(name, permission).then(onChange));
       const type = badge(permission.type === "READ" ? "" : "warn", TYPES[permission.type]);
-      return h("div", "permission", type, h("span", "", rangeText(permission)), revocation);
+      return h(
+        "div",
+        "permission",
+        h("div", "tools", type, h("span", "", rangeText(permission))),
+        revocation,
+      );
     });
     const rest = permissions.length - lines.length;
     return [
