@@ -14,7 +14,11 @@ test("tree stays fast with a million keys in one folder", async (t) => {
   const page = await openConsole(t, cluster.members[0].url);
   await see(page, ".health", "Healthy");
 
-  /** Runs `action`, and waits for a text. @param {string} name @param {number} limit in milliseconds @param {() => Promise<unknown>} action @param {string} selector @param {string} text */
+  /**
+   * Runs `action`, and waits for a text.
+   * @param {string} name @param {number} limit in milliseconds
+   * @param {() => Promise<unknown>} action @param {string} selector @param {string} text
+   */
   const measure = async (name, limit, action, selector, text) => {
     const start = performance.now();
     await action();

@@ -13,7 +13,10 @@ const SHOWN_NAME = `${MARKUP}\\x07\\x1b[31m\\xe2\\x80\\xaeé`;
 const BYTES = `${Buffer.from(NAME).toString("latin1")}\0\xff\xc0\x80\xed\xa0\x80`;
 const SHOWN = `${SHOWN_NAME}\\x00\\xff\\xc0\\x80\\xed\\xa0\\x80`;
 
-/** Waits for a text, and checks that data has made no element and hides no character. @param {import("playwright-core").Page} page @param {string} selector */
+/**
+ * Waits for a text, and checks that data has made no element and hides no character.
+ * @param {import("playwright-core").Page} page @param {string} selector
+ */
 async function seeAsText(page, selector, text = SHOWN) {
   await see(page, selector, text);
   assert.equal(await page.locator("body script, img:not(.brand img)").count(), 0);

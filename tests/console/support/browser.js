@@ -21,7 +21,8 @@ export const launch = () =>
 /**
  * Opens a page, and returns it with a list that collects script errors, violations of the policy,
  * and script dialogs.
- * @param {import("playwright-core").Browser} browser @param {import("playwright-core").BrowserContextOptions} [options]
+ * @param {import("playwright-core").Browser} browser
+ * @param {import("playwright-core").BrowserContextOptions} [options]
  */
 export async function newPage(browser, options) {
   const page = await browser.newPage({ viewport: { width: 1280, height: 800 }, ...options });
@@ -82,7 +83,10 @@ async function serveFrom(page, directory) {
   await session.send("Fetch.enable", { patterns: [{ urlPattern: "*/ui/*" }] });
 }
 
-/** Opens a link for one test, which fails if the page has had a problem. @param {import("node:test").TestContext} test @param {string} origin */
+/**
+ * Opens a link for one test, which fails if the page has had a problem.
+ * @param {import("node:test").TestContext} test @param {string} origin
+ */
 export async function openConsole(test, origin, route = "") {
   const browser = await launch();
   const { page, problems } = await newPage(browser);
@@ -95,18 +99,27 @@ export async function openConsole(test, origin, route = "") {
   return page;
 }
 
-/** Waits until an element shows a text. @param {Page | Locator} scope @param {string} selector @param {string | RegExp} text */
+/**
+ * Waits until an element shows a text.
+ * @param {Page | Locator} scope @param {string} selector @param {string | RegExp} text
+ */
 export const see = (scope, selector, text) =>
   scope.locator(selector, { hasText: text }).first().waitFor();
 
-/** Waits until no element shows a text. @param {Page} page @param {string} selector @param {string | RegExp} text */
+/**
+ * Waits until no element shows a text.
+ * @param {Page} page @param {string} selector @param {string | RegExp} text
+ */
 export const seeNo = (page, selector, text) =>
   page.locator(selector, { hasText: text }).first().waitFor({ state: "detached" });
 
 /** Clicks a button. @param {Page | Locator} scope @param {string} name */
 export const press = (scope, name) => scope.getByRole("button", { name, exact: true }).click();
 
-/** Clicks the button that ends a dialog, and waits for that end. @param {Page} page @param {string} name */
+/**
+ * Clicks the button that ends a dialog, and waits for that end.
+ * @param {Page} page @param {string} name
+ */
 export async function confirm(page, name) {
   await press(page.locator("dialog"), name);
   await page.locator("dialog").waitFor({ state: "detached" });

@@ -11,7 +11,10 @@ import { setTimeout } from "node:timers/promises";
 
 export const BINARY = process.env.RAFT_KV_BINARY ?? "";
 
-/** Waits until `check` returns a true value without throwing, and returns that value. @template T @param {string} what @param {() => Promise<T> | T} check */
+/**
+ * Waits until `check` returns a true value without throwing, and returns that value.
+ * @template T @param {string} what @param {() => Promise<T> | T} check
+ */
 export async function until(what, check) {
   let cause;
   for (const deadline = Date.now() + 30_000; Date.now() < deadline; await setTimeout(25)) {
@@ -44,7 +47,10 @@ export class Member {
   /** @type {string[]} */
   flags = [];
 
-  /** @param {string} name @param {string} directory @param {number} clientPort @param {number} peerPort */
+  /**
+   * @param {string} name @param {string} directory @param {number} clientPort
+   * @param {number} peerPort
+   */
   constructor(name, directory, clientPort, peerPort) {
     this.name = name;
     this.directory = join(directory, name);
@@ -77,7 +83,11 @@ export class Cluster {
   members = [];
   token = "";
 
-  /** Starts a cluster that ends with the test. @param {import("node:test").TestContext} test @param {string[]} flags `DIRECTORY` stands for a temporary one */
+  /**
+   * Starts a cluster that ends with the test.
+   * @param {import("node:test").TestContext} test
+   * @param {string[]} flags `DIRECTORY` stands for a temporary one
+   */
   static async start(test, size = 1, flags = [], stem = "m") {
     const cluster = new Cluster();
     test.after(async () => {
@@ -112,7 +122,10 @@ export class Cluster {
     await this.call("lease/revoke", { ID });
   }
 
-  /** Restarts a member with another advertised client URL. @param {Member} member @param {string} url */
+  /**
+   * Restarts a member with another advertised client URL.
+   * @param {Member} member @param {string} url
+   */
   async readvertise(member, url) {
     await member.kill();
     member.flags.push(`--advertise-client-urls=${url}`);
@@ -134,7 +147,10 @@ export class Cluster {
     return response.json();
   }
 
-  /** Returns the revision of the write. @param {string} key @param {string} value @param {string} [lease] */
+  /**
+   * Returns the revision of the write.
+   * @param {string} key @param {string} value @param {string} [lease]
+   */
   async put(key, value, lease) {
     return Number(
       (await this.call("kv/put", { key: btoa(key), value: btoa(value), lease })).header.revision,
@@ -176,7 +192,10 @@ export class Cluster {
     }).then((member) => /** @type {Member} */ (member));
   }
 
-  /** Adds a user whose password is `secret`, with a role of the same name. @param {string} name @param {[string, string, string][]} permissions type, key and range end */
+  /**
+   * Adds a user whose password is `secret`, with a role of the same name.
+   * @param {string} name @param {[string, string, string][]} permissions type, key and range end
+   */
   async addUser(name, permissions = []) {
     await this.call("auth/user/add", { name, password: "secret" });
     await this.call("auth/role/add", { name });

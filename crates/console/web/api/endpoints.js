@@ -21,7 +21,10 @@ export class Endpoint {
     this.origin = origin;
   }
 
-  /** Calls this member. @param {string} path @param {object} request @param {AbortSignal} [signal] */
+  /**
+   * Calls this member.
+   * @param {string} path @param {object} request @param {AbortSignal} [signal]
+   */
   async call(path, request, signal) {
     const { token } = credentials;
     const limit = AbortSignal.timeout(CALL_TIMEOUT_MILLISECONDS);
@@ -57,7 +60,8 @@ export function preferred() {
 
 /**
  * Makes a call that is safe to repeat, at the first member that can serve it.
- * @param {string} path @param {object} request @param {AbortSignal} [signal] @returns {Promise<Json>}
+ * @param {string} path @param {object} request @param {AbortSignal} [signal]
+ * @returns {Promise<Json>}
  */
 export async function read(path, request, signal) {
   let failure;
@@ -73,7 +77,10 @@ export async function read(path, request, signal) {
   throw failure;
 }
 
-/** Makes a call once, because a write without a response may have been applied. @param {string} path @param {object} request */
+/**
+ * Makes a call once, because a write without a response may have been applied.
+ * @param {string} path @param {object} request
+ */
 export async function write(path, request) {
   try {
     return await preferred()[0].call(path, request);

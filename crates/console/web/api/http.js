@@ -40,7 +40,10 @@ export function needsLogin(error) {
 /** Converts a numeric field. @param {string | number} [field] */
 export const number = (field) => Number(field ?? 0);
 
-/** Converts a repeated field. @template T @param {Json[] | undefined} field @param {(item: Json) => T} convert */
+/**
+ * Converts a repeated field.
+ * @template T @param {Json[] | undefined} field @param {(item: Json) => T} convert
+ */
 export const repeated = (field, convert) => (field ?? []).map((item) => convert(item));
 
 /**
@@ -51,8 +54,7 @@ export const repeated = (field, convert) => (field ?? []).map((item) => convert(
 export async function post(origin, path, request, token, signal) {
   /** @type {Record<string, string>} */
   const headers = token ? { Authorization: token } : {};
-  // Client certificates count as credentials. Other members do not allow those in CORS, so they
-  // see a token or no identity.
+  // The browser presents a client certificate only to the page's own origin.
   const options = { method: "POST", headers, body: JSON.stringify(request), signal };
   const { response, text } = await fetch(`${origin}/v3/${path}`, options)
     .then(async (response) => ({ response, text: await response.text() }))

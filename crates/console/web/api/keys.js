@@ -13,7 +13,10 @@ import { number, repeated } from "./http.js";
 /** @typedef {ReturnType<typeof toSize>} Size */
 /** @typedef {ReturnType<typeof toMatch>} Match */
 /** @typedef {ReturnType<typeof toVersion>} Version */
-/** @typedef {{ pattern: Bytes, isRegex?: boolean, ignoresCase?: boolean, inValues?: boolean, onlyLeased?: boolean }} Query */
+/**
+ * @typedef {{ pattern: Bytes, isRegex?: boolean, ignoresCase?: boolean, inValues?: boolean,
+ *   onlyLeased?: boolean }} Query
+ */
 
 /** @param {Json} kv */
 const toKeyValue = (kv) => ({
@@ -63,14 +66,22 @@ const toVersion = (version) => ({
   isApproximate: Boolean(version.is_approximate),
 });
 
-/** Lists a page of a folder. @param {Bytes} prefix @param {Bytes} start @param {number} limit @param {number} revision @param {AbortSignal} signal */
+/**
+ * Lists a page of a folder.
+ * @param {Bytes} prefix @param {Bytes} start @param {number} limit @param {number} revision
+ * @param {AbortSignal} signal
+ */
 export async function list(prefix, start, limit, revision, signal) {
   const request = { prefix: btoa(prefix), start: btoa(start), limit, revision };
   const response = await read("raftkv/keys/list", request, signal);
   return { entries: repeated(response.entries, toEntry), next: fromBase64(response.next) };
 }
 
-/** Lists a page of a range that is no prefix, without folders. @param {KeyRange} range @param {number} limit @param {number} revision @param {AbortSignal} signal */
+/**
+ * Lists a page of a range that is no prefix, without folders.
+ * @param {KeyRange} range @param {number} limit @param {number} revision
+ * @param {AbortSignal} signal
+ */
 export async function listRange(range, limit, revision, signal) {
   const request = { ...rangeFields(range), limit, revision, keys_only: true };
   const response = await read("kv/range", request, signal);
@@ -78,7 +89,10 @@ export async function listRange(range, limit, revision, signal) {
   return { entries, next: response.more ? `${entries.at(-1)?.name}\0` : "" };
 }
 
-/** Returns a page of the sizes below a prefix. @param {Bytes} prefix @param {Bytes} start @param {AbortSignal} signal */
+/**
+ * Returns a page of the sizes below a prefix.
+ * @param {Bytes} prefix @param {Bytes} start @param {AbortSignal} signal
+ */
 export async function usage(prefix, start, signal) {
   const request = { prefix: btoa(prefix), start: btoa(start), limit: 200 };
   const response = await read("raftkv/keys/usage", request, signal);
@@ -88,7 +102,8 @@ export async function usage(prefix, start, signal) {
 
 /**
  * Yields the pages of a search below each prefix.
- * @param {Bytes[]} prefixes @param {Query} query @param {number} limit @param {number} revision @param {AbortSignal} signal
+ * @param {Bytes[]} prefixes @param {Query} query @param {number} limit @param {number} revision
+ * @param {AbortSignal} signal
  */
 export async function* find(prefixes, query, limit, revision, signal) {
   const request = {
@@ -115,7 +130,11 @@ export async function* find(prefixes, query, limit, revision, signal) {
   }
 }
 
-/** Returns the newest versions up to the revision `start`. @param {Bytes} key @param {number} start @param {number} limit @param {boolean} keysOnly @param {AbortSignal} signal */
+/**
+ * Returns the newest versions up to the revision `start`.
+ * @param {Bytes} key @param {number} start @param {number} limit @param {boolean} keysOnly
+ * @param {AbortSignal} signal
+ */
 export async function history(key, start, limit, keysOnly, signal) {
   /** @type {Version[]} */
   const versions = [];
@@ -135,20 +154,29 @@ export async function history(key, start, limit, keysOnly, signal) {
   }
 }
 
-/** Returns a key, if it exists. @param {Bytes} key @param {number} revision @param {AbortSignal} [signal] */
+/**
+ * Returns a key, if it exists.
+ * @param {Bytes} key @param {number} revision @param {AbortSignal} [signal]
+ */
 export async function get(key, revision, signal) {
   const response = await read("kv/range", { key: btoa(key), revision }, signal);
   return repeated(response.kvs, toKeyValue).at(0);
 }
 
-/** Returns the number of keys in a range, and the current revision. @param {KeyRange} range @param {number} revision @param {AbortSignal} [signal] */
+/**
+ * Returns the number of keys in a range, and the current revision.
+ * @param {KeyRange} range @param {number} revision @param {AbortSignal} [signal]
+ */
 export async function count(range, revision, signal) {
   const request = { ...rangeFields(range), revision, count_only: true };
   const response = await read("kv/range", request, signal);
   return { keys: number(response.count), revision: number(response.header.revision) };
 }
 
-/** Yields the keys of a range at one revision, in pages, as the gateway writes them. @param {KeyRange} range @param {number} revision @param {AbortSignal} signal */
+/**
+ * Yields the keys of a range at one revision, in pages, as the gateway writes them.
+ * @param {KeyRange} range @param {number} revision @param {AbortSignal} signal
+ */
 export async function* scan(range, revision, signal) {
   const pageBytes = 4 << 20;
   let [key, limit] = [range.key, 32];
@@ -184,7 +212,10 @@ export function deleteIfUnchanged(seen) {
   return transact(isUnchanged(seen.key, seen), { request_delete_range: { key: btoa(seen.key) } });
 }
 
-/** Deletes a range, unless it has keys that were created after `revision`. @param {KeyRange} range @param {number} revision */
+/**
+ * Deletes a range, unless it has keys that were created after `revision`.
+ * @param {KeyRange} range @param {number} revision
+ */
 export function deleteIfNoneAdded(range, revision) {
   const fields = rangeFields(range);
   const compare = { ...fields, target: "CREATE", result: "LESS", create_revision: revision + 1 };

@@ -133,14 +133,20 @@ export async function memberStatuses(signal) {
   return repeated((await read("raftkv/members/status", {}, signal)).members, toMemberStatus);
 }
 
-/** Returns a member's last log lines and slow requests. @param {Endpoint} endpoint @param {AbortSignal} signal */
+/**
+ * Returns a member's last log lines and slow requests.
+ * @param {Endpoint} endpoint @param {AbortSignal} signal
+ */
 export async function events(endpoint, signal) {
   const response = await endpoint.call("raftkv/monitor/events", {}, signal);
   const slowRequests = repeated(response.slow_requests, toSlowRequest);
   return { events: repeated(response.events, toEvent), slowRequests };
 }
 
-/** Counts a member's requests for two seconds. @param {Endpoint} endpoint @param {number} depth @param {AbortSignal} signal */
+/**
+ * Counts a member's requests for two seconds.
+ * @param {Endpoint} endpoint @param {number} depth @param {AbortSignal} signal
+ */
 export async function top(endpoint, depth, signal) {
   const response = await endpoint.call("raftkv/monitor/top", { milliseconds: 2000, depth }, signal);
   /** @param {Json[]} rows */

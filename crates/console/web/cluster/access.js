@@ -30,7 +30,10 @@ export async function loadAccess(user) {
 /** @param {KeyRange} range */
 export const canRead = (range) => covers(access.readable, range);
 
-/** Tells whether the user may compare and swap, which needs both permissions. @param {KeyRange} range */
+/**
+ * Tells whether the user may compare and swap, which needs both permissions.
+ * @param {KeyRange} range
+ */
 export const canChange = (range) => canRead(range) && covers(access.writable, range);
 
 /** Returns the largest readable prefixes at or below `prefix`. */

@@ -7,7 +7,10 @@ import { members, onClusterChange, reachable } from "./state.js";
 
 const OBSERVED_MAX = 100;
 
-/** The last response of each member, by id. It outlives the member. @type {Map<string, { events: LogEvent[], slowRequests: SlowRequest[] }>} */
+/**
+ * The last response of each member, by id. It outlives the member.
+ * @type {Map<string, { events: LogEvent[], slowRequests: SlowRequest[] }>}
+ */
 const logged = new Map();
 
 /** @type {(LogEvent & { memberId: string })[]} */
@@ -36,7 +39,10 @@ function note(memberId, level, message) {
   observed.splice(OBSERVED_MAX);
 }
 
-/** Fetches the logs of all reachable members; throws only if all fail. @param {AbortSignal} signal */
+/**
+ * Fetches the logs of all reachable members; throws only if all fail.
+ * @param {AbortSignal} signal
+ */
 export async function refreshJournal(signal) {
   const calls = reachable().map(async (endpoint) => {
     logged.set(endpoint.memberId, await events(endpoint, signal));

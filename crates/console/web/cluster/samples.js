@@ -6,7 +6,10 @@ import { overviews, reachable } from "./state.js";
 
 /** @import { Durations, Overview } from "../api/monitor.js" */
 /** @typedef {ReturnType<typeof toInterval>} Interval */
-/** The members' counters since the previous sample, by id. @typedef {{ time: number, members: Map<string, Interval> }} Sample */
+/**
+ * The members' counters since the previous sample, by id.
+ * @typedef {{ time: number, members: Map<string, Interval> }} Sample
+ */
 
 export const SAMPLES_MAX = 300;
 

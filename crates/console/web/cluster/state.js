@@ -1,17 +1,23 @@
 // The state of the cluster, combined from the last overview of each member.
 
-import { endpoints, preferred } from "../api/endpoints.js";
+import { endpoints } from "../api/endpoints.js";
 import { hexId } from "../lib/format.js";
 
 /** @import { Overview } from "../api/monitor.js" */
 /** @typedef {ReturnType<typeof members>[number]} Member */
 
-/** The last overview of each member, by id, also of members that are down. @type {Map<string, Overview>} */
+/**
+ * The last overview of each member, by id, also of members that are down.
+ * @type {Map<string, Overview>}
+ */
 export const overviews = new Map();
 
 const changes = new EventTarget();
 
-/** Calls `listener` now and after each overview or failure. @param {() => void} listener @param {AbortSignal} [signal] */
+/**
+ * Calls `listener` now and after each overview or failure.
+ * @param {() => void} listener @param {AbortSignal} [signal]
+ */
 export function onClusterChange(listener, signal) {
   changes.addEventListener("change", listener, { signal });
   listener();
@@ -30,9 +36,11 @@ export function liveOverview(id) {
   return reachable().some((endpoint) => endpoint.memberId === id) ? overviews.get(id) : undefined;
 }
 
-/** Returns the best informed overview: the leader's, else one of the newest term, else a stale one. */
+/** Returns the best informed overview: the leader's, else one of the newest term, else the last. */
 export function current() {
-  const live = preferred().flatMap((endpoint) => overviews.get(endpoint.memberId) ?? []);
+  const live = reachable().flatMap((endpoint) => overviews.get(endpoint.memberId) ?? []);
+  if (live.length === 0)
+    return [...overviews.values()].sort((a, b) => b.nowMilliseconds - a.nowMilliseconds)[0];
   /** @param {Overview} overview */
   const leads = (overview) => Number(overview.leader === overview.memberId);
   live.sort((a, b) => b.term - a.term || leads(b) - leads(a));
@@ -60,7 +68,10 @@ export function members() {
 /** @param {string} id */
 export const memberName = (id) => members().find((member) => member.id === id)?.name ?? hexId(id);
 
-/** Sums up the cluster's state. @returns {{ tone: "good" | "warn" | "bad", label: string, advice?: string }} */
+/**
+ * Sums up the cluster's state.
+ * @returns {{ tone: "good" | "warn" | "bad", label: string, advice?: string }}
+ */
 export function health() {
   const all = members();
   const down = all.filter((member) => !member.isUp).length;

@@ -52,7 +52,10 @@ function advertiser(endpoint) {
   return current().members.find((peer) => peer.clientUrls.map(originOf).includes(endpoint.origin));
 }
 
-/** Tells whether the endpoint leads to a member that no other endpoint reaches. @param {Endpoint} endpoint */
+/**
+ * Tells whether the endpoint leads to a member that no other endpoint reaches.
+ * @param {Endpoint} endpoint
+ */
 function isNeeded(endpoint) {
   const id = advertiser(endpoint)?.id;
   return endpoint.isUp || (id && !endpoints.some((other) => other.isUp && other.memberId === id));

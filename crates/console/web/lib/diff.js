@@ -5,7 +5,10 @@
 /** The largest table of common subsequences. Beyond it, all lines in between count as changed. */
 const CELLS_MAX = 4_000_000;
 
-/** Returns all lines of both lists in order, each as kept, removed or added. @param {string[]} old @param {string[]} next */
+/**
+ * Returns all lines of both lists in order, each as kept, removed or added.
+ * @param {string[]} old @param {string[]} next
+ */
 export function diffLines(old, next) {
   const shorter = Math.min(old.length, next.length);
   let [head, tail] = [0, 0];
@@ -39,7 +42,10 @@ function diffMiddle(old, next) {
   return [...result, ...changes("-", old.slice(i)), ...changes("+", next.slice(j))];
 }
 
-/** Returns the length of the longest common subsequence of each two suffixes. @param {string[]} old @param {string[]} next */
+/**
+ * Returns the length of the longest common subsequence of each two suffixes.
+ * @param {string[]} old @param {string[]} next
+ */
 function commonLengths(old, next) {
   const table = Array.from({ length: old.length + 1 }, () => new Uint16Array(next.length + 1));
   for (let i = old.length - 1; i >= 0; i--) {

@@ -40,7 +40,10 @@ export function update(parent, ...children) {
   patchChildren(parent, toNodes(children));
 }
 
-/** @template {HTMLElement | SVGElement} E @param {E} element @param {Props | string | undefined} props @param {Child[]} children */
+/**
+ * @template {HTMLElement | SVGElement} E @param {E} element
+ * @param {Props | string | undefined} props @param {Child[]} children
+ */
 function fill(element, props, children) {
   const entries = Object.entries(typeof props === "string" ? { class: props } : (props ?? {}));
   for (const [name, value] of entries) {

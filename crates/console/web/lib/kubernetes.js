@@ -11,13 +11,19 @@ const PROTOBUF_MAGIC = "k8s\0";
 /** Returns the provider that encrypted a value at rest, such as `aescbc`. @param {Bytes} value */
 export const encryptionProvider = (value) => /^k8s:enc:(\w+):/.exec(value)?.[1];
 
-/** Identifies an object in protobuf or JSON. @param {Bytes} value @returns {KubernetesObject | undefined} */
+/**
+ * Identifies an object in protobuf or JSON.
+ * @param {Bytes} value @returns {KubernetesObject | undefined}
+ */
 export function kubernetesObject(value) {
   const object = value.startsWith(PROTOBUF_MAGIC) ? fromProtobuf(value) : fromJson(value);
   return object?.kind && object.apiVersion ? object : undefined;
 }
 
-/** Reads `runtime.Unknown`, which holds a `TypeMeta` and the object with its `ObjectMeta`. @param {Bytes} value */
+/**
+ * Reads `runtime.Unknown`, which holds a `TypeMeta` and the object with its `ObjectMeta`.
+ * @param {Bytes} value
+ */
 function fromProtobuf(value) {
   const envelope = fields(value.slice(PROTOBUF_MAGIC.length));
   const type = fields(envelope[1]);
@@ -41,7 +47,10 @@ function fromJson(value) {
   };
 }
 
-/** Returns a message's length-delimited fields 1 to 3 by number, up to any malformed one. @param {Bytes} message */
+/**
+ * Returns a message's length-delimited fields 1 to 3 by number, up to any malformed one.
+ * @param {Bytes} message
+ */
 function fields(message) {
   const found = ["", "", "", ""];
   let offset = 0;

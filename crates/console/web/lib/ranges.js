@@ -28,7 +28,10 @@ export function rangeFields({ key, end }) {
   return { key: btoa(key || "\0"), range_end: btoa(end === NO_END ? "\0" : end) };
 }
 
-/** Tells whether the union of `ranges` has all of `wanted`. @param {KeyRange[]} ranges @param {KeyRange} wanted */
+/**
+ * Tells whether the union of `ranges` has all of `wanted`.
+ * @param {KeyRange[]} ranges @param {KeyRange} wanted
+ */
 export function covers(ranges, wanted) {
   let reached = wanted.key;
   for (const range of ranges.toSorted(byKey)) {
@@ -47,7 +50,10 @@ export function outermost(ranges) {
   });
 }
 
-/** Returns the folder below `prefix` that has the key, or else the key. @param {Bytes} prefix @param {Bytes} key */
+/**
+ * Returns the folder below `prefix` that has the key, or else the key.
+ * @param {Bytes} prefix @param {Bytes} key
+ */
 export function entryName(prefix, key) {
   const separator = key.indexOf("/", prefix.length);
   return separator < 0 ? key : key.slice(0, separator + 1);
@@ -57,7 +63,10 @@ export function entryName(prefix, key) {
 export const foldersOf = (key) =>
   Array.from(key.matchAll(/\//g), (match) => key.slice(0, match.index + 1));
 
-/** Orders ranges by their start, and then the longest first. @param {KeyRange} a @param {KeyRange} b */
+/**
+ * Orders ranges by their start, and then the longest first.
+ * @param {KeyRange} a @param {KeyRange} b
+ */
 function byKey(a, b) {
   if (a.key !== b.key) return a.key < b.key ? -1 : 1;
   return a.end > b.end ? -1 : 1;

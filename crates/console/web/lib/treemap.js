@@ -13,7 +13,10 @@ export function treemap(weights, box) {
   const isWide = box.width >= box.height;
   const [long, side] = isWide ? [box.width, box.height] : [box.height, box.width];
   const total = sum(weights, Number);
-  /** Returns the thickness of a row with the first `count` weights, and its worst aspect ratio. @param {number} count */
+  /**
+   * Returns the thickness of a row with the first `count` weights, and its worst aspect ratio.
+   * @param {number} count
+   */
   const measure = (count) => {
     const row = weights.slice(0, count);
     const weight = sum(row, Number);

@@ -85,7 +85,10 @@ export class Chart {
   }
 }
 
-/** Returns a round number that is at least `value`. @param {number} value @param {boolean} [isBytes] */
+/**
+ * Returns a round number that is at least `value`.
+ * @param {number} value @param {boolean} [isBytes]
+ */
 function axisEnd(value, isBytes) {
   if (value <= 0) return 2;
   if (isBytes) return 2 ** Math.ceil(Math.log2(value * 1.05));
@@ -93,7 +96,10 @@ function axisEnd(value, isBytes) {
   return unit * ([1, 2, 3, 4, 6, 8].find((step) => step * unit >= value) ?? 10);
 }
 
-/** Returns the points of a series, split at its gaps. @param {number[]} times @param {number[]} xs @param {Series["values"]} values @param {number} top */
+/**
+ * Returns the points of a series, split at its gaps.
+ * @param {number[]} times @param {number[]} xs @param {Series["values"]} values @param {number} top
+ */
 function runs(times, xs, values, top) {
   /** @type {string[][][]} */
   const result = [];

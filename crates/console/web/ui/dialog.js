@@ -14,7 +14,8 @@ import { button, errorNotice } from "./widgets.js";
  * @property {boolean} [isWide]
  * @property {() => Step} [back]
  * @property {(signal: AbortSignal) => Promise<Step | string | void>} [action] returns the next
- *   step, or closes the dialog with an optional confirmation. The dialog shows an error that it throws.
+ *   step, or closes the dialog with an optional confirmation. The dialog shows an error that it
+ * throws.
  */
 
 /** Opens a dialog, and resolves when it has closed. @param {Step} step @returns {Promise<void>} */
@@ -33,7 +34,10 @@ export function openDialog(step) {
   });
 }
 
-/** Opens a dialog whose first step must be loaded. @param {string} title @param {() => Promise<Step>} load */
+/**
+ * Opens a dialog whose first step must be loaded.
+ * @param {string} title @param {() => Promise<Step>} load
+ */
 export async function openLoadedDialog(title, load) {
   return openDialog(await load().catch((error) => ({ title, body: errorNotice(error) })));
 }

@@ -18,7 +18,10 @@ import { emptyState, iconButton, notice } from "./widgets.js";
 
 export const brand = () => h("div", "brand", h("img", { src: "logo.svg", alt: "" }), "Raft-KV");
 
-/** Builds the frame, and returns a function that builds the current page again. @param {PageEntry[]} pages */
+/**
+ * Builds the frame, and returns a function that builds the current page again.
+ * @param {PageEntry[]} pages
+ */
 export function startShell(pages) {
   const [nav, status, outage, main] = [h("nav"), h("footer"), h("div", "outage"), h("main")];
   const nextSignal = superseding(new AbortController().signal);

@@ -33,5 +33,8 @@ export function rangeText(range) {
   ];
 }
 
-/** Returns an entry's name without its folder. A key named like its folder keeps its whole name. @param {Bytes} prefix @param {Bytes} name */
+/**
+ * Returns an entry's name without its folder. A key named like its folder keeps its whole name.
+ * @param {Bytes} prefix @param {Bytes} name
+ */
 export const shortName = (prefix, name) => keyText(name.slice(prefix.lastIndexOf("/") + 1) || name);

@@ -17,11 +17,18 @@ export const pageHeader = (title, ...tools) =>
 export const card = (title, tools, ...content) =>
   h("section", "card", h("header", "", h("h2", "", title), h("div", "tools", tools)), content);
 
-/** @param {string} label @param {IconName | ""} iconName @param {() => unknown} onclick @param {Props} [props] */
+/**
+ * @param {string} label @param {IconName | ""} iconName @param {() => unknown} onclick
+ * @param {Props} [props]
+ */
 export const button = (label, iconName, onclick, props) =>
   h("button", { type: "button", onclick, ...props }, iconName && icon(iconName), label);
 
-/** A button that shows only its icon. @param {string} label @param {IconName} iconName @param {() => unknown} onclick @param {Props} [props] */
+/**
+ * A button that shows only its icon.
+ * @param {string} label @param {IconName} iconName @param {() => unknown} onclick
+ * @param {Props} [props]
+ */
 export const iconButton = (label, iconName, onclick, props) =>
   button("", iconName, onclick, { class: "plain", title: label, "aria-label": label, ...props });
 
@@ -38,25 +45,37 @@ export function notice(tone, text, ...tools) {
   return h("div", props, icon(isProblem ? "alert" : "info"), h("p", "", text), tools);
 }
 
-/** Shows an error, if there is one. @param {unknown} error @param {string} [action] the thing that failed */
+/**
+ * Shows an error, if there is one.
+ * @param {unknown} error @param {string} [action] the thing that failed
+ */
 export function errorNotice(error, action) {
   if (!error) return undefined;
   const message = error instanceof Error ? error.message : String(error);
   return notice("bad", nameText(action ? `Cannot ${action}: ${message}` : capitalize(message)));
 }
 
-/** Fills a view that has nothing to show. @param {IconName} iconName @param {Child} title @param {Child[]} hint */
+/**
+ * Fills a view that has nothing to show.
+ * @param {IconName} iconName @param {Child} title @param {Child[]} hint
+ */
 export const emptyState = (iconName, title, ...hint) =>
   h("div", "empty", icon(iconName), h("strong", "", title), h("p", "", hint));
 
 export const loadingState = (text = "Loading…") =>
   h("div", { class: "empty", role: "status" }, h("span", "spinner"), h("p", "", text));
 
-/** A large figure with its name. @param {string} label @param {Child} value @param {Child} [detail] @param {Tone} [tone] */
+/**
+ * A large figure with its name.
+ * @param {string} label @param {Child} value @param {Child} [detail] @param {Tone} [tone]
+ */
 export const stat = (label, value, detail, tone = "") =>
   h("div", `stat ${tone}`, h("span", "", label), h("strong", "", value), h("small", "", detail));
 
-/** A bar with parts, each with its class and its share from 0 to 1. @param {[string, number][]} parts */
+/**
+ * A bar with parts, each with its class and its share from 0 to 1.
+ * @param {[string, number][]} parts
+ */
 export function meter(...parts) {
   const width = (/** @type {number} */ share) => `${Math.min(Math.max(share, 0), 1) * 100}%`;
   const fills = parts.map(([name, share]) =>
@@ -65,10 +84,17 @@ export function meter(...parts) {
   return h("span", "meter", fills);
 }
 
-/** An entry of a legend. @param {string} color a class that sets `--color` @param {Child[]} label */
+/**
+ * An entry of a legend.
+ * @param {string} color a class that sets `--color` @param {Child[]} label
+ */
 export const legendItem = (color, ...label) => h("span", "legend", h("i", color), label);
 
-/** A row of choices, of which one is on. @template {string | number} T @param {string} label @param {[T, string][]} choices @param {T} chosen @param {(choice: T) => void} choose */
+/**
+ * A row of choices, of which one is on.
+ * @template {string | number} T @param {string} label @param {[T, string][]} choices
+ * @param {T} chosen @param {(choice: T) => void} choose
+ */
 export function segmented(label, choices, chosen, choose) {
   const buttons = choices.map(([choice, text]) =>
     button(text, "", () => choose(choice), { "aria-pressed": String(choice === chosen) }),
@@ -76,7 +102,10 @@ export function segmented(label, choices, chosen, choose) {
   return h("div", { class: "segmented", role: "group", "aria-label": label }, buttons);
 }
 
-/** An input with its label. @param {string} label @param {HTMLElement} input @param {Child} [hint] */
+/**
+ * An input with its label.
+ * @param {string} label @param {HTMLElement} input @param {Child} [hint]
+ */
 export const field = (label, input, hint) =>
   h("div", "field", h("label", "", h("span", "", label), input), hint && h("small", "", hint));
 
@@ -96,7 +125,8 @@ export const facts = (...pairs) =>
  * A table. A column has a heading, a cell for each row, and classes: `number` aligns it to the
  * right, `wide` gives it the spare width, and `optional` hides it on a narrow screen.
  * @template T
- * @param {T[]} rows @param {(row: T) => string} id @param {[string, (row: T) => Child, string?][]} columns
+ * @param {T[]} rows @param {(row: T) => string} id
+ * @param {[string, (row: T) => Child, string?][]} columns
  */
 export function table(rows, id, columns) {
   const headings = columns.map(([heading, , kind]) => h("th", kind, heading));

@@ -57,7 +57,10 @@ function chart(title, data) {
 /** @param {string} name @param {number} value 0 if there is no limit */
 const limit = (name, value) => (value ? { name, value } : undefined);
 
-/** @param {string} name @param {string} color @param {(all: Interval[]) => number | undefined} measure @returns {Series} */
+/**
+ * @param {string} name @param {string} color
+ * @param {(all: Interval[]) => number | undefined} measure @returns {Series}
+ */
 function ofCluster(name, color, measure) {
   return { name, color, values: samples.map((sample) => measure([...sample.members.values()])) };
 }
@@ -72,7 +75,10 @@ function requestQuantile(name, color, share) {
   );
 }
 
-/** Returns a series for each member that has been reached. @param {(interval: Interval) => number | undefined} measure @returns {Series[]} */
+/**
+ * Returns a series for each member that has been reached.
+ * @param {(interval: Interval) => number | undefined} measure @returns {Series[]}
+ */
 function ofMembers(measure) {
   return members().flatMap(({ id, name }, index) => {
     const intervals = samples.map((sample) => sample.members.get(id));

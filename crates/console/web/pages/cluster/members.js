@@ -1,6 +1,6 @@
 // The table of members.
 
-import { members } from "../../cluster/state.js";
+import { members, reachable } from "../../cluster/state.js";
 import { h } from "../../lib/dom.js";
 import { capitalize, hexId, plural, size, span } from "../../lib/format.js";
 import { nameText } from "../../ui/text.js";
@@ -63,6 +63,7 @@ function nameCell({ id, name, isUp, clientUrls }) {
 /** @param {Member} member */
 function roleBadge({ id, isUp, isLeader, isVoter }) {
   const state = statuses.get(id)?.state ?? (isVoter ? "VOTER" : "LEARNER");
+  if (reachable().length === 0) return badge("", "Unknown");
   if (!isUp) return badge("bad", "Down");
   if (isLeader) return badge("accent", "Leader");
   return state === "VOTER" ? badge("", "Follower") : badge("warn", capitalize(state.toLowerCase()));

@@ -32,7 +32,10 @@ export function deleteKey(seen) {
 /** @param {Bytes} prefix */
 export const deletePrefix = (prefix) => openLoadedDialog("Delete keys", () => confirmation(prefix));
 
-/** @param {Bytes} prefix @param {Node} [warning] @returns {Promise<import("../../ui/dialog.js").Step>} */
+/**
+ * @param {Bytes} prefix @param {Node} [warning]
+ * @returns {Promise<import("../../ui/dialog.js").Step>}
+ */
 async function confirmation(prefix, warning) {
   const range = prefixRange(prefix);
   const { keys, revision } = await count(range, 0);

@@ -12,7 +12,10 @@ import { escaped } from "../../ui/text.js";
 const CONTEXT_LINES = 3;
 const SHOWN_LINES_MAX = 2000;
 
-/** @param {Bytes | undefined} old `undefined` if the key did not exist @param {Bytes | undefined} next */
+/**
+ * @param {Bytes | undefined} old `undefined` if the key did not exist
+ * @param {Bytes | undefined} next
+ */
 export function diffView(old, next) {
   if (old === next) return h("div", "diff", h("p", "skipped", "The value is the same."));
   const [oldLines, nextLines] = comparable([old, next]).map((text) => text?.split("\n") ?? []);
@@ -42,7 +45,10 @@ export function diffView(old, next) {
   );
 }
 
-/** Returns the values in a form with useful lines: indented JSON, text, or a hex dump. @param {(Bytes | undefined)[]} values */
+/**
+ * Returns the values in a form with useful lines: indented JSON, text, or a hex dump.
+ * @param {(Bytes | undefined)[]} values
+ */
 function comparable(values) {
   const present = values.filter((value) => value !== undefined);
   if (present.every(isJson)) {

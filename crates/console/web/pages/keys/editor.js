@@ -24,7 +24,10 @@ import { openLink } from "./links.js";
 /** @import { Bytes } from "../../lib/bytes.js" */
 /** @import { Step } from "../../ui/dialog.js" */
 
-/** A write that awaits its confirmation. `seen` is the key as its diff shows it. @typedef {{ key: Bytes, value: Bytes, seen?: KeyValue, warning?: Node, back?: () => Step }} Write */
+/**
+ * A write that awaits its confirmation. `seen` is the key as its diff shows it.
+ * @typedef {{ key: Bytes, value: Bytes, seen?: KeyValue, warning?: Node, back?: () => Step }} Write
+ */
 
 /** @param {Bytes} prefix */
 export function createKey(prefix) {
@@ -104,7 +107,10 @@ function review(write) {
   };
 }
 
-/** Shows the other client's change, and offers to replace it. @param {Write} write @param {KeyValue | undefined} now @returns {Step} */
+/**
+ * Shows the other client's change, and offers to replace it.
+ * @param {Write} write @param {KeyValue | undefined} now @returns {Step}
+ */
 function conflict(write, now) {
   const event = now ? `changed at revision ${integer(now.modRevision)}` : "was deleted";
   const warning = h(
@@ -119,7 +125,10 @@ function conflict(write, now) {
   return { ...step, title: "Conflict", confirm: "Overwrite", isDestructive: true };
 }
 
-/** A field for a value. Bytes that a text field would alter can be edited only as hex. @param {Bytes} initial */
+/**
+ * A field for a value. Bytes that a text field would alter can be edited only as hex.
+ * @param {Bytes} initial
+ */
 function valueInput(initial) {
   const area = h("textarea", {
     class: "mono",

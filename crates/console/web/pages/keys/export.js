@@ -43,7 +43,10 @@ export function exportPrefix(prefix, pastRevision) {
   });
 }
 
-/** @param {KeyRange} range @param {number} revision @param {AbortSignal} signal @param {(keys: number) => void} onProgress */
+/**
+ * @param {KeyRange} range @param {number} revision @param {AbortSignal} signal
+ * @param {(keys: number) => void} onProgress
+ */
 async function collect(range, revision, signal, onProgress) {
   // A browser can keep blobs on disk, unlike strings.
   const parts = [new Blob([`{"header":{"revision":"${revision}"},"kvs":[\n`])];

@@ -71,7 +71,10 @@ function versionLink(version, isChosen) {
   );
 }
 
-/** Returns a function that shows the change of a revision in `element`. @param {HTMLElement} element @param {Bytes} key @param {AbortSignal} signal */
+/**
+ * Returns a function that shows the change of a revision in `element`.
+ * @param {HTMLElement} element @param {Bytes} key @param {AbortSignal} signal
+ */
 function changeLoader(element, key, signal) {
   const nextSignal = superseding(signal);
   let shown = "";

@@ -15,7 +15,10 @@ export function openLink(name, isFolder) {
   );
 }
 
-/** The heading of an open key or folder. @param {Bytes} name @param {import("../../lib/dom.js").Child[]} tools */
+/**
+ * The heading of an open key or folder.
+ * @param {Bytes} name @param {import("../../lib/dom.js").Child[]} tools
+ */
 export function detailHeader(name, ...tools) {
   const path = breadcrumbs(name, (prefix) => openLink(prefix, true));
   return h("header", "", path, h("div", "tools", tools));

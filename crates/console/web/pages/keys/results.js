@@ -64,7 +64,10 @@ function query() {
 
 /** @param {Match} match */
 function resultRow({ key, excerpt, start, end }) {
-  /** Marks the match, and shows at most `context` bytes before it. @param {string} bytes @param {number} context */
+  /**
+   * Marks the match, and shows at most `context` bytes before it.
+   * @param {string} bytes @param {number} context
+   */
   const marked = (bytes, context) => {
     const before = bytes.slice(Math.max(0, start - context), start);
     const mark = h("mark", "", escaped(bytes.slice(start, Math.min(end, start + 160)), "\n\t"));

@@ -60,7 +60,10 @@ async function resolve(text) {
   return { rev: revision, at, about: Number(isApproximate) };
 }
 
-/** Returns the reason why a revision cannot be read, if it is compacted. @param {number} revision */
+/**
+ * Returns the reason why a revision cannot be read, if it is compacted.
+ * @param {number} revision
+ */
 function unavailability(revision) {
   const { compactRevision } = current();
   if (revision >= compactRevision) return undefined;

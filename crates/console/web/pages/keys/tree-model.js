@@ -9,18 +9,26 @@ import { entryName, isPrefix, isSingleKey, NO_END, prefixRange } from "../../lib
 /** @import { Bytes } from "../../lib/bytes.js" */
 /** @import { KeyRange } from "../../lib/ranges.js" */
 
-/** An entry; `range` is set for a permitted range that is no prefix. @typedef {Partial<import("../../api/keys.js").Entry> & { name: Bytes, isFolder: boolean, range?: KeyRange }} Item */
+/**
+ * An entry; `range` is set for a permitted range that is no prefix.
+ * @typedef {Partial<import("../../api/keys.js").Entry> & { name: Bytes, isFolder: boolean, range?:
+ *   KeyRange }} Item
+ */
 
 /**
  * @typedef {object} Page The entries from `start` up to the start of the next page.
  * @property {Bytes} start
  * @property {Item[]} [items] absent until it is loaded
  * @property {number} [revision] the store's revision before the last load
- * @property {boolean} [isSkipped] it lies before a key that a link opened, and loads only on request
+ * @property {boolean} [isSkipped] it lies before a key that a link opened, and loads only on
+ *   request
  * @property {Promise<void>} [loading]
  */
 
-/** A line of the tree. Without an item it stands for an unloaded or empty page. @typedef {{ id: string, depth: number, folder: Folder, page: Page, item?: Item }} Row */
+/**
+ * A line of the tree. Without an item it stands for an unloaded or empty page.
+ * @typedef {{ id: string, depth: number, folder: Folder, page: Page, item?: Item }} Row
+ */
 
 const PAGE_ENTRIES = 200;
 
@@ -31,7 +39,9 @@ export class Folder {
   /** The open folders, by name. @type {Map<Bytes, Folder>} */
   children = new Map();
 
-  /** @param {Bytes} prefix @param {number} revision 0 follows the store @param {KeyRange} [range] */
+  /**
+   * @param {Bytes} prefix @param {number} revision 0 follows the store @param {KeyRange} [range]
+   */
   constructor(prefix, revision, range) {
     this.prefix = prefix;
     this.revision = revision;
@@ -51,7 +61,10 @@ export class Folder {
     return child;
   }
 
-  /** Returns an unloaded copy for another revision, with the same open folders. @param {number} revision */
+  /**
+   * Returns an unloaded copy for another revision, with the same open folders.
+   * @param {number} revision
+   */
   at(revision) {
     const copy = new Folder(this.prefix, revision, this.range);
     for (const [name, child] of this.children) copy.children.set(name, child.at(revision));
@@ -71,7 +84,10 @@ export class Folder {
     });
   }
 
-  /** Returns the pages to load for a visible one. An empty first page has no row of its own. @param {Page} visible */
+  /**
+   * Returns the pages to load for a visible one. An empty first page has no row of its own.
+   * @param {Page} visible
+   */
   stalePages(visible) {
     const pages = this.pages[0].items?.length === 0 ? [visible, this.pages[0]] : [visible];
     return pages.filter(
@@ -87,7 +103,10 @@ export class Folder {
     return page.loading;
   }
 
-  /** Loads the entry that is or contains `name`, skipping the pages before it. @param {Bytes} name @param {AbortSignal} signal */
+  /**
+   * Loads the entry that is or contains `name`, skipping the pages before it.
+   * @param {Bytes} name @param {AbortSignal} signal
+   */
   async find(name, signal) {
     const wanted = this.range || this.isFixed ? name : entryName(this.prefix, name);
     const indexOfPage = () => this.pages.findLastIndex((page) => page.start <= wanted);

@@ -41,7 +41,10 @@ export class TreeView {
     poll(signal, 400, () => this.#load(this.#visibleRows()), 4);
   }
 
-  /** Marks an entry, opens the folders above it, and scrolls to it. @param {string} name @param {boolean} isFolder */
+  /**
+   * Marks an entry, opens the folders above it, and scrolls to it.
+   * @param {string} name @param {boolean} isFolder
+   */
   async select(name, isFolder) {
     const id = itemId({ name, isFolder });
     if (id === this.#selected) return;
@@ -143,7 +146,10 @@ export class TreeView {
     this.#render();
   }
 
-  /** Moves the cursor, and scrolls if its row is hidden. @param {number} index @param {boolean} [centers] */
+  /**
+   * Moves the cursor, and scrolls if its row is hidden.
+   * @param {number} index @param {boolean} [centers]
+   */
   #moveTo(index, centers) {
     if (!this.#rows[index]) return;
     this.#cursor = this.#rows[index].id;

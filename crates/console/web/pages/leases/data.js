@@ -10,13 +10,19 @@ import { mapLimited } from "../../lib/lists.js";
 /** @import { Match } from "../../api/keys.js" */
 /** @import { Lease } from "../../api/leases.js" */
 /** @import { Bytes } from "../../lib/bytes.js" */
-/** The first claim holds the lock, and the others wait in this order. @typedef {{ name: Bytes, claims: Match[] }} Lock */
+/**
+ * The first claim holds the lock, and the others wait in this order.
+ * @typedef {{ name: Bytes, claims: Match[] }} Lock
+ */
 
 const REFRESH_MILLISECONDS = 1500;
 /** The keys of a larger lease are fetched only once. */
 const REFRESHED_KEYS_MAX = 100;
 
-/** Returns the ids of all leases, or of those with a key that the user may read. @param {AbortSignal} signal */
+/**
+ * Returns the ids of all leases, or of those with a key that the user may read.
+ * @param {AbortSignal} signal
+ */
 export async function listLeases(signal) {
   const ids = await leaseIds(signal).catch(async (error) => {
     if (!hasCode(error, Code.PERMISSION_DENIED)) throw error;
@@ -25,7 +31,10 @@ export async function listLeases(signal) {
   return ids.sort();
 }
 
-/** Returns the locks and elections. A claim is a key `NAME/LEASE` with that lease. @param {AbortSignal} signal @returns {Promise<Lock[]>} */
+/**
+ * Returns the locks and elections. A claim is a key `NAME/LEASE` with that lease.
+ * @param {AbortSignal} signal @returns {Promise<Lock[]>}
+ */
 export async function findLocks(signal) {
   const candidates = await leasedKeys("/-?[0-9a-f]{1,16}$", signal);
   const claims = candidates.filter(({ key, lease }) => key.endsWith(`/${hexId(lease)}`));
@@ -68,7 +77,10 @@ export class LeaseCache {
     return this.#leases.get(id);
   }
 
-  /** Returns the value of a claim, which in an election names the candidate. @param {Match} claim */
+  /**
+   * Returns the value of a claim, which in an election names the candidate.
+   * @param {Match} claim
+   */
   value({ key, modRevision, valueBytes }) {
     if (valueBytes) this.#wantedValues.set(modRevision, key);
     return this.#values.get(modRevision);

@@ -43,7 +43,10 @@ export function leasesPage(root, signal) {
     update(body, errors, cards);
   };
   const [lockPager, leasePager] = [new Pager(10, render), new Pager(25, render)];
-  /** @param {string} action @param {number} pause @param {number} slowdown @param {() => Promise<object | void>} load */
+  /**
+   * @param {string} action @param {number} pause @param {number} slowdown
+   * @param {() => Promise<object | void>} load
+   */
   const keepLoading = (action, pause, slowdown, load) => {
     const step = async () => {
       state.errors[action] = await load().then(

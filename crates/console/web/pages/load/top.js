@@ -12,7 +12,10 @@ import { card, emptyState, meter, muted, stat, table } from "../../ui/widgets.js
 
 const ROWS_MAX = 12;
 
-/** @param {{ clients: Load[], users: Load[], prefixes: Load[] }[]} counts one for each member @param {Child} prefixTools */
+/**
+ * @param {{ clients: Load[], users: Load[], prefixes: Load[] }[]} counts one for each member
+ * @param {Child} prefixTools
+ */
 export function topCards(counts, prefixTools) {
   const clients = counts.flatMap((count) => count.clients);
   const total = combine(clients);
@@ -75,7 +78,10 @@ function ranked(loads) {
   return rest.length ? [...rows, { ...combine(rest), isOthers: true }] : rows;
 }
 
-/** @param {Load[]} loads @param {string} heading @param {(name: string) => Child} label @param {string} nameless */
+/**
+ * @param {Load[]} loads @param {string} heading @param {(name: string) => Child} label
+ * @param {string} nameless
+ */
 function loadTable(loads, heading, label, nameless) {
   const rows = ranked(loads);
   if (rows.length === 0) return emptyState("load", "No requests");

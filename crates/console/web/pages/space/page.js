@@ -7,7 +7,7 @@ import { integer, percent, size } from "../../lib/format.js";
 import { sum } from "../../lib/lists.js";
 import { breadcrumbs } from "../../ui/breadcrumbs.js";
 import { icon } from "../../ui/icons.js";
-import { keyLink, keyParam, link, navigate } from "../../ui/router.js";
+import { keyLink, keyParam, link } from "../../ui/router.js";
 import { shortName } from "../../ui/text.js";
 import {
   button,
@@ -32,33 +32,31 @@ export function spacePage(root, signal) {
   const prefix = keyParam("prefix");
   /** @type {Size[]} */
   let sizes = [];
-  /** @param {boolean} isRunning @param {unknown} [error] */
-  const render = (isRunning, error) => {
+  let isRunning = false;
+  /** @type {unknown} */
+  let error;
+  const render = () => {
     const progress = isRunning && muted(`Measuring… ${integer(sum(sizes, (it) => it.keys))} keys`);
     const refresh = button("Measure again", "restore", run, { disabled: isRunning });
     const nothing = isRunning
       ? loadingState()
       : emptyState("space", "No keys", "Nothing that you may read takes space here.");
-    const content = error
-      ? errorNotice(error, "measure the keys")
-      : sizes.length
-        ? report(prefix, sizes)
-        : nothing;
+    const content =
+      errorNotice(error, "measure the keys") ?? (sizes.length ? report(prefix, sizes) : nothing);
     update(root, pageHeader("Space", progress, refresh), content);
   };
   const run = async () => {
+    [isRunning, error] = [true, undefined];
+    render();
     try {
-      render(true);
-      for await (sizes of measure(prefix, signal)) render(true);
-      render(false);
-      // If all keys begin with "/", a picture of that one folder says nothing.
-      if (!prefix && sizes.length === 1 && sizes[0].isFolder)
-        navigate(spaceLink(sizes[0].name), true);
-    } catch (error) {
-      render(false, error);
+      for await (sizes of measure(prefix, signal)) render();
+    } catch (failure) {
+      error = failure;
     }
+    isRunning = false;
+    render();
   };
-  addEventListener("resize", () => sizes.length && render(false), { signal });
+  addEventListener("resize", render, { signal });
   run();
 }
 

@@ -11,7 +11,9 @@ import { totalBytes } from "./measure.js";
 const HEIGHT_PIXELS = 340;
 const COLORS = 6;
 
-/** @param {Size[]} sizes @param {(entry: Size) => { href?: string, label: Node | string }} describe */
+/**
+ * @param {Size[]} sizes @param {(entry: Size) => { href?: string, label: Node | string }} describe
+ */
 export function picture(sizes, describe) {
   const sorted = sizes.toSorted((a, b) => totalBytes(b) - totalBytes(a));
   const width = document.querySelector(".page")?.clientWidth || 1;

@@ -5,12 +5,18 @@ import { openDialog } from "../../ui/dialog.js";
 
 /** @import { Child } from "../../lib/dom.js" */
 
-/** Opens a form, and resolves when it has closed. @param {string} title @param {Child} body @param {() => Promise<unknown>} change */
+/**
+ * Opens a form, and resolves when it has closed.
+ * @param {string} title @param {Child} body @param {() => Promise<unknown>} change
+ */
 export function askFor(title, body, change) {
   return openDialog({ title, body, confirm: title, action: () => change().then(() => "Saved") });
 }
 
-/** Asks before a removal. @param {string} confirm the action @param {Child} effect @param {() => Promise<unknown>} change */
+/**
+ * Asks before a removal.
+ * @param {string} confirm the action @param {Child} effect @param {() => Promise<unknown>} change
+ */
 export function confirmRemoval(confirm, effect, change) {
   const body = [h("p", "", effect), h("small", "", "No keys are deleted.")];
   return openDialog({

@@ -32,7 +32,10 @@ export function usersPage(root, signal) {
   return refresh;
 }
 
-/** @param {Pager} userPager @param {Pager} rolePager @param {() => void} onChange @param {AbortSignal} signal */
+/**
+ * @param {Pager} userPager @param {Pager} rolePager @param {() => void} onChange
+ * @param {AbortSignal} signal
+ */
 async function load(userPager, rolePager, onChange, signal) {
   const [isEnabled, allUsers, allRoles] = await Promise.all([
     isAuthEnabled(signal),

@@ -31,7 +31,10 @@ const TYPES = { READ: "Read", WRITE: "Write", READWRITE: "Read and write" };
 /** A role may have 100,000. */
 const PERMISSIONS_MAX = 100;
 
-/** @param {Role[]} roles @param {import("../../lib/dom.js").Child} paging @param {() => void} onChange */
+/**
+ * @param {Role[]} roles @param {import("../../lib/dom.js").Child} paging
+ * @param {() => void} onChange
+ */
 export function rolesCard(roles, paging, onChange) {
   /** @param {Role} role */
   const permissions = ({ name, permissions }) => {
@@ -101,7 +104,10 @@ function grant(role) {
   });
 }
 
-/** Describes the keys that permissions cover, with their number if it can be read. @param {Permission[]} permissions */
+/**
+ * Describes the keys that permissions cover, with their number if it can be read.
+ * @param {Permission[]} permissions
+ */
 async function coveredKeys(permissions) {
   if (permissions.length > PERMISSIONS_MAX)
     return `the keys of ${plural(permissions.length, "range")}`;

@@ -20,7 +20,10 @@ import { askFor, confirmRemoval } from "./changes.js";
 
 /** @typedef {{ name: string, roles: string[] }} User */
 
-/** @param {User[]} users @param {string[]} allRoles @param {import("../../lib/dom.js").Child} paging @param {() => void} onChange */
+/**
+ * @param {User[]} users @param {string[]} allRoles @param {import("../../lib/dom.js").Child} paging
+ * @param {() => void} onChange
+ */
 export function usersCard(users, allRoles, paging, onChange) {
   /** @param {User} user */
   const roles = ({ name, roles }) => {
