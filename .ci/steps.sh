@@ -85,6 +85,10 @@ install_go() {
     install_unless 'command -v go' golang-go
 }
 
+install_node() {
+    install_unless 'command -v node && command -v npm' nodejs npm
+}
+
 # process_tests FILTER... [OPTION]...: runs tests of real processes. With --workspace, cargo reuses
 # the build of the README's test command.
 process_tests() {

@@ -17,6 +17,7 @@ jobs:
       matrix:
         part: [sim, consensus, models, faults, planted, fuzz, upgrade, snapshots, backup, clients,
           patroni, kubernetes, chart, packages, space, release, bench, deps]
+          patroni, kubernetes, chart, console, space, release, bench, deps]
     steps:
       - uses: actions/checkout@v4
         with:
