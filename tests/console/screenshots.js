@@ -28,7 +28,7 @@ try {
     "the playground runs",
     () => /http:\S+\/ui\//.exec(output)?.[0] ?? "",
   );
-  const { page } = await newPage(browser, { viewport: { width: 1280, height: 860 } });
+  const { page } = await newPage(browser, { viewport: { width: 1280, height: 822 } });
   await page.goto(address);
   // The charts show one minute, with an election in it.
   await page.waitForTimeout(25_000);

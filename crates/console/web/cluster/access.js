@@ -1,4 +1,4 @@
-// The permissions of the current user. They only decide what the console offers; members enforce them.
+// The permissions of the user. They decide what the console offers; members enforce them.
 
 import { permissionsOf, rolesOf } from "../api/auth.js";
 import { mapLimited } from "../lib/lists.js";

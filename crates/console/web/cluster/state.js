@@ -54,7 +54,7 @@ export function members() {
   return peers
     .map((peer) => {
       const overview = liveOverview(peer.id);
-      // A paused process keeps its connections, so a member that this browser has lost counts as down.
+      // A paused process keeps its connections, so a member that stops responding is down too.
       const isLost = endpoints.some(
         (it) => it.memberId === peer.id && peer.clientUrls.includes(it.origin),
       );

@@ -1,4 +1,4 @@
-// Builds and updates elements. Strings only ever become text nodes, so data is never parsed as HTML.
+// Builds and updates elements. Strings only become text nodes, so data is never parsed as HTML.
 
 /** @typedef {Node | string | number | false | null | undefined} Leaf */
 /** @typedef {Leaf | readonly unknown[]} Child a leaf, or nested lists of leaves */

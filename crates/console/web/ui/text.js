@@ -1,4 +1,4 @@
-// Shows keys, values and names. Bytes that would be invisible or misleading appear as marked escapes.
+// Shows keys, values and names. Invisible or misleading bytes appear as marked escapes.
 
 import { fromText, pieces } from "../lib/bytes.js";
 import { h } from "../lib/dom.js";

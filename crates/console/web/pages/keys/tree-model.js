@@ -1,4 +1,4 @@
-// The loaded part of the tree of keys. A folder is a list of pages that load and refresh one by one,
+// The loaded part of the tree of keys. A folder is a list of pages that load one by one,
 // so the cost follows the rows on the screen, not the number of keys.
 
 import { list, listRange } from "../../api/keys.js";

@@ -14,7 +14,7 @@ import { badge, card, emptyState, legendItem, meter, muted, table } from "../../
 const CAUSES = {
   disk: "the member's own disk",
   quorum: "the leader and a majority",
-  queue: "earlier requests",
+  queue: "earlier requests, or a slow client",
   apply: "its own execution",
 };
 
