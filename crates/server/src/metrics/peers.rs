@@ -10,7 +10,7 @@ use std::sync::LazyLock;
 static COUNTERS: LazyLock<[IntCounterVec; 3]> = LazyLock::new(|| [
     counters("etcd_network_peer_sent_bytes_total", "Bytes sent to a peer.", &["To"]),
     counters("etcd_network_peer_received_bytes_total", "Bytes received from a peer.", &["From"]),
-    counters("etcd_network_peer_sent_failures_total", "Lost connections to a peer, and failed attempts to connect.", &["To"]),
+    counters("etcd_network_peer_sent_failures_total", "Failed attempts to connect to a peer.", &["To"]),
 ]);
 
 static ROUND_TRIPS: LazyLock<HistogramVec> = LazyLock::new(|| {
