@@ -61,6 +61,15 @@ restore:
   toTime: ""
   toRevision: ""
 
+# Objects for the Prometheus Operator, whose custom resources must be installed.
+monitoring:
+  # Scrapes each member on port 2381, as the job NAMESPACE/NAME.
+  podMonitor: false
+  # The alerts of monitoring/alerts.yaml, for that job.
+  prometheusRule: false
+  # Labels by which your Prometheus selects both objects, such as `release: kube-prometheus-stack`.
+  labels: {}
+
 # `required` allows one member per node. `preferred` lets members share a node, and fail together.
 antiAffinity: required
 nodeSelector: {}

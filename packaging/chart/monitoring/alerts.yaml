@@ -1,0 +1,256 @@
+# Prometheus alert rules for Raft-KV. docs/monitoring.md says what each alert means and what to do.
+#
+# Each cluster needs a scrape job of its own, with `raft-kv` in its name. Every selector has the
+# same job matcher, which the Helm chart replaces with the job of its release.
+groups:
+  - name: raft-kv-members
+    rules:
+      - alert: RaftKvClusterDown
+        expr: max by (job) (up{job=~".*raft-kv.*"}) == 0 or absent(up{job=~".*raft-kv.*"})
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: 'No member of {{ or $labels.job "any cluster" }} can be scraped.'
+          runbook: docs/monitoring.md#alerts
+
+      - alert: RaftKvMemberDown
+        expr: up{job=~".*raft-kv.*"} == 0
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} of {{ $labels.job }} cannot be scraped.'
+          runbook: docs/monitoring.md#alerts
+
+      # Also covers a member that service discovery no longer lists, such as a pending pod.
+      - alert: RaftKvPeerDisconnected
+        expr: count by (job, Remote) (etcd_network_active_peers{job=~".*raft-kv.*"} == 0)
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Member {{ $labels.Remote }} of {{ $labels.job }} is disconnected from {{ $value }} of its peers.'
+          runbook: docs/monitoring.md#alerts
+
+      - alert: RaftKvNoLeader
+        expr: etcd_server_has_leader{job=~".*raft-kv.*"} == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} of {{ $labels.job }} has no leader.'
+          runbook: docs/monitoring.md#alerts
+
+      # A cluster of one or two voters never has a margin.
+      - alert: RaftKvNoQuorumMargin
+        expr: |
+          count by (job) (
+            etcd_server_is_learner{job=~".*raft-kv.*"} == 0
+            and etcd_server_has_leader{job=~".*raft-kv.*"} == 1
+          )
+          <= floor((max by (job) (raftkv_voters{job=~".*raft-kv.*"}) > 2) / 2) + 1
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.job }} has {{ $value }} working voters, and cannot lose another.'
+          runbook: docs/monitoring.md#alerts
+
+      # A rolling restart of five members can change the leader five times.
+      - alert: RaftKvFrequentElections
+        expr: |
+          max by (job) (increase(etcd_server_leader_changes_seen_total{job=~".*raft-kv.*"}[15m])) > 6
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.job }} changed its leader {{ $value | printf "%.0f" }} times in 15 minutes.'
+          runbook: docs/monitoring.md#alerts
+
+      # Compares times instead of counting entries, so that it holds at any write rate.
+      - alert: RaftKvMemberLagging
+        expr: |
+          etcd_server_proposals_applied_total{job=~".*raft-kv.*"}
+          < on (job) group_left ()
+          max by (job) (etcd_server_proposals_committed_total{job=~".*raft-kv.*"} offset 1m)
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} of {{ $labels.job }} is more than a minute behind the cluster.'
+          runbook: docs/monitoring.md#alerts
+
+      - alert: RaftKvRepeatedCatchUp
+        expr: increase(raftkv_checkpoints_installed_total{job=~".*raft-kv.*"}[1h]) > 2.5
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} of {{ $labels.job }} keeps catching up from checkpoints.'
+          runbook: docs/monitoring.md#alerts
+
+  - name: raft-kv-requests
+    rules:
+      # Streams and locks are left out, because their deadlines and ends are normal.
+      - alert: RaftKvRequestsFailing
+        expr: |
+          sum by (job, instance) (rate(grpc_server_handled_total{job=~".*raft-kv.*",
+            grpc_type="unary", grpc_service=~"etcdserverpb.(KV|Lease)",
+            grpc_code=~"Unavailable|DeadlineExceeded|ResourceExhausted|Internal|DataLoss|Unknown"
+          }[5m]))
+          / sum by (job, instance) (rate(grpc_server_handled_total{job=~".*raft-kv.*",
+            grpc_type="unary", grpc_service=~"etcdserverpb.(KV|Lease)"
+          }[5m])) > 0.01
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $value | humanizePercentage }} of the requests to {{ $labels.instance }} of {{ $labels.job }} fail.'
+          runbook: docs/monitoring.md#alerts
+
+      - alert: RaftKvRequestsSlow
+        expr: |
+          rate(raftkv_slow_requests_total{job=~".*raft-kv.*"}[5m])
+          / on (job, instance) group_left ()
+          sum by (job, instance) (rate(grpc_server_handled_total{job=~".*raft-kv.*",
+            grpc_type="unary", grpc_service=~"etcdserverpb.(KV|Lease)"
+          }[5m])) > 0.01
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $value | humanizePercentage }} of the requests to {{ $labels.instance }} of {{ $labels.job }} are slow, with the cause {{ $labels.cause }}.'
+          runbook: docs/monitoring.md#alerts
+
+      - alert: RaftKvDiskSlow
+        expr: |
+          histogram_quantile(
+            0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket{job=~".*raft-kv.*"}[5m])
+          ) > 0.1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: '1% of the log syncs of {{ $labels.instance }} of {{ $labels.job }} take over {{ $value | humanizeDuration }}.'
+          runbook: docs/monitoring.md#alerts
+
+      # The threshold is the default --heartbeat-interval.
+      - alert: RaftKvPeerLinkSlow
+        expr: |
+          histogram_quantile(
+            0.9, rate(etcd_network_peer_round_trip_time_seconds_bucket{job=~".*raft-kv.*"}[5m])
+          ) > 0.1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: '10% of the round trips from {{ $labels.instance }} of {{ $labels.job }} to {{ $labels.To }} take over {{ $value | humanizeDuration }}.'
+          runbook: docs/monitoring.md#alerts
+
+  - name: raft-kv-resources
+    rules:
+      - alert: RaftKvQuotaNearlyFull
+        expr: |
+          etcd_mvcc_db_total_size_in_bytes{job=~".*raft-kv.*"}
+          / etcd_server_quota_backend_bytes{job=~".*raft-kv.*"} > 0.8
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The store of {{ $labels.instance }} of {{ $labels.job }} takes {{ $value | humanizePercentage }} of its quota.'
+          runbook: docs/monitoring.md#alerts
+
+      - alert: RaftKvDiskLow
+        expr: raftkv_disk_low{job=~".*raft-kv.*"} == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: 'The disk of {{ $labels.instance }} of {{ $labels.job }} is nearly full.'
+          runbook: docs/monitoring.md#alerts
+
+      - alert: RaftKvAlarm
+        expr: max by (job, server_id, alarm_type) (etcd_debugging_server_alarms{job=~".*raft-kv.*"})
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.job }} has the alarm {{ $labels.alarm_type }} for member {{ $labels.server_id }}.'
+          runbook: docs/monitoring.md#alerts
+
+      - alert: RaftKvBudgetNearlyFull
+        expr: |
+          raftkv_budget_used_bytes{job=~".*raft-kv.*"}
+          / raftkv_budget_limit_bytes{job=~".*raft-kv.*"} > 0.9
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} of {{ $labels.job }} uses {{ $value | humanizePercentage }} of its memory budget for {{ $labels.budget }}.'
+          runbook: docs/monitoring.md#alerts
+
+      - alert: RaftKvOpenFilesNearLimit
+        expr: process_open_fds{job=~".*raft-kv.*"} / process_max_fds{job=~".*raft-kv.*"} > 0.8
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} of {{ $labels.job }} uses {{ $value | humanizePercentage }} of its open file limit.'
+          runbook: docs/monitoring.md#alerts
+
+      - alert: RaftKvCertificateExpiring
+        expr: |
+          (raftkv_certificate_expiry_timestamp_seconds{job=~".*raft-kv.*"} - time()) / 86400 < 14
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: 'A certificate in --{{ $labels.flag }} of {{ $labels.instance }} of {{ $labels.job }} has {{ $value | printf "%.1f" }} days left.'
+          runbook: docs/monitoring.md#alerts
+
+  - name: raft-kv-durability
+    rules:
+      # A repair at the start precedes the first scrape, so `increase` can miss it.
+      - alert: RaftKvCorruptionFound
+        expr: |
+          increase(raftkv_repairs_total{job=~".*raft-kv.*"}[1h]) > 0
+          or (
+            raftkv_repairs_total{job=~".*raft-kv.*"} > 0
+            and time() - process_start_time_seconds{job=~".*raft-kv.*"} < 3600
+          )
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} of {{ $labels.job }} found corrupt or missing files.'
+          runbook: docs/monitoring.md#alerts
+
+      - alert: RaftKvCheckpointsFailing
+        expr: increase(raftkv_checkpoint_failures_total{job=~".*raft-kv.*"}[15m]) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} of {{ $labels.job }} failed to write or receive a checkpoint.'
+          runbook: docs/monitoring.md#alerts
+
+      # Allows two passes at the default --corrupt-check-time.
+      - alert: RaftKvScrubStale
+        expr: |
+          time() - (
+            raftkv_scrub_success_timestamp_seconds{job=~".*raft-kv.*"} > 0
+            or process_start_time_seconds{job=~".*raft-kv.*"}
+          ) > 50 * 3600
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} of {{ $labels.job }} has not verified its files for {{ $value | humanizeDuration }}.'
+          runbook: docs/monitoring.md#alerts
+
+      - alert: RaftKvBackupFailing
+        expr: max by (job) (raftkv_backup_state{job=~".*raft-kv.*", state="failing"}) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The leader of {{ $labels.job }} cannot use its backup archive.'
+          runbook: docs/monitoring.md#alerts
+
+      # The longest --backup-interval is 10 minutes.
+      - alert: RaftKvBackupBehind
+        expr: max by (job) (raftkv_backup_age_seconds{job=~".*raft-kv.*"}) > 15 * 60
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: 'A write to {{ $labels.job }} has not been backed up for {{ $value | humanizeDuration }}.'
+          runbook: docs/monitoring.md#alerts
+
+      - alert: RaftKvBackupPartlyOff
+        expr: |
+          raftkv_backup_state{job=~".*raft-kv.*", state="off"} == 1
+          and on (job) raftkv_backup_state{job=~".*raft-kv.*", state="off"} == 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} of {{ $labels.job }} has no --backup-url, unlike other members.'
+          runbook: docs/monitoring.md#alerts
