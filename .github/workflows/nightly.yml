@@ -18,12 +18,13 @@ jobs:
         part: [sim, consensus, models, faults, planted, fuzz, upgrade, snapshots, backup, clients,
           patroni, kubernetes, chart, packages, space, release, bench, deps]
           patroni, kubernetes, chart, console, space, release, bench, deps]
+          patroni, kubernetes, chart, monitoring, space, release, bench, deps]
     steps:
       - uses: actions/checkout@v4
         with:
           # The upgrade part builds earlier releases from the history.
           fetch-depth: 0
-      - if: matrix.part == 'kubernetes' || matrix.part == 'chart' || matrix.part == 'backup'
+      - if: contains(fromJSON('["kubernetes", "chart", "monitoring", "backup"]'), matrix.part)
         uses: mamba-org/setup-micromamba@v2
       - run: sudo env "PATH=$PATH" "HOME=$HOME" .ci/nightly ${{ matrix.part }}
       - if: failure()

@@ -1,0 +1,150 @@
+"""Made-up series on which each alert must fire, and similar ones on which it must not."""
+
+import json
+import re
+from pathlib import Path
+from typing import Any
+
+from programs import run
+
+DAY = 86400
+PUTS = 'grpc_server_handled_total{grpc_type="unary",grpc_service="etcdserverpb.KV",grpc_code="%s"}'
+LOCKS = PUTS.replace("etcdserverpb.KV", "v3lockpb.Lock")
+SYNCS = 'etcd_disk_wal_fsync_duration_seconds_bucket{le="%s"}'
+PINGS = 'etcd_network_peer_round_trip_time_seconds_bucket{To="b",le="%s"}'
+BACKUP = 'raftkv_backup_state{state="%s"}'
+
+# Selectors without the job, and their samples in promtool's notation, one for each minute. A number
+# stands for a constant. A selector that ends with `@b` is that of a second member.
+Series = dict[str, str | float]
+
+
+def voters(total: int, working: int, learners: int = 0) -> Series:
+    series: Series = {"raftkv_voters": total}
+    for number in range(working + learners):
+        series[f"etcd_server_has_leader@{number}"] = 1
+        series[f"etcd_server_is_learner@{number}"] = int(number >= working)
+    return series
+
+
+def histogram(selector: str, fast_percent: float) -> Series:
+    counts = {"0.032": fast_percent, "0.256": fast_percent, "0.512": 100, "+Inf": 100}
+    return {selector % bound: f"0+{count}x60" for bound, count in counts.items()}
+
+
+def lag(applied: str) -> Series:
+    committed = "etcd_server_proposals_committed_total@b"
+    return {committed: "9000000+600000x60", "etcd_server_proposals_applied_total": applied}
+
+
+def pair(first: str, second: str, *values: str | float) -> Series:
+    return dict(zip((first, second), values))
+
+
+SIZE = ("etcd_mvcc_db_total_size_in_bytes", "etcd_server_quota_backend_bytes")
+BUDGET = ('raftkv_budget_used_bytes{budget="writes"}', 'raftkv_budget_limit_bytes{budget="writes"}')
+FILES = ("process_open_fds", "process_max_fds")
+REPAIRS = ("raftkv_repairs_total", "process_start_time_seconds")
+SCRUB = ("raftkv_scrub_success_timestamp_seconds", "process_start_time_seconds")
+SLOW = (PUTS % "OK", 'raftkv_slow_requests_total{cause="disk"}')
+OFF = (BACKUP % "off", BACKUP % "off" + "@b")
+PEER = 'etcd_network_active_peers{Remote="b"}'
+ALARM = 'etcd_debugging_server_alarms{server_id="a",alarm_type="NOSPACE"}'
+EXPIRY = 'raftkv_certificate_expiry_timestamp_seconds{flag="cert-file"}'
+ELECTIONS = "etcd_server_leader_changes_seen_total"
+INSTALLS = "raftkv_checkpoints_installed_total"
+
+# For each alert: the minute of the check, the cases that fire, and the cases that stay quiet.
+CASES: dict[str, tuple[int, list[Series], list[Series]]] = {
+    "ClusterDown": (2, [{"up": 0, "up@b": 0}, {}], [{"up": 0, "up@b": 1}]),
+    "MemberDown": (4, [{"up": 0}], [{"up": 1}, {"up": "1 1 0 0 0"}]),
+    "PeerDisconnected": (4, [{PEER: 0}], [{PEER: "0 0 1 0 0"}]),
+    "NoLeader": (2, [{"etcd_server_has_leader": 0}], [{"etcd_server_has_leader": "1 1 0"}]),
+    "NoQuorumMargin": (
+        16,
+        [voters(3, 2), voters(3, 2, learners=1), voters(4, 3), voters(5, 3)],
+        [voters(1, 1), voters(2, 2), voters(3, 3), voters(5, 4)],
+    ),
+    "FrequentElections": (15, [{ELECTIONS: "1+1x15"}], [{ELECTIONS: "1x8 2 3 4 5 6 6 6"}]),
+    "MemberLagging": (15, [lag("9000000"), lag("7000000+600000x60")], [lag("8700000+600000x60")]),
+    "RepeatedCatchUp": (60, [{INSTALLS: "0x9 1x9 2x9 3x30"}], [{INSTALLS: "0x9 1x9 2x40"}]),
+    "RequestsFailing": (
+        15,
+        [pair(PUTS % "OK", PUTS % "Unavailable", "0+98x15", "0+2x15")],
+        [
+            pair(PUTS % "OK", PUTS % "Unavailable", "0+999x15", "0+1x15"),
+            pair(PUTS % "OK", PUTS % "OutOfRange", "0+50x15", "0+50x15"),
+            pair(PUTS % "OK", LOCKS % "DeadlineExceeded", "0+50x15", "0+50x15"),
+        ],
+    ),
+    "RequestsSlow": (15, [pair(*SLOW, "0+100x15", "0+2x15")], [pair(*SLOW, "0+1000x15", "0+2x15")]),
+    "DiskSlow": (15, [histogram(SYNCS, 98)], [histogram(SYNCS, 99.5)]),
+    "PeerLinkSlow": (15, [histogram(PINGS, 80)], [histogram(PINGS, 95)]),
+    "QuotaNearlyFull": (11, [pair(*SIZE, 81, 100)], [pair(*SIZE, 79, 100), pair(*SIZE, 81)]),
+    "DiskLow": (6, [{"raftkv_disk_low": 1}], [{"raftkv_disk_low": 0}]),
+    "Alarm": (3, [{ALARM: 1}], [{ALARM: "1 1 stale"}]),
+    "BudgetNearlyFull": (11, [pair(*BUDGET, 95, 100)], [pair(*BUDGET, "100x8 10 100 100", 100)]),
+    "OpenFilesNearLimit": (11, [pair(*FILES, 900, 1024)], [pair(*FILES, 700, 1024)]),
+    "CertificateExpiring": (11, [{EXPIRY: 13 * DAY}, {EXPIRY: 1}], [{EXPIRY: 15 * DAY}]),
+    "CorruptionFound": (
+        90,
+        [pair(*REPAIRS, "0x79 1x10", 0), pair(*REPAIRS, "_x80 1x10", 80 * 60)],
+        [pair(*REPAIRS, "0 1x90", 0), pair(*REPAIRS, "_x80 0x10", 80 * 60)],
+    ),
+    "CheckpointsFailing": (
+        30,
+        [{"raftkv_checkpoint_failures_total": "0x24 1x5"}],
+        [{"raftkv_checkpoint_failures_total": "0x4 1x25"}],
+    ),
+    "ScrubStale": (
+        51 * 60,
+        [pair(*SCRUB, 1, 0), pair(*SCRUB, 0, 1)],
+        [pair(*SCRUB, DAY, 0), pair(*SCRUB, 0, DAY)],
+    ),
+    "BackupFailing": (
+        6,
+        [{BACKUP % "failing": 1}],
+        [pair(BACKUP % "failing", BACKUP % "running", 0, 1)],
+    ),
+    "BackupBehind": (
+        20,
+        [{"raftkv_backup_age_seconds": "0+60x20"}],
+        [{"raftkv_backup_age_seconds": 600}],
+    ),
+    "BackupPartlyOff": (31, [pair(*OFF, 1, 0)], [pair(*OFF, 1, 1), pair(*OFF, 0, 0)]),
+}
+
+
+def promtool_test(alert: str, minute: int, series: Series, fires: bool) -> dict[str, Any]:
+    inputs = []
+    for selector, values in series.items():
+        selector, _, member = selector.partition("@")
+        name, _, labels = selector.removesuffix("}").partition("{")
+        inputs.append({
+            "series": f'{name}{{job="raft-kv",instance="{member or "a"}",{labels}}}',
+            "values": f"{values}x{minute}" if re.fullmatch(r"\d+", str(values)) else values,
+        })  # fmt: skip
+    check = {
+        "expr": f'count(ALERTS{{alertname="{alert}",alertstate="firing"}})',
+        "eval_time": f"{minute}m",
+        "exp_samples": [{"labels": "{}", "value": 1}] if fires else [],
+    }
+    return {
+        "name": f"{alert} {series}",
+        "interval": "1m",
+        "input_series": inputs,
+        "promql_expr_test": [check],
+    }
+
+
+def check(rules: Path, alerts: list[str], folder: Path) -> None:
+    cases = {f"RaftKv{name}": case for name, case in CASES.items()}
+    assert set(cases) == set(alerts), f"alerts and cases differ in {set(cases) ^ set(alerts)}"
+    tests = []
+    for alert, (minute, firing, quiet) in cases.items():
+        assert firing and quiet, f"{alert} needs a firing and a quiet case"
+        tests += [promtool_test(alert, minute, series, True) for series in firing]
+        tests += [promtool_test(alert, minute, series, False) for series in quiet]
+    (folder / "cases.json").write_text(json.dumps({"rule_files": [str(rules)], "tests": tests}))
+    run("promtool", "test", "rules", folder / "cases.json")
+    print(f"{len(alerts)} alerts pass {len(tests)} cases")
