@@ -1,6 +1,7 @@
 //! The command line's grammar.
 
 use std::net::SocketAddr;
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
@@ -17,6 +18,8 @@ pub struct Program {
 pub enum Command {
     /// Measure Raft-KV and etcd in turn, and write tables, plots and numbers
     Compare(Compare),
+    /// Measure two builds of Raft-KV in turn, and fail if CPU time grew by more than 10 %
+    Regression(Regression),
     /// A server that answers with constants; `compare` starts it
     #[command(hide = true)]
     NullServer {
@@ -41,27 +44,14 @@ and limits, keys, values, failover, restart, overwrites; watch-one-key, watch-ow
 watch-late, watch-stalled, control-plane, lease-renewals, lease-expiry, lease-revoke; member-join,
 member-replace, member-restart; one-client.")]
 pub struct Compare {
-    /// A few minutes: fewer rows and short windows; this is the default
-    #[arg(long, conflicts_with = "full")]
-    pub quick: bool,
-    /// All measurements: about forty minutes
-    #[arg(long)]
-    pub full: bool,
-    /// The smallest sizes of watches and leases, and short windows: to see that it works
-    #[arg(long, conflicts_with_all = ["quick", "full"])]
-    pub smoke: bool,
+    #[command(flatten)]
+    pub setup: Setup,
     /// The etcd to compare with [default: built from tests/peer, which needs Go]
     #[arg(long, value_name = "PATH")]
     pub etcd: Option<PathBuf>,
-    /// The raft-kv to measure [default: built from this workspace]
-    #[arg(long, value_name = "PATH")]
-    pub raft_kv: Option<PathBuf>,
     /// Only the measurements with these names
     #[arg(long, num_args = 1.., value_name = "NAME")]
     pub only: Vec<String>,
-    /// Number of keys of `restart` and `overwrites`
-    #[arg(long, value_name = "N")]
-    pub keys: Option<u64>,
     /// Number of puts at full speed of `overwrites`
     #[arg(long, value_name = "N")]
     pub puts: Option<u64>,
@@ -74,15 +64,56 @@ pub struct Compare {
     /// Directory for the results [default: target/compare]
     #[arg(long, value_name = "DIR")]
     pub out: Option<PathBuf>,
+    /// Write a summary of the results into docs/performance.md
+    #[arg(long)]
+    pub write_docs: bool,
+}
+
+#[derive(Args, Clone)]
+#[command(after_help = "Examples:
+  cargo run --release -p bench -- regression --baseline \"$(tests/released/build --release fc0957e)\"
+  cargo run --release -p bench -- regression --baseline old --raft-kv new --only put-16 watch-one-key
+
+Names for --only: those of `compare` with their clients (put-64), its scenarios, and restart.
+The load generator of --raft-kv drives both builds. A ratio is --raft-kv divided by --baseline.")]
+pub struct Regression {
+    /// The raft-kv to compare with
+    #[arg(long, value_name = "PATH")]
+    pub baseline: PathBuf,
+    /// The measurements
+    #[arg(long, num_args = 1.., value_name = "NAME", default_values = ["put-256", "get-256"])]
+    pub only: Vec<String>,
+    /// Number of paired rounds, each on new clusters
+    #[arg(long, value_name = "N", default_value = "5")]
+    pub rounds: NonZeroUsize,
+    #[command(flatten)]
+    pub setup: Setup,
+}
+
+/// The options that `compare` and `regression` share.
+#[derive(Args, Clone)]
+pub struct Setup {
+    /// Fewer rows and short windows; this is the default
+    #[arg(long, conflicts_with = "full")]
+    pub quick: bool,
+    /// Longer windows and larger sizes; all of `compare` then takes about forty minutes
+    #[arg(long)]
+    pub full: bool,
+    /// The smallest sizes, and short windows: to see that it works
+    #[arg(long, conflicts_with_all = ["quick", "full"])]
+    pub smoke: bool,
+    /// The raft-kv to measure [default: built from this workspace]
+    #[arg(long, value_name = "PATH")]
+    pub raft_kv: Option<PathBuf>,
+    /// Number of keys of `restart` and `overwrites`
+    #[arg(long, value_name = "N")]
+    pub keys: Option<u64>,
     /// Directory for the members' data, on a disk; it is emptied at the end [default: below target]
     #[arg(long, value_name = "DIR")]
     pub data: Option<PathBuf>,
     /// First of the ports that members listen on, where they are free
     #[arg(long, default_value_t = 25_000, value_name = "PORT")]
     pub first_port: u16,
-    /// Write a summary of the results into docs/performance.md
-    #[arg(long)]
-    pub write_docs: bool,
 }
 
 #[derive(Args, Clone)]

@@ -15,11 +15,11 @@ use raft_kv_client::{Client, Options};
 use rustix::process::{Pid, Signal, kill_process};
 use server::config::LocalMember;
 
-use crate::block_device;
+use crate::arguments::Setup;
 use crate::error::{Context, Error, Result};
-use crate::interrupt;
-use crate::programs::Programs;
+use crate::programs::{Programs, target};
 use crate::system::System;
+use crate::{block_device, interrupt, machine};
 
 /// Number of members in a cluster.
 pub const MEMBERS: usize = 3;
@@ -38,7 +38,7 @@ const ETCD_FLAGS: [&str; 2] = ["--quota-backend-bytes=8589934592", "--log-level=
 /// Everything that clusters are made from: programs, a directory on a disk, and ports.
 pub struct Testbed {
     pub programs: Programs,
-    pub data: PathBuf,
+    pub data: tempfile::TempDir,
     /// The disk that `data` is on.
     pub device: Option<String>,
     first_port: u16,
@@ -46,9 +46,16 @@ pub struct Testbed {
 }
 
 impl Testbed {
-    pub fn new(programs: Programs, data: PathBuf, first_port: u16) -> Testbed {
-        let device = block_device::device_of(&data);
-        Testbed { programs, data, device, first_port, next_port: first_port.into() }
+    /// Creates the directory for the members' data, which is deleted when the value is dropped.
+    pub fn new(programs: Programs, setup: &Setup) -> Result<Testbed> {
+        let below = setup.data.clone().unwrap_or(target()?);
+        let below = std::path::absolute(&below).context(below.display())?;
+        machine::is_on_disk(&below)?;
+        std::fs::create_dir_all(&below).context(below.display())?;
+        let data = tempfile::Builder::new().prefix("compare-data-").tempdir_in(&below);
+        let data = data.context(below.display())?;
+        let (device, first_port) = (block_device::device_of(data.path()), setup.first_port);
+        Ok(Testbed { programs, data, device, first_port, next_port: first_port.into() })
     }
 
     /// Finds a port that is free on loopback; reuses one only when all others were given out.
@@ -68,7 +75,7 @@ impl Testbed {
     pub fn folder(&self, name: &str) -> Result<tempfile::TempDir> {
         let prefix = format!("{name}-");
         let folder = tempfile::Builder::new().prefix(&prefix).tempdir_in(&self.data);
-        folder.context(self.data.display())
+        folder.context(self.data.path().display())
     }
 
     /// Starts a cluster and waits until every member serves.

@@ -5,18 +5,16 @@
 //! (SIGSTOP) would make it elect a leader as soon as it continues, and a fresh start would have it
 //! measured cold. The CPU time of idle clusters is measured too, and is small.
 
-use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use crate::arguments::Compare;
 use crate::cluster::{Cluster, Testbed, other_pids};
 use crate::error::{Context, Error, Result};
 use crate::findings::{Findings, Measurement, PerSystem, noise};
-use crate::generator::{self, End};
 use crate::interrupt::failure_as_text;
 use crate::limits::{bare_log_load, disk};
-use crate::load::{Load, LoadKind};
-use crate::programs::Programs;
+use crate::load::LoadKind;
+use crate::programs::{Programs, target};
 use crate::row::Row;
 use crate::sample::Sample;
 use crate::scenario::{self, Scenario};
@@ -24,9 +22,6 @@ use crate::settings::Settings;
 use crate::system::System;
 use crate::{failover, interrupt, machine, measure, overwrites, report, restart, scaling};
 
-/// Timeout for writing the keys that are read later.
-const FILL_LIMIT: Duration = Duration::from_secs(60);
-const FILL_CLIENTS: u32 = 64;
 /// Most measurements of one row, the first included.
 const ATTEMPTS_MAX: usize = 3;
 
@@ -79,18 +74,10 @@ pub fn run(options: &Compare) -> Result {
     interrupt::listen()?;
     let settings = Settings::of(options);
     let selection = Selection::new(&options.only, &settings)?;
-    let target = target()?;
-    let programs = Programs::find(options, &target)?;
-    let out = options.out.clone().unwrap_or_else(|| target.join("compare"));
+    let programs = Programs::find(options)?;
+    let out = options.out.clone().unwrap_or(target()?.join("compare"));
     std::fs::create_dir_all(&out).context(out.display())?;
-    let below = options.data.clone().unwrap_or_else(|| target.clone());
-    let below = std::path::absolute(&below).context(below.display())?;
-    machine::is_on_disk(&below)?;
-    std::fs::create_dir_all(&below).context(below.display())?;
-    // Goes with everything in it, however this ends.
-    let data = tempfile::Builder::new().prefix("compare-data-").tempdir_in(&below);
-    let data = data.context(below.display())?;
-    let testbed = Testbed::new(programs, data.path().to_owned(), options.first_port);
+    let testbed = Testbed::new(programs, &options.setup)?;
     let mut findings = Findings::new(settings.full, machine::look(&testbed));
     report::text::machine(&findings.machine);
     let done = measure(&testbed, &settings, &selection, &mut findings);
@@ -99,12 +86,6 @@ pub fn run(options: &Compare) -> Result {
     println!("tables, plots and numbers are in {}", out.display());
     done?;
     if options.write_docs { report::docs::write(&findings) } else { Ok(()) }
-}
-
-/// Cargo's target directory, which this program is in: target/PROFILE/bench.
-fn target() -> Result<PathBuf> {
-    let this = std::env::current_exe().context("cannot find this program's own file")?;
-    Ok(this.ancestors().nth(2).unwrap_or(Path::new(".")).to_owned())
 }
 
 /// Runs part by part. If one fails, its error is printed and the others still run.
@@ -166,9 +147,7 @@ fn rows(testbed: &Testbed, settings: &Settings, rows: &[Row], findings: &mut Fin
         clusters.push(testbed.start(System::Empty)?);
     }
     for cluster in clusters.iter_mut().filter(|cluster| cluster.system != System::Empty) {
-        let load = Load::new(LoadKind::Put, FILL_CLIENTS);
-        let end = End::Keys { up_to: load.keys, limit: FILL_LIMIT };
-        generator::run(&load, &testbed.programs.raft_kv, &cluster.endpoints()?, end)?;
+        measure::fill(testbed, cluster)?;
     }
     findings.idle = idle(&clusters, settings.limit_time)?;
     report::text::idle(findings);

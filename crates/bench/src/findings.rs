@@ -307,3 +307,13 @@ pub fn quantile_of(rounds: &[FailoverRound], quantile: f64) -> f64 {
     let last = seconds.len().saturating_sub(1);
     seconds.get((last as f64 * quantile).round() as usize).copied().unwrap_or(0.0)
 }
+
+/// Returns the median of the values that were measured, or NaN if there are none.
+pub fn median(values: impl IntoIterator<Item = f64>) -> f64 {
+    let mut values: Vec<f64> = values.into_iter().filter(|value| !value.is_nan()).collect();
+    values.sort_by(f64::total_cmp);
+    match values.len() {
+        0 => f64::NAN,
+        len => values[(len - 1) / 2].midpoint(values[len / 2]),
+    }
+}

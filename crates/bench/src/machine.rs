@@ -52,7 +52,7 @@ fn file_system(directory: &Path) -> Option<String> {
 }
 
 fn disk(testbed: &Testbed) -> String {
-    let file_system = file_system(&testbed.data).unwrap_or_else(|| "?".to_owned());
+    let file_system = file_system(testbed.data.path()).unwrap_or_else(|| "?".to_owned());
     let Some(device) = &testbed.device else { return file_system };
     let about = |name: &str| line(&format!("/sys/block/{device}/{name}"));
     let model = about("device/model");

@@ -27,6 +27,7 @@ mod prober;
 mod proc;
 mod programs;
 mod putter;
+mod regression;
 mod report;
 mod restart;
 mod row;
@@ -53,6 +54,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 fn main() -> ExitCode {
     let outcome = match Program::parse().command {
         Command::Compare(options) => compare::run(&options),
+        Command::Regression(options) => regression::run(&options),
         Command::NullServer { listen } => limits::null_server::serve(listen),
         Command::BareLog(options) => limits::bare_log::serve(&options),
     };

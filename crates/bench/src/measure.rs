@@ -9,12 +9,24 @@ use crate::connection::open_stream;
 use crate::error::{Context, Result};
 use crate::findings::Measurement;
 use crate::generator::{self, End};
+use crate::load::{Load, LoadKind};
 use crate::proc;
 use crate::row::{Row, Target};
 use crate::sample::Sample;
 use crate::settings::Windows;
 use crate::site::block_on;
 use crate::system::System;
+
+/// Timeout for writing the keys that are read later.
+const FILL_LIMIT: Duration = Duration::from_secs(60);
+const FILL_CLIENTS: u32 = 64;
+
+/// Writes the keys that the rows read.
+pub fn fill(testbed: &Testbed, cluster: &mut Cluster) -> Result {
+    let load = Load::new(LoadKind::Put, FILL_CLIENTS);
+    let end = End::Keys { up_to: load.keys, limit: FILL_LIMIT };
+    generator::run(&load, &testbed.programs.raft_kv, &cluster.endpoints()?, end).map(drop)
+}
 
 /// Measures one load at one cluster, while the processes `others` are idle.
 pub fn measure(

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use crate::arguments::Compare;
+use crate::arguments::{Compare, Setup};
 use crate::error::{Context, Error, Result};
 use crate::interrupt;
 
@@ -29,24 +29,44 @@ pub fn root() -> PathBuf {
     here.ancestors().nth(2).expect("the crate is two levels below the root").to_owned()
 }
 
+/// Returns Cargo's target directory, which this program is in: target/PROFILE/bench.
+pub fn target() -> Result<PathBuf> {
+    Ok(this()?.ancestors().nth(2).unwrap_or(Path::new(".")).to_owned())
+}
+
 impl Programs {
-    /// Finds or builds all programs; what is built goes below `target`.
-    pub fn find(options: &Compare, target: &Path) -> Result<Programs> {
-        let this = std::env::current_exe().context("cannot find this program's own file")?;
-        let raft_kv = match &options.raft_kv {
-            Some(given) => existing(given)?,
-            None => build_raft_kv(target)?,
-        };
+    /// Finds or builds all programs.
+    pub fn find(options: &Compare) -> Result<Programs> {
+        let programs = Programs::without_etcd(&options.setup)?;
         let etcd = match &options.etcd {
             Some(given) => vec![existing(given)?.display().to_string()],
-            None => vec![build_peer(target)?.display().to_string(), "etcd".to_owned()],
+            None => vec![build_peer(&target()?)?.display().to_string(), "etcd".to_owned()],
         };
-        let raft_kv_server = vec![raft_kv.display().to_string(), "server".to_owned()];
-        Ok(Programs { this, raft_kv, raft_kv_server, etcd })
+        Ok(Programs { etcd, ..programs })
+    }
+
+    /// Finds or builds `raft-kv` alone.
+    pub fn without_etcd(setup: &Setup) -> Result<Programs> {
+        let raft_kv = match &setup.raft_kv {
+            Some(given) => existing(given)?,
+            None => build_raft_kv(&target()?)?,
+        };
+        let raft_kv_server = server_command(&raft_kv);
+        Ok(Programs { this: this()?, raft_kv, raft_kv_server, etcd: Vec::new() })
     }
 }
 
-fn existing(path: &Path) -> Result<PathBuf> {
+/// Returns the command line of a member of this `raft-kv` binary.
+pub fn server_command(raft_kv: &Path) -> Vec<String> {
+    vec![raft_kv.display().to_string(), "server".to_owned()]
+}
+
+fn this() -> Result<PathBuf> {
+    std::env::current_exe().context("cannot find this program's own file")
+}
+
+/// Returns the absolute path of a program, which must exist.
+pub fn existing(path: &Path) -> Result<PathBuf> {
     let path = std::path::absolute(path).context(path.display())?;
     match path.is_file() {
         true => Ok(path),

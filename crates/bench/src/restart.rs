@@ -28,7 +28,12 @@ pub fn measure(testbed: &Testbed, settings: &Settings, findings: &mut Findings) 
 }
 
 /// Kills a follower a few times.
-fn restarts(testbed: &Testbed, settings: &Settings, system: System, keys: u64) -> Result<Restarts> {
+pub fn restarts(
+    testbed: &Testbed,
+    settings: &Settings,
+    system: System,
+    keys: u64,
+) -> Result<Restarts> {
     let mut cluster = testbed.start(system)?;
     let fill = Load { keys, ..Load::new(LoadKind::Put, FILL_CLIENTS) };
     let limit = Duration::from_secs(30 + keys / FILL_PER_SECOND_MIN);

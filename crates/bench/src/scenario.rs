@@ -45,6 +45,11 @@ impl Scenario {
         Scenario::OneClient,
     ];
 
+    /// Finds the scenario with this name.
+    pub fn named(name: &str) -> Option<Scenario> {
+        Scenario::ALL.into_iter().find(|scenario| scenario.name() == name)
+    }
+
     pub fn name(self) -> &'static str {
         match self {
             Scenario::OneKey => "watch-one-key",
@@ -140,7 +145,8 @@ pub fn measure(
     Ok(())
 }
 
-fn at_system(
+/// Runs a scenario once, on a new cluster.
+pub fn at_system(
     testbed: &Testbed,
     sizes: &ScenarioSizes,
     scenario: Scenario,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::arguments::Compare;
+use crate::arguments::{Compare, Setup};
 use crate::system::{BOTH, System};
 
 /// Puts a second beside which `overwrites` measures latency, unless it is told otherwise.
@@ -34,22 +34,27 @@ pub struct Settings {
 impl Settings {
     /// Returns the settings that a command line asks for.
     pub fn of(options: &Compare) -> Settings {
-        let usual = match options {
-            Compare { full: true, .. } => FULL,
-            Compare { smoke: true, .. } => SMOKE,
-            _ => QUICK,
-        };
+        let usual = Settings::sized(&options.setup);
         Settings {
             systems: if options.without_etcd { &[System::RaftKv] } else { usual.systems },
-            restart_keys: options.keys.unwrap_or(usual.restart_keys),
             overwrites: OverwriteSettings {
-                keys: options.keys.unwrap_or(usual.overwrites.keys),
+                keys: options.setup.keys.unwrap_or(usual.overwrites.keys),
                 overwrites: options.puts.unwrap_or(usual.overwrites.overwrites),
                 rate: options.rate.unwrap_or(STEADY_RATE),
                 ..usual.overwrites
             },
             ..usual
         }
+    }
+
+    /// Returns the settings for the options that all commands share.
+    pub fn sized(setup: &Setup) -> Settings {
+        let usual = match setup {
+            Setup { full: true, .. } => FULL,
+            Setup { smoke: true, .. } => SMOKE,
+            _ => QUICK,
+        };
+        Settings { restart_keys: setup.keys.unwrap_or(usual.restart_keys), ..usual }
     }
 }
 

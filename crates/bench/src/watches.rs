@@ -8,7 +8,7 @@ use raft_kv_client::Client;
 
 use crate::connection::Connection;
 use crate::error::{Context, Result};
-use crate::findings::Figure;
+use crate::findings::{Figure, median};
 use crate::generator::End;
 use crate::interrupt;
 use crate::load::{Load, LoadKind};
@@ -195,11 +195,6 @@ pub async fn control_plane(site: &Site<'_>) -> Result<Vec<Figure>> {
         Figure::rate("updates per CPU second", report.requests as f64 / cpu_micros * 1e6),
         Figure::new("delay of the last event", late, micros),
     ])
-}
-
-fn median(mut micros: Vec<f64>) -> f64 {
-    micros.sort_by(f64::total_cmp);
-    micros.get(micros.len() / 2).copied().unwrap_or_default()
 }
 
 fn micros_of(time: Duration) -> f64 {
