@@ -35,14 +35,18 @@ pub enum Command {
 #[command(after_help = "Examples:
   cargo run --release -p bench -- compare
   cargo run --release -p bench -- compare --only put-64 put-256 --etcd /usr/bin/etcd
-  cargo run --release -p bench -- compare --write-docs --keys 1000000 --only put-1 put-64 put-256 \\
-    get-1 get-256 range-64 txn-64 failover restart watch-one-key lease-renewals member-join \\
-    member-restart
+  cargo run --release -p bench -- compare --only headline --rounds 5 --write-docs
 
-Names for --only: put, get, sget, range, count, txn, mixed, each also with its clients (put-64),
-and limits, keys, values, failover, restart, overwrites; watch-one-key, watch-own-keys, watch-idle,
-watch-late, watch-stalled, control-plane, lease-renewals, lease-expiry, lease-revoke; member-join,
-member-replace, member-restart; one-client.")]
+Names for --only:
+  rows       put, get, sget, range, count, txn, mixed, each also with its clients (put-64);
+             put-64-16k
+  scenarios  kubernetes, one-client, memory, watch-prefix, watch-one-key, watch-own-keys,
+             watch-idle, watch-late, watch-stalled, lease-renewals, lease-expiry, lease-revoke,
+             member-join, member-replace, member-restart
+  others     limits, keys, values, failover, overwrites, restart, restart-1m, restart-10m
+  headline   limits, put-1, put-16, put-64, put-256, get-256, put-64-16k, failover, restart-1m,
+             restart-10m, watch-prefix, kubernetes; and one round of member-join, one-client and
+             memory, unless they are named too")]
 pub struct Compare {
     #[command(flatten)]
     pub setup: Setup,
@@ -52,19 +56,22 @@ pub struct Compare {
     /// Only the measurements with these names
     #[arg(long, num_args = 1.., value_name = "NAME")]
     pub only: Vec<String>,
+    /// Number of paired rounds of each row and scenario; the summary has their medians
+    #[arg(long, value_name = "N", default_value = "1")]
+    pub rounds: NonZeroUsize,
     /// Number of puts at full speed of `overwrites`
     #[arg(long, value_name = "N")]
     pub puts: Option<u64>,
     /// Puts a second beside which `overwrites` measures latency; fewer for a machine that 1,500 keep busy
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub rate: Option<u32>,
-    /// Leave etcd out of `restart` and `overwrites`, where it takes long to fill
+    /// Leave etcd out of restarts and `overwrites`, where it takes long to fill
     #[arg(long)]
     pub without_etcd: bool,
     /// Directory for the results [default: target/compare]
     #[arg(long, value_name = "DIR")]
     pub out: Option<PathBuf>,
-    /// Write a summary of the results into docs/performance.md
+    /// Write a summary of the results into docs/performance.md, and the headline figures into README.md
     #[arg(long)]
     pub write_docs: bool,
 }
@@ -74,7 +81,7 @@ pub struct Compare {
   cargo run --release -p bench -- regression --baseline \"$(tests/released/build --release fc0957e)\"
   cargo run --release -p bench -- regression --baseline old --raft-kv new --only put-16 watch-one-key
 
-Names for --only: those of `compare` with their clients (put-64), its scenarios, and restart.
+Names for --only: the rows of `compare` with their clients (put-64), its scenarios, and restart.
 The load generator of --raft-kv drives both builds. A ratio is --raft-kv divided by --baseline.")]
 pub struct Regression {
     /// The raft-kv to compare with

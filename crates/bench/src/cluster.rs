@@ -1,6 +1,7 @@
 //! Clusters of three processes on this machine: starts them, finds the leader, kills them, and
 //! leaves none behind.
 
+mod certificates;
 mod changes;
 
 use std::fs::File;
@@ -15,6 +16,7 @@ use raft_kv_client::{Client, Options};
 use rustix::process::{Pid, Signal, kill_process};
 use server::config::LocalMember;
 
+use self::certificates::Certificates;
 use crate::arguments::Setup;
 use crate::error::{Context, Error, Result};
 use crate::programs::{Programs, target};
@@ -34,6 +36,13 @@ const PORTS_MAX: u16 = 1000;
 
 /// Flags of etcd besides names and addresses: room for the load, and a log that has only warnings.
 const ETCD_FLAGS: [&str; 2] = ["--quota-backend-bytes=8589934592", "--log-level=warn"];
+
+/// The protection of a cluster's client and peer ports.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Transport {
+    Plain,
+    MutualTls,
+}
 
 /// Everything that clusters are made from: programs, a directory on a disk, and ports.
 pub struct Testbed {
@@ -80,7 +89,15 @@ impl Testbed {
 
     /// Starts a cluster and waits until every member serves.
     pub fn start(&self, system: System) -> Result<Cluster> {
+        self.start_with(system, Transport::Plain)
+    }
+
+    /// Starts a cluster like [`Testbed::start`], with this transport on client and peer ports.
+    pub fn start_with(&self, system: System, transport: Transport) -> Result<Cluster> {
         let folder = self.folder(system.name())?;
+        let certificates = (transport == Transport::MutualTls)
+            .then(|| Certificates::create(&self.programs.raft_kv, folder.path()))
+            .transpose()?;
         let mut locals = Vec::new();
         for n in 1..=MEMBERS {
             let (name, host) = (format!("m{n}"), "127.0.0.1".to_owned());
@@ -88,15 +105,18 @@ impl Testbed {
             locals.push(LocalMember { name, host, client_port, peer_port });
         }
         let member = |local: &LocalMember| {
-            let command = match system {
-                System::Empty => self.empty(local.client_port),
-                _ => self.member(system, local.flags(&folder.path().join(&local.name), &locals)),
+            let flags = local.flags(&folder.path().join(&local.name), &locals);
+            let command = match (system, &certificates) {
+                (System::Empty, _) => self.empty(local.client_port),
+                (_, Some(certificates)) => self.member(system, certificates.secure(&flags)),
+                (_, None) => self.member(system, flags),
             };
             let log = folder.path().join(format!("{}.log", local.name));
             MemberProcess::new(local.client_port, command, log)
         };
         let members = locals.iter().map(member).collect();
-        let mut cluster = Cluster { system, members, folder };
+        let options = certificates.as_ref().map_or_else(Options::default, Certificates::options);
+        let mut cluster = Cluster { system, options, members, folder };
         cluster.members.iter_mut().try_for_each(MemberProcess::start)?;
         cluster.serves()?;
         Ok(cluster)
@@ -219,6 +239,8 @@ impl MemberProcess {
 /// Three members and their data, which is deleted with them.
 pub struct Cluster {
     pub system: System,
+    /// The options with which a client can connect.
+    pub options: Options,
     members: Vec<MemberProcess>,
     folder: tempfile::TempDir,
 }
@@ -268,7 +290,7 @@ impl Cluster {
     pub fn compact(&self, kept: i64) {
         let running = self.members.iter().find(|member| member.runs());
         running.and_then(|member| {
-            ask(&member.endpoint(), async |client| {
+            ask(&member.endpoint(), &self.options, async |client| {
                 let revision = client.get("compacted").await.ok()?.header?.revision;
                 client.compact(revision - kept, false).await.ok()
             })
@@ -277,14 +299,14 @@ impl Cluster {
 
     /// Returns the last entry that a member has applied, if it answers.
     pub fn applied(&self, member: usize) -> Option<u64> {
-        status(&self.endpoint(member)).map(|status| status.applied)
+        status(&self.endpoint(member), &self.options).map(|status| status.applied)
     }
 
     /// Waits until every member that runs answers a linearizable read.
     pub fn serves(&mut self) -> Result {
         let start = Instant::now();
         for n in 0..self.members.len() {
-            while self.members[n].runs() && !is_serving(&self.endpoint(n)) {
+            while self.members[n].runs() && !is_serving(&self.endpoint(n), &self.options) {
                 self.members[n].check()?;
                 self.check_time(start, "start serving")?;
             }
@@ -302,7 +324,7 @@ impl Cluster {
             let runs = |n: &usize| self.members[*n].runs();
             let output: Vec<_> = (0..self.members.len())
                 .filter(runs)
-                .filter_map(|n| Some((n, status(&self.endpoint(n))?)))
+                .filter_map(|n| Some((n, status(&self.endpoint(n), &self.options)?)))
                 .collect();
             let newest = output.iter().max_by_key(|(_, status)| status.term);
             if let Some((_, newest)) = newest
@@ -391,20 +413,24 @@ struct Status {
 }
 
 /// Sends one request to one endpoint.
-fn ask<T>(endpoint: &str, question: impl AsyncFnOnce(Client) -> Option<T>) -> Option<T> {
+fn ask<T>(
+    endpoint: &str,
+    options: &Options,
+    question: impl AsyncFnOnce(Client) -> Option<T>,
+) -> Option<T> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
     runtime.block_on(async {
-        let options = Options::default().connect_timeout(ASK_LIMIT).request_timeout(ASK_LIMIT);
+        let options = options.clone().connect_timeout(ASK_LIMIT).request_timeout(ASK_LIMIT);
         question(Client::with_options([endpoint], options).ok()?).await
     })
 }
 
-fn is_serving(endpoint: &str) -> bool {
-    ask(endpoint, async |client| client.get("serving").await.ok()).is_some()
+fn is_serving(endpoint: &str, options: &Options) -> bool {
+    ask(endpoint, options, async |client| client.get("serving").await.ok()).is_some()
 }
 
-fn status(endpoint: &str) -> Option<Status> {
-    ask(endpoint, async |client| {
+fn status(endpoint: &str, options: &Options) -> Option<Status> {
+    ask(endpoint, options, async |client| {
         let status = client.status().await.ok()?;
         let header = status.header?;
         let (id, term) = (header.member_id, header.raft_term);

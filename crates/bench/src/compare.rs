@@ -9,65 +9,22 @@ use std::time::{Duration, Instant};
 
 use crate::arguments::Compare;
 use crate::cluster::{Cluster, Testbed, other_pids};
-use crate::error::{Context, Error, Result};
+use crate::error::{Context, Result};
 use crate::findings::{Findings, Measurement, PerSystem, noise};
 use crate::interrupt::failure_as_text;
 use crate::limits::{bare_log_load, disk};
-use crate::load::LoadKind;
 use crate::programs::{Programs, target};
 use crate::row::Row;
 use crate::sample::Sample;
-use crate::scenario::{self, Scenario};
+use crate::selection::Selection;
 use crate::settings::Settings;
 use crate::system::System;
-use crate::{failover, interrupt, machine, measure, overwrites, report, restart, scaling};
+use crate::{
+    failover, interrupt, machine, measure, overwrites, report, restart, scaling, scenario,
+};
 
 /// Most measurements of one row, the first included.
 const ATTEMPTS_MAX: usize = 3;
-
-/// Names of the measurements besides rows.
-const PARTS: [&str; 6] = ["limits", "keys", "values", "failover", "restart", "overwrites"];
-
-/// The measurements selected with `--only`.
-struct Selection {
-    rows: Vec<Row>,
-    parts: Vec<&'static str>,
-    scenarios: Vec<Scenario>,
-}
-
-impl Selection {
-    fn new(only: &[String], settings: &Settings) -> Result<Selection> {
-        let usual = if settings.full { Row::all() } else { Row::few() };
-        if only.is_empty() {
-            let (parts, scenarios) = (PARTS.to_vec(), Scenario::ALL.to_vec());
-            return Ok(Selection { rows: usual, parts, scenarios });
-        }
-        let all = Row::all();
-        for name in only {
-            let is_kind = LoadKind::ALL.iter().any(|kind| kind.name() == name);
-            let is_row = all.iter().any(|row| row.name() == *name);
-            let is_scenario = Scenario::ALL.iter().any(|scenario| scenario.name() == name);
-            if !is_kind && !is_row && !is_scenario && !PARTS.contains(&name.as_str()) {
-                return Err(Error(format!("there is no measurement called {name}: see --help")));
-            }
-        }
-        let named = |name: &str| only.iter().any(|only| only == name);
-        let rows = all
-            .into_iter()
-            .filter(|row| named(&row.name()) || named(row.load.kind.name()) && usual.contains(row));
-        let parts = PARTS.into_iter().filter(|part| named(part));
-        let scenarios = Scenario::ALL.into_iter().filter(|scenario| named(scenario.name()));
-        Ok(Selection {
-            rows: rows.collect(),
-            parts: parts.collect(),
-            scenarios: scenarios.collect(),
-        })
-    }
-
-    fn has(&self, part: &str) -> bool {
-        self.parts.contains(&part)
-    }
-}
 
 /// Runs all measurements, prints and writes the results, and deletes the members' data.
 pub fn run(options: &Compare) -> Result {
@@ -83,6 +40,9 @@ pub fn run(options: &Compare) -> Result {
     let done = measure(&testbed, &settings, &selection, &mut findings);
     findings.incomplete = done.as_ref().err().map(ToString::to_string);
     report::write(&findings, &out)?;
+    if settings.rounds > 1 {
+        println!("\n{}", report::docs::summary(&findings));
+    }
     println!("tables, plots and numbers are in {}", out.display());
     done?;
     if options.write_docs { report::docs::write(&findings) } else { Ok(()) }
@@ -108,7 +68,10 @@ fn measure(
         then(limits(testbed, settings, findings))?;
     }
     if !selection.rows.is_empty() {
-        then(rows(testbed, settings, &selection.rows, findings))?;
+        for round in 0..settings.rounds {
+            then(rows(testbed, settings, &selection.rows, round, findings))?;
+        }
+        findings.rows.sort_by_key(|(row, _)| selection.rows.iter().position(|other| other == row));
     }
     if selection.has("values") {
         then(scaling::values(testbed, settings, findings))?;
@@ -117,7 +80,20 @@ fn measure(
         then(failover::measure(testbed, settings.failover_rounds, findings))?;
     }
     if selection.has("restart") {
-        then(restart::measure(testbed, settings, findings))?;
+        then(restart::measure(
+            testbed,
+            settings,
+            settings.systems,
+            settings.restart_keys,
+            findings,
+        ))?;
+    }
+    let keys = settings.large_restart_keys;
+    if selection.has("restart-1m") {
+        then(restart::measure(testbed, settings, settings.systems, keys, findings))?;
+    }
+    if selection.has("restart-10m") {
+        then(restart::measure(testbed, settings, &[System::RaftKv], 10 * keys, findings))?;
     }
     if selection.has("overwrites") {
         then(overwrites::measure(testbed, settings, findings))?;
@@ -133,7 +109,7 @@ fn limits(testbed: &Testbed, settings: &Settings, findings: &mut Findings) -> Re
     for writers in [1, 3] {
         findings.syncs.push(disk::measure(testbed, writers, settings.limit_time)?);
     }
-    for in_flight in [1, 64, 256] {
+    for in_flight in [1, 16, 64, 256] {
         let found = bare_log_load::measure(testbed, in_flight, settings.limit_time)?;
         findings.commits.push(found);
     }
@@ -141,16 +117,26 @@ fn limits(testbed: &Testbed, settings: &Settings, findings: &mut Findings) -> Re
     Ok(())
 }
 
-fn rows(testbed: &Testbed, settings: &Settings, rows: &[Row], findings: &mut Findings) -> Result {
+/// Measures one round of all rows, on new clusters. Only the first round has the empty server.
+fn rows(
+    testbed: &Testbed,
+    settings: &Settings,
+    rows: &[Row],
+    round: usize,
+    findings: &mut Findings,
+) -> Result {
     let mut clusters = vec![testbed.start(System::RaftKv)?, testbed.start(System::Etcd)?];
-    if rows.iter().any(Row::has_limit) {
+    clusters.rotate_left(round % 2);
+    if round == 0 && rows.iter().any(Row::has_limit) {
         clusters.push(testbed.start(System::Empty)?);
     }
     for cluster in clusters.iter_mut().filter(|cluster| cluster.system != System::Empty) {
         measure::fill(testbed, cluster)?;
     }
-    findings.idle = idle(&clusters, settings.limit_time)?;
-    report::text::idle(findings);
+    if round == 0 {
+        findings.idle = idle(&clusters, settings.limit_time)?;
+        report::text::idle(findings);
+    }
     report::text::rows_heading();
     let mut retry_time = settings.retry_time;
     for row in rows {
@@ -204,25 +190,4 @@ fn idle(clusters: &[Cluster], time: Duration) -> Result<Vec<(System, f64)>> {
     let costs = before.iter().zip(&after).map(|(before, after)| after.since(before));
     let cores = costs.map(|usage| usage.cpu_micros / 1e6 / usage.seconds);
     Ok(clusters.iter().map(|cluster| cluster.system).zip(cores).collect())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::settings::{FULL, QUICK};
-
-    fn selection(only: &[&str], settings: &Settings) -> Result<Selection> {
-        Selection::new(&only.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>(), settings)
-    }
-
-    #[test]
-    fn named_measurements_are_selected() {
-        let one = selection(&["put-1000", "failover"], &QUICK).unwrap();
-        assert_eq!(one.rows.iter().map(Row::name).collect::<Vec<_>>(), ["put-1000"]);
-        assert_eq!(one.parts, ["failover"]);
-        let kind = selection(&["get"], &QUICK).unwrap();
-        assert_eq!(kind.rows.len(), 3);
-        assert_eq!(selection(&[], &FULL).unwrap().rows.len(), Row::all().len());
-        assert!(selection(&["putt"], &QUICK).is_err());
-    }
 }

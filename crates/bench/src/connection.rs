@@ -48,11 +48,12 @@ pub type CallId = u32;
 
 /// A connection with any number of calls.
 ///
-/// It keeps to the server's flow control only if its user does: no more than some 10 KiB of requests wait for their answers.
+/// It keeps to the server's flow control only if its user does: at most 40 KiB of requests may be in flight.
 /// A call can receive 2 GiB.
 pub struct Connection {
     socket: Stream,
     authority: String,
+    is_tls: bool,
     next_call: CallId,
     /// Frames that wait for the next exchange.
     outgoing: BytesMut,
@@ -60,6 +61,8 @@ pub struct Connection {
     calls: HashMap<CallId, Call>,
     /// Bytes that were received since the last update of the window.
     received: u32,
+    /// Unary calls that ended without a response, until [`Connection::take_failed`].
+    failed: Vec<CallId>,
 }
 
 #[derive(Default)]
@@ -73,15 +76,22 @@ struct Call {
 
 impl Connection {
     pub async fn open(endpoint: &str) -> Result<Connection> {
-        let socket = open_stream(endpoint).await?;
+        Connection::open_with(endpoint, &Options::default()).await
+    }
+
+    /// Opens a connection with the TLS settings of `options`.
+    pub async fn open_with(endpoint: &str, options: &Options) -> Result<Connection> {
+        let target = target(endpoint, options)?;
         let mut connection = Connection {
-            socket,
+            socket: target.open_stream().await.context(endpoint)?,
+            is_tls: target.scheme() == "https",
             authority: endpoint.to_owned(),
             next_call: 1,
             outgoing: BytesMut::from(PREFACE),
             incoming: BytesMut::new(),
             calls: HashMap::new(),
             received: 0,
+            failed: Vec::new(),
         };
         let mut settings = INITIAL_WINDOW_SIZE.to_be_bytes().to_vec();
         settings.extend(WINDOW_BYTES_MAX.to_be_bytes());
@@ -101,6 +111,34 @@ impl Connection {
         self.message(call, 0, message);
     }
 
+    /// Begins a call with one message each way. The next exchange sends it.
+    pub fn call(&mut self, method: &str, request: &impl Message) -> CallId {
+        let call = self.begin(method, true);
+        self.message(call, END_STREAM, request);
+        call
+    }
+
+    /// Returns the unary calls that ended without a response since the last call of this method.
+    pub fn take_failed(&mut self) -> Vec<CallId> {
+        std::mem::take(&mut self.failed)
+    }
+
+    /// Makes one call, and returns what `read` finds in its response, or `None` if the call failed.
+    pub async fn request<T>(
+        &mut self,
+        method: &str,
+        request: &impl Message,
+        read: impl Fn(&[u8]) -> T,
+    ) -> Result<Option<T>> {
+        self.call(method, request);
+        let mut found = None;
+        while !self.calls.is_empty() {
+            self.exchange(|_, response| found = Some(read(response))).await?;
+        }
+        self.failed.clear();
+        Ok(found)
+    }
+
     /// Makes a call with one message each way for each request, up to `at_once` at a time, and waits until all are answered.
     pub async fn ask<M: Message>(
         &mut self,
@@ -113,13 +151,15 @@ impl Connection {
             while self.calls.len() < at_once
                 && let Some(request) = requests.next()
             {
-                let call = self.begin(method, true);
-                self.message(call, END_STREAM, &request);
+                self.call(method, &request);
             }
             if self.calls.is_empty() {
                 return Ok(());
             }
             self.exchange(|_, _| {}).await?;
+            if !self.take_failed().is_empty() {
+                return Err(Error(format!("{} refused a call of {method}", self.authority)));
+            }
         }
     }
 
@@ -127,14 +167,16 @@ impl Connection {
         let call = self.next_call;
         self.next_call += 2;
         self.calls.insert(call, Call { is_unary, ..Call::default() });
-        let headers = headers(&self.authority, method);
+        let headers = headers(self.is_tls, &self.authority, method);
         self.frame(HEADERS, END_HEADERS, call, &headers);
         call
     }
 
     fn message(&mut self, call: CallId, flags: u8, message: &impl Message) {
-        let mut framed = vec![0];
-        framed.extend((message.encoded_len() as u32).to_be_bytes());
+        let len = message.encoded_len();
+        let mut framed = Vec::with_capacity(PREFIX_BYTES + len);
+        framed.push(0);
+        framed.extend((len as u32).to_be_bytes());
         message.encode(&mut framed).expect("a vector grows");
         self.frame(DATA, flags, call, &framed);
     }
@@ -148,7 +190,7 @@ impl Connection {
 
     /// Sends what there is to send, waits for bytes of the server, and gives the messages among them to `take`.
     pub async fn exchange(&mut self, mut take: impl FnMut(CallId, &[u8])) -> Result {
-        self.socket.write_all_buf(&mut self.outgoing).await.context(&self.authority)?;
+        self.flush().await?;
         self.incoming.reserve(READ_BYTES);
         let bytes = self.socket.read_buf(&mut self.incoming).await.context(&self.authority)?;
         if bytes == 0 {
@@ -173,7 +215,12 @@ impl Connection {
             return Ok(());
         }
         // Answers to pings must not wait for the next exchange, which waits for the server.
-        self.socket.write_all_buf(&mut self.outgoing).await.context(&self.authority)
+        self.flush().await
+    }
+
+    async fn flush(&mut self) -> Result {
+        self.socket.write_all_buf(&mut self.outgoing).await.context(&self.authority)?;
+        self.socket.flush().await.context(&self.authority)
     }
 
     fn take_frame(
@@ -201,9 +248,13 @@ impl Connection {
         let is_end = matches!(kind, DATA | HEADERS) && flags & END_STREAM != 0;
         if (is_end || kind == RST_STREAM)
             && let Some(ended) = self.calls.remove(&call)
-            && !(ended.is_unary && ended.was_answered)
         {
-            return Err(Error(format!("{} refused a call or ended it", self.authority)));
+            if !ended.is_unary {
+                return Err(Error(format!("{} refused a call or ended it", self.authority)));
+            }
+            if !ended.was_answered {
+                self.failed.push(call);
+            }
         }
         Ok(())
     }
@@ -228,14 +279,17 @@ impl Call {
 
 /// Opens a byte stream to a member's client endpoint.
 pub async fn open_stream(endpoint: &str) -> Result<Stream> {
-    let options = Options::default().connect_timeout(CONNECT_TIMEOUT);
-    Endpoint::new(endpoint, &options).context(endpoint)?.open_stream().await.context(endpoint)
+    target(endpoint, &Options::default())?.open_stream().await.context(endpoint)
+}
+
+fn target(endpoint: &str, options: &Options) -> Result<Endpoint> {
+    Endpoint::new(endpoint, &options.clone().connect_timeout(CONNECT_TIMEOUT)).context(endpoint)
 }
 
 /// Encodes the headers of a call, without compression and without entries in the server's table.
-fn headers(authority: &str, method: &str) -> Vec<u8> {
-    // POST and http, whole fields of the static table; then the names of :path, :authority and content-type from there.
-    let mut block = vec![0x83, 0x86];
+fn headers(is_tls: bool, authority: &str, method: &str) -> Vec<u8> {
+    // POST and the scheme, whole fields of the static table; then the names of :path, :authority and content-type from there.
+    let mut block = vec![0x83, if is_tls { 0x87 } else { 0x86 }];
     let path = format!("/etcdserverpb.{method}");
     let names: [(&[u8], &str); 4] = [
         (&[0x04], &path),
@@ -254,6 +308,23 @@ fn headers(authority: &str, method: &str) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use proto::etcdserverpb::PutRequest;
+
+    #[test]
+    fn refused_call_is_reported_and_connection_stays_usable() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let endpoint = listener.local_addr().unwrap().to_string();
+        std::thread::spawn(move || server::null_server::serve(listener));
+        let calls = async {
+            let (mut connection, put) = (Connection::open(&endpoint).await?, PutRequest::default());
+            // The empty server has no deletes.
+            assert_eq!(connection.request("KV/DeleteRange", &put, |_| ()).await?, None);
+            assert_eq!(connection.request("KV/Put", &put, |_| ()).await?, Some(()));
+            assert!(connection.ask("KV/DeleteRange", [put], 1).await.is_err());
+            Ok(())
+        };
+        crate::site::block_on(calls).unwrap();
+    }
 
     #[test]
     fn messages_are_found_wherever_frames_end() {

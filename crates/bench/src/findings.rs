@@ -20,6 +20,7 @@ pub struct Findings {
     pub machine: Machine,
     /// Cores that three idle members use, by system.
     pub idle: Vec<(System, f64)>,
+    /// One entry for each round of each row; likewise in `scenarios`.
     pub rows: Vec<(Row, PerSystem<Measurement>)>,
     pub syncs: Vec<Syncs>,
     pub commits: Vec<Commits>,

@@ -1,6 +1,7 @@
 //! Writes the results for people and for programs.
 
 mod columns;
+mod distance;
 pub mod docs;
 mod json;
 mod markdown;
@@ -22,6 +23,7 @@ pub fn write(findings: &Findings, out: &Path) -> Result {
     };
     file("compare.json", &format!("{:#}\n", json::findings(findings)))?;
     file("compare.md", &markdown::findings(findings))?;
+    file("summary.md", &docs::summary(findings))?;
     for (name, plot) in plots::all(findings) {
         file(&name, &plot)?;
     }

@@ -17,9 +17,14 @@ const FILL_CLIENTS: u32 = 256;
 const FILL_PER_SECOND_MIN: u64 = 2000;
 
 /// Measures one system after the other: both might not fit into memory.
-pub fn measure(testbed: &Testbed, settings: &Settings, findings: &mut Findings) -> Result {
-    let keys = settings.restart_keys;
-    for &system in settings.systems {
+pub fn measure(
+    testbed: &Testbed,
+    settings: &Settings,
+    systems: &[System],
+    keys: u64,
+    findings: &mut Findings,
+) -> Result {
+    for &system in systems {
         let found = restarts(testbed, settings, system, keys)?;
         report::text::restarts(system, &found);
         findings.restarts.push((system, found));

@@ -7,6 +7,8 @@ const CLIENTS: [u32; 5] = [1, 16, 64, 256, 1000];
 /// A fixed rate that both systems can sustain, and the most requests in flight meanwhile.
 const RATE: u32 = 2000;
 const RATE_CLIENTS: u32 = 256;
+/// Bytes of the values of `put-64-16k`.
+const LARGE_VALUE_BYTES: u32 = 16 << 10;
 
 /// The members that connections go to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,11 +39,22 @@ impl Row {
         row
     }
 
+    fn large_values() -> Row {
+        let mut row = Row::spread(LoadKind::Put, 64);
+        row.load.value_bytes = LARGE_VALUE_BYTES;
+        row
+    }
+
+    pub fn has_large_values(&self) -> bool {
+        self.load.value_bytes == LARGE_VALUE_BYTES
+    }
+
     pub fn name(&self) -> String {
         let kind = self.load.kind.name();
         match (self.load.rate, self.target) {
             (Some(rate), _) => format!("{kind}-rate-{rate}"),
             (None, Target::Leader) => format!("{kind}-{}-leader", self.load.clients),
+            _ if self.has_large_values() => format!("{kind}-{}-16k", self.load.clients),
             (None, Target::Spread) => format!("{kind}-{}", self.load.clients),
         }
     }
@@ -62,6 +75,8 @@ impl Row {
         let after_puts = CLIENTS.len();
         let more = [Row::leader(64), Row::leader(256), Row::fixed_rate()];
         rows.splice(after_puts..after_puts, more);
+        // Last, because the checkpoints of its data would disturb later rows.
+        rows.push(Row::large_values());
         rows
     }
 

@@ -1,6 +1,6 @@
 //! Measures watches, leases, changes of members, and one client: each scenario at fresh members of one system after the other.
 
-use crate::cluster::Testbed;
+use crate::cluster::{Testbed, Transport};
 use crate::error::Result;
 use crate::findings::{Figure, Findings, ScenarioFindings, ScenarioResult};
 use crate::interrupt::failure_as_text;
@@ -8,7 +8,7 @@ use crate::number_format::{bytes, count};
 use crate::settings::{ScenarioSizes, Settings};
 use crate::site::{Site, block_on};
 use crate::system::{BOTH, System};
-use crate::{leases, members, one_client, report, watches};
+use crate::{kubernetes, leases, members, memory, one_client, report, watches};
 
 /// A load or a change of members, with figures of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,7 +18,8 @@ pub enum Scenario {
     IdleWatchers,
     LateWatcher,
     StalledStream,
-    ControlPlane,
+    PrefixWatchers,
+    Kubernetes,
     Renewals,
     Expiry,
     LargeLease,
@@ -26,16 +27,18 @@ pub enum Scenario {
     Replace,
     RollingRestart,
     OneClient,
+    Memory,
 }
 
 impl Scenario {
-    pub const ALL: [Scenario; 13] = [
+    pub const ALL: [Scenario; 15] = [
         Scenario::OneKey,
         Scenario::OwnKeys,
         Scenario::IdleWatchers,
         Scenario::LateWatcher,
         Scenario::StalledStream,
-        Scenario::ControlPlane,
+        Scenario::PrefixWatchers,
+        Scenario::Kubernetes,
         Scenario::Renewals,
         Scenario::Expiry,
         Scenario::LargeLease,
@@ -43,10 +46,13 @@ impl Scenario {
         Scenario::Replace,
         Scenario::RollingRestart,
         Scenario::OneClient,
+        Scenario::Memory,
     ];
 
     /// Finds the scenario with this name.
     pub fn named(name: &str) -> Option<Scenario> {
+        // Releases up to fc0957e had a simpler load under this name.
+        let name = if name == "control-plane" { "kubernetes" } else { name };
         Scenario::ALL.into_iter().find(|scenario| scenario.name() == name)
     }
 
@@ -57,7 +63,8 @@ impl Scenario {
             Scenario::IdleWatchers => "watch-idle",
             Scenario::LateWatcher => "watch-late",
             Scenario::StalledStream => "watch-stalled",
-            Scenario::ControlPlane => "control-plane",
+            Scenario::PrefixWatchers => "watch-prefix",
+            Scenario::Kubernetes => "kubernetes",
             Scenario::Renewals => "lease-renewals",
             Scenario::Expiry => "lease-expiry",
             Scenario::LargeLease => "lease-revoke",
@@ -65,6 +72,7 @@ impl Scenario {
             Scenario::Replace => "member-replace",
             Scenario::RollingRestart => "member-restart",
             Scenario::OneClient => "one-client",
+            Scenario::Memory => "memory",
         }
     }
 
@@ -87,7 +95,12 @@ impl Scenario {
             Scenario::StalledStream => {
                 format!("A stalled watch stream, {} changes of 1 MiB", sizes.large_values)
             }
-            Scenario::ControlPlane => "Updates with five watchers of all keys".to_owned(),
+            Scenario::PrefixWatchers => "Puts of 2 KiB with five prefix watchers".to_owned(),
+            Scenario::Kubernetes => "Kubernetes-shaped load over mutual TLS".to_owned(),
+            Scenario::Memory => format!(
+                "{} in values of 4 KiB",
+                bytes((sizes.memory_keys * memory::PAYLOAD_BYTES) as f64)
+            ),
             Scenario::Renewals => "Renewing 1,024 leases on 64 streams".to_owned(),
             Scenario::Expiry => format!("{} leases expiring together", number(sizes.leases)),
             Scenario::LargeLease => {
@@ -112,7 +125,8 @@ impl Scenario {
             Scenario::IdleWatchers => block_on(watches::idle(site)),
             Scenario::LateWatcher => block_on(watches::late(site)),
             Scenario::StalledStream => block_on(watches::stalled(site)),
-            Scenario::ControlPlane => block_on(watches::control_plane(site)),
+            Scenario::PrefixWatchers => block_on(watches::prefix(site)),
+            Scenario::Kubernetes => block_on(kubernetes::measure(site)),
             Scenario::Renewals => block_on(leases::renewals(site)),
             Scenario::Expiry => block_on(leases::expiry(site)),
             Scenario::LargeLease => block_on(leases::revoke(site)),
@@ -120,27 +134,34 @@ impl Scenario {
             Scenario::Replace => members::replace(site),
             Scenario::RollingRestart => members::restart(site),
             Scenario::OneClient => block_on(one_client::measure(site)),
+            Scenario::Memory => block_on(memory::measure(site)),
         }
     }
 }
 
-/// Measures scenarios, one after the other.
+/// Measures scenarios, one after the other, each in its number of rounds.
 pub fn measure(
     testbed: &Testbed,
     settings: &Settings,
-    scenarios: &[Scenario],
+    scenarios: &[(Scenario, usize)],
     findings: &mut Findings,
 ) -> Result {
-    for scenario in scenarios {
-        let mut found = Vec::new();
-        for system in BOTH {
-            let measured = at_system(testbed, &settings.scenarios, *scenario, system);
-            found.push((system, failure_as_text(measured)?));
+    for &(scenario, rounds) in scenarios {
+        // etcd's resident memory is mostly its mapped file, which the kernel may evict.
+        let mut systems =
+            if scenario == Scenario::Memory { vec![System::RaftKv] } else { BOTH.into() };
+        for _ in 0..rounds {
+            let mut found = Vec::new();
+            for &system in &systems {
+                let measured = at_system(testbed, &settings.scenarios, scenario, system);
+                found.push((system, failure_as_text(measured)?));
+            }
+            systems.reverse();
+            let title = scenario.title(&settings.scenarios);
+            let found = ScenarioFindings { name: scenario.name(), title, found };
+            report::text::scenario(&found);
+            findings.scenarios.push(found);
         }
-        let title = scenario.title(&settings.scenarios);
-        let found = ScenarioFindings { name: scenario.name(), title, found };
-        report::text::scenario(&found);
-        findings.scenarios.push(found);
     }
     Ok(())
 }
@@ -152,7 +173,9 @@ pub fn at_system(
     scenario: Scenario,
     system: System,
 ) -> Result<ScenarioResult> {
-    let mut site = Site::start(testbed, sizes, system)?;
+    let transport =
+        if scenario == Scenario::Kubernetes { Transport::MutualTls } else { Transport::Plain };
+    let mut site = Site::start(testbed, sizes, system, transport)?;
     let before = site.sample()?;
     let figures = scenario.run(&mut site)?;
     Ok(ScenarioResult { figures, usage: site.sample()?.since(&before) })

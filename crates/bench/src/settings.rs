@@ -12,6 +12,8 @@ const STEADY_RATE: u32 = 1500;
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
     pub full: bool,
+    /// Number of paired rounds of each row and scenario.
+    pub rounds: usize,
     pub windows: Windows,
     /// Time for each measurement of a limit, and of idle members.
     pub limit_time: Duration,
@@ -25,6 +27,8 @@ pub struct Settings {
     /// Number of keys of the members that are restarted, and how often one is.
     pub restart_keys: u64,
     pub restart_rounds: usize,
+    /// Number of keys of `restart-1m`; `restart-10m` has ten times as many.
+    pub large_restart_keys: u64,
     pub overwrites: OverwriteSettings,
     pub scenarios: ScenarioSizes,
     /// Time for measuring noisy rows again; of several attempts, the quietest counts.
@@ -36,6 +40,8 @@ impl Settings {
     pub fn of(options: &Compare) -> Settings {
         let usual = Settings::sized(&options.setup);
         Settings {
+            rounds: options.rounds.get(),
+            restart_rounds: usual.restart_rounds.max(options.rounds.get()),
             systems: if options.without_etcd { &[System::RaftKv] } else { usual.systems },
             overwrites: OverwriteSettings {
                 keys: options.setup.keys.unwrap_or(usual.overwrites.keys),
@@ -64,6 +70,7 @@ const fn windows(warm_up: u64, measured: u64) -> Windows {
 
 pub const QUICK: Settings = Settings {
     full: false,
+    rounds: 1,
     windows: windows(500, 2000),
     limit_time: Duration::from_millis(1500),
     keys: &[10_000, 200_000],
@@ -73,6 +80,7 @@ pub const QUICK: Settings = Settings {
     systems: &BOTH,
     restart_keys: 200_000,
     restart_rounds: 3,
+    large_restart_keys: 1_000_000,
     overwrites: OverwriteSettings {
         keys: 20_000,
         value_bytes: 1 << 10,
@@ -93,6 +101,9 @@ pub const QUICK: Settings = Settings {
         lease_keys: 100_000,
         join_keys: 1 << 16,
         single_puts: 10_000,
+        pods: 2_000,
+        cycle_updates: 4_000,
+        memory_keys: 1 << 18,
         window: Duration::from_secs(4),
     },
     retry_time: Duration::ZERO,
@@ -100,6 +111,7 @@ pub const QUICK: Settings = Settings {
 
 pub const FULL: Settings = Settings {
     full: true,
+    rounds: 1,
     windows: windows(1000, 5000),
     limit_time: Duration::from_secs(4),
     keys: &[10_000, 100_000, 1_000_000, 5_000_000],
@@ -109,6 +121,7 @@ pub const FULL: Settings = Settings {
     systems: &BOTH,
     restart_keys: 1_000_000,
     restart_rounds: 9,
+    large_restart_keys: QUICK.large_restart_keys,
     overwrites: OverwriteSettings {
         keys: 1 << 18,
         value_bytes: 4 << 10,
@@ -131,6 +144,10 @@ pub const FULL: Settings = Settings {
 /// Just enough to see that everything works.
 pub const SMOKE: Settings = Settings {
     windows: windows(100, 300),
+    limit_time: Duration::from_millis(300),
+    failover_rounds: 1,
+    restart_rounds: 1,
+    large_restart_keys: 1000,
     scenarios: ScenarioSizes {
         watchers: 200,
         connections: 20,
@@ -143,6 +160,9 @@ pub const SMOKE: Settings = Settings {
         lease_keys: 1000,
         join_keys: 100,
         single_puts: 100,
+        pods: 600,
+        cycle_updates: 200,
+        memory_keys: 1000,
         window: Duration::from_millis(500),
     },
     ..QUICK
@@ -194,6 +214,11 @@ pub struct ScenarioSizes {
     pub join_keys: u64,
     /// Puts of one client.
     pub single_puts: u64,
+    /// Pods of `kubernetes`, and its updates per list and compaction.
+    pub pods: u64,
+    pub cycle_updates: u64,
+    /// Keys with values of 4 KiB whose memory is measured.
+    pub memory_keys: u64,
     /// Time for which a load is measured, and puts before something happens.
     pub window: Duration,
 }

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{WatchCreateRequest, WatchProgressRequest, WatchRequest};
+use raft_kv_client::Options;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
@@ -65,6 +66,16 @@ impl WatchLoad {
         layout: Layout,
         create: impl Fn(u64) -> WatchCreateRequest + Clone + 'static,
     ) -> Result<WatchLoad> {
+        WatchLoad::open_with(endpoints, &Options::default(), layout, create).await
+    }
+
+    /// Creates watchers like [`WatchLoad::open`], with the TLS settings of `options`.
+    pub async fn open_with(
+        endpoints: &[String],
+        options: &Options,
+        layout: Layout,
+        create: impl Fn(u64) -> WatchCreateRequest + Clone + 'static,
+    ) -> Result<WatchLoad> {
         let Layout { connections, each, progress_interval } = layout;
         let told = Rc::new(Told {
             created: 0.into(),
@@ -77,7 +88,13 @@ impl WatchLoad {
         for (n, endpoint) in (0..connections).zip(endpoints.iter().cycle()) {
             let requests = (n * each..(n + 1) * each).map(create.clone());
             let (told, endpoint) = (Rc::clone(&load.told), endpoint.clone());
-            load.connections.spawn_local(watch(told, endpoint, requests, progress_interval));
+            load.connections.spawn_local(watch(
+                told,
+                endpoint,
+                options.clone(),
+                requests,
+                progress_interval,
+            ));
         }
         load.wait(Duration::from_secs(60), |told| told.created.get() >= connections * each).await?;
         Ok(load)
@@ -123,10 +140,11 @@ impl WatchLoad {
 async fn watch(
     told: Rc<Told>,
     endpoint: String,
+    options: Options,
     mut requests: impl Iterator<Item = WatchCreateRequest>,
     progress_interval: Duration,
 ) -> Result {
-    let mut connection = Connection::open(&endpoint).await?;
+    let mut connection = Connection::open_with(&endpoint, &options).await?;
     let stream = connection.stream("Watch/Watch");
     let mut progress = tokio::time::interval(progress_interval);
     progress.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use proto::etcdserverpb::{CompactionRequest, WatchCreateRequest};
+use proto::etcdserverpb::WatchCreateRequest;
 use raft_kv_client::Client;
 
 use crate::connection::Connection;
@@ -12,7 +12,7 @@ use crate::findings::{Figure, median};
 use crate::generator::End;
 use crate::interrupt;
 use crate::load::{Load, LoadKind};
-use crate::number_format::{bytes, micros, short};
+use crate::number_format::{bytes, count, micros, short};
 use crate::prober::Prober;
 use crate::putter::{self, PUT_INTERVAL, Putter};
 use crate::site::{Site, latency_beside};
@@ -33,9 +33,10 @@ const CLIENTS: u32 = 256;
 const PER_SECOND_MIN: u64 = 1000;
 /// Bytes of the values that a stream does not read.
 const LARGE_BYTES: usize = 1 << 20;
-/// Watchers of everything, and the time between two requests for their progress: as Kubernetes' API servers do.
-const CACHES: u64 = 5;
-const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
+/// Watchers of one prefix, and the clients and values of the puts below it.
+const PREFIX_WATCHERS: u64 = 5;
+const PREFIX_CLIENTS: u32 = 64;
+const PREFIX_VALUE_BYTES: u32 = 2 << 10;
 
 /// Puts one key that many watch, at a steady pace.
 pub async fn one_key(site: &Site<'_>) -> Result<Vec<Figure>> {
@@ -169,31 +170,28 @@ pub async fn stalled(site: &Site<'_>) -> Result<Vec<Figure>> {
     Ok(vec![memory, p99, by_before])
 }
 
-/// Updates objects as Kubernetes does, beside watchers of everything that want previous values.
-pub async fn control_plane(site: &Site<'_>) -> Result<Vec<Figure>> {
-    let window = site.sizes.window;
-    let layout = Layout { progress_interval: PROGRESS_INTERVAL, ..Layout::new(CACHES, CACHES) };
-    let create = |_| WatchCreateRequest { prev_kv: true, ..everything() };
+/// Puts values of 2 KiB at full speed, below a prefix that five connections watch.
+pub async fn prefix(site: &Site<'_>) -> Result<Vec<Figure>> {
+    // The load generator's keys are decimal numbers with leading zeros.
+    let create =
+        |_| WatchCreateRequest { key: "0".into(), range_end: "1".into(), ..Default::default() };
+    let layout = Layout::new(PREFIX_WATCHERS, PREFIX_WATCHERS);
     let mut watching = WatchLoad::open(&site.endpoints, layout, create).await?;
-    let load = Load::new(LoadKind::Txn, CLIENTS);
-    let warm_up = site.drive(load, End::After(window / 4)).await?.requests;
-    watching.wait_for(CACHES * warm_up, EVENTS_LIMIT).await?;
+    let load = Load { value_bytes: PREFIX_VALUE_BYTES, ..Load::new(LoadKind::Put, PREFIX_CLIENTS) };
+    let warm_up = site.drive(load, End::After(site.sizes.window / 8)).await?.requests;
+    watching.wait_for(PREFIX_WATCHERS * warm_up, EVENTS_LIMIT).await?;
     let before = site.sample()?;
-    let compact = async {
-        tokio::time::sleep(window / 2).await;
-        let compaction = CompactionRequest { revision: warm_up as i64, physical: false };
-        Connection::open(&site.endpoints[0]).await?.ask("KV/Compact", [compaction], 1).await
-    };
-    let (report, compacted) = tokio::join!(site.drive(load, End::After(window)), compact);
-    compacted?;
-    let (report, ended) = (report?, Instant::now());
-    let last = watching.wait_for(CACHES * (warm_up + report.requests), EVENTS_LIMIT).await?;
+    let report = site.drive(load, End::After(site.sizes.window / 2)).await?;
+    let ended = Instant::now();
+    let last =
+        watching.wait_for(PREFIX_WATCHERS * (warm_up + report.requests), EVENTS_LIMIT).await?;
     let cpu_micros = site.sample()?.since(&before).cpu_micros;
-    let late = micros_of(last.saturating_duration_since(ended));
+    // The time until the last event counts, so that deferring events does not raise the rate.
+    let seconds = report.seconds + last.saturating_duration_since(ended).as_secs_f64();
     Ok(vec![
-        Figure::rate("updates/s", report.per_second),
-        Figure::rate("updates per CPU second", report.requests as f64 / cpu_micros * 1e6),
-        Figure::new("delay of the last event", late, micros),
+        Figure::rate("puts/s", report.requests as f64 / seconds),
+        Figure::new("CPU µs per put", cpu_micros / report.requests as f64, short),
+        Figure::new("failed puts", report.errors() as f64, count),
     ])
 }
 

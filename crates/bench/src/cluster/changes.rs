@@ -69,7 +69,7 @@ impl Cluster {
 
     /// Removes the oldest member, and waits until it has ended by itself.
     pub fn remove_oldest(&mut self) -> Result {
-        let id = status(&self.endpoint(0))
+        let id = status(&self.endpoint(0), &self.options)
             .ok_or_else(|| Error("a member does not answer".to_owned()))?
             .id;
         self.members.rotate_left(1);
@@ -99,7 +99,7 @@ impl Cluster {
     fn until<T>(&self, what: &str, question: impl AsyncFn(Client) -> Option<T>) -> Result<T> {
         let start = Instant::now();
         loop {
-            match ask(&self.endpoint(0), &question) {
+            match ask(&self.endpoint(0), &self.options, &question) {
                 Some(answer) => return Ok(answer),
                 None => self.check_time(start, what)?,
             }

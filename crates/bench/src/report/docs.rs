@@ -1,4 +1,4 @@
-//! Writes the generated part of docs/performance.md.
+//! Writes the generated parts of docs/performance.md and README.md.
 
 use std::fs;
 
@@ -13,12 +13,27 @@ const END: &str = "<!-- written by `bench compare --write-docs`: end -->";
 /// Flags whose values are paths on the machine of the run.
 const PATH_FLAGS: [&str; 4] = ["--etcd", "--raft-kv", "--data", "--out"];
 
-/// Replaces the text between the marks with a summary of this run.
+/// Writes the summary of this run, and its headline figures if it has them all.
 pub fn write(findings: &Findings) -> Result {
-    let document = root().join("docs/performance.md");
-    let text = fs::read_to_string(&document).context(document.display())?;
+    rewrite("docs/performance.md", &summary(findings))?;
+    let Some(table) = summary::headline(findings) else {
+        println!("README.md is unchanged: a headline figure is missing; use --only headline");
+        return Ok(());
+    };
+    rewrite("README.md", &table)
+}
+
+/// Renders the summary of this run, with its command line.
+pub fn summary(findings: &Findings) -> String {
     let arguments = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
-    let text = replaced(&text, &summary::render(findings, &command(arguments)))
+    summary::render(findings, &command(arguments))
+}
+
+/// Replaces the text between the marks of a document.
+fn rewrite(path: &str, new: &str) -> Result {
+    let document = root().join(path);
+    let text = fs::read_to_string(&document).context(document.display())?;
+    let text = replaced(&text, new)
         .ok_or_else(|| Error(format!("{} has no marks: {BEGIN}", document.display())))?;
     fs::write(&document, text).context(document.display())?;
     println!("wrote {}", document.display());
@@ -64,8 +79,10 @@ mod tests {
     }
 
     #[test]
-    fn the_document_has_its_marks() {
-        let text = fs::read_to_string(root().join("docs/performance.md")).unwrap();
-        assert!(replaced(&text, "").is_some());
+    fn documents_have_their_marks() {
+        for path in ["docs/performance.md", "README.md"] {
+            let text = fs::read_to_string(root().join(path)).unwrap();
+            assert!(replaced(&text, "").is_some(), "{path}");
+        }
     }
 }

@@ -30,7 +30,10 @@ pub fn findings(findings: &Findings) -> Value {
             (system.name(), rounds.iter().map(round).collect::<Vec<_>>())
         }).collect::<Value>(),
         "restart": findings.restarts.iter().map(|(system, found)| {
-            (system.name(), json!({
+            // Results for a second number of keys must not replace those for the first.
+            let is_first_size = found.keys == findings.restarts[0].1.keys;
+            let size = if is_first_size { String::new() } else { format!("-{}", found.keys) };
+            (format!("{}{size}", system.name()), json!({
                 "keys": found.keys,
                 "seconds": found.seconds,
                 "running_bytes": found.running_bytes,

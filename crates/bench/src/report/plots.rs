@@ -80,7 +80,7 @@ fn by_clients(findings: &Findings, kind: LoadKind) -> Vec<Panel> {
         .rows
         .iter()
         .filter(|(row, _)| row.load.kind == kind && row.load.rate.is_none())
-        .filter(|(row, _)| row.target == Target::Spread)
+        .filter(|(row, _)| row.target == Target::Spread && !row.has_large_values())
         .map(|(row, found)| (f64::from(row.load.clients), found))
         .collect();
     let x_ticks: Vec<_> = rows.iter().map(|(clients, _)| (*clients, count(*clients))).collect();

@@ -1,32 +1,46 @@
 //! Summarizes a run for docs/performance.md: each figure once, grouped by which system is ahead.
 
+use std::collections::BTreeSet;
+
 use super::columns::{BYTES_WRITTEN, CPU, Column, MEMORY, P50, P99, REQUESTS, figure_text};
+use super::distance;
 use super::markdown::{remarks, scenario_remarks, table};
-use crate::findings::{FailoverRound, Figure, Findings, noise, of, quantile_of};
+use crate::findings::{FailoverRound, Figure, Findings, median, noise, of, quantile_of};
 use crate::number_format::{bytes, count, micros, ratio, round};
 use crate::row::{Row, Target};
-use crate::system::System;
+use crate::system::{BOTH, System};
 
 /// One figure of both systems.
 struct Line {
     label: String,
-    /// The values of Raft-KV and etcd: NaN if not measured, infinite if it timed out.
-    values: [f64; 2],
+    /// Raft-KV's and etcd's values in each round: NaN if not measured, infinite if it timed out.
+    rounds: Vec<[f64; 2]>,
+    noisy_rounds: usize,
     show: fn(f64) -> String,
     higher_is_better: bool,
 }
 
 impl Line {
-    /// Creates a line in which the lower value is the better one.
+    /// Creates a line of one round, in which the lower value is the better one.
     fn new(label: String, show: fn(f64) -> String, value: impl Fn(System) -> Option<f64>) -> Line {
-        let values = [System::RaftKv, System::Etcd].map(|system| value(system).unwrap_or(f64::NAN));
-        Line { label, values, show, higher_is_better: false }
+        let rounds = vec![BOTH.map(|system| value(system).unwrap_or(f64::NAN))];
+        Line { label, rounds, noisy_rounds: 0, show, higher_is_better: false }
+    }
+
+    /// Returns the medians of Raft-KV and etcd.
+    fn values(&self) -> [f64; 2] {
+        [0, 1].map(|system| median(self.rounds.iter().map(|round| round[system])))
+    }
+
+    /// Returns the median of the rounds' ratios.
+    fn ratio(&self) -> f64 {
+        median(self.rounds.iter().map(|[ours, theirs]| ours / theirs))
     }
 
     /// Returns the heading of the table that this line belongs in.
     fn section(&self) -> Option<&'static str> {
-        let [ours, theirs] = self.values;
-        let is_behind = if self.higher_is_better { ours < theirs } else { ours > theirs };
+        let [ours, theirs] = self.values();
+        let is_behind = if self.higher_is_better { self.ratio() < 1.0 } else { self.ratio() > 1.0 };
         match (ours.is_nan(), theirs.is_nan()) {
             (true, true) => None,
             (true, false) | (false, true) => Some(ONE_SYSTEM),
@@ -35,12 +49,35 @@ impl Line {
     }
 
     fn cells(&self) -> Vec<String> {
-        let [ours, theirs] = self.values;
-        let ratio = if theirs.is_finite() { ratio(ours, theirs) } else { "–".to_owned() };
-        let [ours, theirs] = self.values.map(|value| figure_text(value, self.show));
-        vec![self.label.clone(), ours, theirs, ratio]
+        let [ours, theirs] = self.values().map(|value| figure_text(value, self.show));
+        let noise = if 2 * self.noisy_rounds >= self.rounds.len() { " (noisy)" } else { "" };
+        vec![format!("{}{noise}", self.label), ours, theirs, ratio(self.ratio(), 1.0)]
     }
 }
+
+/// Returns all lines, each with all its rounds.
+fn lines(findings: &Findings) -> Vec<Line> {
+    let mut lines: Vec<Line> = Vec::new();
+    for new in [loads, failover, restarts, scenarios].iter().flat_map(|part| part(findings)) {
+        match lines.iter_mut().find(|line| line.label == new.label) {
+            Some(line) => {
+                line.rounds.extend(new.rounds);
+                line.noisy_rounds += new.noisy_rounds;
+            }
+            None => lines.push(new),
+        }
+    }
+    lines
+}
+
+/// The README's figures: the start and the end of a line's label, and its label in the README.
+const HEADLINE: [(&str, &str, &str); 5] = [
+    ("Kubernetes", "updates/s", "Kubernetes-shaped updates per second, 2 KiB objects, mutual TLS"),
+    ("Puts, 1 client:", "p50", "Put latency, 1 client, median"),
+    ("Puts, 256 clients:", "requests/s", "Puts per second, 256 clients"),
+    ("Linearizable gets, 256 clients:", "requests/s", "Linearizable gets per second, 256 clients"),
+    ("Failover", "median", "Leader killed to next write, median"),
+];
 
 const AHEAD: &str = "Where Raft-KV is ahead or level";
 const BEHIND: &str = "Where etcd is ahead";
@@ -52,8 +89,7 @@ pub fn render(findings: &Findings, command: &str) -> String {
     let (size, machine) =
         (if findings.full { "full" } else { "quick" }, machine.collect::<Vec<_>>());
     let mut text = format!("One {size} run ({}):\n\n```\n{command}\n```\n", machine.join("; "));
-    let lines = [loads, failover, restart, scenarios].iter().flat_map(|part| part(findings));
-    let lines: Vec<Line> = lines.collect();
+    let lines = lines(findings);
     for section in [AHEAD, BEHIND, ONE_SYSTEM] {
         let rows = lines.iter().filter(|line| line.section() == Some(section));
         let rows: Vec<_> = rows.map(Line::cells).collect();
@@ -62,15 +98,32 @@ pub fn render(findings: &Findings, command: &str) -> String {
             text += &format!("\n### {section}\n\n{}", table(&heading, rows.into_iter()));
         }
     }
-    text + &problems(findings)
+    text + &distance::render(findings) + &problems(findings)
+}
+
+/// Renders the README's table, if the run has all its figures for both systems.
+pub fn headline(findings: &Findings) -> Option<String> {
+    let lines = lines(findings);
+    let row = |(start, end, label): (&str, &str, &str)| {
+        let line =
+            lines.iter().find(|it| it.label.starts_with(start) && it.label.ends_with(end))?;
+        let [ours, theirs] = line.values().map(|value| figure_text(value, line.show));
+        line.ratio().is_finite().then(|| vec![label.to_owned(), ours, theirs])
+    };
+    let rows = HEADLINE.into_iter().map(row).collect::<Option<Vec<_>>>()?;
+    let about = |name| Some(&findings.machine.0.iter().find(|(other, _)| *other == name)?.1);
+    let commit = format!("Measured at commit {}", about("commit")?);
+    let etcd = about("etcd")?.replace(" Version:", "");
+    Some(table(&[&commit, "Raft-KV", &etcd], rows.into_iter()))
 }
 
 fn loads(findings: &Findings) -> Vec<Line> {
     let mut lines = Vec::new();
     for (row, found) in &findings.rows {
         let line = |name: &str, (_, value, show): Column| {
-            let label = label(&load_title(row), name, noise(found).is_some());
-            Line::new(label, show, |system| value(of(found, system)?))
+            let label = format!("{}: {name}", load_title(row));
+            let line = Line::new(label, show, |system| value(of(found, system)?));
+            Line { noisy_rounds: noise(found).is_some().into(), ..line }
         };
         lines.push(Line { higher_is_better: true, ..line("requests/s", REQUESTS) });
         lines.extend([line("p99", P99), line("CPU µs per request", CPU)]);
@@ -85,11 +138,13 @@ fn loads(findings: &Findings) -> Vec<Line> {
     lines
 }
 
-fn load_title(row: &Row) -> String {
+/// Describes a row with its clients.
+pub fn load_title(row: &Row) -> String {
     let (kind, clients) = (row.load.kind.title(), row.load.clients);
     match (row.load.rate, row.target) {
         (Some(rate), _) => format!("{kind}, at a fixed {}/s", count(f64::from(rate))),
         (None, Target::Leader) => format!("{kind}, {clients} clients at the leader"),
+        _ if row.has_large_values() => format!("{kind} of 16 KiB, {clients} clients"),
         (None, Target::Spread) if clients == 1 => format!("{kind}, 1 client"),
         (None, Target::Spread) => format!("{kind}, {clients} clients"),
     }
@@ -109,10 +164,17 @@ fn failover(findings: &Findings) -> Vec<Line> {
     ]
 }
 
-fn restart(findings: &Findings) -> Vec<Line> {
-    let Some((_, first)) = findings.restarts.first() else { return Vec::new() };
-    let title = format!("Restart with {} keys", round(first.keys));
-    let restarts = |system| of_system(&findings.restarts, system);
+fn restarts(findings: &Findings) -> Vec<Line> {
+    let sizes: BTreeSet<u64> = findings.restarts.iter().map(|(_, found)| found.keys).collect();
+    sizes.into_iter().flat_map(|keys| restart(findings, keys)).collect()
+}
+
+fn restart(findings: &Findings, keys: u64) -> Vec<Line> {
+    let title = format!("Restart with {} keys", round(keys));
+    let restarts = |system| {
+        let mut all = findings.restarts.iter();
+        all.find(|(other, found)| *other == system && found.keys == keys).map(|(_, found)| found)
+    };
     vec![
         Line::new(format!("{title}: median time to the first read"), micros, |system| {
             Some(restarts(system)?.median() * 1e6)
@@ -132,8 +194,8 @@ fn scenarios(findings: &Findings) -> Vec<Line> {
         for (n, &Figure { name, show, higher_is_better, .. }) in longest.figures.iter().enumerate()
         {
             let value = |system| Some(of(&scenario.found, system)?.figures.get(n)?.value);
-            let line = Line::new(label(&scenario.title, name, is_noisy), show, value);
-            lines.push(Line { higher_is_better, ..line });
+            let line = Line::new(format!("{}: {name}", scenario.title), show, value);
+            lines.push(Line { higher_is_better, noisy_rounds: is_noisy.into(), ..line });
         }
     }
     lines
@@ -147,10 +209,6 @@ fn problems(findings: &Findings) -> String {
     let all = loads.chain(scenarios).filter(|(_, remarks)| !remarks.is_empty());
     let list: String = all.map(|(title, remarks)| format!("- {title}: {remarks}\n")).collect();
     if list.is_empty() { list } else { format!("\n### Noise and errors\n\n{list}") }
-}
-
-fn label(title: &str, name: &str, is_noisy: bool) -> String {
-    format!("{title}: {name}{}", if is_noisy { " (noisy)" } else { "" })
 }
 
 fn of_system<T>(results: &[(System, T)], system: System) -> Option<&T> {
@@ -215,6 +273,22 @@ bench compare
 | Watch: events/s | 1 | 2 | 0.500× |
 ";
         assert_eq!(render(&findings, "bench compare"), expected);
+    }
+
+    #[test]
+    fn rounds_yield_medians_and_median_of_paired_ratios() {
+        let mut findings = with_row(measured(100.0, 1, 0.4), measured(10.0, 1, 0.0));
+        for (ours, theirs) in [(200.0, 100.0), (900.0, 300.0)] {
+            findings.rows.extend(with_row(measured(ours, 1, 0.0), measured(theirs, 1, 0.0)).rows);
+        }
+        findings.rows[0].1.push((System::Empty, measured(800.0, 1, 0.0)));
+        let text = render(&findings, "");
+        assert!(text.contains("| Puts, 64 clients: requests/s | 200 | 100 | 3.00× |"), "{text}");
+        assert!(
+            text.contains("| Puts, 64 clients | 0.250× of 800 | 1.00× of 50.0 | – |"),
+            "{text}"
+        );
+        assert_eq!(headline(&findings), None);
     }
 
     #[test]

@@ -89,7 +89,7 @@ fn a_comparison_finds_figures_and_leaves_nothing() {
             assert_eq!(one["errors"], serde_json::json!({}), "{one}");
         }
     }
-    assert_eq!(found["bare_log"].as_array().unwrap().len(), 3);
+    assert_eq!(found["bare_log"].as_array().unwrap().len(), 4);
 }
 
 #[test]
@@ -97,7 +97,8 @@ fn a_comparison_finds_figures_and_leaves_nothing() {
 fn every_scenario_has_figures_of_both_systems() {
     let names = ["watch-one-key", "watch-own-keys", "watch-idle", "watch-late", "watch-stalled"];
     let more = [
-        "control-plane",
+        "watch-prefix",
+        "kubernetes",
         "lease-renewals",
         "lease-expiry",
         "lease-revoke",
@@ -116,4 +117,21 @@ fn every_scenario_has_figures_of_both_systems() {
             assert!(figures.values().all(|figure| figure["value"].is_number()), "{scenario}");
         }
     }
+}
+
+#[test]
+#[ignore = "builds etcd with Go, and measures for two minutes"]
+fn headline_measures_each_round_and_no_kubernetes_request_fails() {
+    let found = compare(&["--smoke", "--rounds", "2", "--only", "headline"]);
+    assert_eq!(found["rows"].as_array().unwrap().len(), 2 * 6);
+    let named = |name: &str| -> Vec<_> {
+        found["scenarios"].as_array().unwrap().iter().filter(|one| one["name"] == name).collect()
+    };
+    assert_eq!((named("kubernetes").len(), named("memory").len()), (2, 1));
+    for (round, system) in named("kubernetes").into_iter().zip(["raft-kv", "etcd"]) {
+        let figures = &round["systems"][system]["figures"];
+        assert_eq!(figures["failed requests"]["value"], 0.0, "{round}");
+    }
+    let figures = &named("memory")[0]["systems"]["raft-kv"]["figures"];
+    assert!(figures["memory relative to the payload"]["value"].as_f64().unwrap() > 1.0);
 }

@@ -1,0 +1,203 @@
+//! A load in the shape of a Kubernetes control plane.
+//!
+//! It runs in cycles of a fixed number of updates. Beside them, each cycle lists all pods once and
+//! compacts once, and it ends when every watcher has every event. So a faster system does more
+//! cycles, but the same work per update.
+
+mod updater;
+
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use prost::Message;
+use proto::etcdserverpb::{
+    CompactionRequest, LeaseGrantRequest, RangeRequest, ResponseHeader, WatchCreateRequest,
+};
+use tokio::task::JoinSet;
+
+use self::updater::{EVENT_LEASE, Progress, Updater};
+use crate::connection::Connection;
+use crate::error::{Context, Error, Result};
+use crate::findings::Figure;
+use crate::interrupt;
+use crate::number_format::{count, micros, short};
+use crate::site::Site;
+use crate::watch_load::{Layout, WatchLoad};
+
+/// Connections that update, to all members in turn.
+const CONNECTIONS: u64 = 4;
+/// Watchers of all objects, and the time between their progress requests, as in API servers.
+const WATCHERS: u64 = 5;
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
+/// Keys in a page of a list: the default of Kubernetes' clients.
+const PAGE_KEYS: i64 = 500;
+/// Lifetime of events in seconds: Kubernetes' default.
+const EVENT_TTL: i64 = 3600;
+/// Timeout for a cycle.
+const CYCLE_LIMIT: Duration = Duration::from_secs(120);
+
+/// Creates the objects, then runs whole cycles until the window has passed.
+pub async fn measure(site: &Site<'_>) -> Result<Vec<Figure>> {
+    let mut plane = ControlPlane::create(site).await?;
+    let before = site.sample()?;
+    let start = Instant::now();
+    while start.elapsed() < site.sizes.window {
+        interrupt::check()?;
+        let cycle = tokio::time::timeout(CYCLE_LIMIT, plane.cycle(site.sizes.cycle_updates));
+        cycle.await.context("a cycle of updates")??;
+    }
+    let seconds = start.elapsed().as_secs_f64();
+    let cpu_micros = site.sample()?.since(&before).cpu_micros;
+    let latencies = plane.progress.latencies.borrow();
+    let updates = latencies.len() as f64;
+    Ok(vec![
+        Figure::rate("updates/s", updates / seconds),
+        Figure::new("CPU µs per update", cpu_micros / updates, short),
+        Figure::new("update p99", latencies.value_at_quantile(0.99) as f64, micros),
+        Figure::new("failed requests", plane.progress.failed.get() as f64, count),
+    ])
+}
+
+/// All clients of the load.
+struct ControlPlane {
+    updaters: Vec<Updater>,
+    watching: WatchLoad,
+    /// The connection for lists and compactions.
+    reader: Connection,
+    progress: Rc<Progress>,
+    pods: u64,
+}
+
+impl ControlPlane {
+    async fn create(site: &Site<'_>) -> Result<ControlPlane> {
+        let (endpoints, options) = (&site.endpoints, &site.cluster.options);
+        let layout =
+            Layout { progress_interval: PROGRESS_INTERVAL, ..Layout::new(WATCHERS, WATCHERS) };
+        let create = |_| WatchCreateRequest {
+            key: "/registry/".into(),
+            range_end: "/registry0".into(),
+            prev_kv: true,
+            ..WatchCreateRequest::default()
+        };
+        let watching = WatchLoad::open_with(endpoints, options, layout, create).await?;
+        let mut reader = Connection::open_with(&endpoints[1], options).await?;
+        let grant = LeaseGrantRequest { id: EVENT_LEASE, ttl: EVENT_TTL };
+        reader.ask("Lease/LeaseGrant", [grant], 1).await?;
+        let (progress, pods) = (Rc::new(Progress::new()), site.sizes.pods);
+        let mut updaters = Vec::new();
+        for (n, endpoint) in (0..CONNECTIONS).zip(endpoints.iter().cycle()) {
+            let connection = Connection::open_with(endpoint, options).await?;
+            let own = n * pods / CONNECTIONS..(n + 1) * pods / CONNECTIONS;
+            let mut updater = Updater::new(connection, Rc::clone(&progress), own);
+            let created = tokio::time::timeout(CYCLE_LIMIT, updater.create_objects());
+            created.await.context("creating objects")??;
+            updaters.push(updater);
+        }
+        progress.latencies.borrow_mut().reset();
+        let mut plane = ControlPlane { updaters, watching, reader, progress, pods };
+        plane.wait_for_events().await?;
+        Ok(plane)
+    }
+
+    async fn cycle(&mut self, updates: u64) -> Result {
+        // Every watcher has this revision, so compacting up to it cancels none.
+        let compaction =
+            CompactionRequest { revision: self.progress.revision.get(), physical: false };
+        self.progress.remaining.set(updates);
+        let mut running = JoinSet::new();
+        for mut updater in self.updaters.drain(..) {
+            running.spawn_local(async move { updater.update().await.map(|()| updater) });
+        }
+        if self.reader.request("KV/Compact", &compaction, |_| ()).await?.is_none() {
+            self.progress.count_failure();
+        }
+        self.list_pods().await?;
+        self.updaters = running.join_all().await.into_iter().collect::<Result<_>>()?;
+        self.wait_for_events().await
+    }
+
+    /// Reads all pods in pages, at the revision of the first page.
+    async fn list_pods(&mut self) -> Result {
+        let mut request = RangeRequest {
+            key: "/registry/pods/".into(),
+            range_end: "/registry/pods0".into(),
+            limit: PAGE_KEYS,
+            ..RangeRequest::default()
+        };
+        let mut listed = 0;
+        loop {
+            let Some(page) = self.reader.request("KV/Range", &request, Page::read).await? else {
+                self.progress.count_failure();
+                return Ok(());
+            };
+            listed += page.keys;
+            if request.revision == 0 {
+                request.revision = page.revision;
+            }
+            match page.next_key {
+                Some(key) => request.key = key,
+                None if listed == self.pods => return Ok(()),
+                None => return Err(Error(format!("a list has {listed} of {} pods", self.pods))),
+            }
+        }
+    }
+
+    async fn wait_for_events(&mut self) -> Result {
+        // A new cluster is at revision 1, and each later revision has one event.
+        let events = WATCHERS * (self.progress.revision.get() - 1).unsigned_abs();
+        self.watching.wait_for(events, CYCLE_LIMIT).await.map(drop)
+    }
+}
+
+/// The parts of a range response that paging needs.
+#[derive(Debug, Default, PartialEq)]
+struct Page {
+    revision: i64,
+    keys: u64,
+    /// The start of the next page, if there is one.
+    next_key: Option<Bytes>,
+}
+
+impl Page {
+    /// Numbers of the fields of a range response, and of the key in a key-value pair.
+    const HEADER: u32 = 1;
+    const KVS: u32 = 2;
+    const MORE: u32 = 3;
+    const KEY: u32 = 1;
+
+    /// Reads a response without decoding its values.
+    fn read(response: &[u8]) -> Page {
+        let (mut page, mut last, mut has_more) = (Page::default(), &[][..], false);
+        for (field, content) in proto::fields(response) {
+            match field {
+                Page::HEADER => {
+                    page.revision = ResponseHeader::decode(content).map_or(0, |it| it.revision);
+                }
+                Page::KVS => (page.keys, last) = (page.keys + 1, content),
+                Page::MORE => has_more = true,
+                _ => {}
+            }
+        }
+        let key = proto::fields(last).find(|(field, _)| has_more && *field == Page::KEY);
+        Page { next_key: key.map(|(_, key)| [key, b"\0"].concat().into()), ..page }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proto::etcdserverpb::RangeResponse;
+    use proto::mvccpb::KeyValue;
+
+    #[test]
+    fn page_continues_after_last_key_only_if_there_are_more() {
+        for (more, next_key) in [(true, Some("b\0".into())), (false, None)] {
+            let kvs = ["a", "b"].map(|key| KeyValue { key: key.into(), ..KeyValue::default() });
+            let header = Some(ResponseHeader { revision: 7, ..ResponseHeader::default() });
+            let response = RangeResponse { header, kvs: kvs.into(), more, count: 9 };
+            let page = Page::read(&response.encode_to_vec());
+            assert_eq!(page, Page { revision: 7, keys: 2, next_key });
+        }
+    }
+}

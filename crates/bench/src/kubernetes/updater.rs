@@ -1,0 +1,190 @@
+//! Updates objects with the transactions of Kubernetes' API server.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{HashMap, VecDeque};
+use std::ops::Range;
+use std::rc::Rc;
+use std::time::Instant;
+
+use bytes::Bytes;
+use hdrhistogram::Histogram;
+use prost::Message;
+use proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
+use proto::etcdserverpb::request_op::Request;
+use proto::etcdserverpb::response_op::Response;
+use proto::etcdserverpb::{Compare, PutRequest, RangeRequest, RequestOp, TxnRequest, TxnResponse};
+
+use crate::connection::{CallId, Connection};
+use crate::error::Result;
+use crate::limits::{histogram, micros};
+
+/// The etcd lease that all events are attached to.
+pub const EVENT_LEASE: i64 = 1;
+/// Updates in flight on a connection. More could exceed the server's initial flow-control window.
+const CLIENTS: usize = 16;
+const PODS_PER_NODE: usize = 4;
+/// The bytes that all values are cut from.
+static VALUE: [u8; 2 << 10] = [b'v'; 2 << 10];
+
+/// The counters that all updaters share.
+pub struct Progress {
+    /// Updates of this cycle that have not started.
+    pub remaining: Cell<u64>,
+    /// The highest revision in any response.
+    pub revision: Cell<i64>,
+    /// Requests that ended with an error or a failed comparison.
+    pub failed: Cell<u64>,
+    /// Microseconds of each successful update.
+    pub latencies: RefCell<Histogram<u64>>,
+}
+
+impl Progress {
+    pub fn new() -> Progress {
+        let latencies = histogram().into();
+        Progress { remaining: 0.into(), revision: 1.into(), failed: 0.into(), latencies }
+    }
+
+    pub fn count_failure(&self) {
+        self.failed.set(self.failed.get() + 1);
+    }
+}
+
+#[derive(Clone, Copy)]
+enum Kind {
+    Pod,
+    /// The Lease object that a kubelet updates as its heartbeat.
+    NodeLease,
+    /// An object that is created once, with an etcd lease.
+    Event,
+}
+
+struct Object {
+    kind: Kind,
+    key: Bytes,
+    /// The revision of the last update, or 0 before the object exists.
+    revision: i64,
+}
+
+impl Object {
+    fn new(kind: Kind, number: u64) -> Object {
+        // A bijection, so keys are unique, and consecutive numbers are far apart in key order.
+        let id = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let pod = format!("team-{:02}/checkout-service-{id:016x}", id % 50);
+        let key = match kind {
+            Kind::Pod => format!("/registry/pods/{pod}"),
+            Kind::NodeLease => format!("/registry/leases/kube-node-lease/worker-{id:016x}"),
+            Kind::Event => format!("/registry/events/{pod}.{number:016x}"),
+        };
+        Object { kind, key: key.into(), revision: 0 }
+    }
+
+    /// Returns a transaction that puts the object if it is unchanged, and otherwise reads it.
+    fn update(&self) -> TxnRequest {
+        let (len, lease) = match self.kind {
+            Kind::Pod => (VALUE.len(), 0),
+            Kind::NodeLease => (512, 0),
+            Kind::Event => (768, EVENT_LEASE),
+        };
+        let (key, value) = (|| self.key.clone(), Bytes::from_static(&VALUE[..len]));
+        let put = PutRequest { key: key(), value, lease, ..PutRequest::default() };
+        let get = RangeRequest { key: key(), ..RangeRequest::default() };
+        TxnRequest {
+            compare: vec![Compare {
+                key: key(),
+                target: CompareTarget::Mod.into(),
+                target_union: Some(TargetUnion::ModRevision(self.revision)),
+                ..Compare::default()
+            }],
+            success: vec![RequestOp { request: Some(Request::RequestPut(put)) }],
+            failure: vec![RequestOp { request: Some(Request::RequestRange(get)) }],
+        }
+    }
+}
+
+/// A connection and the objects that only it updates, so that no two updates conflict.
+pub struct Updater {
+    connection: Connection,
+    progress: Rc<Progress>,
+    /// Objects without an update in flight, least recently updated first.
+    pods: VecDeque<Object>,
+    node_leases: VecDeque<Object>,
+    in_flight: HashMap<CallId, (Object, Instant)>,
+}
+
+impl Updater {
+    /// Takes the pods with these numbers, and their nodes: at least 16 of each.
+    pub fn new(connection: Connection, progress: Rc<Progress>, pods: Range<u64>) -> Updater {
+        let nodes = pods.clone().step_by(PODS_PER_NODE);
+        let node_leases = nodes.map(|n| Object::new(Kind::NodeLease, n)).collect();
+        let pods = pods.map(|n| Object::new(Kind::Pod, n)).collect();
+        Updater { connection, progress, pods, node_leases, in_flight: HashMap::new() }
+    }
+
+    /// Creates all pods and Lease objects.
+    pub async fn create_objects(&mut self) -> Result {
+        let mut new: Vec<_> = self.pods.drain(..).chain(self.node_leases.drain(..)).collect();
+        self.run(|_| new.pop()).await
+    }
+
+    /// Updates objects until the cycle has no updates left. Of 20, one creates an event, five
+    /// update a Lease object and 14 a pod.
+    pub async fn update(&mut self) -> Result {
+        // The revision at the start of the cycle keeps its events' keys apart from earlier ones.
+        let cycle = self.progress.revision.get().unsigned_abs();
+        self.run(|updater| {
+            let n = updater.progress.remaining.get().checked_sub(1)?;
+            updater.progress.remaining.set(n);
+            match n % 20 {
+                0 => Some(Object::new(Kind::Event, (cycle << 32) | n)),
+                slot if slot % 4 == 1 => updater.node_leases.pop_front(),
+                _ => updater.pods.pop_front(),
+            }
+        })
+        .await
+    }
+
+    /// Updates each object that `next` returns, and waits for all responses.
+    async fn run(&mut self, mut next: impl FnMut(&mut Updater) -> Option<Object>) -> Result {
+        let mut responses = Vec::new();
+        loop {
+            while self.in_flight.len() < CLIENTS
+                && let Some(object) = next(self)
+            {
+                let call = self.connection.call("KV/Txn", &object.update());
+                self.in_flight.insert(call, (object, Instant::now()));
+            }
+            if self.in_flight.is_empty() {
+                return Ok(());
+            }
+            let take = |call, raw: &[u8]| responses.push((call, TxnResponse::decode(raw).ok()));
+            self.connection.exchange(take).await?;
+            responses.extend(self.connection.take_failed().into_iter().map(|call| (call, None)));
+            for (call, response) in responses.drain(..) {
+                self.finish(call, &response.unwrap_or_default());
+            }
+        }
+    }
+
+    /// Records the response to an update. An empty response stands for an error.
+    fn finish(&mut self, call: CallId, response: &TxnResponse) {
+        let Some((mut object, start)) = self.in_flight.remove(&call) else { return };
+        let revision = response.header.as_ref().map_or(0, |header| header.revision);
+        self.progress.revision.set(self.progress.revision.get().max(revision));
+        if response.succeeded {
+            object.revision = revision;
+            self.progress.latencies.borrow_mut().saturating_record(micros(start.elapsed()));
+        } else {
+            self.progress.count_failure();
+        }
+        // The comparison fails if an earlier update was applied despite its error.
+        let first = response.responses.first().and_then(|op| op.response.as_ref());
+        if let Some(Response::ResponseRange(found)) = first {
+            object.revision = found.kvs.first().map_or(0, |kv| kv.mod_revision);
+        }
+        match object.kind {
+            Kind::Pod => self.pods.push_back(object),
+            Kind::NodeLease => self.node_leases.push_back(object),
+            Kind::Event => {}
+        }
+    }
+}

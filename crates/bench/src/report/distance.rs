@@ -1,0 +1,49 @@
+//! Summarizes how far each row of Raft-KV is from the empty server and from the bare log.
+
+use super::markdown::table;
+use super::summary::load_title;
+use crate::findings::{Findings, Measurement, PerSystem, median, of};
+use crate::load::LoadKind;
+use crate::number_format::{count, ratio, short};
+use crate::row::Row;
+use crate::system::System;
+
+/// Renders a section with the rows for which a limit was measured, or nothing if there are none.
+pub fn render(findings: &Findings) -> String {
+    let rows = findings.rows.chunk_by(|one, next| one.0 == next.0);
+    let rows: Vec<_> = rows.filter_map(|rounds| cells(findings, rounds)).collect();
+    if rows.is_empty() {
+        return String::new();
+    }
+    let heading = [
+        "Raft-KV relative to",
+        "empty server, requests/s",
+        "empty server, CPU µs",
+        "bare log, records/s",
+        "bare log, CPU µs",
+    ];
+    format!("\n### Distance from the machine's limits\n\n{}", table(&heading, rows.into_iter()))
+}
+
+fn cells(findings: &Findings, rounds: &[(Row, PerSystem<Measurement>)]) -> Option<Vec<String>> {
+    let (row, _) = rounds.first().filter(|(row, _)| row.has_limit())?;
+    let medians = |system| {
+        let found = || rounds.iter().filter_map(|(_, found)| of(found, system));
+        let rate = median(found().map(|one| one.load_report.per_second));
+        (!rate.is_nan()).then(|| (rate, median(found().map(Measurement::cpu_micros_each))))
+    };
+    let (rate, cpu) = medians(System::RaftKv)?;
+    let is_like_log = row.load.kind == LoadKind::Put && !row.has_large_values();
+    let log = findings.commits.iter().find(|log| log.in_flight == row.load.clients as usize);
+    let log = log.filter(|_| is_like_log).map(|log| (log.per_second, log.cpu_micros_each));
+    let against = |limit: Option<(f64, f64)>| match limit {
+        None => ["–", "–"].map(str::to_owned),
+        Some((limit_rate, limit_cpu)) => [
+            format!("{} of {}", ratio(rate, limit_rate), count(limit_rate)),
+            format!("{} of {}", ratio(cpu, limit_cpu), short(limit_cpu)),
+        ],
+    };
+    let limits = [medians(System::Empty), log];
+    let cells = std::iter::once(load_title(row)).chain(limits.into_iter().flat_map(against));
+    limits.iter().any(Option::is_some).then(|| cells.collect())
+}
