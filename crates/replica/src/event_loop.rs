@@ -31,6 +31,7 @@ use crate::read_state::ReadState;
 use crate::replica::Replica;
 use crate::reply::{Reply, RequestId};
 use crate::requests::write_batching::{Proposes, WriteBatching};
+use crate::state::kv_hash::Compaction;
 use raft::{Fetch, NodeId, Notice, Persist, RoleName};
 use std::time::Duration;
 
@@ -117,6 +118,8 @@ pub trait Ports {
     fn read_chunk(&mut self, peer: NodeId, chunk: ChunkId);
     /// Lets the log on disk give up entries, after the writes that were handed to it before.
     fn release(&mut self, release: Release);
+    /// Reports a compaction that a client requested, before the state after it is published.
+    fn compacted(&mut self, _: Compaction) {}
     /// Makes this the state that readers see.
     fn publish(&mut self, published: ReadState);
     /// Returns how far watchers have come in the published state. A driver without watchers keeps this.
@@ -315,6 +318,7 @@ impl EventLoop {
             release,
             replies,
             published,
+            compactions,
             notices,
             more: _,
         } = &mut self.outbox;
@@ -327,6 +331,7 @@ impl EventLoop {
         persists.drain(..).for_each(|persist| ports.persist(persist));
         fetches.drain(..).for_each(|fetch| ports.fetch(fetch));
         chunks.drain(..).for_each(|(peer, chunk)| ports.read_chunk(peer, chunk));
+        compactions.drain(..).for_each(|compaction| ports.compacted(compaction));
         if let Some(release) = release.take() {
             ports.release(release);
         }

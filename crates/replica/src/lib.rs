@@ -131,5 +131,5 @@ pub use state::entry::{Header, Origin, Proposal, UnknownEntry};
 pub use state::feature_level::FeatureLevel;
 pub use state::frozen::FrozenState;
 pub use state::kind::RequestKind;
-pub use state::kv_hash::KvHash;
+pub use state::kv_hash::{Compaction, KvHash};
 pub use state::unsupported::Unsupported;

@@ -6,6 +6,7 @@ use crate::disk::release::Release;
 use crate::peer::message::PeerMessage;
 use crate::read_state::ReadState;
 use crate::reply::{Reply, RequestId};
+use crate::state::kv_hash::Compaction;
 use raft::{Fetch, NodeId, Notice, Persist};
 
 /// The effects of a round. The driver first makes `published` the state that readers
@@ -24,6 +25,8 @@ pub struct Outbox {
     pub notices: Vec<Notice>,
     /// The state as readers may see it, if it changed.
     pub published: Option<ReadState>,
+    /// Compactions that clients requested, to be delivered before `published` shows them.
+    pub compactions: Vec<Compaction>,
     /// Work at the checkpoints, in order, in the background.
     pub checkpoints: Vec<CheckpointWork>,
     /// Chunks of checkpoints to be read for peers.

@@ -13,6 +13,7 @@
 //! | `fetch` | old entries and chunks of checkpoints, read for peers that lag |
 //! | `checkpoint` | checkpoints: writes the member's own, receives those of others |
 //! | `backup`, `backup-io` | uploads to the backup archive, while the member leads |
+//! | `hash` | the hash of the store from before a compaction |
 //! | `scrub` | all files, read once in a while to find damage |
 //! | `tls-clients`, `tls-peers` | TLS handshakes of accepted connections |
 //! | `bcrypt-0`.. | password hashes |

@@ -299,6 +299,10 @@ pub const ROOM_INTERVAL: Duration = Duration::from_millis(100);
 /// How often a call that holds an old view checks its cost, at least, while the store grows or is swept
 /// by the size of the memory limit.
 pub const RETENTION_CHECKS: u64 = 128;
+/// Number of compactions whose hashes a member remembers, as in etcd.
+pub const COMPACTION_HASHES_MAX: usize = 10;
+/// Number of versions that the hash of a compaction reads between two checks of its cost.
+pub const COMPACTION_HASH_CHECK_VERSIONS: usize = 64;
 /// Interval in which the health of the member is looked at for clients that watch it.
 pub const HEALTH_POLL_INTERVAL: Duration = Duration::from_millis(500);
 

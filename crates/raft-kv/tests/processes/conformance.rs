@@ -16,7 +16,7 @@ use proto::etcdserverpb::request_op::Request as Op;
 use proto::mvccpb;
 use splitmix64::SplitMix64;
 
-use crate::support::cluster::{Cluster, Kind};
+use crate::support::cluster::{Cluster, Kind, START_LIMIT};
 use crate::support::comparison::{Answered, difference};
 use crate::support::kv::Connection;
 use crate::support::program::{Program, Step};
@@ -89,8 +89,8 @@ async fn hashes() {
     let theirs = Cluster::start(Kind::Etcd, 1, &[]).await;
     let mut sides = Sides::new(&ours, &theirs);
     let mut program = Program::new(seed);
-    // For a revision at which it compacted etcd answers the hash that it made then.
-    let mut remembered = BTreeSet::new();
+    // If no key exists at the revision of a compaction, etcd's hash differs from its own from before.
+    let (etcd, mut empty) = (Connection::new(&theirs.endpoints()[0], START_LIMIT), BTreeSet::new());
     let (mut compared, mut refused) = (0, 0);
     for at in 0..requests {
         let step = match program.step() {
@@ -98,15 +98,25 @@ async fn hashes() {
             _ if at % 150 == 149 => delete_all(),
             // etcd would answer what it remembers of revision 0 for the current one.
             Step::Compact(compact) if compact.revision <= 0 => continue,
+            // etcd has the hash of a compaction only once that has finished.
+            Step::Compact(compact) => {
+                Step::Compact(pb::CompactionRequest { physical: true, ..compact })
+            }
             Step::Range(_) | Step::Raw { .. } => continue,
             step => step,
         };
-        if let Step::Compact(compact) = &step {
-            remembered.insert(compact.revision);
-        }
         let repeat = || format!("seed {seed}, step {at}; repeat: {}", repeat("conformance", seed));
         if let Err(difference) = sides.run(&mut program, &step).await {
             panic!("{}: {difference}", repeat());
+        }
+        let keys = pb::RangeRequest {
+            revision: program.compacted,
+            key: vec![0].into(),
+            range_end: vec![0].into(),
+            ..Default::default()
+        };
+        if matches!(step, Step::Compact(_)) && etcd.range(keys).await.unwrap().count == 0 {
+            empty.insert(program.compacted);
         }
         if at % 5 > 0 && at % 150 != 149 {
             continue;
@@ -114,10 +124,7 @@ async fn hashes() {
         let (compacted, revision) = (program.compacted, program.revision);
         let within = revision - program.random().below((revision - compacted).max(1) as u64) as i64;
         let other = *program.random().pick(&[compacted - 1, revision + 1, -1, i64::MIN, i64::MAX]);
-        for hashed in [0, within, other] {
-            if remembered.contains(&hashed) {
-                continue;
-            }
+        for hashed in [0, compacted, within, other].into_iter().filter(|it| !empty.contains(it)) {
             match sides.same_hash(hashed).await {
                 Ok(is_refused) => (compared, refused) = (compared + 1, refused + is_refused as u64),
                 Err(difference) => panic!("{}: at revision {hashed} {difference}", repeat()),

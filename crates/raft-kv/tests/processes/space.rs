@@ -10,7 +10,7 @@ use tonic::Code;
 
 use crate::support::cluster::{Cluster, Kind, Member, START_LIMIT, wait_until_member_serves};
 use crate::support::kv::{Connection, status};
-use crate::support::store::{alarms, delete_and_compact, fill, put, until};
+use crate::support::store::{alarms, all_keys, delete_and_compact, fill, put, until};
 use crate::support::{block_on, peer};
 
 const QUOTA: &str = "--quota-backend-bytes=4194304";
@@ -213,5 +213,35 @@ fn member_that_catches_up_from_the_log_exits_at_its_memory_limit() {
         small.start();
         assert_eq!(small.ends().await.code(), Some(1));
         assert!(small.log().contains("cannot apply the log: a store of"));
+    });
+}
+
+#[test]
+fn hash_at_revision_of_last_ten_compactions_equals_hash_from_before() {
+    block_on(async {
+        let cluster = Cluster::start(Kind::RaftKv, 3, &[]).await;
+        let members: Vec<_> =
+            cluster.endpoints().iter().map(|it| Connection::new(it, START_LIMIT)).collect();
+        let seen = |it: pb::HashKvResponse| (it.hash, it.compact_revision, it.hash_revision);
+        let mut before = Vec::new();
+        for _ in 0..11 {
+            for value_bytes in 1..3 {
+                put(&members[0], "key", value_bytes).await.unwrap();
+            }
+            let hash = seen(members[0].hash_kv(0).await.unwrap());
+            let compact = pb::CompactionRequest { revision: hash.2, physical: true };
+            members[0].typed::<()>("/etcdserverpb.KV/Compact", &compact).await.unwrap();
+            assert_eq!(seen(members[0].hash_kv(hash.2).await.unwrap()), hash);
+            before.push(hash);
+        }
+        for member in &members {
+            // After a linearizable read, the member has applied all compactions.
+            member.range(all_keys()).await.unwrap();
+            assert_eq!(member.hash_kv(before[0].2).await.unwrap_err().code(), Code::OutOfRange);
+            for &hash in &before[1..] {
+                assert_eq!(seen(member.hash_kv(hash.2).await.unwrap()), hash);
+            }
+            assert_eq!(member.hash_kv(0).await.unwrap().compact_revision, before[10].2);
+        }
     });
 }

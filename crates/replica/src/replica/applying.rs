@@ -67,7 +67,10 @@ impl Replica {
     }
 
     fn on_applied(&mut self, entry: &Entry, effect: Effect, outbox: &mut Outbox) {
-        let Effect { reply, members_changed, lease } = effect;
+        let Effect { reply, members_changed, lease, compaction } = effect;
+        if let Some(compaction) = compaction {
+            outbox.compactions.push(*compaction);
+        }
         self.fetches.note_applied(entry.bytes());
         if members_changed {
             self.on_members_changed(entry);

@@ -5,10 +5,19 @@ use crc32c::{crc32c, crc32c_append};
 use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint};
 use proto::mvccpb::KeyValue;
-use store::Change;
+use store::{Change, View};
 
 /// The number of the field `value` in `KeyValue`.
 const VALUE: u32 = 5;
+
+/// A compaction that a client requested, with the store from which its revision can still be hashed.
+#[derive(Debug)]
+pub struct Compaction {
+    /// The store just before the compaction. It keeps the compacted history in memory.
+    pub before: View,
+    /// The revision of the compaction, which is positive.
+    pub revision: i64,
+}
 
 /// The hash that `HashKV` answers: a CRC-32C of the records that etcd's database would have.
 ///

@@ -7,7 +7,8 @@ use crate::state::cluster::{ClusterCommand, ClusterState};
 use crate::state::entry::{Header, Origin, is_of_level};
 use crate::state::feature_level::FeatureLevel;
 use crate::state::frozen::FrozenState;
-use crate::state::kind::Part;
+use crate::state::kind::{Part, RequestKind};
+use crate::state::kv_hash::Compaction;
 use crate::state::schedule::Schedule;
 use crate::state::unsupported::Unsupported;
 use raft::{Entry, EntryKind, LogBase, Membership, Node, Position};
@@ -42,6 +43,8 @@ pub(crate) struct Effect {
     pub(crate) members_changed: bool,
     /// The lease that the entry has granted, or was to revoke.
     pub(crate) lease: Option<LeaseId>,
+    /// The compaction that the entry has made for a client.
+    pub(crate) compaction: Option<Box<Compaction>>,
 }
 
 impl StateMachine {
@@ -215,10 +218,14 @@ impl StateMachine {
         }
         let is_awaited = is_awaited(header.origin);
         let actor = self.cluster.auth.is_enabled().then(|| Actor::of_entry(&entry.payload, &body));
+        // Automatic compactions can come every second, which is too often to hash the whole store.
+        let is_hashed = header.kind == RequestKind::Compact
+            && Actor::of_entry(&entry.payload, &body) != Actor::Member;
         let effect = match header.kind.part() {
             Part::Store => match &header.kind.decode_command(body) {
                 Ok(command) => {
                     let effect = match actor.and_then(|actor| self.denial(&actor, command)) {
+                        None if is_hashed => self.compact_for_client(command, is_awaited),
                         None => self.apply_to_store(command, is_awaited),
                         denied => denied,
                     };
@@ -253,7 +260,7 @@ impl StateMachine {
             Ok(LongOutcome::Whole(outcome)) => Reply::Applied { outcome: Ok(outcome), revision },
             Err(refusal) => Reply::Applied { outcome: Err(refusal), revision },
         };
-        Some(Effect { reply: Some(reply), members_changed: false, lease: self.revoked.take() })
+        Some(Effect { reply: Some(reply), lease: self.revoked.take(), ..Effect::default() })
     }
 
     /// Applies the next entry completely, for a caller that serves nobody meanwhile.
@@ -298,7 +305,7 @@ impl StateMachine {
         let denied = self.cluster.auth.authorize(actor, Action::Command(command), view, leases);
         let reply = Some(Reply::Denied(denied.err()?));
         let lease = if let Command::LeaseRevoke(revoke) = command { Some(revoke.id) } else { None };
-        Some(Effect { reply, members_changed: false, lease })
+        Some(Effect { reply, lease, ..Effect::default() })
     }
 
     fn apply_to_cluster(&mut self, actor: &Actor, command: ClusterCommand) -> Effect {
@@ -320,7 +327,19 @@ impl StateMachine {
         let before = self.cluster.members.clone();
         let reply = Arc::make_mut(&mut self.cluster).apply(command);
         self.set_cost_limits(self.cost_limits);
-        Effect { reply: Some(reply), members_changed: self.cluster.members != before, lease: None }
+        let members_changed = self.cluster.members != before;
+        Effect { reply: Some(reply), members_changed, ..Effect::default() }
+    }
+
+    /// Applies a compaction. Unless it is refused, its effect holds the store from before.
+    fn compact_for_client(&mut self, command: &Command, is_awaited: bool) -> Option<Effect> {
+        let before = self.store.view();
+        let effect = self.apply_to_store(command, is_awaited)?;
+        let revision = self.store.compacted();
+        // In a request for a hash, 0 means the current revision.
+        let is_new = revision > before.compacted().max(0);
+        let compaction = is_new.then(|| Box::new(Compaction { before, revision }));
+        Some(Effect { compaction, ..effect })
     }
 
     fn apply_to_store(&mut self, command: &Command, is_awaited: bool) -> Option<Effect> {
@@ -341,6 +360,6 @@ impl StateMachine {
             return None;
         };
         let reply = is_awaited.then(|| Reply::Applied { outcome, revision: self.store.revision() });
-        Some(Effect { reply, members_changed: false, lease })
+        Some(Effect { reply, lease, ..Effect::default() })
     }
 }

@@ -3,11 +3,9 @@
 use super::alarms::alarm_type;
 use super::reads::check_wanted;
 use super::service::{API_VERSION, ApiService};
-use crate::call::{Call, Caller, Method, decode, status};
+use crate::call::{Method, status};
 use crate::threads::pending_requests;
 use crate::threads::readers::Length;
-use bytes::Bytes;
-use prost::Message;
 use proto::etcdserverpb as pb;
 use raft::NodeId;
 use replica::{Input, KvHash, Reply};
@@ -31,8 +29,12 @@ pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
         "Downgrade" => Method::Unary(|service, _, message, call| {
             call.answer_in_task(message, |request| Arc::clone(service).downgrade(request));
         }),
-        "HashKV" => Method::Unary(ApiService::hash_kv),
-        "Hash" => Method::Unary(ApiService::hash),
+        "HashKV" => Method::Unary(|service, _, message, call| {
+            call.answer_in_task(message, |request| Arc::clone(service).hash_kv(request));
+        }),
+        "Hash" => Method::Unary(|service, _, message, call| {
+            call.answer_in_task(message, |request| Arc::clone(service).hash(request));
+        }),
         "Defragment" => {
             Method::Unary(|_, _, message, call| call.answer_in_task(message, defragment))
         }
@@ -90,36 +92,31 @@ impl ApiService {
             reply => Err(status::failed(&reply, status::Access::Read)),
         }
     }
-    fn hash_kv(self: &Arc<Self>, _: &Caller, message: Bytes, call: Call) {
-        match decode(message) {
-            Ok(pb::HashKvRequest { revision }) => self.answer_hash(call, revision, |hash| hash),
-            Err(status) => call.refuse(&status),
+
+    async fn hash_kv(
+        self: Arc<Self>,
+        pb::HashKvRequest { revision }: pb::HashKvRequest,
+    ) -> Result<pb::HashKvResponse, Status> {
+        // Loaded first: every compaction that this state shows is recorded by then.
+        let published = self.published.load_full();
+        let (header, view) = (self.header_of(&published), published.view.clone());
+        drop(published);
+        if let Some(found) = self.compaction_hashes.at(revision).await {
+            return Ok(pb::HashKvResponse {
+                header: Some(header),
+                hash: found.hash,
+                compact_revision: found.compacted_before,
+                hash_revision: revision,
+            });
         }
+        let hash = move |is_wanted: &dyn Fn() -> bool| hash_of(header, &view, revision, is_wanted);
+        self.shared.readers.run(Length::Long, hash).await
     }
 
     /// Answers with the hash of all that `HashKV` covers: there is no database file to hash.
-    fn hash(self: &Arc<Self>, _: &Caller, message: Bytes, call: Call) {
-        match decode(message) {
-            Ok(pb::HashRequest {}) => self.answer_hash(call, 0, |found| {
-                let pb::HashKvResponse { header, hash, .. } = found;
-                pb::HashResponse { header, hash }
-            }),
-            Err(status) => call.refuse(&status),
-        }
-    }
-
-    /// Answers with the hash of the published state at a revision. A reader thread computes it, for it reads
-    /// all keys and values.
-    fn answer_hash<M: Message + 'static>(
-        &self,
-        call: Call,
-        revision: i64,
-        answer: fn(pb::HashKvResponse) -> M,
-    ) {
-        let published = self.published.load();
-        let (header, view) = (self.header_of(&published), published.view.clone());
-        let hash = move |is_wanted: &dyn Fn() -> bool| hash_of(header, &view, revision, is_wanted);
-        call.after_reader(Length::Long, hash, move |call, hash| call.answer(Ok(answer(hash))));
+    async fn hash(self: Arc<Self>, _: pb::HashRequest) -> Result<pb::HashResponse, Status> {
+        let found = self.hash_kv(pb::HashKvRequest { revision: 0 }).await?;
+        Ok(pb::HashResponse { header: found.header, hash: found.hash })
     }
 }
 

@@ -95,12 +95,8 @@ impl ApiService {
         swept: u64,
         call: impl Future<Output = Result<(), Status>>,
     ) -> Result<(), Status> {
-        let memory = &self.config.memory;
-        let is_too_expensive = || {
-            let current = &self.published.load().view;
-            let room = memory.store.saturating_sub(current.memory()) + memory.limit / 16;
-            current.swept_bytes().saturating_sub(swept) > room
-        };
+        let is_too_expensive =
+            || !self.config.memory.affords_view(swept, &self.published.load().view);
         let exceeded = async {
             loop {
                 let changed = self.memory_changed.notified();

@@ -6,6 +6,7 @@ use crate::call::status;
 use crate::config::Config;
 use crate::config::identity::Id;
 use crate::connections::budget::SharedResources;
+use crate::threads::compaction_hashes::CompactionHashes;
 use crate::threads::pending_requests;
 use crate::threads::watching::WatchingThreads;
 use arc_swap::ArcSwap;
@@ -64,6 +65,8 @@ pub struct ApiService {
     pub leader_contact: watch::Sender<LeaderContact>,
     /// Notified whenever the store has grown, or was swept, by a noticeable part of the memory limit.
     pub memory_changed: Arc<Notify>,
+    /// The hashes at the revisions of the last compactions.
+    pub compaction_hashes: Arc<CompactionHashes>,
     /// The state of the backup while this member uploads it.
     pub upload: watch::Sender<Option<archive::UploadStatus>>,
 }

@@ -27,6 +27,7 @@ use crate::process::start_error::StartError;
 use crate::process::{discovery, exclusion, foreign_files, join, members, moving, new_cluster};
 use crate::threads::backup::BackupThread;
 use crate::threads::checkpoints::CheckpointThread;
+use crate::threads::compaction_hashes::CompactionHashes;
 use crate::threads::disk::{self, DiskHandle};
 use crate::threads::inbox::{NodeInbox, NodeMessage};
 use crate::threads::node::{self, NodePorts};
@@ -112,6 +113,7 @@ fn node_ports(
         config: Arc::clone(&service.config),
         published: Arc::clone(&service.published),
         watching: Arc::clone(&service.watching),
+        compaction_hashes: Arc::clone(&service.compaction_hashes),
         is_news: false,
         has_caught_up: false,
         peers: Arc::clone(outgoing),
@@ -219,13 +221,16 @@ fn new_service(
     call::register_slow_requests();
     api::register_rpcs();
     let (Id(member), shared) = (config.cluster.own, SharedResources::start(&config.memory)?);
+    let published = Arc::new(ArcSwap::from_pointee(replica.read_state()));
+    let compaction_hashes = CompactionHashes::start(Arc::clone(&published), config.memory)?;
     Ok(Arc::new(ApiService {
+        compaction_hashes: Arc::new(compaction_hashes),
         identifier: Identifier::new(config.auth.clone()),
         passwords: Passwords::default(),
         watching: WatchingThreads::new(config.network_threads),
         started: std::time::SystemTime::now(),
         config,
-        published: Arc::new(ArcSwap::from_pointee(replica.read_state())),
+        published,
         longest_turn: Arc::default(),
         members: watch::Sender::new(replica.read_state().known_members),
         is_removed: watch::Sender::new(replica.is_removed()),

@@ -3,6 +3,7 @@
 pub mod backup;
 mod checkpoint_pacer;
 pub mod checkpoints;
+pub mod compaction_hashes;
 pub mod disk;
 pub mod inbox;
 pub mod node;

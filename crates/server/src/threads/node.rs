@@ -14,6 +14,7 @@ use crate::os::exit::fatal;
 use crate::os::service_manager::Watchdog;
 use crate::peers::Outgoing;
 use crate::process::{exclusion, space};
+use crate::threads::compaction_hashes::CompactionHashes;
 use crate::threads::disk::{DiskHandle, Work};
 use crate::threads::inbox::NodeMessage;
 use crate::threads::pending_requests::{Replies, ReplyRouter};
@@ -21,8 +22,8 @@ use crate::threads::watching::WatchingThreads;
 use arc_swap::ArcSwap;
 use raft::{Fetch, NodeId, Notice, Persist, RoleName};
 use replica::{
-    CheckpointWork, ChunkId, EventLoop, LeaderContact, Members, PeerMessage, Ports, ReadState,
-    Release, Replica, TURN_EVENTS_MAX, Watched,
+    CheckpointWork, ChunkId, Compaction, EventLoop, LeaderContact, Members, PeerMessage, Ports,
+    ReadState, Release, Replica, TURN_EVENTS_MAX, Watched,
 };
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -52,6 +53,8 @@ pub struct NodePorts {
     pub disk: DiskHandle,
     /// The thread that writes checkpoints.
     pub checkpoints: Sender<CheckpointWork>,
+    /// The thread that hashes the store from before a compaction.
+    pub compaction_hashes: Arc<CompactionHashes>,
     /// The threads that wait for replies.
     pub replies: ReplyRouter,
     /// The zero of the loop's clock.
@@ -223,6 +226,13 @@ impl Ports for NodePorts {
 
     fn release(&mut self, release: Release) {
         self.disk.send(Work::Release(release));
+    }
+
+    fn compacted(&mut self, compaction: Compaction) {
+        // Hashing the compactions of a replayed log would slow the start.
+        if self.has_caught_up {
+            self.compaction_hashes.record(compaction);
+        }
     }
 
     fn publish(&mut self, published: ReadState) {
