@@ -245,3 +245,26 @@ fn hash_at_revision_of_last_ten_compactions_equals_hash_from_before() {
         }
     });
 }
+
+#[test]
+fn disarmed_alarm_of_store_above_quota_returns_only_with_next_put() {
+    block_on(async {
+        let mut cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
+        let member = &mut cluster.members[0];
+        put(&Connection::new(&member.endpoint(), START_LIMIT), "key", 200_000).await.unwrap();
+        member.kill();
+        member.flags.push("--quota-backend-bytes=100000".to_owned());
+        member.start();
+        wait_until_member_serves(member).await;
+        let connection = Connection::new(&member.endpoint(), START_LIMIT);
+        until("the alarm is raised", async || alarms(&connection).await.len() == 1).await;
+        until("a disarming lasts for several ticks", async || {
+            cli(member, "alarm disarm");
+            tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+            alarms(&connection).await.is_empty()
+        })
+        .await;
+        assert_eq!(put(&connection, "key", 1).await.unwrap_err().code(), Code::ResourceExhausted);
+        assert_eq!(alarms(&connection).await.len(), 1);
+    });
+}

@@ -33,6 +33,9 @@ pub(super) struct Space {
     pub(super) disk: DiskPressure,
     quota: Quota,
     tombstone_bytes_max: Option<u64>,
+    /// The smallest size of the store since this member's quota alarm was last active; 0 before the
+    /// first one. An operator's disarming lasts until the store grows or a write is refused.
+    alarmed_bytes: u64,
     /// The tick at which this member, which leads on an exhausted disk, transfers leadership.
     transfer_at: Option<u64>,
     compaction: AutoCompaction,
@@ -51,6 +54,7 @@ impl Space {
             disk: DiskPressure::new(limits.reserve_bytes),
             quota: Quota::new(limits.quota_bytes),
             tombstone_bytes_max: limits.tombstone_bytes_max,
+            alarmed_bytes: 0,
             transfer_at: None,
             compaction: AutoCompaction::new(limits.retention),
             tick,
@@ -138,6 +142,7 @@ impl Replica {
             }
         }
         self.leave_exhausted_disk();
+        self.note_alarmed_bytes();
         let is_exhausted = level == DiskLevel::Exhausted;
         let compaction = self.due_compaction().filter(|_| !is_exhausted);
         // During a replay the store's size and the alarms are those of the past.
@@ -150,6 +155,15 @@ impl Replica {
         if let Some(proposal) = change.map(|change| self.proposal_of(&change)).or(compaction) {
             self.context.propose_own(proposal);
         }
+    }
+
+    fn note_alarmed_bytes(&mut self) {
+        let (own, bytes) =
+            (self.alarms().get(self.context.id, AlarmKind::NoSpace), self.charged_bytes());
+        // An alarm in a replayed log is one of the past.
+        let is_active = own.is_some_and(|it| it.cause == AlarmCause::Quota) && self.has_quorum();
+        self.space.alarmed_bytes =
+            if is_active { bytes } else { bytes.min(self.space.alarmed_bytes) };
     }
 
     fn proposal_of(&self, change: &AlarmChange) -> Proposal {
@@ -236,6 +250,7 @@ impl Replica {
                 let has_disk_space = alarm.cause != AlarmCause::Disk || disk.has_recovered();
                 (has_disk_space && quota.clears(alarm, store_bytes)).then(|| alarm.clearing())
             }
+            None if store_bytes <= self.space.alarmed_bytes => None,
             None => (!quota.allows(store_bytes, 0)).then(|| quota.alarm(id, store_bytes).raising()),
         }
     }
