@@ -142,7 +142,7 @@ const VALUES: &[(&str, Verdict)] = &[
     ("--advertise-client-urls=a:1", Refused),
     ("--advertise-client-urls=http://a:70000", RefusedHere(UNREACHABLE)),
     ("--advertise-client-urls=http://a:1?b", RefusedHere("it has no meaning")),
-    ("--initial-advertise-peer-urls=unix://a.sock", RefusedHere("unix sockets are for clients")),
+    ("--initial-advertise-peer-urls=unix://a.sock", Taken),
     // The command line.
     ("-name=a", Taken),
     ("--name a --name b", Taken),

@@ -60,4 +60,5 @@ mod support;
 mod tls;
 mod tutorial;
 mod undelete;
+mod unix_peers;
 mod upgrade;

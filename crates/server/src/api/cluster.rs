@@ -191,7 +191,6 @@ pub(super) fn checked_urls(given: &[String]) -> Result<Vec<String>, Status> {
     }
     let check = |text: &String| {
         let url = Url::parse(text).map_err(|_| invalid())?;
-        url.check_for_peers().map_err(|error| Status::invalid_argument(error.to_string()))?;
         Ok(url.to_string())
     };
     let urls: Result<BTreeSet<String>, Status> = given.iter().map(check).collect();

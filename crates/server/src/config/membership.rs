@@ -21,12 +21,7 @@ use std::path::Path;
 type Initial = (Cluster, Option<(Vec<Url>, Vec<Url>)>);
 
 fn advertised(given: &Flags) -> Result<Vec<Url>, ConfigError> {
-    let advertised = urls(given, "initial-advertise-peer-urls")?;
-    for url in &advertised {
-        let flag = "initial-advertise-peer-urls";
-        url.check_for_peers().map_err(|error| ConfigError::Url { flag, error })?;
-    }
-    Ok(advertised)
+    urls(given, "initial-advertise-peer-urls")
 }
 
 /// Returns `--initial-advertise-peer-urls`. Its default counts only for a member that is listed
@@ -53,6 +48,8 @@ fn initial(given: &Flags, name: &str) -> Result<Initial, ConfigError> {
     let own = own_entry(&initial, name)?;
     let to_compare = if are_equal(own, &advertised) {
         None
+    } else if own.iter().chain(&advertised).any(|url| url.socket_path().is_some()) {
+        return Err(ConfigError::not_equal(name, own, &advertised));
     } else {
         match (addresses(own), addresses(&advertised)) {
             (Some(own), Some(advertised)) if own == advertised => None,
@@ -82,8 +79,7 @@ fn join(given: &Flags, name: &str) -> Result<Option<Join>, ConfigError> {
         let url = |text: &str| {
             let own_scheme = if own.iter().any(Url::is_tls) { "https://" } else { "http://" };
             let scheme = if text.contains("://") { "" } else { own_scheme };
-            let url = Url::parse(&format!("{scheme}{}", text.trim()))?;
-            url.check_for_peers().map(|()| url)
+            Url::parse(&format!("{scheme}{}", text.trim()))
         };
         let urls: Result<_, _> = given.value("join").split_terminator(',').map(url).collect();
         urls.map_err(|error| ConfigError::Url { flag: "join", error })?
@@ -290,8 +286,7 @@ fn initial_cluster(
             .ok_or_else(|| {
                 invalid(given, FLAG, format!("{part:?} is not name=http://host:port"))
             })?;
-        let url = Url::parse(url).and_then(|url| url.check_for_peers().map(|()| url));
-        let url = url.map_err(|error| ConfigError::Url { flag: FLAG, error })?;
+        let url = Url::parse(url).map_err(|error| ConfigError::Url { flag: FLAG, error })?;
         if members.values().flatten().any(|known| *known == url) {
             return Err(ConfigError::Conflict(format!("--{FLAG} has {url} twice")));
         }

@@ -285,11 +285,7 @@ fn network_threads(given: &Flags) -> Result<usize, ConfigError> {
 fn listen_urls(given: &Flags, flag: &'static str) -> Result<Vec<Url>, ConfigError> {
     let urls = urls(given, flag)?;
     for url in &urls {
-        let checked = match flag {
-            "listen-client-urls" => url.check_for_clients(),
-            _ => url.listen_address().map(drop),
-        };
-        checked.map_err(|error| ConfigError::Url { flag, error })?;
+        url.check_for_listening().map_err(|error| ConfigError::Url { flag, error })?;
     }
     Ok(urls)
 }
@@ -484,7 +480,7 @@ mod tests {
             ("--initial-cluster=", "is not in --initial-cluster"),
             ("--initial-cluster-state=old", "expected new or existing"),
             ("--listen-peer-urls=https://127.0.0.1:1", "TLS needs --peer-cert-file"),
-            ("--listen-peer-urls=unix://a.sock", "unix sockets are supported for clients only"),
+            ("--listen-peer-urls=unix://", "must be unix://path"),
             ("--listen-peer-urls=http://db:1", "must be an IP address or localhost"),
             ("--max-request-bytes=1M", "expected a number"),
             ("--max-concurrent-streams=4294967296", "expected a number from 0 to 4294967295"),

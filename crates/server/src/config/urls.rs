@@ -31,8 +31,6 @@ enum Scheme {
 pub enum UrlError {
     /// The URL has no `://`.
     NoScheme(String),
-    /// The scheme is `unix` or `unixs`, where members must reach each other.
-    Unix(String),
     /// The scheme is unknown.
     Scheme(String),
     /// Something follows the port.
@@ -49,9 +47,6 @@ impl fmt::Display for UrlError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             UrlError::NoScheme(text) => write!(f, "URL {text:?} lacks a scheme: http://{text}?"),
-            UrlError::Unix(text) => {
-                write!(f, "URL {text:?}: unix sockets are supported for clients only, use http://")
-            }
             UrlError::Scheme(text) => {
                 write!(f, "URL {text:?}: the scheme must be http, https, unix or unixs")
             }
@@ -121,17 +116,6 @@ impl Url {
         Ok(urls)
     }
 
-    /// Checks that members can reach each other at this URL.
-    ///
-    /// # Errors
-    /// [`UrlError::Unix`].
-    pub fn check_for_peers(&self) -> Result<(), UrlError> {
-        match self.scheme {
-            Scheme::Http | Scheme::Https => Ok(()),
-            Scheme::Unix | Scheme::Unixs => Err(UrlError::Unix(self.text.clone())),
-        }
-    }
-
     /// Returns whether connections to this URL use TLS.
     pub fn is_tls(&self) -> bool {
         matches!(self.scheme, Scheme::Https | Scheme::Unixs)
@@ -152,6 +136,21 @@ impl Url {
         self.text.split_once("://").expect("made so by parse").1
     }
 
+    /// Returns the `:authority` of a request to this URL. A socket's path would not be a valid one.
+    pub(crate) fn request_authority(&self) -> &str {
+        if self.socket_path().is_some() { "localhost" } else { self.authority() }
+    }
+
+    /// Returns the name that the certificate at this URL must have. As in etcd, a socket that is
+    /// named `host:port` stands for that host; any other one stands for `localhost`.
+    pub(crate) fn certificate_name(&self) -> &str {
+        match self.host.rsplit_once(':') {
+            _ if self.socket_path().is_none() => &self.host,
+            Some((host, _)) if !host.contains('/') => host,
+            _ => "localhost",
+        }
+    }
+
     /// Returns another spelling of the same address, with a zero before the port.
     pub(crate) fn with_padded_port(&self) -> Url {
         let (start, port) = self.text.rsplit_once(':').expect("a URL has a scheme");
@@ -166,21 +165,21 @@ impl Url {
     /// Returns the address on which a listener binds. `localhost` is the IPv4 loopback address.
     ///
     /// # Errors
-    /// [`UrlError::NotLocal`] for any other name: what a name stands for can change.
+    /// [`UrlError::NotLocal`] for a socket or any other name: what a name stands for can change.
     pub fn listen_address(&self) -> Result<SocketAddr, UrlError> {
-        self.check_for_peers()?;
         let address = match self.host.as_str() {
+            _ if self.socket_path().is_some() => return Err(UrlError::NotLocal(self.text.clone())),
             "localhost" => IpAddr::from([127, 0, 0, 1]),
             host => host.parse().map_err(|_| UrlError::NotLocal(self.text.clone()))?,
         };
         Ok(SocketAddr::new(address, self.port))
     }
 
-    /// Checks that this member can listen for clients at this URL.
+    /// Checks that this member can listen at this URL.
     ///
     /// # Errors
     /// Why it cannot.
-    pub fn check_for_clients(&self) -> Result<(), UrlError> {
+    pub fn check_for_listening(&self) -> Result<(), UrlError> {
         match self.scheme {
             Scheme::Unix | Scheme::Unixs => Ok(()),
             _ => self.listen_address().map(drop),
@@ -264,11 +263,21 @@ mod tests {
         let (http, unix, tls) =
             (of("http://127.0.0.1:1"), of("unix:///run/a.sock"), of("https://[::1]:1"));
         assert_eq!(unix.socket_path(), Some(Path::new("/run/a.sock")));
-        assert!(http.check_for_peers().is_ok() && http.check_for_clients().is_ok());
-        assert!(unix.check_for_peers().is_err() && unix.check_for_clients().is_ok());
-        assert!(tls.is_tls() && tls.check_for_peers().is_ok() && tls.check_for_clients().is_ok());
-        let unixs = of("unixs://a.sock");
-        assert!(unixs.check_for_peers().is_err() && unixs.check_for_clients().is_ok());
+        assert!(tls.is_tls() && of("unixs://a.sock").is_tls());
+        assert!([http, unix, tls].iter().all(|url| url.check_for_listening().is_ok()));
+        assert!(of("http://db:1").check_for_listening().is_err());
+    }
+
+    #[test]
+    fn socket_stands_for_localhost_unless_it_is_named_like_an_address() {
+        for (url, name) in [
+            ("https://[::1]:1", "::1"),
+            ("unixs://db:1", "db"),
+            ("unixs://a.sock", "localhost"),
+            ("unixs:///run/db:1", "localhost"),
+        ] {
+            assert_eq!(Url::parse(url).unwrap().certificate_name(), name);
+        }
     }
 
     #[test]

@@ -1,17 +1,19 @@
 //! Ports: how connections are accepted, and refused when there are too many.
 
-use crate::connections::listeners::Port;
+use crate::connections::listeners::{Bound, Port, SocketFile};
 use crate::connections::security::{Incoming, Security};
 use crate::connections::socket::{DetachedSocket, Socket, canonical};
 use crate::limits::{ACCEPT_BACKOFF, CLIENT_HELD_BYTES_MAX, REJECT_TIMEOUT};
 use crate::logging::warnings::WarnInterval;
 use crate::os::open_files::{ConnectionKind, ConnectionPermit, FileBudget};
 use coalescing_socket::Coalescing;
+use std::fmt;
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Instant;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, UnixListener};
 use tracing::{debug, warn};
 
 /// HTTP/2's refusal: GOAWAY with the reason ENHANCE_YOUR_CALM, 11. No SETTINGS come before it, because
@@ -23,16 +25,32 @@ const UNAVAILABLE: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\ncontent-type: t
 /// A connection on its way to its network thread.
 pub type AcceptedSocket = (DetachedSocket, Security, ConnectionPermit);
 
-/// Accepts the next connection. Returns it with its remote address.
+/// The other end of an accepted connection, for the log.
+#[derive(Clone, Copy, Debug)]
+pub struct Source(Option<SocketAddr>);
+
+impl fmt::Display for Source {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.0 {
+            Some(address) => address.fmt(f),
+            None => f.write_str("a Unix socket"),
+        }
+    }
+}
+
+/// Accepts the next TCP connection. Returns it with its remote address.
 pub async fn connection(listener: &TcpListener) -> (Socket, SocketAddr) {
+    let (socket, from) = until_accepted(|| listener.accept()).await;
+    // Without this, answers wait for the other side's acknowledgements: 40 ms each.
+    let _ = socket.set_nodelay(true);
+    (Socket::Tcp(socket), canonical(from))
+}
+
+async fn until_accepted<T, F: Future<Output = io::Result<T>>>(accept: impl Fn() -> F) -> T {
     static FAILURES: WarnInterval = WarnInterval::new();
     loop {
-        match listener.accept().await {
-            Ok((socket, from)) => {
-                // Without this, answers wait for the other side's acknowledgements: 40 ms each.
-                let _ = socket.set_nodelay(true);
-                return (Socket::Tcp(socket), canonical(from));
-            }
+        match accept().await {
+            Ok(accepted) => return accepted,
             // One bad connection, or no more file descriptors: neither ends the member.
             Err(error) => {
                 if let Some(times) = FAILURES.count(Instant::now()) {
@@ -44,9 +62,38 @@ pub async fn connection(listener: &TcpListener) -> (Socket, SocketAddr) {
     }
 }
 
+/// A listener that belongs to a runtime.
+enum Listener {
+    Tcp(TcpListener),
+    Unix { listener: UnixListener, _file: Arc<SocketFile> },
+}
+
+impl Listener {
+    fn new(bound: Bound) -> io::Result<Listener> {
+        Ok(match bound {
+            Bound::Tcp(listener) => Listener::Tcp(TcpListener::from_std(listener)?),
+            Bound::Unix(listener, file) => {
+                Listener::Unix { listener: UnixListener::from_std(listener)?, _file: file }
+            }
+        })
+    }
+
+    async fn accept(&self) -> (Socket, Source) {
+        match self {
+            Listener::Tcp(listener) => {
+                let (socket, from) = connection(listener).await;
+                (socket, Source(Some(from)))
+            }
+            Listener::Unix { listener, .. } => {
+                (Socket::Unix(until_accepted(|| listener.accept()).await.0), Source(None))
+            }
+        }
+    }
+}
+
 /// A port with a limit on its connections.
 pub struct LimitedListener {
-    listener: TcpListener,
+    listener: Listener,
     security: Security,
     kind: ConnectionKind,
     files: FileBudget,
@@ -64,16 +111,16 @@ impl LimitedListener {
         kind: ConnectionKind,
         files: &FileBudget,
     ) -> io::Result<LimitedListener> {
-        let listener = TcpListener::from_std(listener)?;
+        let listener = Listener::new(listener)?;
         let (files, refusals) = (files.clone(), WarnInterval::new());
         Ok(LimitedListener { listener, security, kind, files, refusals })
     }
 
     /// Accepts the next connection that is within the limit. Returns it with its remote address and its
     /// permit.
-    pub async fn next(&self) -> (Incoming, SocketAddr, ConnectionPermit) {
+    pub async fn next(&self) -> (Incoming, Source, ConnectionPermit) {
         loop {
-            let (socket, from) = connection(&self.listener).await;
+            let (socket, from) = self.listener.accept().await;
             match self.files.limit(self.kind).acquire() {
                 Some(permit) => {
                     return (Incoming { socket, security: self.security.clone() }, from, permit);
@@ -83,7 +130,7 @@ impl LimitedListener {
         }
     }
 
-    fn refuse(&self, socket: Socket, from: SocketAddr) {
+    fn refuse(&self, socket: Socket, from: Source) {
         if let Some(times) = self.refusals.count(Instant::now()) {
             warn!(
                 listener = ?self.kind,

@@ -14,7 +14,7 @@ use tokio::net::{TcpStream, UnixStream};
 pub enum Socket {
     /// Over the network.
     Tcp(TcpStream),
-    /// From a client on this machine.
+    /// From or to a process on this machine.
     Unix(UnixStream),
     /// Encrypted, over one of the others.
     Tls(Box<TlsSocket>),
@@ -25,7 +25,7 @@ pub enum Socket {
 pub enum DetachedSocket {
     /// Over the network.
     Tcp(std::net::TcpStream),
-    /// From a client on this machine.
+    /// From or to a process on this machine.
     Unix(std::os::unix::net::UnixStream),
     /// Encrypted, with its carrier taken out.
     Tls(Box<TlsSocket>, Box<DetachedSocket>),

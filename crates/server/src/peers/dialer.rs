@@ -10,7 +10,7 @@ use crate::tls::Credentials;
 use futures_util::TryFutureExt as _;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, UnixStream};
 
 /// Dials peers, with TLS if their URL asks for it.
 #[derive(Clone, Debug, Default)]
@@ -42,18 +42,22 @@ impl Dialer {
         match &self.tls {
             _ if !url.is_tls() => Ok(socket),
             Some(credentials) => {
-                credentials.connect(socket, self.server_name.as_deref().unwrap_or(url.host())).await
+                let name = self.server_name.as_deref().unwrap_or(url.certificate_name());
+                credentials.connect(socket, name).await
             }
             None => Err("it uses TLS, and this member has no --peer-cert-file".to_owned()),
         }
     }
 }
 
-/// Opens a TCP connection to the first address of a URL that accepts it.
+/// Opens a connection to a URL's Unix socket, or to the first of its addresses that accepts it.
 ///
 /// # Errors
 /// The failure at the last address.
 pub async fn connect_to_any(url: &Url) -> Result<Socket, String> {
+    if let Some(path) = url.socket_path() {
+        return UnixStream::connect(path).await.map(Socket::Unix).map_err(root_cause);
+    }
     let mut socket = Err(String::new());
     for address in resolver::look_up(url).await? {
         socket = connect(address).await;

@@ -66,7 +66,7 @@ pub(super) async fn send(
     calls: h2::client::SendRequest<Bytes>,
 ) -> Result<Response, String> {
     let mut calls = calls.ready().await.map_err(root_cause)?;
-    let request = Request::post(format!("http://{}{CONNECT}", url.authority()))
+    let request = Request::post(format!("http://{}{CONNECT}", url.request_authority()))
         .header(http::header::CONTENT_TYPE, "application/grpc")
         .header(http::header::TE, "trailers")
         .body(())

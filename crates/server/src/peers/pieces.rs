@@ -100,7 +100,7 @@ async fn call(
     request: &PieceRequest,
 ) -> Result<PieceResponse, Status> {
     let broken = |error: h2::Error| Status::unavailable(root_cause(error));
-    let head = Request::post(format!("http://{}{FETCH_PIECES}", url.authority()))
+    let head = Request::post(format!("http://{}{FETCH_PIECES}", url.request_authority()))
         .header(http::header::CONTENT_TYPE, "application/grpc")
         .header(http::header::TE, "trailers")
         .body(())

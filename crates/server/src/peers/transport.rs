@@ -365,10 +365,14 @@ impl Inner {
         peer: (NodeId, &PeerMetrics),
         route: &mut Route,
     ) -> Result<(), String> {
+        let (dialer, url) = (&self.config.addresses.dialer, route.url.clone());
+        if url.socket_path().is_some() {
+            return self.try_dial(peer, &url, dialer.dial(&url)).await;
+        }
         let addresses = route.addresses().await?;
         let mut failures = Vec::new();
         for &address in &addresses {
-            match self.try_dial(peer, &route.url, address).await {
+            match self.try_dial(peer, &url, dialer.dial_address(&url, address)).await {
                 Ok(()) => {
                     route.last = Some(address);
                     return Ok(());
@@ -380,15 +384,14 @@ impl Inner {
         Err(failures.join("; "))
     }
 
-    /// Dials an address, and uses the stream until it ends.
+    /// Waits for a dialled connection, and uses its stream until it ends.
     async fn try_dial(
         &self,
         (peer, metrics): (NodeId, &PeerMetrics),
         url: &Url,
-        address: SocketAddr,
+        socket: impl Future<Output = Result<Socket, String>>,
     ) -> Result<(), String> {
-        let socket = self.config.addresses.dialer.dial_address(url, address).await?;
-        let (calls, mut connection) = connection::open(socket).await?;
+        let (calls, mut connection) = connection::open(socket.await?).await?;
         let mut keep_alive = keep_alive(connection.ping_pong());
         let mut connection = pin!(connection);
         let mut ended =

@@ -108,7 +108,13 @@ fn own_outputs(config: &Config) -> Vec<(u64, u64)> {
         LogOutput::File(path) => Some(path.as_path()),
         LogOutput::Stderr | LogOutput::Stdout => None,
     });
-    let sockets = config.listen_client_urls.iter().filter_map(|url| url.socket_path());
+    let urls = [
+        &config.listen_peer_urls,
+        &config.listen_client_urls,
+        &config.listen_http_urls,
+        &config.listen_metrics_urls,
+    ];
+    let sockets = urls.into_iter().flatten().filter_map(|url| url.socket_path());
     let streams = [of_stream(io::stdout().as_fd()), of_stream(io::stderr().as_fd())];
     logs.chain(sockets).map(fs::metadata).chain(streams).flatten().map(|it| inode(&it)).collect()
 }

@@ -196,7 +196,7 @@ fn unused_spelling(urls: &[Url], members: &Members, own: NodeId) -> Vec<Url> {
     let used: BTreeSet<Url> = others.flat_map(peer_urls).collect();
     let unused = |url: &Url| {
         let mut url = url.clone();
-        while used.contains(&url) {
+        while used.contains(&url) && url.socket_path().is_none() {
             url = url.with_padded_port();
         }
         url

@@ -7,7 +7,7 @@ use crate::config::cluster::label;
 use crate::config::identity::Id;
 use crate::config::urls::Url;
 use crate::connections::accept::LimitedListener;
-use crate::connections::listeners::{ClientSocket, Port};
+use crate::connections::listeners::Port;
 use crate::dispatch;
 use crate::limits::{DRAIN_TIMEOUT, JOIN_WARNING_INTERVAL};
 use crate::os::exit::fatal;
@@ -204,7 +204,7 @@ impl Running {
     /// Starts the threads that serve clients. They get connections once the member is [accepting](ApiService::accepting).
     pub(super) fn serve(
         mut self,
-        (clients, sockets): (Vec<Port>, Vec<ClientSocket>),
+        clients: Vec<Port>,
         files: &FileBudget,
         handles: Vec<PendingHandle>,
         stopped: &watch::Receiver<bool>,
@@ -234,9 +234,6 @@ impl Running {
             for listener in clients {
                 let listener = LimitedListener::new(listener, ConnectionKind::Clients, files)?;
                 tasks.push(accept_later(service, dispatch::accept(listener, senders.clone())));
-            }
-            for socket in sockets {
-                tasks.push(accept_later(service, socket.accept(files.clone(), senders.clone())));
             }
             Ok::<_, io::Error>(())
         })?;

@@ -97,8 +97,7 @@ pub(super) fn start_with_lock(
     #[rustfmt::skip]
     let running =
         Running { service, outgoing, inbox, stop, control, node, disk, disk_work, checkpoints, backup, file_check, networks: Vec::new(), accept_tasks };
-    let clients = (listeners.clients, listeners.sockets);
-    let running = running.serve(clients, &files, handles, &stopped)?;
+    let running = running.serve(listeners.clients, &files, handles, &stopped)?;
     moving::spawn(&running, new_urls);
     wait_until_ready(running, &loss, cancelled)
 }
