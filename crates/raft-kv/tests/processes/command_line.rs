@@ -285,7 +285,7 @@ fn a_watch_goes_on_while_another_ones_command_runs() {
 fn version_is_followed_by_the_commit_if_it_is_known() {
     let first = concat!("raft-kv ", env!("CARGO_PKG_VERSION"), "\n");
     let commit = option_env!("RAFT_KV_COMMIT").map(|commit| format!("commit: {commit}\n"));
-    for (words, api) in [("--version", ""), ("server --version", "API: etcd 3.7.0\n")] {
+    for (words, api) in [("--version", ""), ("server --version", "API: etcd 3.7.3\n")] {
         let printed = String::from_utf8(raft_kv(words).output().unwrap().stdout).unwrap();
         assert_eq!(printed, format!("{first}{api}{}", commit.as_deref().unwrap_or_default()));
     }

@@ -30,13 +30,13 @@ fn run(folder: &Path, line: &str) -> Output {
 fn versions_and_help_have_the_name_of_the_link() {
     let links = links();
     let run = |line: &str| stdout(run(links.path(), line));
-    assert!(run("etcd --version").starts_with("etcd Version: 3.7.0\nGit SHA: "));
+    assert!(run("etcd --version").starts_with("etcd Version: 3.7.3\nGit SHA: "));
     assert!(run("etcd --help").contains("Usage: etcd [--flag"));
     assert!(run("etcdctl put --help").contains("Usage: etcdctl put"));
     assert!(run("etcdctl options").contains("--endpoints"));
     for tool in ["etcdctl", "etcdutl"] {
         let version = run(&format!("{tool} version"));
-        assert_eq!(version, format!("{tool} version: 3.7.0\nAPI version: 3.7\n"));
+        assert_eq!(version, format!("{tool} version: 3.7.3\nAPI version: 3.7\n"));
         assert!(run(&format!("{tool} completion bash")).starts_with(&format!("_{tool}()")));
     }
 }

@@ -2,7 +2,7 @@
 
 use super::alarms::alarm_type;
 use super::reads::check_wanted;
-use super::service::{API_VERSION, ApiService};
+use super::service::{API_VERSION, ApiService, CLUSTER_VERSION};
 use crate::call::{Method, status};
 use crate::threads::pending_requests;
 use crate::threads::readers::Length;
@@ -69,7 +69,7 @@ impl ApiService {
             errors,
             db_size_in_use: bytes,
             is_learner: !published.membership.is_voter(status.id),
-            storage_version: API_VERSION.to_owned(),
+            storage_version: CLUSTER_VERSION.to_owned(),
             db_size_quota: self.config.space.quota_bytes.map_or(-1, |bytes| bytes as i64),
             downgrade_info: Some(pb::DowngradeInfo::default()),
         })

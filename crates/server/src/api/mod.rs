@@ -40,4 +40,4 @@ mod writes;
 pub use alarms::{alarm_advice, alarm_type};
 pub use lease_ids::LeaseIds;
 pub use router::{register_rpcs, route, route_on_peer_port};
-pub use service::{API_VERSION, ApiService};
+pub use service::{API_VERSION, ApiService, CLUSTER_VERSION};

@@ -4,7 +4,7 @@
 //! a call holds two chunks and never blocks a thread on its client.
 
 use super::access::authorize;
-use super::service::{API_VERSION, ApiService};
+use super::service::{ApiService, CLUSTER_VERSION};
 use crate::call::{Requests, Responses, decode};
 use crate::threads::readers::Length;
 use bytes::Bytes;
@@ -92,5 +92,10 @@ impl ApiService {
 }
 
 fn message(blob: Bytes, remaining_bytes: u64) -> pb::SnapshotResponse {
-    pb::SnapshotResponse { header: None, remaining_bytes, blob, version: API_VERSION.to_owned() }
+    pb::SnapshotResponse {
+        header: None,
+        remaining_bytes,
+        blob,
+        version: CLUSTER_VERSION.to_owned(),
+    }
 }

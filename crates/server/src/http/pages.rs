@@ -1,6 +1,6 @@
 //! The pages over plain HTTP: health, version, status and metrics.
 
-use crate::api::{API_VERSION, ApiService, alarm_type};
+use crate::api::{API_VERSION, ApiService, CLUSTER_VERSION, alarm_type};
 use crate::http::{JSON, TEXT, response};
 use crate::metrics::{self, METRICS};
 use crate::threads::readers::Length;
@@ -186,8 +186,8 @@ fn select(all: &[Check], rest: &str) -> Option<Vec<Check>> {
 fn version() -> Response<Bytes> {
     let text = json_object(&[
         ("etcdserver", API_VERSION.into()),
-        ("etcdcluster", API_VERSION.into()),
-        ("storage", API_VERSION.into()),
+        ("etcdcluster", CLUSTER_VERSION.into()),
+        ("storage", CLUSTER_VERSION.into()),
         ("raft-kv", env!("CARGO_PKG_VERSION").into()),
     ]);
     response(StatusCode::OK, JSON, text)

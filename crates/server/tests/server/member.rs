@@ -123,7 +123,7 @@ fn health_and_version_are_pages() {
     let ok = |body: &str| ("HTTP/1.1 200 OK".to_owned(), body.to_owned());
     // The port is open before it is served; the first answer waits for that.
     assert_eq!(get("/health"), ok(r#"{"health":"true","reason":""}"#));
-    let api = r#"{"etcdserver":"3.7.0","etcdcluster":"3.7.0","storage":"3.7.0","raft-kv":""#;
+    let api = r#"{"etcdserver":"3.7.3","etcdcluster":"3.7.0","storage":"3.7.0","raft-kv":""#;
     assert_eq!(get("/version"), ok(&format!("{api}{}\"}}", env!("CARGO_PKG_VERSION"))));
     let id = places.config(0, &[]).cluster.own;
     assert!(get("/status").1.starts_with(&format!(r#"{{"member":"{id}","role":"Leader","#)));
