@@ -292,6 +292,8 @@ pub const ANSWER_PIECE_BYTES: usize = 64 << 10;
 pub const BATCH_BYTES: usize = ANSWER_PIECE_BYTES;
 /// Encoded fields of so many bytes are shared by the messages that have them: to copy less costs less than that.
 pub const SHARED_FIELDS_BYTES_MIN: usize = 4 << 10;
+/// Time after a call's deadline in which a message that is sent in part may be completed.
+pub const DEADLINE_GRACE: Duration = Duration::from_secs(1);
 /// Time in which a client must take a piece of a streamed message.
 pub const STREAM_STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval in which a stream that may last looks for room, while the answers to all clients take it all.

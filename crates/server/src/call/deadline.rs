@@ -1,6 +1,10 @@
 //! Deadlines of calls.
 
+use crate::call::responses::SharedResponse;
 use crate::call::status;
+use crate::limits::DEADLINE_GRACE;
+use std::future::poll_fn;
+use std::task::Poll;
 use tokio::time::Instant;
 use tonic::Status;
 
@@ -15,4 +19,17 @@ pub async fn within<T>(
             .await
             .unwrap_or_else(|_| Err(status::deadline())),
     }
+}
+
+/// Waits until a streamed response must end because of its deadline. The task that sends the
+/// response must poll this after each of its steps.
+///
+/// A message in flight may be completed first, because grpc-go reports a status in the middle of a
+/// message as `Internal: unexpected EOF`. Most clients cancel the call meanwhile.
+pub(super) async fn expiry(deadline: Option<Instant>, response: &SharedResponse) {
+    let Some(deadline) = deadline else { return std::future::pending().await };
+    tokio::time::sleep_until(deadline).await;
+    let boundary =
+        poll_fn(|_| if response.is_within_message() { Poll::Pending } else { Poll::Ready(()) });
+    let _ = tokio::time::timeout(DEADLINE_GRACE, boundary).await;
 }

@@ -1,7 +1,7 @@
 //! Handlers, and how a call is passed to one.
 
 use crate::call::caller::Caller;
-use crate::call::deadline::within;
+use crate::call::deadline::expiry;
 use crate::call::requests::{RequestSource, Requests, only_message};
 use crate::call::responses::{Responses, SharedResponse};
 use crate::call::slow::Stage;
@@ -13,6 +13,7 @@ use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
+use tokio::time::Instant;
 use tonic::Status;
 
 /// The handler of one RPC of the service `S`.
@@ -66,7 +67,7 @@ impl<S: Send + Sync + 'static> Method<S> {
                 let requests = Requests::new(source, &budget, responses.origin());
                 let response = responses.response();
                 let served = handler(Arc::clone(service), &caller, requests, responses);
-                tokio::spawn(run(within(deadline, served), response, request));
+                tokio::spawn(run(served, deadline, response, request));
             }
             Method::Later(_) if !call.request.add(caller.memory_bytes()) => {
                 call.refuse(&status::busy());
@@ -123,16 +124,20 @@ fn start_unary<S: Send + Sync + 'static>(
     }
 }
 
-/// Runs a streaming call until it ends, or the client is gone.
+/// Runs a streaming call until it ends, its deadline passes, or the client is gone.
 pub(super) async fn run(
     served: impl Future<Output = Result<(), Status>>,
+    deadline: Option<Instant>,
     response: SharedResponse,
     _request: RequestCharge,
 ) {
-    let mut served = pin!(served);
+    let (mut served, mut expiry) = (pin!(served), pin!(expiry(deadline, &response)));
     let result = poll_fn(|context| match response.poll_cancelled(context) {
         Poll::Ready(()) => Poll::Ready(None),
-        Poll::Pending => served.as_mut().poll(context).map(Some),
+        Poll::Pending => match served.as_mut().poll(context) {
+            Poll::Ready(result) => Poll::Ready(Some(result)),
+            Poll::Pending => expiry.as_mut().poll(context).map(|()| Some(Err(status::deadline()))),
+        },
     });
     if let Some(result) = result.await {
         response.end(result);

@@ -1,6 +1,6 @@
 //! The messages that a call answers with, one after the other.
 
-use crate::call::message::{Encoded, LongMessage, put_prefix};
+use crate::call::message::{Encoded, LongMessage, PREFIX_BYTES, put_prefix};
 use crate::call::message_batch::MessageBatch;
 use crate::call::record::Origin;
 use crate::call::sink::{Closed, Converter, Response, ResponseSink};
@@ -62,6 +62,17 @@ impl SharedResponse {
     pub fn end(&self, result: Result<(), Status>) {
         if let Some(response) = self.lock().take() {
             response.end(result.as_ref().copied());
+        }
+    }
+
+    /// Returns whether a message is sent in part.
+    pub fn is_within_message(&self) -> bool {
+        self.lock().as_ref().is_some_and(|response| response.unsent_bytes > 0)
+    }
+
+    fn update_unsent(&self, update: impl FnOnce(usize) -> usize) {
+        if let Some(response) = self.lock().as_mut() {
+            response.unsent_bytes = update(response.unsent_bytes);
         }
     }
 
@@ -189,6 +200,7 @@ impl Responses {
             self.unconverted = Some(Box::new((LongMessage::new(self.charge(len)), len)));
             return Ok(());
         }
+        self.response.update_unsent(|_| PREFIX_BYTES + len);
         let mut prefix = BytesMut::new();
         put_prefix(&mut prefix, len);
         self.send_bytes(prefix.freeze()).await
@@ -233,13 +245,16 @@ impl Responses {
     }
 
     async fn send_bytes(&mut self, mut bytes: Bytes) -> Result<(), Status> {
+        let len = bytes.len();
         if let Some(origin) = &self.origin {
-            origin.note_traffic(&[], [0, 0, bytes.len()]);
+            origin.note_traffic(&[], [0, 0, len]);
         }
+        self.response.update_unsent(|unsent| unsent.max(len));
         while !bytes.is_empty() {
             let mut piece = bytes.split_to(bytes.len().min(ANSWER_PIECE_BYTES));
             self.act(|sink, context| sink.poll_send(&mut piece, context)).await?;
         }
+        self.response.update_unsent(|unsent| unsent - len);
         Ok(())
     }
 

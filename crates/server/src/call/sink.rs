@@ -71,11 +71,13 @@ pub(super) struct Response {
     transport: Transport,
     has_ended: bool,
     pub(super) record: Option<Box<CallRecord>>,
+    /// The bytes of the current message that the transport has not taken yet.
+    pub(super) unsent_bytes: usize,
 }
 
 impl Response {
     pub(super) fn new(transport: Transport) -> Response {
-        Response { transport, has_ended: false, record: None }
+        Response { transport, has_ended: false, record: None, unsent_bytes: 0 }
     }
 
     pub(super) fn sink(&mut self) -> &mut dyn ResponseSink {

@@ -167,7 +167,7 @@ impl Call {
         let charge = self.charge(PIECEWISE_ANSWER_HELD_BYTES);
         let responses = Responses::new(self.response, self.budget);
         let response = responses.response();
-        let sent = run(within(self.deadline, send(responses)), response, self.request);
+        let sent = run(send(responses), self.deadline, response, self.request);
         tokio::spawn(async move {
             sent.await;
             drop(charge);

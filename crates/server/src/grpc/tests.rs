@@ -356,6 +356,28 @@ fn a_deadline_ends_a_call() {
     });
 }
 
+/// grpc-go reports a status in the middle of a message as `Internal: unexpected EOF`.
+#[test]
+fn deadline_within_a_message_ends_the_call_after_that_message() {
+    run(async {
+        let server = start().await;
+        let (response, mut out) = open(&server, "/Echo/Echo", "300m").await;
+        let message = framed(&text("k", 200_000));
+        out.send_data(message.clone(), false).unwrap();
+        let mut body = response.await.unwrap().into_body();
+        // The message is longer than the client's window, so it is incomplete at the deadline.
+        tokio::time::sleep(Duration::from_millis(350)).await;
+        let mut received = 0;
+        while let Some(data) = body.data().await.transpose().unwrap() {
+            received += data.len();
+            body.flow_control().release_capacity(data.len()).unwrap();
+        }
+        assert_eq!(received, message.len());
+        let status = Status::from_header_map(&body.trailers().await.unwrap().unwrap()).unwrap();
+        assert_eq!(status.code(), Code::DeadlineExceeded);
+    });
+}
+
 #[test]
 fn a_call_with_one_message_each_way_is_served_beside_others() {
     run(async {
