@@ -116,7 +116,8 @@ pub async fn answer<B>(service: &Arc<ApiService>, request: &Request<B>) -> Respo
         Some(("/readyz", rest)) => ("/readyz", select(READYZ, rest)),
         _ => (path, None),
     };
-    let known = checks.is_some() || matches!(path, "/version" | "/health" | "/status" | "/metrics");
+    let known = checks.is_some()
+        || matches!(path, "/version" | "/health" | "/status" | "/metrics" | "/debug/vars");
     if !known {
         return response(StatusCode::NOT_FOUND, TEXT, "404 page not found\n".to_owned());
     }
@@ -130,6 +131,7 @@ pub async fn answer<B>(service: &Arc<ApiService>, request: &Request<B>) -> Respo
         Some(checks) => run_checks(service, root, &checks, &query).await,
         None if path == "/version" => version(),
         None if path == "/status" => status(service),
+        None if path == "/debug/vars" => debug_vars(service),
         None if path == "/metrics" => {
             let member = Arc::clone(service);
             let page =
@@ -171,6 +173,21 @@ fn status(service: &ApiService) -> Response<Bytes> {
         ("version", env!("CARGO_PKG_VERSION").into()),
     ]) + "\n";
     response(StatusCode::OK, JSON, text)
+}
+
+/// Describes this member's consensus under etcd's names. etcd's page also has the command line, which
+/// may hold secrets, and the statistics of Go's allocator.
+fn debug_vars(service: &ApiService) -> Response<Bytes> {
+    let status = service.published.load().status;
+    let page = serde_json::json!({"raft.status": {
+        "id": format!("{:x}", status.id.0),
+        "term": status.term.0,
+        "commit": status.commit.0,
+        "applied": status.applied.0,
+        "lead": format!("{:x}", status.leader.map_or(0, |leader| leader.0)),
+        "raftState": format!("State{:?}", status.role),
+    }});
+    response(StatusCode::OK, JSON, format!("{page}\n"))
 }
 
 /// Returns all checks, or the one that is named after the slash.

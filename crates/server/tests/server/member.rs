@@ -127,6 +127,7 @@ fn health_and_version_are_pages() {
     assert_eq!(get("/version"), ok(&format!("{api}{}\"}}", env!("CARGO_PKG_VERSION"))));
     let id = places.config(0, &[]).cluster.own;
     assert!(get("/status").1.starts_with(&format!(r#"{{"member":"{id}","role":"Leader","#)));
+    assert!(get("/debug/vars").1.contains(&format!(r#""lead":"{id}","raftState":"StateLeader""#)));
     assert_eq!(get("/livez"), ok("ok\n"));
     assert_eq!(get("/livez?verbose"), ok("[+]serializable_read ok\nok\n"));
     assert_eq!(get("/readyz/linearizable_read"), ok("ok\n"));
