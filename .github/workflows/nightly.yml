@@ -19,6 +19,7 @@ jobs:
           patroni, kubernetes, chart, packages, space, release, bench, deps]
           patroni, kubernetes, chart, console, space, release, bench, deps]
           patroni, kubernetes, chart, monitoring, space, release, bench, deps]
+          patroni, kubernetes, chart, etcd-common, etcd-e2e, space, release, bench, deps]
     steps:
       - uses: actions/checkout@v4
         with:
