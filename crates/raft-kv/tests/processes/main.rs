@@ -47,6 +47,7 @@ mod names;
 mod pieces;
 mod playground;
 mod protobuf_output;
+mod registry;
 mod released;
 mod repair;
 mod secure_client;

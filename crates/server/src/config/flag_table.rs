@@ -98,8 +98,7 @@ impl Flag {
     }
 }
 
-const NO_DISCOVERY: &str =
-    "discovery through another cluster is not supported: use --initial-cluster or DNS SRV records";
+const NO_DISCOVERY: &str = "v2 discovery is not supported: use --initial-cluster, --discovery-srv or --discovery-endpoints";
 
 /// All flags, in the order of the help text.
 pub static FLAGS: &[Flag] = &[
@@ -159,6 +158,33 @@ pub static FLAGS: &[Flag] = &[
         "",
         "suffix of the SRV service name, for clusters that share a domain",
     ),
+    served(
+        "discovery-endpoints",
+        "",
+        "client endpoints of a cluster in which the initial members register; used at the first start",
+    ),
+    served("discovery-token", "", "name of the new cluster at --discovery-endpoints"),
+    served("discovery-dial-timeout", "2s", "timeout for a connection to --discovery-endpoints")
+        .of(ValueType::Duration),
+    served("discovery-request-timeout", "5s", "timeout for a request to --discovery-endpoints")
+        .of(ValueType::Duration),
+    served(
+        "discovery-insecure-transport",
+        "true",
+        "if false, use TLS for discovery endpoints without a scheme",
+    )
+    .of(ValueType::Switch),
+    served(
+        "discovery-insecure-skip-tls-verify",
+        "",
+        "accept any certificate of --discovery-endpoints; only for tests",
+    )
+    .off(),
+    served("discovery-cacert", "", "CA bundle that verifies --discovery-endpoints"),
+    served("discovery-cert", "", "client certificate for --discovery-endpoints"),
+    served("discovery-key", "", "key of --discovery-cert"),
+    served("discovery-user", "", "name or name:password of a user at --discovery-endpoints"),
+    served("discovery-password", "", "password of --discovery-user"),
     served(
         "join",
         "",
@@ -392,21 +418,10 @@ pub static FLAGS: &[Flag] = &[
     ignored("client-cert-file", ""),
     ignored("client-key-file", ""),
     refused("discovery", NO_DISCOVERY),
-    refused("discovery-token", NO_DISCOVERY),
-    refused("discovery-endpoints", NO_DISCOVERY),
     ignored("discovery-fallback", "exit").of(ValueType::OneOf(&["exit"])),
     ignored("discovery-proxy", ""),
-    ignored("discovery-dial-timeout", "2s").of(ValueType::Duration),
-    ignored("discovery-request-timeout", "5s").of(ValueType::Duration),
     ignored("discovery-keepalive-time", "2s").of(ValueType::Duration),
     ignored("discovery-keepalive-timeout", "6s").of(ValueType::Duration),
-    ignored("discovery-insecure-transport", "true").off(),
-    ignored("discovery-insecure-skip-tls-verify", "false").off(),
-    ignored("discovery-cert", ""),
-    ignored("discovery-key", ""),
-    ignored("discovery-cacert", ""),
-    ignored("discovery-user", ""),
-    ignored("discovery-password", ""),
     ignored("wal-dir", ""),
     ignored("snapshot-count", "10000").of(ValueType::Unsigned),
     ignored("snapshot-catchup-entries", "5000").of(ValueType::Unsigned),

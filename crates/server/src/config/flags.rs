@@ -351,7 +351,7 @@ pub fn help() -> String {
     }
     text.push_str(
         "\nOther etcd flags are ignored with a warning.\n\
-         The flags that turn on discovery through another cluster are rejected.\n\n\
+         --discovery, which uses the v2 API, is rejected.\n\n\
          Example, the first of three members on one machine:\n  \
          raft-kv server --name n1 --data-dir /tmp/n1 \\\n    \
          --listen-client-urls http://127.0.0.1:2379 \

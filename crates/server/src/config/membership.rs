@@ -7,6 +7,7 @@ use crate::config::error::ConfigError;
 use crate::config::flags::Flags;
 use crate::config::identity;
 use crate::config::rebuild::{Rebuilt, rebuild};
+use crate::config::registry::{self, Registry};
 use crate::config::typed_values::{invalid, urls};
 use crate::config::urls::{Url, are_equal};
 use crate::process::data_dir::{self, Contents};
@@ -103,6 +104,7 @@ fn join(given: &Flags, name: &str) -> Result<Option<Join>, ConfigError> {
 pub struct Membership {
     pub join: Option<Join>,
     pub discovery: Option<Discovery>,
+    pub registry: Option<Registry>,
     pub cluster: Cluster,
     pub addresses: PeerAddresses,
     pub urls_to_compare: Option<(Vec<Url>, Vec<Url>)>,
@@ -118,10 +120,16 @@ pub fn read_membership(
         Some(domain) => Some(Discovery::new(given, domain, advertised(given)?)),
         None => None,
     };
-    let flags = initial(given, name).ok().filter(|_| discovery.is_none()).map(|(flags, _)| flags);
+    let has_registry = registry::is_named(given)?;
+    let is_discovered = has_registry || discovery.is_some();
+    let flags = initial(given, name).ok().filter(|_| !is_discovered).map(|(flags, _)| flags);
     let stored = match stored_cluster(given, flags.as_ref(), data_dir, warnings) {
         Some(Stored::Complete(stored)) => stored,
         Some(Stored::Partial(partial)) => return ask_peers(given, name, &partial, discovery),
+        None if has_registry => {
+            let registry = Some(Registry::of_flags(given, advertised(given)?)?);
+            return Ok(Membership { registry, ..Membership::default() });
+        }
         None if discovery.is_some() => {
             return Ok(Membership { join: join(given, name)?, discovery, ..Membership::default() });
         }
@@ -141,7 +149,7 @@ pub fn read_membership(
     let is_first = stored.first.iter().any(|member| member.id == stored.own.into());
     if !is_first || !given.value("join").is_empty() {
         check_not_new_member(given, &stored, name)?;
-    } else if !is_as_founded && discovery.is_none() {
+    } else if !is_as_founded && !is_discovered {
         warnings.push(format!(
             "the IDs derived from --initial-cluster and --initial-cluster-token apply to the first \
              start only: the data directory belongs to member {} of cluster {}",

@@ -11,6 +11,7 @@ use crate::config::http::HttpConfig;
 use crate::config::membership::{Membership, advertise_peer_urls, read_membership};
 use crate::config::memory::MemoryBudgets;
 use crate::config::monitoring::MonitoringConfig;
+use crate::config::registry::Registry;
 use crate::config::space::space_limits;
 use crate::config::tls::credentials;
 use crate::config::typed_values::{duration, invalid, number, urls};
@@ -57,6 +58,8 @@ pub struct Config {
     pub join: Option<Join>,
     /// The DNS lookup that completes `cluster` and `join`, if the data directory cannot.
     pub(crate) discovery: Option<Discovery>,
+    /// The registration in another cluster that completes `cluster` at the first start.
+    pub(crate) registry: Option<Registry>,
     /// The addresses at which members are reached.
     pub addresses: PeerAddresses,
     /// This member's URLs in `--initial-cluster` and in `--initial-advertise-peer-urls`, if only a resolver
@@ -147,7 +150,7 @@ impl Config {
         let (heartbeat, election) = intervals(given)?;
         let data_dir = Config::data_dir_of(given);
         let mut warnings = Vec::new();
-        let Membership { join, discovery, cluster, mut addresses, urls_to_compare } =
+        let Membership { join, discovery, registry, cluster, mut addresses, urls_to_compare } =
             read_membership(given, &name, &data_dir, &mut warnings)?;
         addresses.dialer.tls = credentials(given, Side::Peers, &mut warnings)?;
         let request_bytes_max = request_bytes_max(given, &mut warnings)?;
@@ -170,6 +173,7 @@ impl Config {
             cluster,
             join,
             discovery,
+            registry,
             addresses,
             urls_to_compare,
             warnings,

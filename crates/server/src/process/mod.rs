@@ -11,6 +11,7 @@ mod members;
 mod moving;
 pub mod new_cluster;
 mod open_data;
+mod registry;
 mod repair;
 pub mod restore;
 pub mod run;

@@ -48,6 +48,8 @@ pub enum StartError {
     NothingThere(PathBuf),
     /// DNS does not list the members. The text says why.
     Discovery(String),
+    /// The registry of `--discovery-endpoints` does not list the members. The text says why.
+    Registry(String),
     /// The cluster does not take this member, or does not answer. The text says why.
     Join(String),
     /// The cluster knows another log of this member. The text says what to do.
@@ -106,6 +108,7 @@ impl fmt::Display for StartError {
                 path.display()
             ),
             StartError::Discovery(why) => write!(f, "--discovery-srv failed: {why}"),
+            StartError::Registry(why) => write!(f, "--discovery-endpoints failed: {why}"),
             StartError::Join(why) => write!(f, "cannot join the cluster: {why}"),
             StartError::Excluded(why) => f.write_str(why),
             StartError::Removed(path) => write!(

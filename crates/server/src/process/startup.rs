@@ -24,7 +24,9 @@ use crate::process::lock::DataDirLock;
 use crate::process::open_data::open_data;
 use crate::process::running::{Loss, Running};
 use crate::process::start_error::StartError;
-use crate::process::{discovery, exclusion, foreign_files, join, members, moving, new_cluster};
+use crate::process::{
+    discovery, exclusion, foreign_files, join, members, moving, new_cluster, registry,
+};
 use crate::threads::backup::BackupThread;
 use crate::threads::checkpoints::CheckpointThread;
 use crate::threads::compaction_hashes::CompactionHashes;
@@ -156,6 +158,12 @@ fn prepare(
     if let Some(pending) = config.discovery.take() {
         match unless_cancelled(discovery::discover(&pending, config), cancelled)? {
             Some(result) => result.map_err(StartError::Discovery)?,
+            None => return Ok(None),
+        }
+    }
+    if let Some(pending) = config.registry.take() {
+        match unless_cancelled(registry::register(&pending, config), cancelled)? {
+            Some(result) => result.map_err(StartError::Registry)?,
             None => return Ok(None),
         }
     }

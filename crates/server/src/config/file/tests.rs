@@ -156,7 +156,10 @@ fn errors_of_flags_name_their_keys_and_lines() {
     for (text, expected) in [
         ("\npre-vote: maybe", "expected true or false (F: key pre-vote at line 2)"),
         ("max-txn-ops: 1.5", "expected a number (F: key max-txn-ops at line 1)"),
-        ("discovery-config:\n  token: a", "token at line 2, key initial-cluster is not set)"),
+        (
+            "discovery-config:\n  token: a",
+            "token at line 2, key discovery-config.client.endpoints is not set)",
+        ),
         (
             "election-timeout: 400",
             "(F: key election-timeout at line 1, key heartbeat-interval is not set)",
@@ -236,7 +239,7 @@ fn huge_files_and_alias_bombs_are_refused() {
 #[test]
 fn messages_do_not_quote_secrets() {
     for text in [
-        "discovery-config: {client: {auth: {password: hunter2}}}",
+        "discovery-config: {client: {auth: {token: hunter2}}}",
         "discovery-password: 'hunter2",
         "discovery-password: [hunter2]",
         "discovery-pasword: hunter2",
