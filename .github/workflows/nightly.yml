@@ -16,10 +16,8 @@ jobs:
       fail-fast: false
       matrix:
         part: [sim, consensus, models, faults, planted, fuzz, upgrade, snapshots, backup, clients,
-          patroni, kubernetes, chart, packages, space, release, bench, deps]
-          patroni, kubernetes, chart, console, space, release, bench, deps]
-          patroni, kubernetes, chart, monitoring, space, release, bench, deps]
-          patroni, kubernetes, chart, etcd-common, etcd-e2e, space, release, bench, deps]
+          patroni, kubernetes, chart, packages, console, monitoring, etcd-common, etcd-e2e, space,
+          release, bench, deps]
     steps:
       - uses: actions/checkout@v4
         with:

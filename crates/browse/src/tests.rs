@@ -41,7 +41,9 @@ fn random_store(random: &mut SplitMix64) -> (View, Writes) {
     }
     let revision = 1 + random.below(200) as i64;
     store.apply(&Command::Compact(Compact { revision })).unwrap();
-    (0..random.below(400)).for_each(|_| drop(store.sweep(1)));
+    for _ in 0..random.below(400) {
+        store.sweep(1);
+    }
     for versions in writes.values_mut() {
         let replaced = versions.iter().filter(|it| it.0 <= revision).count().saturating_sub(1);
         versions.drain(..replaced);
