@@ -106,7 +106,7 @@ pub const CHECKPOINT_WORK_COUNTED_MAX: Duration = Duration::from_millis(4);
 /// The longest rest for the time that a step took: one that took very long was rather waiting than working.
 pub const CHECKPOINT_REST_MAX: Duration = Duration::from_millis(50);
 /// Bytes of another member's checkpoint that are received in a second. Whoever sends serves clients meanwhile.
-pub const RECEIVED_BYTES_PER_SECOND: u64 = 256 << 20;
+pub const RECEIVED_BYTES_PER_SECOND: u64 = 1 << 30;
 /// Time between two lines that say how far a start has read its checkpoint.
 pub const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -479,3 +479,10 @@ pub const TOP_ROWS: usize = 100;
 pub const TOP_NAMES_MAX: usize = 4096;
 /// Calls of `Top` that count at the same time, because each costs every request time. Others wait.
 pub const TOP_WINDOWS_MAX: usize = 8;
+
+/// Size of a checkpoint from which it is loaded into huge pages. Each thread may leave a few of
+/// them partly used, which would be much of a small member's memory.
+pub const HUGE_PAGES_BYTES_MIN: u64 = 128 << 20;
+/// Number of file descriptors for which the kernel's table is sized at the start. It takes 8 bytes
+/// for each.
+pub const DESCRIPTOR_TABLE_LEN: u64 = 16_384;

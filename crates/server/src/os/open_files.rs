@@ -4,7 +4,7 @@
 //! end. So connections are counted, and beyond what the member itself may need none is kept.
 
 use crate::limits::{
-    CLIENT_CONNECTIONS_MIN, HTTP_CONNECTIONS_MAX, REJECTED_CONNECTIONS_MAX,
+    CLIENT_CONNECTIONS_MIN, DESCRIPTOR_TABLE_LEN, HTTP_CONNECTIONS_MAX, REJECTED_CONNECTIONS_MAX,
     UNKNOWN_PEER_CONNECTIONS_MAX,
 };
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -33,6 +33,16 @@ pub fn raise_limit() {
         // A limit that cannot be raised is used as it is, or found too low.
         let _ = setrlimit(Resource::Nofile, Rlimit { current: wanted, maximum });
     }
+}
+
+/// Enlarges the kernel's table of descriptors, and must be called before any thread starts.
+///
+/// Linux doubles the table at 64 descriptors, 128, and so on. In a process with threads it then waits
+/// for an RCU grace period, which stalls every thread that opens a file or accepts a connection.
+pub fn enlarge_table() {
+    let len = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX).min(DESCRIPTOR_TABLE_LEN);
+    // After a failure, the table grows later.
+    let _ = rustix::io::fcntl_dupfd_cloexec(std::io::stderr(), len as i32 - 1);
 }
 
 /// The purpose of a connection.

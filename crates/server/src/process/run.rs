@@ -50,6 +50,8 @@ pub fn run(
         Ok(config) => config,
         Err(error) => return refuse(EXIT_USAGE, &given.locate(&error)),
     };
+    open_files::raise_limit();
+    open_files::enlarge_table();
     if let Err(line) = logging::start(&config.log) {
         return refuse(EXIT_FAILURE, &given.locate(&line));
     }
@@ -58,7 +60,6 @@ pub fn run(
     for warning in given.warnings.iter().cloned().chain(located) {
         tracing::warn!("{warning}");
     }
-    open_files::raise_limit();
     match serve(config, lock) {
         Ok(()) => {
             logging::flush();
