@@ -85,6 +85,10 @@ pub(crate) fn explained(error: Error) -> Failure {
         Code::Unimplemented => Failure::error(
             "the server does not support this command: it is etcd, or an older release of Raft-KV",
         ),
+        Code::PermissionDenied => Failure::from(error).with_hint(
+            "Browsing needs the permission to read all keys with the prefix, and `top` and \
+             `log-level` need the role root.",
+        ),
         _ => error.into(),
     }
 }
@@ -97,5 +101,10 @@ async fn log_level(out: &Output<'_>, options: &LogLevel) -> Result<(), Failure> 
         |(endpoint, level)| format!("{endpoint}, {level}"),
         |(endpoint, level)| Object::default().field("endpoint", endpoint).field("level", level),
     )?;
-    error.map(explained).map_or(Ok(()), Err)
+    // Each error is printed already.
+    let is_explained =
+        |it: &Error| matches!(it.code(), Code::Unimplemented | Code::PermissionDenied);
+    error.map_or(Ok(()), |it| {
+        Err(if is_explained(&it) { explained(it) } else { Failure::error("") })
+    })
 }

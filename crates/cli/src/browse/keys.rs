@@ -98,6 +98,9 @@ pub(super) async fn history(
         if page.next == 0 {
             // After a compaction, the oldest version that is left need not be the key's first.
             let oldest = page.versions.last().and_then(|version| version.kv.as_ref());
+            if page.versions.is_empty() && request.start == 0 {
+                print_error(format_args!("The key {} has no versions.", out.text(&request.key)));
+            }
             if page.compact_revision > 0 && oldest.is_none_or(|kv| kv.version != 1) {
                 let revision = page.compact_revision;
                 print_error(format_args!("The history before revision {revision} is compacted."));

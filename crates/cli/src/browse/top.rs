@@ -113,9 +113,12 @@ fn as_text(out: &Output<'_>, lists: &[Vec<Row>; 3]) -> String {
 }
 
 fn as_json(lists: &[Vec<Row>; 3]) -> String {
-    let row = |(name, [requests, received, sent, watchers]): &Row| {
+    let row = |list: &str, (name, [requests, received, sent, watchers]): &Row| {
+        let text = |name| {
+            if list == "prefixes" { base64(name) } else { String::from_utf8_lossy(name).into() }
+        };
         Object::default()
-            .optional("name", name.as_deref().map(base64))
+            .optional("name", name.as_deref().map(text))
             .nonempty("isOthers", name.is_none())
             .decimal("requestsPerSecond", *requests, 1)
             .decimal("receivedBytesPerSecond", *received, 0)
@@ -124,6 +127,6 @@ fn as_json(lists: &[Vec<Row>; 3]) -> String {
     };
     let named = ["clients", "users", "prefixes"].into_iter().zip(lists);
     json::to_line(&named.fold(Object::default(), |object, (name, rows)| {
-        object.field(name, rows.iter().map(row).collect::<Vec<_>>())
+        object.field(name, rows.iter().map(|it| row(name, it)).collect::<Vec<_>>())
     }))
 }
