@@ -90,10 +90,7 @@ fn version() -> String {
 }
 
 fn main() -> ExitCode {
-    // The allocator asks for huge pages, and a fault that clears one stops everybody for as long as
-    // hundreds of small ones: the p99 of puts doubles. A kernel that refuses leaves it at that.
-    #[cfg(target_os = "linux")]
-    let _ = rustix::thread::disable_transparent_huge_pages(true);
+    server::allow_huge_pages(false);
     let mut words = std::env::args_os();
     let path = PathBuf::from(words.next().unwrap_or_default());
     match path.file_name().and_then(OsStr::to_str) {

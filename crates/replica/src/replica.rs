@@ -522,8 +522,10 @@ impl Replica {
         }
         outbox.fetches.extend(ready.fetches.into_iter().map(FetchThrottle::shorten));
         for notice in ready.notices {
-            if matches!(notice, Notice::Contradicted { .. }) {
-                self.exclude(Exclusion::Diverged);
+            match notice {
+                Notice::Contradicted { .. } => self.exclude(Exclusion::Diverged),
+                Notice::NeedsCheckpoint { .. } => self.checkpoints.offer(&self.context, outbox),
+                Notice::Replaced { .. } | Notice::LostEntries { .. } => {}
             }
             outbox.notices.push(notice);
         }

@@ -61,6 +61,7 @@ mod threads;
 mod tls;
 
 pub use api::API_VERSION;
+pub use os::huge_pages::allow_huge_pages;
 pub use process::data_dir::{read_members, read_members_for_recovery};
 pub use process::exclusion::refusal as exclusion;
 pub use process::new_cluster::{force_new_cluster, unchecked_members};

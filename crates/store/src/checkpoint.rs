@@ -17,6 +17,7 @@ use crate::block::{Block, EncodedBlock, Tail};
 use crate::command::{LeaseGrant, LeaseId};
 use crate::cost_limits::CostLimits;
 use crate::history::History;
+use crate::jobs::{RunJobs, run_in_order};
 use crate::leases::Leases;
 use crate::record::{Address, KeyPointer, Record};
 use crate::store::Store;
@@ -93,12 +94,27 @@ pub struct Restore {
     leases: Leases,
     revision: i64,
     compacted: i64,
-    /// All reachable versions.
-    versions: Vec<KeyPointer>,
+    versions: Versions,
+}
+
+/// Blocks that [`Restore::decode`] has read, and that are yet to be added.
+#[derive(Debug, Default)]
+pub struct DecodedBlocks {
+    blocks: Vec<(u64, Block)>,
+    versions: Versions,
+}
+
+/// The reachable versions of some blocks.
+#[derive(Debug, Default)]
+struct Versions {
+    all: Vec<KeyPointer>,
     /// The versions before these, as far as they have any.
     superseded: Vec<Address>,
-    /// The reachable versions that have a lease.
+    /// Those that have a lease.
     leased: Vec<(LeaseId, Address)>,
+    /// Bytes of their keys and values.
+    bytes: u64,
+    key_bytes: u64,
 }
 
 /// These bytes are no part of a checkpoint.
@@ -253,24 +269,15 @@ impl Restore {
                 return Err(Malformed);
             }
         }
-        let mut restore = Restore {
-            history: History::default(),
-            beside: History::default(),
-            leases,
-            revision,
-            compacted,
-            versions: Vec::new(),
-            superseded: Vec::new(),
-            leased: Vec::new(),
-        };
-        restore.history = History::with_tail(first, deletions, next_block, tail.clone());
+        let mut versions = Versions::default();
         for index in 0..tail.records() {
             let at = Address::new(next_block, index);
             if let Some(bytes) = tail.bytes_of(at).filter(|_| tail.is_reachable(at)) {
-                restore.take_version(at, bytes);
+                versions.push(at, bytes);
             }
         }
-        Ok(restore)
+        let history = History::with_tail(first, deletions, next_block, tail);
+        Ok(Restore { history, beside: History::default(), leases, revision, compacted, versions })
     }
 
     /// Lets the new store share with this one the blocks that both have: it takes memory for the others only.
@@ -278,43 +285,51 @@ impl Restore {
         self.beside = view.history.clone();
     }
 
-    /// Takes the next block out of `from`: one that [`CheckpointBlock::encode`] wrote, for this checkpoint
-    /// or an earlier one. `reachable` is that of this checkpoint, 0 if it has the block no more.
+    /// Decodes and adds one block.
     ///
     /// # Errors
     /// [`Malformed`].
     pub fn take_block(&mut self, from: &mut &[u8], reachable: u64) -> Result<(), Malformed> {
-        let encoded = EncodedBlock::take(from).ok_or(Malformed)?;
-        let number = encoded.number;
-        let changes = encoded.all() & self.history.first().changes_in(number);
-        let needed = reachable | changes;
-        if needed & !encoded.held != 0 {
-            return Err(Malformed);
-        }
-        if needed == 0 {
-            return Ok(());
-        }
-        let other = self.beside.block(Address::new(number, 0));
-        let shared = other.and_then(|other| encoded.shared_with(other, needed, reachable));
-        let block = shared.unwrap_or_else(|| encoded.block(needed, reachable));
-        if !self.history.add(number, block.clone()) {
-            return Err(Malformed);
-        }
-        for (index, bytes) in block.held(reachable) {
-            self.take_version(Address::new(number, index as u64), bytes);
-        }
-        Ok(())
+        self.add(self.decode(from, &[reachable])?)
     }
 
-    /// Takes a reachable version.
-    fn take_version(&mut self, at: Address, bytes: &[u8]) {
-        let record = Record::read(at, bytes, None);
-        self.versions.push(KeyPointer::new(at, !record.is_tombstone()));
-        self.superseded.extend(record.link.map(|link| link.prev));
-        if record.lease != 0 {
-            self.leased.push((LeaseId(record.lease), at));
+    /// Takes the next blocks out of `from`: some that [`CheckpointBlock::encode`] wrote, for this
+    /// checkpoint or an earlier one. `reachable` has this checkpoint's value for each, which is 0 if
+    /// it no longer has the block. Several threads may do this at once.
+    ///
+    /// # Errors
+    /// [`Malformed`].
+    pub fn decode(&self, from: &mut &[u8], reachable: &[u64]) -> Result<DecodedBlocks, Malformed> {
+        let mut decoded = DecodedBlocks::default();
+        for &reachable in reachable {
+            let encoded = EncodedBlock::take(from).ok_or(Malformed)?;
+            let number = encoded.number;
+            let needed = reachable | encoded.all() & self.history.first().changes_in(number);
+            if needed & !encoded.held != 0 {
+                return Err(Malformed);
+            }
+            if needed == 0 {
+                continue;
+            }
+            let other = self.beside.block(Address::new(number, 0));
+            let shared = other.and_then(|other| encoded.shared_with(other, needed, reachable));
+            let block = shared.unwrap_or_else(|| encoded.block(needed, reachable));
+            for (index, bytes) in block.held(reachable) {
+                decoded.versions.push(Address::new(number, index as u64), bytes);
+            }
+            decoded.blocks.push((number, block));
         }
-        self.history.count_reachable(&record);
+        Ok(decoded)
+    }
+
+    /// Adds decoded blocks.
+    ///
+    /// # Errors
+    /// [`Malformed`]. No store can be made then.
+    pub fn add(&mut self, decoded: DecodedBlocks) -> Result<(), Malformed> {
+        self.versions.append(decoded.versions);
+        let fit = decoded.blocks.into_iter().all(|(number, block)| self.history.add(number, block));
+        if fit { Ok(()) } else { Err(Malformed) }
     }
 
     /// Returns the store, once it has all blocks.
@@ -322,17 +337,31 @@ impl Restore {
     /// # Errors
     /// [`Malformed`] if a key has two newest versions, or a lease that does not exist.
     pub fn finish(self) -> Result<Store, Malformed> {
-        let Restore { history, revision, compacted, mut versions, mut superseded, .. } = self;
-        versions.sort_unstable_by_key(|version| version.at());
-        superseded.sort_unstable();
+        self.finish_with(&run_in_order)
+    }
+
+    /// Does the same, and has `run` do the work of building the index.
+    ///
+    /// # Errors
+    /// Those of [`Restore::finish`].
+    pub fn finish_with(self, run: RunJobs<'_>) -> Result<Store, Malformed> {
+        let Restore { mut history, revision, compacted, .. } = self;
+        let Versions { all: mut versions, mut superseded, leased, bytes, key_bytes } =
+            self.versions;
+        history.count_reachable(versions.len() as u64, (bytes, key_bytes));
+        // The stable sort is fast for the long ascending runs that files yield.
+        run(vec![
+            Box::new(|| versions.sort_by_key(|version| version.at())),
+            Box::new(|| superseded.sort_unstable()),
+        ]);
         let mut superseded = superseded.into_iter().peekable();
         versions.retain(|version| {
             while superseded.next_if(|prev| *prev < version.at()).is_some() {}
             superseded.peek() != Some(&version.at())
         });
-        let tree = Tree::build(&history, &versions).ok_or(Malformed)?;
+        let tree = Tree::build(&history, &versions, run).ok_or(Malformed)?;
         let mut leases = self.leases;
-        for (lease, at) in self.leased {
+        for (lease, at) in leased {
             if versions.binary_search_by_key(&at, |version| version.at()).is_ok() {
                 leases.get(lease).ok_or(Malformed)?;
                 leases.attach(lease, at);
@@ -342,6 +371,27 @@ impl Restore {
         let tally = crate::Tally::default();
         let view = View { tree, history, leases, revision, compacted, cost_limits, tally };
         Ok(Store::restored(view))
+    }
+}
+
+impl Versions {
+    fn push(&mut self, at: Address, bytes: &[u8]) {
+        let record = Record::read(at, bytes, None);
+        self.all.push(KeyPointer::new(at, !record.is_tombstone()));
+        self.superseded.extend(record.link.map(|link| link.prev));
+        if record.lease != 0 {
+            self.leased.push((LeaseId(record.lease), at));
+        }
+        self.bytes += record.payload_len();
+        self.key_bytes += record.key.len() as u64;
+    }
+
+    fn append(&mut self, other: Versions) {
+        self.all.extend(other.all);
+        self.superseded.extend(other.superseded);
+        self.leased.extend(other.leased);
+        self.bytes += other.bytes;
+        self.key_bytes += other.key_bytes;
     }
 }
 

@@ -369,11 +369,12 @@ impl History {
         fits
     }
 
-    /// Counts a reachable record of a tail or block that was added.
-    pub(crate) fn count_reachable(&mut self, record: &Record<'_>) {
-        self.bytes += record.payload_len();
-        self.key_bytes += record.key.len() as u64;
-        self.reachable += 1;
+    /// Counts reachable records of a tail or of blocks that were added, with the bytes of their keys
+    /// and values, and those of their keys alone.
+    pub(crate) fn count_reachable(&mut self, records: u64, (bytes, key_bytes): (u64, u64)) {
+        self.bytes += bytes;
+        self.key_bytes += key_bytes;
+        self.reachable += records;
     }
 
     /// Returns the full block that a record is in, unless it is gone.

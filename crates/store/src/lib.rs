@@ -53,6 +53,7 @@ mod export;
 mod history;
 mod import;
 mod invariants;
+mod jobs;
 mod lazy;
 mod leases;
 mod long_command;
@@ -75,7 +76,7 @@ pub use crate::store::{SWEEP_BYTES, Store};
 pub use browsing::{RevisionEnd, VersionRef};
 pub use changes::{ChangeRef, Changes};
 pub use checkpoint::{
-    Checkpoint, CheckpointBlock, Frozen, Malformed, Remainder, Restore, key_range,
+    Checkpoint, CheckpointBlock, DecodedBlocks, Frozen, Malformed, Remainder, Restore, key_range,
 };
 pub use command::{
     Command, Compact, Compare, CompareResult, CompareTarget, DeleteRange, KeyValue, LeaseGrant,
@@ -86,6 +87,7 @@ pub use cost::Cost;
 pub use cost_limits::{BYTES_PER_KEY, CostLimits};
 pub use export::{Export, Version};
 pub use import::{Import, ImportError, Imported};
+pub use jobs::{Job, RunJobs, map_as_jobs, run_in_order};
 pub use lazy::{LazyKeys, LazyOutcome};
 pub use leases::Lease;
 pub use long_command::LongOutcome;

@@ -16,6 +16,7 @@
 
 use std::io;
 
+use bytes::Bytes;
 use hash64::Hasher;
 
 use crate::block_buffer::BlockBuffer;
@@ -161,15 +162,44 @@ pub fn read_checked_file(file: &impl DiskFile, buffer: &mut Vec<u8>) -> io::Resu
     let table = Table::read(file)?;
     buffer.resize(table.id.len as usize, 0);
     file.read_at(buffer, 0)?;
-    let mut hasher = Hasher::new(MAGIC);
-    for (nth, chunk) in buffer.chunks(CHUNK).enumerate() {
-        table.check(nth, chunk)?;
-        hasher.bytes(chunk);
+    table.check_all(buffer)
+}
+
+/// Reads a checked file as [`read_checked_file`] does, past the system's cache where that is
+/// possible. Returns its name, and its content as a part of `buffer`.
+///
+/// # Errors
+/// Those of [`read_checked_file`].
+pub fn read_checked_once<'a>(
+    file: &impl DiskFile,
+    buffer: &'a mut Vec<u8>,
+) -> io::Result<(ContentId, &'a [u8])> {
+    let table = Table::read(file)?;
+    let len = table.id.len as usize;
+    let blocks = aligned(buffer, len.next_multiple_of(BLOCK));
+    file.read_once_at(blocks, 0)?;
+    Ok((table.check_all(&blocks[..len])?, &blocks[..len]))
+}
+
+/// Writes a part that [`read_checked_part`] has read elsewhere, durably.
+///
+/// # Errors
+/// The disk's.
+pub fn write_checked_part(file: &impl DiskFile, part: &[u8], offset: u64) -> io::Result<()> {
+    let mut buffer = Vec::new();
+    let blocks = aligned(&mut buffer, part.len());
+    blocks.copy_from_slice(part);
+    file.write_durably(blocks, offset)
+}
+
+/// Returns `len` bytes of a buffer that begin at a block of memory, and enlarges it if necessary.
+fn aligned(buffer: &mut Vec<u8>, len: usize) -> &mut [u8] {
+    if buffer.len() < len + BLOCK {
+        // Files differ slightly in length, and each new buffer costs page faults.
+        *buffer = vec![0; len + len / 64 + BLOCK];
     }
-    if hasher.finish() != table.id.digest {
-        return Err(damaged(0, "the content does not match the file's digest"));
-    }
-    Ok(table.id)
+    let start = buffer.as_ptr().align_offset(BLOCK);
+    &mut buffer[start..start + len]
 }
 
 /// Reads what a checked file says of its content, from its checksum table alone. This verifies the
@@ -186,12 +216,15 @@ pub fn read_content_id(file: &impl DiskFile) -> io::Result<ContentId> {
 ///
 /// # Errors
 /// Those of [`read_checked_file`], and [`io::ErrorKind::InvalidInput`] if no such part begins at `offset`.
-pub fn read_checked_part(file: &impl DiskFile, offset: u64, len_max: usize) -> io::Result<Vec<u8>> {
+pub fn read_checked_part(file: &impl DiskFile, offset: u64, len_max: usize) -> io::Result<Bytes> {
     assert!(len_max.is_multiple_of(CHUNK), "parts end where checksums do");
     let table = Table::read(file)?;
     let rest = file.len()?.checked_sub(offset).filter(|_| offset.is_multiple_of(CHUNK as u64));
-    let mut part = vec![0; rest.ok_or(io::ErrorKind::InvalidInput)?.min(len_max as u64) as usize];
-    file.read_at(&mut part, offset)?;
+    let len = rest.ok_or(io::ErrorKind::InvalidInput)?.min(len_max as u64) as usize;
+    let mut buffer = Vec::new();
+    file.read_once_at(aligned(&mut buffer, len), offset)?;
+    let start = buffer.as_ptr().align_offset(BLOCK);
+    let part = Bytes::from(buffer).slice(start..start + len);
     let content = part.len().min(table.id.len.saturating_sub(offset) as usize);
     for (nth, chunk) in (offset as usize / CHUNK..).zip(part[..content].chunks(CHUNK)) {
         table.check(nth, chunk)?;
@@ -233,6 +266,19 @@ impl Table {
             return Err(io::Error::new(io::ErrorKind::Unsupported, why));
         }
         Ok(Table { id: ContentId { digest, len: content as u64 }, checksums })
+    }
+
+    /// Checks the whole content, and returns its name.
+    fn check_all(&self, content: &[u8]) -> io::Result<ContentId> {
+        let mut hasher = Hasher::new(MAGIC);
+        for (nth, chunk) in content.chunks(CHUNK).enumerate() {
+            self.check(nth, chunk)?;
+            hasher.bytes(chunk);
+        }
+        if hasher.finish() != self.id.digest {
+            return Err(damaged(0, "the content does not match the file's digest"));
+        }
+        Ok(self.id)
     }
 
     /// Checks the `nth` chunk of the content.

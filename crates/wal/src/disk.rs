@@ -10,6 +10,9 @@ use std::io;
 /// A function that is called between the steps of a removal. It may wait, and returns whether to hurry.
 pub(crate) type Rest<'a> = &'a mut dyn FnMut() -> io::Result<bool>;
 
+/// Work that is independent of the other jobs of its list.
+pub type Job<'a> = Box<dyn FnOnce() + Send + 'a>;
+
 /// The files of one flat data directory. A clone is another handle to the same directory.
 ///
 /// Names are plain file names. Creating, renaming and removing a name survives a crash only once
@@ -63,6 +66,12 @@ pub trait Disk: Clone + Send + Sync + 'static {
         u64::MAX
     }
 
+    /// Runs jobs that read files or process their contents, and returns when all have ended. A real
+    /// disk runs several at once, so that it and all cores are busy; any other runs them in order.
+    fn run_jobs(&self, jobs: Vec<Job<'_>>) {
+        jobs.into_iter().for_each(|job| job());
+    }
+
     /// Returns a number that was never given before, here or elsewhere: random on a real disk, drawn
     /// from the seed in a simulation. Called twice when a log is created: for its id, and for that of
     /// its first incarnation.
@@ -85,6 +94,12 @@ pub trait DiskFile: Send + Sync + 'static {
 
     /// Fills `buffer` from `offset`; [`io::ErrorKind::UnexpectedEof`] if the file ends before.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
+
+    /// Reads as [`read_at`](DiskFile::read_at) does, for bytes that are needed only once. Whole
+    /// blocks, in the file and in memory, may bypass the system's cache.
+    fn read_once_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        self.read_at(buffer, offset)
+    }
 
     /// Forgets what the system keeps of the file in memory, so that the next reads come from the disk.
     fn forget_cached(&self) {}

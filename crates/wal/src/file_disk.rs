@@ -20,13 +20,18 @@ use std::time::Instant;
 
 #[cfg(target_os = "linux")]
 use crate::block_buffer::is_aligned;
-use crate::disk::{Disk, DiskFile, Rest};
+use crate::disk::{Disk, DiskFile, Job, Rest};
 
 /// Name of the file that carries the lock. It stays empty.
 const LOCK_NAME: &str = "LOCK";
 
 /// Bytes that are read at once. For more the system would queue megabytes at the disk, ahead of the log's next write.
 const READ_AT_ONCE: usize = 256 << 10;
+/// The same past the page cache, where the system reads nothing ahead.
+#[cfg(target_os = "linux")]
+const DIRECT_READ_AT_ONCE: usize = 1 << 20;
+/// Maximum number of threads that run jobs. Each may hold a whole file in memory.
+const JOB_THREADS_MAX: usize = 8;
 
 /// Bytes of a removed file that are freed at once. A file system that discards them keeps the disk busy for about a
 /// millisecond for each MiB.
@@ -245,6 +250,23 @@ impl Disk for FileDisk {
         }
     }
 
+    fn run_jobs(&self, jobs: Vec<Job<'_>>) {
+        // Twice the cores, because about half of the threads wait for the disk.
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        let threads = jobs.len().min(2 * cores).min(JOB_THREADS_MAX);
+        let jobs = Mutex::new(jobs.into_iter());
+        let next = || jobs.lock().ok()?.next();
+        let work = || std::iter::from_fn(next).for_each(|job| job());
+        std::thread::scope(|scope| {
+            for _ in 1..threads {
+                // If it cannot start, the others do its share.
+                let _ =
+                    std::thread::Builder::new().name("load".to_owned()).spawn_scoped(scope, work);
+            }
+            work();
+        });
+    }
+
     fn unique_number(&self) -> io::Result<u64> {
         let mut bytes = [0; 8];
         File::open("/dev/urandom")?.read_exact(&mut bytes)?;
@@ -268,6 +290,11 @@ fn free(file: File, rest: Rest<'_>) -> io::Result<()> {
     rest().map(drop)
 }
 
+fn read_in_pieces(file: &File, buffer: &mut [u8], offset: u64, piece_len: usize) -> io::Result<()> {
+    let mut pieces = buffer.chunks_mut(piece_len).zip((offset..).step_by(piece_len));
+    pieces.try_for_each(|(piece, offset)| file.read_exact_at(piece, offset))
+}
+
 /// An open file of a [`FileDisk`].
 #[derive(Debug)]
 pub struct DiskFileHandle {
@@ -279,7 +306,7 @@ pub struct DiskFileHandle {
 #[derive(Debug)]
 enum FileCalls {
     Portable,
-    /// `direct` is the same file, opened for direct writes if the file system supports them.
+    /// `direct` is the same file, opened for direct IO if the file system supports them.
     #[cfg(target_os = "linux")]
     Linux {
         direct: Option<File>,
@@ -296,8 +323,17 @@ impl DiskFile for DiskFileHandle {
     }
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
-        let mut pieces = buffer.chunks_mut(READ_AT_ONCE).zip((offset..).step_by(READ_AT_ONCE));
-        pieces.try_for_each(|(piece, offset)| self.file.read_exact_at(piece, offset))
+        read_in_pieces(&self.file, buffer, offset, READ_AT_ONCE)
+    }
+
+    fn read_once_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        match &self.calls {
+            #[cfg(target_os = "linux")]
+            FileCalls::Linux { direct: Some(direct) } if is_aligned(buffer, offset) => {
+                read_in_pieces(direct, buffer, offset, DIRECT_READ_AT_ONCE)
+            }
+            _ => self.read_at(buffer, offset),
+        }
     }
 
     fn forget_cached(&self) {

@@ -70,9 +70,10 @@ use std::fmt;
 use bytes::Bytes;
 
 pub use crate::checked_file::{
-    CheckedWriter, ContentId, read_checked_file, read_checked_part, read_content_id,
+    CheckedWriter, ContentId, read_checked_file, read_checked_once, read_checked_part,
+    read_content_id, write_checked_part,
 };
-pub use crate::disk::{Disk, DiskFile};
+pub use crate::disk::{Disk, DiskFile, Job};
 pub use crate::entry_index::Reader;
 pub use crate::error::{WalError, is_damage, is_full};
 pub use crate::file_disk::{DiskFileHandle, FileDisk};

@@ -48,7 +48,7 @@ impl ReplayStart<'_> {
     /// # Errors
     /// When it is malformed.
     pub fn add(&mut self, file: &DataFile, content: &[u8]) -> io::Result<()> {
-        self.loader.add(file, content)
+        self.loader.add(self.loader.decode(file, content)?)
     }
 
     /// Returns the checkpoint's state.
@@ -56,7 +56,8 @@ impl ReplayStart<'_> {
     /// # Errors
     /// When the files do not add up to the manifest's digest.
     pub fn finish(self) -> io::Result<Replay> {
-        let RestoredState { state, base, .. } = self.loader.finish(&self.manifest.decoded)?;
+        let RestoredState { state, base, .. } =
+            self.loader.finish(&self.manifest.decoded, &store::run_in_order)?;
         Ok(Replay { state, membership: base.membership, mark: self.manifest.mark() })
     }
 }

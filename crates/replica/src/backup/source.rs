@@ -67,7 +67,7 @@ impl<D: Disk> BackupSource<D> {
     /// `NotFound` if no checkpoint needs it any more; else the disk's.
     pub fn data_file(&self, file: &DataFile) -> io::Result<Vec<u8>> {
         let mut content = Vec::new();
-        read_data_file(&self.disk, file, &mut content).map(|()| content)
+        read_data_file(&self.disk, file, &mut content).map(<[u8]>::to_vec)
     }
 }
 

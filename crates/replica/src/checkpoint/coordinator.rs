@@ -308,8 +308,8 @@ impl Checkpoints {
             CheckpointEvent::Written(written, digest) => {
                 self.on_written(context, written, digest, outbox);
             }
-            CheckpointEvent::Wants { chunk, is_damaged } => {
-                self.receiving.on_wanted(context, chunk, is_damaged, outbox);
+            CheckpointEvent::Wants { chunk, is_damaged, ahead } => {
+                self.receiving.on_wanted(context, (chunk, &ahead), is_damaged, outbox);
             }
             CheckpointEvent::Received(restored) => {
                 self.receiving.end(context.now);
@@ -375,17 +375,10 @@ impl Checkpoints {
         outbox.checkpoints.extend(found.map(CheckpointWork::Judge));
     }
 
-    /// Offers the newest checkpoint to peers that need one, and retries a chunk that timed out.
+    /// Repeats the offers of a checkpoint, and retries a chunk that timed out.
     pub(crate) fn tick(&mut self, context: &Context, outbox: &mut Outbox) {
-        if context.now.is_multiple_of(context.limits.election_ticks_max / 4 + 1)
-            && let Some(newest) = self.retention.newest()
-        {
-            let until = context.after_elections(HOLD_ELECTIONS);
-            for peer in context.node.peers_without_base() {
-                // Other members may send all of the files, but the entries must come from here.
-                self.retention.extend_hold(peer, newest, context.now, until);
-                outbox.peers.push((peer, PeerMessage::Offer(newest)));
-            }
+        if context.now.is_multiple_of(context.limits.election_ticks_max / 4 + 1) {
+            self.offer(context, outbox);
         }
         self.receiving.tick(context, outbox);
         let store_bytes = context.state.store_bytes();
@@ -395,6 +388,17 @@ impl Checkpoints {
             && self.sizes.has_shrunk(store_bytes, context.limits.checkpoint_bytes)
         {
             self.request_after(1, context);
+        }
+    }
+
+    /// Offers the newest checkpoint to the peers that need one.
+    pub(crate) fn offer(&mut self, context: &Context, outbox: &mut Outbox) {
+        let Some(newest) = self.retention.newest() else { return };
+        let until = context.after_elections(HOLD_ELECTIONS);
+        for peer in context.node.peers_without_base() {
+            // Other members may send all of the files, but the entries must come from here.
+            self.retention.extend_hold(peer, newest, context.now, until);
+            outbox.peers.push((peer, PeerMessage::Offer(newest)));
         }
     }
 

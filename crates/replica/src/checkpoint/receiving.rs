@@ -4,7 +4,7 @@
 //! the transfer is aborted, the leader repeats the offer soon, and files that arrived are reused.
 
 use crate::checkpoint::chunk::{Chunk, ChunkId};
-use crate::checkpoint::sources::Sources;
+use crate::checkpoint::sources::{Early, Sources};
 use crate::checkpoint::work::CheckpointWork;
 use crate::context::Context;
 use crate::outbox::Outbox;
@@ -82,18 +82,29 @@ impl Receiving {
         outbox.checkpoints.push(CheckpointWork::Receive(index, context.state.view()));
     }
 
-    /// Requests the chunk that the checkpoint thread needs next. `is_damaged` if the previous one
-    /// completed a corrupt file.
+    /// Requests the chunk that the checkpoint thread needs next, and those `ahead` of it.
+    /// `is_damaged` if the previous one completed a corrupt file.
     pub(super) fn on_wanted(
         &mut self,
         context: &Context,
-        chunk: ChunkId,
+        (chunk, ahead): (ChunkId, &[ChunkId]),
         is_damaged: bool,
         outbox: &mut Outbox,
     ) {
         let Transfer::Active(sources) = &mut self.transfer else { return };
         let source = sources.want(chunk, is_damaged, context.after_elections(1));
-        self.request(context, source.map(|source| (source, chunk)), outbox);
+        match source.and_then(|source| sources.take_early(source, chunk)) {
+            Some(Early { source, response: Some(chunk), .. }) => {
+                self.on_chunk(context, source, chunk, outbox)
+            }
+            Some(Early { source, .. }) if is_reachable(context, source) => {}
+            _ => self.request(context, source.map(|source| (source, chunk)), outbox),
+        }
+        let Transfer::Active(sources) = &mut self.transfer else { return };
+        let requests = sources.request_early(chunk, ahead, |source| is_reachable(context, source));
+        outbox
+            .peers
+            .extend(requests.into_iter().map(|(to, id)| (to, PeerMessage::ChunkRequest(id))));
     }
 
     /// Passes a requested chunk to the checkpoint thread, or asks another source if it is empty.
@@ -153,11 +164,14 @@ impl Receiving {
             self.end(context.now);
         }
         let Some((source, chunk)) = next else { return };
-        if context.supported_levels.is_connected(source) || context.status().leader == Some(source)
-        {
+        if is_reachable(context, source) {
             outbox.peers.push((source, PeerMessage::ChunkRequest(chunk)));
         } else {
             self.on_chunk(context, source, Chunk::missing(chunk), outbox);
         }
     }
+}
+
+fn is_reachable(context: &Context, source: NodeId) -> bool {
+    context.supported_levels.is_connected(source) || context.status().leader == Some(source)
 }

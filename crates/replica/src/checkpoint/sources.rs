@@ -1,7 +1,7 @@
 //! The choice of the peer that is asked for the next chunk of a checkpoint.
 //!
 //! The leader sends the manifest. Any member may have the data files, so the others are asked
-//! before the leader, which is the busiest. One chunk is in flight at a time, which bounds the cost
+//! before the leader, which is the busiest. Few chunks are in flight at a time, which bounds the cost
 //! for the senders. A peer that lacks one file is still asked first for the next file. A peer that
 //! sends corrupt data or times out is asked again only when the others fail.
 
@@ -23,6 +23,16 @@ pub(super) struct Sources {
     damaged: usize,
     /// The requested chunk, and the tick at which the request times out: 0 if the source lacks it.
     wanted: Option<(ChunkId, u64)>,
+    /// The requests for the chunks after that one.
+    early: Vec<Early>,
+}
+
+/// A request that was sent before its chunk is needed. It times out only once that is needed.
+#[derive(Debug)]
+pub(super) struct Early {
+    id: ChunkId,
+    pub(super) source: NodeId,
+    pub(super) response: Option<Chunk>,
 }
 
 impl Sources {
@@ -30,7 +40,15 @@ impl Sources {
         let peers: Vec<NodeId> = others.into_iter().chain([leader]).collect();
         // The manifest defines the state, so it must come from the leader.
         let current = peers.len() - 1;
-        Sources { peers, current, first: 0, failures: 0, damaged: 0, wanted: None }
+        Sources {
+            peers,
+            current,
+            first: 0,
+            failures: 0,
+            damaged: 0,
+            wanted: None,
+            early: Vec::new(),
+        }
     }
 
     /// Returns whether every source has failed for the same chunk or file.
@@ -56,12 +74,45 @@ impl Sources {
         self.try_next(until, true).map(|(source, _)| source)
     }
 
+    /// Removes and returns the early request for a chunk, if it went to this source.
+    pub(super) fn take_early(&mut self, source: NodeId, id: ChunkId) -> Option<Early> {
+        self.early.extract_if(.., |it| (it.id, it.source) == (id, source)).next()
+    }
+
+    /// Returns the requests to send for the chunks `ahead` of the `wanted` one, and discards the
+    /// early requests for all others.
+    pub(super) fn request_early(
+        &mut self,
+        wanted: ChunkId,
+        ahead: &[ChunkId],
+        is_reachable: impl Fn(NodeId) -> bool,
+    ) -> Vec<(NodeId, ChunkId)> {
+        let source = |id: &ChunkId| {
+            self.peers[if id.file == wanted.file { self.current } else { self.first }]
+        };
+        let mut requests: Vec<_> = ahead.iter().map(|id| (source(id), *id)).collect();
+        self.early.retain(|it| requests.contains(&(it.source, it.id)));
+        let is_sent = |request| self.early.iter().any(|it| (it.source, it.id) == request);
+        requests.retain(|request| is_reachable(request.0) && !is_sent(*request));
+        self.early.extend(requests.iter().map(|&(source, id)| Early {
+            id,
+            source,
+            response: None,
+        }));
+        requests
+    }
+
     /// Returns whether this is the requested chunk. If it is empty, the request times out at once.
+    /// Keeps the response to an early request.
     pub(super) fn take(&mut self, from: NodeId, chunk: &Chunk) -> bool {
         let is_wanted = self.wanted.is_some_and(|(wanted, _)| wanted == chunk.id)
             && self.peers[self.current] == from;
         if is_wanted {
             self.wanted = (chunk.len == 0).then_some((chunk.id, 0));
+        } else if let Some(early) =
+            self.early.iter_mut().find(|it| (it.id, it.source) == (chunk.id, from))
+        {
+            early.response = Some(chunk.clone());
         }
         is_wanted && chunk.len > 0
     }
@@ -114,6 +165,25 @@ mod tests {
         assert_eq!(sources.want(id(2), false, 9), Some(other));
         assert_eq!(sources.retry(9, 18), Some((leader, id(2))));
         assert_eq!(sources.want(id(3), false, 18), Some(leader));
+    }
+
+    #[test]
+    fn early_request_is_sent_once_and_repeated_only_at_another_source() {
+        let (other, leader) = (NodeId(2), NodeId(1));
+        let mut sources = Sources::new([other], leader);
+        let id = |file, offset| ChunkId { checkpoint: Index(7), file: Some(file), offset };
+        let ahead = [id(1, 1), id(2, 0)];
+        sources.want(id(1, 0), false, 9);
+        assert_eq!(sources.request_early(id(1, 0), &ahead, |_| false), []);
+        assert_eq!(sources.request_early(id(1, 0), &ahead, |_| true), ahead.map(|id| (other, id)));
+        assert_eq!(sources.request_early(id(1, 0), &ahead, |_| true), []);
+
+        let arrived = Chunk { id: id(2, 0), len: 1, bytes: "x".into() };
+        assert!(!sources.take(other, &arrived) && !sources.take(other, &Chunk::missing(id(1, 0))));
+        assert_eq!(sources.retry(0, 9), Some((leader, id(1, 0))));
+        assert_eq!(sources.request_early(id(1, 0), &ahead, |_| true), [(leader, id(1, 1))]);
+        assert!(sources.take_early(leader, id(2, 0)).is_none());
+        assert_eq!(sources.take_early(other, id(2, 0)).unwrap().response, Some(arrived));
     }
 
     #[test]

@@ -51,6 +51,8 @@ pub enum CheckpointEvent {
         chunk: ChunkId,
         /// Another member should be asked.
         is_damaged: bool,
+        /// The chunks that will follow, unless something fails.
+        ahead: Vec<ChunkId>,
     },
     /// The checkpoint of another member is complete, on disk, and this is its state.
     Received(Box<RestoredState>),

@@ -1,14 +1,17 @@
 //! How fast a peer that is behind gets entries from the leader's disk.
 //!
 //! At full speed it would take the leader's loop, its disk and its link from the clients. So it gets short appends: in each tick
-//! one, and besides twice what clients write, so that it catches up whatever the load. Beside few writes it gets as much as one
-//! full append has. While nothing is committed nobody is in the way, or everybody waits for this peer, and there is no limit.
+//! one, and besides twice what clients write, so that it catches up whatever the load. Beside few writes it gets as much as four
+//! full appends have. While nothing is committed nobody is in the way, or everybody waits for this peer, and there is no limit.
 
 use raft::{Entry, Fetch, FetchFor, NodeId};
 use std::collections::BTreeMap;
 
 /// A read for a peer is this part of a full append. Clients' writes wait for each one, at the disk and in the loop.
 const READS_PER_APPEND: usize = 4;
+
+/// Reads that a peer gets in a tick while clients write next to nothing.
+const SPARE_READS: usize = 4 * READS_PER_APPEND;
 
 /// Holds back entries that were read for peers. The core asks for more only when it has got them.
 #[derive(Debug, Default)]
@@ -43,7 +46,7 @@ impl FetchThrottle {
         let FetchFor::Peer(peer) = fetch.purpose else { return Some(entries) };
         let read = self.read.entry(peer).or_default();
         *read += entries.iter().map(Entry::bytes).sum::<usize>();
-        let spare = READS_PER_APPEND * fetch.bytes_max.saturating_sub(self.applied_before);
+        let spare = SPARE_READS * fetch.bytes_max.saturating_sub(self.applied_before);
         let is_too_fast = self.applied_before > 0 && *read > spare.max(2 * self.applied_before);
         // After a read that gave nothing the core would ask for the same again at once.
         if is_too_fast || entries.is_empty() {
@@ -84,6 +87,6 @@ mod tests {
 
     #[test]
     fn a_peer_gets_more_than_clients_write_and_all_if_they_write_nothing() {
-        assert_eq!([0, 1, 8, 20, 40].map(sent_beside), [100, 40, 20, 50, 90]);
+        assert_eq!([0, 5, 8, 20, 40].map(sent_beside), [100, 90, 40, 50, 90]);
     }
 }

@@ -1,6 +1,7 @@
 //! Operating system facilities. Code that differs between platforms belongs here.
 
 pub mod exit;
+pub mod huge_pages;
 pub mod memory;
 pub mod open_files;
 pub mod priority;

@@ -4,6 +4,7 @@ use crate::config::Config;
 use crate::connections::listeners::Listeners;
 use crate::limits::PROGRESS_INTERVAL;
 use crate::metrics::METRICS;
+use crate::os::huge_pages::HugePages;
 use crate::os::open_files::FileBudget;
 use crate::os::random::random_u64;
 use crate::process::lock::DataDirLock;
@@ -30,7 +31,7 @@ pub(super) fn open_data(
     let disk = lock.take()?;
     let (files, identity) = (disk.disk().clone(), config.cluster.identity());
     let draw = random_u64()?;
-    check_memory(config, &files).map_err(at)?;
+    let _huge_pages = HugePages::for_loading(check_memory(config, &files).map_err(at)?);
     let options =
         wal::Options { reserve_bytes: config.space.reserve_bytes, ..wal::Options::default() };
     let start = || {
@@ -89,13 +90,13 @@ fn log_progress() -> impl FnMut(usize, usize) {
     }
 }
 
-/// Refuses a checkpoint that does not fit into memory, before it is loaded.
-fn check_memory(config: &Config, files: &FileDisk) -> io::Result<()> {
+/// Refuses a checkpoint that does not fit into memory, before it is loaded. Returns its bytes.
+fn check_memory(config: &Config, files: &FileDisk) -> io::Result<u64> {
     let store_bytes = replica::memory_of_newest(files, config.cluster.identity().cluster)?;
     if store_bytes > config.memory.store_max {
         return Err(io::Error::other(config.memory.too_large(store_bytes)));
     }
-    Ok(())
+    Ok(store_bytes)
 }
 
 /// Writes the member list, with the space of the reserve if the disk is full.

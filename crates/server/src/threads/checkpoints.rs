@@ -3,6 +3,7 @@
 use crate::config::memory::{MemoryBudgets, mebibytes};
 use crate::metrics::METRICS;
 use crate::os::exit::{fatal, start_again};
+use crate::os::huge_pages::HugePages;
 use crate::threads::checkpoint_pacer::Pacer;
 use crate::threads::inbox::NodeInbox;
 use replica::{
@@ -106,7 +107,11 @@ fn run<D: Disk>(
             _ => {}
         }
         let (began, is_received) = (Instant::now(), matches!(work, CheckpointWork::Take(_)));
+        // The last chunk begins the loading.
+        let huge_pages =
+            HugePages::for_loading(if is_received { files.arriving_bytes() } else { 0 });
         let done = files.carry_out(work, &mut |bytes| pacer.step(bytes));
+        drop(huge_pages);
         if is_stopping.load(Ordering::Relaxed) {
             return;
         }

@@ -39,7 +39,8 @@ impl Written {
             restore.take_block(&mut rest, reachable.get(number).copied().unwrap_or(0))?;
             assert!(rest.is_empty());
         }
-        restore.finish()
+        // The order of the jobs must not matter.
+        restore.finish_with(&|jobs| jobs.into_iter().rev().for_each(|job| job()))
     }
 }
 

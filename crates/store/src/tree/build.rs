@@ -7,6 +7,7 @@ use super::fences::{Fences, between, counted, head};
 use super::leaf::{LEAF_MAX, Leaf, Slot, key_of};
 use super::node::{BRANCH_MAX, Branch, Child, Node};
 use crate::history::{History, PREFETCH};
+use crate::jobs::{RunJobs, map_as_jobs};
 use crate::record::KeyPointer;
 
 /// Slots of a leaf that are used at first: the next keys split few leaves.
@@ -18,33 +19,48 @@ const FEW: usize = 32;
 /// Bytes of a common beginning that are looked at eight by eight. Longer ones are compared whole, so that
 /// nobody's keys lead to a deep recursion.
 const DEEP: usize = 256;
+/// Keys of one job, about.
+const JOB_KEYS: usize = if cfg!(test) { 8 } else { 1 << 16 };
 
 impl Tree {
     /// Builds the tree of these keys, which come in any order. Returns `None` if one comes twice.
-    pub(crate) fn build(history: &History, newest: &[KeyPointer]) -> Option<Tree> {
-        let slot = |newest: &KeyPointer| Slot { head: 0, newest: *newest };
-        let mut slots: Vec<Slot> = newest.iter().map(slot).collect();
-        let shared = shared_by_all(history, &slots);
-        if !sort(history, &mut slots, shared) {
-            return None;
-        }
-        if slots.is_empty() {
+    pub(crate) fn build(
+        history: &History,
+        newest: &[KeyPointer],
+        run: RunJobs<'_>,
+    ) -> Option<Tree> {
+        if newest.is_empty() {
             return Some(Tree::default());
         }
-        let borders = borders(slots.len(), LEAF_FILL);
-        let mut separators = Vec::with_capacity(borders.len());
-        for &border in &borders[1..borders.len() - 1] {
-            separators.push(between(
-                key_of(history, &slots[border - 1]),
-                key_of(history, &slots[border]),
-            ));
+        let slot = |newest: &KeyPointer| Slot { head: 0, newest: *newest };
+        let mut slots: Vec<Slot> = newest.iter().map(slot).collect();
+        if !sort_as_jobs(history, &mut slots, run) {
+            return None;
         }
-        let leaf = |(nth, ends): (usize, &[usize])| {
-            let slots = &slots[ends[0]..ends[1]];
-            prefetch(history, slots);
-            Node::Leaf(Arc::new(Leaf::within(history, around(&separators, nth, nth), None, slots)))
+        let borders = borders(slots.len(), LEAF_FILL);
+        let separator = |border: usize| {
+            let (before, after) = (slots.get(border.checked_sub(1)?)?, slots.get(border)?);
+            Some(between(key_of(history, before), key_of(history, after)))
         };
-        let mut nodes: Vec<Node> = borders.windows(2).enumerate().map(leaf).collect();
+        let leaves = |first: usize| {
+            let (mut made, mut lower) = (Vec::new(), separator(borders[first]));
+            for ends in borders[first..].windows(2).take(JOB_KEYS / LEAF_FILL) {
+                let slots = &slots[ends[0]..ends[1]];
+                prefetch(history, slots);
+                let upper = separator(ends[1]);
+                let fences = Fences { lower: lower.as_deref(), upper: upper.as_deref() };
+                made.push((
+                    Node::Leaf(Arc::new(Leaf::within(history, fences, None, slots))),
+                    lower,
+                ));
+                lower = upper;
+            }
+            made
+        };
+        let firsts = (0..borders.len() - 1).step_by(JOB_KEYS / LEAF_FILL);
+        let (mut nodes, separators): (Vec<_>, Vec<_>) =
+            map_as_jobs(run, firsts, leaves).into_iter().flatten().unzip();
+        let mut separators: Vec<Arc<[u8]>> = separators.into_iter().flatten().collect();
         let separator_bytes = separators.iter().map(|separator| counted(separator)).sum();
         while nodes.len() > 1 {
             (nodes, separators) = branches(nodes, &separators);
@@ -80,10 +96,34 @@ fn around(separators: &[Arc<[u8]>], first: usize, last: usize) -> Fences<'_> {
     Fences { lower: first.checked_sub(1).and_then(key), upper: key(last) }
 }
 
-/// Returns the number of bytes that all keys begin with.
-fn shared_by_all(history: &History, slots: &[Slot]) -> usize {
-    let Some(first) = slots.first() else { return 0 };
-    let first = key_of(history, first);
+/// Sorts all keys, of which there is at least one. Returns false if two are equal.
+fn sort_as_jobs(history: &History, slots: &mut [Slot], run: RunJobs<'_>) -> bool {
+    let first = key_of(history, &slots[0]);
+    let shared = map_as_jobs(run, slots.chunks(JOB_KEYS), |it| shared_with(history, it, first));
+    let shared = shared.into_iter().min().unwrap_or(0);
+    map_as_jobs(run, slots.chunks_mut(JOB_KEYS), |slots| set_heads(history, slots, shared));
+    // Halves by head, until each part is the work of one job.
+    let mut parts = vec![&mut *slots];
+    while parts[0].len() > 4 * JOB_KEYS {
+        let halves = map_as_jobs(run, parts, |part| {
+            let middle = part.len() / 2;
+            part.select_nth_unstable_by_key(middle, |slot| slot.head);
+            <[_; 2]>::from(part.split_at_mut(middle))
+        });
+        parts = halves.into_iter().flatten().collect();
+    }
+    map_as_jobs(run, parts, |part| part.sort_unstable_by_key(|slot| slot.head));
+    // Keys with the same head stay in one part.
+    let (mut parts, mut rest) = (Vec::new(), slots);
+    while let Some(last) = rest[..rest.len().min(JOB_KEYS)].last().map(|slot| slot.head) {
+        let len = rest.partition_point(|slot| slot.head <= last);
+        parts.extend(rest.split_off_mut(..len));
+    }
+    map_as_jobs(run, parts, |part| sort_alike(history, part, shared)).into_iter().all(|it| it)
+}
+
+/// Returns the number of bytes with which `first` and all these keys begin.
+fn shared_with(history: &History, slots: &[Slot], first: &[u8]) -> usize {
     let mut shared = first.len();
     for slots in slots.chunks(PREFETCH) {
         prefetch(history, slots);
@@ -95,15 +135,18 @@ fn shared_by_all(history: &History, slots: &[Slot]) -> usize {
     shared
 }
 
-/// Sorts keys that begin with the same `shared` bytes. Returns false if two are equal.
-fn sort(history: &History, slots: &mut [Slot], shared: usize) -> bool {
+fn set_heads(history: &History, slots: &mut [Slot], shared: usize) {
     for slots in slots.chunks_mut(PREFETCH) {
         prefetch(history, slots);
         for slot in slots {
             slot.head = head(key_of(history, slot), shared);
         }
     }
-    slots.sort_unstable_by_key(|slot| slot.head);
+}
+
+/// Completes the order of keys that are sorted by their heads after `shared` bytes. Returns false
+/// if two are equal.
+fn sort_alike(history: &History, slots: &mut [Slot], shared: usize) -> bool {
     slots.chunk_by_mut(|a, b| a.head == b.head).all(|alike| {
         // Where a key has ended its head has zeros, too.
         let may_have_ended = alike[0].head as u8 == 0;
@@ -111,7 +154,10 @@ fn sort(history: &History, slots: &mut [Slot], shared: usize) -> bool {
             return true;
         }
         if alike.len() > FEW && shared < DEEP && !may_have_ended {
-            return sort(history, alike, shared + size_of::<u64>());
+            let shared = shared + size_of::<u64>();
+            set_heads(history, alike, shared);
+            alike.sort_unstable_by_key(|slot| slot.head);
+            return sort_alike(history, alike, shared);
         }
         let rest = |slot: &Slot| &key_of(history, slot)[shared..];
         alike.sort_unstable_by(|a, b| rest(a).cmp(rest(b)));

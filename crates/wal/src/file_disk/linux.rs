@@ -25,9 +25,9 @@ pub(super) fn supports_direct_writes(directory: &Path) -> bool {
     file.is_ok_and(|file| write_through(&file, &BlockBuffer::zeroed(BLOCK), 0).is_ok())
 }
 
-/// Opens an existing file for block-aligned writes that bypass the page cache.
+/// Opens an existing file for block-aligned reads and writes that bypass the page cache.
 pub(super) fn open_direct(path: &Path) -> io::Result<File> {
-    OpenOptions::new().write(true).custom_flags(DIRECT).open(path)
+    OpenOptions::new().read(true).write(true).custom_flags(DIRECT).open(path)
 }
 
 /// Writes all of `bytes` with `RWF_DSYNC`, so that no separate sync is needed.

@@ -143,7 +143,7 @@ fn receive(
         carry_out(&mut open(&source).0, freeze(stores, index))?;
     }
     let mut event = carry_out(files, CheckpointWork::Receive(Index(index), stores[3].view()))?;
-    while let CheckpointEvent::Wants { chunk, is_damaged } = event {
+    while let CheckpointEvent::Wants { chunk, is_damaged, .. } = event {
         assert!(!is_damaged);
         if chunk.file.is_some()
             && let Some(index) = overtaken_by.take()

@@ -6,6 +6,7 @@
 //! again, whatever broke in between. The last step reads the whole checkpoint back.
 
 use crate::checkpoint::chunk::{Chunk, ChunkId};
+use crate::checkpoint::files::loader::load;
 use crate::checkpoint::files::{
     CheckpointFiles, check_file, damaged, data_name, in_file, manifest, newest_files,
     read_unless_removed,
@@ -15,11 +16,16 @@ use raft::Index;
 use std::collections::BTreeSet;
 use std::io;
 use store::View;
-use wal::{ContentId, Disk, DiskFile, is_damage, read_checked_file, read_checked_part};
-use wire::checkpoint::Manifest;
+use wal::{
+    ContentId, Disk, DiskFile, is_damage, read_checked_once, read_checked_part, write_checked_part,
+};
+use wire::checkpoint::{DataFile, Manifest};
 
-/// Bytes of a chunk. One is under way at a time, and it costs some milliseconds whatever its length.
+/// Bytes of a chunk. It costs some milliseconds whatever its length.
 pub(crate) const CHUNK_BYTES_MAX: usize = 1 << 20;
+/// Chunks that are requested beyond the next one, so that the sender reads while this member writes.
+/// All must fit into the smallest queue of a peer.
+const CHUNKS_AHEAD: usize = 2;
 /// Maximum length of a manifest. It takes about 18 bytes for each lease and 12 for each block of the
 /// store, so this is beyond what fits into memory. The announced length reserves nothing: chunks go
 /// to the disk as they arrive, and memory is allocated once the file's checksum table is verified.
@@ -39,6 +45,8 @@ pub(super) struct Incoming {
     arrived: u64,
     /// Bytes of the data files that are not here yet.
     missing: u64,
+    /// The missing data files that follow the arriving one, as far as they may be requested ahead.
+    following: Vec<ContentId>,
     /// Data files that are here and damaged. They stay until others take their places.
     damaged: BTreeSet<u64>,
     /// The store that the member has meanwhile.
@@ -61,7 +69,19 @@ impl Incoming {
     }
 
     fn wants(&self, is_damaged: bool) -> CheckpointEvent {
-        CheckpointEvent::Wants { chunk: self.next(), is_damaged }
+        let (checkpoint, chunk) = (self.checkpoint, self.next());
+        let chunks = move |file, from: u64, len: u64| {
+            (from..len).step_by(CHUNK_BYTES_MAX).map(move |offset| ChunkId {
+                checkpoint,
+                file,
+                offset,
+            })
+        };
+        // The length of a manifest is not known.
+        let rest = chunks(self.file, self.arrived, self.file.map_or(0, |_| self.file_len_max()));
+        let later = self.following.iter().flat_map(|id| chunks(Some(id.digest), 0, id.file_len()));
+        let ahead = rest.skip(1).chain(later).take(CHUNKS_AHEAD).collect();
+        CheckpointEvent::Wants { chunk, is_damaged, ahead }
     }
 }
 
@@ -70,14 +90,20 @@ impl<D: Disk> CheckpointFiles<D> {
     /// whole files are of use.
     pub(super) fn receive(&mut self, checkpoint: Index, own: View) -> CheckpointEvent {
         let (manifest, file, damaged) = (None, None, BTreeSet::new());
+        let (arrived, missing, following) = Default::default();
         let incoming =
-            Incoming { checkpoint, manifest, file, arrived: 0, missing: 0, damaged, own };
+            Incoming { checkpoint, manifest, file, arrived, missing, following, damaged, own };
         self.incoming.insert(incoming).wants(false)
     }
 
     /// Returns the bytes that are still to come of the checkpoint that is being received; 0 if none is.
     pub fn missing_bytes(&self) -> u64 {
         self.incoming.as_ref().map_or(0, |it| it.missing.saturating_sub(it.arrived))
+    }
+
+    /// Returns the memory that the checkpoint which is being received will take; 0 if that is unknown.
+    pub fn arriving_bytes(&self) -> u64 {
+        self.incoming.as_ref().and_then(|it| it.manifest.as_ref()).map_or(0, manifest::memory_bytes)
     }
 
     /// Takes a chunk.
@@ -102,7 +128,7 @@ impl<D: Disk> CheckpointFiles<D> {
         }
         let file = if offset == 0 { self.disk.create(ARRIVING) } else { self.disk.open(ARRIVING) }?;
         // One sync of a whole file would hold up the logs that are on this disk.
-        file.write_durably(&chunk.bytes, offset)?;
+        write_checked_part(&file, &chunk.bytes, offset)?;
         incoming.arrived += len as u64;
         if incoming.arrived < chunk.len {
             return Ok(incoming.wants(false));
@@ -119,8 +145,8 @@ impl<D: Disk> CheckpointFiles<D> {
     /// Takes a file that has arrived.
     fn take_file(&mut self, file: &D::File, pace: Pace<'_>) -> io::Result<CheckpointEvent> {
         let Some(incoming) = &mut self.incoming else { return Ok(CheckpointEvent::GivenUp) };
-        let mut content = Vec::new();
-        let id = read_checked_file(file, &mut content)?;
+        let mut buffer = Vec::new();
+        let (id, content) = read_checked_once(file, &mut buffer)?;
         file.forget_cached();
         match incoming.file {
             Some(digest) if id.digest == digest => {
@@ -129,7 +155,7 @@ impl<D: Disk> CheckpointFiles<D> {
             }
             Some(_) => return Err(damaged("the received file has the wrong digest")),
             None => {
-                let manifest = manifest::decode_own(&content, self.cluster)?;
+                let manifest = manifest::decode_own(content, self.cluster)?;
                 if manifest::position(&manifest).index != incoming.checkpoint {
                     return Err(damaged("the received manifest is for another checkpoint"));
                 }
@@ -156,6 +182,8 @@ impl<D: Disk> CheckpointFiles<D> {
         let mut missing = files.filter(|file| !is_here(file.digest));
         incoming.missing = missing.clone().fold(0, |sum, file| file.len.saturating_add(sum));
         if let Some(file) = missing.next() {
+            let id = |file: &DataFile| ContentId { digest: file.digest, len: file.len };
+            incoming.following = missing.take(CHUNKS_AHEAD).map(id).collect();
             incoming.file = Some(file.digest);
             return Ok(incoming.wants(false));
         }
@@ -168,7 +196,7 @@ impl<D: Disk> CheckpointFiles<D> {
         if !self.fits_beside(&manifest, own.memory()) {
             return Ok(CheckpointEvent::Misfit(Misfit::MemoryForBoth));
         }
-        match self.restore(&manifest, Some(&own), &mut Vec::new(), &mut |_, _| {}) {
+        match load(&self.disk, &manifest, Some(&own), &mut |_, _| {}) {
             Ok(restored) => {
                 self.incoming = None;
                 self.keep(manifest, pace)?;
@@ -214,7 +242,7 @@ pub(crate) fn read_chunk<D: Disk>(disk: &D, id: ChunkId) -> io::Result<Chunk> {
         if id.offset + bytes.len() as u64 == len {
             file.forget_cached();
         }
-        Ok(Chunk { id, len, bytes: bytes.into() })
+        Ok(Chunk { id, len, bytes })
     };
     read_unless_removed(disk, &name, read).map_err(|error| {
         // A checkpoint may have been completed just now: so the file is looked for again.
@@ -229,7 +257,6 @@ pub(crate) fn read_chunk<D: Disk>(disk: &D, id: ChunkId) -> io::Result<Chunk> {
 mod tests {
     use super::*;
     use wal::MemoryDisk;
-    use wire::checkpoint::DataFile;
 
     /// Returns whether a first chunk is accepted that announces a file of `len` bytes: the manifest,
     /// or a data file for which the manifest gives `content_len`.
@@ -245,7 +272,7 @@ mod tests {
         }
         let chunk = Chunk { id: incoming.next(), len, bytes: vec![0; CHUNK_BYTES_MAX].into() };
         match files.take_chunk(&chunk, &mut |_| Ok(false)).unwrap() {
-            CheckpointEvent::Wants { chunk, is_damaged } => !is_damaged && chunk.offset > 0,
+            CheckpointEvent::Wants { chunk, is_damaged, .. } => !is_damaged && chunk.offset > 0,
             other => panic!("{other:?}"),
         }
     }

@@ -1,12 +1,51 @@
 //! Makes the state of a checkpoint from its manifest and the contents of its data files.
 
-use crate::checkpoint::files::{damaged, manifest};
-use crate::checkpoint::work::RestoredState;
+use crate::checkpoint::files::{damaged, data_name, in_file, manifest, read_data_file};
+use crate::checkpoint::work::{Progress, RestoredState};
 use crate::state::cluster::ClusterState;
 use crate::state::machine::StateMachine;
 use std::io;
-use store::{Malformed, Restore, View};
+use std::sync::{Mutex, PoisonError};
+use store::{DecodedBlocks, Malformed, Restore, RunJobs, View, map_as_jobs};
+use wal::Disk;
 use wire::checkpoint::{DataFile, Manifest};
+
+/// Number of files that are read between two reports of progress.
+const FILES_PER_STEP: usize = 32;
+
+/// Reads the data files of a checkpoint, several at once, and makes its state, which shares memory
+/// with the store `beside` it.
+pub(super) fn load<D: Disk>(
+    disk: &D,
+    manifest: &Manifest,
+    beside: Option<&View>,
+    progress: Progress<'_>,
+) -> io::Result<RestoredState> {
+    let (mut loader, run): (_, RunJobs<'_>) =
+        (Loader::new(manifest, beside)?, &|jobs| disk.run_jobs(jobs));
+    // The buffers that no job uses. Taken for one push or pop.
+    let buffers = Mutex::new(Vec::new());
+    let spare = || buffers.lock().unwrap_or_else(PoisonError::into_inner);
+    let named = |file: &DataFile, error| in_file(&data_name(file.digest), &error);
+    let mut read = 0;
+    progress(read, manifest.files.len());
+    for files in manifest.files.chunks(FILES_PER_STEP) {
+        let decoded = map_as_jobs(run, files, |file| {
+            let mut buffer = spare().pop().unwrap_or_default();
+            let content = read_data_file(disk, file, &mut buffer)?;
+            let blocks = loader.decode(file, content).map_err(|error| named(file, error));
+            spare().push(buffer);
+            blocks
+        });
+        for (file, blocks) in files.iter().zip(decoded) {
+            loader.add(blocks?).map_err(|error| named(file, error))?;
+            read += 1;
+            progress(read, manifest.files.len());
+        }
+    }
+    drop(buffers);
+    loader.finish(manifest, run)
+}
 
 /// A checkpoint whose data files are being read.
 #[derive(Debug)]
@@ -27,15 +66,20 @@ impl Loader {
         Ok(Loader { restore, digest: kept.digest })
     }
 
-    /// Adds the content of one of the manifest's files.
-    pub(crate) fn add(&mut self, file: &DataFile, mut content: &[u8]) -> io::Result<()> {
-        let take = |reachable: &u64| self.restore.take_block(&mut content, *reachable);
-        file.reachable.iter().try_for_each(take).map_err(malformed)
+    /// Decodes the content of one of the manifest's files. Several threads may do this at once.
+    pub(crate) fn decode(&self, file: &DataFile, mut content: &[u8]) -> io::Result<DecodedBlocks> {
+        self.restore.decode(&mut content, &file.reachable).map_err(malformed)
+    }
+
+    /// Adds the decoded content of a file.
+    pub(crate) fn add(&mut self, blocks: DecodedBlocks) -> io::Result<()> {
+        self.restore.add(blocks).map_err(malformed)
     }
 
     /// Returns the state, if it has the manifest's digest.
-    pub(crate) fn finish(self, manifest: &Manifest) -> io::Result<RestoredState> {
-        let (store, base) = (self.restore.finish().map_err(malformed)?, manifest::base(manifest));
+    pub(crate) fn finish(self, manifest: &Manifest, run: RunJobs<'_>) -> io::Result<RestoredState> {
+        let (store, base) =
+            (self.restore.finish_with(run).map_err(malformed)?, manifest::base(manifest));
         let (cluster, schedule) = (ClusterState::decode(manifest), manifest::schedule(manifest));
         let state = StateMachine::restore(base.position, store, cluster, schedule);
         if state.store_digest() != self.digest {

@@ -18,7 +18,7 @@ pub use inspect::inspect_checkpoints;
 
 use crate::checkpoint::digests::{Divergence, Verdict};
 use crate::checkpoint::files::incoming::{ARRIVING, Incoming};
-use crate::checkpoint::files::loader::Loader;
+use crate::checkpoint::files::loader::load;
 use crate::checkpoint::files::write::Purpose;
 use crate::checkpoint::work::{CheckpointEvent, CheckpointWork, Pace, Progress, RestoredState};
 use bytes::Bytes;
@@ -26,8 +26,9 @@ use prost::Message as _;
 use raft::{Index, LogBase};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use store::View;
-use wal::{CheckedWriter, ContentId, Disk, DiskFile, is_damage, read_checked_file};
+use wal::{
+    CheckedWriter, ContentId, Disk, DiskFile, is_damage, read_checked_file, read_checked_once,
+};
 use wire::checkpoint::{DataFile, Manifest};
 
 const DATA_SUFFIX: &str = ".data";
@@ -87,8 +88,8 @@ impl<D: Disk> CheckpointFiles<D> {
         file_bytes: u64,
         progress: Progress<'_>,
     ) -> io::Result<Opened<D, RestoredState>> {
-        CheckpointFiles::open_with(disk, cluster, file_bytes, |files, manifest, buffer| {
-            files.restore(manifest, None, buffer, progress)
+        CheckpointFiles::open_with(disk, cluster, file_bytes, |files, manifest, _| {
+            load(&files.disk, manifest, None, progress)
         })
     }
 
@@ -323,39 +324,23 @@ impl<D: Disk> CheckpointFiles<D> {
             Err(damaged("the manifest's index does not match its file name"))
         }
     }
-
-    /// Reads the data files of a checkpoint, and makes its state, which shares memory with the store `beside` it.
-    fn restore(
-        &self,
-        manifest: &Manifest,
-        beside: Option<&View>,
-        buffer: &mut Vec<u8>,
-        progress: Progress<'_>,
-    ) -> io::Result<RestoredState> {
-        let mut loader = Loader::new(manifest, beside)?;
-        for (read, file) in manifest.files.iter().enumerate() {
-            progress(read, manifest.files.len());
-            read_data_file(&self.disk, file, buffer)?;
-            loader.add(file, buffer).map_err(|error| in_file(&data_name(file.digest), &error))?;
-        }
-        progress(manifest.files.len(), manifest.files.len());
-        loader.finish(manifest)
-    }
 }
 
-/// Reads a data file that a manifest names, and leaves its content in `buffer`.
-pub(crate) fn read_data_file<D: Disk>(
+/// Reads a data file that a manifest names, and returns its content as a part of `buffer`.
+pub(crate) fn read_data_file<'a, D: Disk>(
     disk: &D,
     file: &DataFile,
-    buffer: &mut Vec<u8>,
-) -> io::Result<()> {
+    buffer: &'a mut Vec<u8>,
+) -> io::Result<&'a [u8]> {
     let name = data_name(file.digest);
     let content = read_unless_removed(disk, &name, |opened| {
         // Or the system would find memory for everything twice.
-        read_checked_file(opened, buffer).inspect(|_| opened.forget_cached())
+        read_checked_once(opened, buffer).inspect(|_| opened.forget_cached())
     });
     match content {
-        Ok(content) if content == (ContentId { digest: file.digest, len: file.len }) => Ok(()),
+        Ok((id, content)) if id == (ContentId { digest: file.digest, len: file.len }) => {
+            Ok(content)
+        }
         Ok(_) => Err(damaged("the content does not match the digest in the file name")),
         Err(error) => Err(error),
     }

@@ -46,7 +46,7 @@ pub(crate) fn read_intact_chunk<D: Disk>(disk: &D, request: ChunkRequest) -> Opt
     };
     let read = |len| read_checked_part(&file, request.offset, len).ok();
     let bytes = read(CHUNK_BYTES_MAX).or_else(|| read(CHECKED_BYTES))?;
-    Some(Chunk { request: Some(request), len: file.len().ok()?, bytes: bytes.into() })
+    Some(Chunk { request: Some(request), len: file.len().ok()?, bytes })
 }
 
 /// A readable manifest, whose data files may be corrupt or missing.
