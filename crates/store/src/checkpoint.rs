@@ -110,7 +110,7 @@ struct Versions {
     all: Vec<KeyPointer>,
     /// The versions before these, as far as they have any.
     superseded: Vec<Address>,
-    /// Those that have a lease.
+    /// The versions that have a lease.
     leased: Vec<(LeaseId, Address)>,
     /// Bytes of their keys and values.
     bytes: u64,
@@ -325,11 +325,13 @@ impl Restore {
     /// Adds decoded blocks.
     ///
     /// # Errors
-    /// [`Malformed`]. No store can be made then.
+    /// [`Malformed`]. The store then lacks the keys of all these blocks.
     pub fn add(&mut self, decoded: DecodedBlocks) -> Result<(), Malformed> {
+        if !decoded.blocks.into_iter().all(|(number, block)| self.history.add(number, block)) {
+            return Err(Malformed);
+        }
         self.versions.append(decoded.versions);
-        let fit = decoded.blocks.into_iter().all(|(number, block)| self.history.add(number, block));
-        if fit { Ok(()) } else { Err(Malformed) }
+        Ok(())
     }
 
     /// Returns the store, once it has all blocks.

@@ -138,7 +138,7 @@ mod tests {
     fn chunks_are_taken_no_faster_than_their_rate() {
         let ((_sender, queue), is_stopping) = (channel(), AtomicBool::new(false));
         let (began, mut pacer) = (Instant::now(), Pacer::new(&queue, &is_stopping));
-        (0..5).for_each(|_| pacer.admit_chunk(8 << 20));
+        (0..5).for_each(|_| pacer.admit_chunk(RECEIVED_BYTES_PER_SECOND as usize / 32));
         assert!(began.elapsed() >= Duration::from_millis(125));
     }
 
