@@ -3,17 +3,13 @@
 use crate::level::prefix_end;
 use crate::list::existing;
 use crate::page::{Error, IsWanted, Page, key_value};
+use crate::pattern::Pattern;
 use bytes::Bytes;
 use proto::keys::{FindRequest, FindResponse, Match};
-use regex::bytes::{Regex, RegexBuilder};
 use std::ops::ControlFlow::{Break, Continue};
 use std::ops::Range;
 use store::{VersionRef, View};
 
-/// Maximum length of a pattern, in bytes.
-const PATTERN_BYTES_MAX: usize = 4096;
-/// Maximum memory of a compiled pattern, in bytes. It bounds the work for each searched byte.
-const COMPILED_BYTES_MAX: usize = 1 << 20;
 /// Maximum length of an excerpt, in bytes.
 const EXCERPT_BYTES_MAX: usize = 160;
 /// Bytes before a match with which an excerpt begins.
@@ -28,50 +24,36 @@ pub fn find(
     request: &FindRequest,
     is_wanted: IsWanted<'_>,
 ) -> Result<FindResponse, Error> {
-    let (pattern, past) = (compile(request)?, view.end_of(request.revision)?);
+    let (mut pattern, past) = (Pattern::new(request)?, view.end_of(request.revision)?);
     let (from, end) = ((&request.start).max(&request.prefix), prefix_end(&request.prefix));
     let (mut page, mut response) = (Page::new(request.limit, is_wanted), FindResponse::default());
+    let mut refusal = None;
     view.scan_newest((from, end.as_deref()), past.is_some(), &mut |newest| {
         if page.is_full(response.matches.len()) {
             response.next = Bytes::copy_from_slice(newest.key());
             return Break(());
         }
-        response.scanned += 1;
         let version = existing(newest, past).filter(|it| !request.only_leased || it.lease() != 0);
         let text = version.map(|it| if request.in_values { it.value() } else { it.key().into() });
         page.examine(text.as_ref().map_or(0, |text| text.len()));
-        if let Some((version, text)) = version.zip(text)
-            && let Some(found) = pattern.find(&text)
-        {
-            let found = to_match(&version, request.in_values.then_some(&text), found.range());
-            page.add_bytes(version.key().len() + found.excerpt.len());
-            response.matches.push(found);
+        match version.zip(text).map(|(version, text)| (pattern.find(&text), version, text)) {
+            Some((Ok(Some(found)), version, text)) => {
+                let found = to_match(&version, request.in_values.then_some(&text), found);
+                page.add_bytes(version.key().len() + found.excerpt.len());
+                response.matches.push(found);
+            }
+            // The next page begins with this key, and with all the memory for states.
+            Some((Err(error), ..)) => {
+                response.next = Bytes::copy_from_slice(newest.key());
+                refusal = (response.scanned == 0).then_some(error);
+                return Break(());
+            }
+            _ => {}
         }
+        response.scanned += 1;
         Continue(())
     });
-    page.finish(response)
-}
-
-fn compile(request: &FindRequest) -> Result<Regex, Error> {
-    let invalid = |why: &str| Error::Invalid(format!("the pattern cannot be used: {why}"));
-    if request.pattern.len() > PATTERN_BYTES_MAX {
-        return Err(invalid(&format!("it is longer than {PATTERN_BYTES_MAX} bytes")));
-    }
-    let (text, is_unicode) = match (str::from_utf8(&request.pattern), request.is_regex) {
-        (Ok(text), true) => (text.to_owned(), !text.is_ascii()),
-        (Ok(text), false) => (regex::escape(text), !text.is_ascii()),
-        (Err(_), true) => return Err(invalid(r"it is not UTF-8; write such bytes as \xFF")),
-        (Err(_), false) => {
-            (request.pattern.iter().map(|it| format!(r"\x{it:02x}")).collect(), false)
-        }
-    };
-    let mut builder = RegexBuilder::new(&text);
-    builder.unicode(is_unicode).case_insensitive(request.ignores_case);
-    builder.size_limit(COMPILED_BYTES_MAX).build().map_err(|error| {
-        // The earlier lines of a syntax error repeat the pattern.
-        let why = error.to_string();
-        invalid(why.lines().last().unwrap_or_default().trim_start_matches("error: "))
-    })
+    refusal.map_or_else(|| page.finish(response), Err)
 }
 
 /// Describes a match in a value, or else in the key.

@@ -10,6 +10,7 @@ mod history;
 mod level;
 mod list;
 mod page;
+mod pattern;
 #[cfg(test)]
 mod tests;
 mod usage;

@@ -203,11 +203,27 @@ fn patterns_match_text_or_are_refused_with_their_reason() {
     assert_eq!(of(r"\d+", false, false), Ok(None));
     assert_eq!(of("port", false, false), Ok(None));
     assert_eq!(of("(GRÖ", false, true), Ok(Some("(Grö".into())));
-    for (pattern, why) in [("(a", "unclosed group"), ("(a{999}){999}", "size limit")] {
+    for (pattern, why) in
+        [("(a", "unclosed group"), ("(a{999}){999}", "exceeded limit"), (r"ö\b", "ASCII word")]
+    {
         assert!(matches!(of(pattern, true, false), Err(Error::Invalid(it)) if it.contains(why)));
     }
     assert!(matches!(of(&"a".repeat(4097), false, false), Err(Error::Invalid(_))));
     assert_eq!(of(&"ö".repeat(2048), false, true), Ok(None));
+}
+
+#[test]
+fn search_that_needs_too_many_states_ends_its_page_and_is_refused_in_the_next() {
+    let (mut store, mut random) = (Store::new(), SplitMix64::new(1));
+    let value: Bytes = (0..20_000).map(|_| b'a' + random.below(2) as u8).collect();
+    put(&mut store, &"1".into(), &"ab".into());
+    put(&mut store, &"2".into(), &value);
+    let pattern = "[ab]*a[ab]{900}[^ab]".into();
+    let request = FindRequest { pattern, is_regex: true, in_values: true, ..Default::default() };
+    let first = find(&store.view(), &request, WANTED).unwrap();
+    assert_eq!((first.scanned, &first.next[..]), (1, &b"2"[..]));
+    let second = find(&store.view(), &FindRequest { start: first.next, ..request }, WANTED);
+    assert!(matches!(second, Err(Error::Invalid(it)) if it.contains("takes too long")));
 }
 
 #[test]
