@@ -20,7 +20,8 @@ type Sums = [u64; 3];
 pub(super) async fn du(out: &Output<'_>, Du { level, limit }: Du) -> Result<(), Failure> {
     let client = out.session.client()?;
     let prefix = bytes(level.prefix.unwrap_or_default());
-    let keys = client.get(Get::prefix(prefix.clone()).count_only()).await?.count as u64;
+    let count = client.get(Get::prefix(prefix.clone()).count_only());
+    let keys = count.await.map_err(explained)?.count as u64;
     // Each page also lists its first and its last entry, whatever their sizes.
     let (separator, page_limit) = (bytes(level.separator), limit + 2);
     let mut request = UsageRequest { prefix, separator, limit: page_limit, ..Default::default() };
