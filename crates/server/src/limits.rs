@@ -483,6 +483,8 @@ pub const TOP_WINDOWS_MAX: usize = 8;
 /// Size of a checkpoint from which it is loaded into huge pages. Each thread may leave a few of
 /// them partly used, which would be much of a small member's memory.
 pub const HUGE_PAGES_BYTES_MIN: u64 = 128 << 20;
+/// Memory limit that has space for those partly used pages beside the largest store.
+pub const HUGE_PAGES_LIMIT_MIN: u64 = 1 << 30;
 /// Number of file descriptors for which the kernel's table is sized at the start. It takes 8 bytes
 /// for each.
 pub const DESCRIPTOR_TABLE_LEN: u64 = 16_384;

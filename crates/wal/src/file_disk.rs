@@ -15,6 +15,7 @@ use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{self, Read};
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
@@ -55,6 +56,8 @@ struct Directory {
     calls: Calls,
     /// Held by the thread that frees a removed file: one at a time does.
     freeing: Mutex<()>,
+    /// Maximum number of threads that run jobs.
+    job_threads_max: AtomicUsize,
 }
 
 /// The system calls that the files of a directory use.
@@ -108,6 +111,11 @@ impl FileDisk {
         &self.directory.path
     }
 
+    /// Lowers the number of threads that run jobs, for all clones of this disk.
+    pub fn limit_job_threads(&self, threads: usize) {
+        self.directory.job_threads_max.fetch_min(threads, Ordering::Relaxed);
+    }
+
     fn new(
         path: PathBuf,
         read_only: bool,
@@ -118,7 +126,8 @@ impl FileDisk {
             return Err(io::Error::from(io::ErrorKind::NotADirectory));
         }
         let calls = calls(&path, read_only);
-        let directory = Directory { path, handle, read_only, calls, freeing: Mutex::new(()) };
+        let (freeing, job_threads_max) = (Mutex::new(()), AtomicUsize::new(JOB_THREADS_MAX));
+        let directory = Directory { path, handle, read_only, calls, freeing, job_threads_max };
         Ok(FileDisk { directory: Arc::new(directory) })
     }
 
@@ -253,7 +262,8 @@ impl Disk for FileDisk {
     fn run_jobs(&self, jobs: Vec<Job<'_>>) {
         // Twice the cores, because about half of the threads wait for the disk.
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        let threads = jobs.len().min(2 * cores).min(JOB_THREADS_MAX);
+        let threads_max = self.directory.job_threads_max.load(Ordering::Relaxed);
+        let threads = jobs.len().min(2 * cores).min(threads_max);
         let jobs = Mutex::new(jobs.into_iter());
         let next = || jobs.lock().ok()?.next();
         let work = || std::iter::from_fn(next).for_each(|job| job());
@@ -465,6 +475,20 @@ mod tests {
         let mut unwritten = [1; BLOCK];
         file.read_at(&mut unwritten, 3 * BLOCK as u64).unwrap();
         assert_eq!(unwritten, [0; BLOCK]);
+    }
+
+    #[test]
+    fn jobs_stay_in_the_calling_thread_when_one_is_the_limit() {
+        let directory = tempfile::tempdir().unwrap();
+        let disk = FileDisk::open(directory.path()).unwrap();
+        disk.clone().limit_job_threads(1);
+        let threads = Mutex::new(Vec::new());
+        let job = || {
+            disk.sync_directory().unwrap();
+            threads.lock().unwrap().push(std::thread::current().id());
+        };
+        disk.run_jobs((0..500).map(|_| Box::new(job) as Job<'_>).collect());
+        assert_eq!(*threads.lock().unwrap(), [std::thread::current().id(); 500]);
     }
 
     #[test]

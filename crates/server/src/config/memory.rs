@@ -12,6 +12,8 @@ use crate::limits::{
 
 /// Memory of the limit for each concurrent range that is held as a whole.
 const BYTES_PER_UNPAGED_STREAM: u64 = 512 << 20;
+/// Memory of the limit for each further thread that loads a checkpoint, and so holds a whole file.
+const BYTES_PER_LOAD_THREAD: u64 = 512 << 20;
 
 /// A member's memory limit, and the share of each use. Sizes are in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,6 +75,11 @@ impl MemoryBudgets {
     /// Returns the number of concurrent calls that a connection may have.
     pub fn streams_max(&self) -> u32 {
         self.lasting_calls as u32 + SHORT_CALLS_MIN
+    }
+
+    /// Returns the number of threads that may load a checkpoint.
+    pub fn load_threads(&self) -> usize {
+        1 + (self.limit / BYTES_PER_LOAD_THREAD) as usize
     }
 
     /// Returns the message for a store that exceeds [`MemoryBudgets::store_max`].

@@ -3,15 +3,15 @@
 //! A fault that clears a huge page takes as long as hundreds of small ones, which doubles the p99 of
 //! puts. While no client waits, only the total time counts, and that is much lower.
 
-use crate::limits::HUGE_PAGES_BYTES_MIN;
+use crate::limits::{HUGE_PAGES_BYTES_MIN, HUGE_PAGES_LIMIT_MIN};
 
 /// Allows huge pages until it is dropped. Those that were mapped meanwhile stay.
 pub struct HugePages(());
 
 impl HugePages {
-    /// Allows huge pages, if they pay for a store of this size.
-    pub fn for_loading(store_bytes: u64) -> Option<HugePages> {
-        (store_bytes >= HUGE_PAGES_BYTES_MIN).then(|| {
+    /// Allows huge pages, if they pay for a store of this size and fit the memory limit.
+    pub fn for_loading(store_bytes: u64, limit: u64) -> Option<HugePages> {
+        (store_bytes >= HUGE_PAGES_BYTES_MIN && limit >= HUGE_PAGES_LIMIT_MIN).then(|| {
             allow_huge_pages(true);
             HugePages(())
         })

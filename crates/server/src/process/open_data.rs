@@ -31,7 +31,9 @@ pub(super) fn open_data(
     let disk = lock.take()?;
     let (files, identity) = (disk.disk().clone(), config.cluster.identity());
     let draw = random_u64()?;
-    let _huge_pages = HugePages::for_loading(check_memory(config, &files).map_err(at)?);
+    let store_bytes = check_memory(config, &files).map_err(at)?;
+    let _huge_pages = HugePages::for_loading(store_bytes, config.memory.limit);
+    files.limit_job_threads(config.memory.load_threads());
     let options =
         wal::Options { reserve_bytes: config.space.reserve_bytes, ..wal::Options::default() };
     let start = || {

@@ -108,8 +108,8 @@ fn run<D: Disk>(
         }
         let (began, is_received) = (Instant::now(), matches!(work, CheckpointWork::Take(_)));
         // The last chunk begins the loading.
-        let huge_pages =
-            HugePages::for_loading(if is_received { files.arriving_bytes() } else { 0 });
+        let arriving_bytes = if is_received { files.arriving_bytes() } else { 0 };
+        let huge_pages = HugePages::for_loading(arriving_bytes, memory.limit);
         let done = files.carry_out(work, &mut |bytes| pacer.step(bytes));
         drop(huge_pages);
         if is_stopping.load(Ordering::Relaxed) {
