@@ -82,6 +82,9 @@ fn log_level_changes_while_running_and_a_long_read_is_logged_as_apply() {
     block_on(async {
         let flags = ["--log-level=error", "--warning-apply-duration=1ns"];
         let cluster = Cluster::start(Kind::RaftKv, 1, &flags).await;
+        let mut head = Http::new(&cluster.members[0].endpoint());
+        head.send("HEAD /metrics", "");
+        assert_eq!(head.status(), 200);
         assert_prints(&client(&cluster, "log-level").await, true, &[", error\n"]);
         assert_prints(&client(&cluster, "log-level loud").await, false, &["possible values"]);
         assert_prints(&client(&cluster, "log-level warn --cluster").await, true, &[", warn\n"]);

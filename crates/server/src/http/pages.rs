@@ -121,7 +121,8 @@ pub async fn answer<B>(service: &Arc<ApiService>, request: &Request<B>) -> Respo
     if !known {
         return response(StatusCode::NOT_FOUND, TEXT, "404 page not found\n".to_owned());
     }
-    if request.method() != Method::GET {
+    let is_head_of_metrics = request.method() == Method::HEAD && path == "/metrics";
+    if request.method() != Method::GET && !is_head_of_metrics {
         let mut refused =
             response(StatusCode::METHOD_NOT_ALLOWED, TEXT, "Method Not Allowed\n".to_owned());
         refused.headers_mut().insert(header::ALLOW, HeaderValue::from_static("GET"));
