@@ -181,6 +181,15 @@ pub fn read_checked_once<'a>(
     Ok((table.check_all(&blocks[..len])?, &blocks[..len]))
 }
 
+/// Checks all the bytes of a checked file, its table included. Returns its name.
+///
+/// # Errors
+/// [`io::ErrorKind::InvalidData`] with the offset of what is corrupt.
+pub fn check_file_bytes(bytes: &[u8]) -> io::Result<ContentId> {
+    let table = Table::of_end(bytes.len(), |len| Ok(bytes[bytes.len() - len..].to_vec()))?;
+    table.check_all(&bytes[..table.id.len as usize])
+}
+
 /// Writes a part that [`read_checked_part`] has read elsewhere, durably.
 ///
 /// # Errors
@@ -241,14 +250,24 @@ struct Table {
 impl Table {
     fn read(file: &impl DiskFile) -> io::Result<Table> {
         let len = usize::try_from(file.len()?).map_err(|_| damaged(0, "the file is too long"))?;
+        Table::of_end(len, |end_len| {
+            let mut end = vec![0; end_len];
+            file.read_at(&mut end, (len - end_len) as u64).map(|()| end)
+        })
+    }
+
+    /// Returns the table of a file of `len` bytes, of which `read_end` returns the last so many.
+    fn of_end(
+        len: usize,
+        read_end: impl FnOnce(usize) -> io::Result<Vec<u8>>,
+    ) -> io::Result<Table> {
         if len < BLOCK || !len.is_multiple_of(BLOCK) {
             return Err(damaged(len, "the file is truncated"));
         }
         let table_len =
             |content: usize| (4 * content.div_ceil(CHUNK) + TRAILER).next_multiple_of(BLOCK);
-        let mut end = vec![0; table_len(len)];
+        let mut end = read_end(table_len(len))?;
         let trailer = end.len() - TRAILER;
-        file.read_at(&mut end, (len - table_len(len)) as u64)?;
         let [magic, version, content, digest] = [0, 8, 16, 24].map(|at| word64(&end, trailer + at));
         let content = content.min(len as u64) as usize;
         let fits = content.next_multiple_of(BLOCK) + table_len(content) == len;
@@ -364,14 +383,16 @@ mod tests {
             file.write_at(&damaged, sector as u64).unwrap();
             let error = read().expect_err("a bit is flipped");
             assert_eq!(error.kind(), io::ErrorKind::InvalidData, "{at}");
+            let bytes = [&whole[..sector], &damaged, &whole[sector + SECTOR..]].concat();
+            assert!(check_file_bytes(&bytes).is_err_and(|error| is_damage(&error)), "{at}");
             assert!(part(at / CHUNK * CHUNK).is_err_and(|error| is_damage(&error)), "{at}");
             file.write_at(&whole[sector..sector + SECTOR], sector as u64).unwrap();
         }
-        assert!(read().is_ok());
+        assert_eq!(check_file_bytes(&whole).unwrap(), read().unwrap());
         for len in [0, SECTOR, BLOCK, len - BLOCK, len - SECTOR] {
             let shorter = disk.create("file").unwrap();
             shorter.write_at(&whole[..len], 0).unwrap();
-            assert!(read().is_err(), "{len}");
+            assert!(read().is_err() && check_file_bytes(&whole[..len]).is_err(), "{len}");
         }
     }
 }

@@ -70,8 +70,8 @@ use std::fmt;
 use bytes::Bytes;
 
 pub use crate::checked_file::{
-    CheckedWriter, ContentId, read_checked_file, read_checked_once, read_checked_part,
-    read_content_id, write_checked_part,
+    CheckedWriter, ContentId, check_file_bytes, read_checked_file, read_checked_once,
+    read_checked_part, read_content_id, write_checked_part,
 };
 pub use crate::disk::{Disk, DiskFile, Job};
 pub use crate::entry_index::Reader;

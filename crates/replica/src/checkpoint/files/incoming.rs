@@ -17,7 +17,8 @@ use std::collections::BTreeSet;
 use std::io;
 use store::View;
 use wal::{
-    ContentId, Disk, DiskFile, is_damage, read_checked_once, read_checked_part, write_checked_part,
+    ContentId, Disk, DiskFile, check_file_bytes, is_damage, read_checked_once, read_checked_part,
+    write_checked_part,
 };
 use wire::checkpoint::{DataFile, Manifest};
 
@@ -43,6 +44,8 @@ pub(super) struct Incoming {
     file: Option<u64>,
     /// Bytes of the file that have arrived.
     arrived: u64,
+    /// Those bytes, if it is a data file. Checking them here saves reading each file back twice.
+    bytes: Vec<u8>,
     /// Bytes of the data files that are not here yet.
     missing: u64,
     /// The missing data files that follow the arriving one, as far as they may be requested ahead.
@@ -90,9 +93,18 @@ impl<D: Disk> CheckpointFiles<D> {
     /// whole files are of use.
     pub(super) fn receive(&mut self, checkpoint: Index, own: View) -> CheckpointEvent {
         let (manifest, file, damaged) = (None, None, BTreeSet::new());
-        let (arrived, missing, following) = Default::default();
-        let incoming =
-            Incoming { checkpoint, manifest, file, arrived, missing, following, damaged, own };
+        let (arrived, bytes, missing, following) = Default::default();
+        let incoming = Incoming {
+            checkpoint,
+            manifest,
+            file,
+            arrived,
+            bytes,
+            missing,
+            following,
+            damaged,
+            own,
+        };
         self.incoming.insert(incoming).wants(false)
     }
 
@@ -129,6 +141,10 @@ impl<D: Disk> CheckpointFiles<D> {
         let file = if offset == 0 { self.disk.create(ARRIVING) } else { self.disk.open(ARRIVING) }?;
         // One sync of a whole file would hold up the logs that are on this disk.
         write_checked_part(&file, &chunk.bytes, offset)?;
+        if incoming.file.is_some() {
+            incoming.bytes.truncate(offset as usize);
+            incoming.bytes.extend_from_slice(&chunk.bytes);
+        }
         incoming.arrived += len as u64;
         if incoming.arrived < chunk.len {
             return Ok(incoming.wants(false));
@@ -145,16 +161,16 @@ impl<D: Disk> CheckpointFiles<D> {
     /// Takes a file that has arrived.
     fn take_file(&mut self, file: &D::File, pace: Pace<'_>) -> io::Result<CheckpointEvent> {
         let Some(incoming) = &mut self.incoming else { return Ok(CheckpointEvent::GivenUp) };
-        let mut buffer = Vec::new();
-        let (id, content) = read_checked_once(file, &mut buffer)?;
         file.forget_cached();
         match incoming.file {
-            Some(digest) if id.digest == digest => {
+            Some(digest) if check_file_bytes(&incoming.bytes)?.digest == digest => {
                 self.disk.rename(ARRIVING, &data_name(digest))?;
                 incoming.damaged.remove(&digest);
             }
             Some(_) => return Err(damaged("the received file has the wrong digest")),
             None => {
+                let mut buffer = Vec::new();
+                let (_, content) = read_checked_once(file, &mut buffer)?;
                 let manifest = manifest::decode_own(content, self.cluster)?;
                 if manifest::position(&manifest).index != incoming.checkpoint {
                     return Err(damaged("the received manifest is for another checkpoint"));
@@ -189,6 +205,7 @@ impl<D: Disk> CheckpointFiles<D> {
         }
         let Some(manifest) = incoming.manifest.clone() else { return Ok(CheckpointEvent::GivenUp) };
         let own = incoming.own.clone();
+        incoming.bytes = Vec::new();
         // Durable before its state is made, beside the one in use: a member that has not enough memory for both
         // starts again from this one.
         let manifest = Manifest { is_received: true, ..manifest };
