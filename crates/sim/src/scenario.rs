@@ -128,7 +128,11 @@ impl Scenario {
         let limits = CostLimits { slice_keys: 1, leases_max: 5, ..CostLimits::default() };
         let tight = CostLimits { keys_max, bytes_max, ..limits };
         let cost_limits = if rng.one_in(3) { tight } else { CostLimits::default() };
-        let members = MemberSettings { admitted_bytes_max, cost_limits, ..members };
+        let mut members = MemberSettings { admitted_bytes_max, cost_limits, ..members };
+        // A burst must fit in a request's time, or a correct cluster fails the checks of liveness.
+        if load.clients > 16 && members.replicates_singly(load.value_bytes_max as usize) {
+            members.request_ticks_max = 8 * members.election_ticks;
+        }
         let delay = election / rng.pick(&[2000, 500, 100]);
         let write = election / rng.pick(&[2000, 500, 100]);
         let mut rates = [0; Fault::ALL.len()];
@@ -206,6 +210,12 @@ impl MemberSettings {
             cost_limits: CostLimits::default(),
             checks_handshakes: rng.one_in(2),
         }
+    }
+
+    /// Returns whether a peer needs a round trip, or a read of the leader's disk, for each entry of
+    /// this size.
+    fn replicates_singly(&self, bytes: usize) -> bool {
+        self.inflight_bytes_max < bytes || self.append_bytes_max.max(self.tail_bytes_max) < bytes
     }
 
     /// Returns the shortest election timeout of a follower.
