@@ -137,7 +137,8 @@ impl Tail {
 
     pub(crate) fn push(&mut self, at: Address, new: &NewRecord<'_>) {
         let start = self.bytes.len();
-        if new.value.len() > BYTES_MAX {
+        // Otherwise the buffer would double, and its block would keep the unused half.
+        if start + new.key.len() + new.value.len() > BYTES_MAX {
             self.bytes.reserve_exact(new.len_max());
         }
         new.write(at, &mut self.bytes);
@@ -180,7 +181,7 @@ impl Tail {
         let is_intact = self.is_intact();
         // What the tail has is given away if a copy would take no less: an allocator rounds up by as
         // much, and one record may be large.
-        let bytes = match self.bytes.len() > BYTES_MAX / 8 * 7 {
+        let bytes = match self.bytes.len() > self.bytes.capacity() / 8 * 7 {
             true => std::mem::replace(&mut self.bytes, Vec::with_capacity(BYTES_MAX)).into(),
             false => Bytes::copy_from_slice(&self.bytes),
         };
@@ -197,6 +198,7 @@ impl Tail {
             head.checksum = Checksum::of(&head, digest);
         }
         self.bytes.clear();
+        self.bytes.shrink_to(BYTES_MAX);
         self.ends.clear();
         (self.largest, self.reachable, self.parity) = (0, 0, Parity::default());
         Block::new(head, &ends)

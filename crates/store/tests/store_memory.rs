@@ -2,12 +2,16 @@
 #![allow(clippy::unwrap_used)] // helpers of tests are tests
 
 use std::alloc::System;
+use std::sync::Mutex;
 
 use stats_alloc::{Region, StatsAlloc};
 use store::{Command, Compact, Put, Store};
 
 #[global_allocator]
 static ALLOCATOR: StatsAlloc<System> = StatsAlloc::new(System);
+
+/// The allocator counts for the whole process, so one test runs at a time.
+static ALONE: Mutex<()> = Mutex::new(());
 
 const KEYS: u64 = 20_000;
 
@@ -23,6 +27,7 @@ fn scattered(n: u64) -> u64 {
 
 #[test]
 fn a_store_knows_about_how_much_memory_it_takes() {
+    let _alone = ALONE.lock();
     // What is left in blocks that lost most of their records costs most besides.
     for value_bytes in [0, 100, 3000] {
         for (what, versions, is_compacted) in
@@ -48,5 +53,21 @@ fn a_store_knows_about_how_much_memory_it_takes() {
                 );
             }
         }
+    }
+}
+
+#[test]
+fn values_that_overflow_a_block_take_little_more_than_their_size() {
+    let _alone = ALONE.lock();
+    for sizes in [&[16_384][..], &[16_375], &[3000, 3000, 11_000], &[100, 40_000]] {
+        let region = Region::new(&ALLOCATOR);
+        let (mut store, mut payload) = (Store::new(), 0);
+        for (n, &value_bytes) in (0..2000).zip(sizes.iter().cycle()) {
+            put(&mut store, n, value_bytes);
+            payload += value_bytes;
+        }
+        let change = region.change();
+        let held = change.bytes_allocated - change.bytes_deallocated;
+        assert!(held < payload / 10 * 11, "values of {sizes:?} bytes: {held} for {payload}");
     }
 }
