@@ -31,9 +31,7 @@ pub(super) fn open_data(
     let disk = lock.take()?;
     let (files, identity) = (disk.disk().clone(), config.cluster.identity());
     let draw = random_u64()?;
-    let store_bytes = check_memory(config, &files).map_err(at)?;
-    let _huge_pages = HugePages::for_loading(store_bytes, config.memory.limit);
-    files.limit_job_threads(config.memory.load_threads());
+    let _huge_pages = prepare_memory(config, &files).map_err(at)?;
     let options =
         wal::Options { reserve_bytes: config.space.reserve_bytes, ..wal::Options::default() };
     let start = || {
@@ -92,13 +90,14 @@ fn log_progress() -> impl FnMut(usize, usize) {
     }
 }
 
-/// Refuses a checkpoint that does not fit into memory, before it is loaded. Returns its bytes.
-fn check_memory(config: &Config, files: &FileDisk) -> io::Result<u64> {
+/// Refuses a checkpoint that does not fit into memory, and fits its loading to the memory limit.
+fn prepare_memory(config: &Config, files: &FileDisk) -> io::Result<Option<HugePages>> {
     let store_bytes = replica::memory_of_newest(files, config.cluster.identity().cluster)?;
     if store_bytes > config.memory.store_max {
         return Err(io::Error::other(config.memory.too_large(store_bytes)));
     }
-    Ok(store_bytes)
+    files.limit_job_threads(config.memory.load_threads());
+    Ok(HugePages::for_loading(store_bytes, config.memory.limit))
 }
 
 /// Writes the member list, with the space of the reserve if the disk is full.

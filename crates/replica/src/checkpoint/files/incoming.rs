@@ -44,7 +44,7 @@ pub(super) struct Incoming {
     file: Option<u64>,
     /// Bytes of the file that have arrived.
     arrived: u64,
-    /// Those bytes, if it is a data file. Checking them here saves reading each file back twice.
+    /// The content that has arrived of a data file. It is checked here, which saves a read.
     bytes: Vec<u8>,
     /// Bytes of the data files that are not here yet.
     missing: u64,
