@@ -147,15 +147,15 @@ impl Leader {
         Transition::Stay
     }
 
-    /// Returns the voter with the highest `matched`, preferring peers that are alive.
+    /// Returns the voter with the highest `matched`, preferring peers that are alive. Among equals
+    /// it avoids one that is being probed, as a peer is after its connection breaks.
     fn most_caught_up(&self, core: &Core) -> Option<NodeId> {
         let voters = self.progress.iter().filter(|(id, _)| core.membership().is_incoming(**id));
         // Right after a check for a quorum nobody has answered the next heartbeat yet.
         let is_early = self.quorum_elapsed <= core.config.heartbeat_ticks;
         let is_alive = |progress: &Progress| progress.active || is_early && progress.was_active;
-        voters
-            .max_by_key(|(_, progress)| (is_alive(progress), progress.matched()))
-            .map(|(id, _)| *id)
+        let rank = |peer: &Progress| (is_alive(peer), peer.matched(), !peer.is_probing());
+        voters.max_by_key(|(_, progress)| rank(progress)).map(|(id, _)| *id)
     }
 
     pub(crate) fn propose(
