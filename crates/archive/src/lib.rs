@@ -22,7 +22,7 @@ mod verify;
 
 pub use catalog::{Bound, Catalog, Gap, Range};
 pub use history::{Archive, History};
-pub use location::Location;
+pub use location::{Location, is_panic_contained};
 pub use restore::{Loaded, Point, Progress};
 pub use upload::{Head, Leader, Schedule, UploadStatus, Uploader};
 

@@ -1,7 +1,18 @@
 //! The URL of an archive, and the object store behind it.
 
+#[cfg(feature = "s3")]
+mod bucket;
+#[cfg(feature = "s3")]
+mod panics;
+#[cfg(feature = "s3")]
+mod responses;
+#[cfg(feature = "s3")]
+mod settings;
+
 use object_store::ObjectStore;
 use object_store::local::LocalFileSystem;
+use std::cell::Cell;
+use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fmt, io};
@@ -9,8 +20,10 @@ use url::Url;
 
 const FORMS: &str = "expected file:///absolute/path or s3://bucket/prefix";
 
-/// The parameters that an S3 URL may have. Keys are not among them, because URLs are logged.
-const S3_PARAMETERS: [&str; 2] = ["endpoint", "region"];
+thread_local! {
+    /// Whether this thread is running the S3 client.
+    static IS_IN_CLIENT: Cell<bool> = const { Cell::new(false) };
+}
 
 /// The place of an archive.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,10 +34,10 @@ pub struct Location {
 }
 
 impl Location {
-    /// Reads a URL. Contacts nothing.
+    /// Reads a URL, and for a bucket also checks the `AWS_*` variables. Contacts nothing.
     ///
     /// # Errors
-    /// What is wrong with it. The text does not repeat the URL, which may hold a secret.
+    /// The first invalid setting. The text does not repeat its value, which may hold a secret.
     pub fn parse(text: &str) -> Result<Location, String> {
         let url = Url::parse(text).map_err(|_| FORMS)?;
         if !url.username().is_empty() || url.password().is_some() {
@@ -68,63 +81,67 @@ impl fmt::Display for Location {
     }
 }
 
+/// Returns whether a panic on this thread is one of the S3 client, and so only fails a request. A
+/// panic hook must then return instead of aborting.
+pub fn is_panic_contained() -> bool {
+    IS_IN_CLIENT.get()
+}
+
+/// Returns whether a request was throttled, met a server error, timed out or lost its connection.
+/// False for a failure to connect: see [`is_unreachable`].
+#[allow(dead_code, reason = "for the retries of restore and verify")]
+pub(crate) fn is_transient(error: &object_store::Error) -> bool {
+    let is_transient = |cause: &(dyn Error + 'static)| {
+        #[cfg(feature = "s3")]
+        if let Some(error) = cause.downcast_ref::<object_store::client::HttpError>() {
+            // A body that breaks off can be reported as one that cannot be decoded.
+            return error.kind() != object_store::client::HttpErrorKind::Decode
+                || causes(error).any(|cause| cause.is::<io::Error>());
+        }
+        // The error type that holds the status is private.
+        let text = cause.to_string();
+        let status = text.strip_prefix("Server returned non-2xx status code: ").unwrap_or_default();
+        ["408", "429", "5"].iter().any(|start| status.starts_with(start))
+            || cause.downcast_ref().map(io::Error::kind) == Some(io::ErrorKind::TimedOut)
+    };
+    !is_unreachable(error) && causes(error).any(is_transient)
+}
+
+/// Returns whether no connection was made, because the name lookup, TCP or TLS failed or timed out.
+pub(crate) fn is_unreachable(error: &object_store::Error) -> bool {
+    // This is hyper's text. `HttpErrorKind` has one kind for timeouts before and after connecting.
+    causes(error).any(|cause| cause.to_string() == "client error (Connect)")
+}
+
+fn causes<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
+    std::iter::successors(Some(error), |&error| error.source())
+}
+
+#[cfg(feature = "s3")]
+fn failure(why: String) -> object_store::Error {
+    object_store::Error::Generic { store: "S3", source: why.into() }
+}
+
+#[cfg(feature = "s3")]
 fn check_s3(url: &Url) -> Result<(), String> {
-    if !cfg!(feature = "s3") {
-        return Err("this binary was built without the feature `s3`".to_owned());
-    }
     if url.port().is_some() {
         return Err("a bucket has no port; write s3://bucket?endpoint=https://host:port".to_owned());
     }
     object_store::path::Path::from_url_path(url.path())
         .map_err(|_| "the prefix has an empty segment, or a control character")?;
-    for (name, value) in url.query_pairs() {
-        if !S3_PARAMETERS.contains(&&*name) {
-            return Err(
-                "the only parameters are `endpoint` and `region`; everything else is read \
-                        from AWS_* variables"
-                    .to_owned(),
-            );
-        }
-        let is_endpoint = |url: Url| {
-            matches!(url.scheme(), "http" | "https")
-                && url.username().is_empty()
-                && url.password().is_none()
-        };
-        if name == "endpoint" && !Url::parse(&value).is_ok_and(is_endpoint) {
-            return Err("the endpoint must look like https://host:port".to_owned());
-        }
-    }
-    Ok(())
+    settings::Settings::read(url)?.check()
 }
 
 #[cfg(feature = "s3")]
 fn connect_s3(url: &Url) -> io::Result<Arc<dyn ObjectStore>> {
-    use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key};
-    use object_store::{ClientConfigKey, RetryConfig};
-    use std::time::Duration;
-
-    // By default an outage would stay unreported for three minutes.
-    let retry_timeout = Duration::from_secs(10);
-    let mut builder = AmazonS3Builder::from_env()
-        .with_bucket_name(url.host_str().unwrap_or_default())
-        .with_retry(RetryConfig { max_retries: 3, retry_timeout, ..RetryConfig::default() })
-        // Each request has a shorter timeout, which depends on its size.
-        .with_config(Key::Client(ClientConfigKey::Timeout), "1h");
-    for (name, value) in url.query_pairs() {
-        builder = match &*name {
-            // This key takes precedence over every variable that names an endpoint.
-            "endpoint" => builder.with_config(Key::S3Endpoint, value),
-            _ => builder.with_region(value),
-        };
-    }
-    let endpoint =
-        [Key::S3Endpoint, Key::Endpoint].iter().find_map(|key| builder.get_config_value(key));
-    if endpoint.is_some_and(|endpoint| endpoint.starts_with("http://")) {
-        builder = builder.with_allow_http(true);
-    }
     let prefix = object_store::path::Path::from_url_path(url.path()).map_err(io::Error::other)?;
-    let bucket = builder.build().map_err(io::Error::other)?;
+    let bucket = bucket::Bucket::new(settings::Settings::read(url).map_err(io::Error::other)?)?;
     Ok(Arc::new(object_store::prefix::PrefixStore::new(bucket, prefix)))
+}
+
+#[cfg(not(feature = "s3"))]
+fn check_s3(_: &Url) -> Result<(), String> {
+    Err("this binary was built without the feature `s3`".to_owned())
 }
 
 #[cfg(not(feature = "s3"))]

@@ -89,8 +89,21 @@ fn version() -> String {
     format!("{}{commit}", env!("CARGO_PKG_VERSION"))
 }
 
+/// Makes a panic on any thread end the program, so that no command continues without one of its
+/// tasks. A member replaces this hook with one that logs.
+fn abort_on_panic() {
+    let print = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        if !archive::is_panic_contained() {
+            print(panic);
+            std::process::abort();
+        }
+    }));
+}
+
 fn main() -> ExitCode {
     server::allow_huge_pages(false);
+    abort_on_panic();
     let mut words = std::env::args_os();
     let path = PathBuf::from(words.next().unwrap_or_default());
     match path.file_name().and_then(OsStr::to_str) {

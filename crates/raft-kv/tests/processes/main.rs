@@ -7,6 +7,8 @@
 
 mod auth;
 mod backup;
+#[cfg(feature = "s3")]
+mod backup_s3;
 mod backup_stores;
 mod bad_input;
 mod browsing;

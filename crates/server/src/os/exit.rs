@@ -14,9 +14,13 @@ pub const EXIT_FAILURE: u8 = 1;
 pub static IS_STOPPING: AtomicBool = AtomicBool::new(false);
 
 /// Makes a panic end the process, after a log line. A panic means that an invariant of the program is
-/// violated: nothing that this member would do from here on could be trusted.
+/// violated: nothing that this member would do from here on could be trusted. A panic in the S3
+/// client is the exception, and only fails a request of the backup.
 pub fn abort_on_panic() {
     std::panic::set_hook(Box::new(|panic| {
+        if archive::is_panic_contained() {
+            return;
+        }
         let thread = std::thread::current();
         let payload = panic.payload();
         let text = payload.downcast_ref::<String>().map(String::as_str);

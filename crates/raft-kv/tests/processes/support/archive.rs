@@ -36,15 +36,33 @@ impl Archive {
         Archive { url: format!("s3://{path}?endpoint=http://127.0.0.1:{port}"), variables }
     }
 
-    /// Starts a cluster that uploads to this archive. Does not wait for an upload.
-    pub async fn start_cluster(&self, size: usize) -> Cluster {
+    /// Adds or overrides a variable.
+    pub fn with_variable(mut self, name: &str, value: &str) -> Archive {
+        self.variables.push(format!("{name}={value}"));
+        self
+    }
+
+    /// Replaces the keys with a mock of an instance's credentials endpoint on loopback.
+    pub fn with_credentials_from(self, port: u16) -> Archive {
+        let variables = vec![format!("AWS_METADATA_ENDPOINT=http://127.0.0.1:{port}")];
+        Archive { variables, ..self }
+    }
+
+    /// Returns a cluster that will upload to this archive once it is started.
+    pub fn cluster(&self, size: usize) -> Cluster {
         let mut cluster = Cluster::new(Kind::RaftKv, size, &FAST);
         for member in &mut cluster.members {
             member.flags.push(format!("--backup-url={}", self.url));
             member.wrapper = ["env", "-i"].map(str::to_owned).into();
             member.wrapper.extend(self.variables.clone());
-            member.start();
         }
+        cluster
+    }
+
+    /// Starts a cluster that uploads to this archive. Does not wait for an upload.
+    pub async fn start_cluster(&self, size: usize) -> Cluster {
+        let mut cluster = self.cluster(size);
+        cluster.members.iter_mut().for_each(Member::start);
         cluster.wait_until_serving().await;
         cluster
     }

@@ -15,6 +15,7 @@ pub mod pki;
 pub mod ports;
 pub mod program;
 pub mod running;
+pub mod s3;
 pub mod sides;
 pub mod store;
 pub mod terminal;
