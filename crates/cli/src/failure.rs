@@ -4,6 +4,7 @@ use std::process::ExitCode;
 
 use raft_kv_client::Error;
 
+use crate::moment::Moment;
 use crate::stdio::print_error;
 
 /// A message for standard error and an exit code.
@@ -58,6 +59,12 @@ impl Failure {
     /// Adds a line that is printed after the message.
     pub(crate) fn with_hint(mut self, hint: &'static str) -> Failure {
         self.hints.push(hint);
+        self
+    }
+
+    /// Adds a hint if the command has failed to read a revision that looks like a Unix time.
+    pub(crate) fn suggest_time(mut self, at: Moment) -> Failure {
+        self.message.extend(at.unix_time_hint().map(|hint| format!("\n{hint}")));
         self
     }
 

@@ -1,5 +1,7 @@
 //! Finds the revision of a time in a running cluster, and reads at it.
 
+use std::time::UNIX_EPOCH;
+
 use proto::etcdserverpb::RangeResponse;
 use raft_kv_client::{Client, Code, Error, Get};
 
@@ -50,9 +52,39 @@ pub(crate) async fn resolve(client: &Client, moment: Moment) -> Result<Resolved,
 
 /// Returns the revision of a moment, or of the closest earlier time that the cluster has recorded.
 pub(crate) async fn revision(client: &Client, moment: Moment) -> Result<i64, Failure> {
+    if let Moment::Revision(revision) = moment
+        && let Some(hint) = moment.unix_time_hint()
+        && let Ok(now) = client.overview().await
+        && !(now.compact_revision..=now.header.unwrap_or_default().revision).contains(&revision)
+    {
+        print_error(hint);
+    }
     match resolve(client, moment).await? {
         Resolved::Revision(revision) | Resolved::Earlier(revision) => Ok(revision),
         Resolved::Unknown(reason) => Err(Failure::error(reason)),
+    }
+}
+
+/// Says when a revision was written. Bisects the seconds, because the API maps only times to
+/// revisions.
+pub(crate) async fn describe_time(client: &Client, revision: i64) -> String {
+    // The revision did not exist when the second `before` began, but did when `after` began.
+    let (mut before, mut after) = (0, UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() + 1);
+    let mut is_exact = false;
+    while after - before > 1 {
+        let second = before.midpoint(after);
+        match client.revision_at(second).await {
+            Ok(found) if found.revision >= revision => after = second,
+            Ok(found) => (before, is_exact) = (second, !found.is_approximate),
+            Err(error) if error.code() == Code::OutOfRange => (before, is_exact) = (second, false),
+            // The second is in the future of the member's clock.
+            Err(error) if error.code() == Code::InvalidArgument => after = second,
+            Err(_) => return "the cluster cannot name its time".to_owned(),
+        }
+    }
+    match is_exact {
+        true => format!("written at {}", local_time(before)),
+        false => format!("written before {}", local_time(after)),
     }
 }
 

@@ -3,11 +3,15 @@
 //! It reads everything that it will write before it writes anything. So the user confirms exactly
 //! what is written, and a compaction during the writes has no effect on them.
 
+mod members;
 mod plan;
+mod space;
+mod summary;
 mod writer;
 
 use std::ffi::OsString;
 use std::io::{IsTerminal as _, Write as _, stderr, stdin};
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use bytes::Bytes;
@@ -25,6 +29,7 @@ use crate::session::Session;
 use crate::signals::Signals;
 use crate::stdio::print_error;
 use plan::Plan;
+use space::Space;
 use writer::Writer;
 
 /// The arguments of `raft-kv undelete`.
@@ -36,7 +41,8 @@ use writer::Writer;
 
 The keys come from the cluster's history or, if that is compacted, from the backup archive. No key
 is deleted, and a key that another client writes meanwhile keeps that value. The keys are written
-in many transactions; after an interruption, run the command again with the same revision.")]
+in many transactions; after an interruption, run the command again with the same revision. Nothing
+is written if the keys do not fit into the quota.")]
 pub struct Undelete {
     /// Prefix of the keys; '' for all keys
     prefix: OsString,
@@ -58,6 +64,9 @@ pub struct Undelete {
     /// Archive to read if the history is compacted [default: $ETCD_BACKUP_URL or the leader's]
     #[arg(long, value_name = "URL", env = "ETCD_BACKUP_URL", hide_env = true)]
     backup_url: Option<String>,
+    /// File with the key of an encrypted archive [default: $ETCD_BACKUP_KEY_FILE]
+    #[arg(long, value_name = "FILE", env = "ETCD_BACKUP_KEY_FILE", hide_env = true)]
+    backup_key_file: Option<OsString>,
     /// Read this history of the archive, and not the cluster's own history (see `backup list`)
     #[arg(long, value_name = "NAME")]
     history: Option<String>,
@@ -67,7 +76,11 @@ pub struct Undelete {
 pub struct ArchiveQuery {
     /// The archive.
     pub url: String,
-    /// The history; `None` for the only one.
+    /// The file with the archive's key, if it is encrypted.
+    pub key_file: Option<PathBuf>,
+    /// The cluster that receives the keys.
+    pub cluster_id: u64,
+    /// The history; `None` for the only one of that cluster.
     pub history: Option<String>,
     /// The point in that history.
     pub at: Moment,
@@ -79,6 +92,8 @@ pub struct ArchiveQuery {
 pub struct ArchivedKeys {
     /// The revision that was read.
     pub revision: i64,
+    /// The Unix time of that state.
+    pub second: u64,
     /// The keys, in ascending order.
     pub kvs: Vec<KeyValue>,
 }
@@ -100,15 +115,25 @@ pub fn undelete(
             ));
         }
         let client = session.client()?;
-        let plan = options.plan(session, &client, read_archive).await?;
+        // Later requests are retried for a long time; a wrong endpoint or user fails here at once.
+        let read = client.get(Get::prefix(bytes(options.prefix.clone())).count_only()).await?;
+        let cluster_id = read.header.unwrap_or_default().cluster_id;
+        let plan = options.plan(session, &client, cluster_id, read_archive).await;
+        let plan = plan.map_err(|failure| failure.suggest_time(options.at))?;
+        summary::print_state(&client, &plan).await;
         session.print(plan.describe(options))?;
+        if plan.writes.is_empty() {
+            summary::print_hint(&client, options, &plan).await;
+        } else {
+            Space::read(session, &client, cluster_id).await.check(&plan)?;
+        }
         if plan.writes.is_empty() || options.dry_run {
             return session.print("Nothing was changed.\n");
         }
         if !options.yes && !confirm(plan.writes.len()) {
             return Err(Failure::error("not confirmed; nothing was changed"));
         }
-        options.write(session, &client, &plan).await
+        options.write(session, &client, cluster_id, &plan).await
     });
     done.map_or_else(Failure::report, |()| ExitCode::SUCCESS)
 }
@@ -123,23 +148,31 @@ impl Undelete {
         &self,
         session: &Session,
         client: &Client,
+        cluster_id: u64,
         read_archive: impl AsyncFnOnce(ArchiveQuery) -> Result<ArchivedKeys, String>,
     ) -> Result<Plan, Failure> {
-        // Later requests are retried for a long time; a wrong endpoint or user fails here at once.
-        client.get(Get::prefix(bytes(self.prefix.clone())).count_only()).await?;
         let at = if self.history.is_some() {
             // The cluster's own history may have other contents at the same revision.
             self.at
         } else {
-            match resolve(client, self.at).await? {
-                Resolved::Earlier(_) if self.archive(session).await.is_ok() => self.at,
+            let resolved = resolve(client, self.at).await?;
+            let second = match (self.at, &resolved) {
+                (Moment::Time(second), Resolved::Revision(_)) => Some(second),
+                _ => None,
+            };
+            match resolved {
+                Resolved::Earlier(_) if self.archive(session, client).await.is_ok() => self.at,
                 Resolved::Revision(revision) | Resolved::Earlier(revision) => {
                     let past = Pages::of_cluster(client, self.range(), revision);
                     match Plan::new(client, self, revision, past).await {
                         Err(error) if is_compacted(&error) => print_error(format_args!(
                             "Revision {revision} has been compacted; looking for it in the archive."
                         )),
-                        plan => return Ok(plan?),
+                        plan => {
+                            let mut plan = plan?;
+                            plan.second = second;
+                            return Ok(plan);
+                        }
                     }
                     Moment::Revision(revision)
                 }
@@ -149,38 +182,72 @@ impl Undelete {
                 }
             }
         };
-        let (url, history) = self.archive(session).await?;
-        let query = ArchiveQuery { url, history, at, range: self.range() };
-        let ArchivedKeys { revision, kvs } = read_archive(query).await.map_err(Failure::error)?;
-        Ok(Plan::new(client, self, revision, Pages::of_list(client, kvs)).await?)
+        let (url, history) = self.archive(session, client).await?;
+        let key_file = self.backup_key_file.clone().filter(|it| !it.is_empty()).map(PathBuf::from);
+        let (history, range) = (Some(history), self.range());
+        let query = ArchiveQuery { url, key_file, cluster_id, history, at, range };
+        let ArchivedKeys { revision, second, kvs } =
+            read_archive(query).await.map_err(Failure::error)?;
+        let mut plan = Plan::new(client, self, revision, Pages::of_list(client, kvs)).await?;
+        (plan.second, plan.is_from_archive) = (Some(second), true);
+        Ok(plan)
     }
 
     /// Returns the archive's URL and the history. The leader supplies those that no flag names.
-    async fn archive(&self, session: &Session) -> Result<(String, Option<String>), Failure> {
+    async fn archive(
+        &self,
+        session: &Session,
+        client: &Client,
+    ) -> Result<(String, String), Failure> {
         let given = self.backup_url.clone().filter(|url| !url.is_empty());
-        if let (Some(url), Some(_)) = (&given, &self.history) {
-            return Ok((url.clone(), self.history.clone()));
+        if let (Some(url), Some(history)) = (&given, &self.history) {
+            return Ok((url.clone(), history.clone()));
         }
-        let status = leader_status(session).await;
-        let own = status.as_ref().ok().map(|status| status.history.clone());
-        let history = self.history.clone().or(own.filter(|name| !name.is_empty()));
-        let cause = match (given, status) {
-            (Some(url), _) => return Ok((url, history)),
-            (None, Ok(status)) if !status.url.is_empty() => return Ok((status.url, history)),
-            (None, Ok(_)) => "the leader has no --backup-url".to_owned(),
-            (None, Err(failure)) => failure.message().to_owned(),
+        let (url, own, cause) = match leader_status(session).await {
+            Ok(status) if status.url.is_empty() => {
+                (given, None, "the leader has no --backup-url".to_owned())
+            }
+            Ok(status) => (
+                given.or(Some(status.url)),
+                Some(status.history),
+                "the leader has not opened its archive yet".to_owned(),
+            ),
+            Err(failure) => {
+                (given, history_in_overview(session, client).await, failure.message().to_owned())
+            }
         };
-        Err(Failure::error(format!(
-            "no archive is known ({cause}); name one with --backup-url, or choose a later --at. \
-             Nothing was changed"
-        )))
+        match (url, self.history.clone().or(own.filter(|name| !name.is_empty()))) {
+            (Some(url), Some(history)) => Ok((url, history)),
+            // The cluster id cannot choose the history: clusters with equal flags have equal ids.
+            (Some(_), None) => Err(Failure::error(format!(
+                "no history of the archive is known to be this cluster's ({cause}); choose one \
+                 from `raft-kv backup list` with --history. Nothing was changed"
+            ))),
+            (None, _) => Err(Failure::error(format!(
+                "no archive is known ({cause}); name one with --backup-url, or choose a later \
+                 --at. Nothing was changed"
+            ))),
+        }
     }
 
-    async fn write(&self, session: &Session, client: &Client, plan: &Plan) -> Result<(), Failure> {
+    async fn write(
+        &self,
+        session: &Session,
+        client: &Client,
+        cluster_id: u64,
+        plan: &Plan,
+    ) -> Result<(), Failure> {
         let mut signals = Signals::catch()?;
         let mut writer = Writer::new(client, self.detach_expired_leases);
         let result = tokio::select! {
-            result = writer.write(&plan.writes) => result.map_err(Failure::from),
+            result = writer.write(&plan.writes) => match result {
+                Err(error) if space::is_exceeded(&error) => {
+                    session.print(writer.describe())?;
+                    let cause = format!("{error}; the remaining keys were not restored");
+                    return Err(Space::read(session, client, cluster_id).await.failure(&cause, plan));
+                }
+                result => result.map_err(Failure::from),
+            },
             _ = signals.next() => Err(Failure::interrupted("interrupted")),
         };
         session.print(writer.describe())?;
@@ -194,6 +261,14 @@ impl Undelete {
         }
         result.and_then(|()| writer.check_none_refused())
     }
+}
+
+/// Returns the leader's history from its overview, which users without the role `root` may read.
+async fn history_in_overview(session: &Session, client: &Client) -> Option<String> {
+    let leader = client.overview().await.ok()?.leader;
+    let all = members::call_each(session, client, |it| async move { it.overview().await }).await;
+    let mut statuses = all.into_iter().filter_map(|overview| overview.backup);
+    statuses.find(|status| status.member_id == leader).map(|status| status.history)
 }
 
 fn confirm(keys: usize) -> bool {

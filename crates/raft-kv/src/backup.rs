@@ -75,7 +75,7 @@ pub fn run(command: Command, global: &Global) -> ExitCode {
 /// # Errors
 /// The cause, and what to do.
 pub async fn read_archive(query: ArchiveQuery) -> Result<ArchivedKeys, String> {
-    let ArchiveQuery { url, history, at, range: (key, range_end) } = query;
+    let ArchiveQuery { url, history, at, range: (key, range_end), .. } = query;
     let point = match at {
         Moment::Time(second) => Point::Time(second),
         Moment::Revision(revision) => Point::Revision(Revision(revision)),
@@ -90,7 +90,7 @@ pub async fn read_archive(query: ArchiveQuery) -> Result<ArchivedKeys, String> {
         value: kv.value,
         lease: kv.lease.0,
     });
-    Ok(ArchivedKeys { revision: view.revision().0, kvs: kvs.collect() })
+    Ok(ArchivedKeys { revision: view.revision().0, second: 0, kvs: kvs.collect() })
 }
 
 async fn restore(options: &Restore) -> Result<(), String> {

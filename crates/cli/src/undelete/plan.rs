@@ -38,6 +38,11 @@ pub(super) struct Group {
 #[derive(Default)]
 pub(super) struct Plan {
     pub(super) revision: i64,
+    /// The Unix time of that state, if the user or the archive has named it.
+    pub(super) second: Option<u64>,
+    pub(super) is_from_archive: bool,
+    /// The number of keys that the range had.
+    pub(super) past_keys: usize,
     /// In ascending order of their keys.
     pub(super) writes: Vec<Write>,
     missing: Group,
@@ -73,6 +78,7 @@ impl Plan {
                 }),
             }
         }
+        plan.past_keys = keys as usize;
         let expired = expired_leases(client, &plan.writes).await?;
         plan.writes.retain_mut(|write| {
             if expired.contains(&write.lease) {

@@ -12,7 +12,7 @@ use crate::progress::Progress;
 use crate::retry::{TooBig, retry};
 
 /// The default `--max-txn-ops` is 128, and the operations of a nested transaction count too.
-const BATCH_KEYS_MAX: usize = 127;
+pub(super) const BATCH_KEYS_MAX: usize = 127;
 /// Two thirds of the default `--max-request-bytes`.
 const BATCH_BYTES_MAX: usize = 1 << 20;
 

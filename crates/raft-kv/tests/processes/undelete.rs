@@ -1,11 +1,17 @@
 //! The command `undelete`, from a cluster's history and from its archive.
 
+use std::process::Command;
+use std::time::UNIX_EPOCH;
+
+use rustix::process::Signal;
+
 use crate::support::archive::{
     Archive, assert_prints, client, connect, put, stdout, until_archived,
 };
 use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind};
-use crate::support::store::{grant, load};
+use crate::support::running::Running;
+use crate::support::store::{self, grant, load, until};
 
 /// Writes keys, deletes them, and changes some afterwards. Returns the revision before the delete.
 async fn write_and_delete(cluster: &Cluster) -> i64 {
@@ -73,5 +79,121 @@ fn compacted_keys_return_from_the_leaders_archive() {
         let read = client(&cluster, &format!("undelete key --at={revision} --dry-run")).await;
         assert_prints(&read, true, &[&format!("Read revision {revision} of the history")]);
         assert_undeletes(&cluster, revision).await;
+    });
+}
+
+async fn restart_with(cluster: &mut Cluster, flag: &str) {
+    for member in &mut cluster.members {
+        member.kill();
+        member.flags.push(flag.to_owned());
+        member.start();
+    }
+    cluster.wait_until_serving().await;
+}
+
+/// Takes the steps that `undelete` advises for lack of space, and checks that all keys return.
+async fn follow_advice(cluster: &mut Cluster, advice: &str, revision: i64, keys: usize) {
+    let flag = advice.split(' ').find(|word| word.starts_with("--quota-backend-bytes=")).unwrap();
+    restart_with(cluster, flag).await;
+    stdout(client(cluster, "alarm disarm").await);
+    let words = format!("undelete key --at={revision} --yes");
+    stdout(client(cluster, &words).await);
+    assert_prints(&client(cluster, &words).await, true, &[&format!("{keys} keys unchanged")]);
+}
+
+#[test]
+fn keys_beyond_the_smallest_quota_are_refused_before_any_write() {
+    block_on(async {
+        let mut cluster = Cluster::new(Kind::RaftKv, 2, &[]);
+        cluster.members[1].flags.push("--quota-backend-bytes=4000000".to_owned());
+        cluster.members.iter_mut().for_each(|member| member.start());
+        cluster.wait_until_serving().await;
+        load(&connect(&cluster.members[0]), 600, 4096, 0).await;
+        let revision = put(&cluster, "other 1").await;
+        stdout(client(&cluster, "del --prefix key").await);
+        let texts = ["of the quota", "nothing was changed", "Do not compact yet"];
+        let words = format!("undelete key --at={revision}");
+        assert_prints(&client(&cluster, &format!("{words} --dry-run")).await, false, &texts);
+        let refused = client(&cluster, &format!("{words} --yes")).await;
+        assert_prints(&refused, false, &texts);
+        assert_eq!(put(&cluster, "other 2").await, revision + 2);
+        follow_advice(&mut cluster, &String::from_utf8_lossy(&refused.stderr), revision, 600).await;
+    });
+}
+
+#[test]
+fn quota_reached_midway_gets_advice_that_keeps_the_keys() {
+    block_on(async {
+        let mut cluster = Cluster::start(Kind::RaftKv, 1, &["--quota-backend-bytes=1000000"]).await;
+        load(&connect(&cluster.members[0]), 8000, 1, 0).await;
+        let revision = put(&cluster, "other 1").await;
+        stdout(client(&cluster, "del --prefix key").await);
+        // With one key in each transaction, the command runs long enough to be paused.
+        restart_with(&mut cluster, "--max-txn-ops=1").await;
+        let connection = connect(&cluster.members[0]);
+        let words = format!("undelete key --at={revision} --yes");
+        let mut undelete = Running::start(&cluster.endpoints(), &words);
+        let has_begun = async || connection.range(store::all_keys()).await.unwrap().count > 0;
+        until("a key is restored", has_begun).await;
+        undelete.signal(Signal::STOP);
+        while store::put(&connection, "other", 100_000).await.is_ok() {}
+        undelete.signal(Signal::CONT);
+        undelete.prints("Restored").await;
+        undelete.prints("Do not compact yet").await;
+        let advice = undelete.prints("- Restart").await;
+        cluster.members[0].flags.pop();
+        follow_advice(&mut cluster, &advice, revision, 8000).await;
+    });
+}
+
+#[test]
+fn state_is_reported_and_mistaken_arguments_get_hints() {
+    block_on(async {
+        let cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
+        let undelete = async |words: &str| client(&cluster, &format!("undelete -y {words}")).await;
+        assert_eq!(put(&cluster, "key 1").await, 2);
+        stdout(client(&cluster, "del key").await);
+        assert_prints(&undelete("kye --at=2").await, true, &["no key had the prefix", "spelling"]);
+        assert_prints(&undelete("key --at=3").await, true, &["no key had", "use --at 2."]);
+        let state = ["had 1 key at revision 2 (written ", "Authentication is off"];
+        assert_prints(&undelete("key --at=2").await, true, &state);
+        let now = UNIX_EPOCH.elapsed().unwrap().as_secs();
+        for command in ["undelete -y", "get", "ls"] {
+            let output = client(&cluster, &format!("{command} key --at={now}")).await;
+            assert_prints(&output, false, &[&format!("write @{now}")]);
+        }
+        let mut command = Command::new(env!("CARGO_BIN_EXE_raft-kv"));
+        command.env("TZ", "Asia/Tokio").args(["--endpoints", &cluster.endpoints()[0]]);
+        let output = command.args(["undelete", "-y", "key", "--at=00:00"]).output().unwrap();
+        assert_prints(&output, false, &["TZ=Asia/Tokio is not a known time zone"]);
+    });
+}
+
+#[test]
+fn history_of_another_cluster_is_read_only_if_named() {
+    block_on(async {
+        let folder = tempfile::tempdir().unwrap();
+        let archive = Archive::in_directory(folder.path());
+        let owner = archive.start_cluster(1).await;
+        until_archived(&owner, 1, "").await;
+        let other = Cluster::start(Kind::RaftKv, 1, &["--bcrypt-cost=4"]).await;
+        let steps = "put key 1,del key,compaction 3,user add root:r,user grant-role root root,\
+                     user add app:a,role add app,role grant-permission app readwrite key --prefix,\
+                     user grant-role app app,auth enable";
+        for words in steps.split(',') {
+            stdout(client(&owner, words).await);
+            stdout(client(&other, words).await);
+        }
+        until_archived(&owner, 3, "--user=root:r").await;
+        let history = archive.histories().await[0]["name"].as_str().unwrap().to_owned();
+        let url = format!("--backup-url=file://{}", folder.path().display());
+        for user in ["root:r", "app:a"] {
+            let words = format!("undelete key --at=2 --dry-run {url} --user={user}");
+            let found = ["1 key missing", "Authentication is on"];
+            assert_prints(&client(&owner, &words).await, true, &found);
+            assert_prints(&client(&other, &words).await, false, &["with --history"]);
+            let named = client(&other, &format!("{words} --history={history}")).await;
+            assert_prints(&named, true, &found);
+        }
     });
 }
