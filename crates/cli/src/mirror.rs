@@ -15,7 +15,7 @@ use crate::arguments::MakeMirror;
 use crate::failure::Failure;
 use crate::pages::Pages;
 use crate::progress::Progress;
-use crate::retry::{Outage, is_transient};
+use crate::retry::{Outage, is_transient, retry};
 use crate::session::Session;
 use crate::signals::Signals;
 use crate::stdio::print_error;
@@ -25,6 +25,9 @@ use destination::Destination;
 
 /// The time between two lines with the number of mirrored changes: etcdctl's.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
+/// The silence after which the mirror requests the source's revision. Otherwise the position of a
+/// quiet prefix would fall behind the compactions, and the watch could not resume.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 /// The TTL of the lease that shows whether two clients reach the same cluster, in seconds.
 const PROBE_TTL: i64 = 60;
 
@@ -130,6 +133,8 @@ impl Mirror {
 
     /// Writes the changes from revision `start` on. The watch resumes by itself at another endpoint.
     async fn follow(&self, to: &mut Destination, start: i64) -> Result<Infallible, Failure> {
+        let version = retry(|_| self.source.status()).await.unwrap_or_default().version;
+        let interval = has_ordered_progress(&version).then_some(PROGRESS_INTERVAL);
         let request = Watch::prefix(self.prefixes.source.clone()).start_revision(start);
         let mut stream = self.source.watch_responses(request.progress_notify());
         let (mut pending, mut next_received) = (VecDeque::new(), start);
@@ -137,7 +142,9 @@ impl Mirror {
             // Responses that have arrived are taken first, so that a backlog is written in batches.
             tokio::select! {
                 biased;
-                response = watch::next_response(&mut stream), if !changes::fill_a_batch(&pending) => {
+                response = watch::next_response(&mut stream, interval),
+                    if !changes::fill_a_batch(&pending) =>
+                {
                     match response {
                         Ok(response) if !response.canceled => {
                             next_received = next_received.max(reached(&response) + 1);
@@ -224,6 +231,14 @@ impl Mirror {
 /// The action after a compaction. A new copy alone would keep the keys whose deletion was missed.
 const START_OVER: &str = "delete the mirrored keys at the destination, then run make-mirror \
                           without --rev";
+
+/// Returns whether a server of this version sends requested progress only after all earlier events.
+/// With an older etcd, a watch that resumes from such a revision could skip changes.
+fn has_ordered_progress(version: &str) -> bool {
+    let numbers: Vec<u32> = version.split(['.', '-']).map_while(|it| it.parse().ok()).collect();
+    let [major, minor, patch, ..] = numbers[..] else { return false };
+    matches!((major, minor, patch), (3, 4, 31..) | (3, 5, 13..) | (3, 6.., _) | (4.., _, _))
+}
 
 /// Returns the revision up to which a response completes the changes.
 fn reached(response: &WatchResponse) -> i64 {

@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 use std::io::BufRead;
+use std::time::Duration;
 
 use clap::Parser;
 use go_values::quote;
@@ -99,7 +100,7 @@ async fn follow(
 ) -> Result<(), Failure> {
     loop {
         let response = tokio::select! {
-            response = next_response(&mut stream) => response?,
+            response = next_response(&mut stream, None) => response?,
             Ok(()) = progress.changed() => {
                 stream.request_progress();
                 continue;
@@ -126,10 +127,19 @@ async fn follow(
 }
 
 /// Waits for a response with events, progress or a cancellation. Warns once for each outage.
-pub(crate) async fn next_response(stream: &mut WatchResponses) -> Result<WatchResponse, Failure> {
+/// Requests progress whenever the watch has been silent for `progress_interval`.
+pub(crate) async fn next_response(
+    stream: &mut WatchResponses,
+    progress_interval: Option<Duration>,
+) -> Result<WatchResponse, Failure> {
     let mut has_warned = false;
     loop {
-        match stream.response().await {
+        let limit = progress_interval.unwrap_or(Duration::MAX);
+        let Ok(response) = tokio::time::timeout(limit, stream.response()).await else {
+            stream.request_progress();
+            continue;
+        };
+        match response {
             Ok(response) if response.created && !response.canceled => has_warned = false,
             Ok(response) => return Ok(response),
             Err(error) if is_final(&error) => return Err(error.into()),

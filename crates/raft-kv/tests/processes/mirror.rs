@@ -11,6 +11,7 @@ use rustix::process::Signal;
 use crate::support::archive::{assert_prints, client, connect, stdout};
 use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind, START_LIMIT};
+use crate::support::http1::Http;
 use crate::support::pki::{Ca, fields};
 use crate::support::running::Running;
 use crate::support::store::{load, until};
@@ -112,6 +113,35 @@ fn mirror_copies_follows_and_resumes_until_the_history_is_compacted() {
         let words = format!("make-mirror {} {flags}", destination.members[0].endpoint());
         let texts = ["required revision has been compacted", "without --rev"];
         assert_prints(&client(&source, &words).await, false, &texts);
+    });
+}
+
+#[test]
+fn mirror_of_a_quiet_prefix_survives_a_compaction_and_a_restart_of_the_source() {
+    block_on(async {
+        let mut source = Cluster::start(Kind::RaftKv, 1, &FAST).await;
+        let destination = Cluster::start(Kind::RaftKv, 1, &FAST).await;
+        let mut mirror = start_mirror(&source, &destination, "--prefix=quiet");
+        mirror.prints("Mirroring changes").await;
+        let from = client_of(&source);
+        put_all(&from, "other", 1, "1").await;
+        let revision = put_all(&from, "other", 1, "2").await;
+        let responses = || -> u64 {
+            let (_, page) = Http::new(&source.members[0].endpoint()).get("/metrics");
+            let sent = page.lines().filter(|line| line.starts_with("grpc_server_msg_sent_total"));
+            let sent = sent.filter(|line| line.contains("etcdserverpb.Watch"));
+            sent.map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap()).sum()
+        };
+        // The first response may predate the puts, and the last one may still be in flight.
+        let wanted = responses() + 3;
+        until("the mirror has received progress", async || responses() >= wanted).await;
+        stdout(client(&source, &format!("compaction {revision}")).await);
+        source.members[0].kill();
+        source.members[0].start();
+        source.wait_until_serving().await;
+        let from = client_of(&source);
+        put_all(&from, "quiet", 1, "1").await;
+        until_equal((&from, "quiet"), (&client_of(&destination), "quiet")).await;
     });
 }
 
