@@ -38,26 +38,34 @@ impl Progress {
         self.label = label;
     }
 
-    /// Notes that `done` of about `total` bytes, or other parts, are done.
+    /// Notes that `done` of about `total` bytes, or other parts, are done. A `total` of 0 means
+    /// that it is unknown, and shows a plain count.
     pub fn set(&mut self, done: u64, total: u64) {
         if self.shown_at.elapsed() < if self.is_terminal { DRAW_INTERVAL } else { LINE_INTERVAL } {
             return;
         }
         self.shown_at = Instant::now();
-        let (label, total) = (self.label, total.max(done).max(1));
+        self.is_drawn = self.is_terminal;
+        let _ = std::io::stderr().write_all(self.text(done, total).as_bytes());
+    }
+
+    fn text(&self, done: u64, total: u64) -> String {
+        let (label, is_known, total) = (self.label, total > 0, total.max(done));
         let part = |whole: u64| (u128::from(done) * u128::from(whole) / u128::from(total)) as usize;
-        let mut amount = format!("{:3}%", part(100));
-        if self.shows_size {
-            amount += &format!(" of {} MiB", total.div_ceil(1 << 20));
-        }
-        let text = if self.is_terminal {
-            self.is_drawn = true;
-            let (bar, width) = ("#".repeat(part(BAR_CELLS)), BAR_CELLS as usize);
-            format!("\r{label} [{bar:width$}] {amount}\x1b[K")
-        } else {
-            format!("{label}: {amount}\n")
+        let amount = match (is_known, self.shows_size) {
+            (true, true) => format!("{:3}% of {} MiB", part(100), total.div_ceil(1 << 20)),
+            (true, false) => format!("{:3}%", part(100)),
+            (false, true) => format!("{} MiB", done >> 20),
+            (false, false) => done.to_string(),
         };
-        let _ = std::io::stderr().write_all(text.as_bytes());
+        match (self.is_terminal, is_known) {
+            (true, true) => {
+                let (bar, width) = ("#".repeat(part(BAR_CELLS)), BAR_CELLS as usize);
+                format!("\r{label} [{bar:width$}] {amount}\x1b[K")
+            }
+            (true, false) => format!("\r{label}: {amount}\x1b[K"),
+            (false, _) => format!("{label}: {amount}\n"),
+        }
     }
 }
 
@@ -66,5 +74,20 @@ impl Drop for Progress {
         if self.is_drawn {
             let _ = std::io::stderr().write_all(b"\r\x1b[K");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unknown_total_shows_a_count() {
+        let mut progress = Progress::without_size("listing");
+        progress.is_terminal = false;
+        assert_eq!(progress.text(7000, 0), "listing: 7000\n");
+        assert_eq!(progress.text(1, 4), "listing:  25%\n");
+        (progress.is_terminal, progress.shows_size) = (true, true);
+        assert_eq!(progress.text(0, 0), "\rlisting: 0 MiB\x1b[K");
     }
 }
