@@ -1,5 +1,5 @@
 //! Data directories that releases wrote (`tests/released`) open with this build, and serve the
-//! responses that the release served.
+//! responses that the release served. Their archives and snapshots restore the recorded states.
 //!
 //! Each directory belongs to the sole member of its cluster, so no recorded address is dialled.
 
@@ -9,16 +9,22 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 use flate2::read::GzDecoder;
-use serde_json::Value;
+use serde_json::{Value, json};
+use tempfile::TempDir;
 
+use crate::support::archive::{Archive, assert_prints, put, stdout, until_archived};
 use crate::support::block_on;
-use crate::support::cluster::{Cluster, Kind, Member, wait_until_member_serves};
+use crate::support::cluster::{Cluster, Kind, Member};
+use crate::support::store::until;
 
 /// Distance in bytes at which `tests/released/record` XORs a file with itself.
 const SECTOR: usize = 512;
 
 /// Fields that change with a restart or with time: the term, the client port, a remaining TTL.
 const VOLATILE_FIELDS: [&str; 4] = ["raft_term", "clientURLs", "Endpoint", "ttl"];
+
+/// The administrator of the fixtures that have users. The other fixtures ignore it.
+const ROOT: &str = "--user=root:secret";
 
 #[test]
 fn data_directory_of_dc088a5_keeps_its_contents() {
@@ -30,27 +36,186 @@ fn data_directory_of_fc0957e_keeps_its_contents() {
     block_on(open_write_and_restart("fc0957e"));
 }
 
+#[test]
+fn data_directory_of_53932d2a_keeps_its_contents() {
+    block_on(open_write_and_restart("53932d2a"));
+}
+
+#[test]
+fn snapshot_of_53932d2a_restores_keys_leases_and_users() {
+    block_on(async {
+        let mut cluster = Cluster::new(Kind::RaftKv, 1, &[]);
+        let member = &mut cluster.members[0];
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, gunzip(fixture("53932d2a/snapshot.db.gz"))).unwrap();
+        let mut args = vec!["snapshot", "restore", file.path().to_str().unwrap()];
+        args.extend(member.restore_flags());
+        stdout(run(member, &args));
+        start(member).await;
+        assert_state(member, RecordedArchive::copy("53932d2a/archive").newest());
+        assert_leases_and_users(member);
+    });
+}
+
+#[test]
+fn archive_of_53932d2a_lists_verifies_and_restores() {
+    block_on(async {
+        let recorded = RecordedArchive::copy("53932d2a/archive");
+        recorded.assert_unbroken_until(&recorded.newest()["revision"]).await;
+        assert_leases_and_users(&recorded.assert_restores("", recorded.newest()).await.members[0]);
+        recorded.assert_restores_each_point().await;
+    });
+}
+
+#[test]
+fn archive_of_53932d2a_is_continued_without_a_gap() {
+    block_on(async {
+        let recorded = RecordedArchive::copy("53932d2a/archive");
+        let url = format!("--backup-url=file://{}", recorded.folder.path().display());
+        // Any other retention would one day expire the recorded states.
+        let flags = [&url, "--backup-interval=20ms", "--backup-retention=0"];
+        let mut cluster = Cluster::new(Kind::RaftKv, 1, &flags);
+        install(&fixture("53932d2a"), &mut cluster.members[0]);
+        start(&mut cluster.members[0]).await;
+        let revision = put(&cluster, &format!("{ROOT} key new")).await;
+        until_archived(&cluster, revision, ROOT).await;
+        let newest = state(&cluster.members[0]);
+        cluster.members[0].kill();
+
+        recorded.assert_unbroken_until(&revision.into()).await;
+        assert_leases_and_users(&recorded.assert_restores("", &newest).await.members[0]);
+        recorded.assert_restores_each_point().await;
+    });
+}
+
+/// The deposed leader's last segment ends before its successor's writes, but has a later time.
+#[test]
+#[ignore = "the restore trusts the stale stamp"]
+fn archive_of_53932d2a_with_stale_stamp_restores_the_successors_writes() {
+    block_on(RecordedArchive::copy("53932d2a/paused-leader").assert_restores_each_point());
+}
+
+/// A copy of a release's archive.
+struct RecordedArchive {
+    folder: TempDir,
+    archive: Archive,
+    /// The history as the release listed it.
+    history: Value,
+    /// States of the cluster, oldest first. Each has a `time`, a `revision` and its `kvs`.
+    points: Vec<Value>,
+}
+
+impl RecordedArchive {
+    fn copy(name: &str) -> RecordedArchive {
+        let folder = tempfile::tempdir().unwrap();
+        copy_tree(&fixture(name), folder.path());
+        let description = gunzip(fixture(&format!("{name}.json.gz")));
+        let description: Value = serde_json::from_slice(&description).unwrap();
+        RecordedArchive {
+            archive: Archive::in_directory(folder.path()),
+            folder,
+            history: description["history"].clone(),
+            points: description["points"].as_array().unwrap().clone(),
+        }
+    }
+
+    fn newest(&self) -> &Value {
+        self.points.last().unwrap()
+    }
+
+    /// Asserts that the recorded history is the only one, and verifies as one range up to `last`.
+    async fn assert_unbroken_until(&self, last: &Value) {
+        let histories = self.archive.histories().await;
+        let [history] = &histories[..] else { panic!("{histories:?}") };
+        assert_eq!((&history["name"], &history["gaps"]), (&self.history["name"], &json!([])));
+        let ends = ["first", "last"].map(|end| &history["ranges"][0][end]["revision"]);
+        assert_eq!(ends, [&self.history["ranges"][0]["first"]["revision"], last]);
+        let verified = format!("ok, revision {last},");
+        assert_prints(&self.archive.command("verify").await, true, &[&verified]);
+    }
+
+    async fn assert_restores_each_point(&self) {
+        for point in &self.points {
+            let (revision, time) = (&point["revision"], point["time"].as_str().unwrap());
+            self.assert_restores(&format!("--to-revision={revision}"), point).await;
+            self.assert_restores(&format!("--to-time={time}"), point).await;
+        }
+    }
+
+    /// Restores with `flag`, compares the state, and returns the running cluster.
+    async fn assert_restores(&self, flag: &str, expected: &Value) -> Cluster {
+        println!("backup restore {flag}");
+        let mut cluster = Cluster::new(Kind::RaftKv, 1, &[]);
+        let member = &mut cluster.members[0];
+        stdout(self.archive.restore(member, &format!("--bump-revision=0 {flag}")).await);
+        start(member).await;
+        assert_state(member, expected);
+        cluster
+    }
+}
+
+fn copy_tree(from: &Path, to: &Path) {
+    fs::create_dir_all(to).unwrap();
+    for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
+        if entry.path().is_dir() {
+            copy_tree(&entry.path(), &to.join(entry.file_name()));
+        } else {
+            fs::copy(entry.path(), to.join(entry.file_name())).unwrap();
+        }
+    }
+}
+
+/// Returns a member's revision and all of its keys.
+fn state(member: &Member) -> Value {
+    let found = query(member, &[ROOT, "get", "", "--prefix"]);
+    json!({"revision": found["header"]["revision"], "kvs": found["kvs"]})
+}
+
+fn assert_state(member: &Member, expected: &Value) {
+    let found = state(member);
+    assert_eq!(found["revision"], expected["revision"]);
+    assert_eq!(found["kvs"], expected["kvs"]);
+}
+
+/// Asserts that a member has the last leases, passwords and permissions of the fixture `53932d2a`.
+fn assert_leases_and_users(member: &Member) {
+    assert_eq!(query(member, &[ROOT, "lease", "list"])["leases"].as_array().unwrap().len(), 4);
+    for name in ["first", "second"] {
+        let user = format!("--user={name}:password");
+        assert_eq!(query(member, &[&user, "get", &format!("{name}/long")])["count"], 1);
+        assert_prints(&run(member, &[&user, "get", "revoked"]), false, &["permission denied"]);
+    }
+}
+
+fn fixture(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/released").join(name)
+}
+
+/// Starts a member, and waits until it serves, with or without authentication.
+async fn start(member: &mut Member) {
+    member.start();
+    until("the member serves", async || run(member, &[ROOT, "get", "key"]).status.success()).await;
+}
+
 async fn open_write_and_restart(release: &str) {
-    let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/released").join(release);
+    let fixture = fixture(release);
     let mut cluster = Cluster::new(Kind::RaftKv, 1, &[]);
     let member = &mut cluster.members[0];
     install(&fixture, member);
-    member.start();
-    wait_until_member_serves(member).await;
+    start(member).await;
     assert_recorded_responses(&fixture, member, 0);
 
-    let before = query(member, &["get", "key"]);
-    query(member, &["put", "key", "new"]);
+    let before = query(member, &[ROOT, "get", "key"]);
+    query(member, &[ROOT, "put", "key", "new"]);
     member.kill();
-    member.start();
-    wait_until_member_serves(member).await;
+    start(member).await;
     assert_recorded_responses(&fixture, member, 1);
 
     let mut expected = before["kvs"].clone();
     expected[0]["value"] = "bmV3".into(); // "new" in base64
     expected[0]["version"] = (expected[0]["version"].as_i64().unwrap() + 1).into();
     expected[0]["mod_revision"] = (before["header"]["revision"].as_i64().unwrap() + 1).into();
-    assert_eq!(query(member, &["get", "key"])["kvs"], expected);
+    assert_eq!(query(member, &[ROOT, "get", "key"])["kvs"], expected);
 }
 
 /// Gives a member the fixture's data directory and the flags that determine its identity.

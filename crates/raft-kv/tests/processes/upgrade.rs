@@ -13,12 +13,15 @@ use std::time::{Duration, Instant};
 use proto::etcdserverpb as pb;
 use raft_kv_client::{Client, Options};
 use replica::FeatureLevel;
+use splitmix64::SplitMix64;
 use tokio::task::LocalSet;
 
+use crate::backup::{assert_restorable, revision, start_load};
+use crate::support::archive::{self, Archive, connect, stdout, until_archived};
 use crate::support::cluster::{Cluster, Kind, Member, START_LIMIT, wait_until_member_serves};
-use crate::support::kv::Connection;
-use crate::support::store::{all_keys, delete_all, load, puts};
-use crate::support::{print_note, run_alone};
+use crate::support::kv::{Connection, status};
+use crate::support::store::{all_keys, delete_all, load, put, puts, until};
+use crate::support::{print_note, run_alone, seed};
 
 const LEVEL_RAISED: &str = "cluster feature level raised";
 
@@ -27,6 +30,79 @@ const LEASE_TTL: i64 = 86_400;
 
 /// Maximum number of filler entries of 1 MiB that a checkpoint or a cut of the log may take.
 const FILLERS_MAX: usize = 1000;
+
+#[test]
+#[ignore = "needs a binary of commit 53932d2a in RAFT_KV_BINARY_53932D2A"]
+fn rolling_upgrade_from_53932d2a_loses_nothing() {
+    run_alone(upgrade_from(&binary("53932d2a"), FeatureLevel(11)));
+}
+
+#[test]
+#[ignore = "needs a binary of commit 53932d2a in RAFT_KV_BINARY_53932D2A"]
+fn rolling_upgrade_from_53932d2a_continues_the_backup_without_a_gap() {
+    run_alone(async {
+        let folder = tempfile::tempdir().unwrap();
+        let archive = Archive::in_directory(folder.path());
+        let url = format!("--backup-url=file://{}", folder.path().display());
+        let flags = [&url, "--backup-interval=100ms"];
+        let mut cluster = start_cluster_of(&binary("53932d2a"), &flags).await;
+        until_archived(&cluster, 1, "").await;
+        let random = &mut SplitMix64::new(seed("upgrade"));
+        let load = start_load(&cluster, random);
+        upload_from(&cluster, 2).await;
+        let before = archive.histories().await.remove(0);
+        for n in 0..3 {
+            upgrade(&mut cluster.members[n]).await;
+            cluster.wait_until_serving().await;
+            // Each build continues after the other's objects, until the last member is upgraded.
+            for leader in [n, 2] {
+                upload_from(&cluster, leader).await;
+            }
+        }
+        let is_raised = |member: &Member| logged_level(member) == FeatureLevel::LATEST;
+        until("the feature level rises", async || cluster.members.iter().all(is_raised)).await;
+        upload_from(&cluster, 0).await;
+        drop(load);
+
+        assert_restorable((&archive, &cluster), 8, random).await;
+        let after = archive.histories().await.remove(0);
+        for field in ["/name", "/ranges/0/first/revision"] {
+            assert_eq!(after.pointer(field).unwrap(), before.pointer(field).unwrap());
+        }
+        for log in cluster.members.iter().map(Member::log) {
+            assert!(!log.contains(" ERROR ") && !log.contains("starting a new base"), "{log}");
+        }
+    });
+}
+
+#[test]
+#[ignore = "needs a binary of commit 53932d2a in RAFT_KV_BINARY_53932D2A"]
+fn rolling_upgrade_from_53932d2a_keeps_the_tokens_of_both_builds_valid() {
+    run_alone(async {
+        let key = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&key, "a shared secret").unwrap();
+        let jwt = format!("--auth-token=jwt,sign-method=HS256,priv-key={}", key.path().display());
+        for kind in ["--auth-token=simple", &jwt] {
+            let flags = [kind, "--bcrypt-cost=4"];
+            let mut cluster = start_cluster_of(&binary("53932d2a"), &flags).await;
+            for words in ["user add root:secret", "user grant-role root root", "auth enable"] {
+                stdout(archive::client(&cluster, words).await);
+            }
+            let login = async |member: &Member| connect(member).login("root", "secret").await;
+            let mut tokens = vec![login(&cluster.members[0]).await.unwrap()];
+            for n in 0..3 {
+                upgrade(&mut cluster.members[n]).await;
+                until("root logs in", async || login(&cluster.members[n]).await.is_ok()).await;
+                tokens.push(login(&cluster.members[n]).await.unwrap());
+                for member in &cluster.members {
+                    for token in &tokens {
+                        put(&connect(member).with_token(token), "key", 1).await.unwrap();
+                    }
+                }
+            }
+        }
+    });
+}
 
 #[test]
 #[ignore = "needs a binary of commit fc0957e in RAFT_KV_BINARY_FC0957E"]
@@ -39,12 +115,7 @@ fn rolling_upgrade_from_fc0957e_loses_nothing() {
 #[ignore = "needs a binary of commit fc0957e in RAFT_KV_BINARY_FC0957E"]
 fn corrupt_member_among_members_of_fc0957e_replaces_its_log() {
     run_alone(async {
-        let mut cluster = Cluster::new(Kind::RaftKv, 3, &[]);
-        for member in &mut cluster.members {
-            member.program = Some(binary("fc0957e"));
-            member.start();
-        }
-        cluster.wait_until_serving().await;
+        let mut cluster = start_cluster_of(&binary("fc0957e"), &[]).await;
         let member = &mut cluster.members[0];
         member.kill();
         std::fs::remove_file(member.data_dir().join("0000000000000001.wal")).unwrap();
@@ -93,14 +164,40 @@ fn binary(commit: &str) -> PathBuf {
     path
 }
 
-/// Upgrades a cluster of the `earlier` binary, which supports feature levels up to `level`.
-async fn upgrade_from(earlier: &Path, level: FeatureLevel) {
-    let mut cluster = Cluster::new(Kind::RaftKv, 3, &[]);
+async fn start_cluster_of(earlier: &Path, flags: &[&str]) -> Cluster {
+    let mut cluster = Cluster::new(Kind::RaftKv, 3, flags);
     for member in &mut cluster.members {
         member.program = Some(earlier.to_owned());
         member.start();
     }
     cluster.wait_until_serving().await;
+    cluster
+}
+
+/// Restarts a member with this build.
+async fn upgrade(member: &mut Member) {
+    stop_member(member).await;
+    member.program = None;
+    member.start();
+}
+
+/// Makes a member the leader, and waits until it has uploaded some writes of a running load.
+async fn upload_from(cluster: &Cluster, leader: usize) {
+    until("the leadership moves", async || {
+        let Some(status) = status(&cluster.members[leader].endpoint()).await else { return false };
+        let id = status.header.unwrap().member_id;
+        if status.leader != id {
+            archive::client(cluster, &format!("move-leader {id:x}")).await;
+        }
+        status.leader == id
+    })
+    .await;
+    until_archived(cluster, revision(cluster).await + 50, "").await;
+}
+
+/// Upgrades a cluster of the `earlier` binary, which supports feature levels up to `level`.
+async fn upgrade_from(earlier: &Path, level: FeatureLevel) {
+    let mut cluster = start_cluster_of(earlier, &[]).await;
     let load = Rc::new(Load::default());
     let local = LocalSet::new();
     let writer = local.spawn_local(write(Rc::clone(&load), cluster.endpoints()));

@@ -85,11 +85,7 @@ impl Archive {
         if member.data_dir().exists() {
             std::fs::remove_dir_all(member.data_dir()).unwrap();
         }
-        let names = ["--name=", "--data-dir=", "--initial-cluster=", "--initial-advertise-peer"];
-        let flags = member.flags.iter().map(String::as_str);
-        let flags: Vec<_> =
-            flags.filter(|it| names.iter().any(|name| it.starts_with(name))).collect();
-        self.command(&format!("restore {} {more}", flags.join(" "))).await
+        self.command(&format!("restore {} {more}", member.restore_flags().join(" "))).await
     }
 }
 

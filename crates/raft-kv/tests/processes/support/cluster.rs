@@ -131,6 +131,13 @@ impl Member {
         self.folder.join("data")
     }
 
+    /// Returns the flags with which a restore writes this member's data directory.
+    pub fn restore_flags(&self) -> Vec<&str> {
+        let names = ["--name=", "--data-dir=", "--initial-cluster=", "--initial-advertise-peer"];
+        let flags = self.flags.iter().map(String::as_str);
+        flags.filter(|flag| names.iter().any(|name| flag.starts_with(name))).collect()
+    }
+
     pub fn log(&self) -> String {
         std::fs::read_to_string(self.folder.join("log")).unwrap_or_default()
     }
