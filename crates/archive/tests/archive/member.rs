@@ -3,7 +3,7 @@
 use crate::bucket::Bucket;
 use archive::{Archive, Head, History, Leader, Point, Schedule, UploadStatus, Uploader};
 use proto::etcdserverpb as pb;
-use raft::NodeId;
+use raft::{NodeId, Term};
 use replica::*;
 use splitmix64::{SplitMix64, test_seed};
 use std::cell::{Cell, RefCell};
@@ -64,7 +64,8 @@ impl Node {
     pub async fn restored(dataset: Dataset, bucket: &Arc<Bucket>) -> Node {
         let disk = MemoryDisk::default();
         let (locked, log) = (disk.clone().locked().unwrap(), (IDENTITY, options()));
-        found_cluster((&locked, disk.clone()), log, members(), dataset, &mut |_| Ok(true)).unwrap();
+        found_cluster((&locked, disk.clone()), log, members(), dataset, Term(1), &mut |_| Ok(true))
+            .unwrap();
         drop(locked);
         Node::start(disk, Arc::clone(bucket)).await
     }

@@ -52,6 +52,7 @@ mod protobuf_output;
 mod registry;
 mod released;
 mod repair;
+mod restored;
 mod secure_client;
 mod secure_commands;
 mod service_manager;

@@ -54,10 +54,7 @@ fn save(member: &Member, flags: &str) -> PathBuf {
 
 /// Returns the words of `snapshot restore` for a member's data directory.
 fn restore_words(member: &Member, more: &[&str]) -> String {
-    let names = ["--name=", "--data-dir=", "--initial-cluster=", "--initial-advertise-peer-urls="];
-    let flags = member.flags.iter().map(String::as_str);
-    let flags = flags.filter(|flag| names.iter().any(|name| flag.starts_with(name)));
-    format!("snapshot restore {}", flags.chain(more.iter().copied()).collect::<Vec<_>>().join(" "))
+    format!("snapshot restore {} {}", member.restore_flags().join(" "), more.join(" "))
 }
 
 /// Replaces the data of a member of ours, and starts it.
@@ -141,6 +138,11 @@ async fn move_there_and_back(etcd: &Path) {
     start_restored(ours, &from_etcd, &[]);
     serves(ours).await;
     assert!(observe(ours).await == observe(theirs).await);
+    let [before, after] = [&*theirs, &*ours].map(|member| {
+        let read: serde_json::Value = as_root(member, "get none -w json").parse().unwrap();
+        read["header"]["raft_term"].as_u64().unwrap()
+    });
+    assert!(after > before, "the term went from {before} to {after}");
 
     theirs.kill();
     for words in ["del key0000100 key0000200", "put new value", "user add new:password"] {

@@ -33,6 +33,8 @@ pub struct Dataset {
 /// `dataset`, durably, into a directory that has neither. The checkpoint is written
 /// through `disk`, a handle of the same directory. Returns the cluster's list of members.
 ///
+/// The member begins in `term_min`. Only its log holds that term, so founders may differ in it.
+///
 /// # Errors
 /// The disk's, or that of `pace`. The directory may then hold files that no member starts from.
 pub fn found_cluster<D: Disk>(
@@ -40,6 +42,7 @@ pub fn found_cluster<D: Disk>(
     (identity, options): (Identity, Options),
     founders: Vec<Member>,
     dataset: Dataset,
+    term_min: Term,
     pace: Pace<'_>,
 ) -> io::Result<Members> {
     let position = Position::new(Term(1), Index(1));
@@ -49,7 +52,7 @@ pub fn found_cluster<D: Disk>(
     let cluster = ClusterState {
         feature_level: FeatureLevel::LATEST,
         members: members.clone(),
-        auth: Arc::new(dataset.auth.without_token_key()),
+        auth: Arc::new(dataset.auth.for_new_history()),
         ..ClusterState::new(Vec::new())
     };
     let mut state = StateMachine::restore(position, dataset.store, cluster, Schedule::default());
@@ -67,7 +70,7 @@ pub fn found_cluster<D: Disk>(
     }
     let mut wal = Wal::create_after(entry_id(position), locked.clone(), identity, options)
         .map_err(io::Error::other)?;
-    let hard_state = Some(HardState { term: position.term.0, vote: 0 });
+    let hard_state = Some(HardState { term: position.term.max(term_min).0, vote: 0 });
     wal.append(&Batch { hard_state, ..Batch::default() })?;
     // In a log that has entries and admits nobody, only a log that began empty does not count.
     let Incarnation { start, id } = Incarnation::of_unnamed_log(wal.incarnation().id);

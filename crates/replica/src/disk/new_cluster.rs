@@ -1,7 +1,7 @@
 //! A new cluster of one member, made of what that has on its disk: the last resort when a quorum is lost for good.
 //!
 //! The member's whole log is applied, also what it does not know to be committed: that may have been acknowledged. The
-//! result is written as a checkpoint of the next term in which nobody else is a member, and the log has another name.
+//! result is written as a checkpoint of a later term in which nobody else is a member, and the log has another name.
 //! The member starts from it as from a checkpoint of a peer. So a crash leaves the old cluster or the new one, and the
 //! members of the old one are [excluded](crate::Exclusion::Diverged).
 
@@ -13,7 +13,7 @@ use crate::state::feature_level::FeatureLevel;
 use crate::state::frozen::FrozenState;
 use crate::state::machine::StateMachine;
 use crate::state::schedule::Schedule;
-use raft::{Index, Lineage, LogBase, Membership, Position};
+use raft::{Index, Lineage, LogBase, Membership, Position, Term};
 use std::io;
 use std::sync::Arc;
 use store::Revision;
@@ -24,7 +24,7 @@ const READ_BYTES: usize = 4 << 20;
 
 /// Makes `own` the only member of a new cluster, durably, and returns the new list and the revision of its store. `first`
 /// are the members with which its log begins, and `draw` is a number that nobody has drawn before. Of a damaged log all
-/// is given up that follows the first damage.
+/// is given up that follows the first damage. The new cluster begins in `term_min` or later.
 ///
 /// # Errors
 /// The disk's, and those of [`Storage::start`].
@@ -33,6 +33,7 @@ pub fn force_new_cluster<D: Disk>(
     (identity, options): (Identity, Options),
     (first, own): (Vec<Member>, &Member),
     draw: u64,
+    term_min: Term,
 ) -> io::Result<(Members, Revision)> {
     let disk = locked.disk();
     let start = || Storage::start(locked.clone(), identity, options.clone(), draw);
@@ -55,8 +56,9 @@ pub fn force_new_cluster<D: Disk>(
             state.replay(&from_wal(entry)?)?;
         }
     }
+    let term = log.hard_state.term.next().max(term_min);
     let base = LogBase {
-        position: Position::new(log.hard_state.term.next(), state.applied().index.next()),
+        position: Position::new(term, state.applied().index.next()),
         admitted: [(own.id, log.incarnation)].into(),
         history: draw.max(1),
         lineage: Lineage::default(),
@@ -68,6 +70,9 @@ pub fn force_new_cluster<D: Disk>(
     cluster.members = members.clone();
     cluster.alarms.forget_removed(&members);
     cluster.archived = Index(0);
+    if cluster.feature_level >= FeatureLevel::AUTH {
+        cluster.auth = Arc::new(cluster.auth.for_new_history());
+    }
     cluster.feature_level = cluster.feature_level.max(FeatureLevel::MEMBERS);
     // As a repair, which leaves no earlier checkpoint.
     let written =

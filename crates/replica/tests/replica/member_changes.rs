@@ -3,7 +3,7 @@
 // Tests may unwrap, and so may what only they use.
 
 use proto::etcdserverpb::LeaseGrantRequest;
-use raft::NodeId;
+use raft::{NodeId, Term};
 use replica::{
     FeatureLevel, Input, LeaseQuery, MEMBERS_MAX, MemberHistory, MemberRefusal, NoPeer,
     PeerMessage, Proposal, Reply, RequestId, RequestKind, Standing, force_new_cluster,
@@ -413,7 +413,8 @@ fn a_crash_while_a_new_cluster_is_forced_leaves_the_old_or_the_new_one() {
         let options = wal::Options { segment_bytes: 16 << 10, ..wal::Options::default() };
         disk.schedule_fault(operations, wal::Fault::PowerLoss);
         let locked = wal::Lockable::locked(disk.clone()).unwrap();
-        let is_done = force_new_cluster(&locked, (identity, options), (first, &own), 2).is_ok();
+        let is_done =
+            force_new_cluster(&locked, (identity, options), (first, &own), 2, Term(1000)).is_ok();
         drop(locked);
         disk.cancel_fault();
         cluster.crash(left, || operations % 2 == 0);
@@ -512,7 +513,7 @@ fn whole_state_digests_agree_after_an_upgrade_and_after_a_forced_new_cluster() {
     let identity = wal::Identity { cluster: CLUSTER, member: left.0 };
     let options = wal::Options { segment_bytes: 16 << 10, ..wal::Options::default() };
     let locked = wal::Lockable::locked(cluster.slots[&left].disk.clone()).unwrap();
-    force_new_cluster(&locked, (identity, options), (first, &own), 2).unwrap();
+    force_new_cluster(&locked, (identity, options), (first, &own), 2, Term(1000)).unwrap();
     drop(locked);
     cluster.start(left);
     cluster.elect();

@@ -1,6 +1,6 @@
 //! Corrupt members restore data files, manifests and entries from each other, without a leader.
 
-use raft::NodeId;
+use raft::{NodeId, Term};
 use replica::{PieceRepair, RepairStep, Source, Storage, serve_pieces, voter_status};
 use wal::{Disk, DiskFile, Identity, MemoryDisk, Options};
 use wire::peer::PieceRequest;
@@ -123,7 +123,7 @@ fn checkpoint_of_a_forced_cluster_is_not_adopted() {
     let own = first.iter().find(|member| member.id == follower).unwrap().clone();
     let locked = wal::Lockable::locked(disk(&cluster, follower)).unwrap();
     let log = (identity(follower), Options::default());
-    replica::force_new_cluster(&locked, log, (first, &own), 1).unwrap();
+    replica::force_new_cluster(&locked, log, (first, &own), 1, Term(0)).unwrap();
     corrupt_manifests(&disk(&cluster, leader));
     assert_eq!(attempt(&cluster, leader, &[follower]), RepairStep::Wait);
 }

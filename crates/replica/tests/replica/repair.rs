@@ -1,6 +1,6 @@
 //! Members whose files are damaged get from the others what they lack.
 
-use raft::{Body, Message, NodeId};
+use raft::{Body, Message, NodeId, Term};
 use replica::{Diagnosis, Divergence, Input, PeerMessage, Scrubber, Storage, Verdict};
 use splitmix64::SplitMix64;
 use std::collections::BTreeSet;
@@ -143,10 +143,16 @@ fn new_cluster(cluster: &mut Cluster, member: NodeId, disk: &MemoryDisk) -> i64 
     let log = (wal::Identity { cluster: CLUSTER, member: member.0 }, Options::default());
     let first = cluster.config(member).members;
     let own = first.iter().find(|one| one.id == member).unwrap().clone();
-    replica::force_new_cluster(&wal::Lockable::locked(disk.clone()).unwrap(), log, (first, &own), 1)
-        .unwrap()
-        .1
-        .0
+    replica::force_new_cluster(
+        &wal::Lockable::locked(disk.clone()).unwrap(),
+        log,
+        (first, &own),
+        1,
+        Term(0),
+    )
+    .unwrap()
+    .1
+    .0
 }
 
 #[test]

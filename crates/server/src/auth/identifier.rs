@@ -89,7 +89,8 @@ impl Identifier {
             }
             TokenKind::Jwt(keys) => {
                 let expires = issued.saturating_add(self.ttl_millis()) / 1000;
-                jwt::issue(&keys.current(), name, revision, expires).ok_or_else(|| {
+                let epoch = jwt::epoch(auth.token_key());
+                jwt::issue(&keys.current(), name, &epoch, revision, expires).ok_or_else(|| {
                     Status::unknown("auth: token signing attempted with verify-only key")
                 })
             }
@@ -180,6 +181,11 @@ impl Identifier {
             TokenKind::Jwt(keys) => {
                 let keys = keys.current();
                 let claims = jwt::verify(&keys, token).filter(|it| it.not_before <= now / 1000)?;
+                let is_foreign = claims.epoch.is_some_and(|it| it != jwt::epoch(auth.token_key()));
+                // An outdated token stays so, and the caller refuses it with etcd's error.
+                if is_foreign && auth.user_as_of(claims.name.as_bytes(), claims.revision).is_ok() {
+                    return None;
+                }
                 let ends = claims.expires.saturating_mul(1000);
                 (claims.name.into_bytes(), claims.revision, ends, Some(keys))
             }

@@ -1,6 +1,7 @@
-//! JSON Web Tokens with etcd's claims.
+//! JSON Web Tokens with etcd's claims, and an [`epoch`].
 
 use crate::auth::jwt_keys::JwtKeys;
+use aws_lc_rs::hmac::{self, HMAC_SHA256, Key};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use serde_json::{Value, json};
@@ -16,12 +17,29 @@ pub struct Claims {
     pub not_before: u64,
     /// The Unix time from which it is no longer valid.
     pub expires: u64,
+    /// The [`epoch`] in which it was issued. Tokens of etcd, of other issuers and of release
+    /// 53932d2a have none.
+    pub epoch: Option<String>,
+}
+
+/// Returns a public name of the cluster's token key, which is new after each restore. Auth
+/// revisions are comparable only within one epoch, because two restores of a backup repeat them.
+pub fn epoch(token_key: &[u8]) -> String {
+    // The text is shorter than any simple token, so the tag cannot serve as a signature.
+    BASE64.encode(&hmac::sign(&Key::new(HMAC_SHA256, token_key), b"epoch").as_ref()[..12])
 }
 
 /// Issues a token; `None` without a private key.
-pub fn issue(keys: &JwtKeys, name: &str, revision: u64, expires: u64) -> Option<String> {
+pub fn issue(
+    keys: &JwtKeys,
+    name: &str,
+    epoch: &str,
+    revision: u64,
+    expires: u64,
+) -> Option<String> {
     let header = json!({ "alg": keys.name, "typ": "JWT" });
-    let claims = json!({ "exp": expires, "revision": revision, "username": name });
+    let claims =
+        json!({ "exp": expires, "raftkv_epoch": epoch, "revision": revision, "username": name });
     let signed = [header, claims].map(|part| BASE64.encode(part.to_string())).join(".");
     let signature = BASE64.encode(keys.sign(signed.as_bytes())?);
     Some(format!("{signed}.{signature}"))
@@ -48,6 +66,7 @@ pub fn read_claims(signed: &str, algorithm: &str) -> Option<Claims> {
         revision: number(&claims["revision"])?,
         not_before: time("nbf", 0)?,
         expires: time("exp", u64::MAX)?,
+        epoch: claims["raftkv_epoch"].as_str().map(str::to_owned),
     })
 }
 
@@ -94,10 +113,12 @@ mod tests {
         }
         for (method, (private, public)) in methods {
             let keys = load(&method, Some(&private), Some(&public)).unwrap();
-            let token = issue(&load(&method, Some(&private), None).unwrap(), "a", 7, 9).unwrap();
-            let claims = Claims { name: "a".into(), revision: 7, not_before: 0, expires: 9 };
+            let token =
+                issue(&load(&method, Some(&private), None).unwrap(), "a", "e", 7, 9).unwrap();
+            let epoch = Some("e".into());
+            let claims = Claims { name: "a".into(), revision: 7, not_before: 0, expires: 9, epoch };
             assert_eq!(verify(&keys, token.as_bytes()), Some(claims), "{method}");
-            let other = issue(&keys, "root", 7, 9).unwrap();
+            let other = issue(&keys, "root", "e", 7, 9).unwrap();
             let (signed, signature) = (other.rsplit_once('.').unwrap().0, token.rsplit('.').next());
             for altered in [format!("{signed}.{}", signature.unwrap()), format!("{signed}.")] {
                 assert_eq!(verify(&keys, altered.as_bytes()), None, "{method}");
@@ -108,12 +129,12 @@ mod tests {
     #[test]
     fn public_file_may_hold_several_keys_and_must_match_the_private_one() {
         let [(old, old_public), (new, new_public)] = [(); 2].map(|()| pair(&rcgen::PKCS_ED25519));
-        let token = issue(&load("EdDSA", Some(&old), None).unwrap(), "a", 1, 1).unwrap();
+        let token = issue(&load("EdDSA", Some(&old), None).unwrap(), "a", "e", 1, 1).unwrap();
         let both = load("EdDSA", Some(&new), Some(&(new_public + &old_public))).unwrap();
         assert!(verify(&both, token.as_bytes()).is_some());
         let why = load("EdDSA", Some(&new), Some(&old_public)).err().unwrap();
         assert!(why.ends_with("no key in the file matches priv-key"), "{why}");
-        assert_eq!(issue(&load("EdDSA", None, Some(&old_public)).unwrap(), "a", 1, 1), None);
+        assert_eq!(issue(&load("EdDSA", None, Some(&old_public)).unwrap(), "a", "e", 1, 1), None);
         assert!(load("RS256", Some(&new), None).err().unwrap().contains("does not fit"));
     }
 

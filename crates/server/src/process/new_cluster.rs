@@ -6,8 +6,10 @@ use crate::os::random::random_u64;
 use crate::peers::calls::{find_running, find_unidentified};
 use crate::process::start_error::StartError;
 use crate::process::{data_dir, exclusion};
+use raft::Term;
 use replica::{Report, diagnose};
 use std::path::Path;
+use std::time::SystemTime;
 use std::{fs, io};
 use store::Revision;
 use tracing::warn;
@@ -50,11 +52,20 @@ pub fn force_new_cluster(
     }
     let log = (cluster.identity(), wal::Options::default());
     let (members, revision) =
-        replica::force_new_cluster(locked, log, (cluster.first.clone(), own), draw).map_err(at)?;
+        replica::force_new_cluster(locked, log, (cluster.first.clone(), own), draw, first_term())
+            .map_err(at)?;
     cluster.known = members;
     data_dir::write_members(data_dir, cluster).map_err(at)?;
     exclusion::clear(data_dir).map_err(at)?;
     Ok(revision)
+}
+
+/// Returns the term in which a restored or forced cluster begins: the Unix time in milliseconds.
+///
+/// Such a cluster keeps its id, and clients such as Patroni reject a lower term under one id. The
+/// data does not show the terms that followed it, but terms rise more slowly than this clock.
+pub(super) fn first_term() -> Term {
+    Term(SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as u64))
 }
 
 /// Does what `--force-new-cluster` asks for, if it `is_given`: once. A flag that was forgotten in a service's file

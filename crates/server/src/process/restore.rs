@@ -4,6 +4,7 @@ use crate::config::cluster::Cluster;
 use crate::config::flags::{self, Invocation};
 use crate::config::{Config, founding_cluster};
 use crate::process::data_dir;
+use crate::process::new_cluster::first_term;
 use crate::process::write_behind::WriteBehind;
 use replica::{Dataset, Pace, found_cluster};
 use std::path::{Path, PathBuf};
@@ -80,7 +81,8 @@ impl RestoreTarget {
     ) -> io::Result<()> {
         let log = (self.cluster.identity(), wal::Options::default());
         let files = WriteBehind::start(locked.disk().clone())?;
-        let known = found_cluster((locked, files), log, self.cluster.first.clone(), dataset, pace)?;
+        let founders = self.cluster.first.clone();
+        let known = found_cluster((locked, files), log, founders, dataset, first_term(), pace)?;
         data_dir::write_members(&self.data_dir, &Cluster { known, ..self.cluster.clone() })
     }
 

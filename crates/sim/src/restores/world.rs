@@ -5,7 +5,7 @@ use crate::restores::member::{Machine, Process, options};
 use crate::rng::Rng;
 use crate::trace::Trace;
 use proto::etcdserverpb::PutRequest;
-use raft::{NodeId, Notice};
+use raft::{NodeId, Notice, Term};
 use replica::{
     Exclusion, FeatureLevel, Input, Member, Mismatch, NoPeer, PeerMessage, Proposal, ReadState,
     Reply, RequestId, RequestKind, Standing,
@@ -146,10 +146,12 @@ impl<'a> World<'a> {
             return;
         };
         let (founders, draw) = (self.founders.clone(), self.rng.next());
+        // The clock may be unset, so safety must not depend on a high term.
+        let term = Term(draw % 2 * self.now);
         self.restart(&[id], "force a new cluster of", |machine| {
             let locked = machine.disk.clone().locked().expect("the member is stopped");
             let (log, members) = ((identity(id), options()), (founders.clone(), &own));
-            let forced = replica::force_new_cluster(&locked, log, members, draw);
+            let forced = replica::force_new_cluster(&locked, log, members, draw, term);
             machine.members = forced.expect("the disk is sound").0;
         });
         // Forcing commits the rest of the log, which no leader may have applied before.

@@ -25,6 +25,8 @@ pub const ROOT: &str = "root";
 pub const NAME_BYTES_MAX: usize = 1024;
 /// Maximum number of users, of roles, and of the permissions of one role.
 pub const AUTH_ITEMS_MAX: usize = 100_000;
+/// More auth revisions than a cluster has had after the state that a new history begins with.
+const REVISIONS_SKIPPED: u64 = 1_000_000_000;
 
 /// The party on whose behalf a request is made.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -166,9 +168,14 @@ impl Auth {
         self.is_enabled() && self.token_key.is_empty()
     }
 
-    /// Returns the same users and roles without the key, which every reader of a backup may know.
-    pub(crate) fn without_token_key(self) -> Auth {
-        Auth { token_key: Bytes::new(), ..self }
+    /// Returns the same users and roles for a restored or forced cluster.
+    ///
+    /// The key is dropped, because every reader of a backup may know it. That ends the tokens that
+    /// depend on it. The revision skips the lost ones, so that a change of a user also ends the
+    /// JWTs of other issuers.
+    pub(crate) fn for_new_history(&self) -> Auth {
+        let revision = self.revision.saturating_add(REVISIONS_SKIPPED);
+        Auth { revision, token_key: Bytes::new(), ..self.clone() }
     }
 
     /// Returns a user.
