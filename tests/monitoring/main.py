@@ -151,6 +151,19 @@ def restart_with_small_quota(cluster: Cluster) -> None:
     wait_until("the members are healthy", lambda: cluster.succeeds("endpoint health"))
 
 
+def lose_archive(cluster: Cluster) -> None:
+    wait_until("the backup runs", lambda: cluster.succeeds("backup status"))
+    names = "RaftKvBackup(Gap|Unverified|CleanupFailing)"
+    fired = prometheus.query(
+        f'count_over_time(ALERTS{{alertname=~"{names}",alertstate="firing"}}[1h])'
+    )
+    assert not fired, f"elections and restarts fired {fired}"
+    for history in list(cluster.archive.iterdir()):
+        history.rename(FOLDER / f"lost-{history.name}")
+    wait_for_alerts("RaftKvBackupGap")
+    wait_until("the backup runs again", lambda: "RaftKvBackupFailing" not in prometheus.firing())
+
+
 def exhaust_resources(cluster: Cluster) -> None:
     cluster.renew_certificate(1, days=5)
     wait_for_alerts("RaftKvCertificateExpiring")
@@ -214,6 +227,7 @@ def main() -> None:
     for client in clients:
         client.kill()
     restart_with_small_quota(cluster)
+    lose_archive(cluster)
     exhaust_resources(cluster)
     check_names(cluster)
     check_selectors()

@@ -41,6 +41,11 @@ def pair(first: str, second: str, *values: str | float) -> Series:
     return dict(zip((first, second), values))
 
 
+def election(selector: str, minute: int, before: int, after: str) -> Series:
+    """Returns a metric of the leader, which moves to the second member at that minute."""
+    return {selector: f"{before}x{minute - 1} stale", f"{selector}@b": f"_x{minute} {after}"}
+
+
 SIZE = ("etcd_mvcc_db_total_size_in_bytes", "etcd_server_quota_backend_bytes")
 BUDGET = ('raftkv_budget_used_bytes{budget="writes"}', 'raftkv_budget_limit_bytes{budget="writes"}')
 FILES = ("process_open_fds", "process_max_fds")
@@ -48,6 +53,12 @@ REPAIRS = ("raftkv_repairs_total", "process_start_time_seconds")
 SCRUB = ("raftkv_scrub_success_timestamp_seconds", "process_start_time_seconds")
 SLOW = (PUTS % "OK", 'raftkv_slow_requests_total{cause="disk"}')
 OFF = (BACKUP % "off", BACKUP % "off" + "@b")
+STARTING = BACKUP % "starting"
+GAPS = "raftkv_backup_gaps"
+GAP_END = "raftkv_backup_gap_end_timestamp_seconds"
+OLDEST = "raftkv_backup_oldest_timestamp_seconds"
+VERIFIED = "raftkv_backup_verified_timestamp_seconds"
+CLEANUP = "raftkv_backup_cleanup_failing"
 PEER = 'etcd_network_active_peers{Remote="b"}'
 ALARM = 'etcd_debugging_server_alarms{server_id="a",alarm_type="NOSPACE"}'
 EXPIRY = 'raftkv_certificate_expiry_timestamp_seconds{flag="cert-file"}'
@@ -103,7 +114,7 @@ CASES: dict[str, tuple[int, list[Series], list[Series]]] = {
     ),
     "BackupFailing": (
         6,
-        [{BACKUP % "failing": 1}],
+        [{BACKUP % "failing": 1}, election(BACKUP % "failing", 3, 1, "1x3")],
         [pair(BACKUP % "failing", BACKUP % "running", 0, 1)],
     ),
     "BackupBehind": (
@@ -112,6 +123,48 @@ CASES: dict[str, tuple[int, list[Series], list[Series]]] = {
         [{"raftkv_backup_age_seconds": 600}],
     ),
     "BackupPartlyOff": (31, [pair(*OFF, 1, 0)], [pair(*OFF, 1, 1), pair(*OFF, 0, 0)]),
+    "BackupStuckStarting": (
+        31,
+        [{STARTING: 1}, election(STARTING, 15, 1, "1x16")],
+        [election(STARTING, 25, 0, "1x6")],
+    ),
+    "BackupGap": (
+        180,
+        [
+            {GAP_END: "0x169 10200x10"},
+            election(GAP_END, 178, 10200, "0x2"),
+            {GAPS: "1x169 2x10", GAP_END: 60, OLDEST: 1},
+            {GAPS: 1, GAP_END: "60x169 3000x10", OLDEST: 1},
+        ],
+        [
+            {GAPS: 0, GAP_END: 0, OLDEST: 1},
+            {GAPS: "0x99 1x80", GAP_END: "0x99 6000x80", OLDEST: 1},
+            {GAPS: "2x169 1x10", OLDEST: 1},
+            {**election(GAPS, 170, 1, "0x3 1x6"), OLDEST: 1},
+            {**election(GAP_END, 170, 60, "0x3 60x6"), OLDEST: 1},
+            {**election(GAPS, 115, 1, "0x9 1x55"), OLDEST: 1},
+            pair(GAPS, OLDEST, "_x115 0x9 1x55", "_x115 0x9 1x55"),
+        ],
+    ),
+    "BackupUnverified": (
+        240,
+        [
+            {VERIFIED: 60, OFF[0]: 0},
+            {VERIFIED: 0, OFF[0]: 0},
+            {**election(VERIFIED, 230, 60, "0x10"), OFF[0]: 0},
+        ],
+        [
+            {VERIFIED: "1x59 3600x59 7200x59 10800x60", OFF[0]: 0},
+            {**election(VERIFIED, 150, 7200, "0x90"), OFF[0]: 0},
+            {VERIFIED: "_x210 0x30", OFF[0]: "1x209 0x30"},
+            {VERIFIED: "60x200 stale", OFF[0]: "0x200 1x39"},
+        ],
+    ),
+    "BackupCleanupFailing": (
+        125,
+        [{CLEANUP: 1}, election(CLEANUP, 60, 1, "0x4 1x60")],
+        [{CLEANUP: "0x64 1x60"}, election(CLEANUP, 100, 1, "0x25")],
+    ),
 }
 
 
@@ -140,11 +193,15 @@ def promtool_test(alert: str, minute: int, series: Series, fires: bool) -> dict[
 def check(rules: Path, alerts: list[str], folder: Path) -> None:
     cases = {f"RaftKv{name}": case for name, case in CASES.items()}
     assert set(cases) == set(alerts), f"alerts and cases differ in {set(cases) ^ set(alerts)}"
-    tests = []
+    total, rule_file, case_file = 0, folder / "rule.yaml", folder / "cases.json"
     for alert, (minute, firing, quiet) in cases.items():
         assert firing and quiet, f"{alert} needs a firing and a quiet case"
-        tests += [promtool_test(alert, minute, series, True) for series in firing]
+        tests = [promtool_test(alert, minute, series, True) for series in firing]
         tests += [promtool_test(alert, minute, series, False) for series in quiet]
-    (folder / "cases.json").write_text(json.dumps({"rule_files": [str(rules)], "tests": tests}))
-    run("promtool", "test", "rules", folder / "cases.json")
-    print(f"{len(alerts)} alerts pass {len(tests)} cases")
+        # One rule at a time, because promtool evaluates every rule in each minute of each case.
+        (rule,) = re.findall(rf" +- alert: {alert}\n(?:.+\n)+", rules.read_text())
+        rule_file.write_text(f"groups:\n  - name: test\n    rules:\n{rule}")
+        case_file.write_text(json.dumps({"rule_files": [str(rule_file)], "tests": tests}))
+        run("promtool", "test", "rules", case_file)
+        total += len(tests)
+    print(f"{len(alerts)} alerts pass {total} cases")

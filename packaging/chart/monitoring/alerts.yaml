@@ -228,12 +228,13 @@ groups:
           summary: '{{ $labels.instance }} of {{ $labels.job }} has not verified its files for {{ $value | humanizeDuration }}.'
           runbook: docs/monitoring.md#alerts
 
+      # By job, so that a failure that moves with the leadership stays one alert.
       - alert: RaftKvBackupFailing
         expr: max by (job) (raftkv_backup_state{job=~".*raft-kv.*", state="failing"}) == 1
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: 'The leader of {{ $labels.job }} cannot use its backup archive.'
+          summary: 'The backup of {{ $labels.job }} fails at the leader, or a follower could not continue it.'
           runbook: docs/monitoring.md#alerts
 
       # The longest --backup-interval is 10 minutes.
@@ -253,4 +254,50 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} of {{ $labels.job }} has no --backup-url, unlike other members.'
+          runbook: docs/monitoring.md#alerts
+
+      - alert: RaftKvBackupStuckStarting
+        expr: max by (job) (raftkv_backup_state{job=~".*raft-kv.*", state="starting"}) == 1
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The backup of {{ $labels.job }} is still starting, so new writes may not be restorable.'
+          runbook: docs/monitoring.md#alerts
+
+      # A new leader reports 0 until it has read the archive, so the next rules look back over all
+      # members. A new gap may have an old end, so the gaps are also compared with those of an hour
+      # ago, if a leader had listed the archive then.
+      - alert: RaftKvBackupGap
+        expr: |
+          (max by (job) (max_over_time(raftkv_backup_gap_end_timestamp_seconds{job=~".*raft-kv.*"}[15m])) > 0) > time() - 3600
+          or (
+            max by (job) (max_over_time(raftkv_backup_gaps{job=~".*raft-kv.*"}[15m]))
+            > max by (job) (max_over_time(raftkv_backup_gaps{job=~".*raft-kv.*"}[1h] offset 1h))
+            or max by (job) (max_over_time(raftkv_backup_gap_end_timestamp_seconds{job=~".*raft-kv.*"}[15m]))
+            > max by (job) (max_over_time(raftkv_backup_gap_end_timestamp_seconds{job=~".*raft-kv.*"}[1h] offset 1h))
+          ) and max by (job) (max_over_time(raftkv_backup_oldest_timestamp_seconds{job=~".*raft-kv.*"}[1h] offset 1h)) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The backup of {{ $labels.job }} has a new gap, or has lost its earlier history.'
+          runbook: docs/monitoring.md#alerts
+
+      # The `for` also gives the first verification of a new backup an hour.
+      - alert: RaftKvBackupUnverified
+        expr: |
+          time() - max by (job) (max_over_time(raftkv_backup_verified_timestamp_seconds{job=~".*raft-kv.*"}[2h])) > 2 * 3600
+          and on (job) raftkv_backup_state{job=~".*raft-kv.*", state="off"} == 0
+        for: 60m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The verification of the backup of {{ $labels.job }} is overdue.'
+          runbook: docs/monitoring.md#alerts
+
+      # In a large archive, the next attempt after a single failure may be an hour later.
+      - alert: RaftKvBackupCleanupFailing
+        expr: max by (job) (max_over_time(raftkv_backup_cleanup_failing{job=~".*raft-kv.*"}[15m])) == 1
+        for: 120m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The backup archive of {{ $labels.job }} grows, because objects cannot be expired or merged.'
           runbook: docs/monitoring.md#alerts
