@@ -46,6 +46,10 @@ backup:
   url: ""
   interval: 1s
   retention: 7d
+  # Minimum number of bases that the retention leaves.
+  keep: 1
+  # Secret whose key `backup.key` is a file from `raft-kv backup keygen`. It encrypts the archive.
+  keySecretName: ""
   # Secret with the keys AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Without it, members use the
   # role of their service account or node.
   secretName: ""

@@ -11,6 +11,9 @@
 {{- if and $backup.secretName (not (hasPrefix "s3:" $backup.url)) }}
   {{- fail "backup.secretName has no effect without an S3 bucket; set backup.url" }}
 {{- end }}
+{{- if and $backup.keySecretName (not $backup.url) }}
+  {{- fail "backup.keySecretName has no effect without an archive; set backup.url" }}
+{{- end }}
 {{- if and .Values.restore.enabled (not $backup.url) }}
   {{- fail "restore.enabled needs an archive; set backup.url" }}
 {{- end }}

@@ -36,6 +36,9 @@ spec:
             - backup
             - restore
             - {{ printf "--backup-url=%s" .Values.backup.url | quote }}
+            {{- if .Values.backup.keySecretName }}
+            - --backup-key-file=/backup-key/backup.key
+            {{- end }}
             - --data-dir=/var/lib/raft-kv/data
             - --name={{ $name }}-0
             - --initial-advertise-peer-urls={{ include "raft-kv.peerUrl" (list . (printf "%s-0" $name)) }}
@@ -54,12 +57,19 @@ spec:
           resources: {{- toYaml .Values.resources | nindent 12 }}
           volumeMounts:
             - {name: data, mountPath: /var/lib/raft-kv}
+            {{- if .Values.backup.keySecretName }}
+            - {name: backup-key, mountPath: /backup-key, readOnly: true}
+            {{- end }}
             {{- if .Values.backup.claimName }}
             - {name: backup, mountPath: /backup, readOnly: true}
             {{- end }}
       volumes:
         - name: data
           persistentVolumeClaim: {claimName: data-{{ $name }}-0}
+        {{- with .Values.backup.keySecretName }}
+        - name: backup-key
+          secret: {secretName: {{ quote . }}, defaultMode: 0440}
+        {{- end }}
         {{- with .Values.backup.claimName }}
         - name: backup
           persistentVolumeClaim: {claimName: {{ quote . }}}

@@ -79,8 +79,15 @@ spec:
             {{- end }}
             {{- if .Values.backup.url }}
             - {{ printf "--backup-url=%s" .Values.backup.url | quote }}
+            {{- if .Values.backup.keySecretName }}
+            - --backup-key-file=/backup-key/backup.key
+            {{- end }}
             - --backup-interval={{ .Values.backup.interval }}
             - --backup-retention={{ .Values.backup.retention }}
+            {{- /* The default is left out, because older images lack the flag. */}}
+            {{- if gt (int .Values.backup.keep) 1 }}
+            - --backup-keep={{ int .Values.backup.keep }}
+            {{- end }}
             {{- end }}
             {{- range .Values.extraArgs }}
             - {{ quote . }}
@@ -124,16 +131,23 @@ spec:
             - {name: {{ $port }}-tls, mountPath: /tls/{{ $port }}, readOnly: true}
             {{- end }}
             {{- end }}
+            {{- if .Values.backup.keySecretName }}
+            - {name: backup-key, mountPath: /backup-key, readOnly: true}
+            {{- end }}
             {{- if .Values.backup.claimName }}
             - {name: backup, mountPath: /backup}
             {{- end }}
-      {{- if or $tls.client.secretName $tls.peer.secretName .Values.backup.claimName }}
+      {{- if or $tls.client.secretName $tls.peer.secretName .Values.backup.claimName .Values.backup.keySecretName }}
       volumes:
         {{- range $port := list "client" "peer" }}
         {{- with (get $tls $port).secretName }}
         - name: {{ $port }}-tls
           secret: {secretName: {{ quote . }}, defaultMode: 0440}
         {{- end }}
+        {{- end }}
+        {{- with .Values.backup.keySecretName }}
+        - name: backup-key
+          secret: {secretName: {{ quote . }}, defaultMode: 0440}
         {{- end }}
         {{- with .Values.backup.claimName }}
         - name: backup

@@ -42,7 +42,9 @@ def main(binary: str, folder: Path) -> None:
         install_and_grow(release)
         shrink(release)
     join_with_authentication(plain, secure)
-    lose_everything_and_restore(Release(kubelet, "restored"))
+    restored = Release(kubelet, "restored")
+    restored.use_backup_key(binary)
+    lose_everything_and_restore(restored)
     complete_failed_install(Release(kubelet, "late"), binary)
     back_up_to_s3(Release(kubelet, "s3"))
     roll_back_and_lose_founder(Release(kubelet, "single"))
@@ -167,6 +169,7 @@ def lose_everything_and_restore(release: Release) -> None:
     point = wait_for_backup(release)
     release.client("del key --prefix")
     wait_for_backup(release)
+    verify_backup(release)
     release.delete_pods(0, 1, 2, with_volumes=True)
     require_waiting(release, 0, 1, 2)
     release.uninstall()
@@ -190,6 +193,22 @@ def wait_for_backup(release: Release) -> str:
 
     wait_until("the archive has every write", is_archived)
     return f"restore.history={status['history']},restore.toRevision={status['revision']}"
+
+
+def verify_backup(release: Release) -> None:
+    """Runs the command of docs/helm.md with a member's volumes, as `kubectl exec` would."""
+    pod, image = release.pod(0), release.kubelet.image
+    mounts = [pod.mount(mount) for mount in pod.container["volumeMounts"]]
+
+    def command(*flags: str) -> list[str]:
+        args = [*image.entrypoint, "backup", "verify", "--backup-url=file:///backup/kv", *flags]
+        return image.command(CLIENT_NAMESPACE, image.user, mounts, {}, args)
+
+    key, scratch = "--backup-key-file=/backup-key/backup.key", "--scratch-dir=/var/lib/raft-kv"
+    require_refusal(command(scratch), "failed verification")
+    require_refusal(command(key), "--scratch-dir")
+    run(command(key, scratch))
+    report("the archive is encrypted, and a member's pod can verify it")
 
 
 def complete_failed_install(release: Release, binary: str) -> None:

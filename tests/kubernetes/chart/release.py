@@ -64,6 +64,13 @@ class Release:
             "--key=/pki/client-root.key",
         ]
 
+    def use_backup_key(self, binary: str) -> None:
+        """Creates the key of the archive and its Secret as docs/helm.md does."""
+        path = self.kubelet.folder / f"{self.name}.key"
+        run([binary, "backup", "keygen", str(path)])
+        kubectl(f"create secret generic {self.name}-backup-key --from-file=backup.key={path}")
+        self.values.append(f"backup.keySecretName={self.name}-backup-key")
+
     def client_command(self, arguments: str, host: str = "", port: int = 2379) -> list[str]:
         """Returns a client command for one member, or by default for the client Service."""
         image, endpoint = self.kubelet.image, f"--endpoints={host or self.name}.{DOMAIN}:{port}"

@@ -23,6 +23,8 @@ INVALID = {
     "backup.url=file:///backup/kv": "backup.claimName need each other",
     "backup.secretName=keys": "set backup.url",
     "backup.retention=7": "retention",
+    "backup.keep=0": "keep",
+    "backup.keySecretName=key": "set backup.url",
     "restore.enabled=true": "set backup.url",
     "restore.toTime=10m ago": "toTime",
     f"{ARCHIVE},restore.toTime=2026-01-01T00:00:00Z,restore.toRevision=5": "exclude each other",
@@ -36,6 +38,7 @@ OPTIONAL = (
     "image.tag=v1,image.pullSecrets={registry},storage.className=fast,nodeSelector.disk=ssd,"
     "tolerations[0].operator=Exists,priorityClassName=high,serviceAccountName=store,"
     "podAnnotations.team=a,extraEnv[0].name=TZ,extraEnv[0].value=UTC,backup.retention=0,"
+    "backup.keep=3,"
     "topologySpreadConstraints[0].maxSkew=1,topologySpreadConstraints[0].topologyKey=rack,"
     "topologySpreadConstraints[0].whenUnsatisfiable=DoNotSchedule,"
     "tls.client.secretName=client,tls.client.requireCertificate=false"
@@ -54,6 +57,11 @@ def lint_and_refuse() -> None:
         [*template("kv", IMAGE), "--is-upgrade"],
     ):
         require("ETCD_INITIAL_CLUSTER" not in run(command), f"{command} can found a cluster")
+    # `helm upgrade --reuse-values` lacks the values that the installed chart did not have.
+    for values in (ARCHIVE, f"{ARCHIVE},backup.keep=null,backup.keySecretName=null"):
+        objects = run(template("kv", values))
+        for name in ("backup-keep", "backup-key"):
+            require(name not in objects, f"{values} gave {name}, which older images lack")
 
 
 def validate_optional_values(folder: Path) -> None:
@@ -71,6 +79,7 @@ def validate_optional_values(folder: Path) -> None:
         require(pod["nodeSelector"] == {"disk": "ssd"}, f"nodeSelector is missing in {pod}")
         args = pod["containers"][0]["args"]
         require("--client-cert-auth" not in args, f"requireCertificate=false gave {args}")
+        require("--backup-keep=3" in args, f"backup.keep=3 gave {args}")
 
 
 def template(release: str, values: str) -> list[str]:
