@@ -7,6 +7,8 @@ import { number, repeated } from "./http.js";
 /** @import { Endpoint } from "./endpoints.js" */
 /** @import { Json } from "./http.js" */
 /** @typedef {ReturnType<typeof toOverview>} Overview */
+/** @typedef {ReturnType<typeof toCoverage>} Coverage */
+/** @typedef {ReturnType<typeof toArchivedState>} ArchivedState */
 /** @typedef {ReturnType<typeof toPeer>} Peer */
 /** @typedef {ReturnType<typeof toDurations>} Durations */
 /** @typedef {ReturnType<typeof toMemberStatus>} MemberStatus */
@@ -40,6 +42,25 @@ const toBackup = (backup = {}) => ({
   lagMilliseconds: number(backup.lag_milliseconds),
   gapAfter: number(backup.gap_after_revision),
   gapBefore: number(backup.gap_before_revision),
+});
+
+/** @param {Json} state */
+const toArchivedState = (state) =>
+  state ? { revision: number(state.revision), second: number(state.second) } : undefined;
+
+/** @param {Json} coverage */
+const toCoverage = (coverage) => ({
+  memberId: String(coverage.status?.member_id),
+  oldest: toArchivedState(coverage.oldest),
+  newest: toArchivedState(coverage.newest),
+  gaps: repeated(coverage.gaps, (gap) => ({
+    after: toArchivedState(gap.after),
+    before: toArchivedState(gap.before),
+    cause: String(gap.cause ?? ""),
+  })),
+  verifiedSecond: number(coverage.verified_second),
+  keyId: String(coverage.key_id ?? ""),
+  cleanupError: String(coverage.cleanup_error ?? ""),
 });
 
 /** @param {Json} overview */
@@ -126,6 +147,14 @@ const toLoad = (load, seconds) => ({
 /** @param {Endpoint} endpoint @param {AbortSignal} [signal] */
 export async function overview(endpoint, signal) {
   return toOverview(await endpoint.call("raftkv/monitor/overview", {}, signal));
+}
+
+/**
+ * Returns the states that the backup can restore. Only the leader knows them.
+ * @param {Endpoint} endpoint @param {AbortSignal} signal
+ */
+export async function backupCoverage(endpoint, signal) {
+  return toCoverage(await endpoint.call("raftkv/backup/coverage", {}, signal));
 }
 
 /** Returns the state and the lag of all members. @param {AbortSignal} signal */

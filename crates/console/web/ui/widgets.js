@@ -45,6 +45,10 @@ export function notice(tone, text, ...tools) {
   return h("div", props, icon(isProblem ? "alert" : "info"), h("p", "", text), tools);
 }
 
+/** A notice with a bold title. @param {Tone} tone @param {string} title @param {string} text */
+export const problem = (tone, title, text) =>
+  notice(tone, [h("strong", "", nameText(title)), " ", nameText(capitalize(text))]);
+
 /**
  * Shows an error, if there is one.
  * @param {unknown} error @param {string} [action] the thing that failed

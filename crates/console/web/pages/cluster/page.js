@@ -20,6 +20,7 @@ import {
   segmented,
   table,
 } from "../../ui/widgets.js";
+import { backupCard } from "./backup.js";
 import { createCharts } from "./charts.js";
 import { membersTable, recordStatuses } from "./members.js";
 import { clusterFacts, problems, summary } from "./summary.js";
@@ -38,6 +39,7 @@ export function clusterPage(root, signal) {
       "charts",
       charts.map((chart) => chart.element),
     ),
+    backupCard(signal),
     bottom,
   );
 

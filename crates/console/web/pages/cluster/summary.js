@@ -2,25 +2,15 @@
 
 import { current, memberName, members } from "../../cluster/state.js";
 import { h } from "../../lib/dom.js";
-import {
-  capitalize,
-  dateTime,
-  hexId,
-  integer,
-  percent,
-  plural,
-  size,
-  span,
-} from "../../lib/format.js";
+import { dateTime, hexId, integer, percent, plural, size, span } from "../../lib/format.js";
 import { sum } from "../../lib/lists.js";
 import { nameText } from "../../ui/text.js";
-import { meter, muted, notice, stat } from "../../ui/widgets.js";
+import { meter, muted, problem, stat } from "../../ui/widgets.js";
+import { backupProblems, backupStat } from "./backup.js";
 
 /** These match the points from which a member's log warns. */
 const QUOTA_WARNING_SHARE = 0.8;
 const CERTIFICATE_WARNING_SECONDS = 30 * 86400;
-
-const BACKUP_WARNING_MILLISECONDS = 60_000;
 
 export function clusterFacts() {
   const { clusterId, term } = current();
@@ -43,21 +33,10 @@ export function summary() {
 }
 
 export function problems() {
-  const { alarms, backup } = current();
-  /** @param {string} title @param {string} text */
-  const message = (title, text) => [
-    h("strong", "", nameText(title)),
-    " ",
-    nameText(capitalize(text)),
-  ];
-  const gap = `revisions between ${backup.gapAfter} and ${backup.gapBefore} cannot be restored.`;
-  return [
-    alarms.map(({ type, memberId, advice }) => {
-      return notice("bad", message(`${type} at ${memberName(memberId)}.`, advice));
-    }),
-    backup.state === "FAILING" && notice("bad", message("The backup fails.", backup.error)),
-    backup.gapBefore > 0 && notice("warn", message("The backup has a gap.", gap)),
-  ];
+  const alarms = current().alarms.map(({ type, memberId, advice }) =>
+    problem("bad", `${type} at ${memberName(memberId)}.`, advice),
+  );
+  return [alarms, backupProblems()];
 }
 
 function storeStat() {
@@ -67,18 +46,6 @@ function storeStat() {
   const tone = share >= 1 ? "bad" : share >= QUOTA_WARNING_SHARE ? "warn" : "";
   const detail = [`${percent(share)} of ${size(quotaBytes)}`, meter([tone || "accent", share])];
   return stat("Store size", size(storeBytes), detail, tone);
-}
-
-function backupStat() {
-  const { state, lagMilliseconds, archivedRevision } = current().backup;
-  if (state === "OFF") return stat("Backup", "Off", "set --backup-url");
-  if (state === "STANDBY") return stat("Backup", "Unknown", "only the leader reports it");
-  if (state === "STARTING")
-    return stat("Backup", "Starting", "new writes are not safe yet", "warn");
-  const age = lagMilliseconds < 1000 ? "Up to date" : `${span(lagMilliseconds / 1000)} old`;
-  if (state === "FAILING") return stat("Backup", "Failing", age.toLowerCase(), "bad");
-  const tone = lagMilliseconds > BACKUP_WARNING_MILLISECONDS ? "warn" : "";
-  return stat("Backup", age, `to revision ${integer(archivedRevision)}`, tone);
 }
 
 /** Shows the certificate that expires first. */
