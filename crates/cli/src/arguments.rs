@@ -595,6 +595,9 @@ pub struct Bench {
     /// Length of a value, in bytes
     #[arg(long, default_value_t = 256, value_parser = clap::value_parser!(u32).range(0..=1_500_000))]
     pub(crate) value_size: u32,
+    /// Draw a new value for each request, so that the data cannot be compressed
+    #[arg(long)]
+    pub(crate) random_values: bool,
     /// Stop after this number of requests, or fail when all requests have failed for 10 s
     #[arg(long, conflicts_with = "duration", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) total: Option<u64>,

@@ -124,6 +124,7 @@ fn load(prefix: &str, clients: u32, (key_size, value_size): (u32, u32)) -> Bench
         key_space: u64::MAX,
         sequential: false,
         value_size,
+        random_values: false,
         total: None,
         duration: None,
         rate: None,

@@ -40,6 +40,9 @@ impl Requests<'_> {
         if self.bench.load == Load::Count {
             return self.count();
         }
+        if self.bench.random_values {
+            self.value = random_bytes(&mut self.random, self.value.len()).into();
+        }
         let number = if self.bench.sequential { issued } else { self.random.next() };
         let key = key(self.bench, number % self.bench.key_space);
         match self.bench.load {
