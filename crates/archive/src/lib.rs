@@ -5,26 +5,34 @@
 //! are written once, hold only committed entries, and are described by their names. So two members
 //! that both believe that they lead cannot harm each other, and no lock is needed.
 //!
-//! An [`Uploader`] extends a history while its member leads. [`History::load`] recomputes the state
-//! at a [`Point`]. `docs/internals/formats.md` has the format.
+//! [`run_backup`] extends, checks and repairs a history while its member leads. [`History::load`]
+//! recomputes the state at a [`Point`]. `docs/internals/formats.md` has the format.
 //!
 //! **Never**: delays a write of the cluster, or removes the last state that can be restored.
 
 mod catalog;
+mod forks;
 mod history;
+mod keys;
 mod location;
 mod names;
 mod objects;
+mod reading;
+mod requests;
 mod restore;
-mod retention;
+mod times;
 mod upload;
 mod verify;
 
-pub use catalog::{Bound, Catalog, Gap, Range};
-pub use history::{Archive, History};
+pub use catalog::{Bound, Catalog, Cause, Gap, Range};
+pub use history::{Archive, History, Progress, cluster_of};
+pub use keys::{KeyId, Keys};
 pub use location::{Location, is_panic_contained};
-pub use restore::{Loaded, Point, Progress};
-pub use upload::{Head, Leader, Schedule, UploadStatus, Uploader};
+pub use restore::{Loaded, Point, Query};
+pub use upload::member::{Member, Schedule};
+pub use upload::run_backup;
+pub use upload::status::{Health, Task, UploadStatus};
+pub use verify::Findings;
 
 /// Formats a Unix time for people, in UTC.
 pub fn format_time(second: u64) -> String {

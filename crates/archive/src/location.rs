@@ -89,7 +89,6 @@ pub fn is_panic_contained() -> bool {
 
 /// Returns whether a request was throttled, met a server error, timed out or lost its connection.
 /// False for a failure to connect: see [`is_unreachable`].
-#[allow(dead_code, reason = "for the retries of restore and verify")]
 pub(crate) fn is_transient(error: &object_store::Error) -> bool {
     let is_transient = |cause: &(dyn Error + 'static)| {
         #[cfg(feature = "s3")]

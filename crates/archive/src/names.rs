@@ -4,12 +4,14 @@
 //! A name is a folder and numbers. The first one is an index of the log in 16 hexadecimal digits,
 //! so that a listing can begin at an index.
 
-use raft::{Index, Mark};
+use raft::{Index, Mark, NodeId};
 use store::Revision;
 
 /// A kind of object, and the name of one.
 pub(crate) trait Name: Copy {
     const FOLDER: &str;
+    /// Maximum length of an object. Segments and data files end after 8 MiB and one request.
+    const BYTES_MAX: u64 = 128 << 20;
 
     fn numbers(&self) -> Vec<u64>;
 
@@ -62,11 +64,13 @@ pub(crate) struct SegmentName {
     pub(crate) revision: Revision,
     /// The second of its last time record; 0 if it has none.
     pub(crate) recorded: u64,
-    /// The second that began next when `last` was the newest entry; 0 for a part of a backlog.
+    /// The second that began next when its leader applied `last`; 0 if that is unknown. Before
+    /// feature level 12 it may be any later second.
     pub(crate) until: u64,
 }
 
-/// Entries that were cut from the log before they could be uploaded.
+/// Entries that were cut from the log before they could be uploaded, or those of a corrupt segment.
+/// If `first` is 0, they are lost, or are in a history that this one replaces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct GapName {
     pub(crate) first: Index,
@@ -75,12 +79,28 @@ pub(crate) struct GapName {
     pub(crate) revision: Revision,
 }
 
+/// The entry after which two copies of the cluster have written to the history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ForkName(pub(crate) Index);
+
+/// The object with which a member checks that it may write.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ProbeName(pub(crate) NodeId);
+
+impl SegmentName {
+    /// Returns the latest second in the name; 0 if it has none.
+    pub(crate) fn second(&self) -> u64 {
+        self.recorded.max(self.until)
+    }
+}
+
 fn revision(number: u64) -> Option<Revision> {
     i64::try_from(number).ok().map(Revision)
 }
 
 impl Name for BaseName {
     const FOLDER: &str = "base";
+    const BYTES_MAX: u64 = 1 << 30;
 
     fn numbers(&self) -> Vec<u64> {
         vec![self.index.0, self.mark.0.get(), self.revision.0 as u64, self.second]
@@ -133,5 +153,31 @@ impl Name for GapName {
     fn of_numbers(numbers: &[u64]) -> Option<GapName> {
         let &[last, first, number] = numbers else { return None };
         Some(GapName { first: Index(first), last: Index(last), revision: revision(number)? })
+    }
+}
+
+impl Name for ForkName {
+    const FOLDER: &str = "fork";
+
+    fn numbers(&self) -> Vec<u64> {
+        vec![self.0.0]
+    }
+
+    fn of_numbers(numbers: &[u64]) -> Option<ForkName> {
+        let &[index] = numbers else { return None };
+        Some(ForkName(Index(index)))
+    }
+}
+
+impl Name for ProbeName {
+    const FOLDER: &str = "probe";
+
+    fn numbers(&self) -> Vec<u64> {
+        vec![self.0.0]
+    }
+
+    fn of_numbers(numbers: &[u64]) -> Option<ProbeName> {
+        let &[member] = numbers else { return None };
+        Some(ProbeName(NodeId(member)))
     }
 }

@@ -1,22 +1,20 @@
 //! Recomputes the state at a time or a revision from a base and the entries after it.
 
-use crate::catalog::{Catalog, Gap, Range};
+use crate::catalog::{Catalog, Cause, Range};
 use crate::format_time;
-use crate::history::History;
-use crate::names::{BaseName, SegmentName};
-use crate::objects::corrupt;
-use futures_util::{StreamExt as _, stream};
+use crate::history::{History, Progress};
+use crate::keys::lacks_key;
+use crate::names::BaseName;
+use crate::objects::is_fault_of_object;
+use crate::times::{Candidate, ambiguous};
 use raft::{Entry, Index};
-use replica::{Dataset, Replay, ReplayStart, time_record};
-use std::io;
+use replica::{Dataset, Replay, changes_dataset, time_record};
+use std::ops::ControlFlow;
+use std::{fmt, io};
 use store::Revision;
 
-/// Objects that are downloaded at the same time. Most segments are small, and take one round trip.
-const PARALLEL_DATA_FILES: usize = 8;
-const PARALLEL_SEGMENTS: usize = 32;
-
-/// A function that receives the name of a step, and how many of its parts are done of how many.
-pub type Progress<'a> = &'a mut dyn FnMut(&'static str, u64, u64);
+/// The time by which an archive may plausibly grow while it is listed.
+const LISTING_SECONDS_MAX: u64 = 60;
 
 /// A state of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,8 +23,20 @@ pub enum Point {
     Latest,
     /// The one at the beginning of this second of Unix time.
     Time(u64),
-    /// The first one with this revision that the archive has.
+    /// The last one with this revision, because changes of users raise none. If authentication was
+    /// on in any of them, the last of those.
     Revision(Revision),
+}
+
+/// A request for a state.
+#[derive(Clone, Copy, Debug)]
+pub struct Query {
+    /// The state.
+    pub point: Point,
+    /// The present Unix time, which shows that some recorded times are wrong.
+    pub now: u64,
+    /// Whether it may be a state of either copy of a cluster, after both have used the history.
+    pub is_after_fork: bool,
 }
 
 /// A state that was recomputed.
@@ -34,29 +44,21 @@ pub enum Point {
 pub struct Loaded {
     /// The state.
     pub dataset: Dataset,
-    /// The range that it is in.
-    pub range: Range,
-    /// Whether the archive has no later entry. The cluster may have had some.
-    pub is_newest: bool,
-    /// The faults of bases in whose place an older one was used.
+    /// A Unix time at which the cluster had it, or shortly afterwards.
+    pub second: u64,
+    /// Whether it is the state at a time that no time record follows.
+    pub is_open: bool,
+    /// The reasons why it may not be the state that the user wants, and the faults that were avoided.
     pub warnings: Vec<String>,
 }
 
-/// The entry or the revision at which a replay stops, whichever comes first.
-#[derive(Clone, Copy)]
-pub(crate) struct Goal {
-    index: Index,
+/// The states with one revision that a replay has passed.
+struct RevisionSearch {
     revision: Revision,
-}
-
-impl Goal {
-    pub(crate) fn at(index: Index) -> Goal {
-        Goal { index, revision: Revision(i64::MAX) }
-    }
-
-    fn is_reached(self, replay: &Replay) -> bool {
-        replay.index() >= self.index || replay.revision() >= self.revision
-    }
+    found: Option<Dataset>,
+    /// The second of the first time record after that state.
+    second: Option<u64>,
+    skips_auth_off: bool,
 }
 
 impl History {
@@ -64,171 +66,275 @@ impl History {
     ///
     /// # Errors
     /// When the archive does not have that state, or an object that it needs is corrupt.
-    pub async fn load(&self, point: Point, progress: Progress<'_>) -> io::Result<Loaded> {
-        let catalog = self.catalog().await?;
-        let (range, goal) = self.find(&catalog, point).await?;
-        // Not a later base with the same revision, so that the result does not depend on which exist.
-        let is_usable = |base: &&BaseName| {
-            (range.first.index..=goal.index).contains(&base.index)
-                && (base.revision < goal.revision || base.index == range.first.index)
-        };
-        let (mut bases, mut warnings) = (catalog.bases.iter().filter(is_usable).rev(), Vec::new());
-        let mut replay = loop {
-            let base = bases.next().ok_or_else(|| io::Error::other(warnings.join("; ")))?;
-            match self.load_base(*base, progress).await {
-                Ok(replay) => break replay,
-                Err(error) if is_fault_of_object(&error) => warnings.push(error.to_string()),
-                Err(error) => return Err(error),
-            }
-        };
-        self.replay(&mut replay, &catalog, goal, progress).await?;
-        if matches!(point, Point::Revision(revision) if replay.revision() != revision) {
-            return Err(beyond(&catalog, range, &describe(point)));
-        }
-        let is_newest = catalog.ranges.last().is_some_and(|last| last.last.index == replay.index());
-        Ok(Loaded { dataset: replay.into_dataset(), range, is_newest, warnings })
-    }
-
-    /// Returns the range that holds a point, and where a replay stops for it.
-    async fn find(&self, catalog: &Catalog, point: Point) -> io::Result<(Range, Goal)> {
-        let oldest = catalog.ranges.first().ok_or_else(|| self.no_base())?.first;
-        let what = describe(point);
-        let too_old = || io::Error::other(format!("{what} is before the oldest state, {oldest}"));
-        let index = match point {
-            Point::Latest => Index(u64::MAX),
-            Point::Time(second) => self.index_at(catalog, second).await?.ok_or_else(too_old)?,
-            Point::Revision(revision) => {
-                let range = catalog.ranges.iter().rfind(|range| range.first.revision <= revision);
-                let range = *range.ok_or_else(too_old)?;
-                // Only a replay shows whether a backlog reaches a little further than its name says.
-                let is_exact = |it: &SegmentName| it.last == range.last.index && it.until != 0;
-                if revision > range.last.revision && catalog.segments.iter().any(is_exact) {
-                    return Err(beyond(catalog, range, &what));
+    pub async fn load(&self, query: Query, progress: Progress<'_>) -> io::Result<Loaded> {
+        if query.point == Point::Latest {
+            let newest = self.catalog_for(query, 1, progress).await?;
+            if newest.fork.is_none() {
+                match self.load_from(&newest, query, progress).await {
+                    Err(error) if is_fault_of_object(&error) => {}
+                    loaded => return loaded,
                 }
-                return Ok((range, Goal { index: range.last.index, revision }));
             }
-        };
-        let range = catalog.ranges.iter().rfind(|range| range.first.index <= index);
-        let range = *range.ok_or_else(too_old)?;
-        let is_later = index > range.last.index
-            || matches!(point, Point::Time(second) if second > range.last.second);
-        if is_later && gap_after(catalog, range).is_some() {
-            return Err(beyond(catalog, range, &what));
         }
-        Ok((range, Goal::at(index.min(range.last.index))))
+        self.load_from(&self.catalog_for(query, usize::MAX, progress).await?, query, progress).await
     }
 
-    /// Returns the last entry that is known to have been applied when a second began.
-    async fn index_at(&self, catalog: &Catalog, second: u64) -> io::Result<Option<Index>> {
-        let has_records = || catalog.segments.iter().filter(|segment| segment.recorded != 0);
-        let before = has_records().filter(|it| it.recorded <= second).max_by_key(|it| it.recorded);
-        let after = has_records().filter(|it| it.recorded > second).min_by_key(|it| it.recorded);
-        let mut known: Vec<_> = catalog.segments.iter().map(|it| (it.until, it.last)).collect();
-        for segment in before.into_iter().chain(after) {
-            let entries = self.get_segment(*segment).await?;
-            known.extend(
-                entries.iter().filter_map(time_record).map(|it| (it.second, Index(it.index))),
+    async fn catalog_for(
+        &self,
+        query: Query,
+        bases_max: usize,
+        progress: Progress<'_>,
+    ) -> io::Result<Catalog> {
+        let listed = self.listing(bases_max, progress).await?;
+        if query.is_after_fork { Ok(listed) } else { self.up_to_fork(listed).await }
+    }
+
+    async fn load_from(
+        &self,
+        catalog: &Catalog,
+        Query { point, now, .. }: Query,
+        progress: Progress<'_>,
+    ) -> io::Result<Loaded> {
+        let (newest, mut warnings) = (self.newest_range(catalog)?, Vec::new());
+        let mut is_open = false;
+        let (index, second) = match point {
+            Point::Revision(revision) => {
+                return self.load_revision(catalog, revision, progress).await;
+            }
+            Point::Latest if catalog.gap_after(newest).is_some() => {
+                return Err(outside(catalog, Some(newest), point));
+            }
+            Point::Latest => (newest.last.index, newest.last.second),
+            Point::Time(second) => match self.state_at(catalog, second, now).await? {
+                Candidate::Proven(state) => (state.index, second),
+                Candidate::Last(state) => {
+                    is_open = true;
+                    warnings.push(format!(
+                        "the archive's last record of the time is before the requested time {point}, \
+                         and this state is {state}. Writes that were not uploaded are missing"
+                    ));
+                    (state.index, second)
+                }
+                Candidate::Missing(after) => return Err(outside(catalog, after, point)),
+                between @ Candidate::Between(..) => {
+                    let cause = "a leader stopped before it had recorded the time of its last writes, or its clock was wrong";
+                    return Err(ambiguous(second, cause, &[between]));
+                }
+            },
+        };
+        if matches!(point, Point::Time(_)) && newest.last.second > now + LISTING_SECONDS_MAX {
+            warnings.push(format!("the archive ends in the future, at {}; check the clocks of the leader and of this machine", newest.last));
+        }
+        let mut loaded = self.load_index(catalog, index, progress).await?;
+        loaded.warnings.extend(warnings);
+        Ok(Loaded { second, is_open, ..loaded })
+    }
+
+    /// Loads the state after an entry of a range. Its time is that of the range's end.
+    pub(crate) async fn load_index(
+        &self,
+        catalog: &Catalog,
+        index: Index,
+        progress: Progress<'_>,
+    ) -> io::Result<Loaded> {
+        let range = catalog
+            .ranges
+            .iter()
+            .rfind(|it| it.first.index <= index)
+            .expect("the entry is in a range");
+        let bases =
+            catalog.bases.iter().filter(|it| (range.first.index..=index).contains(&it.index));
+        let (mut replay, warnings) = self.load_any_base(bases.rev(), progress).await?;
+        self.replay(&mut replay, catalog, index, |_, _| ControlFlow::Continue(()), progress)
+            .await?;
+        Ok(Loaded {
+            dataset: replay.dataset(),
+            second: range.last.second,
+            is_open: false,
+            warnings,
+        })
+    }
+
+    async fn load_revision(
+        &self,
+        catalog: &Catalog,
+        revision: Revision,
+        progress: Progress<'_>,
+    ) -> io::Result<Loaded> {
+        let range = catalog.ranges.iter().copied().rfind(|range| range.first.revision <= revision);
+        let range = range.ok_or_else(|| outside(catalog, None, Point::Revision(revision)))?;
+        let bases = catalog
+            .bases
+            .iter()
+            .rev()
+            .filter(|it| it.index >= range.first.index && it.revision <= revision);
+        // Only an earlier base leads through all states with the revision.
+        let (earlier, equal): (Vec<_>, Vec<_>) =
+            bases.partition(|it| it.revision < revision || it.index == range.first.index);
+        match self.search(catalog, range, earlier, revision, progress).await {
+            Err(fault)
+                if (is_fault_of_object(&fault) || lacks_key(&fault)) && !equal.is_empty() =>
+            {
+                let mut loaded = self.search(catalog, range, equal, revision, progress).await?;
+                loaded.warnings.push(format!("{fault}; a later base was used instead"));
+                Ok(loaded)
+            }
+            loaded => loaded,
+        }
+    }
+
+    /// Replays a range from the first intact one of the `bases`, until a revision has passed.
+    async fn search(
+        &self,
+        catalog: &Catalog,
+        range: Range,
+        bases: Vec<&BaseName>,
+        revision: Revision,
+        progress: Progress<'_>,
+    ) -> io::Result<Loaded> {
+        let (mut replay, mut warnings) = self.load_any_base(bases.into_iter(), progress).await?;
+        let mut search =
+            RevisionSearch { revision, found: None, second: None, skips_auth_off: false };
+        search.note_state(&replay);
+        let names =
+            catalog.segments.iter().map(|(name, _)| name).filter(|it| it.last > range.first.index);
+        let beyond = names.clone().filter(|it| it.revision > revision).map(|it| it.last);
+        let last = beyond.fold(range.last.index, Index::min);
+        let replayed = self
+            .replay(&mut replay, catalog, last, |state, entry| search.note(state, entry), progress)
+            .await;
+        let fault = match replayed {
+            Err(error)
+                if search.found.is_some() && (is_fault_of_object(&error) || lacks_key(&error)) =>
+            {
+                Some(error.to_string())
+            }
+            Err(error) => return Err(error),
+            Ok(()) => catalog.gap_after(range).as_ref().map(ToString::to_string),
+        };
+        let dataset =
+            search.found.ok_or_else(|| outside(catalog, Some(range), Point::Revision(revision)))?;
+        if let Some(fault) = fault.filter(|_| replay.revision() == revision) {
+            warnings.push(format!(
+                "the last changes of users and leases at this revision may be missing: {fault}"
+            ));
+        }
+        if search.skips_auth_off {
+            warnings.push(
+                "authentication was turned off at this revision; this is the state before that"
+                    .to_owned(),
             );
         }
-        let in_log = known.into_iter().filter(|(at, _)| (1..=second).contains(at)).max();
-        let firsts = catalog.ranges.iter().map(|range| range.first);
-        let of_base = firsts.filter(|first| first.second <= second).map(|first| first.index).max();
-        Ok(in_log.map(|(_, index)| index).max(of_base))
+        let named =
+            names.filter(|it| it.revision >= revision).map(|it| it.second()).find(|it| *it != 0);
+        let second = match search.second {
+            None => self.next_record(catalog, replay.index(), last).await.or(named),
+            second => second,
+        };
+        Ok(Loaded {
+            dataset,
+            second: second.unwrap_or(range.last.second),
+            is_open: false,
+            warnings,
+        })
     }
 
-    pub(crate) async fn load_base(
-        &self,
-        name: BaseName,
-        progress: Progress<'_>,
-    ) -> io::Result<Replay> {
-        let (base, in_base) = (self.get_base(name).await?, |error| self.about(name, &error));
-        let mut start = ReplayStart::new(&base.manifest).map_err(in_base)?;
-        let (files, mut done) = (base.manifest.files(), 0);
-        let total = files.iter().fold(0, |sum, file| file.len.saturating_add(sum));
-        let mut contents =
-            stream::iter(&base.files).map(|file| self.get(*file)).buffered(PARALLEL_DATA_FILES);
-        for file in files {
-            let content = contents.next().await.expect("each file has an object")?;
-            start.add(file, &content).map_err(in_base)?;
-            done += content.len() as u64;
-            progress("loading a base", done, total);
-        }
-        start.finish().map_err(in_base)
+    /// Returns the second of the first time record after an entry. The state does not depend on it.
+    async fn next_record(&self, catalog: &Catalog, after: Index, last: Index) -> Option<u64> {
+        let mut second = None;
+        let find = |_, entries: &[Entry]| {
+            second = entries.iter().find_map(time_record).map(|record| record.second);
+            Ok(ControlFlow::Break(()))
+        };
+        self.read_entries(catalog, after, last, find).await.ok().and(second)
     }
 
-    /// Applies entries up to a goal within the range of the state.
-    pub(crate) async fn replay(
+    /// Loads the first intact one of at least one base, with a warning for each before it.
+    async fn load_any_base(
         &self,
-        replay: &mut Replay,
-        catalog: &Catalog,
-        goal: Goal,
+        bases: impl Iterator<Item = &BaseName>,
         progress: Progress<'_>,
-    ) -> io::Result<()> {
-        let from = replay.index();
-        let mut chain = catalog.chain(from, goal.index);
-        chain.truncate(chain.partition_point(|segment| segment.revision < goal.revision) + 1);
-        let total = chain.last().map_or(0, |segment| segment.last.0 - from.0);
-        let mut segments =
-            stream::iter(&chain).map(|name| self.get_segment(*name)).buffered(PARALLEL_SEGMENTS);
-        for name in &chain {
-            if goal.is_reached(replay) {
-                break;
+    ) -> io::Result<(Replay, Vec<String>)> {
+        let mut faults = Vec::new();
+        for base in bases {
+            match self.load_base(*base, progress).await {
+                Ok(replay) => {
+                    let warning = |fault| format!("{fault}; an older base was used instead");
+                    return Ok((replay, faults.into_iter().map(warning).collect()));
+                }
+                // The store may also refuse one object for good.
+                Err(error)
+                    if is_fault_of_object(&error) || error.kind() == io::ErrorKind::Other =>
+                {
+                    faults.push(error.to_string())
+                }
+                Err(error) => return Err(error),
             }
-            let entries = segments.next().await.expect("each name has a segment")?;
-            apply(replay, *name, &entries, goal).map_err(|error| self.about(*name, &error))?;
-            progress("replaying", replay.index().0 - from.0, total);
+            faults.dedup();
         }
-        Ok(())
+        Err(io::Error::new(io::ErrorKind::InvalidData, faults.join("; ")))
     }
 
-    pub(crate) fn no_base(&self) -> io::Error {
-        io::Error::other(format!(
-            "the history {} has no base, so nothing can be restored",
-            self.name()
-        ))
+    pub(crate) fn newest_range(&self, catalog: &Catalog) -> io::Result<Range> {
+        catalog.ranges.last().copied().ok_or_else(|| {
+            io::Error::other(match catalog.fork {
+                Some(_) => format!(
+                    "the history {} has no certain state, because {}",
+                    self.name(),
+                    Cause::Fork
+                ),
+                None => {
+                    format!("the history {} has no base, so nothing can be restored", self.name())
+                }
+            })
+        })
     }
 }
 
-/// Applies a segment up to a goal, and checks the result against the segment's name.
-fn apply(replay: &mut Replay, name: SegmentName, entries: &[Entry], goal: Goal) -> io::Result<()> {
-    let applied = replay.index();
-    for entry in entries.iter().skip_while(|entry| entry.at.index <= applied) {
-        if goal.is_reached(replay) {
-            return Ok(());
+impl RevisionSearch {
+    fn note(&mut self, replay: &Replay, entry: &Entry) -> ControlFlow<()> {
+        if replay.revision() > self.revision {
+            return ControlFlow::Break(());
         }
-        replay.apply(entry)?;
+        if replay.revision() == self.revision && changes_dataset(entry) {
+            self.note_state(replay);
+        } else if let Some(record) = time_record(entry).filter(|it| it.revision == self.revision.0)
+        {
+            self.second.get_or_insert(record.second);
+        }
+        ControlFlow::Continue(())
     }
-    if replay.mark() != Some(name.mark) {
-        return Err(corrupt(
-            "it continues another log; did two copies of the cluster run at once?",
-        ));
+
+    fn note_state(&mut self, replay: &Replay) {
+        if replay.revision() == self.revision {
+            let state = replay.dataset();
+            self.skips_auth_off = !state.auth.is_enabled()
+                && self.found.as_ref().is_some_and(|it| it.auth.is_enabled());
+            if !self.skips_auth_off {
+                (self.found, self.second) = (Some(state), None);
+            }
+        }
     }
-    if name.until != 0 && replay.revision() != name.revision {
-        return Err(corrupt(format_args!("its replay ends at revision {}", replay.revision())));
-    }
-    Ok(())
 }
 
-pub(crate) fn is_fault_of_object(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::InvalidData)
+/// Returns the error for a state that lies after the end of a range, or else before all ranges.
+fn outside(catalog: &Catalog, after: Option<Range>, point: Point) -> io::Error {
+    let why = match after.map(|range| (range, catalog.gap_after(range))) {
+        None => format!("{point} is before the oldest state, {}", catalog.ranges[0].first),
+        Some((_, Some(gap))) => {
+            format!("cannot reach {point}: {gap}. Choose a revision that can be restored")
+        }
+        Some((range, None)) => format!("{point} is after the newest state, {}", range.last),
+    };
+    io::Error::new(io::ErrorKind::InvalidInput, why)
 }
 
-fn gap_after(catalog: &Catalog, range: Range) -> Option<&Gap> {
-    catalog.gaps.iter().find(|gap| gap.after == range.last)
-}
-
-/// Returns the error for a state that lies after the end of a range.
-fn beyond(catalog: &Catalog, range: Range, what: &str) -> io::Error {
-    io::Error::other(match gap_after(catalog, range) {
-        Some(gap) => format!("cannot reach {what}: {gap}. Choose a revision outside the gap"),
-        None => format!("{what} is after the newest state, {}", range.last),
-    })
-}
-
-fn describe(point: Point) -> String {
-    match point {
-        Point::Latest => "the newest state".to_owned(),
-        Point::Time(second) => format_time(second),
-        Point::Revision(revision) => format!("revision {revision}"),
+impl fmt::Display for Point {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Point::Latest => f.write_str("the newest state"),
+            Point::Time(second) => f.write_str(&format_time(*second)),
+            Point::Revision(revision) => write!(f, "revision {revision}"),
+        }
     }
 }

@@ -1,10 +1,11 @@
 //! The command `backup status`.
 
+use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use proto::backup::{State, StatusResponse};
-use raft_kv_client::Code;
+use proto::backup::{ArchiveGap, ArchivedState, CoverageResponse, State, StatusResponse};
+use raft_kv_client::{Client, Code};
 use tokio::task::JoinSet;
 
 use crate::answer::Format;
@@ -12,29 +13,117 @@ use crate::arguments::Global;
 use crate::environment::Environment;
 use crate::failure::Failure;
 use crate::json::{self, Object};
+use crate::moment::local_time;
 use crate::session::{self, Session};
+use crate::stdio::print_error;
 
-/// The time for which an election is waited for.
+/// The time for which an election is waited for, and then the new leader's first check.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// The time in which the other members must respond.
+const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Prints the leader's state of continuous backup. Fails if it is off or failing.
+pub(crate) const OFF: &str =
+    "continuous backup is off at the leader; start every member with --backup-url";
+
+/// Prints the state of continuous backup. Fails unless the newest state can be restored, and every
+/// member that responds could continue the backup.
 pub fn backup_status(global: &Global) -> ExitCode {
     let shown = crate::in_session(global, async |session| {
         let is_json = is_json(session.format)?;
-        let status = leader_status(session).await?;
-        session.print(if is_json { json::to_line(&as_json(&status)) } else { as_text(&status) })?;
+        let (leader, mut status, coverage) = settled_status(session).await?;
+        if status.state() == State::Running {
+            status.error =
+                faults_of_others(session, &leader, status.leader, &coverage).await?.join("; ");
+            if !status.error.is_empty() {
+                status.set_state(State::Failing);
+            }
+        }
+        session.print(if is_json {
+            json::to_line(&as_json(&status, &coverage))
+        } else {
+            as_text(&status, &coverage)
+        })?;
         match status.state() {
-            State::Off => Err(Failure::error(
-                "continuous backup is off at the leader; start every member with --backup-url",
-            )),
+            State::Off => Err(Failure::error(OFF)),
             State::Failing => Err(Failure::error(
-                "continuous backup is failing; the leader retries until the archive works again",
+                "continuous backup is failing; the members retry until the archive works again",
             )),
-            State::Standby | State::Starting | State::Running => Ok(()),
+            State::Standby | State::Starting => Err(Failure::error(
+                "continuous backup is starting, so new writes cannot be restored yet; wait, or check the leader's log",
+            )),
+            State::Running => Ok(()),
         }
     });
     shown.map_or_else(Failure::report, |()| ExitCode::SUCCESS)
+}
+
+/// Waits briefly while the leader is starting. An older release has no coverage.
+async fn settled_status(
+    session: &Session,
+) -> Result<(Client, StatusResponse, CoverageResponse), Failure> {
+    let start = Instant::now();
+    loop {
+        let (leader, status) = find_leader(session).await?;
+        let coverage = match leader.backup_coverage().await {
+            Err(error) if error.code() == Code::Unimplemented => CoverageResponse::default(),
+            coverage => coverage?,
+        };
+        let status = coverage.status.clone().unwrap_or(status);
+        let is_listing = status.state() == State::Running
+            && coverage.status.is_some()
+            && coverage.oldest.is_none();
+        if is_of_leader(&status) && status.state() != State::Starting && !is_listing
+            || start.elapsed() >= LEADER_TIMEOUT
+        {
+            return Ok((leader, status, coverage));
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+}
+
+/// Returns why other members could not continue the backup. Warns of those that do not respond.
+async fn faults_of_others(
+    session: &Session,
+    client: &Client,
+    leader: u64,
+    coverage: &CoverageResponse,
+) -> Result<Vec<String>, Failure> {
+    let mut others = client.member_list(false).await?.members;
+    others.retain(|member| member.id != leader && !member.client_urls.is_empty());
+    let advertised = others.iter().flat_map(|member| member.client_urls.clone());
+    let (mut calls, mut faults) = (call_all(session, advertised), Vec::new());
+    let deadline = tokio::time::Instant::now() + MEMBER_TIMEOUT;
+    while !others.is_empty()
+        && let Ok(Some(response)) = tokio::time::timeout_at(deadline, calls.join_next()).await
+    {
+        let Ok(Some((other, status))) = response else { continue };
+        for member in others.extract_if(.., |member| member.id == status.member_id) {
+            match status.state() {
+                State::Off => faults.push(format!("member {:?} has no --backup-url", member.name)),
+                State::Failing => {
+                    faults.push(format!("member {:?}: {}", member.name, status.error))
+                }
+                _ if coverage.key_id.is_empty()
+                    && other.backup_coverage().await.is_ok_and(|it| !it.key_id.is_empty()) =>
+                {
+                    faults.push(format!(
+                        "the leader uploads in clear, but member {:?} has a --backup-key-file",
+                        member.name
+                    ));
+                }
+                State::Standby | State::Starting | State::Running => {}
+            }
+        }
+    }
+    for member in others {
+        print_error(format_args!(
+            "Warning: member {:?} did not respond, so its view of the archive is unknown.",
+            member.name
+        ));
+    }
+    faults.sort();
+    Ok(faults)
 }
 
 /// Returns whether a command that prints only `simple` and `json` is to print the latter.
@@ -55,6 +144,11 @@ pub(crate) fn is_json(format: Format) -> Result<bool, Failure> {
 
 /// Returns the status of the leader, which need not be among the endpoints.
 pub(crate) async fn leader_status(session: &Session) -> Result<StatusResponse, Failure> {
+    Ok(find_leader(session).await?.1)
+}
+
+/// Returns a client of the leader alone, and its status.
+pub(crate) async fn find_leader(session: &Session) -> Result<(Client, StatusResponse), Failure> {
     let (client, start) = (session.client()?, Instant::now());
     loop {
         let status = client.backup_status().await.map_err(|error| match error.code() {
@@ -66,18 +160,21 @@ pub(crate) async fn leader_status(session: &Session) -> Result<StatusResponse, F
             }
             _ => error.into(),
         })?;
-        if is_of_leader(&status) {
-            return Ok(status);
+        if is_of_leader(&status) && session.endpoints.len() == 1 {
+            return Ok((client, status));
         }
         let members = client.member_list(false).await?.members.into_iter();
-        let advertised = members.filter(|it| it.id == status.leader).flat_map(|it| it.client_urls);
-        let endpoints = session.endpoints.iter().cloned().chain(advertised);
-        if let Some(status) = first_of_leader(session, endpoints).await {
-            return Ok(status);
+        // A member that is cut off knows no leader, but the others may have one.
+        let mut calls = call_all(session, members.flat_map(|member| member.client_urls));
+        while let Some(response) = calls.join_next().await {
+            if let Some(found) = response.ok().flatten().filter(|(_, status)| is_of_leader(status))
+            {
+                return Ok(found);
+            }
         }
         if start.elapsed() >= LEADER_TIMEOUT {
             return Err(Failure::error(match status.leader {
-                0 => "the cluster has no leader, so nothing is uploaded; check its members".into(),
+                0 => "no member that responds is the leader; check the members".into(),
                 id => format!("the leader, member {id:x}, did not respond; add it to --endpoints"),
             }));
         }
@@ -85,22 +182,14 @@ pub(crate) async fn leader_status(session: &Session) -> Result<StatusResponse, F
     }
 }
 
-/// Calls all endpoints at once, so that an unresponsive one causes no delay.
-async fn first_of_leader(
+/// Calls the session's endpoints and these at once, so that an unresponsive one causes no delay.
+fn call_all(
     session: &Session,
-    endpoints: impl Iterator<Item = String>,
-) -> Option<StatusResponse> {
-    let clients = endpoints.filter_map(|endpoint| session.client_of(&endpoint).ok());
-    let mut calls: JoinSet<_> =
-        clients.map(|client| async move { client.backup_status().await }).collect();
-    while let Some(response) = calls.join_next().await {
-        if let Ok(Ok(status)) = response
-            && is_of_leader(&status)
-        {
-            return Some(status);
-        }
-    }
-    None
+    more: impl Iterator<Item = String>,
+) -> JoinSet<Option<(Client, StatusResponse)>> {
+    let endpoints: BTreeSet<String> = session.endpoints.iter().cloned().chain(more).collect();
+    let clients = endpoints.iter().filter_map(|endpoint| session.client_of(endpoint).ok());
+    clients.map(|client| async move { client.backup_status().await.ok().map(|status| (client, status)) }).collect()
 }
 
 /// A member that has just been elected may still be on standby.
@@ -116,14 +205,34 @@ fn gap(status: &StatusResponse) -> Option<(i64, i64)> {
     Some((status.gap_after_revision, status.gap_before_revision)).filter(|gap| *gap != (0, 0))
 }
 
-fn as_text(status: &StatusResponse) -> String {
+pub(crate) fn describe_state(state: ArchivedState) -> String {
+    format!("revision {} ({})", state.revision, local_time(state.second))
+}
+
+pub(crate) fn state_as_json(state: ArchivedState) -> Object {
+    Object::default().field("revision", state.revision).field("time", local_time(state.second))
+}
+
+fn describe_gap(gap: &ArchiveGap) -> String {
+    let sides = [("after", gap.after), ("before", gap.before)].into_iter();
+    let sides: Vec<_> = sides
+        .filter_map(|(side, state)| Some(format!(" {side} {}", describe_state(state?))))
+        .collect();
+    format!(
+        "the states{} cannot be restored from this history, because {}",
+        sides.join(" and"),
+        gap.cause
+    )
+}
+
+fn as_text(status: &StatusResponse, coverage: &CoverageResponse) -> String {
     let mut lines = vec![("state", state(status)), ("leader", format!("{:x}", status.member_id))];
     if status.state() != State::Off {
         let archived = match status.archived_revision {
             0 => "none is known to be restorable".to_owned(),
             revision => format!("restorable up to {revision}"),
         };
-        let gap = gap(status).map(|(after, before)| {
+        let gap = gap(status).filter(|_| coverage.gaps.is_empty()).map(|(after, before)| {
             format!("the revisions after {after} and before {before} cannot be restored")
         });
         lines.extend([
@@ -132,14 +241,35 @@ fn as_text(status: &StatusResponse) -> String {
             ("revision", format!("{}; {archived}", status.revision)),
             ("lag", go_values::format_duration(Duration::from_millis(status.lag_milliseconds))),
             ("gap", gap.unwrap_or_default()),
-            ("error", status.error.clone()),
         ]);
+        lines.extend(coverage.gaps.iter().map(|gap| ("gap", describe_gap(gap))));
+        if coverage.status.is_some() {
+            let key = Some(&*coverage.key_id).filter(|id| !id.is_empty());
+            lines.extend([
+                ("oldest", coverage.oldest.map(describe_state).unwrap_or_default()),
+                ("newest", coverage.newest.map(describe_state).unwrap_or_default()),
+                ("verified", verified(coverage).unwrap_or("not yet by this leader".to_owned())),
+                ("key", key.unwrap_or("none; the archive is not encrypted").to_owned()),
+                ("cleanup", coverage.cleanup_error.clone()),
+            ]);
+        }
+        lines.push(("error", status.error.clone()));
     }
     let lines = lines.into_iter().filter(|(_, value)| !value.is_empty());
     lines.map(|(name, value)| format!("{:10}{value}\n", format!("{name}:"))).collect()
 }
 
-fn as_json(status: &StatusResponse) -> Object {
+fn verified(coverage: &CoverageResponse) -> Option<String> {
+    (coverage.verified_second > 0).then(|| local_time(coverage.verified_second))
+}
+
+fn as_json(status: &StatusResponse, coverage: &CoverageResponse) -> Object {
+    let gaps = coverage.gaps.iter().map(|gap| {
+        Object::default()
+            .optional("after", gap.after.map(state_as_json))
+            .optional("before", gap.before.map(state_as_json))
+            .field("cause", &gap.cause)
+    });
     let between = |(after, before): (i64, i64)| {
         Object::default().field("afterRevision", after).field("beforeRevision", before)
     };
@@ -151,6 +281,12 @@ fn as_json(status: &StatusResponse) -> Object {
         .field("revision", status.revision)
         .field("archivedRevision", status.archived_revision)
         .field("lagMilliseconds", status.lag_milliseconds)
+        .optional("oldest", coverage.oldest.map(state_as_json))
+        .optional("newest", coverage.newest.map(state_as_json))
+        .optional("verified", verified(coverage))
+        .nonempty("key", &coverage.key_id)
+        .nonempty("cleanupError", &coverage.cleanup_error)
+        .nonempty("gaps", gaps.collect::<Vec<_>>())
         .optional("gap", gap(status).map(between))
         .nonempty("error", &status.error)
 }
@@ -184,8 +320,9 @@ lag:      1m1.5s
 gap:      the revisions after 10 and before 20 cannot be restored
 error:    disk full
 ";
-        assert_eq!(as_text(&status), expected);
+        let coverage = CoverageResponse::default();
+        assert_eq!(as_text(&status, &coverage), expected);
         let end = r#""gap":{"afterRevision":10,"beforeRevision":20},"error":"disk full"}"#;
-        assert!(json::to_line(&as_json(&status)).trim_end().ends_with(end));
+        assert!(json::to_line(&as_json(&status, &coverage)).trim_end().ends_with(end));
     }
 }

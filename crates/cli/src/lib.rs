@@ -28,6 +28,7 @@
 mod alarm;
 mod answer;
 mod arguments;
+mod backup_now;
 mod backup_status;
 mod bench;
 mod browse;
@@ -72,6 +73,7 @@ use std::process::ExitCode;
 
 pub use arguments::browse::BrowseCommand;
 pub use arguments::{Command, Global};
+pub use backup_now::backup_now;
 pub use backup_status::{backup_status, wants_json};
 pub use browse::browse;
 use failure::Failure;
@@ -80,7 +82,7 @@ pub use moment::{Moment, local_time, parse_time};
 pub use progress::Progress;
 use session::Session;
 pub use signals::exit_signals;
-pub use snapshot::save_snapshot;
+pub use snapshot::{PartFile, save_snapshot};
 pub use spelling::{full_command_name, normalize};
 pub use stdio::{print, print_error};
 pub use table::size as format_size;

@@ -29,7 +29,7 @@ const SECTOR_BYTES: u64 = 512;
 const PRIVATE: u32 = 0o600;
 
 /// `FILE.part`, which is locked by this process, and is removed unless it was renamed.
-struct PartFile {
+pub struct PartFile {
     file: File,
     path: PathBuf,
     is_renamed: bool,
@@ -106,7 +106,11 @@ fn write_and_verify(mut file: File, mut blobs: Receiver<Bytes>) -> io::Result<()
 }
 
 impl PartFile {
-    fn create(target: &Path) -> io::Result<PartFile> {
+    /// Creates the empty file for its owner alone.
+    ///
+    /// # Errors
+    /// When the path is not that of a file, or another process writes it.
+    pub fn create(target: &Path) -> io::Result<PartFile> {
         let mut path = target.to_owned();
         path.as_mut_os_string().push(".part");
         // The rename would replace a device, and a link could redirect the secrets.
@@ -132,7 +136,16 @@ impl PartFile {
         Ok(part)
     }
 
-    fn rename(mut self, target: &Path) -> io::Result<()> {
+    /// Returns the open file.
+    pub fn file(&self) -> &File {
+        &self.file
+    }
+
+    /// Replaces the target by the file, which must be synced.
+    ///
+    /// # Errors
+    /// Those of the file system.
+    pub fn rename(mut self, target: &Path) -> io::Result<()> {
         fs::rename(&self.path, target)?;
         self.is_renamed = true;
         let parent = target.parent().filter(|parent| !parent.as_os_str().is_empty());

@@ -78,10 +78,8 @@ pub struct ArchiveQuery {
     pub url: String,
     /// The file with the archive's key, if it is encrypted.
     pub key_file: Option<PathBuf>,
-    /// The cluster that receives the keys.
-    pub cluster_id: u64,
-    /// The history; `None` for the only one of that cluster.
-    pub history: Option<String>,
+    /// The history.
+    pub history: String,
     /// The point in that history.
     pub at: Moment,
     /// The first key and the end of the range, as in a range request.
@@ -118,7 +116,7 @@ pub fn undelete(
         // Later requests are retried for a long time; a wrong endpoint or user fails here at once.
         let read = client.get(Get::prefix(bytes(options.prefix.clone())).count_only()).await?;
         let cluster_id = read.header.unwrap_or_default().cluster_id;
-        let plan = options.plan(session, &client, cluster_id, read_archive).await;
+        let plan = options.plan(session, &client, read_archive).await;
         let plan = plan.map_err(|failure| failure.suggest_time(options.at))?;
         summary::print_state(&client, &plan).await;
         session.print(plan.describe(options))?;
@@ -148,7 +146,6 @@ impl Undelete {
         &self,
         session: &Session,
         client: &Client,
-        cluster_id: u64,
         read_archive: impl AsyncFnOnce(ArchiveQuery) -> Result<ArchivedKeys, String>,
     ) -> Result<Plan, Failure> {
         let at = if self.history.is_some() {
@@ -184,8 +181,7 @@ impl Undelete {
         };
         let (url, history) = self.archive(session, client).await?;
         let key_file = self.backup_key_file.clone().filter(|it| !it.is_empty()).map(PathBuf::from);
-        let (history, range) = (Some(history), self.range());
-        let query = ArchiveQuery { url, key_file, cluster_id, history, at, range };
+        let query = ArchiveQuery { url, key_file, history, at, range: self.range() };
         let ArchivedKeys { revision, second, kvs } =
             read_archive(query).await.map_err(Failure::error)?;
         let mut plan = Plan::new(client, self, revision, Pages::of_list(client, kvs)).await?;

@@ -1,5 +1,7 @@
 //! The command `backup`, and the reading of an archive for `undelete`.
 
+mod export;
+mod keygen;
 mod list;
 mod source;
 mod verify;
@@ -8,7 +10,8 @@ use crate::restore::Target;
 use archive::Point;
 use cli::{ArchiveQuery, ArchivedKeys, Global, Moment};
 use raft_kv_client::KeyValue;
-use source::{ArchiveUrl, Source};
+use source::{ArchiveFlags, Source, StateFlags};
+use std::path::PathBuf;
 use std::process::ExitCode;
 use store::{Range, Revision};
 
@@ -18,14 +21,23 @@ const DEFAULT_BUMP: u64 = 1_000_000_000;
 /// The subcommands of `backup`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
-    /// Show the leader's state of continuous backup; fails if that is off or failing
+    /// Show the state of continuous backup; fails unless the newest state can be restored
     Status,
+    /// Have the leader upload a full base, and wait for it
+    Now,
     /// List the histories of an archive, with their restorable ranges and their gaps
-    List(ArchiveUrl),
+    List(ArchiveFlags),
     /// Replay an archive, restore its newest state into scratch space, and compare the hashes
     Verify(verify::Options),
     /// Write the data directory of one member of a new cluster from an archive
     Restore(Restore),
+    /// Write a state of an archive as a snapshot in etcd's format
+    Export(export::Options),
+    /// Write a new key for --backup-key-file
+    Keygen {
+        /// Path of the file, which must not exist
+        file: PathBuf,
+    },
 }
 
 /// The arguments of `backup restore`.
@@ -38,17 +50,7 @@ The revision is raised by 1000000000 and marked as compacted. --bump-revision=0 
 and the history.")]
 pub struct Restore {
     #[command(flatten)]
-    archive: ArchiveUrl,
-    /// History to restore, as `backup list` names it [default: the only one]
-    #[arg(long, value_name = "NAME")]
-    history: Option<String>,
-    /// Restore the state at a time, such as `14:03`, `2026-12-27 14:03:05`, `10m ago` or RFC 3339
-    #[arg(long, value_name = "TIME", value_parser = cli::parse_time)]
-    to_time: Option<u64>,
-    /// Restore the state at a revision
-    #[arg(long, value_name = "REVISION", conflicts_with = "to_time",
-        value_parser = clap::value_parser!(i64).range(1..))]
-    to_revision: Option<i64>,
+    state: StateFlags,
     #[command(flatten)]
     target: Target,
 }
@@ -57,6 +59,9 @@ pub struct Restore {
 pub fn run(command: Command, global: &Global) -> ExitCode {
     let done = match command {
         Command::Status => return cli::backup_status(global),
+        Command::Now => return cli::backup_now(global),
+        Command::Export(options) => block_on(export::run(&options)),
+        Command::Keygen { file } => keygen::run(&file),
         Command::List(archive) => block_on(list::run(&archive, global)),
         Command::Verify(options) => block_on(verify::run(&options, global)),
         Command::Restore(options) => block_on(restore(&options)),
@@ -75,12 +80,14 @@ pub fn run(command: Command, global: &Global) -> ExitCode {
 /// # Errors
 /// The cause, and what to do.
 pub async fn read_archive(query: ArchiveQuery) -> Result<ArchivedKeys, String> {
-    let ArchiveQuery { url, history, at, range: (key, range_end), .. } = query;
+    let ArchiveQuery { url, key_file, history, at, range: (key, range_end) } = query;
     let point = match at {
         Moment::Time(second) => Point::Time(second),
         Moment::Revision(revision) => Point::Revision(Revision(revision)),
     };
-    let view = Source::open(&url)?.load(history.as_deref(), point).await?.store.view();
+    let loaded =
+        Source::open(&url, key_file.as_deref())?.load(Some(&history), point, false).await?;
+    let view = loaded.dataset.store.view();
     let found = view.first_keys(&Range { key, range_end, ..Range::default() }, usize::MAX);
     let kvs = found.into_iter().map(|kv| KeyValue {
         key: kv.key,
@@ -90,21 +97,22 @@ pub async fn read_archive(query: ArchiveQuery) -> Result<ArchivedKeys, String> {
         value: kv.value,
         lease: kv.lease.0,
     });
-    Ok(ArchivedKeys { revision: view.revision().0, second: 0, kvs: kvs.collect() })
+    Ok(ArchivedKeys { revision: view.revision().0, second: loaded.second, kvs: kvs.collect() })
 }
 
 async fn restore(options: &Restore) -> Result<(), String> {
     let target = options.target.check(DEFAULT_BUMP)?;
-    let point = match (options.to_time, options.to_revision) {
-        (Some(second), _) => Point::Time(second),
-        (None, Some(revision)) => Point::Revision(Revision(revision)),
-        (None, None) => Point::Latest,
-    };
-    let source = options.archive.open()?;
-    let dataset = source.load(options.history.as_deref(), point).await?;
+    let source = options.state.archive.open()?;
+    let loaded = options.state.load(&source).await?;
     let (bumped, highest) =
-        (target.bumped(dataset.store.revision()), source.highest_revision().await?);
-    target.write(dataset)?;
+        (target.bumped(loaded.dataset.store.revision()), source.highest_revision().await);
+    target.write(loaded.dataset, &cli::local_time(loaded.second))?;
+    let highest = highest.unwrap_or_else(|error| {
+        cli::print_error(format_args!(
+            "Warning: cannot compare the revision with other histories: {error}."
+        ));
+        0
+    });
     // Only a warning, because the members that are restored first may already be running.
     if bumped.is_some_and(|bumped| bumped <= highest) {
         cli::print_error(format_args!(

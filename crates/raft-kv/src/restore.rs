@@ -79,11 +79,12 @@ impl CheckedTarget {
         (self.bump > 0).then(|| found.0.saturating_add_unsigned(self.bump))
     }
 
-    /// Writes the data directory, and reports the result on standard error.
+    /// Writes the data directory, and reports the result and its `time` on standard error.
     ///
     /// # Errors
     /// The cause, and what to do. Nothing is left behind.
-    pub fn write(self, mut dataset: Dataset) -> Result<(), String> {
+    pub fn write(self, mut dataset: Dataset, time: &str) -> Result<(), String> {
+        report_state(&dataset, time);
         let found = dataset.store.revision();
         if self.bump > 0 {
             dataset.store = (dataset.store.bumped(self.bump))
@@ -116,6 +117,20 @@ impl CheckedTarget {
             ),
         });
         Ok(())
+    }
+}
+
+/// Prints the facts by which a user can tell whether a state is the right one.
+pub fn report_state(Dataset { store, auth }: &Dataset, time: &str) {
+    let (revision, keys) = (store.revision(), store.as_view().keys());
+    let authentication = if auth.is_enabled() { "on" } else { "off" };
+    cli::print_error(format_args!(
+        "The state of {time} has revision {revision} and {keys} keys; authentication is {authentication}."
+    ));
+    if !auth.is_enabled() && auth.user_names().next().is_some() {
+        cli::print_error(
+            "Warning: it has users, but serves any client until `auth enable` is run.",
+        );
     }
 }
 

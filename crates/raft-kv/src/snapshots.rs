@@ -114,7 +114,11 @@ fn restore(options: &Restore) -> Result<(), String> {
             first.0
         ));
     }
-    target.write(Dataset { store, auth })
+    // The format has no time.
+    let modified = options.file.metadata().and_then(|file| file.modified()).ok();
+    let time = modified.and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
+    let time = time.map_or("an unknown time".to_owned(), |time| cli::local_time(time.as_secs()));
+    target.write(Dataset { store, auth }, &format!("the file, last modified at {time},"))
 }
 
 fn load(path: &Path, check: HashCheck) -> Result<Contents, String> {

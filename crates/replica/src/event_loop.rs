@@ -224,12 +224,18 @@ impl EventLoop {
         self.is_busy = self.inputs.len() >= BUSY_INPUTS;
         if let Some((_, second)) = self.next_second.take_if(|(at, _)| *at <= began) {
             self.inputs.push(Input::Second(second));
+            self.replica.set_next_second(second + 1);
         }
         if began >= self.next_tick {
             self.inputs.push(Input::Tick);
             let left = |unix: Duration| Duration::from_secs(unix.as_secs() + 1) - unix;
-            self.next_second =
-                ports.unix_time().map(|unix| (began + left(unix), unix.as_secs() + 1));
+            let next = ports.unix_time().map(|unix| (began + left(unix), unix.as_secs() + 1));
+            let pending = std::mem::replace(&mut self.next_second, next).map(|(_, second)| second);
+            // The clock has stepped, as after a suspend. The earlier writes keep the earlier time.
+            self.inputs.extend(
+                pending.filter(|it| next.is_some_and(|next| next.1 != *it)).map(Input::Second),
+            );
+            self.replica.set_next_second(self.next_second.map_or(0, |(_, second)| second));
             self.expiry_time = Duration::ZERO;
             // After a pause time goes on from now: a burst of ticks would only start elections.
             let is_late = began > self.next_tick + self.tick;

@@ -73,7 +73,7 @@ mod space;
 mod state;
 
 pub use backup::founding::{Dataset, found_cluster};
-pub use backup::replay::{Replay, ReplayStart, time_record};
+pub use backup::replay::{Replay, ReplayStart, changes_dataset, time_record};
 pub use backup::source::{BackupSource, CheckpointManifest};
 pub use checkpoint::chunk::{Chunk, ChunkId};
 pub use checkpoint::digests::{Divergence, StateDigest, Verdict};
@@ -123,7 +123,7 @@ pub use state::auth::{
 pub use state::cluster::ClusterState;
 pub use state::cluster::alarms::{ALARMS_MAX, Alarm, AlarmCause, Alarms};
 pub use state::cluster::members::{MEMBERS_MAX, Member, MemberRefusal, Members, NoPeer};
-pub use state::cluster::times::{TimeSample, Times};
+pub use state::cluster::times::{TimeSample, Times, plausible_seconds};
 pub use state::command::{
     Malformed, compact, delete_range, lease_grant, lease_revoke, put, range, txn,
 };

@@ -31,6 +31,8 @@ pub struct ReadState {
     pub leader_contact: LeaderContact,
     /// The peers that were connected at the last tick.
     pub connected: Arc<[NodeId]>,
+    /// The last entry that this member applied as its leader, with the second that began next.
+    pub dated: wire::log::TimeRecord,
     /// How full this member's disk is.
     pub disk: DiskLevel,
     /// The reason why this member must stop at once, before this state reaches any reader.

@@ -593,6 +593,7 @@ impl Replica {
         }
         self.published = Some(now);
         self.members_changed = false;
+        self.date_applied();
         outbox.published = Some(self.read_state());
     }
 
@@ -604,6 +605,7 @@ impl Replica {
             has_quorum: self.has_quorum(),
             leader_contact: self.leader_contact(),
             connected: Arc::clone(&self.histories.connected),
+            dated: self.time_records.dated,
             disk: self.space.disk.level(),
             exclusion: self.histories.exclusion,
             cluster: Arc::clone(self.context.state.cluster()),

@@ -13,7 +13,9 @@ pub const BACKUP_INTERVALS: RangeInclusive<Duration> =
     Duration::from_millis(10)..=Duration::from_secs(600);
 /// Bytes of entries in one object of the archive. The uploader holds it in memory twice.
 pub const BACKUP_SEGMENT_BYTES: usize = 8 << 20;
-/// The time between two checks whether this member leads, and so uploads.
+/// The seconds whose small segments are merged into one object: 2,016 of them in a week.
+pub const BACKUP_MERGED_SECONDS: u64 = 300;
+/// The pause before the backup thread repeats a read that no quorum has confirmed.
 pub const BACKUP_POLL: Duration = Duration::from_millis(50);
 /// The time after which a mount counts as hanging.
 pub const BACKUP_OPEN_TIMEOUT: Duration = Duration::from_secs(20);

@@ -96,7 +96,12 @@ impl Store {
 
     /// Returns the store as it is now, to make a checkpoint of it. O(1).
     pub fn freeze(&self) -> Frozen {
-        Frozen::new(Store { swept: self.swept, ..Store::restored(self.view()) })
+        Frozen::new(self.copy())
+    }
+
+    /// Returns a store with the same state, in constant time. Both share their memory.
+    pub fn copy(&self) -> Store {
+        Store { swept: self.swept, ..Store::restored(self.view()) }
     }
 
     /// Returns a store that holds this, without anything that was compacted.

@@ -1,12 +1,12 @@
-//! Uploads a checkpoint when a restore would otherwise be impossible or slow, and applies the
-//! retention.
+//! Uploads a checkpoint when a restore would otherwise be impossible or slow, or on request.
 
-use super::tail::usable_checkpoint;
-use super::{Leader, POLL, RETRY_MAX, Uploader, WARNING_INTERVAL, next_second};
-use crate::history::{Base, History};
-use crate::names::{BaseName, DataName, SegmentName};
-use crate::objects::object_bytes;
-use crate::restore::is_fault_of_object;
+use super::member::{Member, POLL, confirm_leadership, own_file, usable_checkpoint};
+use super::status::Task;
+use super::uploader::Uploader;
+use crate::catalog::Bound;
+use crate::history::base_content;
+use crate::names::{BaseName, DataName};
+use crate::objects::if_intact;
 use futures_util::{StreamExt as _, stream};
 use raft::Index;
 use replica::CheckpointManifest;
@@ -14,143 +14,124 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::io;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
-use tracing::{info, warn};
+use tokio::time::sleep;
+use tracing::info;
 use wire::checkpoint::DataFile;
 
-/// The longest time between two bases while keys change, and between two checks of the history. It
-/// bounds the segments that a restore reads.
-const PERIOD_MAX: Duration = Duration::from_secs(3600);
 /// The longest time until a base that is due is begun.
-const CHECK_MAX: Duration = Duration::from_secs(1);
+const CHECK_MAX: Duration = Duration::from_millis(250);
 /// Data files that are uploaded at the same time.
 const PARALLEL_FILES: usize = 2;
 
-/// Data files in the archive, by the digest of their content and the length of their object.
-type Uploaded = BTreeMap<(u64, u64), DataName>;
+/// Data files in the archive, by the digest of their content.
+type Uploaded = BTreeMap<u64, DataName>;
 
-impl<L: Leader> Uploader<'_, L> {
-    /// Retries by itself, so that entries are uploaded while only bases fail.
+impl<M: Member> Uploader<'_, M> {
     pub(super) async fn follow_checkpoints(&self) -> Infallible {
-        let period = self.schedule.retention.map_or(PERIOD_MAX, |it| PERIOD_MAX.min(it / 4));
-        let (mut check_at, mut warn_at, mut base_bytes) = (Instant::now(), Instant::now(), 0);
         loop {
-            let attempt = async {
-                if Instant::now() >= check_at {
-                    base_bytes = self.check_history().await?;
-                    check_at = Instant::now() + period;
-                    if let Err(error) = self.expire(&self.tail().history).await {
-                        warn!(%error, "cannot remove expired backups; allow it, or set --backup-retention=0");
-                    }
-                }
-                if let Some(oldest) = self.due_base(period, base_bytes)? {
-                    base_bytes = self.upload_base(oldest).await?;
-                }
-                io::Result::Ok(())
+            let is_open = |after: &Index| {
+                self.reporter.status().full_base.is_none_or(|it| it.index <= *after)
             };
-            let error = attempt.await.err().map(|error| error.to_string());
-            if let Some(error) = error.as_ref().filter(|_| Instant::now() >= warn_at) {
-                warn_at = Instant::now() + WARNING_INTERVAL;
-                warn!(error, "cannot upload a base to the backup; retrying. Check --backup-url");
-            }
-            let pause =
-                if error.is_some() { RETRY_MAX } else { CHECK_MAX.min(self.schedule.interval) };
-            self.update(|status| status.base_error = error);
-            sleep(pause).await;
+            let requested = self.member.take_base_request().filter(is_open).map(Index::next);
+            // It outlasts failed attempts, each of which thus has less to do.
+            let mut uploaded = Uploaded::new();
+            let attempt = async || match requested.max(self.due_base()?) {
+                Some(oldest) => self.upload_base(oldest, requested.is_some(), &mut uploaded).await,
+                None => Ok(()),
+            };
+            self.reporter.retry(Task::Bases, attempt).await;
+            sleep(CHECK_MAX.min(self.schedule.interval)).await;
         }
-    }
-
-    pub(super) async fn expire(&self, history: &History) -> io::Result<()> {
-        let Some(retention) = self.schedule.retention else { return Ok(()) };
-        history.expire(self.leader.unix_time(), retention).await
     }
 
     /// Returns the oldest checkpoint that will do as the next base, if one is due.
-    fn due_base(&self, period: Duration, base_bytes: u64) -> io::Result<Option<Index>> {
+    fn due_base(&self) -> io::Result<Option<Index>> {
         let tail = self.tail();
-        let Some(base) = tail.base.filter(|_| tail.has_base()) else {
-            return Ok(Some(tail.unbroken_after));
-        };
-        let age = Duration::from_secs(self.leader.unix_time().as_secs().abs_diff(base.second));
-        if tail.revision > base.revision && age >= period.max(Duration::from_secs(2)) {
+        let Some(base) = tail.usable_base() else { return Ok(Some(tail.unbroken_after)) };
+        let age = Duration::from_secs(self.member.unix_time().as_secs().abs_diff(base.second));
+        let is_old = age >= self.schedule.base_interval().max(Duration::from_secs(2));
+        if tail.revision > base.revision && is_old || self.has_old_key.get() {
             return Ok(Some(tail.index));
         }
         // So many entries bring a checkpoint by themselves.
-        let is_long = tail.bytes_after_base >= base_bytes.max(self.schedule.base_bytes_min);
-        let newest = if is_long { self.leader.files().newest_checkpoint()? } else { None };
+        let is_long =
+            |bytes: u64| self.entry_bytes.get() >= bytes.max(self.schedule.base_bytes_min);
+        let newest = if self.base_bytes.get().is_some_and(is_long) {
+            self.member.files().newest_checkpoint()?
+        } else {
+            None
+        };
         Ok(newest.filter(|index| *index > base.index))
     }
 
-    /// Calls for a new base if an object of the newest state has disappeared. Returns the length of
-    /// the data files, in bytes.
-    async fn check_history(&self) -> io::Result<u64> {
-        let tail = self.tail();
-        let Some(name) = tail.base.filter(|_| tail.has_base()) else { return Ok(0) };
-        let data = tail.history.list(Index(0)).await?.into_iter().collect();
-        let segments = tail.history.list::<SegmentName>(name.index).await?;
-        let fault = match tail.history.check_base(name, &data).await {
-            Err(error) if !is_fault_of_object(&error) => return Err(error),
-            Err(error) => error.to_string(),
-            Ok(()) if crate::catalog::reach(name.index.next(), &segments) <= tail.index => {
-                "a segment is missing".to_owned()
-            }
-            Ok(()) => return Ok(data_bytes(&tail.history.get_base(name).await?.manifest)),
-        };
-        warn!(fault, "the backup archive has lost data; starting a new base. Check the archive");
-        self.change_tail(|tail| tail.break_at(tail.index.next()));
-        Ok(0)
-    }
-
-    /// Uploads a checkpoint at or after `oldest`. Returns the length of its data files, in bytes.
-    async fn upload_base(&self, oldest: Index) -> io::Result<u64> {
-        let (history, mut uploaded) = (self.tail().history, self.reusable_files().await?);
+    /// Uploads a new checkpoint at or after `oldest`. A full one shares no object with other bases.
+    async fn upload_base(
+        &self,
+        oldest: Index,
+        is_full: bool,
+        uploaded: &mut Uploaded,
+    ) -> io::Result<()> {
+        let previous = self.tail().base;
+        let oldest = previous.map_or(oldest, |base| oldest.max(base.index.next()));
+        let is_readable = !self.reporter.status().errors.contains_key(&Task::Survey);
+        // No retention removes the files of the newest base, or later ones.
+        if let Some(name) = previous.filter(|_| !is_full && is_readable)
+            && let Some(base) = if_intact(self.history.get_base(name).await)?
+            && base.key == self.history.key()
+        {
+            base.files.into_iter().for_each(|file| _ = uploaded.entry(file.digest).or_insert(file));
+        }
+        let present = self.data_objects().await?;
+        uploaded.retain(|_, file| present.contains(file));
         // The member removes files when a later checkpoint no longer needs them. That checkpoint
         // shares all others, so each attempt has less to do.
         let (name, manifest) = loop {
-            let (index, revision, mark) = usable_checkpoint(self.leader, oldest).await?;
-            let name = BaseName { index, mark, revision, second: next_second(self.leader) };
-            let Some(manifest) = unless_removed(self.leader.files().manifest(index))? else {
-                continue;
-            };
-            if self.upload_files(&manifest, &mut uploaded).await? {
+            let (index, revision, mark) = usable_checkpoint(self.member, oldest).await?;
+            let name =
+                BaseName { index, mark, revision, second: self.member.unix_time().as_secs() + 1 };
+            if let Some(manifest) = own_file(self.member, self.member.files().manifest(index))?
+                && self.upload_files(&manifest, uploaded).await?
+            {
                 break (name, manifest);
             }
             sleep(POLL).await;
         };
-        // Or a new leader would continue after this base, and leave a gap before it.
-        while self.tail().index < name.index {
+        // Or a new leader would continue after this base, and leave a gap before it. The first base
+        // waits for a segment, so that every later leader finds the history and begins no other.
+        while self.tail().index < name.index || self.tail().end() == Index(0) {
+            self.upload_due.notify_one();
             sleep(POLL).await;
         }
-        let files = manifest.files().iter().map(|file| uploaded[&key(file)]).collect();
-        let base = Base { files, manifest };
-        history.put_base(name, &base).await?;
-        if !self.tail().has_base() {
-            info!(
-                revision = name.revision.0,
-                "uploaded a base; the backup can be restored from here on"
-            );
-            self.update(|status| status.gap = status.gap.map(|(after, _)| (after, name.revision)));
-        }
-        self.change_tail(|tail| (tail.base, tail.bytes_after_base) = (Some(name), 0));
-        Ok(data_bytes(&base.manifest))
+        confirm_leadership(self.member).await;
+        let files = manifest.files().iter().map(|file| uploaded[&file.digest]);
+        self.put(name, base_content(&manifest, files)).await?;
+        self.note_base(name, &manifest, is_full);
+        Ok(())
     }
 
-    /// Returns the objects that no retention removes: those of the newest base, and later ones.
-    async fn reusable_files(&self) -> io::Result<Uploaded> {
-        let tail = self.tail();
-        let mut of_base = BTreeSet::new();
-        if let Some(name) = tail.base {
-            match tail.history.get_base(name).await {
-                Ok(base) => of_base.extend(base.files),
-                Err(error) if is_fault_of_object(&error) => {}
-                Err(error) => return Err(error),
-            }
+    fn note_base(&self, name: BaseName, manifest: &CheckpointManifest, is_full: bool) {
+        let BaseName { index, revision, second, .. } = name;
+        if self.tail().usable_base().is_none() {
+            info!(
+                revision = revision.0,
+                "uploaded a base; the backup can be restored from here on"
+            );
+            self.upload_due.notify_one();
         }
-        let is_kept = |(file, _): &(DataName, u64)| {
-            of_base.contains(file) || tail.base.is_none_or(|base| file.index >= base.index)
-        };
-        let files = tail.history.list(Index(0)).await?.into_iter().filter(is_kept);
-        Ok(files.map(|(file, bytes)| ((file.digest, bytes), file)).collect())
+        self.base_bytes.set(Some(data_bytes(manifest.files())));
+        self.entry_bytes.set(0);
+        self.has_old_key.set(false);
+        self.change_tail(|tail| tail.base = tail.base.max(Some(name)));
+        if is_full {
+            self.reporter
+                .update(|status| status.full_base = Some(Bound { index, revision, second }));
+        }
+    }
+
+    /// Returns the data files in the archive that are not known to be corrupt.
+    pub(super) async fn data_objects(&self) -> io::Result<BTreeSet<DataName>> {
+        let names = self.history.names().await?.into_iter();
+        Ok(names.filter(|name| !self.corrupt.borrow().contains(name)).collect())
     }
 
     /// Uploads the files that are not `uploaded` yet. Returns false if the member has removed any.
@@ -159,36 +140,35 @@ impl<L: Leader> Uploader<'_, L> {
         manifest: &CheckpointManifest,
         uploaded: &mut Uploaded,
     ) -> io::Result<bool> {
-        let (history, files) = (&self.tail().history, manifest.files());
-        let lacking: Vec<_> = files.iter().filter(|it| !uploaded.contains_key(&key(it))).collect();
+        let files = manifest.files();
+        let lacking: Vec<_> =
+            files.iter().filter(|it| !uploaded.contains_key(&it.digest)).collect();
+        self.reporter
+            .update(|status| status.base_bytes = (0, lacking.iter().map(|it| it.len).sum()));
         let mut uploads = stream::iter(lacking)
             .map(|file| async move {
                 let name = DataName { index: manifest.index(), digest: file.digest };
-                let Some(content) = unless_removed(self.leader.files().data_file(file))? else {
-                    return Ok(None);
-                };
-                history.put(name, content.into()).await.map(|_| Some((key(file), name)))
+                (name, file.len, self.upload_file(name, file).await)
             })
             .buffer_unordered(PARALLEL_FILES);
-        while let Some(file) = uploads.next().await {
-            uploaded.extend(file?);
+        while let Some((name, bytes, is_uploaded)) = uploads.next().await {
+            uploaded.extend(is_uploaded?.then_some((name.digest, name)));
+            self.reporter.update(|status| status.base_bytes.0 += bytes);
         }
-        Ok(files.iter().all(|file| uploaded.contains_key(&key(file))))
+        Ok(files.iter().all(|file| uploaded.contains_key(&file.digest)))
+    }
+
+    /// Returns false if the member has removed the file.
+    pub(super) async fn upload_file(&self, name: DataName, file: &DataFile) -> io::Result<bool> {
+        let Some(content) = own_file(self.member, self.member.files().data_file(file))? else {
+            return Ok(false);
+        };
+        self.put(name, content.into()).await?;
+        self.corrupt.borrow_mut().remove(&name);
+        Ok(true)
     }
 }
 
-fn key(file: &DataFile) -> (u64, u64) {
-    (file.digest, object_bytes(file.len))
-}
-
-fn data_bytes(manifest: &CheckpointManifest) -> u64 {
-    manifest.files().iter().map(|file| file.len).sum()
-}
-
-fn unless_removed<T>(read: io::Result<T>) -> io::Result<Option<T>> {
-    match read {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(io::Error::other(format!("cannot read a checkpoint: {error}"))),
-        Ok(read) => Ok(Some(read)),
-    }
+pub(super) fn data_bytes(files: &[DataFile]) -> u64 {
+    files.iter().fold(0, |sum, file| file.len.saturating_add(sum))
 }

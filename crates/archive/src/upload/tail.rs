@@ -1,160 +1,145 @@
-//! Finds the history that a leader's log continues, and its end.
+//! Finds the history that a member's log continues, and its end.
 
-use super::{Head, Leader, POLL};
-use crate::catalog::Catalog;
-use crate::history::{History, cluster_of};
-use crate::names::{BaseName, GapName, SegmentName};
+use super::member::Member;
+use crate::catalog::Segments;
+use crate::history::{Archive, History, cluster_of};
+use crate::names::{BaseName, SegmentName};
 use raft::{Index, Mark};
 use std::io;
 use store::Revision;
-use tokio::time::sleep;
-
-/// The time after which a checkpoint is requested again, as a multiple of [`POLL`].
-const POLLS_PER_REQUEST: u32 = 50;
 
 /// The end of a history.
-#[derive(Clone, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Tail {
-    pub(super) history: History,
-    /// Whether the history was empty when it was listed.
-    pub(super) is_new: bool,
     /// The last entry that is uploaded, or that a base will cover.
     pub(super) index: Index,
     /// A lower bound of the revision after it.
     pub(super) revision: Revision,
+    /// The second of the last time record up to it, if that is known.
+    pub(super) recorded: Option<u64>,
     /// The entry after which the archive has all entries up to `index`.
     pub(super) unbroken_after: Index,
     /// The newest base.
     pub(super) base: Option<BaseName>,
-    /// The newest segment.
+    /// The newest segment. It ends after `index` while lost entries are uploaded again.
     pub(super) segment: Option<SegmentName>,
     /// The newest revision that could be restored when `unbroken_after` last passed the base.
     pub(super) revision_before_gap: Revision,
-    /// The length of the segments after the newest base, in bytes.
-    pub(super) bytes_after_base: u64,
+}
+
+/// The relation of a history to a member's log.
+pub(super) enum Listed {
+    /// The history has no base and no segment.
+    Empty,
+    /// The log continues it.
+    Own(Tail),
+    /// After this entry, it has entries of another log. A cluster that was restored or copied, by
+    /// whatever means, has other marks than its source.
+    Foreign(Index),
+}
+
+/// Returns the history that the member's log continues. Of several, it is the most complete one.
+pub(super) async fn find(
+    member: &impl Member,
+    archive: &Archive,
+) -> io::Result<Option<(History, Tail)>> {
+    let mut own = Vec::new();
+    for name in archive.histories().await? {
+        let history = archive.history(&name);
+        if cluster_of(&name) == Some(member.cluster())
+            && let Listed::Own(tail) = list(member, &history).await?
+        {
+            own.push((history, tail));
+        }
+    }
+    Ok(own.into_iter().max_by_key(|(_, tail)| (tail.base.is_some(), tail.end())))
+}
+
+/// Lists a history from its newest base on, and compares it with the member's log.
+pub(super) async fn list(member: &impl Member, history: &History) -> io::Result<Listed> {
+    let base = history.names::<BaseName>().await?.pop();
+    let segments =
+        history.segments_from(base.map_or(Index(0), |it| it.index), &mut |_, _, _| {}).await?;
+    if let Some(fork) = history.recorded_fork().await? {
+        return Ok(Listed::Foreign(fork));
+    }
+    if base.is_none() && segments.is_empty() {
+        return Ok(Listed::Empty);
+    }
+    // After the listing, or the uploads of a newer leader could pass for another history.
+    member.catch_up().await;
+    let (applied, logs) = {
+        let state = member.state();
+        (state.status.applied, state.logs.clone())
+    };
+    let is_foreign = |index: Index, mark: Mark| {
+        index > applied || logs.lineage.at(index).is_some_and(|own| own != mark)
+    };
+    let foreign_base = base.filter(|it| is_foreign(it.index, it.mark)).map(|it| it.index);
+    let first_foreign =
+        segments.iter().find(|(it, _)| is_foreign(it.last, it.mark)).map(|(it, _)| it.first);
+    if let Some(first) = first_foreign.into_iter().chain(foreign_base).min() {
+        return Ok(Listed::Foreign(first.prev()));
+    }
+    let tail = Tail::of(member, base, &segments);
+    // A mark that is too old to be known proves nothing.
+    Ok(if logs.lineage.at(tail.end()).is_some() {
+        Listed::Own(tail)
+    } else {
+        Listed::Foreign(tail.end())
+    })
 }
 
 impl Tail {
-    /// Returns the end of the newest history that the leader's log continues, or a new history. A
-    /// cluster that was restored, by whatever means, has other marks than its source.
-    pub(super) async fn find(leader: &impl Leader, second: u64) -> io::Result<Tail> {
-        let (archive, cluster) = (leader.archive().await?, leader.head().await.cluster);
-        let names = archive.histories().await?;
-        for name in names.iter().rev().filter(|name| cluster_of(name) == Some(cluster)) {
-            let Some((tail, mark)) = Tail::of(archive.history(name)).await? else { continue };
-            // After the listing, or the uploads of a newer leader could pass for another history.
-            leader.catch_up().await;
-            let Head { index, lineage, .. } = leader.head().await;
-            if tail.index <= index && lineage.at(tail.index) == Some(mark) {
-                return Ok(tail);
-            }
-        }
-        leader.catch_up().await;
-        let Head { index, lineage, .. } = leader.head().await;
-        // The leader's own mark, so that each of its attempts chooses the same name.
-        let mark = lineage.at(index).ok_or_else(|| io::Error::other("the log has no mark yet"))?;
-        let history = archive.new_history(second, cluster, mark);
-        history.create_directory()?;
-        let (index, revision, _) = usable_checkpoint(leader, Index(0)).await?;
-        Ok(Tail { is_new: true, ..Tail::before_base(history, index, revision) })
+    /// Returns the tail of a history whose entries begin after this state.
+    pub(super) fn after(index: Index, revision: Revision) -> Tail {
+        Tail { index, revision, unbroken_after: index, ..Tail::default() }
     }
 
-    /// Returns whether the entries at the end can be restored.
-    pub(super) fn has_base(&self) -> bool {
-        self.base.is_some_and(|base| base.index >= self.unbroken_after)
+    fn of(member: &impl Member, base: Option<BaseName>, segments: &Segments) -> Tail {
+        let names = segments.iter().map(|(name, _)| *name);
+        let mut tail = match base {
+            Some(base) => Tail::after(base.index, base.revision),
+            None => Tail::after(segments[0].0.first.prev(), Revision(0)),
+        };
+        (tail.base, tail.segment) = (base, names.clone().max_by_key(|it| it.last));
+        for segment in names {
+            if segment.first > tail.index.next() {
+                if member.files().has_entries_after(tail.index) {
+                    break;
+                }
+                tail.break_at(segment.first.prev());
+            }
+            tail.extend(segment);
+        }
+        tail
     }
 
-    /// Checks that the newest object still exists. Otherwise uploads would continue into an archive
-    /// that was emptied, unmounted or put back to an older copy.
-    pub(super) async fn check_presence(&self) -> io::Result<()> {
-        match (self.segment, self.base) {
-            (Some(segment), base) if base.is_none_or(|base| base.index < segment.last) => {
-                self.history.check_presence(segment).await
-            }
-            (_, Some(base)) => self.history.check_presence(base).await,
-            (_, None) => Ok(()),
+    pub(super) fn extend(&mut self, segment: SegmentName) {
+        if segment.last >= self.index {
+            (self.index, self.revision) = (segment.last, self.revision.max(segment.revision));
+            self.recorded = Some(segment.recorded).filter(|it| *it != 0).or(self.recorded);
+            self.segment = self.segment.into_iter().chain([segment]).max_by_key(|it| it.last);
         }
+    }
+
+    /// Returns the last entry that any object has; 0 if there is none.
+    pub(super) fn end(&self) -> Index {
+        self.segment.map(|it| it.last).max(self.base.map(|it| it.index)).unwrap_or_default()
+    }
+
+    /// Returns the newest base, if it leads to the entries that are being uploaded.
+    pub(super) fn usable_base(&self) -> Option<BaseName> {
+        self.base.filter(|base| base.index >= self.unbroken_after)
     }
 
     pub(super) fn restorable_revision(&self) -> Revision {
-        if self.has_base() { self.revision } else { self.revision_before_gap }
+        if self.usable_base().is_some() { self.revision } else { self.revision_before_gap }
     }
 
-    /// Notes that the entries up to `index` are of no use without a new base.
+    /// Notes that only a base at or after `index` makes the newest state restorable.
     pub(super) fn break_at(&mut self, index: Index) {
         self.revision_before_gap = self.restorable_revision();
-        self.unbroken_after = index;
-    }
-
-    fn before_base(history: History, index: Index, revision: Revision) -> Tail {
-        Tail {
-            history,
-            is_new: false,
-            index,
-            revision,
-            unbroken_after: index,
-            base: None,
-            segment: None,
-            revision_before_gap: Revision(0),
-            bytes_after_base: 0,
-        }
-    }
-
-    /// Lists a history from its newest base on. Also returns the mark at its end; `None` if it is empty.
-    async fn of(history: History) -> io::Result<Option<(Tail, Mark)>> {
-        let newest = history.list::<BaseName>(Index(0)).await?.pop();
-        let base = newest.map(|(base, _)| base);
-        let segments = history.list::<SegmentName>(base.map_or(Index(0), |it| it.index)).await?;
-        let of_base = base.map(|base| (base.index, base.revision, base.mark));
-        let (mut end, mut unbroken_after) = (of_base, base.map_or(Index(0), |base| base.index));
-        for (SegmentName { first, last, revision, mark, .. }, _) in &segments {
-            if end.is_none_or(|(index, ..)| *first > index.next()) {
-                unbroken_after = first.prev();
-            }
-            end = end.max(Some((*last, *revision, *mark)));
-        }
-        let Some((index, revision, mark)) = end else { return Ok(None) };
-        let ranges = Catalog::default().with(newest.as_slice(), &segments, &[]).ranges;
-        let tail = Tail {
-            unbroken_after,
-            base,
-            segment: segments.iter().map(|(name, _)| *name).max_by_key(|name| name.last),
-            revision_before_gap: ranges.last().map_or(Revision(0), |range| range.last.revision),
-            bytes_after_base: segments.iter().map(|(_, bytes)| bytes).sum(),
-            ..Tail::before_base(history, index, revision)
-        };
-        Ok(Some((tail, mark)))
-    }
-}
-
-/// Returns the revisions on both sides of the last recorded gap; the second is 0 if no base follows.
-pub(super) async fn last_gap(history: &History) -> io::Result<Option<(Revision, Revision)>> {
-    let Some(gap) = history.names::<GapName>().await?.into_iter().max() else { return Ok(None) };
-    let bases = history.list::<BaseName>(gap.last).await?;
-    Ok(Some((gap.revision, bases.first().map_or(Revision(0), |(base, _)| base.revision))))
-}
-
-/// Waits for a checkpoint at or after `oldest` whose later entries are still in the log, and
-/// requests one if there is none. Returns its index, revision and mark.
-pub(super) async fn usable_checkpoint(
-    leader: &impl Leader,
-    oldest: Index,
-) -> io::Result<(Index, Revision, Mark)> {
-    let (files, mut polls) = (leader.files(), 0);
-    loop {
-        let newest = files.newest_checkpoint()?;
-        if let Some(index) = newest.filter(|it| *it >= oldest && files.has_entries_after(*it)) {
-            match files.manifest(index).map(|it| (it.revision(), it.mark())) {
-                Ok((revision, Some(mark))) => return Ok((index, revision, mark)),
-                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-                // It was just replaced, or is a restored one or that of a release without marks.
-                Ok(_) | Err(_) => {}
-            }
-        }
-        if polls == 0 {
-            leader.request_checkpoint();
-        }
-        polls = (polls + 1) % POLLS_PER_REQUEST;
-        sleep(POLL).await;
+        self.unbroken_after = self.unbroken_after.max(index);
     }
 }

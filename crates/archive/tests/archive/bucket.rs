@@ -1,15 +1,24 @@
 //! An object store in memory that can be away, full or slow.
 
+use crate::member::{below, true_time};
 use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use object_store::memory::InMemory;
 use object_store::path::Path;
 use object_store::*;
-use std::sync::Mutex;
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Faults {
     pub is_away: bool,
+    /// The share of requests that fail.
+    pub failing_percent: u64,
+    pub get_takes: Duration,
+    pub refuses_deletes: bool,
+    /// The seconds by which the clock of the store is ahead.
+    pub skew: u64,
     pub capacity: Option<u64>,
     /// The time that an upload takes, and that of a data file.
     pub put_takes: Duration,
@@ -18,8 +27,14 @@ pub struct Faults {
 
 #[derive(Debug, Default)]
 pub struct Bucket {
-    pub objects: InMemory,
+    pub objects: Arc<InMemory>,
     faults: Mutex<Faults>,
+    /// An object that is listed but cannot be read, and whether it is reported as missing.
+    pub unreadable: Mutex<Option<(Path, bool)>>,
+    /// The simulated Unix time of each upload.
+    modified: Arc<Mutex<BTreeMap<Path, u64>>>,
+    /// The list requests that S3 would have received.
+    pub pages: Arc<AtomicU64>,
 }
 
 impl Bucket {
@@ -55,7 +70,11 @@ impl Bucket {
 
     fn reach(&self) -> Result<Faults> {
         let faults = *self.faults.lock().unwrap();
-        if faults.is_away { Err(failure("connection refused")) } else { Ok(faults) }
+        if faults.is_away || below(100) < faults.failing_percent {
+            Err(failure("connection refused"))
+        } else {
+            Ok(faults)
+        }
     }
 }
 
@@ -77,7 +96,7 @@ impl ObjectStore for Bucket {
         payload: PutPayload,
         options: PutOptions,
     ) -> Result<PutResult> {
-        let Faults { capacity, put_takes, data_takes, .. } = self.reach()?;
+        let Faults { capacity, put_takes, data_takes, skew, .. } = self.reach()?;
         if let Some(capacity) = capacity
             && self.bytes().await + payload.content_length() as u64 > capacity
         {
@@ -87,6 +106,7 @@ impl ObjectStore for Bucket {
         // An upload that is dropped in its second half has happened all the same.
         tokio::time::sleep(half).await;
         let result = self.objects.put_opts(path, payload, options).await;
+        self.modified.lock().unwrap().insert(path.clone(), true_time().as_secs() + skew);
         tokio::time::sleep(half).await;
         self.reach().and(result)
     }
@@ -100,7 +120,16 @@ impl ObjectStore for Bucket {
     }
 
     async fn get_opts(&self, path: &Path, options: GetOptions) -> Result<GetResult> {
-        self.reach()?;
+        let takes = self.reach()?.get_takes;
+        if !takes.is_zero() {
+            tokio::time::sleep(takes).await;
+        }
+        if let Some((_, is_missing)) =
+            self.unreadable.lock().unwrap().clone().filter(|it| it.0 == *path)
+        {
+            let missing = Error::NotFound { path: path.to_string(), source: "lost".into() };
+            return Err(if is_missing { missing } else { failure("internal error") });
+        }
         self.objects.get_opts(path, options).await
     }
 
@@ -109,14 +138,36 @@ impl ObjectStore for Bucket {
         paths: BoxStream<'static, Result<Path>>,
     ) -> BoxStream<'static, Result<Path>> {
         match self.reach() {
+            Ok(faults) if faults.refuses_deletes => {
+                stream::iter([Err(failure("access denied"))]).boxed()
+            }
             Ok(_) => self.objects.delete_stream(paths),
             Err(error) => stream::iter([Err(error)]).boxed(),
         }
     }
 
     fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
+        self.list_with_offset(prefix, &Path::default())
+    }
+
+    fn list_with_offset(
+        &self,
+        prefix: Option<&Path>,
+        offset: &Path,
+    ) -> BoxStream<'static, Result<ObjectMeta>> {
+        let (modified, pages, mut count) = (self.modified.clone(), self.pages.clone(), 0);
+        pages.fetch_add(1, Ordering::Relaxed);
+        let describe = move |object: ObjectMeta| {
+            count += 1;
+            pages.fetch_add(u64::from(count % 1000 == 0), Ordering::Relaxed);
+            let second = modified.lock().unwrap()[&object.location];
+            ObjectMeta {
+                last_modified: (std::time::UNIX_EPOCH + Duration::from_secs(second)).into(),
+                ..object
+            }
+        };
         match self.reach() {
-            Ok(_) => self.objects.list(prefix),
+            Ok(_) => self.objects.list_with_offset(prefix, offset).map_ok(describe).boxed(),
             Err(error) => stream::iter([Err(error)]).boxed(),
         }
     }

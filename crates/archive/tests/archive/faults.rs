@@ -2,14 +2,15 @@
 
 use crate::bucket::Faults;
 use crate::member::*;
-use archive::{Leader, Point, Schedule};
+use archive::{Cause, Member as _, Point, Schedule, Task};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use store::Revision;
 use wal::Disk;
 
-const AWAY: Faults =
-    Faults { is_away: true, capacity: None, put_takes: Duration::ZERO, data_takes: Duration::ZERO };
+fn away() -> Faults {
+    Faults { is_away: true, ..Faults::default() }
+}
 
 fn segments(node: &Node) -> usize {
     node.disk.names().unwrap().iter().filter(|name| name.ends_with(".wal")).count()
@@ -27,14 +28,14 @@ async fn outage_of_several_checkpoints_leaves_no_gap() {
     let node = Node::new().await;
     let scenario = async {
         node.drain().await;
-        node.bucket.set(AWAY);
+        node.bucket.set(away());
         // Without the archive, a member keeps the log of two checkpoints.
         let mut checkpoints = BTreeSet::new();
         while checkpoints.len() < 8 {
             node.run(1, 1).await;
             checkpoints.insert(node.files().newest_checkpoint().unwrap());
         }
-        assert!(node.status.borrow().error.as_ref().unwrap().contains("connection refused"));
+        assert!(node.failure().contains("connection refused"));
         node.bucket.set(Faults::default());
         node.drain().await;
     };
@@ -53,7 +54,7 @@ async fn long_outage_bounds_the_log_and_records_a_gap() {
         node.run(20, 2).await;
         node.drain().await;
         let before = node.revision();
-        node.bucket.set(AWAY);
+        node.bucket.set(away());
         node.run(100, 12).await;
         let (bound, inside) = (segments(&node), (node.revision(), node.unix_time().as_secs()));
         node.run(100, 12).await;
@@ -63,9 +64,9 @@ async fn long_outage_bounds_the_log_and_records_a_gap() {
         (before, inside)
     };
     let (before, (revision, second)) = node.upload(SCHEDULE, scenario).await;
-    let gap = node.history().catalog().await.unwrap().gaps[0];
-    assert!(gap.is_recorded && gap.after.revision == before, "{gap:?}");
-    assert_eq!(node.status.borrow().gap, Some((before, gap.before.unwrap().revision)));
+    let gap = node.catalog().await.gaps[0];
+    assert!(gap.cause == Cause::NotUploaded && gap.after.revision == before, "{gap:?}");
+    assert_eq!(node.status.borrow().gaps, [gap]);
     assert_eq!(node.verify().await.unwrap(), [gap.to_string()]);
     for point in [Point::Revision(revision), Point::Time(second)] {
         assert!(node.restore(point).await.unwrap_err().to_string().contains("has a gap"));
@@ -74,7 +75,7 @@ async fn long_outage_bounds_the_log_and_records_a_gap() {
     assert_eq!(node.restore(Point::Latest).await.unwrap(), node.revision());
     let node = node.restart().await;
     node.upload(SCHEDULE, node.drain()).await;
-    assert_eq!(node.status.borrow().gap, Some((before, gap.before.unwrap().revision)));
+    assert_eq!(node.status.borrow().gaps, [gap]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -84,7 +85,7 @@ async fn full_archive_recovers_when_its_old_states_expire() {
     node.bucket.set(Faults { capacity, ..Faults::default() });
     let scenario = async {
         node.run(20, 1).await;
-        assert!(node.status.borrow().error.as_ref().unwrap().contains("no space left"));
+        assert!(node.failure().contains("no space left"));
         node.drain().await;
     };
     node.upload(Schedule { retention: Some(Duration::from_secs(30)), ..SCHEDULE }, scenario).await;
@@ -119,8 +120,8 @@ async fn failing_bases_are_reported_and_do_not_stop_entries() {
         node.run(100, 4).await;
         node.run(300, 0).await;
         let status = node.status.borrow().clone();
-        assert!(status.base_error.unwrap().contains("no response"));
-        assert_eq!((status.revision, status.error), (node.revision(), None));
+        assert!(status.errors[&Task::Bases].contains("no response"));
+        assert_eq!((status.revision, status.errors.len()), (node.revision(), 1));
     };
     node.upload(SCHEDULE, scenario).await;
 }
@@ -140,6 +141,9 @@ async fn emptied_archive_gets_a_new_history() {
     };
     node.upload(SCHEDULE, scenario).await;
     assert_eq!(node.restore(Point::Latest).await.unwrap(), node.revision());
+    let node = node.restart().await;
+    node.upload(SCHEDULE, node.drain()).await;
+    assert!(node.status.borrow().lacks_beginning);
 }
 
 #[tokio::test(start_paused = true)]
@@ -155,7 +159,7 @@ async fn archive_that_loses_its_end_is_completed_with_or_without_writes() {
             node.drain().await;
             assert_eq!(node.verify().await.unwrap(), [""; 0]);
             assert_eq!(node.bucket.paths("gap").await, []);
-            let newest = node.history().catalog().await.unwrap().ranges[0].last;
+            let newest = node.catalog().await.ranges[0].last;
             assert_eq!(newest.index, node.state().status.applied);
         }
     };
@@ -199,13 +203,76 @@ async fn restore_falls_back_to_an_older_base_and_the_leader_replaces_a_lost_one(
     let node = filled().await;
     let bases = node.bucket.paths("base").await;
     node.bucket.write(bases.last().unwrap(), b"overwritten".to_vec()).await;
-    let loaded = node.history().load(Point::Latest, &mut |_, _, _| {}).await.unwrap();
+    let loaded = load(&node.history(), Point::Latest).await.unwrap();
     assert_eq!((loaded.dataset.store.revision(), loaded.warnings.len()), (node.revision(), 1));
     for path in node.bucket.paths("data").await {
         node.bucket.write(&path, b"truncated".to_vec()).await;
     }
     node.upload(SCHEDULE, async { (node.run(30, 0).await, node.drain().await) }).await;
-    let loaded = node.history().load(Point::Latest, &mut |_, _, _| {}).await.unwrap();
+    let loaded = load(&node.history(), Point::Latest).await.unwrap();
     assert_eq!((loaded.dataset.store.revision(), loaded.warnings.len()), (node.revision(), 0));
     assert_eq!(node.restore(Point::Revision(Revision(2))).await.unwrap(), Revision(2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn old_corrupt_segment_becomes_a_gap_and_spares_other_states() {
+    let node = filled().await;
+    let path = &node.bucket.paths("log").await[2];
+    node.bucket.write(path, b"overwritten".to_vec()).await;
+    node.upload(SCHEDULE, node.run(30, 0)).await;
+    let gap = node.status.borrow().gaps[0];
+    assert_eq!((gap.cause, node.catalog().await.gaps), (Cause::ObjectLost, vec![gap]));
+    for revision in [gap.after.revision, gap.before.unwrap().revision, node.revision()] {
+        assert_eq!(node.restore(Point::Revision(revision)).await.unwrap(), revision);
+    }
+    let error = node.verify().await.unwrap_err().to_string();
+    assert!(error.contains(&format!(" and {}: {path}", gap.before.unwrap().revision)), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn listed_object_that_cannot_be_read_is_replaced_or_fails_the_status_until_a_full_base() {
+    for (folder, is_missing) in [("log", true), ("base", false)] {
+        let node = Node::new().await;
+        node.upload(SCHEDULE, node.run(40, 1)).await;
+        let paths = node.bucket.paths(folder).await;
+        *node.bucket.unreadable.lock().unwrap() =
+            Some((paths[paths.len() / 2].clone(), is_missing));
+        let scenario = async {
+            node.run(30, 1).await;
+            assert!(
+                node.restore(Point::Latest).await.is_ok()
+                    || node.failure().contains(&format!("/{folder}/"))
+            );
+            node.base_request.set(Some(node.raft().applied));
+            node.drain().await;
+        };
+        node.upload(SCHEDULE, scenario).await;
+        assert_eq!(node.restore(Point::Latest).await.unwrap(), node.revision());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn corrupt_file_of_the_oldest_base_is_reported() {
+    let node = Node::new().await;
+    node.run(50, 4).await;
+    node.upload(SCHEDULE, node.drain()).await;
+    let files = node.bucket.paths("data").await;
+    node.upload(SCHEDULE, async { (node.run(300, 4).await, node.drain().await) }).await;
+    for path in files {
+        node.bucket.write(&path, b"overwritten".to_vec()).await;
+    }
+    node.upload(SCHEDULE, node.run(30, 0)).await;
+    assert!(node.status.borrow().lacks_beginning);
+}
+
+#[tokio::test(start_paused = true)]
+async fn oldest_base_that_is_removed_before_it_expires_is_reported() {
+    let node = filled().await;
+    let scenario = async {
+        node.drain().await;
+        node.bucket.remove(&node.bucket.paths("base").await[0]).await;
+        node.run(310, 0).await;
+    };
+    node.upload(SCHEDULE, scenario).await;
+    assert!(node.status.borrow().lacks_beginning && node.catalog().await.lacks_beginning());
 }

@@ -3,8 +3,11 @@
 #![allow(clippy::unwrap_used)]
 
 mod bucket;
+mod encryption;
 mod faults;
 mod locations;
 mod member;
+mod merging;
 mod restoring;
 mod retention;
+mod simulation;

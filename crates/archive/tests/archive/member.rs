@@ -1,9 +1,12 @@
-//! A sole member whose disk work completes at once, under random writes, and its archive.
+//! A member whose disk work completes at once, under random writes, and its archive.
 
 use crate::bucket::Bucket;
-use archive::{Archive, Head, History, Leader, Point, Schedule, UploadStatus, Uploader};
+use archive::{
+    Archive, Catalog, Health, History, Keys, Loaded, Member as _, Point, Query, Schedule,
+    UploadStatus,
+};
 use proto::etcdserverpb as pb;
-use raft::{NodeId, Term};
+use raft::{Index, NodeId, Term};
 use replica::*;
 use splitmix64::{SplitMix64, test_seed};
 use std::cell::{Cell, RefCell};
@@ -14,11 +17,16 @@ use std::time::Duration;
 use store::{Revision, View};
 use tokio::time::{Instant, sleep};
 use wal::{Identity, Lockable, MemoryDisk};
+use wire::log::{AuthChange, auth_change::Action};
 
 pub const TICK: Duration = Duration::from_millis(100);
 pub const SCHEDULE: Schedule = Schedule {
     interval: Duration::from_secs(1),
     retention: None,
+    bases_min: 1,
+    verify_interval: Duration::from_secs(3600),
+    merged_seconds: 300,
+    finish_timeout: Duration::from_secs(2),
     base_bytes_min: 100_000,
     segment_bytes_max: 20_000,
 };
@@ -26,16 +34,27 @@ const IDENTITY: Identity = Identity { cluster: 0xc1, member: 1 };
 const EPOCH: Duration = Duration::from_secs(1_700_000_000);
 
 thread_local! {
-    static BEGAN: Instant = Instant::now();
+    static BEGAN: Cell<Instant> = Cell::new(Instant::now());
     static RANDOM: RefCell<SplitMix64> = RefCell::new(SplitMix64::new(test_seed()));
+}
+
+/// Restarts the random numbers and the clock.
+pub fn begin_run(seed: u64) {
+    RANDOM.set(SplitMix64::new(seed));
+    BEGAN.set(Instant::now());
+}
+
+/// Returns the Unix time by a right clock.
+pub fn true_time() -> Duration {
+    EPOCH + BEGAN.get().elapsed()
 }
 
 pub fn below(bound: u64) -> u64 {
     RANDOM.with_borrow_mut(|random| random.below(bound))
 }
 
-/// The hash of the keys and their history, and the leases.
-type Fingerprint = (u32, Vec<i64>);
+/// The hash of the keys and their history, the leases, and the revision of users and roles.
+pub type Fingerprint = (u32, Vec<i64>, u64);
 
 pub struct Node {
     pub bucket: Arc<Bucket>,
@@ -46,7 +65,14 @@ pub struct Node {
     /// The states with each revision, which differ in compactions and leases, and the revision at each second.
     pub states: RefCell<BTreeMap<Revision, Vec<Fingerprint>>>,
     pub seconds: RefCell<BTreeMap<u64, Revision>>,
+    /// The seconds by which its clock is ahead.
+    pub skew: Cell<i64>,
+    pub sent: RefCell<Vec<(NodeId, PeerMessage)>>,
+    pub keys: RefCell<Keys>,
+    pub base_request: Cell<Option<Index>>,
     requests: Cell<u64>,
+    /// The last read that a quorum has confirmed.
+    confirmed: Cell<u64>,
 }
 
 struct Process {
@@ -64,8 +90,10 @@ impl Node {
     pub async fn restored(dataset: Dataset, bucket: &Arc<Bucket>) -> Node {
         let disk = MemoryDisk::default();
         let (locked, log) = (disk.clone().locked().unwrap(), (IDENTITY, options()));
-        found_cluster((&locked, disk.clone()), log, members(), dataset, Term(1), &mut |_| Ok(true))
-            .unwrap();
+        found_cluster((&locked, disk.clone()), log, members(1), dataset, Term(1), &mut |_| {
+            Ok(true)
+        })
+        .unwrap();
         drop(locked);
         Node::start(disk, Arc::clone(bucket)).await
     }
@@ -78,15 +106,37 @@ impl Node {
         Node { states, seconds, ..Node::start(disk, bucket).await }
     }
 
-    pub async fn start(disk: MemoryDisk, bucket: Arc<Bucket>) -> Node {
-        let draw = 1 + below(u64::MAX - 1);
+    /// Starts a member of a cluster of this size.
+    pub fn of_cluster(id: u64, size: u64, disk: MemoryDisk, bucket: Arc<Bucket>) -> Node {
+        let (draw, identity) = (1 + below(u64::MAX - 1), Identity { member: id, ..IDENTITY });
         let Started { storage, checkpoints, restored, .. } =
-            Storage::start(disk.clone(), IDENTITY, options(), draw).unwrap();
+            Storage::start(disk.clone(), identity, options(), draw).unwrap();
         let (files, reader) = (BackupSource::new(&storage), DiskReader::new(&storage));
-        let (replica, writer) = (Replica::new(config(draw), restored), DiskWriter::new(storage));
+        let (replica, writer) =
+            (Replica::new(config(id, size, draw), restored), DiskWriter::new(storage));
         let process = RefCell::new(Process { replica, writer, reader, checkpoints });
-        let (status, states, seconds, requests) = Default::default();
-        let node = Node { bucket, disk, files, process, status, states, seconds, requests };
+        let (status, states, seconds, skew, sent, keys, base_request, requests, confirmed) =
+            Default::default();
+        Node {
+            bucket,
+            disk,
+            files,
+            process,
+            status,
+            states,
+            seconds,
+            skew,
+            sent,
+            keys,
+            base_request,
+            requests,
+            confirmed,
+        }
+    }
+
+    /// Starts a sole member.
+    pub async fn start(disk: MemoryDisk, bucket: Arc<Bucket>) -> Node {
+        let node = Node::of_cluster(IDENTITY.member, 1, disk, bucket);
         while !node.state().has_quorum || node.state().cluster.feature_level < FeatureLevel::TIMES {
             node.handle(Input::Tick);
         }
@@ -104,10 +154,9 @@ impl Node {
 
     /// Runs the member and its uploader until `scenario` ends, which kills the uploader.
     pub async fn upload<T>(&self, schedule: Schedule, scenario: impl Future<Output = T>) -> T {
-        let uploader = Uploader::new(self, schedule);
         tokio::select! {
             biased;
-            never = uploader.run() => match never {},
+            () = archive::run_backup(self, schedule, std::future::pending::<()>()) => unreachable!(),
             result = scenario => result,
         }
     }
@@ -117,6 +166,7 @@ impl Node {
         for _ in 0..ticks {
             let second = self.unix_time().as_secs();
             sleep(TICK).await;
+            self.read_clock();
             if self.unix_time().as_secs() > second {
                 self.seconds.borrow_mut().insert(second + 1, self.revision());
                 self.handle(Input::Second(second + 1));
@@ -131,8 +181,7 @@ impl Node {
         for _ in 0..3000 {
             self.run(1, 0).await;
             let status = self.status.borrow();
-            if status.has_base
-                && status.error.is_none()
+            if status.health(SCHEDULE.interval) == Health::Running
                 && status.index == self.state().status.applied
             {
                 return;
@@ -142,22 +191,47 @@ impl Node {
     }
 
     pub fn history(&self) -> History {
-        Archive::in_store(self.bucket.clone()).history(&self.status.borrow().history)
+        Archive::in_store(self.bucket.clone())
+            .with_keys(self.keys.borrow().clone())
+            .history(&self.status.borrow().history)
     }
 
     /// Restores a point, and checks that it is the state that the member had at its revision.
     pub async fn restore(&self, point: Point) -> io::Result<Revision> {
-        let store = self.history().load(point, &mut |_, _, _| {}).await?.dataset.store;
-        let found = fingerprint(&store.view());
+        let Dataset { store, auth } = load(&self.history(), point).await?.dataset;
+        let found = fingerprint(&store.view(), &auth);
         assert!(self.states.borrow()[&store.revision()].contains(&found), "{point:?}");
         Ok(store.revision())
     }
 
     pub async fn verify(&self) -> io::Result<Vec<String>> {
-        Ok(self.history().verify(&mut |_, _, _| {}).await?.warnings)
+        self.history().verify_newest(&mut |_, _, _| {}).await?;
+        let found = self.history().verify(&mut |_, _, _| {}).await?;
+        if found.faults.is_empty() {
+            Ok(found.warnings)
+        } else {
+            Err(io::Error::other(found.faults.join("; ")))
+        }
     }
 
-    fn write(&self) {
+    pub async fn catalog(&self) -> Catalog {
+        self.history().catalog(&mut |_, _, _| {}).await.unwrap()
+    }
+
+    /// Returns the cause of a failing backup.
+    #[track_caller]
+    pub fn failure(&self) -> String {
+        match self.status.borrow().health(SCHEDULE.interval) {
+            Health::Failing(cause) => cause,
+            health => panic!("{health:?}"),
+        }
+    }
+
+    pub fn read_clock(&self) {
+        self.process.borrow_mut().replica.set_next_second(self.unix_time().as_secs() + 1);
+    }
+
+    pub fn write(&self) {
         let (key, id) = (format!("key {}", below(300)).into(), 1 + below(3) as i64);
         let proposal = match below(40) {
             0 => {
@@ -171,7 +245,14 @@ impl Node {
             2..4 => {
                 Proposal::new(RequestKind::LeaseGrant, &pb::LeaseGrantRequest { id, ttl: 99_999 })
             }
-            4..8 => {
+            4 => {
+                let (action, role) = (Action::AddRole.into(), below(1 << 30).to_string());
+                Proposal::new(
+                    RequestKind::AuthChange,
+                    &AuthChange { action, role, ..Default::default() },
+                )
+            }
+            5..8 => {
                 let delete = pb::DeleteRangeRequest { key, ..Default::default() };
                 Proposal::new(RequestKind::DeleteRange, &delete)
             }
@@ -184,17 +265,35 @@ impl Node {
                 )
             }
         };
-        let request = RequestId(self.requests.replace(self.requests.get() + 1));
-        self.handle(Input::Propose { request, proposal });
+        self.propose(proposal);
+    }
+
+    pub fn propose(&self, proposal: Proposal) {
+        self.handle(Input::Propose { request: self.next_request(), proposal });
         self.note_state();
     }
 
-    fn note_state(&self) {
-        let view = self.state().view;
-        self.states.borrow_mut().entry(view.revision()).or_default().push(fingerprint(&view));
+    pub fn next_request(&self) -> RequestId {
+        self.requests.update(|last| last + 1);
+        RequestId(self.requests.get())
     }
 
-    fn handle(&self, input: Input) {
+    pub fn raft(&self) -> raft::Status {
+        self.process.borrow().replica.status()
+    }
+
+    pub fn leads(&self) -> bool {
+        self.raft().leader == Some(self.raft().id)
+            && self.state().cluster.feature_level >= FeatureLevel::TIMES
+    }
+
+    fn note_state(&self) {
+        let ReadState { view, cluster, .. } = self.state();
+        let state = fingerprint(&view, &cluster.auth);
+        self.states.borrow_mut().entry(view.revision()).or_default().push(state);
+    }
+
+    pub fn handle(&self, input: Input) {
         let Process { replica, writer, reader, checkpoints } = &mut *self.process.borrow_mut();
         let (mut inputs, mut outbox) = (vec![input], Outbox::default());
         while !inputs.is_empty() || outbox.more {
@@ -202,7 +301,14 @@ impl Node {
             outbox.persists.drain(..).for_each(|persist| writer.push(persist));
             outbox.release.take().into_iter().for_each(|release| writer.release(release));
             while writer.begin() {
-                inputs.extend(writer.finish().unwrap().map(|done| Input::Persisted(done.ticket)));
+                let Some(done) = writer.finish().unwrap() else { continue };
+                outbox
+                    .peers
+                    .extend(done.then_send.into_iter().map(|it| (it.to, PeerMessage::Raft(it))));
+                inputs.push(Input::Persisted(done.ticket));
+            }
+            for (peer, chunk) in outbox.chunks.drain(..) {
+                inputs.extend(reader.read_chunk(peer, chunk));
             }
             for work in outbox.checkpoints.drain(..) {
                 let event = checkpoints.carry_out(work, &mut |_| Ok(false)).unwrap();
@@ -210,10 +316,20 @@ impl Node {
             }
             inputs.extend(outbox.fetches.drain(..).flat_map(|fetch| reader.fetch(fetch).unwrap()));
         }
+        self.sent.borrow_mut().extend(outbox.peers);
+        for (request, _) in outbox.replies.iter().filter(|(_, reply)| *reply == Reply::Readable) {
+            self.confirmed.update(|last| last.max(request.0));
+        }
     }
 }
 
-impl Leader for Node {
+pub async fn load(history: &History, point: Point) -> io::Result<Loaded> {
+    history
+        .load(Query { point, now: true_time().as_secs(), is_after_fork: false }, &mut |_, _, _| {})
+        .await
+}
+
+impl archive::Member for Node {
     type Disk = MemoryDisk;
 
     fn files(&self) -> &BackupSource<MemoryDisk> {
@@ -221,39 +337,52 @@ impl Leader for Node {
     }
 
     async fn archive(&self) -> io::Result<Archive> {
-        Ok(Archive::in_store(self.bucket.clone()))
+        Ok(Archive::in_store(self.bucket.clone()).with_keys(self.keys.borrow().clone()))
     }
 
-    async fn head(&self) -> Head {
-        let ReadState { status, view, logs, cluster, .. } = self.state();
-        let (lineage, was_archived) = (logs.lineage.clone(), cluster.archived.0 > 0);
-        Head {
-            cluster: IDENTITY.cluster,
-            index: status.applied,
-            revision: view.revision(),
-            lineage,
-            was_archived,
+    fn cluster(&self) -> u64 {
+        IDENTITY.cluster
+    }
+
+    fn state(&self) -> Arc<ReadState> {
+        Arc::new(Node::state(self))
+    }
+
+    async fn catch_up(&self) {
+        let before = self.requests.get();
+        loop {
+            self.handle(Input::Read { request: self.next_request() });
+            if self.confirmed.get() > before {
+                return;
+            }
+            sleep(TICK).await;
         }
     }
 
-    async fn catch_up(&self) {}
+    fn send(&self, input: Input) {
+        self.handle(input);
+    }
 
-    fn request_checkpoint(&self) {
-        self.handle(Input::CheckpointWanted);
+    fn repair(&self, damage: String) {
+        self.handle(Input::Damaged(damage));
+    }
+
+    fn take_base_request(&self) -> Option<Index> {
+        self.base_request.take()
     }
 
     fn unix_time(&self) -> Duration {
-        EPOCH + BEGAN.with(Instant::elapsed)
+        let time = true_time();
+        Duration::new(time.as_secs().saturating_add_signed(self.skew.get()), time.subsec_nanos())
     }
 
     fn report(&self, status: &UploadStatus) {
-        self.handle(Input::Archived(status.index));
         self.status.replace(status.clone());
     }
 }
 
 /// Hashes lengths instead of values, which consist of one repeated byte.
-fn fingerprint(view: &View) -> Fingerprint {
+pub fn fingerprint(view: &View, auth: &Auth) -> Fingerprint {
     let mut hash = KvHash::default();
     for (sub_revision, mut change) in view.versions(0).unwrap() {
         if let store::Change::Put(kv) = &mut change {
@@ -262,21 +391,24 @@ fn fingerprint(view: &View) -> Fingerprint {
         }
         hash.add(sub_revision, &change);
     }
-    (hash.value(), view.leases().map(|lease| lease.id.0).collect())
+    (hash.value(), view.leases().map(|lease| lease.id.0).collect(), auth.revision())
 }
 
 fn options() -> wal::Options {
     wal::Options { segment_bytes: 128 << 10, ..wal::Options::default() }
 }
 
-fn members() -> Vec<Member> {
-    let (name, peer_urls, client_urls) = Default::default();
-    vec![Member { id: NodeId(IDENTITY.member), name, peer_urls, client_urls, is_learner: false }]
+fn members(size: u64) -> Vec<Member> {
+    let member = |id| {
+        let (name, peer_urls, client_urls) = Default::default();
+        Member { id: NodeId(id), name, peer_urls, client_urls, is_learner: false }
+    };
+    (1..=size).map(member).collect()
 }
 
-fn config(draw: u64) -> Config {
+fn config(id: u64, size: u64, draw: u64) -> Config {
     let raft = raft::Config {
-        id: NodeId(IDENTITY.member),
+        id: NodeId(id),
         election_ticks: 6,
         heartbeat_ticks: 2,
         seed: draw,
@@ -289,8 +421,8 @@ fn config(draw: u64) -> Config {
     Config {
         raft,
         boot_id: draw,
-        members: members(),
-        known_members: Members::first(members()),
+        members: members(size),
+        known_members: Members::first(members(size)),
         tick: TICK,
         request_ticks_max: 20,
         admitted_bytes_max: 1 << 20,

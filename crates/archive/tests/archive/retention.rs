@@ -1,7 +1,8 @@
 //! Retention.
 
+use crate::bucket::Faults;
 use crate::member::*;
-use archive::{Leader, Point, Schedule};
+use archive::{Member as _, Point, Schedule};
 use std::time::Duration;
 
 const RETENTION: u64 = 8;
@@ -38,4 +39,34 @@ async fn newest_state_outlives_the_retention() {
         assert!(node.verify().await.is_err(), "{path}");
         node.bucket.write(&path, content).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn minimum_number_of_bases_outlives_the_retention() {
+    let (node, schedule) = (Node::new().await, Schedule { bases_min: 3, ..SHORT });
+    node.upload(schedule, async { (node.run(150, 1).await, node.run(600, 0).await) }).await;
+    assert_eq!(node.bucket.paths("base").await.len(), 3);
+    assert_eq!(node.verify().await.unwrap(), [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn wrong_date_that_the_store_shares_does_not_expire_recent_states() {
+    const DAY: u64 = 86_400;
+    let (node, retention) = (Node::new().await, Some(Duration::from_secs(7 * DAY)));
+    for skew in [0, DAY, 30 * DAY, 30 * DAY] {
+        node.skew.set(skew as i64);
+        node.bucket.set(Faults { skew, ..Faults::default() });
+        node.upload(Schedule { retention, ..SCHEDULE }, node.run(40, 1)).await;
+    }
+    assert!(node.bucket.paths("base").await.len() >= 3);
+    node.restore(Point::Revision(store::Revision(2))).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn states_expire_although_no_leader_lasts_for_the_retention() {
+    let node = Node::new().await;
+    for _ in 0..10 {
+        node.upload(SHORT, node.run(35, 1)).await;
+    }
+    assert!(node.catalog().await.ranges[0].first.second > true_time().as_secs() - 2 * RETENTION);
 }

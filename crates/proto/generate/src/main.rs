@@ -45,6 +45,16 @@ const RENAMED: [(&str, &str); 4] = [
     ("super::super::backup::v1::", "crate::backup::"),
 ];
 
+/// The public messages that may gain fields. The others were released without that reservation.
+const EXTENSIBLE: &[&str] = &[
+    ".raftkv.backup.v1.ArchivedState",
+    ".raftkv.backup.v1.ArchiveGap",
+    ".raftkv.backup.v1.CoverageRequest",
+    ".raftkv.backup.v1.CoverageResponse",
+    ".raftkv.backup.v1.TakeBaseRequest",
+    ".raftkv.backup.v1.TakeBaseResponse",
+];
+
 /// Configures the generator for one crate, and names its files.
 type Target = (tonic_prost_build::Builder, &'static [&'static str]);
 
@@ -91,6 +101,8 @@ fn public() -> Target {
         .client_mod_attribute(".", only_with_grpc)
         .server_mod_attribute(".", only_with_grpc)
         .extern_path(".raftkv.checkpoint.v1", "crate::checkpoint");
+    let builder =
+        EXTENSIBLE.iter().fold(builder, |it, path| it.type_attribute(path, "#[non_exhaustive]"));
     (builder, PUBLIC_FILES)
 }
 

@@ -40,7 +40,8 @@ pub struct RevisionAtRequest {
     pub second: u64,
 }
 /// A time before the oldest record fails with OUT_OF_RANGE, and one in the
-/// future with INVALID_ARGUMENT.
+/// future with INVALID_ARGUMENT. One that may name several revisions fails
+/// with FAILED_PRECONDITION, and the message names the candidates.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RevisionAtResponse {
     /// It may be compacted.
@@ -55,6 +56,77 @@ pub struct RevisionAtResponse {
     #[prost(bool, tag = "3")]
     pub is_approximate: bool,
 }
+/// A state of the cluster in the archive.
+#[non_exhaustive]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ArchivedState {
+    #[prost(int64, tag = "1")]
+    pub revision: i64,
+    /// Unix time.
+    #[prost(uint64, tag = "2")]
+    pub second: u64,
+}
+/// States that cannot be restored.
+#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ArchiveGap {
+    /// Absent if all earlier states are lost, or are in another history.
+    #[prost(message, optional, tag = "1")]
+    pub after: ::core::option::Option<ArchivedState>,
+    /// Absent until a new base is complete.
+    #[prost(message, optional, tag = "2")]
+    pub before: ::core::option::Option<ArchivedState>,
+    #[prost(string, tag = "3")]
+    pub cause: ::prost::alloc::string::String,
+}
+#[non_exhaustive]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CoverageRequest {}
+#[non_exhaustive]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CoverageResponse {
+    #[prost(message, optional, tag = "1")]
+    pub status: ::core::option::Option<StatusResponse>,
+    /// Each is absent while it is unknown.
+    #[prost(message, optional, tag = "2")]
+    pub oldest: ::core::option::Option<ArchivedState>,
+    #[prost(message, optional, tag = "3")]
+    pub newest: ::core::option::Option<ArchivedState>,
+    /// Oldest first.
+    #[prost(message, repeated, tag = "4")]
+    pub gaps: ::prost::alloc::vec::Vec<ArchiveGap>,
+    /// The Unix time at which this leader last read the objects of the newest
+    /// state, and found them intact; 0 if it has not yet.
+    #[prost(uint64, tag = "5")]
+    pub verified_second: u64,
+    /// The key with which the member encrypts; empty if it has none.
+    #[prost(string, tag = "6")]
+    pub key_id: ::prost::alloc::string::String,
+    /// Why objects cannot be expired or merged. That costs only space.
+    #[prost(string, tag = "7")]
+    pub cleanup_error: ::prost::alloc::string::String,
+}
+#[non_exhaustive]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TakeBaseRequest {
+    /// 0 for a new request. A ticket stays valid at a new leader.
+    #[prost(uint64, tag = "1")]
+    pub ticket: u64,
+}
+#[non_exhaustive]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TakeBaseResponse {
+    #[prost(uint64, tag = "1")]
+    pub ticket: u64,
+    /// Absent until the base is complete.
+    #[prost(message, optional, tag = "2")]
+    pub base: ::core::option::Option<ArchivedState>,
+    /// The progress of the current upload, before compression.
+    #[prost(uint64, tag = "3")]
+    pub uploaded_bytes: u64,
+    #[prost(uint64, tag = "4")]
+    pub total_bytes: u64,
+}
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum State {
@@ -67,7 +139,8 @@ pub enum State {
     Starting = 2,
     /// The leader uploads new writes.
     Running = 3,
-    /// The last attempt to use the archive failed; the leader retries.
+    /// The newest state cannot be restored, or a request to the archive has
+    /// failed. At another member than the leader: it could not continue the backup.
     Failing = 4,
 }
 impl State {
@@ -455,6 +528,380 @@ pub mod backup_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "raftkv.backup.v1.Backup";
     impl<T> tonic::server::NamedService for BackupServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// Generated client implementations.
+#[cfg(feature = "grpc")]
+pub mod archive_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// The archive as a member sees it. Only the leader knows its contents.
+    #[derive(Debug, Clone)]
+    pub struct ArchiveClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl<T> ArchiveClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> ArchiveClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            ArchiveClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// The status, and the states that can be restored. Without the role root, it
+        /// has no URL and no error texts.
+        pub async fn coverage(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CoverageRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CoverageResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/raftkv.backup.v1.Archive/Coverage",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("raftkv.backup.v1.Archive", "Coverage"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Asks the leader for a base that shares no object with others, and responds
+        /// at once. Repeat the call with the returned ticket until the base is
+        /// complete. Any other member fails with FAILED_PRECONDITION.
+        pub async fn take_base(
+            &mut self,
+            request: impl tonic::IntoRequest<super::TakeBaseRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::TakeBaseResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/raftkv.backup.v1.Archive/TakeBase",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("raftkv.backup.v1.Archive", "TakeBase"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+#[cfg(feature = "grpc")]
+pub mod archive_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with ArchiveServer.
+    #[async_trait]
+    pub trait Archive: std::marker::Send + std::marker::Sync + 'static {
+        /// The status, and the states that can be restored. Without the role root, it
+        /// has no URL and no error texts.
+        async fn coverage(
+            &self,
+            request: tonic::Request<super::CoverageRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CoverageResponse>,
+            tonic::Status,
+        >;
+        /// Asks the leader for a base that shares no object with others, and responds
+        /// at once. Repeat the call with the returned ticket until the base is
+        /// complete. Any other member fails with FAILED_PRECONDITION.
+        async fn take_base(
+            &self,
+            request: tonic::Request<super::TakeBaseRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::TakeBaseResponse>,
+            tonic::Status,
+        >;
+    }
+    /// The archive as a member sees it. Only the leader knows its contents.
+    #[derive(Debug)]
+    pub struct ArchiveServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> ArchiveServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for ArchiveServer<T>
+    where
+        T: Archive,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/raftkv.backup.v1.Archive/Coverage" => {
+                    #[allow(non_camel_case_types)]
+                    struct CoverageSvc<T: Archive>(pub Arc<T>);
+                    impl<T: Archive> tonic::server::UnaryService<super::CoverageRequest>
+                    for CoverageSvc<T> {
+                        type Response = super::CoverageResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CoverageRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Archive>::coverage(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CoverageSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/raftkv.backup.v1.Archive/TakeBase" => {
+                    #[allow(non_camel_case_types)]
+                    struct TakeBaseSvc<T: Archive>(pub Arc<T>);
+                    impl<T: Archive> tonic::server::UnaryService<super::TakeBaseRequest>
+                    for TakeBaseSvc<T> {
+                        type Response = super::TakeBaseResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::TakeBaseRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Archive>::take_base(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = TakeBaseSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for ArchiveServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "raftkv.backup.v1.Archive";
+    impl<T> tonic::server::NamedService for ArchiveServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

@@ -1,11 +1,11 @@
 //! The command `backup list`.
 
-use super::source::ArchiveUrl;
-use archive::{Bound, Catalog, Gap, Range, format_time};
+use super::source::ArchiveFlags;
+use archive::{Bound, Catalog, Cause, Gap, Range, format_time};
 use cli::Global;
 use serde_json::{Value, json};
 
-pub(super) async fn run(archive: &ArchiveUrl, global: &Global) -> Result<(), String> {
+pub(super) async fn run(archive: &ArchiveFlags, global: &Global) -> Result<(), String> {
     let is_json = cli::wants_json(global)?;
     let source = archive.open()?;
     let catalogs = source.catalogs().await?;
@@ -18,9 +18,14 @@ pub(super) async fn run(archive: &ArchiveUrl, global: &Global) -> Result<(), Str
 /// Returns a line for each history, followed by a line for each of its ranges and gaps.
 pub(super) fn as_text(catalogs: &[(String, Catalog)]) -> String {
     let mut lines = Vec::new();
-    for (name, Catalog { ranges, gaps, bytes, .. }) in catalogs {
+    for (name, catalog @ Catalog { ranges, gaps, bytes, .. }) in catalogs {
         let size = cli::format_size(i64::try_from(*bytes).unwrap_or(i64::MAX));
         lines.push(format!("history {name}, {size}\n"));
+        if catalog.lacks_beginning() {
+            lines.push(
+                "  the cluster's earlier states are in another history, or are lost\n".to_owned(),
+            );
+        }
         if ranges.is_empty() {
             lines.push("  nothing can be restored, because no base is complete\n".to_owned());
         }
@@ -37,7 +42,11 @@ fn as_json(catalogs: &[(String, Catalog)]) -> Value {
     let bound = |it: Bound| json!({"revision": it.revision.0, "time": format_time(it.second)});
     let range = |it: &Range| json!({"first": bound(it.first), "last": bound(it.last)});
     let gap = |it: &Gap| {
-        let cause = if it.is_recorded { "notUploaded" } else { "objectMissing" };
+        let cause = match it.cause {
+            Cause::NotUploaded => "notUploaded",
+            Cause::ObjectLost => "objectMissing",
+            Cause::Fork => "fork",
+        };
         json!({"after": bound(it.after), "before": it.before.map(bound), "cause": cause})
     };
     let history = |(name, catalog): &(String, Catalog)| {

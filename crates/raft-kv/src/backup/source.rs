@@ -1,23 +1,43 @@
 //! Opens the archive that a command names, chooses a history, and loads a state from it.
 
 use super::list;
-use archive::{Archive, Catalog, History, Loaded, Location, Point, format_time};
-use cli::Progress;
-use replica::Dataset;
+use archive::{Archive, Catalog, History, Keys, Loaded, Location, Point, Query, cluster_of};
+use cli::{Moment, Progress};
+use std::ffi::OsString;
+use std::io;
+use std::path::Path;
+use std::time::UNIX_EPOCH;
+use store::Revision;
 
-/// The flag that names an archive.
+/// The flags that name an archive.
 #[derive(Debug, clap::Args)]
-pub struct ArchiveUrl {
+pub struct ArchiveFlags {
     /// Archive to read: file:///path or s3://bucket/prefix [default: $ETCD_BACKUP_URL]
     #[arg(long, value_name = "URL", env = "ETCD_BACKUP_URL", hide_env = true)]
     backup_url: Option<String>,
+    /// File with the keys of an encrypted archive [default: $ETCD_BACKUP_KEY_FILE]
+    #[arg(long, value_name = "FILE", env = "ETCD_BACKUP_KEY_FILE", hide_env = true)]
+    backup_key_file: Option<OsString>,
 }
 
-impl ArchiveUrl {
-    pub(super) fn open(&self) -> Result<Source, String> {
-        let url = self.backup_url.as_deref().filter(|url| !url.is_empty());
-        Source::open(url.ok_or("no archive is named; give --backup-url, or set ETCD_BACKUP_URL")?)
-    }
+/// The flags that name a state in an archive.
+#[derive(Debug, clap::Args)]
+pub(super) struct StateFlags {
+    #[command(flatten)]
+    pub(super) archive: ArchiveFlags,
+    /// History to read, as `backup list` names it [default: the only one that had begun by then]
+    #[arg(long, value_name = "NAME")]
+    history: Option<String>,
+    /// Use the state at a time, such as `14:03`, `yesterday 23:50`, `10 minutes ago` or RFC 3339
+    #[arg(long, value_name = "TIME", value_parser = cli::parse_time)]
+    to_time: Option<u64>,
+    /// Use the last state with a revision
+    #[arg(long, value_name = "REVISION", conflicts_with = "to_time",
+        value_parser = clap::value_parser!(i64).range(1..))]
+    to_revision: Option<i64>,
+    /// Accept a state of either copy, if two copies of a cluster have written to the history
+    #[arg(long)]
+    after_fork: bool,
 }
 
 /// An archive, with its URL for messages.
@@ -26,39 +46,67 @@ pub(super) struct Source {
     location: Location,
 }
 
+impl ArchiveFlags {
+    pub(super) fn open(&self) -> Result<Source, String> {
+        let url = self.backup_url.as_deref().filter(|url| !url.is_empty());
+        let url = url.ok_or("no archive is named; give --backup-url, or set ETCD_BACKUP_URL")?;
+        Source::open(
+            url,
+            self.backup_key_file.as_deref().filter(|it| !it.is_empty()).map(Path::new),
+        )
+    }
+}
+
+impl StateFlags {
+    pub(super) async fn load(&self, source: &Source) -> Result<Loaded, String> {
+        let revision = self.to_revision.map(|revision| Point::Revision(Revision(revision)));
+        let point = self.to_time.map(Point::Time).or(revision).unwrap_or(Point::Latest);
+        source.load(self.history.as_deref(), point, self.after_fork).await.map_err(|error| {
+            match self.to_revision.and_then(|it| Moment::Revision(it).unix_time_hint()) {
+                Some(hint) => format!("{error}. {hint}"),
+                None => error,
+            }
+        })
+    }
+}
+
 impl Source {
-    pub(super) fn open(url: &str) -> Result<Source, String> {
+    pub(super) fn open(url: &str, key_file: Option<&Path>) -> Result<Source, String> {
         let location =
             Location::parse(url).map_err(|why| format!("invalid --backup-url: {why}"))?;
+        let keys = key_file.map(Keys::read).transpose()?.unwrap_or_default();
         let archive = Archive::open(&location)
-            .map_err(|error| format!("cannot open the archive: {error}; check --backup-url"))?;
+            .map_err(|error| format!("cannot open the archive: {error}; check --backup-url"))?
+            .with_keys(keys)
+            .with_retries(|error| {
+                cli::print_error(format_args!("Warning: {error}; retrying for up to 5 minutes."))
+            });
         Ok(Source { archive, location })
     }
 
     /// Returns all histories with their contents, oldest first.
     pub(super) async fn catalogs(&self) -> Result<Vec<(String, Catalog)>, String> {
         let mut catalogs = Vec::new();
-        for name in self.names().await? {
-            let catalog = self.archive.history(&name).catalog().await;
-            catalogs.push((name, catalog.map_err(|error| format!("{}: {error}", self.location))?));
+        for history in self.all().await? {
+            let catalog = self.located(history.catalog(&mut show_progress()).await)?;
+            catalogs.push((history.name().to_owned(), catalog));
         }
         Ok(catalogs)
     }
 
     /// Returns the history with this name, or else all that have a base. There is at least one.
     pub(super) async fn histories(&self, name: Option<&str>) -> Result<Vec<History>, String> {
-        let mut names = self.names().await?;
-        if names.is_empty() {
+        let mut all = self.all().await?;
+        if all.is_empty() {
             return Err(self.no_history());
         }
-        names.retain(|found| name.is_none_or(|name| name == found));
-        if let (Some(name), []) = (name, &names[..]) {
+        all.retain(|found| name.is_none_or(|name| name == found.name()));
+        if let (Some(name), []) = (name, &all[..]) {
             return Err(self.choice(&format!("the archive has no history {name:?}")).await);
         }
-        let all: Vec<History> = names.iter().map(|name| self.archive.history(name)).collect();
         let mut usable = Vec::new();
         for history in &all {
-            match history.has_base().await.map_err(|error| format!("{}: {error}", self.location))? {
+            match self.located(history.has_base().await)? {
                 true => usable.push(history.clone()),
                 false => cli::print_error(format_args!(
                     "Warning: the history {} has no base yet.",
@@ -71,9 +119,11 @@ impl Source {
 
     /// Returns the highest revision of any history.
     pub(super) async fn highest_revision(&self) -> Result<i64, String> {
-        let catalogs = self.catalogs().await?;
-        let ends = catalogs.iter().filter_map(|(_, catalog)| catalog.ranges.last());
-        Ok(ends.map(|range| range.last.revision.0).max().unwrap_or(0))
+        let mut highest = 0;
+        for history in self.all().await? {
+            highest = highest.max(self.located(history.highest_revision().await)?.0);
+        }
+        Ok(highest)
     }
 
     pub(super) fn no_history(&self) -> String {
@@ -81,39 +131,81 @@ impl Source {
     }
 
     /// Recomputes a state of the named or only history, and reports it on standard error.
-    pub(super) async fn load(&self, name: Option<&str>, point: Point) -> Result<Dataset, String> {
-        let [history] = &self.histories(name).await?[..] else {
-            return Err(self.choice("the archive has several histories").await);
-        };
-        let loaded = history.load(point, &mut show_progress()).await;
-        let Loaded { dataset, range, is_newest, warnings } = loaded.map_err(|error| {
-            format!("{error}; `raft-kv backup list` shows the ranges of each history, and --history chooses one")
-        })?;
-        for warning in warnings {
-            cli::print_error(format_args!("Warning: {warning}; an older base was used instead."));
-        }
-        let (revision, name) = (dataset.store.revision(), history.name());
-        cli::print_error(format_args!("Read revision {revision} of the history {name}."));
-        match point {
-            Point::Time(second) if is_newest && second > range.last.second => {
-                cli::print_error(format_args!(
-                    "Warning: the archive ends at {}, before the requested time {}. If the cluster \
-                     had writes in between, they are missing.",
-                    range.last,
-                    format_time(second)
-                ));
+    pub(super) async fn load(
+        &self,
+        name: Option<&str>,
+        point: Point,
+        is_after_fork: bool,
+    ) -> Result<Loaded, String> {
+        let histories = self.histories(name).await?;
+        let history = &histories[0];
+        for later in &histories[1..] {
+            if !self.is_restored_after(later, history, point).await? {
+                return Err(self.choice("the archive has several histories").await);
             }
-            Point::Latest => cli::print_error(format_args!(
-                "The archive ends at {}.",
-                format_time(range.last.second)
-            )),
-            Point::Time(_) | Point::Revision(_) => {}
         }
-        Ok(dataset)
+        let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+        let loaded = history.load(Query { point, now, is_after_fork }, &mut show_progress()).await;
+        let loaded = loaded.map_err(|error| match error.kind() {
+            io::ErrorKind::InvalidInput => format!("{error}; `raft-kv backup list` shows the ranges of each history, and --history chooses one"),
+            io::ErrorKind::InvalidData | io::ErrorKind::NotFound => format!("{error}; `raft-kv backup verify` shows the revisions that need the object"),
+            _ => error.to_string(),
+        })?;
+        // The restored cluster may have run without a backup at that time.
+        if loaded.is_open && histories.len() > 1 {
+            return Err(self.choice("the archive has several histories").await);
+        }
+        self.warn_if_left(history).await;
+        for warning in &loaded.warnings {
+            cli::print_error(format_args!("Warning: {warning}."));
+        }
+        let (revision, name) = (loaded.dataset.store.revision(), history.name());
+        cli::print_error(format_args!("Read revision {revision} of the history {name}."));
+        if point == Point::Latest {
+            cli::print_error(format_args!(
+                "The archive ends at {}.",
+                archive::format_time(loaded.second)
+            ));
+        }
+        Ok(loaded)
     }
 
-    async fn names(&self) -> Result<Vec<String>, String> {
-        self.archive.histories().await.map_err(|error| format!("{}: {error}", self.location))
+    /// Returns whether a history is that of the first one's cluster after a later restore. A history
+    /// that merely ends before a time is not ruled out, because its cluster may have been quiet.
+    async fn is_restored_after(
+        &self,
+        later: &History,
+        first: &History,
+        point: Point,
+    ) -> Result<bool, String> {
+        Ok(matches!(point, Point::Time(second) if later.began_after(second))
+            && cluster_of(later.name()) == cluster_of(first.name())
+            && !self.located(later.replaces_another().await)?)
+    }
+
+    /// Warns if a copy may have continued a history without a recorded fork.
+    async fn warn_if_left(&self, history: &History) {
+        for other in self.all().await.unwrap_or_default() {
+            if other.name() > history.name()
+                && cluster_of(other.name()) == cluster_of(history.name())
+                && other.replaces_another().await.unwrap_or(false)
+            {
+                cli::print_error(format_args!(
+                    "Warning: a cluster with the same id could not continue its history, and began {}. \
+                     If a copy of the cluster has run, either history may have the copy's writes.",
+                    other.name()
+                ));
+            }
+        }
+    }
+
+    async fn all(&self) -> Result<Vec<History>, String> {
+        let names = self.located(self.archive.histories().await)?;
+        Ok(names.iter().map(|name| self.archive.history(name)).collect())
+    }
+
+    fn located<T>(&self, result: io::Result<T>) -> Result<T, String> {
+        result.map_err(|error| format!("{}: {error}", self.location))
     }
 
     /// Returns an error that lists the values of `--history`.

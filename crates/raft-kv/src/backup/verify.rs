@@ -1,6 +1,6 @@
 //! The command `backup verify`.
 
-use super::source::{ArchiveUrl, show_progress};
+use super::source::{ArchiveFlags, show_progress};
 use crate::kv_hash::kv_hash;
 use crate::restore::{Interrupt, write_directory};
 use archive::{History, Loaded};
@@ -23,10 +23,13 @@ const SIGNAL_INTERVAL: Duration = Duration::from_millis(50);
 #[derive(Debug, clap::Args)]
 pub struct Options {
     #[command(flatten)]
-    archive: ArchiveUrl,
+    archive: ArchiveFlags,
     /// History to verify, as `backup list` names it [default: all]
     #[arg(long, value_name = "NAME")]
     history: Option<String>,
+    /// Verify only the newest state, and not the older ones
+    #[arg(long)]
+    newest: bool,
     /// Existing directory in which a data directory is written and removed [default: $TMPDIR]
     #[arg(long, value_name = "PATH")]
     scratch_dir: Option<PathBuf>,
@@ -47,26 +50,64 @@ pub(super) async fn run(options: &Options, global: &Global) -> Result<(), String
         let path = scratch.path().to_owned();
         scratch.close().map_err(|error| format!("cannot remove {}: {error}", path.display()))?;
         interrupt.check().map_err(|error| error.to_string())?;
-        faults += usize::from(verified.is_err());
-        let name = history.name();
-        let line = match verified {
-            Ok((revision, hash)) if is_json => {
-                json!({"history": name, "revision": revision.0, "hash": hash}).to_string()
-            }
-            Err(fault) if is_json => json!({"history": name, "error": fault}).to_string(),
-            Ok((revision, hash)) => format!("history {name}: ok, revision {revision}, hash {hash}"),
-            Err(fault) => format!("history {name}: failed: {fault}"),
+        let older = tokio::select! {
+            older = older_faults(history, options) => older,
+            error = interrupted(&interrupt) => return Err(error),
         };
-        super::print(line + "\n")?;
+        faults += usize::from(verified.is_err() || !older.is_empty());
+        super::print(describe(history.name(), verified, &older, is_json) + "\n")?;
     }
     if faults > 0 {
         return Err(format!(
-            "{faults} of {} histories failed verification; if the archive is at fault and the \
-             cluster still runs, save a snapshot now",
+            "{faults} of {} histories failed verification, as shown above; if objects are missing \
+             or corrupt and the cluster still runs, run `raft-kv backup now`",
             histories.len()
         ));
     }
     Ok(())
+}
+
+async fn older_faults(history: &History, options: &Options) -> Vec<String> {
+    if options.newest {
+        return Vec::new();
+    }
+    let verified = history.verify(&mut show_progress()).await;
+    verified
+        .inspect(|found| warn(history, &found.warnings))
+        .map_or_else(|error| vec![error.to_string()], |found| found.faults)
+}
+
+fn warn(history: &History, warnings: &[String]) {
+    for warning in warnings {
+        cli::print_error(format_args!("Warning: history {}: {warning}.", history.name()));
+    }
+}
+
+/// Returns the result for the newest state of a history, followed by all faults.
+fn describe(
+    name: &str,
+    newest: Result<(Revision, u32), String>,
+    faults: &[String],
+    is_json: bool,
+) -> String {
+    let error = match &newest {
+        Ok((revision, hash)) if faults.is_empty() && is_json => {
+            return json!({"history": name, "revision": revision.0, "hash": hash}).to_string();
+        }
+        Ok((revision, hash)) if faults.is_empty() => {
+            return format!("history {name}: ok, revision {revision}, hash {hash}");
+        }
+        Ok((revision, hash)) => format!(
+            "the newest state can be restored (revision {revision}, hash {hash}), but other objects have faults"
+        ),
+        Err(fault) => format!("the newest state cannot be restored: {fault}"),
+    };
+    if is_json {
+        return json!({"history": name, "error": error, "newestIsRestorable": newest.is_ok(), "faults": faults}).to_string();
+    }
+    faults
+        .iter()
+        .fold(format!("history {name}: failed: {error}"), |text, fault| text + "\n  " + fault)
 }
 
 /// Creates a directory for its owner alone, because it will hold all values and password hashes.
@@ -93,11 +134,9 @@ async fn verify(
     scratch: &Path,
     interrupt: &Interrupt,
 ) -> Result<(Revision, u32), String> {
-    let loaded = history.verify(&mut show_progress()).await;
+    let loaded = history.verify_newest(&mut show_progress()).await;
     let Loaded { dataset, warnings, .. } = loaded.map_err(|error| error.to_string())?;
-    for warning in warnings {
-        cli::print_error(format_args!("Warning: history {}: {warning}.", history.name()));
-    }
+    warn(history, &warnings);
     let replayed = hash_kv(dataset.store.as_view());
     let restored = hash_kv(&write_and_open(dataset, scratch, interrupt)?);
     if restored != replayed {

@@ -98,7 +98,7 @@ pub async fn assert_restorable(
 }
 
 /// Returns the objects in a folder of the only history, in the order of their entries.
-fn objects(archive: &Path, folder: &str) -> Vec<PathBuf> {
+pub fn objects(archive: &Path, folder: &str) -> Vec<PathBuf> {
     let history = fs::read_dir(archive).unwrap().next().unwrap().unwrap().path();
     let files = fs::read_dir(history.join(folder)).unwrap().map(|file| file.unwrap().path());
     let mut files: Vec<_> = files.filter(|path| !path.to_string_lossy().contains('#')).collect();

@@ -183,7 +183,6 @@ fn foreign_keys_do_not_fail_listings() {
 }
 
 #[test]
-#[ignore = "needs retries in restore and verify"]
 fn restore_and_verify_survive_throttling() {
     block_on(async {
         let server = MockS3::start();

@@ -7,6 +7,7 @@
 
 mod auth;
 mod backup;
+mod backup_health;
 #[cfg(feature = "s3")]
 mod backup_s3;
 mod backup_stores;

@@ -90,7 +90,6 @@ fn archive_of_53932d2a_is_continued_without_a_gap() {
 
 /// The deposed leader's last segment ends before its successor's writes, but has a later time.
 #[test]
-#[ignore = "the restore trusts the stale stamp"]
 fn archive_of_53932d2a_with_stale_stamp_restores_the_successors_writes() {
     block_on(RecordedArchive::copy("53932d2a/paused-leader").assert_restores_each_point());
 }

@@ -15,15 +15,37 @@ pub(super) struct TimeRecords {
     covered: Index,
     /// The last entry that this member has uploaded to the backup archive, or found there.
     pub(super) archived: Index,
+    /// The second of Unix time that begins next; 0 if it is unknown.
+    next_second: u64,
+    /// See [`crate::ReadState::dated`].
+    pub(super) dated: TimeRecord,
 }
 
 impl Replica {
+    /// Takes the second of Unix time that begins next.
+    pub fn set_next_second(&mut self, second: u64) {
+        self.time_records.next_second = second;
+    }
+
+    /// Notes the time of the entries that this round has applied. Only their leader does, because
+    /// any other member may apply them much later.
+    pub(super) fn date_applied(&mut self) {
+        let (applied, records) = (self.context.state.applied(), &mut self.time_records);
+        if applied.index.0 > records.dated.index && self.context.leads(applied.term) {
+            let (second, revision) = (records.next_second, self.context.state.revision().0);
+            records.dated = TimeRecord { second, revision, index: applied.index.0, archived: 0 };
+        }
+    }
+
     /// Records the state as that of a second which has just begun, if this member leads and has
     /// applied anything since its last record.
     pub(super) fn record_time(&mut self, second: u64) {
         let (context, records) = (&mut self.context, &mut self.time_records);
         let applied = context.state.applied();
-        if applied.index <= records.covered
+        // The other members check their archive once they know of the first upload.
+        let has_begun_backup =
+            records.archived > Index(0) && context.state.cluster().archived == Index(0);
+        if applied.index <= records.covered && !has_begun_backup
             || !context.leads(applied.term)
             || context.state.feature_level() < FeatureLevel::TIMES
             || self.space.disk.level() == DiskLevel::Exhausted

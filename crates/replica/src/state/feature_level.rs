@@ -20,6 +20,7 @@
 //! | 9 | the same; costly commands are applied in slices instead of being refused |
 //! | 10 | users and roles |
 //! | 11 | records of the time |
+//! | 12 | the same; writes without a time are noted, and the backup archive is compressed and merged |
 
 use store::CostLimits;
 
@@ -31,7 +32,7 @@ impl FeatureLevel {
     /// The level at which every log starts.
     pub const FIRST: FeatureLevel = FeatureLevel(1);
     /// The highest level that this release supports.
-    pub const LATEST: FeatureLevel = FeatureLevel(11);
+    pub const LATEST: FeatureLevel = FeatureLevel(12);
     /// Since this level entries may have layout 2.
     pub(crate) const CALLERS: FeatureLevel = FeatureLevel(2);
     /// Since this level all members can take a checkpoint of another one, so logs may be cut.
@@ -58,6 +59,10 @@ impl FeatureLevel {
     pub const AUTH: FeatureLevel = FeatureLevel(10);
     /// Since this level the leader records the time, which continuous backup needs.
     pub const TIMES: FeatureLevel = FeatureLevel(11);
+    /// Since this level a new term notes the writes that have no time yet.
+    pub(crate) const UNDATED_WRITES: FeatureLevel = FeatureLevel(12);
+    /// Since this level the objects of the backup archive are compressed and merged.
+    pub const COMPACT_ARCHIVES: FeatureLevel = FeatureLevel(12);
 
     /// Returns the limits of a command's cost at this level, given those of one step.
     pub fn cost_limits(self, one_step: CostLimits) -> CostLimits {

@@ -208,6 +208,12 @@ impl StateMachine {
     ) -> Result<Option<Effect>, Unsupported> {
         assert!(entry.at.index == self.applied.index.next(), "entries are applied in order");
         if entry.kind != EntryKind::Command {
+            if entry.at.term != self.applied.term
+                && self.feature_level() >= FeatureLevel::UNDATED_WRITES
+            {
+                let revision = self.revision();
+                Arc::make_mut(&mut self.cluster).times.end_term(revision);
+            }
             self.advance_to(entry);
             let members_changed = entry.kind == EntryKind::Membership;
             return Ok(Some(Effect { members_changed, ..Effect::default() }));
@@ -283,9 +289,9 @@ impl StateMachine {
         self.store.freeze().checkpoint().digest()
     }
 
-    /// Returns the store, and drops the rest.
-    pub(crate) fn into_store(self) -> Store {
-        self.store
+    /// Returns a copy of the store.
+    pub(crate) fn copy_store(&self) -> Store {
+        self.store.copy()
     }
 
     fn advance_to(&mut self, entry: &Entry) {

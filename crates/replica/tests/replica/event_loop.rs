@@ -23,6 +23,7 @@ struct World {
     answered: usize,
     /// The time that a look at the clock takes.
     slice: Duration,
+    unix_time: Option<Duration>,
 }
 
 impl World {
@@ -33,6 +34,10 @@ impl Ports for World {
     fn now(&mut self) -> Duration {
         self.now += self.slice;
         self.now
+    }
+
+    fn unix_time(&mut self) -> Option<Duration> {
+        self.unix_time
     }
 
     fn send(&mut self, _: NodeId, message: PeerMessage) -> Option<PeerMessage> {
@@ -82,7 +87,7 @@ fn alone() -> (EventLoop, World) {
     let (reader, writer) = (DiskReader::new(&storage), DiskWriter::new(storage));
     let now = Duration::ZERO;
     let slice = World::SLICE;
-    let mut world = World { now, writer, reader, revision: 0, answered: 0, slice };
+    let mut world = World { now, writer, reader, revision: 0, answered: 0, slice, unix_time: None };
     let mut event_loop = EventLoop::new(Replica::new(config, restored), TICK, world.now);
     let mut turns = 0;
     let mut events = Vec::new();
@@ -240,4 +245,25 @@ fn expired_in_a_tick(slice: Duration) -> u64 {
 fn leases_that_expire_together_get_a_share_of_the_time() {
     let [fast, slow] = [10, 500].map(|micros| expired_in_a_tick(Duration::from_micros(micros)));
     assert!(slow <= 2000 && fast >= 10_000, "{fast} on a fast machine, {slow} on a slow one");
+}
+
+#[test]
+fn write_before_a_step_of_the_clock_keeps_its_time() {
+    const SECOND: u64 = 1_700_000_000;
+    let (mut event_loop, mut world) = alone();
+    let write = Input::Propose { request: RequestId(1), proposal: put("k", "v") };
+    for (second, inputs) in [(SECOND, vec![write]), (SECOND + 60, Vec::new())] {
+        world.unix_time = Some(Duration::from_secs(second));
+        let mut events = vec![NodeEvent::Inputs(inputs)];
+        for _ in 0..20 {
+            world.now += TICK;
+            event_loop.turn(events, &mut world);
+            events = disk(&mut world);
+        }
+    }
+    let found = event_loop.replica().read_state().cluster.times.at(SECOND + 30, SECOND + 60);
+    assert_eq!(
+        Vec::from_iter(found.iter().map(|it| (it.second, it.revision.0))),
+        [(SECOND + 1, 2)]
+    );
 }

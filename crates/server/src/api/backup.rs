@@ -1,18 +1,27 @@
-//! The service `raftkv.backup.v1.Backup`: the state of continuous backup, and revisions by time.
+//! The services of `raftkv.backup.v1`: the state of continuous backup, and revisions by time.
 
+use super::access::authorize;
 use super::service::ApiService;
 use crate::call::{Method, decode};
+use archive::{Bound, Health, Task, UploadStatus, format_time};
 use proto::backup as pb;
-use replica::FeatureLevel;
+use replica::{Action, Actor, FeatureLevel, TimeSample};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::SystemTime;
 use tonic::Status;
+
+/// The candidates for a time that an error names. Clients limit the length of its text.
+const CANDIDATES_MAX: usize = 32;
 
 /// Finds a method of `raftkv.backup.v1.Backup`.
 pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
     Some(match name {
         "Status" => Method::Unary(|service, _, message, call| {
-            call.answer(decode(message).map(|_: pb::StatusRequest| service.backup_status()));
+            call.answer(
+                decode(message)
+                    .map(|_: pb::StatusRequest| service.backup_status(&service.upload_status())),
+            );
         }),
         "RevisionAt" => Method::Unary(|service, _, message, call| {
             call.answer_in_task(message, |request| Arc::clone(service).revision_at(request));
@@ -21,60 +30,159 @@ pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
     })
 }
 
+/// Finds a method of `raftkv.backup.v1.Archive`.
+pub(super) fn archive_method(name: &str) -> Option<Method<ApiService>> {
+    Some(match name {
+        "Coverage" => Method::Unary(|service, caller, message, call| {
+            call.answer(
+                decode(message).map(|_: pb::CoverageRequest| service.coverage_for(&caller.actor)),
+            );
+        }),
+        "TakeBase" => Method::Unary(|service, _, message, call| {
+            call.answer_in_task(message, |request| Arc::clone(service).take_base(request));
+        }),
+        _ => return None,
+    })
+}
+
 impl ApiService {
-    /// Returns the state of continuous backup at this member.
-    pub fn backup_status(&self) -> pb::StatusResponse {
+    /// Returns the state of continuous backup at this member, and the states that can be restored.
+    pub fn coverage(&self) -> pb::CoverageResponse {
+        let (upload, mut response) = (self.upload_status(), pb::CoverageResponse::default());
+        let status = self.backup_status(&upload);
+        let second =
+            unix_second().saturating_sub(upload.complete_at.map_or(0, |at| at.elapsed().as_secs()));
+        response.newest = (upload.revision.0 > 0)
+            .then(|| archived(Bound { index: upload.index, revision: upload.revision, second }));
+        (response.status, response.oldest) = (Some(status), upload.oldest.map(archived));
+        (response.gaps, response.verified_second) =
+            (gaps(&upload), upload.verified_second.unwrap_or(0));
+        if let Some(backup) = &self.config.backup {
+            response.key_id = backup.keys.current_id().map(|id| id.to_string()).unwrap_or_default();
+            // Without a retention, an operator may forbid deletes on purpose.
+            let matters = |error: &&String| {
+                backup.schedule.retention.is_some() || !error.starts_with("cannot remove")
+            };
+            let error = upload.errors.get(&Task::Cleanup).filter(matters);
+            response.cleanup_error = error.cloned().unwrap_or_default();
+        }
+        response
+    }
+
+    /// Leaves out the texts that name the archive, unless the actor may administer the cluster.
+    pub(super) fn coverage_for(&self, actor: &Actor) -> pb::CoverageResponse {
+        let mut response = self.coverage();
+        if let Some(status) = &mut response.status
+            && authorize(&self.published.load(), actor, Action::Administer).is_err()
+        {
+            (status.url, status.error, response.cleanup_error) = Default::default();
+        }
+        response
+    }
+
+    /// Returns the uploader's status, or an empty one while it is still that of the previous role.
+    fn upload_status(&self) -> UploadStatus {
+        let (status, upload) = (self.published.load().status, self.upload.borrow().clone());
+        let is_leader = status.leader == Some(status.id);
+        if upload.is_leader == is_leader {
+            upload
+        } else {
+            UploadStatus { is_leader, ..UploadStatus::default() }
+        }
+    }
+
+    fn backup_status(&self, upload: &UploadStatus) -> pb::StatusResponse {
         let published = self.published.load();
         let (status, revision) = (published.status, published.view.revision());
-        let mut response = pb::StatusResponse {
+        let response = pb::StatusResponse {
             member_id: status.id.0,
             leader: status.leader.map_or(0, |leader| leader.0),
             revision: revision.0,
             ..pb::StatusResponse::default()
         };
         let Some(backup) = &self.config.backup else { return response };
-        response.url = backup.location.to_string();
-        let upload = self.upload.borrow().clone().unwrap_or_default();
-        let error = if published.cluster.feature_level < FeatureLevel::TIMES {
-            Some("backup begins once all members run a release that supports it".to_owned())
-        } else {
-            upload.error.or(upload.base_error)
+        let (state, error) = match upload.health(backup.schedule.interval) {
+            Health::Starting if published.cluster.feature_level < FeatureLevel::TIMES => (
+                pb::State::Failing,
+                "backup begins once all members run a release that supports it".to_owned(),
+            ),
+            Health::Failing(error) => (pb::State::Failing, error),
+            Health::Standby => (pb::State::Standby, String::new()),
+            Health::Starting => (pb::State::Starting, String::new()),
+            Health::Running => (pb::State::Running, String::new()),
         };
-        response.set_state(match (status.leader == Some(status.id), &error, upload.has_base) {
-            (false, ..) => pb::State::Standby,
-            (true, Some(_), _) => pb::State::Failing,
-            (true, None, false) => pb::State::Starting,
-            (true, None, true) => pb::State::Running,
-        });
         let lag = upload.complete_at.filter(|_| upload.revision < revision).map(|at| at.elapsed());
-        let (gap_after, gap_before) = upload.gap.unwrap_or_default();
+        let gap = gaps(upload).pop().unwrap_or_default();
         pb::StatusResponse {
-            history: upload.history,
+            state: state.into(),
+            url: backup.location.to_string(),
+            history: upload.history.clone(),
             archived_revision: upload.revision.0,
             lag_milliseconds: lag.unwrap_or_default().as_millis() as u64,
-            error: error.unwrap_or_default(),
-            gap_after_revision: gap_after.0,
-            gap_before_revision: gap_before.0,
+            error,
+            gap_after_revision: gap.after.unwrap_or_default().revision,
+            gap_before_revision: gap.before.unwrap_or_default().revision,
             ..response
         }
+    }
+
+    /// A ticket is the index of an entry that the base must follow.
+    async fn take_base(
+        self: Arc<Self>,
+        request: pb::TakeBaseRequest,
+    ) -> Result<pb::TakeBaseResponse, Status> {
+        self.read_barrier().await?;
+        let (upload, applied) = (self.upload_status(), self.published.load().status.applied.0);
+        if self.config.backup.is_none() || !upload.is_leader {
+            return Err(Status::failed_precondition(
+                "only a leader with --backup-url uploads a base",
+            ));
+        }
+        if request.ticket > applied {
+            return Err(Status::invalid_argument(
+                "the ticket is not of this cluster; begin with 0",
+            ));
+        }
+        let mut response = pb::TakeBaseResponse::default();
+        response.ticket = if request.ticket == 0 { applied } else { request.ticket };
+        response.base =
+            upload.full_base.filter(|base| base.index.0 > response.ticket).map(archived);
+        (response.uploaded_bytes, response.total_bytes) = upload.base_bytes;
+        self.base_request.fetch_max(response.ticket, Ordering::Relaxed);
+        Ok(response)
     }
 
     async fn revision_at(
         self: Arc<Self>,
         pb::RevisionAtRequest { second }: pb::RevisionAtRequest,
     ) -> Result<pb::RevisionAtResponse, Status> {
-        if second > SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() {
+        if second > unix_second() {
             return Err(Status::invalid_argument(
                 "the time is in the future of the member's clock",
             ));
         }
         self.read_barrier().await?;
         let times = &self.published.load().cluster.times;
-        let sample = times.at(second).ok_or_else(|| {
+        let candidates = times.at(second, unix_second());
+        if candidates.len() > 1 {
+            let describe =
+                |it: &TimeSample| format!("revision {} ({})", it.revision, format_time(it.second));
+            return Err(Status::failed_precondition(format!(
+                "the time is ambiguous, because the clock of a leader was wrong, or a leader \
+                 stopped before it had recorded the time of its last writes: it may be {}. Choose a revision",
+                candidates
+                    .iter()
+                    .take(CANDIDATES_MAX)
+                    .map(describe)
+                    .collect::<Vec<_>>()
+                    .join(", or ")
+            )));
+        }
+        let sample = *candidates.first().ok_or_else(|| {
             Status::out_of_range(match times.iter().map(|sample| sample.second).min() {
                 Some(oldest) => format!(
                     "the cluster has recorded times only since {}; use a later time, or a revision",
-                    archive::format_time(oldest)
+                    format_time(oldest)
                 ),
                 None => "the cluster has recorded no time yet; use a revision".to_owned(),
             })
@@ -85,4 +193,28 @@ impl ApiService {
             is_approximate: sample.second < second && times.may_be_thinned_after(sample),
         })
     }
+}
+
+fn gaps(upload: &UploadStatus) -> Vec<pb::ArchiveGap> {
+    let gap = |after: Option<Bound>, before: Option<Bound>, cause: String| {
+        let mut gap = pb::ArchiveGap::default();
+        (gap.after, gap.before, gap.cause) = (after.map(archived), before.map(archived), cause);
+        gap
+    };
+    let replaced = "their objects are lost, or the cluster has left an earlier history";
+    let first = upload.lacks_beginning.then(|| gap(None, upload.oldest, replaced.to_owned()));
+    first
+        .into_iter()
+        .chain(upload.gaps.iter().map(|it| gap(Some(it.after), it.before, it.cause.to_string())))
+        .collect()
+}
+
+fn archived(bound: Bound) -> pb::ArchivedState {
+    let mut state = pb::ArchivedState::default();
+    (state.revision, state.second) = (bound.revision.0, bound.second);
+    state
+}
+
+fn unix_second() -> u64 {
+    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()
 }

@@ -1,23 +1,18 @@
 //! The overview of a member: the state that the console shows, in one response.
 
-use super::access::authorize;
 use super::alarms::{alarm_advice, alarm_type};
 use super::service::ApiService;
 use crate::metrics::{self, METRICS};
 use crate::os::process_stats::resident_bytes;
 use crate::peers::releases;
 use proto::monitor as pb;
-use replica::{Action, Actor, Alarm, Member, ReadState};
+use replica::{Actor, Alarm, Member, ReadState};
 use std::time::UNIX_EPOCH;
 
 impl ApiService {
     /// Reads a file of the system, so it must not run on a network thread.
     pub(super) fn overview(&self, actor: &Actor) -> pb::OverviewResponse {
         let (state, clients, disk) = (self.published.load(), &METRICS.clients, &METRICS.disk);
-        let mut backup = self.backup_status();
-        if authorize(&state, actor, Action::Administer).is_err() {
-            (backup.url, backup.error) = Default::default();
-        }
         let certificate = |(flag, subject, expiry_second): (&str, String, i64)| pb::Certificate {
             flag: flag.to_owned(),
             subject,
@@ -44,7 +39,7 @@ impl ApiService {
             requests: Some(metrics::request_durations()),
             failed_requests: clients.failed_reads.get() + clients.failed_writes.get(),
             syncs: Some(metrics::durations_of(&disk.syncs)),
-            backup: Some(backup),
+            backup: self.coverage_for(actor).status,
             certificates: self.config.certificates().into_iter().map(certificate).collect(),
             user: match actor {
                 Actor::User { name, .. } => name.clone(),

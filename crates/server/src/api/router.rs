@@ -105,6 +105,7 @@ pub(super) fn method(service: &str, name: &str) -> Option<Method<ApiService>> {
         "v3electionpb.Election" => election::method(name),
         "raftkv.members.v1.Members" => members::method(name),
         "raftkv.backup.v1.Backup" => backup::method(name),
+        "raftkv.backup.v1.Archive" => backup::archive_method(name),
         "raftkv.monitor.v1.Monitor" => monitor::method(name),
         "raftkv.keys.v1.Keys" => keys::method(name),
         "grpc.health.v1.Health" => health::method(name),

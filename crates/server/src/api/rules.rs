@@ -46,6 +46,8 @@ pub(super) const RULES: &[(&str, Rule, &[&str])] = &[
     ("raftkv.members.v1.Members", Admin, &["Join"]),
     ("raftkv.backup.v1.Backup", User, &["RevisionAt"]),
     ("raftkv.backup.v1.Backup", Admin, &["Status"]),
+    ("raftkv.backup.v1.Archive", User, &["Coverage"]),
+    ("raftkv.backup.v1.Archive", Admin, &["TakeBase"]),
     ("raftkv.monitor.v1.Monitor", User, &["Overview"]),
     ("raftkv.monitor.v1.Monitor", Admin, &["LogLevel", "Events", "Top"]),
     ("raftkv.keys.v1.Keys", User, &["List", "Usage", "Find", "History"]),

@@ -69,8 +69,10 @@ pub struct ApiService {
     pub memory_changed: Arc<Notify>,
     /// The hashes at the revisions of the last compactions.
     pub compaction_hashes: Arc<CompactionHashes>,
-    /// The state of the backup while this member uploads it.
-    pub upload: watch::Sender<Option<archive::UploadStatus>>,
+    /// The state of the backup at this member.
+    pub upload: watch::Sender<archive::UploadStatus>,
+    /// The entry after which an operator wants a full base; 0 once the uploader has taken it.
+    pub base_request: std::sync::atomic::AtomicU64,
 }
 
 impl ApiService {

@@ -222,6 +222,19 @@ pub static FLAGS: &[Flag] = &[
         "7d",
         "time for which past states stay restorable, such as 36h or 30d; 0 keeps all",
     ),
+    served("backup-keep", "1", "minimum number of bases that --backup-retention leaves")
+        .of(ValueType::Integer),
+    served(
+        "backup-key-file",
+        "",
+        "file from `raft-kv backup keygen`; its first key encrypts the archive, and all decrypt",
+    ),
+    served(
+        "backup-verify-interval",
+        "1h",
+        "time after which the leader reads the archive's newest state back again",
+    )
+    .of(ValueType::Duration),
     served(
         "heartbeat-interval",
         "100",
@@ -471,6 +484,9 @@ pub const NOT_IN_ETCD: &[&str] = &[
     "backup-url",
     "backup-interval",
     "backup-retention",
+    "backup-keep",
+    "backup-key-file",
+    "backup-verify-interval",
     "memory-limit",
     "network-threads",
     "client-cert-allowed-cn",

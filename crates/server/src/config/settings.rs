@@ -160,7 +160,7 @@ impl Config {
         let advertise_client_urls = advertise_client_urls(given)?;
         Ok(Config {
             data_dir,
-            backup: backup_config(given, &mut warnings)?,
+            backup: backup_config(given, &Config::data_dir_of(given), &mut warnings)?,
             listen_peer_urls: listen_urls(given, "listen-peer-urls")?,
             listen_client_urls: listen_urls(given, "listen-client-urls")?,
             listen_http_urls: listen_urls(given, "listen-client-http-urls")?,

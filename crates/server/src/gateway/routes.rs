@@ -68,6 +68,8 @@ const PATHS: &[(&str, &str)] = &[
     ("raftkv/members/status", "/raftkv.members.v1.Members/Status"),
     ("raftkv/backup/status", "/raftkv.backup.v1.Backup/Status"),
     ("raftkv/backup/revisionat", "/raftkv.backup.v1.Backup/RevisionAt"),
+    ("raftkv/backup/coverage", "/raftkv.backup.v1.Archive/Coverage"),
+    ("raftkv/backup/takebase", "/raftkv.backup.v1.Archive/TakeBase"),
 ];
 
 static ROUTES: LazyLock<HashMap<&str, Route>> = LazyLock::new(|| {

@@ -5,7 +5,7 @@ use crate::api::{API_VERSION, ApiService, alarm_type};
 use crate::limits::LASTING_CALL_BYTES;
 use crate::os::process_stats::ProcessStats;
 use prometheus::{Counter, Gauge, Opts, Registry, TextEncoder};
-use proto::backup::State;
+use proto::backup::{ArchivedState, State};
 use replica::{DiskLevel, ReadState};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -116,15 +116,23 @@ impl Page {
     }
 
     fn add_backup(&self, service: &ApiService) {
-        let status = service.backup_status();
+        let mut coverage = service.coverage();
+        let status = coverage.status.take().unwrap_or_default();
         for state in [State::Off, State::Standby, State::Starting, State::Running, State::Failing] {
             let labels = [("state", &*state.as_str_name().to_lowercase())];
             self.labelled("raftkv_backup_state", "1 for the state of continuous backup at this member.", &labels, (state == status.state()).into());
         }
-        if !matches!(status.state(), State::Off | State::Standby) {
+        if status.state() != State::Off && status.member_id == status.leader {
             let age = status.lag_milliseconds as f64 / 1000.0;
             self.labelled("raftkv_backup_age_seconds", "The age of the oldest write that is not in the archive; only at the leader.", &[], age);
             self.gauge("raftkv_backup_revision", "The newest revision that can be restored; only at the leader.", status.archived_revision as u64);
+            let second = |state: Option<ArchivedState>| state.unwrap_or_default().second;
+            self.gauge("raftkv_backup_oldest_timestamp_seconds", "The oldest time that can be restored, or 0; only at the leader.", second(coverage.oldest));
+            self.gauge("raftkv_backup_newest_timestamp_seconds", "The newest time that can be restored, or 0; only at the leader.", second(coverage.newest));
+            self.gauge("raftkv_backup_verified_timestamp_seconds", "When this leader last read the newest state's objects and found them intact, or 0.", coverage.verified_second);
+            self.gauge("raftkv_backup_gaps", "The spans of time that cannot be restored; only at the leader.", coverage.gaps.len() as u64);
+            self.gauge("raftkv_backup_gap_end_timestamp_seconds", "The end of the last gap that has ended, or 0; only at the leader.", second(coverage.gaps.iter().rev().find_map(|gap| gap.before)));
+            self.gauge("raftkv_backup_cleanup_failing", "1 if objects cannot be expired or merged; only at the leader.", u64::from(!coverage.cleanup_error.is_empty()));
         }
     }
 

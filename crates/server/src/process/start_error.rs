@@ -146,8 +146,9 @@ impl fmt::Display for StartError {
             StartError::NotOurs { path, found: Contents::Reserved(name) } => write!(
                 f,
                 "data directory {} has the file {name:?} and no log. If it held a member, put the \
-                 log files back (META.*, *.wal), or empty it and start with --join. Otherwise move \
-                 that file, because Raft-KV uses its name",
+                 log files back (META.*, *.wal), or empty it and start with --join. After an \
+                 interrupted restore, empty it and restore again. Otherwise move that file, \
+                 because Raft-KV uses its name",
                 path.display()
             ),
             StartError::NotOurs { path, .. } => write!(

@@ -252,6 +252,7 @@ fn new_service(
         lease_ids: LeaseIds::new(member),
         memory_changed: Arc::default(),
         upload: watch::Sender::default(),
+        base_request: Default::default(),
         leader_contact: watch::Sender::new(replica.read_state().leader_contact),
     }))
 }

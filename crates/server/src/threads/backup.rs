@@ -1,22 +1,23 @@
-//! The thread that uploads to the backup archive while this member leads.
+//! The thread that uploads to the backup archive while this member leads, and otherwise checks it.
 
 use crate::api::ApiService;
 use crate::config::backup::BackupConfig;
 use crate::limits::{BACKUP_FINISH_TIMEOUT, BACKUP_OPEN_TIMEOUT, BACKUP_POLL};
 use crate::threads::inbox::NodeInbox;
 use crate::threads::pending_requests::{self, PendingHandle};
-use archive::{Archive, Head, Leader, UploadStatus, Uploader};
-use replica::{BackupSource, FeatureLevel, Input, NodeEvent};
+use archive::{Archive, UploadStatus};
+use raft::Index;
+use replica::{BackupSource, Input, NodeEvent, ReadState};
 use std::cell::Cell;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime};
 use std::{fs, io};
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
-use tracing::warn;
 use wal::FileDisk;
 
 /// Threads for file operations. An archive on a mount that hangs would take one at each attempt.
@@ -61,7 +62,7 @@ impl BackupThread {
         let thread = std::thread::Builder::new().name("backup".to_owned()).spawn(move || {
             runtime.block_on(async {
                 pending_requests::install(handle);
-                member.run(stopped).await;
+                archive::run_backup(&member, member.config.schedule, stopped).await;
             });
             runtime.shutdown_background();
         })?;
@@ -77,63 +78,7 @@ impl BackupThread {
     }
 }
 
-impl Member {
-    async fn run(&self, mut stopped: oneshot::Receiver<()>) {
-        // Every member, so that a wrong URL shows before the member leads.
-        tokio::select! {
-            _ = &mut stopped => return,
-            opened = self.archive() => if let Err(error) = opened {
-                warn!(%error, "cannot open the backup archive; check --backup-url");
-            }
-        }
-        loop {
-            tokio::select! {
-                _ = &mut stopped => return,
-                () = self.wait_until_uploading_is(true) => {}
-            }
-            let uploader = Uploader::new(self, self.config.schedule);
-            self.report(&UploadStatus::default());
-            let is_stopped = tokio::select! {
-                _ = &mut stopped => true,
-                () = self.wait_until_uploading_is(false) => false,
-                never = uploader.run() => match never {},
-            };
-            // The whole cluster may be stopping, so that no successor uploads these entries.
-            let finished = timeout(BACKUP_FINISH_TIMEOUT, uploader.finish()).await;
-            let status = self.service.upload.send_replace(None).unwrap_or_default();
-            // A member that stops hands its leadership over first.
-            let is_reported = is_stopped || status.error.is_some();
-            if is_reported && !matches!(finished, Ok(Ok(()))) {
-                warn!(
-                    archived_revision = status.revision.0,
-                    revision = self.service.published.load().view.revision().0,
-                    "the last writes are not in the backup; the next leader uploads them"
-                );
-            }
-            if is_stopped {
-                return;
-            }
-        }
-    }
-
-    async fn wait_until_uploading_is(&self, wanted: bool) {
-        let is_uploading = || {
-            let published = self.service.published.load();
-            published.status.leader == Some(published.status.id)
-                && published.cluster.feature_level >= FeatureLevel::TIMES
-        };
-        while is_uploading() != wanted {
-            sleep(BACKUP_POLL).await;
-        }
-    }
-
-    fn send(&self, input: Input) {
-        // The node ends only when the member stops.
-        let _ = self.inbox.send(NodeEvent::Inputs(vec![input]).into());
-    }
-}
-
-impl Leader for Member {
+impl archive::Member for Member {
     type Disk = FileDisk;
 
     fn files(&self) -> &BackupSource<FileDisk> {
@@ -151,22 +96,18 @@ impl Leader for Member {
         });
         let hangs =
             |_| io::Error::other("the archive's directory does not respond; check its mount");
-        timeout(BACKUP_OPEN_TIMEOUT, opened).await.map_err(hangs)??
+        timeout(BACKUP_OPEN_TIMEOUT, opened)
+            .await
+            .map_err(hangs)??
+            .map(|it| it.with_keys(self.config.keys.clone()))
     }
 
-    async fn head(&self) -> Head {
-        let head = {
-            let published = self.service.published.load();
-            let (index, revision) = (published.status.applied, published.view.revision());
-            let (cluster, lineage) = (self.service.config.cluster.id.0, &published.logs.lineage);
-            let was_archived = published.cluster.archived.0 > 0;
-            Head { cluster, index, revision, lineage: lineage.up_to(index), was_archived }
-        };
-        // A leader applies entries before its own disk has them.
-        while self.service.published.load().status.durable < head.index {
-            sleep(Duration::from_millis(2)).await;
-        }
-        head
+    fn cluster(&self) -> u64 {
+        self.service.config.cluster.id.0
+    }
+
+    fn state(&self) -> Arc<ReadState> {
+        self.service.published.load_full()
     }
 
     async fn catch_up(&self) {
@@ -175,8 +116,22 @@ impl Leader for Member {
         }
     }
 
-    fn request_checkpoint(&self) {
-        self.send(Input::CheckpointWanted);
+    fn send(&self, input: Input) {
+        send(&self.inbox, input);
+    }
+
+    fn repair(&self, damage: String) {
+        let inbox = self.inbox.clone();
+        // In a task, because the uploader ends with the leadership.
+        tokio::spawn(async move {
+            pending_requests::submit_and_wait(|request| Input::Transfer { request, to: None })
+                .await;
+            send(&inbox, Input::Damaged(damage));
+        });
+    }
+
+    fn take_base_request(&self) -> Option<Index> {
+        Some(Index(self.service.base_request.swap(0, Ordering::Relaxed))).filter(|it| it.0 > 0)
     }
 
     fn unix_time(&self) -> Duration {
@@ -184,14 +139,11 @@ impl Leader for Member {
     }
 
     fn report(&self, status: &UploadStatus) {
-        let mut status = status.clone();
-        let before = self.service.upload.borrow().clone();
-        // Until the first upload, the lag counts from the election.
-        let since = before.as_ref().and_then(|before| before.complete_at);
-        status.complete_at = status.complete_at.or(since).or(Some(tokio::time::Instant::now()));
-        if before.is_none_or(|before| before.index != status.index) {
-            self.send(Input::Archived(status.index));
-        }
-        self.service.upload.send_replace(Some(status));
+        self.service.upload.send_replace(status.clone());
     }
+}
+
+fn send(inbox: &NodeInbox, input: Input) {
+    // The node ends only when the member stops.
+    let _ = inbox.send(NodeEvent::Inputs(vec![input]).into());
 }

@@ -63,6 +63,10 @@ pub struct Manifest {
     /// The last entry that is known to be in the backup archive; 0 if none.
     #[prost(uint64, tag = "22")]
     pub archived: u64,
+    /// The revisions at which terms ended before their last writes had a time.
+    /// Ascending. Feature level 12.
+    #[prost(int64, repeated, tag = "23")]
+    pub undated_revisions: ::prost::alloc::vec::Vec<i64>,
 }
 /// Users and roles.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -94,7 +94,7 @@ impl ClusterState {
     /// Returns a manifest that holds this state, and nothing else.
     pub(crate) fn encode(&self) -> Manifest {
         let ClusterState { feature_level, members, alarms, auth, times, archived } = self;
-        let (time_seconds, time_revisions) = times.encode();
+        let (time_seconds, time_revisions, undated_revisions) = times.encode();
         let Members { version, all, leaving, removed } = members;
         Manifest {
             feature_level: feature_level.0,
@@ -106,6 +106,7 @@ impl ClusterState {
             auth: auth.encode(),
             time_seconds,
             time_revisions,
+            undated_revisions,
             archived: archived.0,
             ..Manifest::default()
         }
@@ -118,7 +119,11 @@ impl ClusterState {
             feature_level: FeatureLevel(manifest.feature_level),
             alarms: alarms.flatten().filter_map(Alarm::decode).collect(),
             auth: Arc::new(manifest.auth.as_ref().map(Auth::decode).unwrap_or_default()),
-            times: Times::decode(&manifest.time_seconds, &manifest.time_revisions),
+            times: Times::decode(
+                &manifest.time_seconds,
+                &manifest.time_revisions,
+                &manifest.undated_revisions,
+            ),
             archived: Index(manifest.archived),
             members: Members {
                 version: manifest.members_version,
@@ -178,7 +183,7 @@ mod tests {
             feature_level: FeatureLevel(level),
             members,
             alarms: Alarms::from_iter([alarm]),
-            times: Times::decode(&[1_000_000, 1], &[2, 5]),
+            times: Times::decode(&[1_000_000, 1], &[2, 5], &[4]),
             archived: Index(7),
         }
     }
@@ -194,8 +199,9 @@ mod tests {
 
     #[test]
     fn digest_covers_the_store_and_every_replicated_part() {
-        let changes: [fn(&mut ClusterState); 11] = [
+        let changes: [fn(&mut ClusterState); 12] = [
             |state| state.times = Times::default(),
+            |state| state.times.end_term(Revision(9)),
             |state| state.archived.0 += 1,
             |state| state.auth = Arc::default(),
             |state| state.alarms = Alarms::default(),

@@ -1,5 +1,6 @@
 //! The map from time to revision, which the leader extends by an entry for each second with writes.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use store::Revision;
 
@@ -12,6 +13,9 @@ const AGE_PER_DISTANCE: u64 = SAMPLES_MAX as u64 / 32;
 
 /// Number of new samples that are kept apart, so that a copy of the state does not copy the others.
 const RECENT_MAX: usize = if cfg!(test) { 3 } else { 256 };
+
+/// Maximum number of terms whose undated writes are remembered.
+const UNDATED_MAX: usize = 256;
 
 /// The revision that the store had when a second began.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -28,13 +32,58 @@ pub struct TimeSample {
 pub struct Times {
     older: Arc<[TimeSample]>,
     recent: Vec<TimeSample>,
+    /// The revisions at which terms ended before their last writes had a sample. The next sample
+    /// may be much later than those writes.
+    undated: Vec<i64>,
+}
+
+/// Returns the Unix times that a record can have, given the present one. Any other is that of a
+/// clock which was never set, or which was more than a day ahead.
+pub fn plausible_seconds(now: u64) -> RangeInclusive<u64> {
+    const YEAR_2020: u64 = 1_577_836_800;
+    (if now < YEAR_2020 { 1 } else { YEAR_2020 })..=now.saturating_add(24 * 3600)
 }
 
 impl Times {
-    /// Returns the sample with the latest second up to this one. So a leader with a wrong clock
-    /// spoils only the seconds that it has recorded.
-    pub fn at(&self, second: u64) -> Option<TimeSample> {
-        self.iter().filter(|sample| sample.second <= second).max_by_key(|sample| sample.second)
+    /// Returns the samples that may be the state at a second, given the present Unix time. Each
+    /// sample lasts until the next one, so there are several only if a clock was wrong, or a leader
+    /// stopped before it had recorded its last writes.
+    pub fn at(&self, second: u64, now: u64) -> Vec<TimeSample> {
+        let (plausible, mut found) = (plausible_seconds(now), Vec::new());
+        // The last plausible sample if it is not later, and the last implausible one after it.
+        let (mut current, mut undated) = (None, None);
+        for sample in self.iter() {
+            if !plausible.contains(&sample.second) {
+                undated = current.filter(|it: &TimeSample| it.second < second).and(Some(sample));
+            } else if sample.second <= second {
+                (current, undated) = (Some(sample), None);
+            } else {
+                found.extend(current.take().into_iter().chain(undated.take()));
+            }
+        }
+        found.extend(current.into_iter().chain(undated));
+        if let [only] = found[..]
+            && only.second < second
+            && !self.may_be_thinned_after(only)
+        {
+            let next = self.iter().find(|it| it.revision > only.revision);
+            let undated =
+                self.undated.iter().map(|it| Revision(*it)).rfind(|it| {
+                    only.revision < *it && next.is_none_or(|next| *it <= next.revision)
+                });
+            found.extend(
+                undated.map(|revision| TimeSample {
+                    second: next.map_or(now, |it| it.second),
+                    revision,
+                }),
+            );
+        }
+        let first = self.iter().find(|it| plausible.contains(&it.second));
+        first
+            .filter(|it| second < it.second && !found.is_empty())
+            .into_iter()
+            .chain(found)
+            .collect()
     }
 
     /// Returns the second in which a revision was written, and whether it may have been an earlier
@@ -67,6 +116,16 @@ impl Times {
         }
     }
 
+    /// Notes that a new leader has taken over at this revision.
+    pub(crate) fn end_term(&mut self, revision: Revision) {
+        if self.iter().next_back().is_some_and(|last| last.revision < revision)
+            && self.undated.last() != Some(&revision.0)
+        {
+            self.undated.push(revision.0);
+            self.undated.drain(..self.undated.len().saturating_sub(UNDATED_MAX));
+        }
+    }
+
     /// Returns whether a later sample may have been dropped that [`Times::at`] would return in
     /// place of this one.
     pub fn may_be_thinned_after(&self, sample: TimeSample) -> bool {
@@ -74,24 +133,26 @@ impl Times {
         last_thinned.is_some_and(|last| sample.revision <= last.revision)
     }
 
-    /// Returns the differences between consecutive seconds, and those between revisions.
-    pub(crate) fn encode(&self) -> (Vec<i64>, Vec<i64>) {
+    /// Returns the differences between consecutive seconds, those between revisions, and the
+    /// undated revisions.
+    pub(crate) fn encode(&self) -> (Vec<i64>, Vec<i64>, Vec<i64>) {
         let before = std::iter::once(TimeSample::default()).chain(self.iter());
         let difference = |(sample, before): (TimeSample, TimeSample)| {
             let seconds = sample.second.wrapping_sub(before.second) as i64;
             (seconds, sample.revision.0.wrapping_sub(before.revision.0))
         };
-        self.iter().zip(before).map(difference).unzip()
+        let (seconds, revisions) = self.iter().zip(before).map(difference).unzip();
+        (seconds, revisions, self.undated.clone())
     }
 
-    pub(crate) fn decode(seconds: &[i64], revisions: &[i64]) -> Times {
+    pub(crate) fn decode(seconds: &[i64], revisions: &[i64], undated: &[i64]) -> Times {
         let add = |sample: &mut TimeSample, (seconds, revisions): (&i64, &i64)| {
             sample.second = sample.second.wrapping_add_signed(*seconds);
             sample.revision.0 = sample.revision.0.wrapping_add(*revisions);
             Some(*sample)
         };
         let older = seconds.iter().zip(revisions).scan(TimeSample::default(), add).collect();
-        Times { older, recent: Vec::new() }
+        Times { older, recent: Vec::new(), undated: undated.to_vec() }
     }
 }
 
@@ -112,7 +173,7 @@ fn thinned(samples: Vec<TimeSample>, now: u64) -> Arc<[TimeSample]> {
 
 impl PartialEq for Times {
     fn eq(&self, other: &Times) -> bool {
-        self.iter().eq(other.iter())
+        self.iter().eq(other.iter()) && self.undated == other.undated
     }
 }
 
@@ -141,14 +202,27 @@ mod tests {
     }
 
     #[test]
-    fn wrong_clock_spoils_only_its_own_samples() {
-        let mut times = Times::default();
-        for (second, revision) in [(100, 1), (105, 7), (106, 7), (9999, 8), (3, 9), (110, 12)] {
-            times.record(sample(second, revision));
+    fn time_that_a_wrong_clock_makes_ambiguous_has_all_candidates() {
+        let (mut times, epoch) = (Times::default(), 1_700_000_000);
+        for (second, revision) in [(100, 1), (111, 2), (103, 3), (116, 4), (999_999, 5), (130, 6)] {
+            times.record(sample(epoch + second, revision));
         }
-        let at = |second| times.at(second).map(|sample| sample.revision.0);
-        assert_eq!([2, 104, 105, 109, 110].map(at), [None, Some(1), Some(7), Some(7), Some(12)]);
-        assert_eq!(times.at(107), Some(sample(105, 7)));
+        times.record(sample(3, 7));
+        times.record(sample(epoch + 140, 8));
+        let cases: [(u64, &[i64]); 8] = [
+            (99, &[]),
+            (102, &[1]),
+            (110, &[1, 3]),
+            (112, &[3]),
+            (116, &[4]),
+            (120, &[4, 5]),
+            (135, &[6, 7]),
+            (150, &[8]),
+        ];
+        for (second, expected) in cases {
+            let found = times.at(epoch + second, epoch + 200);
+            assert_eq!(Vec::from_iter(found.iter().map(|it| it.revision.0)), expected, "{second}");
+        }
     }
 
     #[test]
@@ -158,13 +232,13 @@ mod tests {
             running.record(sample(n, n as i64));
             restarted.record(sample(n, n as i64));
             if n % 97 == 0 {
-                let (seconds, revisions) = restarted.encode();
-                restarted = Times::decode(&seconds, &revisions);
+                let (seconds, revisions, undated) = restarted.encode();
+                restarted = Times::decode(&seconds, &revisions, &undated);
             }
         }
         assert!(running == restarted && running.iter().count() <= SAMPLES_MAX);
         for second in 1..=10_000 {
-            let (found, age) = (running.at(second).unwrap(), 10_000 - second);
+            let (found, age) = (running.at(second, 10_000)[0], 10_000 - second);
             assert!(second - found.second <= age / AGE_PER_DISTANCE, "{found:?} at {second}");
             assert!(found.second == second || running.may_be_thinned_after(found));
             assert!(age >= SAMPLES_MAX as u64 / 2 || !running.may_be_thinned_after(found));

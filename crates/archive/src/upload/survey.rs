@@ -1,0 +1,96 @@
+//! Lists the whole history from time to time: finds missing data files and the restorable ranges,
+//! and then expires and merges objects.
+
+use super::bases::data_bytes;
+use super::member::Member;
+use super::retention::Ages;
+use super::status::Task;
+use super::uploader::Uploader;
+use crate::catalog::Catalog;
+use crate::names::GapName;
+use crate::objects::missing;
+use bytes::Bytes;
+use raft::Index;
+use std::convert::Infallible;
+use std::io;
+use store::Revision;
+use tokio::time::{Instant, timeout_at};
+use tracing::warn;
+
+/// The names in one response of S3. Each such page adds a check interval to the time between surveys.
+const PAGE_OBJECTS: usize = 1000;
+
+impl<M: Member> Uploader<'_, M> {
+    pub(super) async fn survey(&self) -> Infallible {
+        let (mut ages, mut merged) = (Ages::default(), Index(0));
+        loop {
+            let began = Instant::now();
+            let files =
+                self.reporter.retry(Task::Survey, async || self.check_newest_base().await).await;
+            let due = |segments: usize| {
+                let pages = 1 + (files + segments) / PAGE_OBJECTS;
+                began
+                    + self
+                        .schedule
+                        .base_interval()
+                        .min(self.schedule.check_interval() * pages as u32)
+            };
+            let mut next = due(0);
+            let cleanup = async {
+                let mut catalog = self.report_ranges().await?;
+                next = due(catalog.segments.len());
+                if self.expire(&mut ages).await? {
+                    drop(catalog);
+                    catalog = self.report_ranges().await?;
+                }
+                self.merge(&catalog, &mut merged, next).await
+            };
+            self.reporter.note(Task::Cleanup, cleanup.await);
+            let _ = timeout_at(next, self.survey_due.notified()).await;
+        }
+    }
+
+    /// Replaces the missing objects of the newest base. Returns the number of all data files.
+    async fn check_newest_base(&self) -> io::Result<usize> {
+        let Some((name, base)) = self.read_newest_base().await? else { return Ok(0) };
+        let present = self.data_objects().await?;
+        for (object, file) in base.files.iter().zip(base.manifest.files()) {
+            if !present.contains(object) {
+                self.repair_file(name, *object, file, &self.history.about(*object, &missing()))
+                    .await?;
+            }
+        }
+        if self.tail().base == Some(name) {
+            self.has_old_key.set(base.key != self.history.key());
+            self.base_bytes.set(Some(data_bytes(base.manifest.files())));
+            self.change_tail(|_| {});
+        }
+        Ok(present.len())
+    }
+
+    async fn report_ranges(&self) -> io::Result<Catalog> {
+        let listed = self.history.listing(usize::MAX, &mut |_, _, _| {}).await?;
+        let mut catalog = self.history.without_lost(listed, &self.data_objects().await?).await?;
+        let cutoff = self
+            .schedule
+            .retention
+            .map_or(0, |it| self.member.unix_time().saturating_sub(it).as_secs());
+        // The retention always leaves a state from before the cutoff; a cleanup job may not.
+        if let (Some(before), Some(range)) = (self.reporter.status().oldest, catalog.ranges.first())
+            && range.first.index > before.index
+            && range.first.second > cutoff
+        {
+            warn!(oldest = %range.first, "the backup archive has lost its oldest states; check the archive");
+            let gap = GapName { first: Index(0), last: range.first.index, revision: Revision(0) };
+            // A full archive must still reach the retention.
+            let _ = self.put(gap, Bytes::new()).await;
+            catalog.recorded.push(gap);
+        }
+        self.reporter.update(|status| {
+            status.oldest = catalog.ranges.first().map(|range| range.first);
+            (status.gaps, status.lacks_beginning) =
+                (catalog.gaps.clone(), catalog.lacks_beginning());
+        });
+        Ok(catalog)
+    }
+}

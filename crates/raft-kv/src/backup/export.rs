@@ -1,0 +1,48 @@
+//! The command `backup export`.
+
+use super::source::StateFlags;
+use crate::restore::{Interrupt, report_state};
+use cli::{PartFile, Progress};
+use replica::Dataset;
+use snapshot::Encoder;
+use std::fs::File;
+use std::io::{self, Write as _};
+use std::path::PathBuf;
+
+const CHUNK_BYTES: usize = 1 << 20;
+
+/// The arguments of `backup export`.
+#[derive(Debug, clap::Args)]
+pub struct Options {
+    /// Path of the snapshot, which is not encrypted; an existing one is replaced once it is complete
+    file: PathBuf,
+    #[command(flatten)]
+    state: StateFlags,
+}
+
+pub(super) async fn run(Options { file: path, state }: &Options) -> Result<(), String> {
+    let failed = |error| format!("cannot save the snapshot at {}: {error}", path.display());
+    // A wrong path is reported before the long part, during which a signal leaves nothing behind.
+    PartFile::create(path).map_err(failed)?;
+    let loaded = state.load(&state.archive.open()?).await?;
+    report_state(&loaded.dataset, &cli::local_time(loaded.second));
+    let (interrupt, part) = (Interrupt::catch()?, PartFile::create(path).map_err(failed)?);
+    write(&loaded.dataset, part.file(), &interrupt)
+        .and_then(|()| part.rename(path))
+        .map_err(failed)?;
+    super::print(format!("Snapshot saved at {}\n", path.display()))
+}
+
+fn write(dataset: &Dataset, mut file: &File, interrupt: &Interrupt) -> io::Result<()> {
+    let mut encoder = Encoder::new(dataset.store.as_view(), &dataset.auth);
+    let (mut progress, mut done, total) = (Progress::new("writing"), 0, encoder.database_bytes());
+    while done < total {
+        interrupt.check()?;
+        let chunk = encoder.next_chunk(CHUNK_BYTES);
+        file.write_all(&chunk)?;
+        done += chunk.len() as u64;
+        progress.set(done, total);
+    }
+    file.write_all(&encoder.finish())?;
+    file.sync_all()
+}
