@@ -17,7 +17,8 @@ const PLAIN: u32 = 1;
 const COMPRESSED: u32 = 2;
 const ENCRYPTED: u32 = 3;
 
-const ZSTD_LEVEL: i32 = 1;
+/// A fast level. Level 1 took a third of the CPU time of a backup, on data that it could not shrink.
+const ZSTD_LEVEL: i32 = -3;
 
 /// Maximum length of the content of an object.
 const OBJECT_BYTES_MAX: u64 = 1 << 30;
