@@ -48,7 +48,7 @@ impl History {
             return Ok(Some(name.mark));
         }
         let Some(mut noops) = if_readable(self.get_segment(name).await)? else { return Ok(None) };
-        noops.retain(|entry| begins_term(entry));
+        noops.retain(begins_term);
         let before = || catalog.segments.iter().find(|(it, _)| it.last.next() == name.first);
         Ok(match noops.iter().rfind(|entry| entry.at.index <= index) {
             Some(noop) => Mark::decode(&noop.payload),
