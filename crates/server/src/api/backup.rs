@@ -164,7 +164,9 @@ impl ApiService {
         self.read_barrier().await?;
         let times = &self.published.load().cluster.times;
         let candidates = times.at(second, unix_second());
-        if candidates.len() > 1 {
+        // The second candidate has only a later time, because its leader stopped before recording it.
+        let has_undated_writes = matches!(candidates[..], [known, undated] if known.second < second && (second + 1..=unix_second()).contains(&undated.second));
+        if candidates.len() > 1 && !has_undated_writes {
             let describe =
                 |it: &TimeSample| format!("revision {} ({})", it.revision, format_time(it.second));
             return Err(Status::failed_precondition(format!(
@@ -190,7 +192,8 @@ impl ApiService {
         Ok(pb::RevisionAtResponse {
             revision: sample.revision.0,
             second: sample.second,
-            is_approximate: sample.second < second && times.may_be_thinned_after(sample),
+            is_approximate: has_undated_writes
+                || sample.second < second && times.may_be_thinned_after(sample),
         })
     }
 }
