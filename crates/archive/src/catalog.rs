@@ -135,7 +135,7 @@ impl History {
     /// # Errors
     /// When the archive cannot be listed.
     pub async fn replaces_another(&self) -> io::Result<bool> {
-        Ok(Catalog { recorded: self.names().await?, ..Catalog::default() }.lacks_beginning())
+        Ok(self.names::<GapName>().await?.iter().any(|gap| gap.first == GapName::IN_OTHER_HISTORY))
     }
 
     /// Lists this many of the newest bases, and the entries after them. Does not look for a fork.
@@ -208,7 +208,8 @@ pub(crate) fn chain(segments: &[(SegmentName, u64)], mut after: Index, last: Ind
 impl Catalog {
     /// Returns whether the cluster's earlier states are lost, or are in another history.
     pub fn lacks_beginning(&self) -> bool {
-        self.has_lost_oldest_base || self.recorded.iter().any(|gap| gap.first == Index(0))
+        self.has_lost_oldest_base
+            || self.recorded.iter().any(|gap| gap.first <= GapName::LOST_BEGINNING)
     }
 
     /// Computes the ranges and gaps from the names.

@@ -70,13 +70,19 @@ pub(crate) struct SegmentName {
 }
 
 /// Entries that were cut from the log before they could be uploaded, or those of a corrupt segment.
-/// If `first` is 0, they are lost, or are in a history that this one replaces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct GapName {
     pub(crate) first: Index,
     pub(crate) last: Index,
     /// The newest revision before them that can be restored.
     pub(crate) revision: Revision,
+}
+
+impl GapName {
+    /// The `first` of entries that are in a history that this one replaces.
+    pub(crate) const IN_OTHER_HISTORY: Index = Index(0);
+    /// The `first` of a history's lost beginning. No segment has it, because a base precedes them.
+    pub(crate) const LOST_BEGINNING: Index = Index(1);
 }
 
 /// The entry after which two copies of the cluster have written to the history.

@@ -62,7 +62,8 @@ impl<M: Member> Uploader<'_, M> {
             self.scrub_segment(segment).await?;
             *done = segment.last;
         }
-        Ok(self.tail().unbroken_after <= name.index || self.tail().usable_base().is_some())
+        // A base that has replaced a broken one is not read yet.
+        Ok(self.tail().unbroken_after <= name.index)
     }
 
     async fn scrub_base(&self, name: BaseName, base: &Base) -> io::Result<()> {

@@ -15,7 +15,7 @@ use std::io;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// The time between two looks for the first base.
+/// The time until the next look for the first base. It doubles with each look.
 const FIRST_UPLOAD_POLL: Duration = Duration::from_secs(1);
 
 /// The history that was last found, and its base that could be read.
@@ -23,10 +23,12 @@ type Known = Option<(History, Option<BaseName>)>;
 
 pub(super) async fn run(member: &impl Member, schedule: Schedule) -> Infallible {
     let (reporter, mut known) = (Reporter::new(member, false), None);
+    let mut pause = FIRST_UPLOAD_POLL;
     loop {
         reporter.retry(Task::Standby, async || check(member, &mut known).await).await;
         let due = Instant::now() + 2 * schedule.check_interval();
-        sleep(FIRST_UPLOAD_POLL).await;
+        sleep(pause).await;
+        pause = (2 * pause).min(schedule.check_interval()).max(FIRST_UPLOAD_POLL);
         while Instant::now() < due
             && (matches!(known, Some((_, Some(_)))) || member.state().cluster.archived == Index(0))
         {

@@ -50,7 +50,7 @@ pub enum Task {
     Entries,
     /// Uploading a base.
     Bases,
-    /// Checking that the objects of the newest base exist.
+    /// Listing the restorable ranges, and checking that the objects of the newest base exist.
     Survey,
     /// Reading objects back.
     Scrub,

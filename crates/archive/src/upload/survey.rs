@@ -25,29 +25,32 @@ impl<M: Member> Uploader<'_, M> {
         let (mut ages, mut merged) = (Ages::default(), Index(0));
         loop {
             let began = Instant::now();
-            let files =
-                self.reporter.retry(Task::Survey, async || self.check_newest_base().await).await;
-            let due = |segments: usize| {
-                let pages = 1 + (files + segments) / PAGE_OBJECTS;
-                began
-                    + self
-                        .schedule
-                        .base_interval()
-                        .min(self.schedule.check_interval() * pages as u32)
-            };
-            let mut next = due(0);
+            let (catalog, pages) = self.list_all().await;
+            let next =
+                began + self.schedule.base_interval().min(self.schedule.check_interval() * pages);
             let cleanup = async {
-                let mut catalog = self.report_ranges().await?;
-                next = due(catalog.segments.len());
+                let mut catalog = catalog;
                 if self.expire(&mut ages).await? {
                     drop(catalog);
-                    catalog = self.report_ranges().await?;
+                    catalog = self.list_all().await.0;
                 }
                 self.merge(&catalog, &mut merged, next).await
             };
             self.reporter.note(Task::Cleanup, cleanup.await);
             let _ = timeout_at(next, self.survey_due.notified()).await;
         }
+    }
+
+    /// Returns the history's contents, and the pages of a listing. The backup counts as failing until
+    /// this succeeds, because the reported ranges may be outdated.
+    async fn list_all(&self) -> (Catalog, u32) {
+        let attempt = async || {
+            let files = self.check_newest_base().await?;
+            let catalog = self.report_ranges().await?;
+            let pages = 1 + (files + catalog.segments.len()) / PAGE_OBJECTS;
+            Ok((catalog, pages as u32))
+        };
+        self.reporter.retry(Task::Survey, attempt).await
     }
 
     /// Replaces the missing objects of the newest base. Returns the number of all data files.
@@ -70,6 +73,7 @@ impl<M: Member> Uploader<'_, M> {
 
     async fn report_ranges(&self) -> io::Result<Catalog> {
         let listed = self.history.listing(usize::MAX, &mut |_, _, _| {}).await?;
+        // Listed after the bases, so that the files of a base that has just landed are included.
         let mut catalog = self.history.without_lost(listed, &self.data_objects().await?).await?;
         let cutoff = self
             .schedule
@@ -81,7 +85,11 @@ impl<M: Member> Uploader<'_, M> {
             && range.first.second > cutoff
         {
             warn!(oldest = %range.first, "the backup archive has lost its oldest states; check the archive");
-            let gap = GapName { first: Index(0), last: range.first.index, revision: Revision(0) };
+            let gap = GapName {
+                first: GapName::LOST_BEGINNING,
+                last: range.first.index,
+                revision: Revision(0),
+            };
             // A full archive must still reach the retention.
             let _ = self.put(gap, Bytes::new()).await;
             catalog.recorded.push(gap);

@@ -174,7 +174,7 @@ async fn begin_history(
     if was_archived || has_uploaded {
         history
             .put(
-                GapName { first: Index(0), last: index, revision: Revision(0) },
+                GapName { first: GapName::IN_OTHER_HISTORY, last: index, revision: Revision(0) },
                 Bytes::new(),
                 false,
             )

@@ -275,4 +275,5 @@ async fn oldest_base_that_is_removed_before_it_expires_is_reported() {
     };
     node.upload(SCHEDULE, scenario).await;
     assert!(node.status.borrow().lacks_beginning && node.catalog().await.lacks_beginning());
+    assert!(!node.history().replaces_another().await.unwrap());
 }

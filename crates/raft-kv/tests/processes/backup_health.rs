@@ -152,6 +152,10 @@ fn corrupt_entry_in_the_leaders_log_is_repaired_and_leaves_no_gap() {
         let archive = Archive::in_directory(&path);
         let cluster = archive.start_cluster(3).await;
         until_archived(&cluster, 1, "").await;
+        // A probe that is written after the rename would create the directory again.
+        let history = archive.histories().await[0]["name"].as_str().unwrap().to_owned();
+        let probes = || fs::read_dir(path.join(&history).join("probe")).map_or(0, Iterator::count);
+        until("both followers have probed the archive", async || probes() >= 2).await;
         fs::rename(&path, &away).unwrap();
         put(&cluster, "key needle").await;
         let leader = &cluster.members[cluster.leader().await];

@@ -7,6 +7,7 @@ use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::{Child, Command};
 
+use proto::etcdserverpb::PutRequest;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use splitmix64::SplitMix64;
@@ -17,7 +18,7 @@ use crate::support::archive::{
     Archive, assert_prints, client, connect, put, status, until_archived,
 };
 use crate::support::cluster::{Cluster, START_LIMIT, free_port};
-use crate::support::store::{load, until};
+use crate::support::store::until;
 use crate::support::{block_on, seed};
 
 const KEYS: (&str, &str) = ("tester", "secret-of-the-test");
@@ -155,14 +156,19 @@ fn full_archive_is_reported_and_has_no_gap_once_there_is_space() {
         let cluster = archive.start_cluster(3).await;
         until_archived(&cluster, put(&cluster, "before 1").await, "").await;
 
-        load(&connect(&cluster.members[0]), 200, free_bytes / 2 / 200, 0).await;
+        // Random, because the archive compresses.
+        let random = &mut SplitMix64::new(seed("backup_stores"));
+        for key in 0..200 {
+            let value = (0..free_bytes / 2 / 200).map(|_| random.next() as u8).collect();
+            let request = PutRequest { key: format!("{key}").into(), value, ..Default::default() };
+            connect(&cluster.members[0]).put(request).await.unwrap();
+        }
         until_failing(&cluster).await;
         assert_prints(&client(&cluster, "backup status").await, false, &["No space left"]);
         put(&cluster, "meanwhile 2").await;
         assert_prints(&archive.command("verify").await, true, &["ok, revision"]);
 
         fs::remove_file(ballast).unwrap();
-        let random = &mut SplitMix64::new(seed("backup_stores"));
         assert_restorable((&archive, &cluster), 3, random).await;
     });
 }
