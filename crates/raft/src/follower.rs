@@ -132,6 +132,9 @@ impl Follower {
         // The logs are only known to be equal up to `matched`. Later entries here may be of another
         // leader, and this one's commit index does not cover them.
         core.log.commit(commit.min(matched));
+        // A checkpoint covers the entries up to the base, so the leader need not send them. Only
+        // those that it has committed are claimed, because they are not compared here.
+        let matched = matched.max(commit.min(core.log.base().index));
         core.promise(from, Body::Appended { matched });
         Transition::Stay
     }
