@@ -77,6 +77,7 @@ pub(crate) struct Limits {
     pub(crate) election_ticks_max: u64,
     /// The time between two heartbeats.
     pub(crate) heartbeat: Duration,
+    pub(crate) heartbeat_ticks: u64,
     /// Bytes of forwarded writes in one message.
     pub(crate) forward_bytes_max: usize,
     pub(crate) admitted_bytes_max: usize,
@@ -93,6 +94,7 @@ impl Limits {
             election_ticks: u64::from(config.raft.election_ticks),
             election_ticks_max: 2 * u64::from(config.raft.election_ticks),
             heartbeat: config.tick * config.raft.heartbeat_ticks,
+            heartbeat_ticks: u64::from(config.raft.heartbeat_ticks),
             forward_bytes_max: config.raft.append_bytes_max,
             admitted_bytes_max: config.admitted_bytes_max,
             round: config.budget,

@@ -116,6 +116,7 @@ pub use read_state::{Exclusion, LeaderContact, ReadState};
 pub use replica::Replica;
 pub use reply::{AlarmKind, LeaseQuery, Reply, RequestId};
 pub use space::disk::DiskLevel;
+pub use space::shortage::Shortage;
 pub use state::auth::{
     AUTH_ITEMS_MAX, Action, Actor, Auth, AuthRefusal, EtcdAuth, InvalidAuth, LeaseChecks,
     NAME_BYTES_MAX, Permission, ROOT, User,

@@ -2,6 +2,7 @@
 
 use crate::peer::log_identities::LogIdentities;
 use crate::space::disk::DiskLevel;
+use crate::space::shortage::Shortage;
 use crate::state::cluster::ClusterState;
 use crate::state::cluster::members::Members;
 use raft::{Membership, NodeId, Status};
@@ -35,6 +36,8 @@ pub struct ReadState {
     pub dated: wire::log::TimeRecord,
     /// How full this member's disk is.
     pub disk: DiskLevel,
+    /// The space that this member lacks to become a voter.
+    pub shortage: Option<Shortage>,
     /// The reason why this member must stop at once, before this state reaches any reader.
     pub exclusion: Option<Exclusion>,
 }

@@ -4,6 +4,7 @@ mod applying;
 mod histories;
 mod member_changes;
 mod proposing;
+mod readiness;
 mod space;
 mod time_records;
 
@@ -40,6 +41,7 @@ use store::Revision;
 use applying::Waiter;
 use histories::Histories;
 use member_changes::MemberChanges;
+use readiness::ReadinessChecks;
 use space::Space;
 use time_records::TimeRecords;
 
@@ -55,6 +57,7 @@ pub struct Replica {
     leases: Leases,
     transfer: Option<Transfer>,
     member_changes: MemberChanges,
+    readiness: ReadinessChecks,
     /// Requests of this round that nobody waits for any more.
     cancelled: BTreeSet<RequestId>,
     /// The request whose entry is being applied; between rounds, that of a long command.
@@ -116,6 +119,7 @@ impl Replica {
             leases,
             transfer: None,
             member_changes: MemberChanges::new(config.known_members),
+            readiness: ReadinessChecks::default(),
             waiter: None,
             sweep_until: Some(i64::MAX),
             led_at: 0,
@@ -279,6 +283,7 @@ impl Replica {
             }
             Input::Propose { request, proposal } => {
                 self.context.invariants.taken += 1;
+                self.readiness.busy_at = self.context.now;
                 self.admit(request, proposal, outbox);
             }
             Input::Read { request } => {
@@ -337,6 +342,7 @@ impl Replica {
         {
             self.context.reply(outbox, transfer.request, Reply::TimedOut);
         }
+        self.request_readiness(outbox);
         self.follow_members();
         self.announce_standing(outbox);
         self.answer_member_requests(outbox);
@@ -379,6 +385,10 @@ impl Replica {
             PeerMessage::LeaseAgesRequest(request) => self.leases.on_ages_request(from, request),
             PeerMessage::LeaseAges(ages) => self.leases.on_ages(&self.context, from, &ages),
             PeerMessage::Standing(standing) => self.on_standing(from, &standing, outbox),
+            PeerMessage::ReadinessRequest(request) => {
+                self.on_readiness_request(from, request, outbox)
+            }
+            PeerMessage::Readiness(readiness) => self.on_readiness(from, readiness),
             PeerMessage::StateDigest(digest) => {
                 self.checkpoints.on_digest(&self.context, from, digest, outbox)
             }
@@ -390,6 +400,7 @@ impl Replica {
     fn on_connected(&mut self, peer: NodeId, outbox: &mut Outbox) {
         self.context.node.connected(peer);
         self.histories.on_connected(peer);
+        self.readiness.on_connected(peer);
         self.resend(peer, outbox);
     }
 
@@ -607,6 +618,7 @@ impl Replica {
             connected: Arc::clone(&self.histories.connected),
             dated: self.time_records.dated,
             disk: self.space.disk.level(),
+            shortage: self.shortage(),
             exclusion: self.histories.exclusion,
             cluster: Arc::clone(self.context.state.cluster()),
             known_members: self.known_members().clone(),

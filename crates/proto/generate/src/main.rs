@@ -47,6 +47,8 @@ const RENAMED: [(&str, &str); 4] = [
 
 /// The public messages that may gain fields. The others were released without that reservation.
 const EXTENSIBLE: &[&str] = &[
+    ".grpc.health.v1.HealthListRequest",
+    ".grpc.health.v1.HealthListResponse",
     ".raftkv.backup.v1.ArchivedState",
     ".raftkv.backup.v1.ArchiveGap",
     ".raftkv.backup.v1.CoverageRequest",
@@ -111,9 +113,7 @@ fn internal() -> Target {
         .build_client(false)
         .build_server(false)
         // It is rare, and would make every peer message larger in memory.
-        .boxed(".raftkv.peer.v1.Hello.standing")
-        // The public service `Members` uses this message too.
-        .extern_path(".raftkv.checkpoint.v1.Member", "::proto::checkpoint::Member");
+        .boxed(".raftkv.peer.v1.Hello.standing");
     (builder, INTERNAL_FILES)
 }
 

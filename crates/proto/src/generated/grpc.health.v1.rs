@@ -56,6 +56,19 @@ pub mod health_check_response {
         }
     }
 }
+#[non_exhaustive]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HealthListRequest {}
+#[non_exhaustive]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct HealthListResponse {
+    /// By the name of the service.
+    #[prost(map = "string, message", tag = "1")]
+    pub statuses: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        HealthCheckResponse,
+    >,
+}
 /// Generated client implementations.
 #[cfg(feature = "grpc")]
 pub mod health_client {
@@ -68,6 +81,8 @@ pub mod health_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
+    /// Members also serve List, with the two messages above. It is left out here,
+    /// because a new method would break implementations of the generated trait.
     #[derive(Debug, Clone)]
     pub struct HealthClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -221,6 +236,8 @@ pub mod health_server {
             request: tonic::Request<super::HealthCheckRequest>,
         ) -> std::result::Result<tonic::Response<Self::WatchStream>, tonic::Status>;
     }
+    /// Members also serve List, with the two messages above. It is left out here,
+    /// because a new method would break implementations of the generated trait.
     #[derive(Debug)]
     pub struct HealthServer<T> {
         inner: Arc<T>,

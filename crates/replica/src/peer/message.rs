@@ -57,6 +57,10 @@ pub enum PeerMessage {
     LeaseAges(LeaseAges),
     /// The sender's standing has changed since the handshake.
     Standing(Box<Standing>),
+    /// The leader asks whether the receiver is ready to vote, or to leave.
+    ReadinessRequest(pb::ReadinessRequest),
+    /// The response to that.
+    Readiness(pb::Readiness),
 }
 
 impl PeerMessage {
@@ -76,7 +80,9 @@ impl PeerMessage {
             PeerMessage::Chunk(chunk) => chunk.bytes.len() + 96,
             PeerMessage::Renew(renew) => renew.bytes(),
             PeerMessage::Renewed(renewed) => renewed.bytes(),
-            PeerMessage::LeaseAgesRequest(_) => 64,
+            PeerMessage::LeaseAgesRequest(_)
+            | PeerMessage::ReadinessRequest(_)
+            | PeerMessage::Readiness(_) => 64,
             PeerMessage::LeaseAges(ages) => ages.bytes(),
             PeerMessage::Standing(standing) => standing.bytes(),
         }
@@ -89,7 +95,9 @@ impl PeerMessage {
             PeerMessage::Forward { .. } | PeerMessage::Chunk(_) | PeerMessage::Standing(_) => false,
             PeerMessage::Offer(_)
             | PeerMessage::ChunkRequest(_)
-            | PeerMessage::LeaseAgesRequest(_) => true,
+            | PeerMessage::LeaseAgesRequest(_)
+            | PeerMessage::ReadinessRequest(_)
+            | PeerMessage::Readiness(_) => true,
             PeerMessage::Refused { .. }
             | PeerMessage::StateDigest(_)
             | PeerMessage::Renew(_)
@@ -133,6 +141,8 @@ impl PeerMessage {
             PeerMessage::LeaseAgesRequest(request) => Kind::LeaseAgesRequest(request.encode()),
             PeerMessage::LeaseAges(ages) => Kind::LeaseAges(ages.encode()),
             PeerMessage::Standing(standing) => Kind::Standing(standing.encode(String::new())),
+            PeerMessage::ReadinessRequest(request) => Kind::ReadinessRequest(request),
+            PeerMessage::Readiness(readiness) => Kind::Readiness(readiness),
         };
         pb::PeerMessage { message: Some(message) }
     }
@@ -180,6 +190,8 @@ impl PeerMessage {
                 Ok(PeerMessage::Standing(Box::new(Standing::decode(&hello))))
             }
             Kind::Standing(_) => Err(Unreadable::Misaddressed),
+            Kind::ReadinessRequest(request) => Ok(PeerMessage::ReadinessRequest(request)),
+            Kind::Readiness(readiness) => Ok(PeerMessage::Readiness(readiness)),
         }
     }
 

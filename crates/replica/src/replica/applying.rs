@@ -84,8 +84,8 @@ impl Replica {
         let (Some(Waiter { request, physical }), Some(reply)) = (self.waiter.take(), reply) else {
             return;
         };
-        if reply == Reply::MembersChanged(Ok(())) {
-            return self.wait_for_members(request, entry);
+        if let Reply::MembersChanged(result) = reply {
+            return self.wait_for_members(request, entry, result, outbox);
         }
         let is_compacted = matches!(reply, Reply::Applied { outcome: Ok(_), .. });
         if physical && is_compacted && self.context.state.is_sweeping() {

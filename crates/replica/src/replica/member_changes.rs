@@ -1,8 +1,8 @@
 //! Changes of members: the log has the list of those that there are to be, and consensus follows it.
 //!
 //! A client's request changes the list, like any write. The leader then has consensus count the same members,
-//! one change after the other (`raft::Node::change_members`); whoever leads next goes on. Who is to vote is a learner
-//! there until it keeps up. The request is answered when the change is complete: a member that was removed may be
+//! one change after the other (`raft::Node::change_members`); whoever leads next goes on. A new voter is a learner
+//! there until it is ready. The request is answered when the change is complete: a member that was removed may be
 //! switched off then.
 //!
 //! Whether members are alive only the leader knows, and a change that needs it must not be half done. So the leader
@@ -47,6 +47,7 @@ pub(super) struct MemberRequest {
     pub(super) request: RequestId,
     deadline: u64,
     change: MemberChange,
+    result: Result<(), MemberRefusal>,
 }
 
 impl MemberChanges {
@@ -99,19 +100,32 @@ impl Replica {
         self.members_changed = true;
     }
 
-    /// Answers a request when the change of members that it asked for, in this entry, is complete.
-    pub(super) fn wait_for_members(&mut self, request: RequestId, entry: &Entry) {
-        let change = Header::decode(&entry.payload).map(|(_, body)| parse(body));
-        let Ok(Ok(change)) = change else { return };
+    /// Replies to the request of this entry once its change is complete. "Not found" waits for a
+    /// member that is leaving, because tools take it as permission to stop that member.
+    pub(super) fn wait_for_members(
+        &mut self,
+        request: RequestId,
+        entry: &Entry,
+        result: Result<(), MemberRefusal>,
+        outbox: &mut Outbox,
+    ) {
+        let change = Header::decode(&entry.payload).ok().and_then(|(_, body)| parse(body).ok());
+        let is_leaving = |id| self.context.state.member_list().get(NodeId(id)).is_some();
+        let must_wait = |change: &MemberChange| {
+            result.is_ok() || result == Err(MemberRefusal::NotFound) && is_leaving(change.member_id)
+        };
+        let Some(change) = change.filter(must_wait) else {
+            return self.context.reply(outbox, request, Reply::MembersChanged(result));
+        };
         let deadline = self.context.deadline();
-        self.member_changes.requests.push(MemberRequest { request, deadline, change });
+        self.member_changes.requests.push(MemberRequest { request, deadline, change, result });
     }
 
     /// Answers requests whose changes are complete, and those that have waited for long.
     pub(super) fn answer_member_requests(&mut self, outbox: &mut Outbox) {
         for waiting in std::mem::take(&mut self.member_changes.requests) {
-            if self.is_complete(&waiting.change) {
-                self.context.reply(outbox, waiting.request, Reply::MembersChanged(Ok(())));
+            if self.is_complete(&waiting) {
+                self.context.reply(outbox, waiting.request, Reply::MembersChanged(waiting.result));
             } else if waiting.deadline <= self.context.now {
                 self.context.reply(outbox, waiting.request, Reply::TimedOut);
             } else {
@@ -120,9 +134,10 @@ impl Replica {
         }
     }
 
-    fn is_complete(&self, change: &MemberChange) -> bool {
+    fn is_complete(&self, MemberRequest { change, result, .. }: &MemberRequest) -> bool {
         let (id, counted) = (NodeId(change.member_id), &self.member_changes.counted);
         let is_counted = match change.change {
+            _ if result.is_err() => false,
             Some(Change::Add(_)) => counted.contains(id),
             Some(Change::Promote(_)) => counted.is_voter(id),
             Some(Change::Remove(_)) => false,
@@ -154,6 +169,7 @@ impl Replica {
         if self.is_removed_member_draining() {
             return;
         }
+        learners.extend(voters.extract_if(.., |id| !self.is_fit_to_vote(*id)));
         while let Err(ChangeError::Behind(id)) =
             self.context.node.change_members(voters.iter().copied(), learners.iter().copied())
         {
@@ -162,12 +178,12 @@ impl Replica {
         }
     }
 
-    /// Returns whether a removed member may still have writes in flight. It sends its clients away when
-    /// it applies its removal, and can answer their last writes only while it receives the log.
+    /// Returns whether to wait for a removed member, which may be killed as soon as it is gone. One
+    /// that does not report in time, or runs an older release, gets an election timeout.
     fn is_removed_member_draining(&self) -> bool {
-        let Context { now, limits, state, node, .. } = &self.context;
+        let Context { now, limits, state, .. } = &self.context;
         *now < self.member_changes.removed_at + limits.election_ticks
-            && state.member_list().leaving.iter().any(|member| node.hears(member.id))
+            && state.member_list().leaving.iter().any(|member| self.is_draining(member.id))
     }
 
     /// Transfers leadership to one who stays, once in a term. Consensus would do that in the middle of the change,
@@ -216,7 +232,7 @@ impl Replica {
         let before = self.context.state.member_list();
         let after = before.after(change)?;
         let ((voters_before, _), (mut voters, _)) = (roles(&before.all), roles(&after.all));
-        let keeps_up = |id| self.context.node.keeps_up(id);
+        let keeps_up = |id| self.context.node.keeps_up(id) && self.is_fit_to_vote(id);
         // One member could never become two otherwise.
         let is_second = voters_before.len() == 1 && voters.len() == 2;
         let is_strict = change.is_strict && voters != voters_before && !is_second;

@@ -1,7 +1,7 @@
 //! Applies the decisions about space: refuses writes, and proposes alarms and compactions.
 //!
-//! Each member raises and clears its own NOSPACE alarm. The leader does so for CORRUPT, because a
-//! member with wrong data exits.
+//! Each voter raises and clears its own NOSPACE alarm. A learner raises none, because the cluster
+//! does not depend on it. The leader raises CORRUPT, because a member with wrong data exits.
 
 use super::Replica;
 use crate::checkpoint::digests::Agreement;
@@ -11,6 +11,7 @@ use crate::reply::{AlarmKind, Reply, RequestId};
 use crate::space::auto_compaction::AutoCompaction;
 use crate::space::disk::{DiskLevel, DiskPressure};
 use crate::space::quota::Quota;
+use crate::space::shortage::Shortage;
 use crate::state::cluster::alarms::{Alarm, AlarmCause, Alarms};
 use crate::state::entry::{Header, Proposal};
 use crate::state::feature_level::FeatureLevel;
@@ -22,6 +23,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use store::PUT_QUOTA_BYTES;
 use wire::log::AlarmChange;
+use wire::peer::ReadinessRequest;
 
 /// Election timeouts between two comparisons of the members' data while CORRUPT is active, and
 /// between two attempts to transfer leadership.
@@ -32,6 +34,8 @@ const RECHECK_ELECTIONS: u64 = 5;
 pub(super) struct Space {
     pub(super) disk: DiskPressure,
     quota: Quota,
+    /// The last leader that reported its size and quota to this member, and the report.
+    demand: Option<(NodeId, ReadinessRequest)>,
     tombstone_bytes_max: Option<u64>,
     /// The smallest size of the store since this member's quota alarm was last active; 0 before the
     /// first one. An operator's disarming lasts until the store grows or a write is refused.
@@ -54,6 +58,7 @@ impl Space {
             disk: DiskPressure::new(limits.reserve_bytes),
             quota: Quota::new(limits.quota_bytes),
             tombstone_bytes_max: limits.tombstone_bytes_max,
+            demand: None,
             alarmed_bytes: 0,
             transfer_at: None,
             compaction: AutoCompaction::new(limits.retention),
@@ -70,7 +75,7 @@ impl Replica {
         let bytes = proposal.request_bytes() as u64 + PUT_QUOTA_BYTES;
         if self.space.disk.level() < DiskLevel::Full
             && self.alarms().is_empty()
-            && self.space.quota.allows(self.charged_bytes(), bytes)
+            && self.write_quota().1.allows(self.charged_bytes(), bytes)
         {
             return self.context.proposals.push(request, proposal, self.context.deadline());
         }
@@ -93,15 +98,67 @@ impl Replica {
         {
             return Err(refusal);
         }
-        if bytes == 0 || self.space.quota.allows(store_bytes, bytes) {
+        let (owner, quota) = self.write_quota();
+        if bytes == 0 || quota.allows(store_bytes, bytes) {
             return Ok(proposal);
         }
-        let is_raised = alarms.get(self.context.id, AlarmKind::NoSpace).is_some();
+        let is_raised = alarms.get(owner, AlarmKind::NoSpace).is_some();
         if is_raised || is_corrupt || self.context.state.feature_level() < FeatureLevel::ALARMS {
             return Err(refusal);
         }
+        if !self.membership().is_voter(owner) {
+            return Err(refusal);
+        }
         // In place of the write, so that its client finds the alarm active.
-        Ok(self.proposal_of(&self.space.quota.alarm(self.context.id, store_bytes).raising()))
+        Ok(self.proposal_of(&quota.alarm(owner, store_bytes).raising()))
+    }
+
+    /// Returns the quota for the writes of this member's clients, and the member that it belongs
+    /// to. A learner applies the leader's, because its own limits nothing.
+    fn write_quota(&self) -> (NodeId, Quota) {
+        match self.demand() {
+            Some((leader, demand)) => (leader, Quota::new(Some(demand.quota_bytes))),
+            None => (self.context.id, self.space.quota),
+        }
+    }
+
+    /// Returns the leader's report, unless this member is a voter.
+    fn demand(&self) -> Option<(NodeId, ReadinessRequest)> {
+        self.space.demand.filter(|_| !self.membership().is_voter(self.context.id))
+    }
+
+    /// Returns this leader's report of the space that a voter needs.
+    pub(super) fn space_demand(&self) -> ReadinessRequest {
+        ReadinessRequest {
+            applied: self.context.state.applied().index.0,
+            store_bytes: self.context.state.charged_bytes(None),
+            quota_bytes: self.space.quota.bytes(),
+        }
+    }
+
+    pub(super) fn note_demand(&mut self, leader: NodeId, demand: ReadinessRequest) {
+        let before = self.shortage();
+        self.space.demand = Some((leader, demand));
+        if self.shortage() != before {
+            self.published = None;
+        }
+    }
+
+    /// Returns the space that this member lacks to become a voter.
+    pub(super) fn shortage(&self) -> Option<Shortage> {
+        let (_, ReadinessRequest { store_bytes, quota_bytes, .. }) = self.demand()?;
+        let (Space { disk, quota, .. }, state) = (&self.space, &self.context.state);
+        let own_bytes = state.charged_bytes(None);
+        let for_tombstones = self.charged_bytes().saturating_sub(own_bytes);
+        let needed =
+            Quota::new(Some(quota_bytes)).needed_beside(store_bytes.saturating_add(for_tombstones));
+        let quota_bytes = (quota.bytes() < needed).then_some(needed);
+        let disk_bytes = (disk.level() >= DiskLevel::Short).then(|| {
+            // The rest of the store is written to the log, and then to a checkpoint.
+            let rest = store_bytes.saturating_sub(own_bytes).saturating_mul(2);
+            disk.lacking_for(rest.saturating_add(self.checkpoints.next_bytes(state.store_bytes())))
+        });
+        quota_bytes.or(disk_bytes).map(|_| Shortage { store_bytes, quota_bytes, disk_bytes })
     }
 
     /// Returns whether this leader's disk has space for a write that a peer forwards.
@@ -244,6 +301,7 @@ impl Replica {
         let is_disk_full = disk.level() >= DiskLevel::Full;
         match self.alarms().get(id, AlarmKind::NoSpace) {
             Some(alarm) if alarm.cause.is_manual() => None,
+            alarm if !self.membership().is_voter(id) => alarm.map(Alarm::clearing),
             Some(alarm) if is_disk_full && alarm.cause == AlarmCause::Disk => None,
             _ if is_disk_full => Some(Alarm::new(id, AlarmCause::Disk).raising()),
             Some(alarm) => {

@@ -89,6 +89,14 @@ impl DiskPressure {
         self.margin >= self.reserve_bytes
     }
 
+    /// Returns the further space with which the disk would have recovered after writing `bytes`.
+    pub(crate) fn lacking_for(&self, bytes: u64) -> u64 {
+        let Space { free_bytes, spare_bytes, reserved_bytes } = self.space;
+        let available = free_bytes.saturating_add(spare_bytes).saturating_add(reserved_bytes);
+        // The reserve itself, and a margin of the same size.
+        bytes.saturating_add(2 * self.reserve_bytes).saturating_sub(available)
+    }
+
     /// Returns the bytes of writes that may be in flight. Each needs space twice: in the log, and
     /// in a checkpoint.
     pub(crate) fn write_window(&self) -> usize {

@@ -4,3 +4,4 @@
 pub(crate) mod auto_compaction;
 pub(crate) mod disk;
 pub(crate) mod quota;
+pub(crate) mod shortage;

@@ -16,6 +16,16 @@ impl Quota {
         Quota(bytes.unwrap_or(u64::MAX))
     }
 
+    pub(crate) fn bytes(self) -> u64 {
+        self.0
+    }
+
+    /// Returns the quota that another voter needs beside this one: enough for the store and some
+    /// growth, or as much as this one, so that a member can be replaced in a full cluster.
+    pub(crate) fn needed_beside(self, store_bytes: u64) -> u64 {
+        self.0.min(store_bytes.saturating_add(store_bytes / FREED_PART))
+    }
+
     /// Returns whether a store of this size may take `more` bytes.
     pub(crate) fn allows(self, store_bytes: u64, more: u64) -> bool {
         store_bytes + more < self.0

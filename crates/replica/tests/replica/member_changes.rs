@@ -522,3 +522,77 @@ fn whole_state_digests_agree_after_an_upgrade_and_after_a_forced_new_cluster() {
     cluster.join(id(5));
     assert_digests_agree(&mut cluster);
 }
+
+#[test]
+fn member_can_be_killed_once_it_is_unlisted_or_not_found() {
+    for asks_again in [false, true] {
+        let mut cluster = changeable(2, 19);
+        let [leader, other] = [cluster.leader().unwrap(), cluster.follower()];
+        cluster.change(leader, &remove(other));
+        cluster.settle();
+        let retry = cluster.change(leader, &remove(other));
+        cluster.settle();
+        let is_said_gone = |cluster: &Cluster| match asks_again {
+            true => cluster.reply(retry).is_some(),
+            false => cluster.life(leader).published.cluster.members.listed().len() == 1,
+        };
+        let (mut ticks, election_ticks) = (0, cluster.config(leader).raft.election_ticks);
+        while !is_said_gone(&cluster) {
+            cluster.tick(1);
+            ticks += 1;
+            assert!(ticks < election_ticks, "the removal waits for a timeout");
+        }
+        cluster.crash(other, || true);
+        cluster.writes("alone");
+        let not_found = Reply::MembersChanged(Err(MemberRefusal::NotFound));
+        assert_eq!(cluster.reply(retry), Some(&not_found));
+    }
+}
+
+#[test]
+fn removal_waits_for_the_writes_of_the_removed_member() {
+    let mut cluster = changeable(3, 20);
+    let [leader, removed] = [cluster.leader().unwrap(), cluster.follower()];
+    let removal = cluster.change(leader, &remove(removed));
+    cluster.settle();
+    cluster.put(removed, "key", "value");
+    let held = cluster.take(|sent| matches!(sent.message, PeerMessage::Forward { .. }));
+    cluster.tick(8);
+    assert_eq!((held.len(), cluster.reply(removal)), (1, None));
+}
+
+#[test]
+fn undersized_joiner_stays_a_learner_and_blocks_nothing() {
+    for lacks_disk in [false, true] {
+        let mut cluster = changeable(1, 21);
+        (0..50).for_each(|n| cluster.writes(&format!("key{n}")));
+        assert_eq!(cluster.changed(&add(id(2), false)), Ok(()));
+        if lacks_disk {
+            cluster.space.reserve_bytes = 64 << 10;
+            let space = wal::Space { free_bytes: 8 << 10, spare_bytes: 0, reserved_bytes: 0 };
+            cluster.reported_space.insert(id(2), space);
+        } else {
+            cluster.space.quota_bytes = Some(100);
+        }
+        cluster.slots.insert(id(2), Slot { disk: MemoryDisk::new(2), life: None });
+        let start = |cluster: &mut Cluster| {
+            cluster.start(id(2));
+            cluster.connect(id(1), id(2));
+            cluster.tick(60);
+        };
+        start(&mut cluster);
+        assert!(!cluster.is_voter(id(2)));
+        cluster.writes("beside it");
+        assert_eq!(cluster.changed(&remove(id(1))), Err(MemberRefusal::NoQuorum));
+        let shortage = cluster.life(id(2)).published.shortage.unwrap();
+        cluster.crash(id(2), || true);
+
+        cluster.space.quota_bytes = shortage.quota_bytes;
+        if let Some(space) = cluster.reported_space.get_mut(&id(2)) {
+            space.free_bytes += shortage.disk_bytes.unwrap();
+        }
+        start(&mut cluster);
+        assert!(cluster.is_voter(id(2)), "the size that it named is enough");
+        assert!(cluster.life(id(1)).published.cluster.alarms.is_empty());
+    }
+}

@@ -108,7 +108,7 @@ impl ApiService {
         };
         (
             Some(self.header_without_revision()),
-            self.published.load().cluster.members.all.iter().map(member).collect(),
+            self.published.load().cluster.members.listed().into_iter().map(member).collect(),
         )
     }
 

@@ -4,6 +4,7 @@ use crate::check::oracle::Oracle;
 use crate::marks::{Mark, Marks};
 use crate::node::machine::Machine;
 use raft::{Membership, NodeId, Position};
+use replica::Members;
 
 impl Oracle {
     /// Returns the members that the last committed entry names which names any.
@@ -17,6 +18,18 @@ impl Oracle {
     pub(crate) fn settled_voters(&self) -> Vec<NodeId> {
         let membership = self.committed_membership();
         membership.voters().filter(|_| !membership.is_joint()).collect()
+    }
+
+    /// Checks that a member's list leaves out no removed member that consensus still counts.
+    pub(crate) fn check_listed(&self, at: NodeId, members: &Members) {
+        for id in members.removed.iter() {
+            assert!(
+                members.listed().iter().any(|member| member.id == *id)
+                    || !self.committed_membership().is_voter(*id),
+                "n{at} no longer lists n{id}, and consensus counts {}",
+                self.committed_membership()
+            );
+        }
     }
 
     /// Checks that no two members could be elected without a vote in common, if all started now from their disks.

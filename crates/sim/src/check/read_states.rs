@@ -31,6 +31,7 @@ impl Oracle {
             state == expected,
             "n{id} after {applied} is at {state:?}, the model at {expected:?}"
         );
+        self.check_listed(id, &published.cluster.members);
         self.auth.check_state(id, applied, &published.cluster.auth);
         self.check_contents(id, view, view.revision());
     }

@@ -72,11 +72,11 @@ impl Cluster {
             self.requests.pending.remove(&request);
             match self.requests.member_change.take() {
                 Some(Reply::MembersChanged(Ok(()))) => return,
-                // A request whose answer was lost has done it. It is answered when the change is complete.
-                Some(Reply::MembersChanged(Err(
-                    MemberRefusal::IdInUse | MemberRefusal::NotFound,
-                ))) if is_repeated => {
-                    if self.is_settled(&change) {
+                // An earlier request has removed it. Tools stop the member on this response too.
+                Some(Reply::MembersChanged(Err(MemberRefusal::NotFound))) if is_repeated => return,
+                // An earlier request has added it.
+                Some(Reply::MembersChanged(Err(MemberRefusal::IdInUse))) if is_repeated => {
+                    if self.is_added(id) {
                         return;
                     }
                 }
@@ -121,15 +121,13 @@ impl Cluster {
         self.events.add(1 + soon.min(self.scenario.members.election()), Event::Start(id));
     }
 
-    /// Returns whether the leader knows that a change is complete.
-    fn is_settled(&self, change: &MemberChange) -> bool {
+    /// Returns whether the leader knows that the addition of a member is complete.
+    fn is_added(&self, id: NodeId) -> bool {
         let Some(leader) = self.leader().and_then(|leader| self.process(leader)) else {
             return false;
         };
         let replica = leader.event_loop.replica();
-        let is_member = replica.membership().contains(NodeId(change.member_id));
-        let is_removal = matches!(change.change, Some(Change::Remove(_)));
-        !replica.is_changing_members() && is_member != is_removal
+        !replica.is_changing_members() && replica.membership().contains(id)
     }
 
     fn is_voter(&self, id: NodeId) -> bool {

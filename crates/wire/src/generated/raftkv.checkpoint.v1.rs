@@ -12,7 +12,7 @@ pub struct Manifest {
     pub feature_level: u32,
     /// Ascending by id.
     #[prost(message, repeated, tag = "5")]
-    pub members: ::prost::alloc::vec::Vec<::proto::checkpoint::Member>,
+    pub members: ::prost::alloc::vec::Vec<Member>,
     /// Ascending by member.
     #[prost(message, repeated, tag = "6")]
     pub admitted: ::prost::alloc::vec::Vec<AdmittedLog>,
@@ -38,7 +38,7 @@ pub struct Manifest {
     pub removed_members: ::prost::alloc::vec::Vec<u64>,
     /// Those of them that consensus still counts, ascending by id.
     #[prost(message, repeated, tag = "14")]
-    pub leaving_members: ::prost::alloc::vec::Vec<::proto::checkpoint::Member>,
+    pub leaving_members: ::prost::alloc::vec::Vec<Member>,
     /// The number of changes of the three lists of members.
     #[prost(uint64, tag = "15")]
     pub members_version: u64,
@@ -132,6 +132,19 @@ pub struct Schedule {
     /// The last entries after which one was due, ascending.
     #[prost(uint64, repeated, tag = "2")]
     pub due: ::prost::alloc::vec::Vec<u64>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Member {
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "3")]
+    pub peer_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "4")]
+    pub client_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(bool, tag = "5")]
+    pub is_learner: bool,
 }
 /// The incarnation of a member's log that counts.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

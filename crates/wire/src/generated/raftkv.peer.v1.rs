@@ -182,7 +182,7 @@ pub struct Part {
 pub struct PeerMessage {
     #[prost(
         oneof = "peer_message::Message",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14"
     )]
     pub message: ::core::option::Option<peer_message::Message>,
 }
@@ -216,7 +216,33 @@ pub mod peer_message {
         /// for peers that support feature level 7.
         #[prost(message, tag = "12")]
         Standing(super::Hello),
+        /// Both only for peers that support feature level 12.
+        #[prost(message, tag = "13")]
+        ReadinessRequest(super::ReadinessRequest),
+        #[prost(message, tag = "14")]
+        Readiness(super::Readiness),
     }
+}
+/// From the leader to a member that has no vote, or that is leaving.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadinessRequest {
+    /// The last entry that the leader has applied, and the size of its store then.
+    #[prost(uint64, tag = "1")]
+    pub applied: u64,
+    #[prost(uint64, tag = "2")]
+    pub store_bytes: u64,
+    /// The leader's quota.
+    #[prost(uint64, tag = "3")]
+    pub quota_bytes: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Readiness {
+    /// The sender has caught up, and the store fits into its quota and its disk.
+    #[prost(bool, tag = "1")]
+    pub can_vote: bool,
+    /// The sender was removed, and its clients have no more writes in flight.
+    #[prost(bool, tag = "2")]
+    pub is_drained: bool,
 }
 /// The state of the sender after an entry, as its checkpoint has it.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

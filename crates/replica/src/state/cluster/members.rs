@@ -104,6 +104,14 @@ impl Members {
         self.all.iter().chain(self.leaving.iter())
     }
 
+    /// Returns the members that clients are told of, ascending by id. A leaving one is among them,
+    /// because tools stop a member as soon as it is not listed.
+    pub fn listed(&self) -> Vec<&Member> {
+        let mut listed: Vec<&Member> = self.present().collect();
+        listed.sort_by_key(|member| member.id);
+        listed
+    }
+
     /// Finds a member, also one that is leaving.
     pub fn get(&self, id: NodeId) -> Option<&Member> {
         self.present().find(|member| member.id == id)
@@ -220,6 +228,22 @@ fn with(members: &[Member], member: Member) -> Arc<[Member]> {
     members.into()
 }
 
+impl From<&Member> for wire::checkpoint::Member {
+    fn from(member: &Member) -> Self {
+        let Member { id, name, peer_urls, client_urls, is_learner } = member.clone();
+        Self { id: id.0, name, peer_urls, client_urls, is_learner }
+    }
+}
+
+impl From<&wire::checkpoint::Member> for Member {
+    fn from(member: &wire::checkpoint::Member) -> Member {
+        let wire::checkpoint::Member { id, name, peer_urls, client_urls, is_learner } =
+            member.clone();
+        Member { id: NodeId(id), name, peer_urls, client_urls, is_learner }
+    }
+}
+
+/// The frozen message of the public service `Members`.
 impl From<&Member> for proto::checkpoint::Member {
     fn from(member: &Member) -> Self {
         let Member { id, name, peer_urls, client_urls, is_learner } = member.clone();
