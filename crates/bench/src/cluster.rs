@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use raft_kv_client::{Client, Options};
 use rustix::process::{Pid, Signal, kill_process};
-use server::config::LocalMember;
+use server::settings::LocalMember;
 
 use self::certificates::Certificates;
 use crate::arguments::Setup;

@@ -1,8 +1,8 @@
 //! Bytes of a client's connection: HTTP/2, gRPC and the messages of the API.
 
 use crate::input::Input;
-use server::config::Config;
-use server::config::flags::{self, Invocation};
+use server::settings::Config;
+use server::settings::flags::{self, Invocation};
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpListener;
 use std::os::unix::net::UnixStream;

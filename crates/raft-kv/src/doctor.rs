@@ -2,7 +2,7 @@
 
 use crate::directory_state::{CHANGED, DirectoryState};
 use replica::{Diagnosis, LostEntries, combine, diagnose, diagnose_by_checksums};
-use server::config::cluster::Cluster;
+use server::cluster::Cluster;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use wal::{FileDisk, OverlayDisk};

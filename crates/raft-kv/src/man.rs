@@ -1,7 +1,7 @@
 //! `raft-kv man`: writes man pages from the definitions of the commands and the server's flags.
 
 use clap::{Arg, Command};
-use server::config::flag_table::{FLAGS, Flag, Use, ValueType};
+use server::settings::flag_table::{FLAGS, Flag, Use, ValueType};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

@@ -2,8 +2,8 @@
 //! up-to-date one.
 
 use replica::{Diagnosis, StorageError, combine, diagnose, readable_after};
-use server::config::PeerAddresses;
-use server::config::cluster::{Cluster, label};
+use server::PeerAddresses;
+use server::cluster::{Cluster, label};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use wal::{FileDisk, Lockable as _, LockedDisk, OverlayDisk, Wal, WalError};

@@ -9,7 +9,7 @@ const REGENERATE: &str = "UPDATE_GOLDENFILES=1 cargo test -p raft-kv --bin raft-
 
 #[test]
 fn flag_reference_is_current() {
-    check("flags.md", "crates/server/src/config/flag_table.rs", &flags::page());
+    check("flags.md", "crates/server/src/settings/flag_table.rs", &flags::page());
 }
 
 #[test]

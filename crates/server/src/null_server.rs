@@ -3,12 +3,12 @@
 //! Sockets, HTTP/2, framing and messages are a member's own; answers are constants. One thread serves all,
 //! like a member's network thread.
 
-use crate::call::{Caller, Client, Method, decode, status};
-use crate::connections::accept;
-use crate::connections::budget::{ConnectionBudget, SharedResources};
-use crate::grpc;
-use crate::http2::{self, ConnectionLimits};
-use crate::limits::CLIENT_HELD_BYTES_MAX;
+use crate::base::limits::CLIENT_HELD_BYTES_MAX;
+use crate::net::connections::accept;
+use crate::net::connections::budget::{ConnectionBudget, SharedResources};
+use crate::rpc::call::{Caller, Client, Method, decode, status};
+use crate::rpc::grpc;
+use crate::rpc::http2::{self, ConnectionLimits};
 use bytes::Bytes;
 use coalescing_socket::Coalescing;
 use proto::etcdserverpb as pb;
@@ -29,7 +29,7 @@ const KEYS_MAX: i64 = 1000;
 const RECEIVE_BYTES_MAX: usize = 2 << 20;
 /// A member's defaults.
 const LIMITS: ConnectionLimits = ConnectionLimits {
-    streams_max: crate::limits::SHORT_CALLS_MIN,
+    streams_max: crate::base::limits::SHORT_CALLS_MIN,
     keepalive_interval: Duration::from_secs(7200),
     keepalive_timeout: Duration::from_secs(20),
 };
@@ -43,7 +43,7 @@ pub fn serve(listener: TcpListener) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         let listener = tokio::net::TcpListener::from_std(listener)?;
-        let shared = SharedResources::start(&crate::config::memory::MemoryBudgets::largest())?;
+        let shared = SharedResources::start(&crate::settings::memory::MemoryBudgets::largest())?;
         let service = Arc::new(Null);
         loop {
             let (socket, _) = accept::connection(&listener).await;

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use raft_kv_client::Client;
 use raft_kv_client::members_api::MemberState;
 use rustix::process::Signal;
-use server::config::LocalMember;
+use server::settings::LocalMember;
 
 use super::{Cluster, MemberProcess, START_LIMIT, Testbed, ask, status};
 use crate::error::{Error, Result};

@@ -1,7 +1,7 @@
 //! The members of the playground: processes on this machine, with their ports, data and logs.
 
 use rustix::process::{Pid, Signal, getpid, getppid, kill_process, kill_process_group};
-use server::config::LocalMember;
+use server::settings::LocalMember;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::net::TcpListener;

@@ -1,6 +1,6 @@
 //! Renders docs/reference/flags.md from the server's flag table.
 
-use server::config::flag_table::{FLAGS, Flag, ONCE_EXPERIMENTAL, RETIRED, Use};
+use server::settings::flag_table::{FLAGS, Flag, ONCE_EXPERIMENTAL, RETIRED, Use};
 
 use super::{code, split_default, table};
 

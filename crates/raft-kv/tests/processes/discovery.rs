@@ -6,8 +6,8 @@ use std::net::Ipv4Addr;
 use std::process::Command;
 
 use rcgen::CertificateParams;
-use server::config::identity::member_id;
-use server::config::urls::Url;
+use server::identity::member_id;
+use server::urls::Url;
 
 use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind, Member, wait_until_member_serves};

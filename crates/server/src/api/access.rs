@@ -4,11 +4,11 @@
 //! refusal counts only if it is repeated after a read barrier.
 
 use super::rules::Rule;
-use super::service::ApiService;
-use crate::auth::ClientCredentials;
-use crate::call::{Caller, Method, status};
-use crate::limits::SHORT_READ_KEYS_MAX;
-use crate::threads::readers::Length;
+use crate::base::limits::SHORT_READ_KEYS_MAX;
+use crate::base::readers::Length;
+use crate::node::shared::Shared;
+use crate::rpc::auth::ClientCredentials;
+use crate::rpc::call::{Caller, Method, status};
 use replica::{Action, Actor, LeaseChecks, ReadState};
 use store::LeaseId;
 use tonic::Status;
@@ -25,14 +25,14 @@ pub(super) fn authorize(
     decision.map_err(status::denied)
 }
 
-impl ApiService {
+impl Shared {
     /// Identifies a caller and applies the rule of its method, which then runs or is refused.
     pub(super) fn guard(
         &self,
         caller: &mut Caller,
         rule: Rule,
-        method: Method<ApiService>,
-    ) -> Method<ApiService> {
+        method: Method<Shared>,
+    ) -> Method<Shared> {
         if self.admit_caller(caller, rule).is_ok() {
             return method;
         }
@@ -121,7 +121,7 @@ impl ApiService {
         };
         let decision;
         // Never behind long reads, which could outlast the lease.
-        (decision, *checks) = self.shared.readers.run(Length::Medium, check).await;
+        (decision, *checks) = self.resources.readers.run(Length::Medium, check).await;
         decision.map_err(status::denied)
     }
 }

@@ -1,9 +1,10 @@
 //! The Alarm method of `etcdserverpb.Maintenance`.
 
 use super::access::authorize;
-use super::service::ApiService;
-use crate::call::status;
-use crate::threads::pending_requests;
+use crate::node::shared::Shared;
+use crate::node::space::alarm_type;
+use crate::node::threads::pending_requests;
+use crate::rpc::call::status;
 use prost::Message as _;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{self as pb, AlarmType};
@@ -13,40 +14,7 @@ use std::sync::Arc;
 use tonic::Status;
 use wire::log::AlarmChange;
 
-/// Returns the type of an alarm in the API.
-pub fn alarm_type(alarm: &Alarm) -> AlarmType {
-    match alarm.cause.kind() {
-        AlarmKind::NoSpace => AlarmType::Nospace,
-        AlarmKind::Corrupt => AlarmType::Corrupt,
-    }
-}
-
-/// Returns the cause of an alarm in words, and what to do.
-pub fn alarm_advice(cause: AlarmCause) -> &'static str {
-    match cause {
-        AlarmCause::ManualNoSpace | AlarmCause::ManualCorrupt => {
-            "an operator activated it; writes are refused until `raft-kv alarm disarm`"
-        }
-        AlarmCause::Quota => {
-            "the store has reached that member's quota, so puts are refused. Delete keys and \
-             compact, or raise the quota; the alarm then clears itself"
-        }
-        AlarmCause::Disk => {
-            "that member's disk is full, so puts are refused. Add space, or delete keys and \
-             compact; the alarm then clears itself"
-        }
-        AlarmCause::Disagreement => {
-            "the members' data differs and no majority agrees, so writes are refused. Start all \
-             members; if the alarm stays, compare their data and replace the wrong one"
-        }
-        AlarmCause::Outvoted => {
-            "that member's data differed from the majority's, and it is repairing itself. Test \
-             its machine's memory"
-        }
-    }
-}
-
-impl ApiService {
+impl Shared {
     pub(super) async fn alarm(
         self: Arc<Self>,
         actor: Actor,

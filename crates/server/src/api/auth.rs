@@ -1,11 +1,11 @@
 //! The service `etcdserverpb.Auth`: logins, users and roles.
 
 use super::access::authorize;
-use super::service::ApiService;
-use crate::auth::simple_token::SimpleToken;
-use crate::call::{Call, Caller, Client, Method, status};
-use crate::limits::MEMBER_CHANGE_PAUSE;
-use crate::threads::pending_requests::submit_and_wait;
+use crate::base::limits::MEMBER_CHANGE_PAUSE;
+use crate::node::shared::Shared;
+use crate::node::threads::pending_requests::submit_and_wait;
+use crate::rpc::auth::simple_token::SimpleToken;
+use crate::rpc::call::{Call, Caller, Client, Method, status};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
@@ -23,8 +23,8 @@ use wire::log::auth_change::Action as Change;
 type Changed = pb::AuthEnableResponse;
 
 /// Finds a method of `etcdserverpb.Auth`.
-pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
-    let handler: fn(&Arc<ApiService>, &Caller, Bytes, Call) = match name {
+pub(super) fn method(name: &str) -> Option<Method<Shared>> {
+    let handler: fn(&Arc<Shared>, &Caller, Bytes, Call) = match name {
         "Authenticate" => |it, by, message, call| serve(it, by, message, call, Served::login),
         "AuthStatus" => |it, by, message, call| serve(it, by, message, call, Served::status),
         "AuthEnable" => |it, by, message, call| serve(it, by, message, call, Served::enable),
@@ -56,7 +56,7 @@ pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
 }
 
 fn serve<Q, A, F>(
-    service: &Arc<ApiService>,
+    service: &Arc<Shared>,
     caller: &Caller,
     message: Bytes,
     call: Call,
@@ -73,7 +73,7 @@ fn serve<Q, A, F>(
 
 /// One call of the service.
 struct Served {
-    service: Arc<ApiService>,
+    service: Arc<Shared>,
     client: Arc<Client>,
     actor: Actor,
 }

@@ -1,8 +1,8 @@
 //! The services of `raftkv.backup.v1`: the state of continuous backup, and revisions by time.
 
 use super::access::authorize;
-use super::service::ApiService;
-use crate::call::{Method, decode};
+use crate::node::shared::Shared;
+use crate::rpc::call::{Method, decode};
 use archive::{Bound, Health, Task, UploadStatus, format_time};
 use proto::backup as pb;
 use replica::{Action, Actor, FeatureLevel, TimeSample};
@@ -15,7 +15,7 @@ use tonic::Status;
 const CANDIDATES_MAX: usize = 32;
 
 /// Finds a method of `raftkv.backup.v1.Backup`.
-pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
+pub(super) fn method(name: &str) -> Option<Method<Shared>> {
     Some(match name {
         "Status" => Method::Unary(|service, _, message, call| {
             call.answer(
@@ -31,7 +31,7 @@ pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
 }
 
 /// Finds a method of `raftkv.backup.v1.Archive`.
-pub(super) fn archive_method(name: &str) -> Option<Method<ApiService>> {
+pub(super) fn archive_method(name: &str) -> Option<Method<Shared>> {
     Some(match name {
         "Coverage" => Method::Unary(|service, caller, message, call| {
             call.answer(
@@ -45,7 +45,7 @@ pub(super) fn archive_method(name: &str) -> Option<Method<ApiService>> {
     })
 }
 
-impl ApiService {
+impl Shared {
     /// Returns the state of continuous backup at this member, and the states that can be restored.
     pub fn coverage(&self) -> pb::CoverageResponse {
         let (upload, mut response) = (self.upload_status(), pb::CoverageResponse::default());

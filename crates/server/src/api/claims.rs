@@ -5,12 +5,12 @@
 
 use super::access::authorize;
 use super::reads::{self, Read};
-use super::service::ApiService;
 use super::writes::unexpected;
-use crate::call::status;
-use crate::limits::WATCH_WORK_MAX;
-use crate::threads::readers::Length;
-use crate::threads::watching::WatchStream;
+use crate::base::limits::WATCH_WORK_MAX;
+use crate::base::readers::Length;
+use crate::node::shared::Shared;
+use crate::node::threads::watching::WatchStream;
+use crate::rpc::call::status;
 use bytes::Bytes;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
@@ -31,7 +31,7 @@ const LEASE_TTL: i64 = 60;
 
 /// A claim. Dropped, it is given up, unless its client may have got it.
 pub(super) struct Claim {
-    service: Arc<ApiService>,
+    service: Arc<Shared>,
     actor: Actor,
     /// The beginning of all claims to the name.
     prefix: Bytes,
@@ -55,7 +55,7 @@ enum OnDrop {
     DeleteIfWaiting,
 }
 
-impl ApiService {
+impl Shared {
     /// Claims a name for the owner of a lease, who may have done so before.
     pub(super) async fn claim(
         self: &Arc<Self>,
@@ -148,7 +148,7 @@ impl ApiService {
         Ok(done.succeeded.then_some(revision))
     }
 
-    /// Waits for the next response on a stream that [`ApiService::watch_claims`] has opened.
+    /// Waits for the next response on a stream that [`Shared::watch_claims`] has opened.
     pub(super) async fn next_changes(&self, stream: &WatchStream) -> pb::WatchResponse {
         loop {
             poll_fn(|context| stream.poll_ready(context)).await;
@@ -158,7 +158,7 @@ impl ApiService {
                 Next::Response(response) => response.decode(),
                 // Any keys may be below a name, a million too.
                 Next::Long(response) => {
-                    self.shared.readers.run(Length::Long, |_| response.decode()).await
+                    self.resources.readers.run(Length::Long, |_| response.decode()).await
                 }
                 Next::Working => {
                     tokio::task::yield_now().await;
@@ -186,7 +186,7 @@ impl ApiService {
                 let (length, _) = reads::estimate(view, &Read::Range(range.clone()));
                 let view = view.clone();
                 let work = move |_: &dyn Fn() -> bool| view.range(&range);
-                self.shared.readers.run(length, work).await
+                self.resources.readers.run(length, work).await
             }
         };
         let found = found.map_err(|refusal| status::refused(&refusal))?;

@@ -1,11 +1,11 @@
 //! The service `etcdserverpb.Cluster`: the members of the cluster.
 
-use super::service::ApiService;
-use crate::call::{Method, status};
-use crate::config::urls::Url;
-use crate::limits::{MEMBER_CHANGE_PAUSE, PEER_URLS_BYTES_MAX};
-use crate::os::random::random_u64;
-use crate::threads::pending_requests;
+use crate::base::limits::{MEMBER_CHANGE_PAUSE, PEER_URLS_BYTES_MAX};
+use crate::base::os::random::random_u64;
+use crate::base::urls::Url;
+use crate::node::shared::Shared;
+use crate::node::threads::pending_requests;
+use crate::rpc::call::{Method, status};
 use prost::Message as _;
 use proto::etcdserverpb as pb;
 use replica::{Actor, FeatureLevel, Input, Member, MemberRefusal, Proposal, Reply, RequestKind};
@@ -17,7 +17,7 @@ use wire::log::member_change::Change;
 use wire::log::{AddMember, MemberChange, PromoteMember, RemoveMember, UpdateMember};
 
 /// Finds a method of `etcdserverpb.Cluster`.
-pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
+pub(super) fn method(name: &str) -> Option<Method<Shared>> {
     Some(match name {
         "MemberList" => Method::Unary(|service, _, message, call| {
             call.answer_in_task(message, |request| Arc::clone(service).member_list(request));
@@ -42,7 +42,7 @@ pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
     })
 }
 
-impl ApiService {
+impl Shared {
     async fn member_list(
         self: Arc<Self>,
         request: pb::MemberListRequest,

@@ -3,13 +3,14 @@
 //! A cluster has a feature level that never falls, and cannot serve an older version of etcd's API.
 //! So no target is accepted, and there is never a downgrade to cancel.
 
-use super::service::{API_VERSION, ApiService};
+use crate::base::version::API_VERSION;
+use crate::node::shared::Shared;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::downgrade_request::DowngradeAction;
 use std::sync::Arc;
 use tonic::Status;
 
-impl ApiService {
+impl Shared {
     pub(super) async fn downgrade(
         self: Arc<Self>,
         request: pb::DowngradeRequest,

@@ -1,8 +1,8 @@
 //! The service `v3electionpb.Election`: elections that this member takes part in for its clients.
 
 use super::claims::{as_unknown, authorize_name, delete, end_of, prefix_of};
-use super::service::ApiService;
-use crate::call::{Method, Requests, Responses, decode};
+use crate::node::shared::Shared;
+use crate::rpc::call::{Method, Requests, Responses, decode};
 use bytes::Bytes;
 use futures_util::TryFutureExt;
 use proto::etcdserverpb::request_op::Request;
@@ -16,7 +16,7 @@ use std::sync::Arc;
 use tonic::Status;
 
 /// Finds a method of `v3electionpb.Election`.
-pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
+pub(super) fn method(name: &str) -> Option<Method<Shared>> {
     Some(match name {
         "Campaign" => Method::Unary(|service, caller, message, call| {
             let (service, actor) = (Arc::clone(service), caller.actor.clone());
@@ -52,7 +52,7 @@ pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
     })
 }
 
-impl ApiService {
+impl Shared {
     /// Waits until the client leads. If it gives up before, its claim goes.
     async fn campaign(
         self: Arc<Self>,

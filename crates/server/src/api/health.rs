@@ -1,15 +1,15 @@
 //! gRPC's health service. Only the server as a whole has a state.
 
-use super::service::ApiService;
-use crate::call::{Method, Requests, Responses, decode};
-use crate::limits::HEALTH_POLL_INTERVAL;
+use crate::base::limits::HEALTH_POLL_INTERVAL;
+use crate::node::shared::Shared;
+use crate::rpc::call::{Method, Requests, Responses, decode};
 use proto::health as pb;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tonic::Status;
 
 /// Finds a method of `grpc.health.v1.Health`.
-pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
+pub(super) fn method(name: &str) -> Option<Method<Shared>> {
     Some(match name {
         "Check" => Method::Unary(|service, _, message, call| {
             call.answer_in_task(message, |request| Arc::clone(service).health_check(request));
@@ -21,7 +21,7 @@ pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
     })
 }
 
-impl ApiService {
+impl Shared {
     fn serving(&self) -> pb::HealthCheckResponse {
         use pb::health_check_response::ServingStatus;
         let status = if self.stopping.load(Ordering::Relaxed) {

@@ -1,12 +1,12 @@
 //! The method `LeaseKeepAlive`. Renewals are read and recorded even while their responses must wait,
 //! so that a client whose connection is busy keeps its leases.
 
-use super::service::ApiService;
 use super::writes::unexpected;
-use crate::auth::ClientCredentials;
-use crate::call::{Requests, Responses, decode};
-use crate::limits::LEASE_REQUESTS_MAX;
-use crate::metrics::METRICS;
+use crate::base::limits::LEASE_REQUESTS_MAX;
+use crate::base::metrics::METRICS;
+use crate::node::shared::Shared;
+use crate::rpc::auth::ClientCredentials;
+use crate::rpc::call::{Requests, Responses, decode};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{join_all, try_join};
@@ -28,7 +28,7 @@ struct Renewal {
 /// Renewals that came together, with their place in the connection's queue.
 type Renewals = (Vec<Result<Renewal, Status>>, OwnedSemaphorePermit);
 
-impl ApiService {
+impl Shared {
     /// Answers each request of a stream, in order.
     pub(super) async fn keep_alive(
         self: Arc<Self>,

@@ -1,9 +1,9 @@
 //! The service `raftkv.keys.v1.Keys`. The crate [`browse`] reads each page, on a reader thread.
 
 use super::access::authorize;
-use super::service::ApiService;
-use crate::call::{Call, Caller, Method, Stage, decode, status};
-use crate::threads::readers::Length;
+use crate::base::readers::Length;
+use crate::node::shared::Shared;
+use crate::rpc::call::{Call, Caller, Method, Stage, decode, status};
 use browse::{Error, IsWanted, prefix_end};
 use bytes::Bytes;
 use prost::Message;
@@ -16,7 +16,7 @@ use store::{Revision, Span};
 use tonic::Status;
 
 /// Finds a method of `raftkv.keys.v1.Keys`.
-pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
+pub(super) fn method(name: &str) -> Option<Method<Shared>> {
     Some(Method::Unary(match name {
         "List" => serve::<pb::ListRequest>,
         "Usage" => serve::<pb::UsageRequest>,
@@ -46,12 +46,7 @@ trait PageRequest: Message + Default + 'static {
 /// The state that a page is read from, with its header.
 type Source<'a> = (&'a ReadState, Option<ResponseHeader>, IsWanted<'a>);
 
-fn serve<R: PageRequest>(
-    service: &Arc<ApiService>,
-    caller: &Caller,
-    message: Bytes,
-    mut call: Call,
-) {
+fn serve<R: PageRequest>(service: &Arc<Shared>, caller: &Caller, message: Bytes, mut call: Call) {
     let request: R = match decode(message) {
         Ok(request) => request,
         Err(status) => return call.refuse(&status),

@@ -4,14 +4,16 @@ use super::access::authorize;
 use super::outcome;
 use super::range_pages::RangePages;
 use super::reads::{self, Read};
-use super::service::ApiService;
 use super::writes::{Answer, unexpected};
-use crate::call::{Call, Caller, Method, Requests, Responses, Stage, decode, decode_sound, status};
-use crate::limits::{
+use crate::base::limits::{
     RANGE_PAGE_KEYS, RANGE_STREAM_FIRST_KEYS, RANGE_STREAM_PART_BYTES, TXN_STEPS_DECODED_MAX,
 };
-use crate::metrics::METRICS;
-use crate::threads::pending_requests::{self, DeadlinePassed};
+use crate::base::metrics::METRICS;
+use crate::node::shared::Shared;
+use crate::node::threads::pending_requests::{self, DeadlinePassed};
+use crate::rpc::call::{
+    Call, Caller, Method, Requests, Responses, Stage, decode, decode_sound, status,
+};
 use bytes::Bytes;
 use proto::etcdserverpb as pb;
 use replica::{Action, Actor, Input, Reply, RequestKind};
@@ -21,13 +23,13 @@ use tokio::sync::SemaphorePermit;
 use tonic::Status;
 
 /// Finds a method of `etcdserverpb.KV`.
-pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
+pub(super) fn method(name: &str) -> Option<Method<Shared>> {
     Some(match name {
-        "Put" => Method::Unary(ApiService::put),
-        "Range" => Method::Unary(ApiService::range),
-        "Txn" => Method::Unary(ApiService::txn),
-        "DeleteRange" => Method::Unary(ApiService::delete_range),
-        "Compact" => Method::Unary(ApiService::compact),
+        "Put" => Method::Unary(Shared::put),
+        "Range" => Method::Unary(Shared::range),
+        "Txn" => Method::Unary(Shared::txn),
+        "DeleteRange" => Method::Unary(Shared::delete_range),
+        "Compact" => Method::Unary(Shared::compact),
         "RangeStream" => Method::Streaming(|service, caller, requests, responses| {
             Box::pin(service.range_stream(caller.actor.clone(), requests, responses))
         }),
@@ -35,7 +37,7 @@ pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
     })
 }
 
-impl ApiService {
+impl Shared {
     fn range(self: &Arc<Self>, caller: &Caller, message: Bytes, call: Call) {
         match checked_range(message) {
             Ok((range, consistency)) => {
@@ -184,7 +186,7 @@ impl ApiService {
         let (length, _) = reads::estimate(&published.view, &Read::Range(range.clone()));
         let pages =
             move |_: &dyn Fn() -> bool| RangePages::new(header, published.view.clone(), range);
-        Ok((self.shared.readers.run(length, pages).await?, swept, permit))
+        Ok((self.resources.readers.run(length, pages).await?, swept, permit))
     }
 
     /// Reads at once, or after the published state holds every write that was acknowledged before

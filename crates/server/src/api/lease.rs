@@ -1,13 +1,13 @@
 //! The service `etcdserverpb.Lease`: keys that are deleted when nobody renews their lease any more.
 
 use super::access::authorize;
-use super::service::ApiService;
 use super::writes::unexpected;
-use crate::auth::ClientCredentials;
-use crate::call::{Call, Caller, LongMessage, Method, decode, decode_sound, status};
-use crate::limits::{MEDIUM_READ_KEYS_MAX, SHORT_READ_KEYS_MAX};
-use crate::threads::pending_requests::submit_and_wait;
-use crate::threads::readers::Length;
+use crate::base::limits::{MEDIUM_READ_KEYS_MAX, SHORT_READ_KEYS_MAX};
+use crate::base::readers::Length;
+use crate::node::shared::Shared;
+use crate::node::threads::pending_requests::submit_and_wait;
+use crate::rpc::auth::ClientCredentials;
+use crate::rpc::call::{Call, Caller, LongMessage, Method, decode, decode_sound, status};
 use bytes::Bytes;
 use prost::Message;
 use proto::etcdserverpb as pb;
@@ -22,10 +22,10 @@ const LISTED_BYTES: usize = 12;
 const LIST_PART: usize = 4096;
 
 /// Finds a method of `etcdserverpb.Lease`.
-pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
+pub(super) fn method(name: &str) -> Option<Method<Shared>> {
     Some(match name {
-        "LeaseGrant" => Method::Unary(ApiService::lease_grant),
-        "LeaseRevoke" => Method::Unary(ApiService::lease_revoke),
+        "LeaseGrant" => Method::Unary(Shared::lease_grant),
+        "LeaseRevoke" => Method::Unary(Shared::lease_revoke),
         "LeaseKeepAlive" => Method::Streaming(|service, caller, requests, responses| {
             let credentials = ClientCredentials::of(caller);
             let keep_alive =
@@ -36,12 +36,12 @@ pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
             let (service, actor) = (Arc::clone(service), caller.actor.clone());
             call.answer_in_task(message, |request| service.time_to_live(actor, request));
         }),
-        "LeaseLeases" => Method::Unary(ApiService::leases),
+        "LeaseLeases" => Method::Unary(Shared::leases),
         _ => return None,
     })
 }
 
-impl ApiService {
+impl Shared {
     fn lease_grant(self: &Arc<Self>, caller: &Caller, message: Bytes, call: Call) {
         let proposal = decode(message).and_then(|request: pb::LeaseGrantRequest| {
             self.check_leases()?;
@@ -129,7 +129,7 @@ impl ApiService {
             count => {
                 let length =
                     if count <= MEDIUM_READ_KEYS_MAX { Length::Medium } else { Length::Long };
-                self.shared.readers.run(length, list).await?
+                self.resources.readers.run(length, list).await?
             }
         };
         let (ttl, granted_ttl) = (remaining / 1000, found.ttl);

@@ -1,9 +1,9 @@
 //! The service `v3lockpb.Lock`: locks that this member acquires for its clients.
 
 use super::claims::as_unknown;
-use super::service::ApiService;
 use super::writes::unexpected;
-use crate::call::Method;
+use crate::node::shared::Shared;
+use crate::rpc::call::Method;
 use bytes::Bytes;
 use proto::etcdserverpb::DeleteRangeRequest;
 use proto::v3lockpb as pb;
@@ -13,7 +13,7 @@ use store::Outcome;
 use tonic::Status;
 
 /// Finds a method of `v3lockpb.Lock`.
-pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
+pub(super) fn method(name: &str) -> Option<Method<Shared>> {
     Some(match name {
         "Lock" => Method::Unary(|service, caller, message, call| {
             let (service, actor) = (Arc::clone(service), caller.actor.clone());
@@ -32,7 +32,7 @@ pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
     })
 }
 
-impl ApiService {
+impl Shared {
     /// Waits until the client has the lock. If it gives up before, its claim goes.
     async fn lock(
         self: Arc<Self>,

@@ -1,11 +1,12 @@
 //! The service `etcdserverpb.Maintenance`: state and leadership of this member.
 
-use super::alarms::alarm_type;
 use super::reads::check_wanted;
-use super::service::{API_VERSION, ApiService, CLUSTER_VERSION};
-use crate::call::{Method, status};
-use crate::threads::pending_requests;
-use crate::threads::readers::Length;
+use crate::base::readers::Length;
+use crate::base::version::{API_VERSION, CLUSTER_VERSION};
+use crate::node::shared::Shared;
+use crate::node::space::alarm_type;
+use crate::node::threads::pending_requests;
+use crate::rpc::call::{Method, status};
 use proto::etcdserverpb as pb;
 use raft::NodeId;
 use replica::{Input, KvHash, Reply};
@@ -14,7 +15,7 @@ use store::View;
 use tonic::Status;
 
 /// Finds a method of `etcdserverpb.Maintenance`.
-pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
+pub(super) fn method(name: &str) -> Option<Method<Shared>> {
     Some(match name {
         "Status" => Method::Unary(|service, _, message, call| {
             call.answer_in_task(message, |request| Arc::clone(service).status(request));
@@ -45,7 +46,7 @@ pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
     })
 }
 
-impl ApiService {
+impl Shared {
     async fn status(self: Arc<Self>, _: pb::StatusRequest) -> Result<pb::StatusResponse, Status> {
         let published = self.published.load_full();
         let status = published.status;
@@ -110,7 +111,7 @@ impl ApiService {
             });
         }
         let hash = move |is_wanted: &dyn Fn() -> bool| hash_of(header, &view, revision, is_wanted);
-        self.shared.readers.run(Length::Long, hash).await
+        self.resources.readers.run(Length::Long, hash).await
     }
 
     /// Answers with the hash of all that `HashKV` covers: there is no database file to hash.

@@ -1,9 +1,9 @@
 //! The state of each member, and how far it is behind. Each is asked itself, twice: so no leader is needed, and a cluster
 //! that nobody looks at spends nothing on it.
 
-use super::service::ApiService;
-use crate::limits::LAG_SAMPLE_TIME;
-use crate::peers::calls::progress_of;
+use crate::base::limits::LAG_SAMPLE_TIME;
+use crate::node::peers::calls::progress_of;
+use crate::node::shared::Shared;
 use futures_util::future::join_all;
 use proto::members::{
     Lag, MemberState, MemberStatus, ProgressRequest, ProgressResponse, StatusRequest,
@@ -25,7 +25,7 @@ struct Sample {
     missing_bytes: u64,
 }
 
-impl ApiService {
+impl Shared {
     pub(super) async fn progress(
         self: Arc<Self>,
         _: ProgressRequest,

@@ -2,11 +2,11 @@
 
 use super::access::authorize;
 use super::cluster::{checked_urls, new_id};
-use super::service::ApiService;
-use crate::call::Method;
-use crate::config::cluster::label;
-use crate::config::identity::Id;
-use crate::limits::PEER_URLS_BYTES_MAX;
+use crate::base::cluster::label;
+use crate::base::identity::Id;
+use crate::base::limits::PEER_URLS_BYTES_MAX;
+use crate::node::shared::Shared;
+use crate::rpc::call::Method;
 use proto::members::{JoinRequest, JoinResponse};
 use raft::NodeId;
 use replica::{Action, Actor, Member, Members, ReadState};
@@ -16,7 +16,7 @@ use wire::log::member_change::Change;
 use wire::log::{AddMember, MemberChange};
 
 /// Finds a method of `raftkv.members.v1.Members`.
-pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
+pub(super) fn method(name: &str) -> Option<Method<Shared>> {
     Some(match name {
         "Join" => Method::Unary(|service, caller, message, call| {
             let (service, actor) = (Arc::clone(service), caller.actor.clone());
@@ -40,7 +40,7 @@ enum Place {
     New(AddMember),
 }
 
-impl ApiService {
+impl Shared {
     async fn join(
         self: Arc<Self>,
         actor: Actor,

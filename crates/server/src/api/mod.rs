@@ -1,6 +1,6 @@
 //! The API for clients: etcd's v3 API. Each service has a file, with a table of its methods.
 //!
-//! Handlers use only [`crate::call`], so they work over any transport.
+//! Handlers use only [`crate::rpc::call`], so they work over any transport.
 
 mod access;
 mod alarms;
@@ -8,14 +8,15 @@ mod auth;
 mod backup;
 mod claims;
 mod cluster;
+pub mod dispatch;
 mod downgrade;
 mod election;
 mod health;
+pub mod http;
 mod keep_alive;
 mod keys;
 mod kv;
 mod lease;
-mod lease_ids;
 mod lock;
 mod maintenance;
 mod member_status;
@@ -29,7 +30,6 @@ mod range_pages;
 mod reads;
 mod router;
 mod rules;
-mod service;
 mod snapshot;
 #[cfg(test)]
 mod tests;
@@ -37,7 +37,4 @@ mod watch;
 mod watch_access;
 mod writes;
 
-pub use alarms::{alarm_advice, alarm_type};
-pub use lease_ids::LeaseIds;
 pub use router::{register_rpcs, route, route_on_peer_port};
-pub use service::{API_VERSION, ApiService, CLUSTER_VERSION};

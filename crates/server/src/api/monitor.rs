@@ -1,10 +1,10 @@
 //! The service `raftkv.monitor.v1.Monitor`: observing this member.
 
-use super::service::ApiService;
-use crate::call::{Caller, LoadWindow, Method, decode, recent_slow_requests};
-use crate::limits::{TOP_DEPTH, TOP_ROWS, TOP_TIME, TOP_TIME_MAX};
-use crate::logging;
-use crate::threads::readers::Length;
+use crate::base::limits::{TOP_DEPTH, TOP_ROWS, TOP_TIME, TOP_TIME_MAX};
+use crate::base::logging;
+use crate::base::readers::Length;
+use crate::node::shared::Shared;
+use crate::rpc::call::{Caller, LoadWindow, Method, decode, recent_slow_requests};
 use proto::monitor as pb;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use tonic::Status;
 use tracing::{Level, warn};
 
 /// Finds a method of `raftkv.monitor.v1.Monitor`.
-pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
+pub(super) fn method(name: &str) -> Option<Method<Shared>> {
     Some(match name {
         "LogLevel" => Method::Unary(|_, caller, message, call| {
             call.answer(decode(message).and_then(|request| log_level(caller, &request)));
@@ -55,7 +55,7 @@ fn log_level(
     Ok(pb::LogLevelResponse { level: name(logging::level()) })
 }
 
-impl ApiService {
+impl Shared {
     async fn top(self: Arc<Self>, request: pb::TopRequest) -> Result<pb::TopResponse, Status> {
         let or = |given: u32, default: usize| if given == 0 { default } else { given as usize };
         let time = match Duration::from_millis(request.milliseconds.into()) {
@@ -69,6 +69,6 @@ impl ApiService {
         let (table, time) = window.close();
         let table = self.watching.count_watchers(table).await;
         let rank = move |_: &dyn Fn() -> bool| table.ranked(or(request.limit, TOP_ROWS), time);
-        Ok(self.shared.readers.run(Length::Medium, rank).await)
+        Ok(self.resources.readers.run(Length::Medium, rank).await)
     }
 }

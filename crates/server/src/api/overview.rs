@@ -1,15 +1,15 @@
 //! The overview of a member: the state that the console shows, in one response.
 
-use super::alarms::{alarm_advice, alarm_type};
-use super::service::ApiService;
-use crate::metrics::{self, METRICS};
-use crate::os::process_stats::resident_bytes;
-use crate::peers::releases;
+use crate::base::metrics::{self, METRICS};
+use crate::base::os::process_stats::resident_bytes;
+use crate::node::peers::releases;
+use crate::node::shared::Shared;
+use crate::node::space::{alarm_advice, alarm_type};
 use proto::monitor as pb;
 use replica::{Actor, Alarm, Member, ReadState};
 use std::time::UNIX_EPOCH;
 
-impl ApiService {
+impl Shared {
     /// Reads a file of the system, so it must not run on a network thread.
     pub(super) fn overview(&self, actor: &Actor) -> pb::OverviewResponse {
         let (state, clients, disk) = (self.published.load(), &METRICS.clients, &METRICS.disk);

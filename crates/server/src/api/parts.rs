@@ -2,8 +2,8 @@
 
 use super::range_pages::RangePages;
 use super::reads::check_wanted;
-use crate::call::status;
-use crate::limits::{HELD_KEYS_MIN, PIECEWISE_ANSWER_BYTES_MAX, RANGE_PAGE_KEYS};
+use crate::base::limits::{HELD_KEYS_MIN, PIECEWISE_ANSWER_BYTES_MAX, RANGE_PAGE_KEYS};
+use crate::rpc::call::status;
 use prost::Message;
 use prost::encoding::{encoded_len_varint, key_len};
 use proto::etcdserverpb as pb;

@@ -7,10 +7,10 @@ use super::access::authorize;
 use super::parts::{self, Part};
 use super::range_pages::RangePages;
 use super::reads::Read;
-use super::service::ApiService;
-use crate::call::{Call, Responses, status};
-use crate::limits::{ANSWER_PIECE_BYTES, RANGE_PAGE_KEYS};
-use crate::threads::readers::Length;
+use crate::base::limits::{ANSWER_PIECE_BYTES, RANGE_PAGE_KEYS};
+use crate::base::readers::Length;
+use crate::node::shared::Shared;
+use crate::rpc::call::{Call, Responses, status};
 use proto::etcdserverpb as pb;
 use replica::Actor;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use tokio::sync::SemaphorePermit;
 use tonic::Status;
 use watchers::{Piece, Pieces};
 
-impl ApiService {
+impl Shared {
     /// Answers a read of the published state.
     pub(super) fn read_piecewise(
         self: &Arc<Self>,
@@ -33,7 +33,7 @@ impl ApiService {
             Read::Txn(txn) => txn_holds_keys(txn),
         };
         // The view is taken only when a thread is free, so that a queued read retains no memory.
-        let outcome = move |service: &ApiService| {
+        let outcome = move |service: &Shared| {
             let published = service.published.load_full();
             authorize(&published, &actor, read.action())?;
             let view = &published.view;
@@ -58,14 +58,14 @@ impl ApiService {
     ) {
         let is_held = has_unread(&outcome, &RangePages::is_held_whole);
         let length = if has_unread(&outcome, &|_| true) { Length::Long } else { Length::Medium };
-        let outcome = move |service: &ApiService| Ok((service.header(revision), outcome));
+        let outcome = move |service: &Shared| Ok((service.header(revision), outcome));
         call.answer_piecewise(|it| Arc::clone(self).send_outcome(outcome, (length, is_held), it));
     }
 
     /// Sends an outcome as one message. `is_held` tells whether it needs a large range in memory.
     async fn send_outcome(
         self: Arc<Self>,
-        outcome: impl FnOnce(&ApiService) -> Result<(pb::ResponseHeader, LazyOutcome), Status>
+        outcome: impl FnOnce(&Shared) -> Result<(pb::ResponseHeader, LazyOutcome), Status>
         + Send
         + 'static,
         (length, is_held): (Length, bool),
@@ -78,13 +78,13 @@ impl ApiService {
             let (header, outcome) = outcome(&service)?;
             Ok::<_, Status>((swept, parts::measure(header, outcome, is_wanted)?))
         };
-        let (swept, (len, parts)) = self.shared.readers.run(length, measure).await?;
+        let (swept, (len, parts)) = self.resources.readers.run(length, measure).await?;
         self.while_affordable(swept, send(parts, len, &mut responses)).await
     }
 
     /// Waits until the member has memory for a range that is held as a whole, if there is one.
     pub(super) async fn permit_if(&self, is_held: bool) -> Option<SemaphorePermit<'_>> {
-        if is_held { self.shared.unpaged_streams.acquire().await.ok() } else { None }
+        if is_held { self.resources.unpaged_streams.acquire().await.ok() } else { None }
     }
 
     /// Runs a call that holds a view with so many [swept bytes](store::View::swept_bytes), until

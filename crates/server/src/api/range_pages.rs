@@ -1,7 +1,7 @@
 //! Ranges that are read page by page from one view, so that only a part of them is in memory.
 
-use crate::call::status;
-use crate::limits::RANGE_PAGE_KEYS;
+use crate::base::limits::RANGE_PAGE_KEYS;
+use crate::rpc::call::status;
 use bytes::{BufMut, Bytes, BytesMut};
 use proto::etcdserverpb as pb;
 use store::{KeyValue, Range, RangeResult, SortOrder, SortTarget, View};

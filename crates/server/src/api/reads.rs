@@ -4,15 +4,15 @@
 use super::access::authorize;
 use super::outcome;
 use super::range_pages::{RangePages, is_plain};
-use super::service::ApiService;
-use crate::call::{Call, Encoded, LongMessage, status};
-use crate::connections::budget::Charge;
-use crate::limits::{
+use crate::base::limits::{
     INLINE_ANSWER_BYTES_MAX, MEDIUM_ANSWER_BYTES_MAX, MEDIUM_READ_KEYS_MAX, NESTED_READ_KEYS_MAX,
     NESTED_READ_OPS_MAX, RANGE_PAGE_KEYS, SHORT_READ_KEYS_MAX,
 };
-use crate::metrics::METRICS;
-use crate::threads::readers::Length;
+use crate::base::metrics::METRICS;
+use crate::base::readers::Length;
+use crate::net::connections::budget::Charge;
+use crate::node::shared::Shared;
+use crate::rpc::call::{Call, Encoded, LongMessage, status};
 use proto::etcdserverpb::RangeResponse;
 use replica::{Action, Actor};
 use std::sync::Arc;
@@ -57,7 +57,7 @@ pub(super) fn first_key(txn: &Txn) -> &[u8] {
     }
 }
 
-impl ApiService {
+impl Shared {
     /// Reads the published state once the client has room for the answer.
     pub(super) fn read(self: &Arc<Self>, call: Call, actor: Actor, read: Read) {
         METRICS.clients.reads.inc();
@@ -107,7 +107,7 @@ impl ApiService {
             authorize(&published, &reader, Action::Read(Span::new(&range.key, &range.range_end)))?;
             let pages =
                 RangePages::new(service.header_of(&published), published.view.clone(), range)?;
-            let fits = |len| len <= MEDIUM_ANSWER_BYTES_MAX && service.shared.has_room_for(0);
+            let fits = |len| len <= MEDIUM_ANSWER_BYTES_MAX && service.resources.has_room_for(0);
             encode_whole(pages, charge, &fits, is_wanted)
         };
         let service = Arc::clone(self);
@@ -251,7 +251,8 @@ pub(super) fn check_wanted(is_wanted: &dyn Fn() -> bool) -> Result<(), Status> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::connections::budget::{ConnectionBudget, SharedResources};
+    use crate::net::connections::budget::ConnectionBudget;
+    use crate::net::connections::budget::SharedResources;
     use bytes::Bytes;
     use prost::Message;
     use proto::etcdserverpb as pb;
@@ -268,7 +269,7 @@ mod tests {
 
     fn charge() -> Charge {
         ConnectionBudget::new(
-            SharedResources::start(&crate::config::memory::MemoryBudgets::largest()).unwrap(),
+            SharedResources::start(&crate::settings::memory::MemoryBudgets::largest()).unwrap(),
         )
         .charge(0)
     }

@@ -1,13 +1,13 @@
 //! Finds the handler of each call.
 
 use super::rules::{RULES, Rule};
-use super::service::ApiService;
 use super::{
     auth, backup, cluster, election, health, keys, kv, lease, lock, maintenance, members, monitor,
     watch,
 };
-use crate::call::{Caller, Method, status};
-use crate::metrics::{RpcMetrics, RpcType};
+use crate::base::metrics::{RpcMetrics, RpcType};
+use crate::node::shared::Shared;
+use crate::rpc::call::{Caller, Method, status};
 use replica::{Actor, LeaderContact};
 use std::sync::LazyLock;
 use tonic::Status;
@@ -50,11 +50,7 @@ pub fn register_rpcs() {
 ///
 /// # Errors
 /// When there is no such method, or the member cannot serve the caller now.
-pub fn route(
-    service: &ApiService,
-    caller: &mut Caller,
-    path: &str,
-) -> Result<Method<ApiService>, Status> {
+pub fn route(service: &Shared, caller: &mut Caller, path: &str) -> Result<Method<Shared>, Status> {
     let rpc = RPCS.iter().find(|rpc| rpc.path == path);
     caller.rpc = rpc.map(|rpc| &rpc.metrics);
     let guarded = |caller: &mut Caller| {
@@ -75,10 +71,10 @@ pub fn route(
 /// # Errors
 /// For any other method.
 pub fn route_on_peer_port(
-    service: &ApiService,
+    service: &Shared,
     caller: &mut Caller,
     path: &str,
-) -> Result<Method<ApiService>, Status> {
+) -> Result<Method<Shared>, Status> {
     let auth = &service.published.load().cluster.auth;
     caller.actor = match caller.client.common_name {
         Some(_) => Actor::Member,
@@ -93,7 +89,7 @@ pub fn route_on_peer_port(
 }
 
 /// Finds a method of `package.Service`. Each service knows its own.
-pub(super) fn method(service: &str, name: &str) -> Option<Method<ApiService>> {
+pub(super) fn method(service: &str, name: &str) -> Option<Method<Shared>> {
     match service {
         "etcdserverpb.KV" => kv::method(name),
         "etcdserverpb.Watch" => watch::method(name),
@@ -114,7 +110,7 @@ pub(super) fn method(service: &str, name: &str) -> Option<Method<ApiService>> {
 }
 
 /// Refuses calls that etcd refuses whatever their method is.
-fn admit(service: &ApiService, caller: &Caller) -> Result<(), Status> {
+fn admit(service: &Shared, caller: &Caller) -> Result<(), Status> {
     if let Some(version) = caller.metadata.get("client-api-version")
         && std::str::from_utf8(version.as_bytes()).is_err()
     {
@@ -128,11 +124,7 @@ fn admit(service: &ApiService, caller: &Caller) -> Result<(), Status> {
 
 /// Refuses the call of a client that asks to fail without a leader. During an election the call waits,
 /// because clientv3 closes a watch for good after this error.
-fn require_leader(
-    service: &ApiService,
-    caller: &Caller,
-    method: Method<ApiService>,
-) -> Method<ApiService> {
+fn require_leader(service: &Shared, caller: &Caller, method: Method<Shared>) -> Method<Shared> {
     if !caller.requires_leader() || *service.leader_contact.borrow() == LeaderContact::Present {
         return method;
     }

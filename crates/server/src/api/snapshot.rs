@@ -4,9 +4,10 @@
 //! a call holds two chunks and never blocks a thread on its client.
 
 use super::access::authorize;
-use super::service::{ApiService, CLUSTER_VERSION};
-use crate::call::{Requests, Responses, decode};
-use crate::threads::readers::Length;
+use crate::base::readers::Length;
+use crate::base::version::CLUSTER_VERSION;
+use crate::node::shared::Shared;
+use crate::rpc::call::{Requests, Responses, decode};
 use bytes::Bytes;
 use proto::etcdserverpb as pb;
 use replica::{Action, Actor};
@@ -21,7 +22,7 @@ const BLOB_BYTES: usize = 32 << 10;
 /// The bytes that a reader thread encodes in one step.
 const CHUNK_BYTES: usize = 16 * BLOB_BYTES;
 
-impl ApiService {
+impl Shared {
     /// Sends a snapshot. The call is aborted if the member stops.
     pub(super) async fn snapshot(
         self: Arc<Self>,
@@ -39,7 +40,7 @@ impl ApiService {
         actor: Actor,
         responses: &mut Responses,
     ) -> Result<(), Status> {
-        let _permit = self.shared.snapshots.acquire().await;
+        let _permit = self.resources.snapshots.acquire().await;
         // A snapshot is most needed after the loss of a quorum, so this is not an error.
         if self.read_barrier().await.is_err() {
             warn!("no quorum confirmed this member's state; the snapshot may lack recent writes");
@@ -53,7 +54,7 @@ impl ApiService {
             let encoder = Box::new(Encoder::new(view, &published.cluster.auth));
             Ok::<_, Status>((encoder, view.revision().0, view.swept_bytes()))
         };
-        let (encoder, revision, swept) = self.shared.readers.run(Length::Long, measure).await?;
+        let (encoder, revision, swept) = self.resources.readers.run(Length::Long, measure).await?;
         let bytes = encoder.database_bytes();
         self.while_affordable(swept, self.send_chunks(encoder, responses)).await?;
         info!(revision, bytes, took = ?start.elapsed(), "snapshot sent");
@@ -67,7 +68,7 @@ impl ApiService {
     ) -> Result<(), Status> {
         let encode = |mut encoder: Box<Encoder>| {
             let step = move |_: &dyn Fn() -> bool| (encoder.next_chunk(CHUNK_BYTES), encoder);
-            self.shared.readers.run(Length::Medium, step)
+            self.resources.readers.run(Length::Medium, step)
         };
         let mut remaining = encoder.database_bytes();
         let mut next = encode(encoder);
@@ -75,7 +76,7 @@ impl ApiService {
             let (chunk, encoder) = next.await;
             if chunk.is_empty() {
                 // Dropping the encoder may free compacted history, which takes time.
-                let hash = self.shared.readers.run(Length::Medium, |_| encoder.finish()).await;
+                let hash = self.resources.readers.run(Length::Medium, |_| encoder.finish()).await;
                 return responses.send(&message(hash.into(), 0)).await;
             }
             next = encode(encoder);

@@ -1,12 +1,12 @@
 //! The handlers of a running member, called through the in-memory transport.
 
-use super::{ApiService, route};
-use crate::call::Caller;
-use crate::call::memory::MemoryClient;
-use crate::config::Config;
-use crate::config::flags::{self, Invocation};
-use crate::connections::budget::ConnectionBudget;
-use crate::threads::watching::{self, WatchingThreads};
+use super::{Shared, route};
+use crate::net::connections::budget::ConnectionBudget;
+use crate::node::threads::watching::{self, WatchingThreads};
+use crate::rpc::call::Caller;
+use crate::rpc::call::memory::MemoryClient;
+use crate::settings::Config;
+use crate::settings::flags::{self, Invocation};
 use bytes::Bytes;
 use prost::Message;
 use proto::etcdserverpb as pb;
@@ -16,12 +16,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Code, Status};
 
-struct Member(Arc<ApiService>);
+struct Member(Arc<Shared>);
 
 impl Member {
     fn open_as(&self, mut caller: Caller, method: &str) -> MemoryClient {
         let method = route(&self.0, &mut caller, &format!("/etcdserverpb.{method}")).unwrap();
-        let budget = ConnectionBudget::new(Arc::clone(&self.0.shared));
+        let budget = ConnectionBudget::new(Arc::clone(&self.0.resources));
         MemoryClient::start(method, &self.0, caller, &budget)
     }
 

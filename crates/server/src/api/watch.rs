@@ -4,12 +4,12 @@
 //! connection.
 
 use super::piecewise::send_piece;
-use super::service::ApiService;
 use super::watch_access::{WatchAccess, refusal};
-use crate::auth::ClientCredentials;
-use crate::call::{MessageBatch, Method, Requests, Responses, decode};
-use crate::limits::{WATCH_BURST, WATCH_REQUESTS_MAX, WATCH_WORK_MAX};
-use crate::threads::watching::WatchStream;
+use crate::base::limits::{WATCH_BURST, WATCH_REQUESTS_MAX, WATCH_WORK_MAX};
+use crate::node::shared::Shared;
+use crate::node::threads::watching::WatchStream;
+use crate::rpc::auth::ClientCredentials;
+use crate::rpc::call::{MessageBatch, Method, Requests, Responses, decode};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use proto::etcdserverpb as pb;
@@ -23,7 +23,7 @@ use tonic::Status;
 use watchers::{LongResponse, Next, Now, Step};
 
 /// Finds a method of `etcdserverpb.Watch`.
-pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
+pub(super) fn method(name: &str) -> Option<Method<Shared>> {
     Some(match name {
         "Watch" => Method::Streaming(|service, caller, requests, responses| {
             let access = WatchAccess::new(ClientCredentials::of(caller));
@@ -36,7 +36,7 @@ pub(super) fn method(name: &str) -> Option<Method<ApiService>> {
 
 /// A stream of watchers, and its connection.
 struct WatchCall {
-    service: Arc<ApiService>,
+    service: Arc<Shared>,
     access: WatchAccess,
     stream: WatchStream,
     requests: Requests,
@@ -49,7 +49,7 @@ struct WatchCall {
     notify_at: Option<Pin<Box<Sleep>>>,
 }
 
-impl ApiService {
+impl Shared {
     /// Serves a stream until its client ends it.
     async fn watch(
         self: Arc<Self>,

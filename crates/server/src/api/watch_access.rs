@@ -1,9 +1,9 @@
 //! The authorization of a watch stream: of each new watcher, and of all after users or roles change.
 
 use super::access::authorize;
-use super::service::ApiService;
-use crate::auth::ClientCredentials;
-use crate::threads::watching::WatchStream;
+use crate::node::shared::Shared;
+use crate::node::threads::watching::WatchStream;
+use crate::rpc::auth::ClientCredentials;
 use proto::etcdserverpb as pb;
 use replica::{Action, Actor, ReadState};
 use store::Span;
@@ -26,7 +26,7 @@ impl WatchAccess {
     /// Decides whether the client may create a watcher.
     pub(super) fn allow(
         &mut self,
-        service: &ApiService,
+        service: &Shared,
         state: &ReadState,
         create: &pb::WatchCreateRequest,
     ) -> Result<(), Status> {
@@ -42,7 +42,7 @@ impl WatchAccess {
     /// still allowed then resume, and the others are refused in the usual way.
     pub(super) fn check_again(
         &mut self,
-        service: &ApiService,
+        service: &Shared,
         state: &ReadState,
         stream: &WatchStream,
     ) -> Result<(), Status> {

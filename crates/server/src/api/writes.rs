@@ -1,10 +1,10 @@
 //! Writes: each is replicated and applied before its call is answered.
 
-use super::service::ApiService;
-use crate::call::{Call, status, within};
-use crate::limits::{COSTLY_WRITE_KEYS_MAX, COSTLY_WRITE_KEYS_MIN, REQUEST_ENVELOPE_BYTES};
-use crate::metrics::METRICS;
-use crate::threads::pending_requests::{self, DeadlinePassed};
+use crate::base::limits::{COSTLY_WRITE_KEYS_MAX, COSTLY_WRITE_KEYS_MIN, REQUEST_ENVELOPE_BYTES};
+use crate::base::metrics::METRICS;
+use crate::node::shared::Shared;
+use crate::node::threads::pending_requests::{self, DeadlinePassed};
+use crate::rpc::call::{Call, status, within};
 use prost::Message;
 use replica::{Actor, FeatureLevel, Input, Proposal, Reply, RequestKind};
 use std::sync::Arc;
@@ -13,9 +13,9 @@ use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tonic::Status;
 
 /// Makes a response of the store's outcome.
-pub(super) type Answer<M> = fn(&ApiService, Outcome, Revision) -> Result<M, Status>;
+pub(super) type Answer<M> = fn(&Shared, Outcome, Revision) -> Result<M, Status>;
 
-impl ApiService {
+impl Shared {
     /// Refuses a command that no state could carry out.
     pub(super) fn check(&self, command: &Command) -> Result<(), Status> {
         let limits = Limits { txn_ops_max: self.config.txn_ops_max };
@@ -76,7 +76,7 @@ impl ApiService {
         }
     }
 
-    /// Does as [`ApiService::propose`] for a write that may visit many keys: a costly one waits until fewer
+    /// Does as [`Shared::propose`] for a write that may visit many keys: a costly one waits until fewer
     /// such writes are in the log.
     pub(super) fn propose_costly<M: Message + 'static>(
         self: &Arc<Self>,
@@ -94,7 +94,7 @@ impl ApiService {
             let Ok(proposal) = proposal else { return };
             let keys = keys.min(u64::from(COSTLY_WRITE_KEYS_MAX)) as u32;
             let turn = tokio::select! {
-                turn = call.acquire(&service.shared.costly_write_keys, keys) => turn,
+                turn = call.acquire(&service.resources.costly_write_keys, keys) => turn,
                 () = service.time_out_without_leader() => Some(Err(status::no_leader())),
             };
             match turn {

@@ -6,7 +6,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
-use server::config::LocalMember;
+use server::settings::LocalMember;
 
 pub use super::ports::free_port;
 use super::{kv, peer, print_note};

@@ -2,8 +2,8 @@
 
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::kv_client::KvClient;
-use server::config::Config;
-use server::config::flags::{self, Invocation};
+use server::settings::Config;
+use server::settings::flags::{self, Invocation};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,0 +1,194 @@
+//! The dispatcher: assigns each client connection to a network thread, detects its protocol, and
+//! passes its requests to gRPC or to plain HTTP.
+
+use crate::api;
+use crate::api::http::{http1, serve_stream};
+use crate::base::limits::{
+    CLIENT_HANDSHAKE_TIMEOUT, CLIENT_HELD_BYTES_MAX, CLIENT_UNSENT_BYTES_MAX, PEER_URLS_BYTES_MAX,
+    REQUEST_SLACK_BYTES,
+};
+use crate::net::connections::accept::{AcceptedSocket, LimitedListener};
+use crate::net::connections::budget::ConnectionBudget;
+use crate::net::connections::security::Incoming;
+use crate::net::connections::socket::Socket;
+use crate::net::tls::Protocols;
+use crate::node::peers::OtherCalls;
+use crate::node::peers::pieces::{FETCH_PIECES, PieceServer};
+use crate::node::shared::Shared;
+use crate::rpc::call::Client;
+use crate::rpc::grpc;
+use crate::rpc::http2::{self, ConnectionLimits};
+use crate::settings::Config;
+use bytes::Bytes;
+use coalescing_socket::Coalescing;
+use h2::RecvStream;
+use h2::server::SendResponse;
+use http::Request;
+use std::sync::Arc;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
+use tokio::sync::watch;
+use tracing::debug;
+
+/// Accepts connections for ever, and hands them to the network threads in turn.
+pub async fn accept(listener: LimitedListener, threads: Vec<UnboundedSender<AcceptedSocket>>) {
+    for thread in threads.iter().cycle() {
+        let (Incoming { socket, security }, _, permit) = listener.next().await;
+        if let Ok(socket) = socket.detach() {
+            let _ = thread.send((socket, security, permit));
+        }
+    }
+}
+
+/// Serves the connections that this thread is handed, until `stop` turns true.
+pub async fn serve(
+    service: Arc<Shared>,
+    accepted: UnboundedReceiver<AcceptedSocket>,
+    stop: watch::Receiver<bool>,
+) {
+    for_each_until_stop(accepted, stop.clone(), |(socket, security, permit)| {
+        if let Ok(socket) = socket.attach() {
+            let (service, stop) = (Arc::clone(&service), stop.clone());
+            tokio::spawn(async move {
+                let protocols = security.protocols;
+                if let Some(socket) = security.open(socket).await {
+                    connection(service, (socket, protocols), stop).await;
+                }
+                drop(permit);
+            });
+        }
+    })
+    .await;
+}
+
+/// Handles each accepted connection, and returns only when `stop` turns true. The listeners close
+/// earlier, and open connections must be served during the leadership transfer in between.
+async fn for_each_until_stop<T>(
+    mut accepted: UnboundedReceiver<T>,
+    mut stop: watch::Receiver<bool>,
+    handle: impl Fn(T),
+) {
+    loop {
+        tokio::select! {
+            Some(socket) = accepted.recv() => handle(socket),
+            _ = stop.wait_for(|stop| *stop) => return,
+        }
+    }
+}
+
+/// Returns the server for the calls on the peer port that open no stream between members.
+pub fn peer_port_calls(service: &Arc<Shared>) -> OtherCalls {
+    let server = grpc::Server {
+        service: Arc::clone(service),
+        route: api::route_on_peer_port,
+        message_bytes_max: 2 * PEER_URLS_BYTES_MAX,
+        budget: ConnectionBudget::new(Arc::clone(&service.resources)),
+    };
+    let config = &service.config;
+    let pieces = PieceServer::new(config.data_dir.clone(), config.cluster.identity());
+    Box::new(move |client, request, respond| {
+        if request.uri().path() != FETCH_PIECES {
+            return server.serve(client, request, respond);
+        }
+        let voter = replica::voter_status(&server.service.published.load());
+        tokio::spawn(Arc::clone(&pieces).answer(voter, request, respond));
+    })
+}
+
+async fn connection(
+    service: Arc<Shared>,
+    (socket, protocols): (Socket, Protocols),
+    mut stop: watch::Receiver<bool>,
+) {
+    let (client, distrusted) = (Client::of(&socket), socket.distrusted());
+    // Not every socket and system has this option.
+    let _ = crate::base::os::tcp::limit_unsent_bytes(&socket, CLIENT_UNSENT_BYTES_MAX);
+    let mut socket = Coalescing::new(socket, CLIENT_HELD_BYTES_MAX);
+    let detected = tokio::time::timeout(CLIENT_HANDSHAKE_TIMEOUT, socket.announces_http2());
+    let is_http2 = match detected.await {
+        Ok(Ok(true)) if protocols == Protocols::Http1 => {
+            return debug!("closing an HTTP/2 connection to --listen-client-http-urls");
+        }
+        Ok(Ok(is_http2)) => is_http2,
+        Ok(Err(error)) => {
+            return debug!(%error, "client connection closed before its first request");
+        }
+        Err(_) => return debug!("closing a client connection that sent nothing"),
+    };
+    if is_http2 && !is_to_be_answered(&service, &mut socket, stop.clone()).await {
+        return;
+    }
+    let limits = connection_limits(&service.config);
+    let server = Arc::new(grpc::Server {
+        route: api::route,
+        message_bytes_max: service.config.request_bytes_max + REQUEST_SLACK_BYTES,
+        budget: ConnectionBudget::new(Arc::clone(&service.resources)),
+        service,
+    });
+    let stop = async {
+        tokio::select! {
+            _ = stop.wait_for(|stop| *stop) => {}
+            () = distrusted => {}
+        }
+    };
+    if is_http2 {
+        let serve_request = |request, respond| serve_request(&server, &client, request, respond);
+        http2::serve(socket, limits, stop, &server.budget, serve_request).await;
+    } else {
+        http1::serve_client(&server, &client, socket, stop).await;
+    }
+}
+
+/// Waits until the member is ready, or the client makes a call. Returns false if the connection or the member ends before.
+///
+/// A client that balances, as etcd's own does, waits for the server's first frame and uses its other endpoints meanwhile.
+/// Once it has that frame it sends its share of the writes here, and does not repeat those that are refused.
+async fn is_to_be_answered(
+    service: &Shared,
+    socket: &mut Coalescing<Socket>,
+    mut stop: watch::Receiver<bool>,
+) -> bool {
+    tokio::select! {
+        biased;
+        _ = service.ready.wait() => true,
+        begun = http2::begins_request(socket) => begun.is_ok(),
+        _ = stop.wait_for(|stop| *stop) => false,
+    }
+}
+
+fn connection_limits(config: &Config) -> ConnectionLimits {
+    ConnectionLimits {
+        streams_max: config.streams_max.min(config.memory.streams_max()),
+        keepalive_interval: config.keepalive_interval,
+        keepalive_timeout: config.keepalive_timeout,
+    }
+}
+
+/// Serves one request of HTTP/2.
+fn serve_request(
+    server: &Arc<grpc::Server<Shared>>,
+    client: &Arc<Client>,
+    request: Request<RecvStream>,
+    respond: SendResponse<Bytes>,
+) {
+    if grpc::is_call(request.headers()) {
+        return server.serve(client, request, respond);
+    }
+    tokio::spawn(serve_stream(Arc::clone(server), Arc::clone(client), request, respond));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::FutureExt;
+
+    #[test]
+    fn thread_keeps_serving_between_closing_the_listeners_and_the_stop() {
+        let (listener, accepted) = tokio::sync::mpsc::unbounded_channel::<()>();
+        let (stop, stopped) = watch::channel(false);
+        let mut serving = std::pin::pin!(for_each_until_stop(accepted, stopped, drop));
+        drop(listener);
+        assert!(serving.as_mut().now_or_never().is_none());
+        stop.send_replace(true);
+        assert!(serving.now_or_never().is_some());
+    }
+}

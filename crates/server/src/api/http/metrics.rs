@@ -1,0 +1,188 @@
+//! The page `/metrics`: the counted metrics, and those that are read from the member's state.
+
+use crate::base::limits::LASTING_CALL_BYTES;
+use crate::base::metrics::{METRICS, REGISTRY};
+use crate::base::os::process_stats::ProcessStats;
+use crate::base::version::API_VERSION;
+use crate::node::shared::Shared;
+use crate::node::space::alarm_type;
+use prometheus::{Counter, Gauge, Opts, Registry, TextEncoder};
+use proto::backup::{ArchivedState, State};
+use replica::{DiskLevel, ReadState};
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+
+/// The content type of the page.
+pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+
+/// Returns the page. Reads files of the system, so it must not run on a network thread.
+pub fn render(service: &Shared) -> String {
+    let (page, state) = (Page(Registry::new()), service.published.load());
+    page.add_identity(service);
+    page.add_consensus(service, &state);
+    page.add_peers(&state);
+    page.add_store(service, &state);
+    page.add_memory(service);
+    page.add_backup(service);
+    page.add_certificates(service);
+    page.add_process();
+    let mut families = page.0.gather();
+    families.extend(REGISTRY.gather());
+    families.sort_unstable_by(|a, b| a.name().cmp(b.name()));
+    TextEncoder::new().encode_to_string(&families).expect("gathered families are complete")
+}
+
+/// The values of one request for the page.
+struct Page(Registry);
+
+#[rustfmt::skip]
+impl Page {
+    fn add_identity(&self, service: &Shared) {
+        let own = service.config.cluster.own.to_string();
+        let minor = API_VERSION.rsplit_once('.').map_or(API_VERSION, |(minor, _)| minor);
+        let build = [("version", env!("CARGO_PKG_VERSION")), ("name", &service.config.name)];
+        self.labelled("etcd_server_id", "This member's id.", &[("server_id", &own)], 1.0);
+        self.labelled("etcd_server_version", "The version of etcd's API.", &[("server_version", API_VERSION)], 1.0);
+        self.labelled("etcd_cluster_version", "The minor version of etcd's API.", &[("cluster_version", minor)], 1.0);
+        self.labelled("raftkv_build_info", "Raft-KV's version, and this member's name.", &build, 1.0);
+    }
+
+    fn add_consensus(&self, service: &Shared, state: &ReadState) {
+        let (status, missing) = (state.status, service.missing_bytes.load(Ordering::Relaxed));
+        self.gauge("etcd_server_has_leader", "1 if this member knows a leader.", status.leader.is_some().into());
+        self.gauge("etcd_server_is_leader", "1 if this member is the leader.", (status.leader == Some(status.id)).into());
+        self.gauge("etcd_server_is_learner", "1 if this member does not vote.", (!state.membership.is_voter(status.id)).into());
+        self.gauge("etcd_server_proposals_committed_total", "The index of the last committed entry.", status.commit.0);
+        self.gauge("etcd_server_proposals_applied_total", "The index of the last applied entry.", status.applied.0);
+        self.gauge("etcd_server_snapshot_apply_in_progress_total", "1 while this member receives a checkpoint.", (missing > 0).into());
+        self.gauge("etcd_debugging_auth_revision", "The revision of users and roles.", state.cluster.auth.revision());
+        self.gauge("raftkv_catch_up_missing_bytes", "Bytes still to come of the checkpoint that this member receives.", missing);
+        self.gauge("raftkv_ready", "1 once this member has caught up after its start.", service.ready.initialized().into());
+        self.gauge("raftkv_term", "The current term.", status.term.0);
+        self.gauge("raftkv_feature_level", "The cluster's feature level.", state.cluster.feature_level.0.into());
+        self.gauge("raftkv_voters", "Voting members of the cluster.", state.membership.voters().count() as u64);
+        for alarm in state.cluster.alarms.iter() {
+            let member = format!("{:x}", alarm.member.0);
+            let labels = [("server_id", &*member), ("alarm_type", alarm_type(&alarm).as_str_name())];
+            self.labelled("etcd_debugging_server_alarms", "1 for each active alarm.", &labels, 1.0);
+        }
+    }
+
+    fn add_peers(&self, state: &ReadState) {
+        let local = format!("{:x}", state.status.id.0);
+        for member in state.known_members.present() {
+            let remote = format!("{:x}", member.id.0);
+            let labels = [("Local", &*local), ("Remote", &*remote)];
+            self.labelled("etcd_network_known_peers", "1 for each member of the cluster.", &labels, 1.0);
+            if member.id != state.status.id {
+                let is_connected = state.connected.contains(&member.id);
+                self.labelled("etcd_network_active_peers", "1 if the peer is connected.", &labels, is_connected.into());
+            }
+        }
+    }
+
+    fn add_store(&self, service: &Shared, state: &ReadState) {
+        let (view, tally) = (&state.view, state.view.tally());
+        self.gauge("etcd_mvcc_db_total_size_in_bytes", "Memory of the store, as the quota counts it.", view.memory());
+        self.gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "The same, because nothing needs defragmenting.", view.memory());
+        // Without a quota, rules that compare the size with it must not fire.
+        if let Some(quota) = service.config.space.quota_bytes {
+            self.gauge("etcd_server_quota_backend_bytes", "The size of the store at which puts are refused.", quota);
+        }
+        self.gauge("etcd_debugging_mvcc_current_revision", "The store's revision.", view.revision().0 as u64);
+        self.gauge("etcd_debugging_mvcc_compact_revision", "The revision of the last compaction.", view.compacted().max(0) as u64);
+        self.gauge("etcd_debugging_mvcc_keys_total", "Keys that exist.", view.keys());
+        self.gauge("raftkv_leases", "Leases that exist.", view.lease_count() as u64);
+        self.gauge("raftkv_disk_low", "1 if the disk has too little space for the usual checkpoints and log.", (state.disk >= DiskLevel::Low).into());
+        self.counter("etcd_mvcc_put_total", "Applied puts.", tally.puts as f64);
+        self.counter("etcd_mvcc_delete_total", "Deleted keys.", tally.deletes as f64);
+        self.counter("etcd_mvcc_txn_total", "Applied transactions.", tally.txns as f64);
+        self.counter("etcd_debugging_lease_granted_total", "Granted leases.", tally.grants as f64);
+        self.counter("etcd_debugging_lease_revoked_total", "Revoked and expired leases.", tally.revocations as f64);
+    }
+
+    fn add_memory(&self, service: &Shared) {
+        let (memory, shared) = (&service.config.memory, &service.resources);
+        self.gauge("raftkv_memory_limit_bytes", "The memory limit from which the quota and the budgets derive.", memory.limit);
+        let lasting = memory.lasting_calls - shared.lasting_calls.available_permits();
+        for (budget, used, max) in [
+            ("responses", shared.unsent_bytes(), memory.unsent),
+            ("requests", shared.request_bytes(), memory.requests),
+            ("writes", METRICS.node.admitted_bytes.load(Ordering::Relaxed), memory.admitted),
+            ("watchers", METRICS.clients.watcher_bytes.load(Ordering::Relaxed), memory.watchers),
+            ("lasting_calls", lasting * LASTING_CALL_BYTES, memory.lasting_calls * LASTING_CALL_BYTES),
+        ] {
+            self.labelled("raftkv_budget_used_bytes", "Memory in use of a budget.", &[("budget", budget)], used as f64);
+            self.labelled("raftkv_budget_limit_bytes", "The size of a budget.", &[("budget", budget)], max as f64);
+        }
+    }
+
+    fn add_backup(&self, service: &Shared) {
+        let mut coverage = service.coverage();
+        let status = coverage.status.take().unwrap_or_default();
+        for state in [State::Off, State::Standby, State::Starting, State::Running, State::Failing] {
+            let labels = [("state", &*state.as_str_name().to_lowercase())];
+            self.labelled("raftkv_backup_state", "1 for the state of continuous backup at this member.", &labels, (state == status.state()).into());
+        }
+        if status.state() != State::Off && status.member_id == status.leader {
+            let age = status.lag_milliseconds as f64 / 1000.0;
+            self.labelled("raftkv_backup_age_seconds", "The age of the oldest write that is not in the archive; only at the leader.", &[], age);
+            self.gauge("raftkv_backup_revision", "The newest revision that can be restored; only at the leader.", status.archived_revision as u64);
+            let second = |state: Option<ArchivedState>| state.unwrap_or_default().second;
+            self.gauge("raftkv_backup_oldest_timestamp_seconds", "The oldest time that can be restored, or 0; only at the leader.", second(coverage.oldest));
+            self.gauge("raftkv_backup_newest_timestamp_seconds", "The newest time that can be restored, or 0; only at the leader.", second(coverage.newest));
+            self.gauge("raftkv_backup_verified_timestamp_seconds", "When this leader last read the newest state's objects and found them intact, or 0.", coverage.verified_second);
+            self.gauge("raftkv_backup_gaps", "The spans of time that cannot be restored; only at the leader.", coverage.gaps.len() as u64);
+            self.gauge("raftkv_backup_gap_end_timestamp_seconds", "The end of the last gap that has ended, or 0; only at the leader.", second(coverage.gaps.iter().rev().find_map(|gap| gap.before)));
+            self.gauge("raftkv_backup_cleanup_failing", "1 if objects cannot be expired or merged; only at the leader.", u64::from(!coverage.cleanup_error.is_empty()));
+        }
+    }
+
+    fn add_certificates(&self, service: &Shared) {
+        let mut earliest = BTreeMap::new();
+        for (flag, _, expiry) in service.config.certificates() {
+            earliest.entry(flag).and_modify(|known| *known = expiry.min(*known)).or_insert(expiry);
+        }
+        for (flag, expiry) in earliest {
+            let help = "Unix time at which the first certificate in a flag's file expires.";
+            self.labelled("raftkv_certificate_expiry_timestamp_seconds", help, &[("flag", flag)], expiry as f64);
+        }
+    }
+
+    fn add_process(&self) {
+        let Some(process) = ProcessStats::read() else { return };
+        self.counter("process_cpu_seconds_total", "CPU time of the process.", process.cpu_seconds);
+        self.gauge("process_resident_memory_bytes", "Resident memory.", process.resident_bytes);
+        self.gauge("process_virtual_memory_bytes", "Virtual memory.", process.virtual_bytes);
+        self.gauge("process_start_time_seconds", "Unix time at which the process started.", process.start_second);
+        for (name, help, value) in [
+            ("process_open_fds", "Open files.", process.open_files),
+            ("process_max_fds", "The limit of open files.", process.open_files_max),
+            ("os_fd_used", "Open files.", process.open_files),
+            ("os_fd_limit", "The limit of open files.", process.open_files_max),
+        ] {
+            self.gauge(name, help, value);
+        }
+    }
+}
+
+impl Page {
+    fn gauge(&self, name: &str, help: &str, value: u64) {
+        self.labelled(name, help, &[], value as f64);
+    }
+
+    fn labelled(&self, name: &str, help: &str, labels: &[(&str, &str)], value: f64) {
+        let label = |opts: Opts, (name, value): &(&str, &str)| opts.const_label(*name, *value);
+        let opts = labels.iter().fold(Opts::new(name, help), label);
+        let gauge = Gauge::with_opts(opts).expect("its names are valid");
+        gauge.set(value);
+        // Only a repeated series fails, which a scraper would refuse too.
+        let _ = self.0.register(Box::new(gauge));
+    }
+
+    fn counter(&self, name: &str, help: &str, value: f64) {
+        let counter = Counter::new(name, help).expect("its name is valid");
+        counter.inc_by(value);
+        let _ = self.0.register(Box::new(counter));
+    }
+}

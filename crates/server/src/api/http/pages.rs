@@ -1,0 +1,300 @@
+//! The pages over plain HTTP: health, version, status and metrics.
+
+use super::metrics;
+use crate::base::metrics::METRICS;
+use crate::base::readers::Length;
+use crate::base::version::{API_VERSION, CLUSTER_VERSION};
+use crate::node::shared::Shared;
+use crate::node::space::alarm_type;
+use crate::rpc::http_response::{JSON, TEXT, response};
+use bytes::Bytes;
+use http::{HeaderValue, Method, Request, Response, StatusCode, header};
+use replica::{Alarm, AlarmCause, AlarmKind};
+use serde::Serializer as _;
+use serde_json::Value;
+use std::fmt::Write as _;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use store::Range;
+use tonic::Status;
+
+/// A check of `/livez` or `/readyz`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Check {
+    DataCorruption,
+    SerializableRead,
+    LinearizableRead,
+    NonLearner,
+}
+
+const LIVEZ: &[Check] = &[Check::SerializableRead];
+const READYZ: &[Check] =
+    &[Check::DataCorruption, Check::SerializableRead, Check::LinearizableRead, Check::NonLearner];
+
+impl Check {
+    fn name(self) -> &'static str {
+        match self {
+            Check::DataCorruption => "data_corruption",
+            Check::SerializableRead => "serializable_read",
+            Check::LinearizableRead => "linearizable_read",
+            Check::NonLearner => "non_learner",
+        }
+    }
+
+    async fn run(self, service: &Shared) -> Result<(), Status> {
+        match self {
+            Check::DataCorruption => {
+                match find_alarm(service, |it| it.cause.kind() == AlarmKind::Corrupt) {
+                    Some(_) => Err(Status::data_loss("alarm activated: CORRUPT")),
+                    None => Ok(()),
+                }
+            }
+            // A learner serves all requests, but a rolling update must not count on its vote.
+            Check::NonLearner => {
+                let published = service.published.load();
+                let is_voter = published.membership.is_voter(published.status.id);
+                is_voter
+                    .then_some(())
+                    .ok_or_else(|| Status::unavailable("not supported for learner"))
+            }
+            Check::SerializableRead => read(service),
+            Check::LinearizableRead => {
+                if service.accepting.initialized() && !service.ready.initialized() {
+                    return Err(crate::rpc::call::status::catching_up());
+                }
+                service.read_barrier().await?;
+                read(service)
+            }
+        }
+    }
+}
+
+/// Finds an alarm that concerns this member. Another member's self-repair does not.
+fn find_alarm(service: &Shared, is_wanted: impl Fn(&Alarm) -> bool) -> Option<Alarm> {
+    let published = service.published.load();
+    let concerns =
+        |alarm: &Alarm| alarm.cause != AlarmCause::Outvoted || alarm.member == published.status.id;
+    published.cluster.alarms.iter().filter(concerns).find(is_wanted)
+}
+
+/// Reads one key from the published state.
+fn read(service: &Shared) -> Result<(), Status> {
+    let range = Range { key: Bytes::from_static(b"a"), limit: 1, ..Range::default() };
+    let published = service.published.load_full();
+    published
+        .view
+        .range(&range)
+        .map(drop)
+        .map_err(|refusal| crate::rpc::call::status::refused(&refusal))
+}
+
+/// The query of a URL, after `?`.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Query<'a> {
+    serializable: bool,
+    verbose: bool,
+    exclude: Vec<&'a str>,
+}
+
+impl<'a> Query<'a> {
+    fn of(text: &'a str) -> Query<'a> {
+        let mut query = Query::default();
+        for pair in text.split('&') {
+            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+            match name {
+                "serializable" => query.serializable = value == "true",
+                "verbose" => query.verbose = true,
+                "exclude" => query.exclude.push(value),
+                _ => {}
+            }
+        }
+        query
+    }
+}
+
+/// Answers a request for a page.
+pub async fn answer<B>(service: &Arc<Shared>, request: &Request<B>) -> Response<Bytes> {
+    let path = request.uri().path();
+    let query = Query::of(request.uri().query().unwrap_or(""));
+    let (root, checks) = match path
+        .split_at_checked(path[1.min(path.len())..].find('/').map_or(path.len(), |at| at + 1))
+    {
+        Some(("/livez", rest)) => ("/livez", select(LIVEZ, rest)),
+        Some(("/readyz", rest)) => ("/readyz", select(READYZ, rest)),
+        _ => (path, None),
+    };
+    let known = checks.is_some()
+        || matches!(path, "/version" | "/health" | "/status" | "/metrics" | "/debug/vars");
+    if !known {
+        return response(StatusCode::NOT_FOUND, TEXT, "404 page not found\n".to_owned());
+    }
+    let is_head_of_metrics = request.method() == Method::HEAD && path == "/metrics";
+    if request.method() != Method::GET && !is_head_of_metrics {
+        let mut refused =
+            response(StatusCode::METHOD_NOT_ALLOWED, TEXT, "Method Not Allowed\n".to_owned());
+        refused.headers_mut().insert(header::ALLOW, HeaderValue::from_static("GET"));
+        return refused;
+    }
+    match checks {
+        Some(checks) => run_checks(service, root, &checks, &query).await,
+        None if path == "/version" => version(),
+        None if path == "/status" => status(service),
+        None if path == "/debug/vars" => debug_vars(service),
+        None if path == "/metrics" => {
+            let member = Arc::clone(service);
+            let page =
+                service.resources.readers.run(Length::Medium, move |_| metrics::render(&member));
+            response(StatusCode::OK, metrics::CONTENT_TYPE, page.await)
+        }
+        None => health(service, &query).await,
+    }
+}
+
+/// Describes this member's consensus and loop. This page is not one of etcd's.
+fn status(service: &Shared) -> Response<Bytes> {
+    let raft::Status {
+        id,
+        role,
+        term,
+        leader,
+        last,
+        durable,
+        commit,
+        applied,
+        pinned_bytes,
+        dropped,
+    } = service.published.load().status;
+    let leader = leader.map_or_else(String::new, |leader| leader.to_string());
+    let longest_turn = service.longest_turn.load(Ordering::Relaxed);
+    let text = json_object(&[
+        ("member", id.to_string().into()),
+        ("role", format!("{role:?}").into()),
+        ("term", term.0.into()),
+        ("leader", leader.into()),
+        ("last", last.index.0.into()),
+        ("durable", durable.0.into()),
+        ("commit", commit.0.into()),
+        ("applied", applied.0.into()),
+        ("pinned_bytes", pinned_bytes.into()),
+        ("longest_turn_us", longest_turn.into()),
+        ("dropped_messages", dropped.into()),
+        ("version", env!("CARGO_PKG_VERSION").into()),
+    ]) + "\n";
+    response(StatusCode::OK, JSON, text)
+}
+
+/// Describes this member's consensus under etcd's names. etcd's page also has the command line, which
+/// may hold secrets, and the statistics of Go's allocator.
+fn debug_vars(service: &Shared) -> Response<Bytes> {
+    let status = service.published.load().status;
+    let page = serde_json::json!({"raft.status": {
+        "id": format!("{:x}", status.id.0),
+        "term": status.term.0,
+        "commit": status.commit.0,
+        "applied": status.applied.0,
+        "lead": format!("{:x}", status.leader.map_or(0, |leader| leader.0)),
+        "raftState": format!("State{:?}", status.role),
+    }});
+    response(StatusCode::OK, JSON, format!("{page}\n"))
+}
+
+/// Returns all checks, or the one that is named after the slash.
+fn select(all: &[Check], rest: &str) -> Option<Vec<Check>> {
+    match rest.trim_start_matches('/') {
+        "" => Some(all.to_vec()),
+        name => all.iter().find(|check| check.name() == name).map(|check| vec![*check]),
+    }
+}
+
+/// Names the version of the API as etcd does, and this program's beside it: clients ignore a name that they
+/// do not know.
+fn version() -> Response<Bytes> {
+    let text = json_object(&[
+        ("etcdserver", API_VERSION.into()),
+        ("etcdcluster", CLUSTER_VERSION.into()),
+        ("storage", CLUSTER_VERSION.into()),
+        ("raft-kv", env!("CARGO_PKG_VERSION").into()),
+    ]);
+    response(StatusCode::OK, JSON, text)
+}
+
+async fn health(service: &Shared, query: &Query<'_>) -> Response<Bytes> {
+    let name = |alarm: &Alarm| alarm_type(alarm).as_str_name();
+    let reason = if let Some(alarm) = find_alarm(service, |it| !query.exclude.contains(&name(it))) {
+        Some(format!("ALARM {}", name(&alarm)))
+    } else if !query.serializable && service.published.load().status.leader.is_none() {
+        Some("RAFT NO LEADER".to_owned())
+    } else {
+        let check =
+            if query.serializable { Check::SerializableRead } else { Check::LinearizableRead };
+        check.run(service).await.err().map(|status| format!("RANGE ERROR:{}", status.message()))
+    };
+    let (status, counter) = match reason {
+        None => (StatusCode::OK, &METRICS.clients.health_successes),
+        Some(_) => (StatusCode::SERVICE_UNAVAILABLE, &METRICS.clients.health_failures),
+    };
+    counter.inc();
+    let text = json_object(&[
+        ("health", reason.is_none().to_string().into()),
+        ("reason", reason.unwrap_or_default().into()),
+    ]);
+    response(status, TEXT, text)
+}
+
+/// Serializes an object with its fields in the given order; `serde_json::Map` would sort them.
+fn json_object(fields: &[(&str, Value)]) -> String {
+    let mut json = serde_json::Serializer::new(Vec::new());
+    json.collect_map(fields.iter().map(|(name, value)| (name, value))).expect("keys are strings");
+    String::from_utf8(json.into_inner()).expect("JSON is UTF-8")
+}
+
+async fn run_checks(
+    service: &Shared,
+    root: &str,
+    checks: &[Check],
+    query: &Query<'_>,
+) -> Response<Bytes> {
+    let mut lines = String::new();
+    let mut sound = true;
+    for check in checks.iter().filter(|check| !query.exclude.contains(&check.name())) {
+        let (name, result) = (check.name(), check.run(service).await);
+        let (kind, outcome) = (&root[1..], if result.is_ok() { "success" } else { "error" });
+        METRICS.clients.check_results.with_label_values(&[kind, name]).set(result.is_ok().into());
+        METRICS.clients.checks.with_label_values(&[kind, name, outcome]).inc();
+        // Writing to a String does not fail.
+        let _ = match result {
+            Ok(()) => writeln!(lines, "[+]{name} ok"),
+            Err(status) => {
+                sound = false;
+                writeln!(lines, "[-]{name} failed: {}", status.message())
+            }
+        };
+    }
+    if sound {
+        let lines = if query.verbose { lines } else { String::new() };
+        response(StatusCode::OK, TEXT, lines + "ok\n")
+    } else {
+        let name = root.trim_start_matches('/');
+        response(StatusCode::SERVICE_UNAVAILABLE, TEXT, format!("{lines}{name} check failed\n"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn queries_are_read() {
+        assert_eq!(Query::of(""), Query::default());
+        let query = Query::of("serializable=true&exclude=a&exclude=b&verbose&x=y");
+        assert!(query.serializable && query.verbose);
+        assert_eq!(query.exclude, ["a", "b"]);
+    }
+
+    #[test]
+    fn single_checks_are_found() {
+        assert_eq!(select(READYZ, "").unwrap().len(), 4);
+        assert_eq!(select(READYZ, "/linearizable_read"), Some(vec![Check::LinearizableRead]));
+        assert_eq!(select(LIVEZ, "/linearizable_read"), None);
+    }
+}

@@ -1,0 +1,492 @@
+//! Every limit and timeout of a member, with its unit and its reason.
+//!
+//! What flags set is in [`crate::settings`]; what only describes a format stands where the format is read.
+
+use replica::{PIECE_BYTES_MAX, WRITE_BYTES_MAX};
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+// Continuous backup.
+
+/// The values of `--backup-interval`.
+pub const BACKUP_INTERVALS: RangeInclusive<Duration> =
+    Duration::from_millis(10)..=Duration::from_secs(600);
+/// Bytes of entries in one object of the archive. The uploader holds it in memory twice.
+pub const BACKUP_SEGMENT_BYTES: usize = 8 << 20;
+/// The seconds whose small segments are merged into one object: 2,016 of them in a week.
+pub const BACKUP_MERGED_SECONDS: u64 = 300;
+/// The pause before the backup thread repeats a read that no quorum has confirmed.
+pub const BACKUP_POLL: Duration = Duration::from_millis(50);
+/// The time after which a mount counts as hanging.
+pub const BACKUP_OPEN_TIMEOUT: Duration = Duration::from_secs(20);
+/// The time in which a member that stops, or no longer leads, may upload its last entries.
+pub const BACKUP_FINISH_TIMEOUT: Duration = Duration::from_secs(2);
+
+// Flags.
+
+/// Maximum size of a configuration file in bytes, also with its aliases expanded.
+pub const CONFIG_FILE_BYTES_MAX: usize = 1 << 20;
+/// Maximum number of keys and values in a configuration file, with its aliases expanded.
+pub const CONFIG_FILE_NODES_MAX: usize = 2000;
+/// Maximum nesting of lists and sections in a configuration file.
+pub const CONFIG_FILE_DEPTH_MAX: usize = 16;
+/// Maximum length of a key in a configuration file, in bytes.
+pub const CONFIG_FILE_KEY_BYTES_MAX: usize = 100;
+/// The longest `--election-timeout`, in milliseconds: etcd's bound.
+pub const ELECTION_MILLIS_MAX: u64 = 50_000;
+/// The shortest election timeout, in heartbeat intervals: etcd's rule.
+pub const HEARTBEATS_PER_ELECTION_MIN: u64 = 5;
+/// The largest `--max-request-bytes`. A request has to fit into one message between members, with
+/// room to spare.
+pub const REQUEST_BYTES_MAX: u64 = 60 << 20;
+/// The shortest `--grpc-keepalive-interval`: grpc-go's bound.
+pub const CLIENT_PING_INTERVAL_MIN: Duration = Duration::from_secs(1);
+/// The longest interval between pings, and timeout of one. Longer settings mean the same, and a clock can
+/// still be added to.
+pub const PING_INTERVAL_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
+/// The largest `--network-threads`. A request's id has 9 bits for its thread; the main thread and the node's make
+/// requests, too.
+pub const NETWORK_THREADS_MAX: u64 = 255;
+
+// Space. The memory budgets below are maxima; `config::memory` scales them to the memory limit.
+
+/// The smallest `--memory-limit`.
+pub const MEMORY_LIMIT_MIN: u64 = 64 << 20;
+/// Memory that a member needs beside its store and its budgets: code, threads and buffers.
+pub const MEMORY_BASE_BYTES: u64 = 32 << 20;
+/// The default quota, in percent of the memory beyond that base. The store takes up to half as much
+/// again as it counts, because of the allocator and of blocks that are partly compacted.
+pub const QUOTA_PERCENT: u64 = 44;
+/// The largest store that is loaded at all, in percent of the memory beyond that base.
+pub const STORE_PERCENT_MAX: u64 = 80;
+/// Percent of the quota from which the log warns.
+pub const QUOTA_WARNING_PERCENT: u64 = 80;
+/// Interval between two such warnings.
+pub const QUOTA_WARNING_INTERVAL: Duration = Duration::from_secs(3600);
+/// Disk space that is held back, so that deletes and compactions work on a full disk: some 4,000
+/// small writes, or the rewriting of two data files.
+pub const DISK_RESERVE_BYTES: u64 = 16 << 20;
+/// Interval at which the free space of the disk and the size of the store are looked at.
+pub const SPACE_INTERVAL: Duration = Duration::from_millis(200);
+
+// Consensus.
+
+/// Ticks of the member's clock in one heartbeat interval. Finer ticks keep the elections of several members
+/// apart, and a leader notices sooner that it is alone.
+pub const TICKS_PER_HEARTBEAT: u32 = 4;
+/// Bytes of entries in one append to a peer.
+pub const APPEND_BYTES_MAX: usize = 1 << 20;
+/// Bytes of entries that one peer was sent and has not acknowledged.
+pub const INFLIGHT_BYTES_MAX: usize = 16 << 20;
+/// Bytes of the newest entries that are kept in memory, for peers that are a little behind.
+pub const TAIL_BYTES_MAX: usize = 4 << 20;
+/// Bytes of writes in a leader's log that are not yet applied and on its disk. Further ones wait.
+pub const ADMITTED_BYTES_MAX: usize = 64 << 20;
+
+// Checkpoints.
+
+/// Bytes of entries after which a checkpoint is due. Below feature level 7 all members must have the same, or
+/// they take theirs at different entries. A member that starts applies twice as many again, half a second's work; more only if its
+/// checkpoints had fallen behind.
+pub const CHECKPOINT_BYTES: usize = 64 << 20;
+/// The longest wait at a clean stop for missing files to be rewritten. systemd kills a service after 90 s.
+pub const STOP_REPAIR_TIMEOUT: Duration = Duration::from_secs(60);
+/// Work at a checkpoint between two rests: a request that needs the same processor or disk waits for no more.
+pub const CHECKPOINT_SLICE: Duration = Duration::from_micros(250);
+/// A rest takes at least this many times as long as the work before it, however fast the disk is.
+pub const CHECKPOINT_REST: u32 = 3;
+/// Percent of the time between two checkpoints over which the writes of one are spread. The rest is for its other work, and for
+/// a load that grows.
+pub const CHECKPOINT_SPREAD_PERCENT: u32 = 66;
+/// Bytes of a checkpoint that may be written in a second, however far away the next one is.
+pub const CHECKPOINT_BYTES_PER_SECOND_MIN: u64 = 8 << 20;
+/// Work that writes nothing, as sweeping or freeing files, counts as so many bytes for each second of it. So it is spread
+/// like the writes, and is no burst at the beginning and the end of a checkpoint.
+pub const CHECKPOINT_WORK_BYTES_PER_SECOND: u64 = 128 << 20;
+/// The longest step that counts so: beside the lowest rate it is followed by a rest of 64 ms.
+pub const CHECKPOINT_WORK_COUNTED_MAX: Duration = Duration::from_millis(4);
+/// The longest rest for the time that a step took: one that took very long was rather waiting than working.
+pub const CHECKPOINT_REST_MAX: Duration = Duration::from_millis(50);
+/// Bytes of another member's checkpoint that are received in a second. Whoever sends serves clients meanwhile.
+pub const RECEIVED_BYTES_PER_SECOND: u64 = 1 << 30;
+/// Time between two lines that say how far a start has read its checkpoint.
+pub const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Time in which everything on the disk is read once, unless `--corrupt-check-time` says otherwise.
+pub const SCRUB_INTERVAL: Duration = Duration::from_secs(24 * 3600);
+/// The longest rest of the scrubber between two looks at whether it shall stop.
+pub const SCRUB_REST_MAX: Duration = Duration::from_millis(200);
+/// Time after which the scrubber looks again whether damage is gone.
+pub const SCRUB_RETRY_INTERVAL: Duration = Duration::from_secs(60);
+
+// Start and stop.
+
+/// Time in which names in this member's own URLs must resolve at the first start: etcd's.
+pub const OWN_NAMES_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time for one look-up of a name. The system's resolver asks each of its servers twice and waits 5 s each
+/// time; it is not hurried, because a look-up cannot be cancelled.
+pub const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
+/// Pause before an unknown name is looked up again: etcd's interval.
+pub const LOOKUP_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between log lines that say why a starting member does not serve clients yet.
+pub const JOIN_WARNING_INTERVAL: Duration = Duration::from_secs(5);
+/// Time in which calls in flight may finish when the member stops. Those that wait for a working
+/// cluster get the request timeout in addition.
+pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+
+// Log lines.
+
+/// Time in which waiting log lines may be written before the process ends.
+pub const LOG_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+/// Bytes of log lines that wait for one output; as many again are being written. A member at its default
+/// level logs less in a day.
+pub const LOG_QUEUE_BYTES_MAX: usize = 4 << 20;
+/// Interval between two log lines about the same frequent event.
+pub const WARNING_INTERVAL: Duration = Duration::from_secs(10);
+/// Interval between two equal log lines about a peer.
+pub const PEER_WARNING_INTERVAL: Duration = Duration::from_secs(60);
+/// Different log lines about peers within that interval. Strangers on the peer port could invent more.
+pub const PEER_WARNINGS_MAX: usize = 256;
+
+// Connections.
+
+/// Connections on the peer port beside two for each member: strangers, and streams about to be replaced.
+pub const UNKNOWN_PEER_CONNECTIONS_MAX: usize = 32;
+/// Connections on ports that serve only HTTP pages.
+pub const HTTP_CONNECTIONS_MAX: usize = 32;
+/// Refused connections that are told the reason at the same time; more are closed without a word.
+pub const REJECTED_CONNECTIONS_MAX: usize = 16;
+/// The fewest connections of clients for which it makes sense to start.
+pub const CLIENT_CONNECTIONS_MIN: usize = 16;
+/// Time to tell a refused connection the reason.
+pub const REJECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Pause after the system failed to accept a connection.
+pub const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
+/// Silence after which TCP asks the other end for a sign of life.
+pub const TCP_KEEPALIVE_IDLE: Duration = Duration::from_secs(30);
+/// Interval between TCP's further questions.
+pub const TCP_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
+/// Unanswered questions after which TCP gives the connection up.
+pub const TCP_KEEPALIVE_RETRIES: u32 = 3;
+
+// A client's connection.
+
+/// Time for each step of a client's handshake: the first bytes, HTTP/2's settings, the head of a request on a
+/// metrics port.
+pub const CLIENT_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time in which an HTTP/1 client must send its next request. It is long, because closing an idle
+/// connection races with a pool's next POST, which clients do not retry.
+pub const HTTP1_IDLE_TIMEOUT: Duration = Duration::from_secs(100 * 60);
+/// Bytes that a client's socket holds back to send them with one system call.
+pub const CLIENT_HELD_BYTES_MAX: usize = 64 << 10;
+/// Bytes that the kernel takes for a client without having sent them. A lease renewal's response
+/// cannot pass these.
+pub const CLIENT_UNSENT_BYTES_MAX: u32 = 256 << 10;
+/// Calls that a connection may have beside all lasting ones, so that those can never block it. Further
+/// calls wait at the client.
+pub const SHORT_CALLS_MIN: u32 = 8192;
+/// Memory of a call that lasts until its client ends it, such as a watch stream or a Lock call.
+pub const LASTING_CALL_BYTES: usize = 4 << 10;
+/// Memory of all such calls.
+pub const ALL_LASTING_BYTES_MAX: usize = 1 << 30;
+/// The fewest calls of one connection that wait for room before the cancelled ones among them are dropped.
+pub const WAITING_CALLS_MIN: usize = 16 << 10;
+/// Calls that a client cancelled before they were taken; more at a time end the connection. They are taken
+/// in each turn, and a turn reads about 1 MiB at most, which holds fewer calls than this.
+pub const UNACCEPTED_RESETS_MAX: usize = 32 << 10;
+/// Streams reset for what the client sent on them, in a connection's life; more end it. A client that is
+/// refused before all of a long request arrived sends the rest, and is counted here.
+pub const LOCAL_RESETS_MAX: usize = 100_000;
+/// Bytes that a client may send on one stream before they are read: the memory of a large request
+/// that waits for its turn, and what it transfers in each round trip afterwards.
+pub const STREAM_WINDOW_BYTES: u32 = 256 << 10;
+/// Time after which a large request that is still arriving leaves its turn to other connections.
+pub const SLOW_TURN: Duration = Duration::from_millis(250);
+/// Bytes that a client may send on all streams of a connection before they are read.
+pub const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
+/// Bytes that HTTP/2 may spend on short frames that wait for a stream that does not read them now.
+pub const UNREAD_FRAMES_BYTES_MAX: usize = 64 << 20;
+/// Bytes of one request's metadata; more is refused. Much more than anybody sends, and much less than etcd's
+/// 16 MiB, which each connection could make a member hold.
+pub const METADATA_BYTES_MAX: usize = 1 << 20;
+/// The bound on metadata that clients are told. Clients that respect it do not send more; between
+/// [`METADATA_BYTES_MAX`] and this the answer says why, above it the connection may end.
+pub const ADVERTISED_METADATA_BYTES: u32 = 4 << 20;
+/// Bytes of metadata of a request that waits for room.
+pub const WAITING_METADATA_BYTES_MAX: usize = 16 << 10;
+/// Frames of one request's header block: the HTTP/2 library takes no more.
+pub const HEADER_FRAMES_MAX: usize = 1024;
+
+/// Bytes of answers that one connection has not taken, one further answer not counted; beyond, its calls
+/// wait. Some round trips' worth of a fast network.
+pub const CONNECTION_UNSENT_BYTES_MAX: usize = 16 << 20;
+/// The bound on these bytes while all connections together are at [`ALL_UNSENT_BYTES_MAX`]: enough to go on
+/// with small answers.
+pub const CONNECTION_UNSENT_BYTES_MIN: usize = 256 << 10;
+/// Bytes of answers that all connections have not taken: two of the largest. Beyond, each connection has
+/// the smaller budget.
+pub const ALL_UNSENT_BYTES_MAX: usize = 2 * ANSWER_BYTES_MAX;
+/// Bytes that an answer costs beside its message: its stream, head and trailers.
+pub const ANSWER_OVERHEAD_BYTES: usize = 1 << 10;
+/// Bytes of a connection's unsent answers beyond which further long ones are sent piece by piece, so
+/// that short ones still find room.
+pub const CONNECTION_WHOLE_BYTES_MAX: usize = CONNECTION_UNSENT_BYTES_MAX / 4 * 3;
+
+/// Memory of all connections' requests, from their first byte until their response.
+pub const ALL_REQUEST_BYTES_MAX: usize = 2 << 30;
+/// Bytes of requests that a connection may have even when that memory is exhausted.
+pub const CONNECTION_REQUEST_BYTES_MIN: usize = 64 << 10;
+/// Memory of a call beside its message.
+pub const CALL_BYTES: usize = 1 << 10;
+/// The longest message that is charged together with its call.
+pub const SMALL_REQUEST_BYTES: usize = 1 << 10;
+/// Bytes of one connection's complete requests at which its window is closed until some are answered:
+/// enough to fill several writes of the log.
+pub const CONNECTION_IN_PROGRESS_BYTES_MAX: usize = 16 << 20;
+/// The same while more than half of the memory for requests is in use.
+pub const CONNECTION_IN_PROGRESS_BYTES_MIN: usize = 256 << 10;
+/// Time after which a connection that has answers to take, and takes none, is closed. It is looked at once in
+/// this time, so it may take twice as long; longer than [`STREAM_STALL_TIMEOUT`].
+pub const CONNECTION_STALL_TIMEOUT: Duration = Duration::from_secs(90);
+
+// Requests and answers.
+
+/// Bytes that etcd adds to a request before it compares with the limit: an id, and an envelope.
+pub const REQUEST_ENVELOPE_BYTES: usize = 17;
+/// Bytes by which a message may exceed `--max-request-bytes` on the wire: etcd's slack.
+pub const REQUEST_SLACK_BYTES: usize = 512 << 10;
+/// Time in which a message that began to arrive must be complete, including the wait for its turn.
+pub const REQUEST_ARRIVAL_TIMEOUT: Duration = Duration::from_secs(120);
+/// Compressed streams that one gzip message may consist of. Nobody sends more than one, and an empty one costs
+/// microseconds for 20 bytes: 2 MiB of them took half a second.
+pub const GZIP_MEMBERS_MAX: usize = 16;
+/// Bytes of JSON that a request may have for each byte of the longest message. Base64 takes 4/3.
+pub const JSON_BYTES_PER_MESSAGE_BYTE: usize = 2;
+/// Values in the JSON of a request. Parsing takes up to 400 bytes of memory for each.
+pub const JSON_VALUES_MAX: usize = 200_000;
+/// The longest line of a JSON stream that is collected, so that it leaves as one HTTP chunk.
+pub const JSON_LINE_BYTES_MAX: usize = 16 << 20;
+/// Time for which the unread rest of a gateway request is discarded, before it is reset.
+pub const DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
+/// The longest message that a network thread converts (gzip or JSON) at once: a millisecond's work.
+pub const INLINE_CONVERSION_BYTES_MAX: usize = 32 << 10;
+/// The longest message from which fields of a wrong wire type are taken out. Each field is decoded once for
+/// each message around it, and nobody sends longer ones.
+pub const REPAIRED_BYTES_MAX: usize = 64 << 10;
+/// Messages inside each other in which such fields are looked for.
+pub const REPAIRED_DEPTH_MAX: usize = 8;
+/// Fields that are looked at for that: a microsecond or two each, while the thread serves others.
+pub const REPAIRED_FIELDS_MAX: usize = 1000;
+
+/// The longest answer that is sent piece by piece: the most that gRPC clients take.
+pub const PIECEWISE_ANSWER_BYTES_MAX: usize = i32::MAX as usize;
+/// Memory that such an answer holds while it is sent: a page of keys, and a piece.
+pub const PIECEWISE_ANSWER_HELD_BYTES: usize = 192 << 10;
+/// The longest answer that is encoded as a whole.
+pub const ANSWER_BYTES_MAX: usize = 512 << 20;
+/// The longest answer that a network thread encodes itself: half a millisecond's work.
+pub const INLINE_ANSWER_BYTES_MAX: usize = 1 << 20;
+/// The longest answer whose encoding counts as medium work for a reader thread.
+pub const MEDIUM_ANSWER_BYTES_MAX: usize = CONNECTION_UNSENT_BYTES_MAX;
+/// Bytes of a streamed message that are handed to HTTP/2 at once.
+pub const ANSWER_PIECE_BYTES: usize = 64 << 10;
+/// Bytes of short messages after which a batch of them is sent.
+pub const BATCH_BYTES: usize = ANSWER_PIECE_BYTES;
+/// Encoded fields of so many bytes are shared by the messages that have them: to copy less costs less than that.
+pub const SHARED_FIELDS_BYTES_MIN: usize = 4 << 10;
+/// Time after a call's deadline in which a message that is sent in part may be completed.
+pub const DEADLINE_GRACE: Duration = Duration::from_secs(1);
+/// Time in which a client must take a piece of a streamed message.
+pub const STREAM_STALL_TIMEOUT: Duration = Duration::from_secs(60);
+/// Interval in which a stream that may last looks for room, while the answers to all clients take it all.
+pub const ROOM_INTERVAL: Duration = Duration::from_millis(100);
+/// How often a call that holds an old view checks its cost, at least, while the store grows or is swept
+/// by the size of the memory limit.
+pub const RETENTION_CHECKS: u64 = 128;
+/// Number of compactions whose hashes a member remembers, as in etcd.
+pub const COMPACTION_HASHES_MAX: usize = 10;
+/// Number of versions that the hash of a compaction reads between two checks of its cost.
+pub const COMPACTION_HASH_CHECK_VERSIONS: usize = 64;
+/// Interval in which the health of the member is looked at for clients that watch it.
+pub const HEALTH_POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+// Reads.
+
+/// Keys that are read at once: a third of a millisecond's work.
+pub const RANGE_PAGE_KEYS: usize = 1000;
+/// Keys of the longest read that a network thread does itself: some ten times what it costs to hand it over.
+pub const SHORT_READ_KEYS_MAX: usize = RANGE_PAGE_KEYS;
+/// Keys of the longest read that counts as medium work for a reader thread: some 15 ms.
+pub const MEDIUM_READ_KEYS_MAX: u64 = 50_000;
+/// Operations and conditions of a nested transaction of ranges that is answered as a read, as a whole. A
+/// larger one is a write, and bounded by what a write may cost.
+pub const NESTED_READ_OPS_MAX: usize = 1000;
+/// Keys that such a transaction may visit.
+pub const NESTED_READ_KEYS_MAX: u64 = 100_000;
+/// Keys in the first part of a streamed range; later parts are sized by bytes.
+pub const RANGE_STREAM_FIRST_KEYS: usize = 10;
+/// Bytes after which a part of a streamed range is complete: a stream with a slow client holds no more.
+pub const RANGE_STREAM_PART_BYTES: usize = 256 << 10;
+/// Streamed ranges at once that cannot be read page by page: all their keys are found before the first is
+/// sent, some hundred bytes each.
+pub const UNPAGED_STREAMS_MAX: usize = 8;
+/// Maximum number of snapshots that a member sends at the same time. Further calls wait.
+pub const SNAPSHOTS_MAX: usize = 4;
+/// Keys that the sorted or filtered ranges of one transaction may hold, if that is more than twice the
+/// keys of the store.
+pub const HELD_KEYS_MIN: u64 = 200_000;
+
+// Writes.
+
+/// Maximum number of compares and operations in a transaction. Checked before decoding, which takes a
+/// hundred times the memory of its bytes.
+pub const TXN_STEPS_DECODED_MAX: usize = store::CostLimits::SLICED_STEPS_MAX;
+/// Keys that a write may visit without waiting for its turn: some 50 us of every member's time.
+pub const COSTLY_WRITE_KEYS_MIN: u64 = 256;
+/// Keys that costly writes in the log may visit together, or one of them alone. One may take 10 ms or so of
+/// every member's time, in which nothing else is applied, and answer megabytes.
+pub const COSTLY_WRITE_KEYS_MAX: u32 = 25_000;
+
+// Watchers.
+
+/// Changes, watchers and KiB of events that a network thread looks at before it serves others: a tenth of a
+/// millisecond's work.
+pub const WATCH_WORK_MAX: usize = 1000;
+/// Time that a stream works before it rests for twice as long, if it still has changes to catch up with. Without rests
+/// it takes a processor for itself, and puts wait.
+pub const WATCH_BURST: Duration = Duration::from_millis(1);
+/// Bytes of events of several revisions after which a response is complete.
+pub const WATCH_RESPONSE_BYTES: usize = BATCH_BYTES;
+/// Bytes of one revision's events beyond which they are sent piece by piece, instead of being collected.
+pub const WATCH_LONG_BYTES: usize = 128 << 10;
+/// Interval at which a thread checks whether its watchers have read the changes that are to be swept.
+pub const WATCH_CAUGHT_UP_INTERVAL: Duration = Duration::from_millis(2);
+/// Bytes of all watchers: some three million of them.
+pub const ALL_WATCHERS_BYTES_MAX: usize = 1 << 30;
+/// Requests of a stream that are taken together, if they came together.
+pub const WATCH_REQUESTS_MAX: usize = 100;
+/// The shortest `--watch-progress-notify-interval`: etcd's bound.
+pub const PROGRESS_INTERVAL_MIN: Duration = Duration::from_millis(100);
+/// Renewals of one stream that are answered together.
+pub const LEASE_REQUESTS_MAX: usize = 256;
+/// Renewals of one connection that are recorded while their responses wait: about 100 bytes each.
+pub const UNANSWERED_RENEWALS_MAX: usize = 32 << 10;
+
+// Between members.
+
+/// Time in which a member without data must have been told who it is. Enough for the others to elect a leader.
+pub const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
+/// Interval at which a member that moved searches for its peers and retries publishing its URLs.
+pub const MOVE_RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// Pause before a change of members that had to wait is proposed again.
+pub const MEMBER_CHANGE_PAUSE: Duration = Duration::from_millis(50);
+/// Bytes of all peer URLs of one member, and of the name of one that joins. They stand in every manifest.
+pub const PEER_URLS_BYTES_MAX: usize = 4096;
+/// Time between the two looks at all members that tell how fast they catch up.
+pub const LAG_SAMPLE_TIME: Duration = Duration::from_millis(250);
+/// Peers that get a queue because they say that they have joined, members included.
+pub const PEERS_MAX: usize = 4 * replica::MEMBERS_MAX;
+/// Time to connect to one address of a peer.
+pub const PEER_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Time for each step of the handshake with a peer.
+pub const PEER_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time after which a peer certainly knows of a stream that this member dialled.
+pub const STREAM_SETTLING_TIME: Duration = PEER_HANDSHAKE_TIMEOUT.saturating_mul(2);
+/// Time that the member with the smaller id leaves the other to dial first: rarely do both dial at once, and
+/// a member that cannot be reached is connected soon all the same.
+pub const SECOND_DIALLER_DELAY: Duration = Duration::from_millis(200);
+/// The shortest pause before a peer is dialled again.
+pub const DIAL_BACKOFF_MIN: Duration = Duration::from_millis(20);
+/// The longest pause before a peer is dialled again.
+pub const DIAL_BACKOFF_MAX: Duration = Duration::from_millis(500);
+/// Time for which a member listens for peers before it founds a cluster alone: longer than their pause between two
+/// attempts to dial it.
+pub const FOUNDING_DELAY: Duration = DIAL_BACKOFF_MAX.saturating_mul(2);
+/// Time for one call that fetches pieces. The peer may have to read its whole log.
+pub const PIECE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum size of a request for pieces, in bytes.
+pub const PIECE_REQUEST_BYTES_MAX: usize = 256 << 10;
+/// Interval at which a corrupt member checks whether its peers have changed.
+pub const PIECE_POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Interval at which it asks unchanged peers for the missing pieces again.
+pub const PIECE_RETRY_INTERVAL: Duration = Duration::from_secs(15);
+/// Time after which it starts over, if a running voter cannot be asked for pieces.
+pub const UNASKABLE_PEER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Interval between pings to a peer.
+pub const PEER_PING_INTERVAL: Duration = Duration::from_secs(1);
+/// Time in which a peer must answer a ping.
+pub const PEER_PING_TIMEOUT: Duration = Duration::from_secs(3);
+/// Bytes under way in each direction of a peer's stream.
+pub const PEER_WINDOW_BYTES: u32 = 8 << 20;
+/// Bytes of an HTTP/2 frame between members: what is written at once.
+pub const PEER_FRAME_BYTES: u32 = WRITE_BYTES_MAX as u32;
+/// Bytes that a peer's socket holds back to send them together; larger frames go at once.
+pub const PEER_HELD_BYTES_MAX: usize = 16 << 10;
+/// Bytes that the kernel takes for a peer without having sent them: urgent messages cannot pass these.
+pub const PEER_UNSENT_BYTES_MAX: u32 = PIECE_BYTES_MAX as u32;
+/// Streams at once on a connection to the peer port; a member opens one.
+pub const PEER_CALLS_MAX: u32 = 16;
+/// Bytes of appends and forwards from one peer that the node has not taken. Beyond, one more batch is read.
+pub const PEER_BULK_BYTES_MAX: usize = 64 << 20;
+/// Bytes of urgent messages from one peer that the node has not taken. Beyond, its stream is not read.
+pub const PEER_URGENT_BYTES_MAX: usize = 4 << 20;
+
+/// Time for the TLS handshake of an accepted connection, including its wait for the thread.
+pub const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time in which a client whose certificate is no longer accepted may finish its requests.
+pub const DISTRUST_GRACE: Duration = Duration::from_secs(5);
+/// Interval in which certificates and keys are read again. A change takes effect after two.
+pub const KEY_FILE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum size of a file with certificates, keys or revocation lists.
+pub const KEY_FILE_BYTES_MAX: u64 = 16 << 20;
+/// Time before a certificate's expiry from which the log warns, at most a fifth of its lifetime.
+pub const CERTIFICATE_WARNING_TIME: Duration = Duration::from_secs(30 * 24 * 3600);
+/// Interval of those warnings.
+pub const CERTIFICATE_WARNING_INTERVAL: Duration = Duration::from_secs(3600);
+
+/// Maximum length of a password: bcrypt reads no more.
+pub const PASSWORD_BYTES_MAX: usize = 72;
+/// Maximum number of logins and password changes that wait for bcrypt.
+pub const PASSWORD_QUEUE_MAX: usize = 4096;
+/// Maximum length of a token.
+pub const TOKEN_BYTES_MAX: usize = 16 << 10;
+/// Maximum number of verified tokens that a member remembers beyond their connections.
+pub const SESSIONS_MAX: usize = 65_536;
+
+/// Minimum duration of a sync, or of work of the node's thread, that can explain a slow request.
+pub const STALL_MIN: Duration = Duration::from_millis(10);
+/// Number of such stalls that are remembered, of each kind.
+pub const STALLS_MAX: usize = 1024;
+/// Minimum interval between two log lines about slow requests with the same cause.
+pub const SLOW_REQUEST_INTERVAL: Duration = Duration::from_secs(1);
+/// Bytes of a request's key that are kept to describe the request.
+pub const RECORDED_KEY_BYTES: usize = 64;
+/// Number of slow requests that are kept for the console.
+pub const RECENT_SLOW_REQUESTS_MAX: usize = 100;
+/// Number of log lines that are kept for the console.
+pub const RECENT_LINES_MAX: usize = 200;
+/// Characters that are kept of such a line's message, and of its fields.
+pub const RECENT_LINE_CHARS_MAX: usize = 1000;
+
+/// The time for which a call of `Top` counts by default.
+pub const TOP_TIME: Duration = Duration::from_secs(1);
+/// The longest time for which it counts.
+pub const TOP_TIME_MAX: Duration = Duration::from_secs(10);
+/// Number of parts of a key that form its prefix by default.
+pub const TOP_DEPTH: usize = 2;
+/// Number of rows of each list by default.
+pub const TOP_ROWS: usize = 100;
+/// Combinations of client, user and prefix that one call tells apart. It counts as many again
+/// without their prefix, so its table takes at most 3 MiB.
+pub const TOP_NAMES_MAX: usize = 4096;
+/// Calls of `Top` that count at the same time, because each costs every request time. Others wait.
+pub const TOP_WINDOWS_MAX: usize = 8;
+
+/// Size of a checkpoint from which it is loaded into huge pages. Each thread may leave a few of
+/// them partly used, which would be much of a small member's memory.
+pub const HUGE_PAGES_BYTES_MIN: u64 = 128 << 20;
+/// Memory limit that has space for those partly used pages beside the largest store.
+pub const HUGE_PAGES_LIMIT_MIN: u64 = 1 << 30;
+/// Number of file descriptors for which the kernel's table is sized at the start. It takes 8 bytes
+/// for each.
+pub const DESCRIPTOR_TABLE_LEN: u64 = 16_384;

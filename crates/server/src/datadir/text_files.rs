@@ -1,0 +1,267 @@
+//! A member's data directory, apart from its log: what it holds, and the members of the cluster.
+//!
+//! Flags name the members of the cluster at the first start, and the file `MEMBERS` at each later one: flags
+//! may change, but not the members to whom this one has made promises. It has the first members and, once they have
+//! changed, the newest list that is known: a member whose log is empty or damaged finds its peers by that.
+
+use crate::base::cluster::{Cluster, peer_urls, voter};
+use crate::base::identity::{Id, hex_digest};
+use crate::base::urls::{Url, to_list};
+use crate::datadir::foreign_files;
+use crate::datadir::rebuild::rebuild;
+use replica::{Member, Members};
+use std::collections::BTreeSet;
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::Path;
+use wal::{FileDisk, Identity, Wal};
+
+/// The file that lists the members.
+const MEMBERS: &str = "MEMBERS";
+/// The name of that file while it is written.
+const UNFINISHED: &str = "MEMBERS.tmp";
+/// The first line of that file.
+const TITLE: &str = "raft-kv members 1";
+/// The file that records `--initial-advertise-peer-urls`, so that a start can tell a changed value
+/// from an outdated one.
+const ADVERTISED: &str = "ADVERTISED";
+/// The first line of that file.
+const ADVERTISED_TITLE: &str = "raft-kv advertised 1\n";
+/// The file that says that `--force-new-cluster` has had its effect, and was given at each start since.
+pub const FORCED: &str = "FORCED";
+/// The text files of a member. Each begins with `raft-kv`.
+pub(super) const TEXT_FILES: [&str; 3] = [MEMBERS, UNFINISHED, ADVERTISED];
+
+/// The contents of a data directory.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Contents {
+    /// No data of a member or of another store. There may be unrelated files.
+    Nothing,
+    /// A member's log.
+    Log,
+    /// The data of an etcd member.
+    Etcd,
+    /// The data of another database.
+    Database {
+        /// The name of the database.
+        database: &'static str,
+        /// The file that identifies it.
+        file: &'static str,
+    },
+    /// No log, but a file with this name, which a member would read, replace or remove.
+    Reserved(String),
+}
+
+/// Examines a directory; one that does not exist holds nothing.
+///
+/// # Errors
+/// When it cannot be read.
+pub fn inspect(path: &Path) -> io::Result<Contents> {
+    let disk = match FileDisk::open_read_only(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Contents::Nothing),
+        disk => disk?,
+    };
+    if Wal::exists(&disk).map_err(io::Error::other)? {
+        return Ok(Contents::Log);
+    }
+    foreign_files::classify(path)
+}
+
+/// Reads whose log the directory has.
+///
+/// # Errors
+/// When that cannot be read.
+pub fn owner(path: &Path) -> io::Result<Identity> {
+    wal::owner(&FileDisk::open_read_only(path)?).map_err(io::Error::other)
+}
+
+/// Reads the members of the cluster; `None` if the directory has no list.
+///
+/// # Errors
+/// When the file is damaged or cannot be read.
+pub fn read_members(path: &Path) -> io::Result<Option<Cluster>> {
+    match fs::read(path.join(MEMBERS)) {
+        Ok(bytes) => decode(&String::from_utf8_lossy(&bytes)).map(Some).ok_or_else(|| {
+            io::Error::new(io::ErrorKind::InvalidData, format!("{MEMBERS} is corrupt"))
+        }),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// Reads the members for a recovery: from `MEMBERS`, or else from the checkpoint and the log. A
+/// rebuilt list may lack peer URLs, and is not suitable for a normal start.
+///
+/// # Errors
+/// When neither source can be read.
+pub fn read_members_for_recovery(path: &Path) -> io::Result<Cluster> {
+    if let Ok(Some(cluster)) = read_members(path) {
+        return Ok(cluster);
+    }
+    if inspect(path)? != Contents::Log {
+        return Err(io::Error::other("the directory holds no member's log; check the path"));
+    }
+    Some(rebuild(path, &[])?.latest).filter(Cluster::is_valid).ok_or_else(|| {
+        io::Error::other(
+            "MEMBERS is corrupt or missing, and the log ends before this member joined; use the \
+             directory of another member",
+        )
+    })
+}
+
+/// Reads the peer URLs that an earlier start recorded, if it did.
+pub fn read_advertised(path: &Path) -> Option<Vec<Url>> {
+    let bytes = fs::read(path.join(ADVERTISED)).ok()?;
+    let text = String::from_utf8_lossy(&bytes);
+    let urls = text.strip_prefix(ADVERTISED_TITLE).and_then(|urls| Url::parse_list(urls).ok());
+    Some(urls.unwrap_or_default())
+}
+
+/// Records the advertised peer URLs durably. A torn file is harmless: it counts as changed URLs,
+/// which are tested before they are published.
+///
+/// # Errors
+/// The system's error.
+pub fn write_advertised(path: &Path, urls: &[Url]) -> io::Result<()> {
+    if read_advertised(path).is_some_and(|recorded| recorded == urls) {
+        return Ok(());
+    }
+    write_synced(&path.join(ADVERTISED), &format!("{ADVERTISED_TITLE}{}\n", to_list(urls)))?;
+    File::open(path)?.sync_all()
+}
+
+/// Writes the members of the cluster, durably, unless they are there: a crash leaves the whole new file or the old one.
+///
+/// # Errors
+/// The system's error.
+pub fn write_members(path: &Path, cluster: &Cluster) -> io::Result<()> {
+    let text = encode(cluster);
+    if fs::read_to_string(path.join(MEMBERS)).is_ok_and(|kept| kept == text) {
+        return Ok(());
+    }
+    let unfinished = path.join(UNFINISHED);
+    write_synced(&unfinished, &text)?;
+    fs::rename(&unfinished, path.join(MEMBERS))?;
+    File::open(path)?.sync_all()
+}
+
+fn write_synced(path: &Path, text: &str) -> io::Result<()> {
+    let mut options = OpenOptions::new();
+    let mut file = options.create(true).write(true).truncate(true).mode(0o600).open(path)?;
+    file.write_all(text.as_bytes())?;
+    file.sync_all()
+}
+
+fn encode(cluster: &Cluster) -> String {
+    let mut text = format!("{TITLE}\ncluster {}\nmember {}\n", cluster.id, cluster.own);
+    let line = |role: &str, member: &Member| {
+        let urls: Vec<String> = peer_urls(member).iter().map(Url::to_string).collect();
+        let name = member.name.replace(char::is_control, " ");
+        format!("{role}{} {} {name}\n", Id::from(member.id), urls.join(","))
+    };
+    text.extend(cluster.first.iter().map(|member| line("", member)));
+    let Members { version, all, leaving, removed } = &cluster.known;
+    if *version > 0 {
+        text += &format!("version {version}\n");
+        let role = |member: &Member| if member.is_learner { "learner " } else { "voter " };
+        text.extend(all.iter().map(|member| line(role(member), member)));
+        text.extend(leaving.iter().map(|member| line("leaving ", member)));
+        text.extend(removed.iter().map(|id| format!("removed {}\n", Id::from(*id))));
+    }
+    let digest = hex_digest(text.as_bytes());
+    text + &format!("sha1 {digest}\n")
+}
+
+fn decode(text: &str) -> Option<Cluster> {
+    let (body, digest) = text.split_at(text.rfind("sha1 ")?);
+    if digest != format!("sha1 {}\n", hex_digest(body.as_bytes())) {
+        return None;
+    }
+    let id = |text: &str| u64::from_str_radix(text, 16).ok().map(Id);
+    let mut lines = body.lines();
+    lines.next().filter(|title| *title == TITLE)?;
+    let cluster = id(lines.next()?.strip_prefix("cluster ")?)?;
+    let own = id(lines.next()?.strip_prefix("member ")?)?;
+    let member = |line: &str| {
+        let mut words = line.splitn(3, ' ');
+        let (member, urls, name) = (id(words.next()?)?, words.next()?, words.next()?);
+        Some(voter(member, name, &Url::parse_list(urls).ok()?))
+    };
+    let (mut first, mut all, mut leaving) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut version, mut removed) = (0, BTreeSet::new());
+    for line in lines {
+        match line.split_once(' ')? {
+            ("version", number) => version = number.parse().ok()?,
+            ("voter", rest) => all.push(member(rest)?),
+            ("learner", rest) => all.push(Member { is_learner: true, ..member(rest)? }),
+            ("leaving", rest) => leaving.push(member(rest)?),
+            ("removed", rest) => _ = removed.insert(id(rest)?.into()),
+            _ => first.push(member(line)?),
+        }
+    }
+    let mut cluster = Cluster::new(cluster, own, first);
+    if version > 0 {
+        cluster.known =
+            Members { version, all: all.into(), leaving: leaving.into(), removed: removed.into() };
+    }
+    cluster.is_valid().then_some(cluster)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn cluster() -> Cluster {
+        let member = |id, name, urls| voter(Id(id), name, &Url::parse_list(urls).unwrap());
+        let own = member(0xa, "a b/c", "http://a:1,http://[::1]:2");
+        let other = member(u64::MAX, "sha1 ", "http://b:1");
+        let known = Members {
+            version: 2,
+            all: [own.clone(), Member { is_learner: true, ..member(0xb, "", "http://c:1") }].into(),
+            leaving: [other.clone()].into(),
+            removed: BTreeSet::from([other.id]).into(),
+        };
+        Cluster { id: Id(7), own: Id(0xa), first: vec![own, other], known }
+    }
+
+    #[test]
+    fn torn_record_of_advertised_urls_differs_from_a_missing_one() {
+        let folder = tempfile::tempdir().unwrap();
+        assert_eq!(read_advertised(folder.path()), None);
+        fs::write(folder.path().join(ADVERTISED), "").unwrap();
+        assert_eq!(read_advertised(folder.path()), Some(Vec::new()));
+    }
+
+    #[test]
+    fn members_are_read_as_they_were_written() {
+        let folder = tempfile::tempdir().unwrap();
+        assert_eq!(read_members(folder.path()).unwrap(), None);
+        write_members(folder.path(), &cluster()).unwrap();
+        assert_eq!(read_members(folder.path()).unwrap(), Some(cluster()));
+        assert_eq!(inspect(folder.path()).unwrap(), Contents::Nothing, "the first start goes on");
+        let text = fs::read_to_string(folder.path().join(MEMBERS)).unwrap();
+        for at in 0..text.len() {
+            let mut damaged = text.clone().into_bytes();
+            damaged[at] ^= 1;
+            assert_eq!(decode(&String::from_utf8(damaged).unwrap()), None, "at {at}");
+            assert_eq!(decode(&text[..at]), None, "up to {at}");
+        }
+    }
+
+    #[test]
+    fn what_is_not_ours_is_told_from_nothing() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path();
+        assert_eq!(inspect(&path.join("nowhere")).unwrap(), Contents::Nothing);
+        fs::create_dir(path.join("lost+found")).unwrap();
+        assert_eq!(inspect(path).unwrap(), Contents::Nothing);
+        fs::write(path.join("PG_VERSION"), "17").unwrap();
+        assert_eq!(
+            inspect(path).unwrap(),
+            Contents::Database { database: "PostgreSQL", file: "PG_VERSION" }
+        );
+        fs::create_dir_all(path.join("member/snap")).unwrap();
+        assert_eq!(inspect(path).unwrap(), Contents::Etcd);
+    }
+}

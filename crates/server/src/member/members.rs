@@ -1,0 +1,52 @@
+//! The list of members, as the process follows it: changes are logged, and kept in the data directory.
+
+use crate::base::cluster::{Cluster, label};
+use crate::datadir::text_files;
+use crate::node::shared::Shared;
+use replica::Members;
+use std::sync::Arc;
+use tracing::{info, warn};
+
+/// Follows the list until this member is gone from it, and then has it end.
+pub async fn follow(service: Arc<Shared>) {
+    let mut members = service.members.subscribe();
+    let mut cluster = service.config.cluster.clone();
+    loop {
+        let known = members.borrow_and_update().clone();
+        log_changes(&cluster.known, &known);
+        cluster.known = known;
+        keep(&service, cluster.clone()).await;
+        if cluster.known.is_gone(cluster.own.into()) {
+            service.is_removed.send_replace(true);
+        }
+        if members.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+async fn keep(service: &Shared, cluster: Cluster) {
+    let path = service.config.data_dir.clone();
+    // The disk may hang, and this thread accepts the connections of clients.
+    let written = tokio::task::spawn_blocking(move || text_files::write_members(&path, &cluster));
+    if let Ok(Err(error)) = written.await {
+        warn!(
+            %error,
+            "cannot write the MEMBERS file; the membership is still in the log. Check the disk"
+        );
+    }
+}
+
+fn log_changes(before: &Members, now: &Members) {
+    for member in now.all.iter() {
+        let what = match before.get(member.id) {
+            None => "a member was added",
+            Some(before) if before.peer_urls != member.peer_urls => "a member's peer URLs changed",
+            Some(_) => continue,
+        };
+        info!(member = label(now, member.id), urls = member.peer_urls.join(","), "{what}");
+    }
+    for member in before.present().filter(|member| now.is_gone(member.id)) {
+        info!(member = label(before, member.id), "a member was removed and is safe to stop");
+    }
+}

@@ -1,0 +1,18 @@
+//! The process of a member: how it starts, runs and stops.
+
+mod discovery;
+mod join;
+mod last_check;
+mod members;
+pub mod membership;
+mod moving;
+pub mod new_cluster;
+mod open_data;
+mod registry;
+mod repair;
+pub mod restore;
+pub mod run;
+pub mod running;
+pub mod server_name;
+pub mod start_error;
+pub mod startup;

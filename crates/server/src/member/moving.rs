@@ -1,0 +1,226 @@
+//! A member that starts at a new address: it finds its peers, and publishes its URLs in the log.
+//!
+//! etcd ignores `--initial-advertise-peer-urls` after the first start, so service files often hold
+//! an outdated value. The flag is therefore published only if it has changed since the previous
+//! start, the listed URLs no longer lead to this member, and the new ones do.
+
+use crate::base::cluster::{Join, label, peer_urls};
+use crate::base::limits::MOVE_RETRY_INTERVAL;
+use crate::base::logging::warnings::warn_rate_limited;
+use crate::base::urls::{Url, are_equal, to_list};
+use crate::datadir::text_files;
+use crate::member::join;
+use crate::member::running::Running;
+use crate::member::start_error::StartError;
+use crate::net::dialer::Dialer;
+use crate::node::peers::Outgoing;
+use crate::node::peers::calls::{find_running, member_at};
+use crate::node::shared::Shared;
+use crate::settings::Config;
+use futures_util::future::join_all;
+use raft::NodeId;
+use replica::Members;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use tracing::{info, warn};
+
+/// Checks that this member is not running already, from another copy of its data directory. Call it
+/// before the peer port is bound, because a bound port that is not served yet delays the check.
+///
+/// # Errors
+/// When a process with this member's id responds at its address.
+pub async fn check_not_running(config: &Config) -> Result<(), StartError> {
+    let members = &config.cluster.known;
+    let Some(own) = members.get(config.cluster.own.into()) else { return Ok(()) };
+    let advertised = config.advertise_peer_urls.as_deref();
+    let has_moved = advertised.is_some_and(|urls| !are_equal(urls, &peer_urls(own)));
+    // Unrelated one-member clusters that keep the default peer URL all have the same ids.
+    if members.present().count() == 1 && !has_moved {
+        return Ok(());
+    }
+    match find_running(&[own], &config.addresses).await {
+        Some((id, url)) => Err(StartError::RunsElsewhere { member: label(members, id), url }),
+        None => Ok(()),
+    }
+}
+
+/// Returns the advertised peer URLs if they may have to be published, and otherwise records them
+/// for the next start. `is_new` is true at the first start.
+pub fn changed_urls(config: &Config, is_new: bool) -> Option<Vec<Url>> {
+    let (advertised, id) = (config.advertise_peer_urls.as_ref()?, config.cluster.own.into());
+    let listed = peer_urls(config.cluster.known.get(id)?);
+    let recorded = text_files::read_advertised(&config.data_dir);
+    // After a crash the stored list may lack the last move, so it cannot settle a changed flag.
+    let has_changed = recorded.as_ref().is_some_and(|urls| !are_equal(urls, advertised));
+    if is_new || (are_equal(advertised, &listed) && !has_changed) {
+        record(config, advertised);
+        return None;
+    }
+    // Earlier releases kept no record, but a founder's first flags are known.
+    let first = || config.cluster.first.iter().find(|member| member.id == id).map(peer_urls);
+    let previous = recorded.or_else(first);
+    if !listed.is_empty() && previous.is_some_and(|previous| are_equal(&previous, advertised)) {
+        warn_ignored(&listed);
+        return None;
+    }
+    // If the move is interrupted, the next start must not take any value for unchanged.
+    record(config, &[]);
+    Some(advertised.clone())
+}
+
+fn record(config: &Config, urls: &[Url]) {
+    if let Err(error) = text_files::write_advertised(&config.data_dir, urls) {
+        warn!(%error, "cannot record the advertised peer URLs in the data directory; check the disk");
+    }
+}
+
+fn warn_ignored(listed: &[Url]) {
+    warn!(
+        "--initial-advertise-peer-urls is ignored: peers dial this member at {}. To change that, \
+         run `raft-kv member update`",
+        to_list(listed)
+    );
+}
+
+/// Completes the move in the background, if [`changed_urls`] found new URLs.
+pub fn spawn(running: &Running, new_urls: Option<Vec<Url>>) {
+    if let Some(urls) = new_urls {
+        let (service, outgoing) = (Arc::clone(&running.service), Arc::clone(&running.outgoing));
+        running.control.spawn(complete(service, outgoing, urls));
+    }
+}
+
+/// Searches for the peers until this member's new URLs are published, or prove to be outdated.
+async fn complete(service: Arc<Shared>, outgoing: Arc<Outgoing>, advertised: Vec<Url>) {
+    let search = async {
+        loop {
+            if !outgoing.unconnected().is_empty() || outgoing.connected() == 0 {
+                search_peers(&service, &advertised).await;
+            }
+            tokio::time::sleep(MOVE_RETRY_INTERVAL).await;
+        }
+    };
+    tokio::select! {
+        () = search => {}
+        () = publish(&service, &advertised) => {}
+    }
+}
+
+/// Asks every known address which member is there, and for its member list. Two members that both
+/// moved have no other way to meet, and one of them may be the leader.
+async fn search_peers(service: &Shared, advertised: &[Url]) {
+    let Config { cluster, addresses, name, .. } = &*service.config;
+    let known = service.published.load().known_members.clone();
+    let mut request = Join::request(name, advertised);
+    request.member_id = cluster.own.0;
+    let urls: BTreeSet<Url> = known.present().flat_map(|member| addresses.of(member)).collect();
+    let ask = async |url: Url| {
+        let id = member_at(&addresses.dialer, &url).await.filter(|id| *id != cluster.own.into())?;
+        let told = join::ask(&addresses.dialer, &url, &request).await;
+        let told = told.ok().filter(|told| told.id == cluster.id)?;
+        addresses.hint(id, [url]);
+        if told.known.version > known.version {
+            told.known.present().for_each(|member| addresses.hint(member.id, peer_urls(member)));
+        }
+        Some(())
+    };
+    join_all(urls.into_iter().map(ask)).await;
+}
+
+async fn publish(service: &Arc<Shared>, advertised: &[Url]) {
+    // From then on the member list is current.
+    service.ready.wait().await;
+    let (own, dialer) = (service.config.cluster.own.into(), &service.config.addresses.dialer);
+    let members = || service.published.load().known_members.clone();
+    let Some(at_start) = members().get(own).map(peer_urls) else { return };
+    loop {
+        let members = members();
+        let Some(listed) = members.get(own).map(peer_urls) else { return };
+        if are_equal(&listed, advertised) {
+            let (config, urls) = (Arc::clone(&service.config), listed);
+            // The disk may hang, and this thread accepts the connections of clients.
+            let _ = tokio::task::spawn_blocking(move || record(&config, &urls)).await;
+            return;
+        }
+        if !listed.is_empty() && !have_equal_addresses(&listed, advertised) {
+            // A `member update` since the start takes precedence.
+            if listed != at_start || all_lead_to(dialer, own, &listed).await {
+                return warn_ignored(&listed);
+            }
+            if !all_lead_to(dialer, own, advertised).await {
+                warn_rate_limited(format!(
+                    "not publishing the peer URLs {}: this member cannot reach itself there. Check \
+                     --initial-advertise-peer-urls and --listen-peer-urls, or run `raft-kv member \
+                     update`",
+                    to_list(advertised)
+                ));
+                tokio::time::sleep(MOVE_RETRY_INTERVAL).await;
+                continue;
+            }
+        }
+        let urls = unused_spelling(advertised, &members, own);
+        let is_current = service.published.load().known_members.version == members.version;
+        if is_current && !are_equal(&urls, &listed) {
+            match service.update_own_peer_urls(&urls).await {
+                Ok(()) => {
+                    info!(urls = to_list(&urls), "published this member's new peer URLs");
+                    continue;
+                }
+                Err(status) => warn_rate_limited(format!(
+                    "cannot publish this member's new peer URLs yet: {}",
+                    status.message()
+                )),
+            }
+        }
+        tokio::time::sleep(MOVE_RETRY_INTERVAL).await;
+    }
+}
+
+async fn all_lead_to(dialer: &Dialer, member: NodeId, urls: &[Url]) -> bool {
+    let found = join_all(urls.iter().map(|url| member_at(dialer, url))).await;
+    found.iter().all(|found| *found == Some(member))
+}
+
+fn have_equal_addresses(one: &[Url], other: &[Url]) -> bool {
+    let addresses = |urls: &[Url]| -> BTreeSet<_> {
+        urls.iter().map(|url| (url.host().to_owned(), url.port())).collect()
+    };
+    addresses(one) == addresses(other)
+}
+
+/// Returns `urls`, with zeros before the port of each URL that another member is still listed at.
+///
+/// Every release refuses an update to another member's URL, so members that exchanged addresses
+/// would wait for each other. The padded URL leads to the same address, and frees the old one.
+fn unused_spelling(urls: &[Url], members: &Members, own: NodeId) -> Vec<Url> {
+    let others = members.all.iter().filter(|member| member.id != own);
+    let used: BTreeSet<Url> = others.flat_map(peer_urls).collect();
+    let unused = |url: &Url| {
+        let mut url = url.clone();
+        while used.contains(&url) && url.socket_path().is_none() {
+            url = url.with_padded_port();
+        }
+        url
+    };
+    urls.iter().map(unused).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::cluster::voter;
+    use crate::base::identity::Id;
+
+    #[test]
+    fn only_urls_of_other_members_are_padded() {
+        let urls = |text| Url::parse_list(text).unwrap();
+        let members = Members::first(vec![
+            voter(Id(1), "a", &urls("http://a:1")),
+            voter(Id(2), "b", &urls("http://[::1]:2,http://[::1]:02")),
+        ]);
+        let wanted = urls("http://a:1,http://[::1]:2");
+        let unused = unused_spelling(&wanted, &members, NodeId(1));
+        assert_eq!(unused, urls("http://a:1,http://[::1]:002"));
+        assert!(have_equal_addresses(&unused, &wanted));
+    }
+}

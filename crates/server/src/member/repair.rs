@@ -1,0 +1,262 @@
+//! Opens a data directory, and repairs it from the other members if it is corrupt.
+//!
+//! [`PieceRepair`] makes the decisions. This file finds the peers, and waits for them.
+
+use crate::base::cluster::label;
+use crate::base::limits::{
+    JOIN_WARNING_INTERVAL, PEER_HANDSHAKE_TIMEOUT, PIECE_POLL_INTERVAL, PIECE_RETRY_INTERVAL,
+    PIECE_TIMEOUT, UNASKABLE_PEER_TIMEOUT,
+};
+use crate::base::os::open_files::FileBudget;
+use crate::base::urls::Url;
+use crate::member::start_error::StartError;
+use crate::member::startup::unless_cancelled;
+use crate::net::connections::listeners::Listeners;
+use crate::node::peers::{RepairPort, calls, pieces};
+use crate::settings::Config;
+use futures_util::future::join_all;
+use raft::NodeId;
+use replica::{Member, PieceRepair, RepairStep, Source, Started, StorageError};
+use std::collections::BTreeMap;
+use std::io;
+use std::time::{Duration, Instant};
+use tonic::{Code, Status};
+use tracing::{info, warn};
+use wal::FileDisk;
+use wire::peer::{PieceRequest, PieceResponse};
+
+/// How a repair ends.
+pub(super) enum Repaired {
+    /// The start succeeded, with the whole log.
+    Started(Box<Started<FileDisk>>),
+    /// The log must be replaced by the other members', because of this error.
+    StartOver(StorageError),
+    /// The process was told to stop.
+    Cancelled,
+}
+
+/// Retries `start`, which failed with `error`, whenever peers have supplied pieces. Waits until it
+/// succeeds, or until the other members can replace the log.
+///
+/// # Errors
+/// When the disk fails, or the only voter lacks a piece that no learner has.
+pub(super) fn repair(
+    (config, disk): (&Config, &FileDisk),
+    ports: (&Listeners, &FileBudget),
+    (start, mut error): (impl Fn() -> Result<Started<FileDisk>, StorageError>, StorageError),
+    cancelled: &impl Fn() -> bool,
+) -> Result<Repaired, StartError> {
+    let path = || config.data_dir.clone();
+    if !config.cluster.is_alone() {
+        warn!(
+            data = %config.data_dir.display(),
+            %error,
+            "data directory is corrupt; restoring the missing data from the other members. This \
+             member takes no part in elections until then"
+        );
+    }
+    let mut waiting = Waiting::new(config, RepairPort::start(config, ports)?);
+    loop {
+        match waiting.next_step(disk, &error, cancelled)? {
+            None => return Ok(Repaired::Cancelled),
+            Some(RepairStep::Start) => match start() {
+                Ok(started) => return Ok(Repaired::Started(Box::new(started))),
+                Err(next) if next.can_be_repaired() => error = next,
+                Err(error) => return Err(StartError::Storage { path: path(), error }),
+            },
+            Some(_) if config.cluster.is_alone() => {
+                return Err(StartError::DamagedAlone { path: path(), error });
+            }
+            Some(_) => {
+                warn!(%error, "cannot restore the corrupt data in place; replacing this member's \
+                    log with the leader's");
+                return Ok(Repaired::StartOver(error));
+            }
+        }
+    }
+}
+
+/// The response of a running peer to the question which pieces it has.
+#[derive(PartialEq)]
+enum Peer {
+    Serves(Url, Box<PieceResponse>),
+    /// The peer runs a release that lacks the call.
+    Older {
+        is_leader: bool,
+    },
+}
+
+type Peers = BTreeMap<NodeId, Peer>;
+
+/// The state of a member between its attempts to fetch pieces.
+struct Waiting<'a> {
+    config: &'a Config,
+    port: RepairPort,
+    repair: PieceRepair,
+    /// When each running peer that cannot be asked for pieces was first and last noticed.
+    unaskable: BTreeMap<NodeId, (Instant, Instant)>,
+}
+
+impl Waiting<'_> {
+    fn new(config: &Config, port: RepairPort) -> Waiting<'_> {
+        Waiting { config, port, repair: PieceRepair::default(), unaskable: BTreeMap::new() }
+    }
+
+    /// Waits until there is something to do; `None` if it is cancelled. Returns a step that waits
+    /// only for a sole voter that has asked all learners in vain.
+    fn next_step(
+        &mut self,
+        disk: &FileDisk,
+        error: &StorageError,
+        cancelled: &impl Fn() -> bool,
+    ) -> Result<Option<RepairStep>, StartError> {
+        let (mut asked, mut retry_at, mut warn_at) = (None, Instant::now(), Instant::now());
+        let mut meets_other_history = false;
+        loop {
+            let Some(peers) = unless_cancelled(self.poll(), cancelled)? else { return Ok(None) };
+            // An attempt reads the whole directory, here and at the peers.
+            if asked.as_ref() != Some(&peers) || Instant::now() >= retry_at {
+                let step = self.attempt(disk, &peers, cancelled)?;
+                let is_futile = self.config.cluster.is_alone() && self.missing(&peers).is_empty();
+                match step {
+                    _ if cancelled() => return Ok(None),
+                    RepairStep::Wait | RepairStep::WaitBesideOtherHistory if !is_futile => {}
+                    step => return Ok(Some(step)),
+                }
+                meets_other_history = step == RepairStep::WaitBesideOtherHistory;
+                retry_at = Instant::now() + PIECE_RETRY_INTERVAL;
+            }
+            if self.must_start_over_blindly(&peers) && !meets_other_history {
+                return Ok(Some(RepairStep::StartOver));
+            }
+            if Instant::now() >= warn_at {
+                warn_at = Instant::now() + JOIN_WARNING_INTERVAL;
+                match meets_other_history {
+                    true => self.warn_of_other_history(error),
+                    false => self.warn_of_waiting(&peers, error),
+                }
+            }
+            asked = Some(peers);
+            std::thread::sleep(PIECE_POLL_INTERVAL);
+        }
+    }
+
+    fn others(&self) -> impl Iterator<Item = &Member> {
+        let cluster = &self.config.cluster;
+        cluster.known.present().filter(|member| member.id != cluster.own.into())
+    }
+
+    /// Returns the peers that respond now.
+    async fn poll(&self) -> Peers {
+        let poll = async |member: &Member| {
+            for url in self.config.addresses.of(member) {
+                let request = PieceRequest::default();
+                match self.call((member.id, &url), request, PEER_HANDSHAKE_TIMEOUT).await {
+                    Ok(response) => return Some((member.id, Peer::Serves(url, response.into()))),
+                    Err(status) if status.code() == Code::Unimplemented => {
+                        let progress = calls::progress_of(member, &self.config.addresses).await?;
+                        let is_leader = progress.leader == member.id.0;
+                        return Some((member.id, Peer::Older { is_leader }));
+                    }
+                    Err(_) => {}
+                }
+            }
+            None
+        };
+        join_all(self.others().map(poll)).await.into_iter().flatten().collect()
+    }
+
+    async fn call(
+        &self,
+        (peer, url): (NodeId, &Url),
+        request: PieceRequest,
+        timeout: Duration,
+    ) -> Result<PieceResponse, Status> {
+        let request = PieceRequest { cluster_id: self.config.cluster.id.0, to: peer.0, ..request };
+        let response = tokio::time::timeout(
+            timeout,
+            pieces::fetch(&self.config.addresses.dialer, url, &request),
+        )
+        .await;
+        response.unwrap_or_else(|_| Err(Status::unavailable("timed out waiting for a response")))
+    }
+
+    fn attempt(
+        &mut self,
+        disk: &FileDisk,
+        peers: &Peers,
+        cancelled: &impl Fn() -> bool,
+    ) -> Result<RepairStep, StartError> {
+        let mut repair = std::mem::take(&mut self.repair);
+        let this = &*self;
+        let source = |(id, peer): (&NodeId, &Peer)| {
+            let Peer::Serves(url, _) = peer else { return None };
+            let (id, url, has_failed) = (*id, url.clone(), std::cell::Cell::new(false));
+            // A peer that hangs costs one timeout per attempt, not one per chunk.
+            Some(move |request: &PieceRequest| {
+                let call = this.call((id, &url), request.clone(), PIECE_TIMEOUT);
+                let done: io::Result<_> = match has_failed.get() || cancelled() {
+                    true => Ok(None),
+                    false => unless_cancelled(call, cancelled),
+                };
+                let response = done.ok().flatten().and_then(Result::ok);
+                has_failed.set(response.is_none());
+                response
+            })
+        };
+        let sources: Vec<_> = peers.iter().filter_map(source).collect();
+        let sources: Vec<Source<'_>> = sources.iter().map(|it| it as Source<'_>).collect();
+        let report = &mut |piece| info!(piece, "restored a corrupt or missing piece");
+        let step = repair.attempt(disk, this.config.cluster.identity(), &sources, report);
+        self.repair = repair;
+        step.map_err(|error| StartError::Storage { path: self.config.data_dir.clone(), error })
+    }
+
+    /// Returns whether to start over because of a running voter that cannot be asked: its release
+    /// is older, or it dials this member but cannot be reached. It may need this member's vote, so
+    /// waiting could keep a cluster down that would recover.
+    fn must_start_over_blindly(&mut self, peers: &Peers) -> bool {
+        if self.config.cluster.is_alone() {
+            return false;
+        }
+        let (now, known) = (Instant::now(), &self.config.cluster.known);
+        let older = peers.iter().filter(|(_, peer)| matches!(peer, Peer::Older { .. }));
+        for id in self.port.take_diallers().into_iter().chain(older.map(|(id, _)| *id)) {
+            if !known.is_gone(id) && !known.get(id).is_some_and(|member| member.is_learner) {
+                self.unaskable.entry(id).or_insert((now, now)).1 = now;
+            }
+        }
+        self.unaskable.retain(|id, (_, last)| {
+            now - *last < UNASKABLE_PEER_TIMEOUT && !matches!(peers.get(id), Some(Peer::Serves(..)))
+        });
+        peers.values().any(|peer| *peer == Peer::Older { is_leader: true })
+            || self.unaskable.values().any(|(first, last)| *last - *first >= UNASKABLE_PEER_TIMEOUT)
+    }
+
+    /// Returns the labels of the members that did not respond.
+    fn missing(&self, peers: &Peers) -> Vec<String> {
+        let missing = self.others().filter(|member| !peers.contains_key(&member.id));
+        missing.map(|member| label(&self.config.cluster.known, member.id)).collect()
+    }
+
+    fn warn_of_other_history(&self, error: &StorageError) {
+        warn!(
+            %error,
+            data = %self.config.data_dir.display(),
+            "another member has another history of this cluster, and cannot repair this corrupt \
+             data directory, which holds acknowledged writes that the other history lacks. To \
+             adopt the other history, move the directory away and start with --join. To keep this \
+             one, stop all members and run `raft-kv recover` on the directories of this history"
+        );
+    }
+
+    fn warn_of_waiting(&self, peers: &Peers, error: &StorageError) {
+        warn!(
+            %error,
+            missing = self.missing(peers).join(", "),
+            "waiting for a member that has the corrupt data; the log is kept. Start the missing \
+             members; if there are none, or they are permanently lost, stop all members and pass \
+             all directories to `raft-kv recover`"
+        );
+    }
+}

@@ -1,0 +1,401 @@
+//! The life of a running member: it joins, serves, transfers leadership and stops.
+
+use crate::api::dispatch;
+use crate::base::cluster::label;
+use crate::base::identity::Id;
+use crate::base::limits::{DRAIN_TIMEOUT, JOIN_WARNING_INTERVAL};
+use crate::base::os::exit::fatal;
+use crate::base::os::open_files::{ConnectionKind, FileBudget};
+use crate::base::urls::Url;
+use crate::base::version::API_VERSION;
+use crate::member::last_check::check_and_repair;
+use crate::member::start_error::StartError;
+use crate::net::connections::accept::LimitedListener;
+use crate::net::connections::listeners::Port;
+use crate::node::peers::Outgoing;
+use crate::node::shared::Shared;
+use crate::node::space;
+use crate::node::threads::backup::BackupThread;
+use crate::node::threads::checkpoints::CheckpointThread;
+use crate::node::threads::disk::{DiskHandle, Work};
+use crate::node::threads::inbox::{NodeInbox, NodeMessage};
+use crate::node::threads::pending_requests::{self, PendingHandle};
+use crate::node::threads::watching;
+use crate::rpc::auth::simple_token::SimpleToken;
+use replica::{FileCheck, Input, LostEntries, Proposal, Reply, RequestKind};
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+use tokio::runtime::Runtime;
+use tokio::sync::watch;
+use tracing::{info, warn};
+use wal::FileDisk;
+use wire::log::AuthChange;
+use wire::log::auth_change::Action;
+
+/// A running member, until [`Running::stop`].
+pub struct Running {
+    pub(crate) service: Arc<Shared>,
+    pub(super) outgoing: Arc<Outgoing>,
+    pub(super) inbox: NodeInbox,
+    /// Tells the network threads to end, once their calls are done.
+    pub(super) stop: watch::Sender<bool>,
+    pub(super) control: Runtime,
+    pub(super) node: JoinHandle<()>,
+    pub(super) disk: JoinHandle<()>,
+    pub(super) disk_work: DiskHandle,
+    pub(super) checkpoints: CheckpointThread,
+    pub(super) backup: Option<BackupThread>,
+    pub(super) file_check: FileCheck<FileDisk>,
+    pub(super) networks: Vec<JoinHandle<()>>,
+    /// Tasks that accept connections of clients.
+    pub(super) accept_tasks: Vec<tokio::task::JoinHandle<()>>,
+}
+
+/// The damage that a member starts with.
+pub(super) struct Loss {
+    /// The last entry that the damaged log may have held; 0 if it lacks nothing.
+    pub(super) held: raft::Index,
+    /// The damage and its file, in one line, unless an earlier start has found it.
+    pub(super) damage: Option<String>,
+}
+
+/// Returns the names of members that have never joined: their logs do not count yet.
+fn never_joined(member: &Shared) -> Vec<String> {
+    let published = member.published.load();
+    let admitted = &published.logs.admitted;
+    let is_new = |id: &_| !admitted.is_empty() && !admitted.contains_key(id);
+    let voters = published.membership.voters().filter(is_new);
+    voters.filter_map(|id| Some(published.known_members.get(id)?.name.clone())).collect()
+}
+
+/// Logs which members have never joined, and when all have. A member that comes for the first time cannot
+/// stand in for one that was lost meanwhile (docs/internals/raft.md), so the others are needed.
+async fn report_missing_members(member: Arc<Shared>) {
+    let mut is_reported = false;
+    loop {
+        tokio::time::sleep(JOIN_WARNING_INTERVAL).await;
+        let missing = never_joined(&member);
+        if missing.is_empty() {
+            if is_reported {
+                info!("all members have joined");
+            }
+            return;
+        }
+        if !is_reported {
+            warn!(
+                never_joined = missing.join(", "),
+                "some members have never joined; start them. Until then, a quorum must come from \
+                 the members that have joined"
+            );
+            is_reported = true;
+        }
+    }
+}
+
+impl Running {
+    /// Publishes this member's name and addresses through the log. Once that is applied here, there is a
+    /// leader and this member has caught up with it. Returns false if it was cancelled before.
+    pub(super) async fn join(&self, loss: &Loss, cancelled: impl Fn() -> bool) -> bool {
+        let config = &self.service.config;
+        let publish = wire::log::MemberAttributes {
+            member_id: config.cluster.own.0,
+            name: config.name.clone(),
+            client_urls: config.advertise_client_urls.iter().map(Url::to_string).collect(),
+        };
+        let mut complained = Instant::now();
+        // A member that the others know by name must have something on its disk: with an empty disk it is
+        // refused from then on.
+        while self.service.published.load().status.durable == raft::Index(0) {
+            if cancelled() {
+                return false;
+            }
+            if complained.elapsed() >= JOIN_WARNING_INTERVAL {
+                complained = Instant::now();
+                self.on_slow_join(loss);
+            }
+            tokio::time::sleep(Duration::from_millis(2)).await;
+        }
+        let mut is_published = false;
+        loop {
+            let proposal = match self.missing_token_key() {
+                _ if !is_published => Proposal::new(RequestKind::MemberAttributes, &publish),
+                Some(token_key) => token_key,
+                None => return true,
+            };
+            let asked =
+                pending_requests::submit_and_wait(|request| Input::Propose { request, proposal });
+            let mut asked = std::pin::pin!(asked);
+            let reply = loop {
+                if cancelled() {
+                    return false;
+                }
+                if complained.elapsed() >= JOIN_WARNING_INTERVAL {
+                    complained = Instant::now();
+                    self.on_slow_join(loss);
+                }
+                let wait = Duration::from_millis(100);
+                if let Ok(reply) = tokio::time::timeout(wait, asked.as_mut()).await {
+                    break reply;
+                }
+            };
+            if reply == Reply::Recorded {
+                is_published = true;
+            } else {
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+        }
+    }
+
+    /// Returns the proposal of a key for simple tokens, if a restore has left none.
+    fn missing_token_key(&self) -> Option<Proposal> {
+        let cluster = &self.service.published.load().cluster;
+        let secret = cluster.auth.lacks_token_key().then(SimpleToken::new_key)?;
+        let secret = secret.unwrap_or_else(|| fatal("cannot generate a key for tokens"));
+        let change =
+            AuthChange { action: Action::SetTokenKey.into(), secret, ..AuthChange::default() };
+        Some(Proposal::of_member(cluster.feature_level, RequestKind::AuthChange, &change))
+    }
+
+    /// Says why the member is not ready yet: in the log, and to clients if it is catching up.
+    fn on_slow_join(&self, loss: &Loss) {
+        let status = self.service.published.load().status;
+        let (applied, last) = (status.applied.0, status.last.index.0);
+        if status.leader.is_some() {
+            let _ = self.service.accepting.set(());
+            match self.service.missing_bytes.load(Ordering::Relaxed) {
+                0 => info!(
+                    applied,
+                    last, "catching up with the leader's log; clients are not served yet"
+                ),
+                missing_bytes => {
+                    info!(
+                        missing_bytes,
+                        "catching up from a checkpoint; clients are not served yet"
+                    )
+                }
+            }
+            return;
+        }
+        if let Some(lost) = LostEntries::between(status.last.index, loss.held) {
+            let damage = loss.damage.as_deref().unwrap_or("see the log of an earlier start");
+            warn!(
+                "{lost} were lost to corruption and may have been acknowledged ({damage}); \
+                 waiting for a quorum that has them. Start the other members; if they are \
+                 permanently lost, run `raft-kv recover`"
+            );
+        }
+        let members = &self.service.published.load().known_members;
+        let missing: Vec<String> =
+            self.outgoing.unconnected().iter().map(|id| label(members, *id)).collect();
+        let connected = self.outgoing.connected();
+        let peers = connected + missing.len();
+        warn!(
+            connected,
+            peers,
+            missing = missing.join(", "),
+            never_joined = never_joined(&self.service).join(", "),
+            "waiting for a leader; clients are not served yet. Start a majority of the members, or \
+             see the earlier lines for peers that are unreachable or refuse this member"
+        );
+    }
+
+    /// Starts the threads that serve clients. They get connections once the member is [accepting](Shared::accepting).
+    pub(super) fn serve(
+        mut self,
+        clients: Vec<Port>,
+        files: &FileBudget,
+        handles: Vec<PendingHandle>,
+        stopped: &watch::Receiver<bool>,
+    ) -> Result<Running, StartError> {
+        let mut senders = Vec::new();
+        for (number, handle) in handles.into_iter().enumerate() {
+            let (sender, accepted) = tokio::sync::mpsc::unbounded_channel();
+            senders.push(sender);
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+            let (member, stopped) = (Arc::clone(&self.service), stopped.clone());
+            let (watching, published) =
+                (Arc::clone(&member.watching), Arc::clone(&member.published));
+            let thread = std::thread::Builder::new().name(format!("net-{number}"));
+            self.networks.push(thread.spawn(move || {
+                runtime.block_on(async move {
+                    pending_requests::install(handle);
+                    watching::install(number, watching, published, &member.config);
+                    let runtime = tokio::runtime::Handle::current();
+                    let own_tasks = runtime.metrics().num_alive_tasks();
+                    dispatch::serve(Arc::clone(&member), accepted, stopped).await;
+                    drain(&member, &runtime, own_tasks).await;
+                });
+            })?);
+        }
+        let (service, tasks) = (&self.service, &mut self.accept_tasks);
+        self.control.block_on(async {
+            for listener in clients {
+                let listener = LimitedListener::new(listener, ConnectionKind::Clients, files)?;
+                tasks.push(accept_later(service, dispatch::accept(listener, senders.clone())));
+            }
+            Ok::<_, io::Error>(())
+        })?;
+        Ok(self)
+    }
+
+    /// Has clients served from now on.
+    pub(super) fn announce_ready(&self) {
+        let _ = (self.service.ready.set(()), self.service.accepting.set(()));
+        // They end with their runtime.
+        self.control.spawn(report_missing_members(Arc::clone(&self.service)));
+        self.control.spawn(space::warn_early(Arc::clone(&self.service)));
+        let urls: Vec<String> =
+            self.service.config.listen_client_urls.iter().map(Url::to_string).collect();
+        info!(
+            name = self.service.config.name,
+            urls = urls.join(","),
+            version = env!("CARGO_PKG_VERSION"),
+            api = API_VERSION,
+            "ready to serve client requests"
+        );
+    }
+
+    /// Returns this member's id.
+    pub fn member_id(&self) -> Id {
+        self.service.config.cluster.own
+    }
+
+    /// Serves until `end` is ready or this member was removed from its cluster, then stops.
+    pub fn run_until(mut self, end: impl Future<Output = ()>) {
+        let own = self.member_id().into();
+        let (mut members, mut is_gone) =
+            (self.service.members.subscribe(), self.service.is_removed.subscribe());
+        let mut end = std::pin::pin!(async {
+            tokio::select! {
+                () = end => {}
+                _ = is_gone.wait_for(|is_gone| *is_gone) => {
+                    info!("this member was removed from its cluster; shutting down. Its data \
+                         directory can be deleted");
+                }
+            }
+        });
+        let is_leaving = self.control.block_on(async {
+            tokio::select! {
+                () = &mut end => false,
+                _ = members.wait_for(|members| members.removed.contains(&own)) => true,
+            }
+        });
+        if is_leaving {
+            // The leader keeps sending the log for a moment, so writes in flight are still answered.
+            info!("this member is being removed; sending its clients to the other members");
+            self.close_client_ports();
+            self.drain_clients();
+            self.control.block_on(end);
+        }
+        self.stop();
+    }
+
+    /// Stops in good order: transfers leadership, finishes calls in flight, rewrites missing files,
+    /// and closes the log. Ends the process with an error if the files cannot be rewritten.
+    pub fn stop(mut self) {
+        // First of all: a new client is better served by another member, and is told so.
+        self.close_client_ports();
+        self.control.block_on(self.transfer_leadership());
+        // Calls in flight still need the node: it ends last.
+        self.drain_clients();
+        self.backup.take().into_iter().for_each(BackupThread::stop);
+        // A removed member needs no files, and one that has applied nothing cannot rewrite any.
+        let has_state = self.service.published.load().status.applied > raft::Index(0);
+        let is_checked = has_state && !*self.service.is_removed.borrow();
+        let checked =
+            if is_checked { check_and_repair(self.file_check, &self.inbox) } else { Ok(()) };
+        let _ = self.inbox.send(NodeMessage::Stop);
+        let _ = self.node.join();
+        self.checkpoints.stop();
+        // These threads may hang in the disk, and nobody waits for them any more.
+        let deadline = Instant::now() + DRAIN_TIMEOUT;
+        let wait_for = |is_finished: &dyn Fn() -> bool| {
+            while !is_finished() && Instant::now() < deadline {
+                std::thread::sleep(Duration::from_millis(1));
+            }
+        };
+        wait_for(&|| self.checkpoints.is_finished());
+        self.control.shutdown_timeout(deadline.saturating_duration_since(Instant::now()));
+        // This one gives the directory free for another process.
+        self.disk_work.send(Work::Stop);
+        wait_for(&|| self.disk.is_finished());
+        if let Err(damage) = checked {
+            fatal(&format!(
+                "stopped before the data directory was repaired: {damage}. Run `raft-kv doctor`"
+            ));
+        }
+        info!("member stopped");
+        // It holds the store. To free that value by value takes seconds per gigabyte, and the process ends now.
+        std::mem::forget(self.service);
+    }
+
+    fn close_client_ports(&mut self) {
+        for task in std::mem::take(&mut self.accept_tasks) {
+            task.abort();
+            let _ = self.control.block_on(task);
+        }
+    }
+
+    /// Tells clients to make no more calls, and serves those that they have made until then.
+    fn drain_clients(&mut self) {
+        self.service.stopping.store(true, Ordering::Relaxed);
+        let _ = self.stop.send(true);
+        for thread in self.networks.drain(..) {
+            let _ = thread.join();
+        }
+    }
+
+    /// Hands leadership over, if this member leads and another can take it.
+    async fn transfer_leadership(&self) {
+        let status = self.service.published.load().status;
+        if status.leader != Some(status.id)
+            || self.service.published.load().membership.voters().eq([status.id])
+        {
+            return;
+        }
+        let deadline = Instant::now() + 2 * self.service.config.election;
+        let asked =
+            pending_requests::submit_and_wait(|request| Input::Transfer { request, to: None });
+        let mut asked = std::pin::pin!(asked);
+        // When the whole cluster stops there is soon nobody left to wait for.
+        while Instant::now() < deadline && self.outgoing.connected() > 0 {
+            match tokio::time::timeout(Duration::from_millis(20), asked.as_mut()).await {
+                Ok(Reply::Transferred(to)) => {
+                    info!(to = format_args!("{:x}", to.0), "transferred leadership");
+                    return;
+                }
+                Ok(_) => break,
+                Err(_) => {}
+            }
+        }
+        warn!("leadership transfer failed; the remaining members must elect a leader");
+    }
+}
+
+/// Spawns a task that accepts connections, once the member is accepting.
+fn accept_later(
+    service: &Arc<Shared>,
+    accept: impl Future<Output = ()> + Send + 'static,
+) -> tokio::task::JoinHandle<()> {
+    let service = Arc::clone(service);
+    tokio::spawn(async move {
+        service.accepting.wait().await;
+        accept.await;
+    })
+}
+
+/// Waits until the calls on this thread are done. Waits no longer than [`DRAIN_TIMEOUT`] for clients,
+/// and no longer than a request may take for a cluster that has a leader.
+async fn drain(member: &Shared, runtime: &tokio::runtime::Handle, own_tasks: usize) {
+    let (began, mut worked_at) = (Instant::now(), Instant::now());
+    while runtime.metrics().num_alive_tasks() > own_tasks && worked_at.elapsed() < DRAIN_TIMEOUT {
+        let has_time = began.elapsed() < member.config.request_timeout();
+        if has_time && pending_requests::is_waiting() && member.published.load().has_quorum {
+            worked_at = Instant::now();
+        }
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+}

@@ -1,0 +1,204 @@
+//! Handshakes with the current certificates of one side.
+
+use crate::base::key_files::{Reloadable, Watched};
+use crate::base::limits::{
+    DISTRUST_GRACE, PEER_HANDSHAKE_TIMEOUT, PEER_HELD_BYTES_MAX, TLS_HANDSHAKE_TIMEOUT,
+};
+use crate::base::logging::warnings::RecentWarnings;
+use crate::net::connections::socket::Socket;
+use crate::net::tls::certificate::Certificate;
+use crate::net::tls::failures::{describe, describe_io};
+use crate::net::tls::material::Material;
+use crate::net::tls::socket::{Carrier, Records, TlsSocket};
+use crate::net::tls::source_address;
+use crate::net::tls::trust::{Presenter, Trust};
+use crate::settings::tls::{Side, TlsSettings};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::runtime::Handle;
+use tokio::sync::{oneshot, watch};
+use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
+use tracing::{debug, warn};
+
+/// Kept apart from other warnings, because any stranger can cause these.
+static FAILURES: RecentWarnings = RecentWarnings::new();
+/// Maximum bytes of records that wait for a peer's socket. Nothing more urgent can pass them.
+const PEER_BUFFER_BYTES: Option<usize> = Some(2 * PEER_HELD_BYTES_MAX);
+
+/// The application protocols that a port offers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Protocols {
+    /// HTTP/2 and HTTP/1.1.
+    #[default]
+    Both,
+    /// HTTP/1.1 alone.
+    Http1,
+}
+
+/// The certificates of one side, and the thread on which its connections are accepted.
+///
+/// A signature takes up to milliseconds. On a thread of its own, a burst of handshakes delays
+/// neither established connections nor the handshakes of the other side.
+#[derive(Debug)]
+pub struct Credentials {
+    files: Arc<Reloadable<TlsSettings>>,
+    thread: Handle,
+    /// Ends the thread when it is dropped.
+    _running: oneshot::Sender<()>,
+}
+
+impl Credentials {
+    /// Reads the files, and starts the thread.
+    ///
+    /// # Errors
+    /// The file that cannot be used, and why.
+    pub fn new(settings: TlsSettings) -> Result<Arc<Credentials>, String> {
+        let name = if settings.side == Side::Peers { "tls-peers" } else { "tls-clients" };
+        let (files, (running, dropped)) = (Reloadable::load(settings)?, oneshot::channel());
+        let start = || {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+            let handle = runtime.handle().clone();
+            std::thread::Builder::new().name(name.to_owned()).spawn(move || {
+                let _ = runtime.block_on(dropped);
+                runtime.shutdown_background();
+            })?;
+            Ok(handle)
+        };
+        let thread = start().map_err(|error: io::Error| format!("cannot start TLS: {error}"))?;
+        Ok(Arc::new(Credentials { files, thread, _running: running }))
+    }
+
+    /// Returns the files, for the reloader.
+    pub fn watched(&self) -> Arc<dyn Watched> {
+        Arc::clone(&self.files) as _
+    }
+
+    /// Returns the flag, the subject and the Unix time of expiry of each certificate in use.
+    pub fn expiries(&self) -> Vec<(&'static str, String, i64)> {
+        let material = self.files.current();
+        material.expiring.iter().map(|(flag, it)| (*flag, it.subject.clone(), it.valid.1)).collect()
+    }
+
+    /// Completes the handshake of an accepted connection. Logs the reason if that fails.
+    pub async fn accept(self: Arc<Self>, socket: Socket, protocols: Protocols) -> Option<Socket> {
+        let source =
+            socket.remote_address().map_or("a Unix socket".into(), |it| it.ip().to_string());
+        let (side, thread, socket) =
+            (self.files.settings.side, self.thread.clone(), socket.detach().ok()?);
+        let handshake = async move { self.handshake(socket.attach()?, protocols).await?.detach() };
+        let timed = async { tokio::time::timeout(TLS_HANDSHAKE_TIMEOUT, handshake).await };
+        let why = match thread.spawn(timed).await.ok()? {
+            Ok(Ok(socket)) => return socket.attach().ok(),
+            // Load balancers and probes connect only to see that the port is open.
+            Ok(Err(error)) if is_hangup(&error) => {
+                debug!(source, "connection closed during its TLS handshake");
+                return None;
+            }
+            Ok(Err(error)) => describe_io(&error),
+            Err(_) => format!("it took longer than {TLS_HANDSHAKE_TIMEOUT:?}"),
+        };
+        let port = if side == Side::Peers { "peer" } else { "client" };
+        let warning = format!("TLS handshake on the {port} port failed: {why}");
+        if FAILURES.is_due(&warning) {
+            warn!(source, "{warning}");
+        }
+        None
+    }
+
+    async fn handshake(&self, socket: Socket, protocols: Protocols) -> io::Result<Socket> {
+        let (material, source) = (self.files.current(), socket.remote_address());
+        let config = match protocols {
+            Protocols::Both => &material.accepting,
+            Protocols::Http1 => &material.accepting_http1,
+        };
+        let stream =
+            TlsAcceptor::from(Arc::clone(config)).accept(Carrier::buffered(socket)).await?;
+        let socket = self.finish(stream.into(), &material.trust, Presenter::Client);
+        if let (Some(certificate), Some(source)) = (&socket.certificate, source)
+            && self.files.settings.checks_source
+        {
+            source_address::check(certificate, source.ip()).await.map_err(io::Error::other)?;
+        }
+        Ok(Socket::Tls(Box::new(socket)))
+    }
+
+    /// Completes the handshake with the peer at `host`.
+    ///
+    /// # Errors
+    /// The check that failed.
+    pub async fn connect(&self, socket: Socket, host: &str) -> Result<Socket, String> {
+        let without_zone = host.split('%').next().unwrap_or_default().to_owned();
+        let name = ServerName::try_from(without_zone)
+            .map_err(|_| format!("{host:?} is not a name that a certificate can have"))?;
+        let material = self.files.current();
+        let connector = TlsConnector::from(Arc::clone(&material.dialling));
+        let handshake = connector.connect(name, Carrier::buffered(socket));
+        let handshake = tokio::time::timeout(PEER_HANDSHAKE_TIMEOUT, handshake).await;
+        let stream = handshake.map_err(|_| "timed out waiting for a response")?;
+        let stream = stream.map_err(|error| format!("TLS handshake: {}", describe_io(&error)))?;
+        Ok(Socket::Tls(Box::new(self.finish(stream.into(), &material.trust, Presenter::Server))))
+    }
+
+    /// Wraps a stream whose other end `trust` has accepted.
+    fn finish(
+        &self,
+        mut stream: TlsStream<Records>,
+        trust: &Arc<Trust>,
+        presenter: Presenter,
+    ) -> TlsSocket {
+        let chain = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
+        let leaf = chain.first().filter(|_| trust.authorities.is_some());
+        let certificate = leaf.and_then(|leaf| Certificate::parse(leaf).ok());
+        let (distrust, is_distrusted) = watch::channel(false);
+        if let Some(Certificate { subject, .. }) = &certificate {
+            let accepted = (chain, presenter, Arc::clone(trust));
+            let (subject, materials) = (subject.clone(), self.files.subscribe());
+            self.thread.spawn(check_again(subject, accepted, materials, distrust));
+        }
+        let mut grace = DISTRUST_GRACE;
+        if self.files.settings.side == Side::Peers {
+            match &mut stream {
+                TlsStream::Client(it) => it.get_mut().1.set_buffer_limit(PEER_BUFFER_BYTES),
+                TlsStream::Server(it) => it.get_mut().1.set_buffer_limit(PEER_BUFFER_BYTES),
+            }
+            grace = Duration::ZERO;
+        }
+        TlsSocket::new(stream, certificate, (is_distrusted, grace))
+    }
+}
+
+/// Checks an accepted chain against each new CA bundle and revocation list, while its connection
+/// lives. Otherwise a revoked peer would keep receiving data.
+async fn check_again(
+    subject: String,
+    (chain, presenter, mut trust): (Vec<CertificateDer<'static>>, Presenter, Arc<Trust>),
+    mut materials: watch::Receiver<Arc<Material>>,
+    distrust: watch::Sender<bool>,
+) {
+    // As in etcd, a connection outlives the expiry of its certificate.
+    let accepted_at = UnixTime::now();
+    loop {
+        trust = tokio::select! {
+            () = distrust.closed() => return,
+            changed = materials.wait_for(|new| !Arc::ptr_eq(&new.trust, &trust)) => match changed {
+                Ok(new) => Arc::clone(&new.trust),
+                Err(_) => return,
+            },
+        };
+        if let Err(error) = trust.check((&chain[0], &chain[1..]), presenter, accepted_at) {
+            let warning = format!("closing a TLS connection of {subject:?}: {}", describe(&error));
+            if FAILURES.is_due(&warning) {
+                warn!("{warning}");
+            }
+            distrust.send_replace(true);
+            return;
+        }
+    }
+}
+
+fn is_hangup(error: &io::Error) -> bool {
+    use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
+    matches!(error.kind(), UnexpectedEof | ConnectionReset | BrokenPipe)
+}

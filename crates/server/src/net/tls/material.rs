@@ -1,0 +1,231 @@
+//! One valid set of a side's certificates, keys, authorities and revocations.
+
+use crate::base::key_files::{Files, FromFiles, pem};
+use crate::base::limits::{CERTIFICATE_WARNING_INTERVAL, CERTIFICATE_WARNING_TIME};
+use crate::net::tls::certificate::{Certificate, VERSION_1, date};
+use crate::net::tls::failures::describe;
+use crate::net::tls::revocations::Revocations;
+use crate::net::tls::trust::{Authorities, Presenter, Trust};
+use crate::settings::tls::{Side, TlsSettings};
+use rustls::client::Resumption;
+use rustls::pki_types::UnixTime;
+use rustls::server::NoServerSessionStorage;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{ClientConfig, ServerConfig};
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, Mutex};
+use tracing::warn;
+
+/// The configurations for new connections.
+///
+/// Sessions are never resumed, so that every connection passes the current checks.
+pub struct Material {
+    /// Accepts HTTP/2 and HTTP/1.1.
+    pub(super) accepting: Arc<ServerConfig>,
+    /// Accepts HTTP/1.1 alone.
+    pub(super) accepting_http1: Arc<ServerConfig>,
+    pub(super) dialling: Arc<ClientConfig>,
+    /// Shared with the previous set if the CA bundle and the revocations are unchanged.
+    pub(super) trust: Arc<Trust>,
+    trust_files: [Option<Vec<u8>>; 2],
+    own: Arc<CertifiedKey>,
+    /// Whether the CA bundle verifies the member's own certificate.
+    is_own_trusted: bool,
+    /// The certificates whose expiry is announced, with their flags.
+    pub(super) expiring: Vec<(&'static str, Certificate)>,
+    /// The reason why peers with the same files would refuse this member, until it is logged.
+    flaw: Mutex<Option<String>>,
+    /// The Unix time from which the next warning may be logged.
+    warn_from: AtomicI64,
+}
+
+impl FromFiles for TlsSettings {
+    type Value = Material;
+    const WHAT: &str = "TLS files";
+
+    fn paths(&self) -> Vec<(String, PathBuf)> {
+        self.paths.clone()
+    }
+
+    fn build(&self, files: &Files, current: Option<&Material>) -> Result<Material, String> {
+        let flags = self.side.flags();
+        let own = match (self.pair(files, (flags.cert, flags.key), current)?, current) {
+            (Some(own), _) => own,
+            (None, Some(current)) => Arc::clone(&current.own),
+            (None, None) => self.sign_own()?,
+        };
+        let dialling = flags.dial.map(|pair| self.pair(files, pair, current)).transpose()?;
+        let dialling = dialling.flatten().unwrap_or_else(|| Arc::clone(&own));
+        let trust_files = [flags.ca, flags.crl].map(|flag| files.bytes(flag).map(Vec::from));
+        let trust = match current.filter(|current| current.trust_files == trust_files) {
+            Some(current) => Arc::clone(&current.trust),
+            None => Arc::new(self.trust(files)?),
+        };
+        let is_own_trusted = verify(&trust, &own, Presenter::Server).is_ok();
+        // Clients may have a CA of their own, but peers verify each other with this bundle.
+        if self.side == Side::Peers
+            && !is_own_trusted
+            && current.is_some_and(|it| it.is_own_trusted)
+        {
+            let why = format!("--{} has no CA that signs this certificate", flags.ca);
+            return Err(files.blame(flags.cert, &why));
+        }
+        let checked = verify(&trust, &own, Presenter::Server);
+        let checked = checked.and_then(|()| verify(&trust, &dialling, Presenter::Client));
+        let flaw = checked.err().filter(|_| self.side == Side::Peers);
+        let accepting = |protocols| self.accepting(&own, &trust, protocols).map(Arc::new);
+        Ok(Material {
+            accepting: accepting(&["h2", "http/1.1"])?,
+            accepting_http1: accepting(&["http/1.1"])?,
+            dialling: Arc::new(self.dialling(dialling, &trust)?),
+            expiring: self.expiring(files),
+            flaw: Mutex::new(flaw),
+            warn_from: AtomicI64::new(0),
+            trust,
+            trust_files,
+            own,
+            is_own_trusted,
+        })
+    }
+
+    fn warn(&self, current: &Material) {
+        if let Some(why) = current.flaw.lock().ok().and_then(|mut flaw| flaw.take()) {
+            warn!("peers with the same CA bundle will refuse this member: {why}");
+        }
+        let now = UnixTime::now().as_secs().cast_signed();
+        if now < current.warn_from.load(Ordering::Relaxed) {
+            return;
+        }
+        for (flag, certificate) in &current.expiring {
+            let Certificate { subject, valid: (from, until), .. } = certificate;
+            // Tools that renew certificates do so with a third of the lifetime left.
+            let notice = ((until - from) / 5).min(CERTIFICATE_WARNING_TIME.as_secs().cast_signed());
+            match certificate.check_validity(now) {
+                Err(why) => warn!("--{flag}: {why}"),
+                Ok(()) if until - now > notice => continue,
+                Ok(()) => warn!(
+                    "--{flag}: the certificate {subject:?} expires at {}; replace the file, which \
+                     needs no restart",
+                    date(*until)
+                ),
+            }
+            let interval = CERTIFICATE_WARNING_INTERVAL.as_secs().cast_signed();
+            current.warn_from.store(now + interval, Ordering::Relaxed);
+        }
+    }
+}
+
+/// Verifies one of the member's own certificates as a peer would.
+fn verify(trust: &Trust, own: &CertifiedKey, presenter: Presenter) -> Result<(), String> {
+    let Some(authorities) = &trust.authorities else { return Ok(()) };
+    let chain = (&own.cert[0], &own.cert[1..]);
+    authorities.verify(chain, presenter, UnixTime::now()).map_err(|error| describe(&error))
+}
+
+impl TlsSettings {
+    /// Reads a certificate chain and its key, if their flags are given.
+    fn pair(
+        &self,
+        files: &Files,
+        (cert, key): (&str, &str),
+        current: Option<&Material>,
+    ) -> Result<Option<Arc<CertifiedKey>>, String> {
+        let chain = files.parse(cert, |file| {
+            let chain = pem::certificates(file)?;
+            let leaf = Certificate::parse(&chain[0])?;
+            if !leaf.is_version_3 {
+                return Err(VERSION_1.to_owned());
+            }
+            // A member starts with an expired certificate, as in etcd, but never changes to one.
+            if current.is_some_and(|current| current.own.cert != chain) {
+                leaf.check_validity(UnixTime::now().as_secs().cast_signed())?;
+            }
+            Ok(chain)
+        })?;
+        let signer = files.parse(key, |file| {
+            self.provider.key_provider.load_private_key(pem::private_key(file)?).map_err(|_| {
+                "the key is malformed or not supported; use RSA of 2,048 to 8,192 bits, ECDSA \
+                 with P-256, P-384 or P-521, or Ed25519"
+                    .to_owned()
+            })
+        })?;
+        let Some((chain, signer)) = chain.zip(signer) else { return Ok(None) };
+        let pair = CertifiedKey::new(chain, signer);
+        match pair.keys_match() {
+            Ok(()) => Ok(Some(Arc::new(pair))),
+            Err(rustls::Error::InconsistentKeys(_)) => {
+                let why = format!("the key does not match the first certificate of --{cert}");
+                Err(files.blame(key, &why))
+            }
+            Err(error) => Err(files.blame(cert, &describe(&error))),
+        }
+    }
+
+    /// Creates a self-signed certificate, whose key exists only in memory.
+    fn sign_own(&self) -> Result<Arc<CertifiedKey>, String> {
+        let (hosts, years) = self.self_signed.clone().unwrap_or_default();
+        let sign = || -> Result<CertifiedKey, Box<dyn std::error::Error>> {
+            let (key, mut fields) = (
+                rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?,
+                rcgen::CertificateParams::new(hosts)?,
+            );
+            fields.not_before = time::OffsetDateTime::now_utc() - time::Duration::HOUR;
+            fields.not_after = fields.not_before + time::Duration::days(365 * years.cast_signed());
+            let chain = vec![fields.self_signed(&key)?.der().clone()];
+            Ok(CertifiedKey::from_der(chain, key.into(), &self.provider)?)
+        };
+        sign().map(Arc::new).map_err(|error| format!("cannot create a certificate: {error}"))
+    }
+
+    fn trust(&self, files: &Files) -> Result<Trust, String> {
+        let flags = self.side.flags();
+        let authorities = |file: &[u8]| Authorities::new(pem::certificates(file)?, &self.provider);
+        Ok(Trust {
+            authorities: files.parse(flags.ca, authorities)?,
+            revocations: files.parse(flags.crl, Revocations::parse)?.unwrap_or_default(),
+            allowed: self.allowed.clone(),
+            algorithms: self.provider.signature_verification_algorithms,
+        })
+    }
+
+    fn accepting(
+        &self,
+        own: &Arc<CertifiedKey>,
+        trust: &Arc<Trust>,
+        protocols: &[&str],
+    ) -> Result<ServerConfig, String> {
+        let builder = ServerConfig::builder_with_provider(Arc::clone(&self.provider));
+        let builder = builder.with_protocol_versions(&self.versions).map_err(|it| describe(&it))?;
+        let builder = match self.requires_certificate {
+            true => builder.with_client_cert_verifier(Arc::clone(trust) as _),
+            false => builder.with_no_client_auth(),
+        };
+        let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(own.clone())));
+        config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
+        (config.session_storage, config.send_tls13_tickets) =
+            (Arc::new(NoServerSessionStorage {}), 0);
+        Ok(config)
+    }
+
+    fn dialling(&self, own: Arc<CertifiedKey>, trust: &Arc<Trust>) -> Result<ClientConfig, String> {
+        let builder = ClientConfig::builder_with_provider(Arc::clone(&self.provider));
+        let builder = builder.with_protocol_versions(&self.versions).map_err(|it| describe(&it))?;
+        let builder = builder.dangerous().with_custom_certificate_verifier(Arc::clone(trust) as _);
+        let mut config = builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own)));
+        (config.alpn_protocols, config.resumption) = (vec![b"h2".to_vec()], Resumption::disabled());
+        Ok(config)
+    }
+
+    /// Lists the certificates in the files that flags name; those of the system are left out.
+    fn expiring(&self, files: &Files) -> Vec<(&'static str, Certificate)> {
+        let flags = self.side.flags();
+        let ca = self.requires_certificate.then_some(flags.ca);
+        let of_flag = |flag| {
+            let all = files.parse(flag, pem::certificates).ok().flatten().unwrap_or_default();
+            all.into_iter().filter_map(move |der| Some((flag, Certificate::parse(&der).ok()?)))
+        };
+        let named = [Some(flags.cert), flags.dial.map(|(cert, _)| cert), ca];
+        named.into_iter().flatten().flat_map(of_flag).collect()
+    }
+}

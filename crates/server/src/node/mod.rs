@@ -1,0 +1,7 @@
+//! A running replica: its threads, its peers, and the state that it shares with the API.
+
+pub mod lease_ids;
+pub mod peers;
+pub mod shared;
+pub mod space;
+pub mod threads;

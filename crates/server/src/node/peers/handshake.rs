@@ -1,0 +1,177 @@
+//! The handshake on a stream between members: who they are, and whether their logs belong together.
+
+use crate::base::cluster::label;
+use crate::base::limits::PEER_HANDSHAKE_TIMEOUT;
+use crate::base::logging::warnings::warn_rate_limited;
+use crate::base::urls::Url;
+use crate::datadir::exclusion;
+use crate::net::dialer::within;
+use crate::node::peers::frames::Frames;
+use crate::node::peers::hello::{self, Response};
+use crate::settings::Config;
+use arc_swap::ArcSwap;
+use bytes::Bytes;
+use h2::SendStream;
+use raft::{Incarnation, NodeId};
+use replica::{
+    FeatureLevel, ForeignLog, Mismatch, NoPeer, ReadState, Received, Standing, negotiate,
+};
+use std::sync::Arc;
+use tokio::sync::watch;
+use tonic::Status;
+use wire::peer::Hello;
+
+/// The member at the other end of a stream, as its handshake says.
+#[derive(Clone, Copy)]
+pub struct PeerIdentity {
+    pub id: NodeId,
+    pub incarnation: Incarnation,
+    /// The highest that its release supports.
+    pub feature_level: FeatureLevel,
+}
+
+impl PeerIdentity {
+    /// Reads a valid handshake, and records the peer's version.
+    fn accept(hello: &Hello) -> PeerIdentity {
+        super::releases::note(NodeId(hello.from), &hello.release);
+        let Hello { incarnation_start: start, incarnation_id: id, .. } = *hello;
+        // Releases before level 2 do not say it.
+        let feature_level = FeatureLevel(hello.feature_level).max(FeatureLevel::FIRST);
+        PeerIdentity {
+            id: NodeId(hello.from),
+            incarnation: Incarnation { start, id },
+            feature_level,
+        }
+    }
+}
+
+/// Makes and checks the handshakes of streams.
+pub struct Handshake {
+    pub config: Arc<Config>,
+    pub published: Arc<ArcSwap<ReadState>>,
+    /// Set when a peer says that this member was removed.
+    pub is_removed: watch::Sender<bool>,
+}
+
+impl Handshake {
+    /// Names a member as log lines do.
+    pub fn label(&self, member: NodeId) -> String {
+        label(&self.published.load().known_members, member)
+    }
+
+    /// Returns the handshake of this member to a peer.
+    pub fn hello(&self, to: NodeId) -> Hello {
+        let published = self.published.load();
+        let own = published.known_members.get(published.status.id);
+        let url = own.and_then(|own| own.peer_urls.first()).cloned().unwrap_or_default();
+        hello::addressed(&self.config, to, Standing::of(&published, to).encode(url))
+    }
+
+    /// Reads the handshake of a peer that dialled.
+    pub(super) async fn receive(&self, frames: &mut Frames) -> Result<PeerIdentity, Status> {
+        let first = within(PEER_HANDSHAKE_TIMEOUT, frames.next_complete()).await;
+        let Ok(Some(Received::Hello(hello))) = first else {
+            return Err(Status::invalid_argument(
+                "the first message on a stream must be a handshake",
+            ));
+        };
+        let from = NodeId(hello.from);
+        if hello.is_probe {
+            return Err(hello::refusal("a probe opens no stream".to_owned(), &self.hello(from)));
+        }
+        if let Err(why) = self.validate(&hello) {
+            warn_rate_limited(format!("refused a stream from {}: {why}", self.label(from)));
+            return Err(hello::refusal(why, &self.hello(from)));
+        }
+        Ok(PeerIdentity::accept(&hello))
+    }
+
+    /// Opens a stream to a peer that was dialled, and exchanges handshakes.
+    pub(super) async fn exchange(
+        &self,
+        peer: NodeId,
+        url: &Url,
+        calls: h2::client::SendRequest<Bytes>,
+    ) -> Result<(PeerIdentity, Frames, SendStream<Bytes>), String> {
+        match hello::send(self.hello(peer), url, calls.clone()).await? {
+            Response::Accepted(hello, ..) if hello.from != peer.0 => Err(format!(
+                "a different member, {}, listens at that address; check the peer URLs",
+                self.label(NodeId(hello.from))
+            )),
+            Response::Accepted(hello, frames, out) => {
+                self.validate(&hello)?;
+                Ok((PeerIdentity::accept(&hello), frames, out))
+            }
+            Response::Refused(why, hello) => {
+                if why == was_removed(self.config.cluster.own.0) {
+                    self.is_removed.send_replace(true);
+                } else if let Some(hello) = hello.filter(|it| hello::is_for(&self.config, it)) {
+                    let is_foreign = self.check_log(&self.published.load(), &hello).is_err();
+                    if is_foreign && hello.from != peer.0 {
+                        // A wiped founder at its successor's address has no peer to dial, and
+                        // judges only a handshake that is meant for it.
+                        hello::send(self.hello(NodeId(hello.from)), url, calls).await?;
+                    }
+                }
+                Err(format!("refused: {why}"))
+            }
+        }
+    }
+
+    /// Compares a peer's log with this member's, and exits if this member is the one at fault.
+    fn check_log(&self, published: &ReadState, hello: &Hello) -> Result<(), ForeignLog> {
+        match Standing::of(published, NodeId(hello.from)).check(&Standing::decode(hello)) {
+            Ok(()) => Ok(()),
+            Err(Mismatch::Refuse(foreign)) => Err(foreign),
+            Err(Mismatch::Stop(reason)) => {
+                exclusion::exit(&self.config, published, reason, hello::url_of(hello))
+            }
+        }
+    }
+
+    /// Checks that a handshake comes from a peer, and is meant for this member.
+    fn validate(&self, hello: &Hello) -> Result<(), String> {
+        let Hello { cluster_id, from, to, .. } = *hello;
+        let cluster = self.config.cluster.id;
+        if cluster_id != cluster.0 {
+            return Err(format!(
+                "cluster ID mismatch: the stream is for cluster {cluster_id:x}, but member {:x} \
+                 belongs to cluster {}; compare --initial-cluster and --initial-cluster-token on \
+                 both members",
+                self.config.cluster.own.0, cluster
+            ));
+        }
+        let published = self.published.load();
+        let id = NodeId(from);
+        let is_member = published.known_members.check_peer(id, hello.members_version);
+        // Whomever it has meant: another member may have taken that place since. But it must not end by the word of a
+        // member of another history.
+        if is_member == Err(NoPeer::Gone)
+            && !Standing::of(&published, id).diverges_from(&Standing::decode(hello))
+        {
+            return Err(was_removed(from));
+        }
+        if to != self.config.cluster.own.0 {
+            return Err(format!(
+                "member ID mismatch: the stream is for member {to:x}, but reached member {:x}; \
+                 check the peer URLs",
+                self.config.cluster.own.0
+            ));
+        }
+        if from == to {
+            return Err(format!("{from:x} is not a member of cluster {cluster}"));
+        }
+        negotiate(hello)?;
+        // Also for a stranger: it may have joined after the copy that this member runs on was made.
+        self.check_log(&published, hello).map_err(|foreign| foreign.to_string())?;
+        if is_member == Err(NoPeer::Unknown) {
+            return Err(format!("{from:x} is not a member of cluster {cluster}"));
+        }
+        is_member.map_err(|_| format!("{from:x} is no longer a member of cluster {cluster}"))
+    }
+}
+
+/// Returns the refusal of a member that is gone. The text is part of the protocol: that member ends when it reads it.
+pub(super) fn was_removed(member: u64) -> String {
+    format!("member {member:x} was removed from the cluster")
+}

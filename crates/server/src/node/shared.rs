@@ -1,0 +1,125 @@
+//! The state that all methods of the API share.
+
+use crate::base::identity::Id;
+use crate::net::connections::budget::SharedResources;
+use crate::node::lease_ids::LeaseIds;
+use crate::node::threads::compaction_hashes::CompactionHashes;
+use crate::node::threads::pending_requests;
+use crate::node::threads::watching::WatchingThreads;
+use crate::rpc::auth::{Identifier, Passwords};
+use crate::rpc::call::status;
+use crate::settings::Config;
+use arc_swap::ArcSwap;
+use proto::etcdserverpb::ResponseHeader;
+use proto::members::StatusResponse;
+use replica::{Input, LeaderContact, Members, ReadState, Reply};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::time::{Instant, SystemTime};
+use store::Revision;
+use tokio::sync::{Mutex, Notify, SetOnce, watch};
+use tonic::Status;
+
+/// The member as the API sees it, on all threads.
+pub struct Shared {
+    /// The member's settings.
+    pub config: Arc<Config>,
+    /// The replica's state as of its last round.
+    pub published: Arc<ArcSwap<ReadState>>,
+    /// The newest list of members that this one knows.
+    pub members: watch::Sender<Members>,
+    /// Turns true when this member was removed, and is needed no more.
+    pub is_removed: watch::Sender<bool>,
+    /// Held by the call whose change of members is under way; the others wait in line.
+    pub member_change: Mutex<()>,
+    /// The last status of all members, and when they were asked. Held while they are asked.
+    pub member_status: Mutex<Option<(Instant, StatusResponse)>>,
+    /// Bytes that are still to come of the checkpoint that this member receives.
+    pub missing_bytes: Arc<AtomicU64>,
+    /// The longest turn of the node's loop in the last minute or two, in microseconds.
+    pub longest_turn: Arc<AtomicU64>,
+    /// Threads and budgets that the connections of all clients share.
+    pub resources: Arc<SharedResources>,
+    /// The threads that may have watchers.
+    pub watching: Arc<WatchingThreads>,
+    /// The time of this member's start.
+    pub started: SystemTime,
+    /// Set when connections of clients are accepted: when the member is ready, or has been catching up for long.
+    pub accepting: SetOnce<()>,
+    /// Set when the member has caught up with a leader, after its start. Until then calls are refused.
+    pub ready: SetOnce<()>,
+    /// Whether the member is stopping: then it serves the calls that still arrive, and fails health checks.
+    pub stopping: AtomicBool,
+    /// Turns true when calls that would never end by themselves are to end.
+    pub stopped: watch::Receiver<bool>,
+    /// Issues tokens and identifies clients.
+    pub identifier: Identifier,
+    /// Hashes and checks passwords.
+    pub passwords: Passwords,
+    /// Ids of leases whose clients choose none.
+    pub lease_ids: LeaseIds,
+    /// The published state's contact with a leader, for calls that wait until it changes.
+    pub leader_contact: watch::Sender<LeaderContact>,
+    /// Notified whenever the store has grown, or was swept, by a noticeable part of the memory limit.
+    pub memory_changed: Arc<Notify>,
+    /// The hashes at the revisions of the last compactions.
+    pub compaction_hashes: Arc<CompactionHashes>,
+    /// The state of the backup at this member.
+    pub upload: watch::Sender<archive::UploadStatus>,
+    /// The entry after which an operator wants a full base; 0 once the uploader has taken it.
+    pub base_request: std::sync::atomic::AtomicU64,
+}
+
+impl Shared {
+    /// Makes the header of a response at `revision`.
+    pub fn header(&self, revision: Revision) -> ResponseHeader {
+        ResponseHeader { revision: revision.0, ..self.header_without_revision() }
+    }
+
+    /// Makes the header of a response that was read from this state.
+    pub fn header_of(&self, published: &ReadState) -> ResponseHeader {
+        let revision = published.view.revision().0;
+        let raft_term = published.status.term.0;
+        ResponseHeader { revision, raft_term, ..self.ids() }
+    }
+
+    fn ids(&self) -> ResponseHeader {
+        let Id(cluster_id) = self.config.cluster.id;
+        let Id(member_id) = self.config.cluster.own;
+        ResponseHeader { cluster_id, member_id, ..ResponseHeader::default() }
+    }
+
+    pub fn header_without_revision(&self) -> ResponseHeader {
+        let raft_term = self.published.load().status.term.0;
+        ResponseHeader { raft_term, ..self.ids() }
+    }
+
+    /// Serves a call that would never end by itself until this member stops, or there is no leader for long and the client
+    /// needs one.
+    pub async fn serve_lasting<T>(
+        self: Arc<Self>,
+        needs_leader: bool,
+        call: impl Future<Output = Result<T, Status>>,
+    ) -> Result<T, Status> {
+        let _permit = self.resources.lasting_calls.try_acquire().map_err(|_| status::busy())?;
+        let (mut stopped, mut contact) = (self.stopped.clone(), self.leader_contact.subscribe());
+        let is_leaderless = |contact: &LeaderContact| *contact == LeaderContact::LongAbsent;
+        tokio::select! {
+            biased;
+            _ = stopped.wait_for(|stopped| *stopped) => Err(status::stopped()),
+            _ = contact.wait_for(is_leaderless), if needs_leader => Err(status::no_leader()),
+            result = call => result,
+        }
+    }
+
+    /// Waits until the published state holds every write that was acknowledged before the call.
+    ///
+    /// # Errors
+    /// When no leader confirms it in time.
+    pub async fn read_barrier(&self) -> Result<(), Status> {
+        match pending_requests::submit_and_wait(|request| Input::Read { request }).await {
+            Reply::Readable => Ok(()),
+            reply => Err(status::failed(&reply, status::Access::Read)),
+        }
+    }
+}

@@ -1,0 +1,149 @@
+//! The thread that uploads to the backup archive while this member leads, and otherwise checks it.
+
+use crate::base::limits::{BACKUP_FINISH_TIMEOUT, BACKUP_OPEN_TIMEOUT, BACKUP_POLL};
+use crate::node::shared::Shared;
+use crate::node::threads::inbox::NodeInbox;
+use crate::node::threads::pending_requests::{self, PendingHandle};
+use crate::settings::backup::BackupConfig;
+use archive::{Archive, UploadStatus};
+use raft::Index;
+use replica::{BackupSource, Input, NodeEvent, ReadState};
+use std::cell::Cell;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant, SystemTime};
+use std::{fs, io};
+use tokio::sync::oneshot;
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
+use wal::FileDisk;
+
+/// Threads for file operations. An archive on a mount that hangs would take one at each attempt.
+const BLOCKING_THREADS_MAX: usize = 16;
+
+/// The thread.
+pub struct BackupThread {
+    stop: oneshot::Sender<()>,
+    thread: JoinHandle<()>,
+}
+
+/// The member as the uploader sees it.
+struct Member {
+    service: Arc<Shared>,
+    config: BackupConfig,
+    files: BackupSource<FileDisk>,
+    inbox: NodeInbox,
+    /// Whether a missing directory is created. Only the first attempt after a start does that.
+    may_create: Cell<bool>,
+}
+
+impl BackupThread {
+    /// Starts the thread, if the member has an archive.
+    ///
+    /// # Errors
+    /// When the system gives no thread.
+    pub fn start(
+        service: &Arc<Shared>,
+        files: BackupSource<FileDisk>,
+        inbox: &NodeInbox,
+        handle: PendingHandle,
+    ) -> io::Result<Option<BackupThread>> {
+        let Some(config) = service.config.backup.clone() else { return Ok(None) };
+        let (service, inbox) = (Arc::clone(service), inbox.clone());
+        let member = Member { service, config, files, inbox, may_create: Cell::new(true) };
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .max_blocking_threads(BLOCKING_THREADS_MAX)
+            .thread_name("backup-io")
+            .build()?;
+        let (stop, stopped) = oneshot::channel();
+        let thread = std::thread::Builder::new().name("backup".to_owned()).spawn(move || {
+            runtime.block_on(async {
+                pending_requests::install(handle);
+                archive::run_backup(&member, member.config.schedule, stopped).await;
+            });
+            runtime.shutdown_background();
+        })?;
+        Ok(Some(BackupThread { stop, thread }))
+    }
+
+    /// Lets a leader upload its last entries, and waits a short time for that.
+    pub fn stop(self) {
+        let (_, deadline) = (self.stop.send(()), Instant::now() + BACKUP_FINISH_TIMEOUT);
+        while !self.thread.is_finished() && Instant::now() < deadline {
+            std::thread::sleep(Duration::from_millis(1));
+        }
+    }
+}
+
+impl archive::Member for Member {
+    type Disk = FileDisk;
+
+    fn files(&self) -> &BackupSource<FileDisk> {
+        &self.files
+    }
+
+    async fn archive(&self) -> io::Result<Archive> {
+        let (location, creates) = (self.config.location.clone(), self.may_create.replace(false));
+        let opened = spawn_blocking(move || {
+            // No parent is created, because it may be a missing mount. Opening reports a failure.
+            if let Some(directory) = location.directory().filter(|_| creates) {
+                let _ = fs::DirBuilder::new().mode(0o700).create(directory);
+            }
+            Archive::open(&location)
+        });
+        let hangs =
+            |_| io::Error::other("the archive's directory does not respond; check its mount");
+        timeout(BACKUP_OPEN_TIMEOUT, opened)
+            .await
+            .map_err(hangs)??
+            .map(|it| it.with_keys(self.config.keys.clone()))
+    }
+
+    fn cluster(&self) -> u64 {
+        self.service.config.cluster.id.0
+    }
+
+    fn state(&self) -> Arc<ReadState> {
+        self.service.published.load_full()
+    }
+
+    async fn catch_up(&self) {
+        while self.service.read_barrier().await.is_err() {
+            sleep(BACKUP_POLL).await;
+        }
+    }
+
+    fn send(&self, input: Input) {
+        send(&self.inbox, input);
+    }
+
+    fn repair(&self, damage: String) {
+        let inbox = self.inbox.clone();
+        // In a task, because the uploader ends with the leadership.
+        tokio::spawn(async move {
+            pending_requests::submit_and_wait(|request| Input::Transfer { request, to: None })
+                .await;
+            send(&inbox, Input::Damaged(damage));
+        });
+    }
+
+    fn take_base_request(&self) -> Option<Index> {
+        Some(Index(self.service.base_request.swap(0, Ordering::Relaxed))).filter(|it| it.0 > 0)
+    }
+
+    fn unix_time(&self) -> Duration {
+        SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()
+    }
+
+    fn report(&self, status: &UploadStatus) {
+        self.service.upload.send_replace(status.clone());
+    }
+}
+
+fn send(inbox: &NodeInbox, input: Input) {
+    // The node ends only when the member stops.
+    let _ = inbox.send(NodeEvent::Inputs(vec![input]).into());
+}

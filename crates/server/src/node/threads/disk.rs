@@ -1,0 +1,291 @@
+//! The disk's threads: one writes the log, and one reads entries back from it, so that a slow read delays
+//! only the peer that needs it, and no commit.
+
+use crate::base::limits::SPACE_INTERVAL;
+use crate::base::metrics::{METRICS, stalls};
+use crate::node::threads::inbox::NodeInbox;
+use raft::{Fetch, NodeId, Persist};
+use replica::{ChunkId, DiskReader, DiskWriter, Input, NodeEvent, Release, Storage};
+use std::io;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::thread::JoinHandle;
+use std::time::Instant;
+use wal::Disk;
+
+/// A request to the disk.
+pub enum Work {
+    /// Makes entries and state durable.
+    Persist(Persist),
+    /// Gives up entries that a checkpoint holds.
+    Release(Release),
+    /// Reads entries back.
+    Fetch(Fetch),
+    /// Reads a chunk of a checkpoint for a peer.
+    ReadChunk(NodeId, ChunkId),
+    /// Releases the log. Earlier writes are finished; reads are not.
+    Stop,
+}
+
+/// Sends requests to the disk's threads. A clone is another handle.
+#[derive(Clone)]
+pub struct DiskHandle {
+    writes: Sender<Write>,
+    reads: Sender<Read>,
+}
+
+enum Write {
+    Persist(Persist),
+    Release(Release),
+    Stop,
+}
+
+enum Read {
+    Fetch(Fetch),
+    Chunk(NodeId, ChunkId),
+    Stop,
+}
+
+impl DiskHandle {
+    /// Gives a request to its thread. The threads end only with [`Work::Stop`], or with the process.
+    pub fn send(&self, work: Work) {
+        match work {
+            Work::Persist(persist) => drop(self.writes.send(Write::Persist(persist))),
+            Work::Release(release) => drop(self.writes.send(Write::Release(release))),
+            Work::Fetch(fetch) => drop(self.reads.send(Read::Fetch(fetch))),
+            Work::ReadChunk(peer, chunk) => drop(self.reads.send(Read::Chunk(peer, chunk))),
+            Work::Stop => {
+                let _ = self.writes.send(Write::Stop);
+                let _ = self.reads.send(Read::Stop);
+            }
+        }
+    }
+}
+
+/// Starts both threads. The returned one owns the log, and releases it when it ends. `fail` is called once,
+/// with the first error of the disk: requests that were under way must be taken as not done, and no others
+/// may follow.
+///
+/// # Errors
+/// When the system gives no thread.
+pub fn start<D: Disk>(
+    storage: Storage<D>,
+    inbox: &NodeInbox,
+    fail: fn(io::Error),
+) -> io::Result<(DiskHandle, JoinHandle<()>)> {
+    let (writes, write_queue) = channel();
+    let (reads, read_queue) = channel();
+    let reader = DiskReader::new(&storage);
+    let read_inbox = inbox.clone();
+    std::thread::Builder::new()
+        .name("fetch".to_owned())
+        .spawn(move || read(reader, &read_queue, &read_inbox).unwrap_or_else(fail))?;
+    let writer = DiskWriter::new(storage);
+    let write_inbox = inbox.clone();
+    let disk = std::thread::Builder::new()
+        .name("disk".to_owned())
+        .spawn(move || write(writer, &write_queue, &write_inbox).unwrap_or_else(fail))?;
+    Ok((DiskHandle { writes, reads }, disk))
+}
+
+fn write<D: Disk>(
+    mut writer: DiskWriter<D>,
+    queue: &Receiver<Write>,
+    inbox: &NodeInbox,
+) -> io::Result<()> {
+    let (mut stop, mut measure_at) = (false, Instant::now());
+    loop {
+        if writer.has_changed_space() || Instant::now() >= measure_at {
+            measure_at = Instant::now() + SPACE_INTERVAL;
+            let measured = writer.measure_space()?;
+            if let Input::DiskSpace(space) = &measured {
+                METRICS.disk.free_bytes.set(space.free_bytes.try_into().unwrap_or(i64::MAX));
+            }
+            let _ = inbox.send(NodeEvent::Inputs(vec![measured]).into());
+        }
+        // A blocked write is retried after each request, because that may be a release.
+        let first = match queue.recv_timeout(SPACE_INTERVAL) {
+            Err(RecvTimeoutError::Disconnected) => return Ok(()),
+            first => first.ok(),
+        };
+        for write in first.into_iter().chain(queue.try_iter()) {
+            match write {
+                Write::Persist(persist) => {
+                    let bytes = persist.entries.iter().map(|entry| entry.payload.len() as u64);
+                    METRICS.disk.logged_bytes.inc_by(bytes.sum());
+                    writer.push(persist);
+                }
+                Write::Release(release) => writer.release(release),
+                Write::Stop => stop = true,
+            }
+        }
+        while writer.is_blocked() || writer.begin() {
+            stalls::DISK.begin(Instant::now());
+            let persisted = writer.finish()?;
+            let has_written = persisted.is_some();
+            if let Some(persisted) = persisted {
+                let _ = inbox.send(NodeEvent::Persisted(persisted).into());
+            }
+            if writer.is_blocked() {
+                break;
+            }
+            if let Some(duration) = stalls::DISK.end(Instant::now()).filter(|_| has_written) {
+                METRICS.disk.syncs.observe(duration.as_secs_f64());
+            }
+        }
+        if stop {
+            return Ok(());
+        }
+    }
+}
+
+fn read<D: Disk>(
+    mut reader: DiskReader<D>,
+    queue: &Receiver<Read>,
+    inbox: &NodeInbox,
+) -> io::Result<()> {
+    let tell = |inputs| drop(inbox.send(NodeEvent::Inputs(inputs).into()));
+    loop {
+        let first = if reader.is_idle() { queue.recv().ok() } else { None };
+        for read in first.into_iter().chain(queue.try_iter()) {
+            match read {
+                Read::Fetch(fetch) => reader.push(fetch),
+                Read::Chunk(peer, chunk) => tell(reader.read_chunk(peer, chunk)),
+                Read::Stop => return Ok(()),
+            }
+        }
+        let Some(fetch) = reader.begin() else { continue };
+        match reader.fetch(fetch) {
+            Ok(inputs) => tell(inputs),
+            // The thread that writes says why.
+            Err(_) if reader.log_has_failed() => return Ok(()),
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::threads::inbox::NodeMessage;
+    use bytes::Bytes;
+    use raft::{Entry, EntryKind, FetchFor, HardState, Index, NodeId, Position, Term, Ticket};
+    use std::sync::Mutex;
+    use std::time::Duration;
+    use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
+    use wal::{DiskFile, Fault, Identity, MemoryDisk, Options};
+
+    const FETCH: Fetch = Fetch {
+        purpose: FetchFor::Peer(NodeId(3)),
+        from: Index(1),
+        to: Index(1),
+        bytes_max: 1 << 20,
+    };
+
+    fn persist(ticket: u64) -> Persist {
+        let entry = Entry {
+            at: Position::new(Term(1), Index(ticket)),
+            kind: EntryKind::Command,
+            payload: Bytes::from_static(b"an entry"),
+        };
+        Persist {
+            ticket: Ticket(ticket),
+            hard_state: (ticket == 1).then_some(HardState { term: Term(1), vote: None }),
+            restart_after: None,
+            entries: vec![entry],
+            completes_log: false,
+            commit: Index(0),
+            then_send: Vec::new(),
+        }
+    }
+
+    fn open(disk: MemoryDisk, fail: fn(io::Error)) -> (DiskHandle, UnboundedReceiver<NodeMessage>) {
+        let identity = Identity { cluster: 1, member: 2 };
+        let started = Storage::start(disk, identity, Options::default(), 1).unwrap();
+        let (inbox, messages) = unbounded_channel();
+        let (disk, _) = start(started.storage, &inbox, fail).unwrap();
+        (disk, messages)
+    }
+
+    /// Waits until there is something. It comes at once, unless a thread waits for what it must not.
+    fn wait<T>(mut ready: impl FnMut() -> Option<T>) -> T {
+        let deadline = Instant::now() + Duration::from_secs(10);
+        loop {
+            if let Some(found) = ready() {
+                return found;
+            }
+            assert!(Instant::now() < deadline, "the disk's threads do nothing");
+            std::thread::sleep(Duration::from_millis(1));
+        }
+    }
+
+    /// Waits for the next message of the disk.
+    fn next(messages: &mut UnboundedReceiver<NodeMessage>) -> String {
+        match wait(|| messages.try_recv().ok()) {
+            NodeMessage::Event(NodeEvent::Persisted(persisted), None) => {
+                format!("{:?}", persisted.ticket)
+            }
+            NodeMessage::Event(NodeEvent::Inputs(inputs), None) => match &inputs[..] {
+                [Input::Fetched(fetch, entries)] => {
+                    format!("{:?}: {} entries", fetch.purpose, entries.len())
+                }
+                [Input::DiskSpace(_)] => next(messages),
+                [Input::Damaged(_), Input::Fetched(..)] => "damaged".to_owned(),
+                other => panic!("{other:?}"),
+            },
+            _ => panic!("the disk sends something else"),
+        }
+    }
+
+    #[test]
+    fn writes_go_on_while_a_read_hangs() {
+        let disk = MemoryDisk::default();
+        let (work, mut messages) = open(disk.clone(), |error| panic!("{error}"));
+        work.send(Work::Persist(persist(1)));
+        assert_eq!(next(&mut messages), "Ticket(1)");
+        disk.hang_reads(true);
+        work.send(Work::Fetch(FETCH));
+        for ticket in 2..100 {
+            work.send(Work::Persist(persist(ticket)));
+            assert_eq!(next(&mut messages), format!("Ticket({ticket})"));
+        }
+        disk.hang_reads(false);
+        assert_eq!(next(&mut messages), "Peer(NodeId(3)): 1 entries");
+    }
+
+    #[test]
+    fn a_write_that_fails_is_told_by_the_writer_alone() {
+        static TOLD: Mutex<Vec<String>> = Mutex::new(Vec::new());
+        let disk = MemoryDisk::default();
+        let (work, mut messages) =
+            open(disk.clone(), |error| TOLD.lock().unwrap().push(error.to_string()));
+        work.send(Work::Persist(persist(1)));
+        assert_eq!(next(&mut messages), "Ticket(1)");
+        disk.schedule_fault(0, Fault::Error);
+        work.send(Work::Persist(persist(2)));
+        wait(|| work.writes.send(Write::Persist(persist(3))).err());
+        wait(|| work.reads.send(Read::Fetch(FETCH)).err());
+        assert_eq!(*TOLD.lock().unwrap(), ["input/output error"]);
+        let mut rest = std::iter::from_fn(|| messages.try_recv().ok());
+        assert!(!rest.any(|it| matches!(it, NodeMessage::Event(NodeEvent::Persisted(_), _))));
+    }
+
+    #[test]
+    fn what_has_rotted_ends_the_member() {
+        static TOLD: Mutex<Vec<String>> = Mutex::new(Vec::new());
+        let disk = MemoryDisk::default();
+        let (work, mut messages) =
+            open(disk.clone(), |error| TOLD.lock().unwrap().push(error.to_string()));
+        work.send(Work::Persist(persist(1)));
+        assert_eq!(next(&mut messages), "Ticket(1)");
+        let segment = disk.open("0000000000000001.wal").unwrap();
+        segment.write_at(&[0xa5; 512], 4096).unwrap();
+        work.send(Work::Fetch(FETCH));
+        assert_eq!(next(&mut messages), "damaged", "the member has in memory what a peer needs");
+        work.send(Work::Fetch(Fetch { purpose: FetchFor::Apply, ..FETCH }));
+        wait(|| work.reads.send(Read::Fetch(FETCH)).err());
+        let told = TOLD.lock().unwrap().join("; ");
+        assert!(told.starts_with("0000000000000001.wal at offset 4096"), "{told}");
+        work.send(Work::Persist(persist(2)));
+        assert_eq!(next(&mut messages), "Ticket(2)", "the log itself is sound");
+    }
+}

@@ -1,0 +1,12 @@
+//! The node's, the disk's and the reader threads, and the way of requests to the node.
+
+pub mod backup;
+mod checkpoint_pacer;
+pub mod checkpoints;
+pub mod compaction_hashes;
+pub mod disk;
+pub mod inbox;
+pub mod node;
+pub mod pending_requests;
+pub mod scrubbing;
+pub mod watching;

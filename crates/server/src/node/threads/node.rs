@@ -1,0 +1,324 @@
+//! The node's thread: it runs the member's loop and the streams to its peers, and never waits for a disk, a
+//! client or a reader. [`EventLoop`] decides what a turn takes, does and delivers; here it gets its events,
+//! its clock and its ports.
+//!
+//! Loop and streams share a thread because a hand-over between threads costs about as much as all the rest
+//! of a message's way: a peer's message is handled, and the replica's answer is written to the socket, in
+//! the same turn.
+
+use crate::base::cluster::label;
+use crate::base::limits::RETENTION_CHECKS;
+use crate::base::metrics::{METRICS, stalls};
+use crate::base::os::exit::fatal;
+use crate::base::os::service_manager::Watchdog;
+use crate::datadir::exclusion;
+use crate::node::peers::Outgoing;
+use crate::node::space;
+use crate::node::threads::compaction_hashes::CompactionHashes;
+use crate::node::threads::disk::{DiskHandle, Work};
+use crate::node::threads::inbox::NodeMessage;
+use crate::node::threads::pending_requests::{Replies, ReplyRouter};
+use crate::node::threads::watching::WatchingThreads;
+use crate::settings::Config;
+use arc_swap::ArcSwap;
+use raft::{Fetch, NodeId, Notice, Persist, RoleName};
+use replica::{
+    CheckpointWork, ChunkId, Compaction, EventLoop, LeaderContact, Members, PeerMessage, Ports,
+    ReadState, Release, Replica, TURN_EVENTS_MAX, Watched,
+};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::Sender;
+use std::time::{Duration, SystemTime};
+use store::View;
+use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
+use tracing::{error, info, warn};
+
+/// The receivers of everything that the loop delivers.
+pub struct NodePorts {
+    /// The member's settings.
+    pub config: Arc<Config>,
+    /// The published state, for readers.
+    pub published: Arc<ArcSwap<ReadState>>,
+    /// The threads that tell watchers of a new state.
+    pub watching: Arc<WatchingThreads>,
+    /// Whether there is one that they have not heard of.
+    pub is_news: bool,
+    /// Whether the member has caught up with a leader since its start.
+    pub has_caught_up: bool,
+    /// The queues to the peers.
+    pub peers: Arc<Outgoing>,
+    /// The disk's threads.
+    pub disk: DiskHandle,
+    /// The thread that writes checkpoints.
+    pub checkpoints: Sender<CheckpointWork>,
+    /// The thread that hashes the store from before a compaction.
+    pub compaction_hashes: Arc<CompactionHashes>,
+    /// The threads that wait for replies.
+    pub replies: ReplyRouter,
+    /// The zero of the loop's clock.
+    pub started: Instant,
+    /// The longest turn in the last minute or two, in microseconds.
+    pub longest_turn: Arc<AtomicU64>,
+    /// The watchdog that hears of each turn.
+    pub watchdog: Watchdog,
+    /// The newest list of members, for those who follow it.
+    pub members: watch::Sender<Members>,
+    /// The contact with a leader, likewise.
+    pub leader_contact: watch::Sender<LeaderContact>,
+    /// The calls that hold old views, and check their cost when the store's memory changes.
+    pub memory_changed: Arc<Notify>,
+}
+
+/// Runs the loop until it is told to stop.
+pub async fn run(
+    replica: Replica,
+    tick: Duration,
+    mut inbox: UnboundedReceiver<NodeMessage>,
+    mut ports: NodePorts,
+) {
+    let started = ports.started;
+    let mut event_loop = EventLoop::new(replica, tick, ports.now());
+    let mut timer = std::pin::pin!(tokio::time::sleep_until(started + event_loop.wake_at()));
+    let mut messages = Vec::new();
+    let mut events = Vec::new();
+    let mut permits = Vec::new();
+    let mut leader = None;
+    loop {
+        if !event_loop.has_work() {
+            let wake_at = started + ports.watchdog.wake_at(event_loop.wake_at());
+            if timer.deadline() != wake_at {
+                timer.as_mut().reset(wake_at);
+            }
+            tokio::select! {
+                biased;
+                _ = inbox.recv_many(&mut messages, TURN_EVENTS_MAX) => {}
+                () = timer.as_mut() => {}
+            }
+        }
+        if event_loop.wants_to_yield() {
+            tokio::task::yield_now().await;
+        }
+        while messages.len() < TURN_EVENTS_MAX
+            && let Ok(message) = inbox.try_recv()
+        {
+            messages.push(message);
+        }
+        for message in messages.drain(..) {
+            match message {
+                NodeMessage::Event(event, permit) => {
+                    events.push(event);
+                    permits.extend(permit);
+                }
+                NodeMessage::Stop => return,
+            }
+        }
+        let began = Instant::now().into_std();
+        stalls::APPLY.begin(began);
+        event_loop.turn(events.drain(..), &mut ports);
+        if let Some(unsupported) = event_loop.replica().unsupported() {
+            fatal(&format!("cannot apply the log: {unsupported}"));
+        }
+        // Behind the replies: whoever wrote does not wait until all watchers are told.
+        if std::mem::take(&mut ports.is_news) {
+            ports.watching.wake();
+        }
+        permits.clear();
+        let now = Instant::now();
+        ports.watchdog.note_turn(now - started);
+        measure_turn(&event_loop, began, now.into_std());
+        note_leader(event_loop.replica(), &ports, &mut leader);
+        ports.longest_turn.store(event_loop.longest_turn().as_micros() as u64, Ordering::Relaxed);
+    }
+}
+
+/// Updates the metrics and the stalls after a turn.
+fn measure_turn(event_loop: &EventLoop, began: std::time::Instant, now: std::time::Instant) {
+    let (replica, metrics) = (event_loop.replica(), &METRICS.node);
+    if !event_loop.has_work() {
+        stalls::APPLY.end(now);
+    }
+    if replica.has_backlog() {
+        stalls::BACKLOG.begin(now);
+    } else {
+        stalls::BACKLOG.end(now);
+    }
+    metrics.busy_seconds.inc_by((now - began).as_secs_f64());
+    metrics.pending_writes.set(replica.pending_writes() as i64);
+    metrics.admitted_bytes.store(replica.admitted_bytes(), Ordering::Relaxed);
+    let counted = metrics.expired_leases.get();
+    metrics.expired_leases.inc_by(replica.expired_leases().saturating_sub(counted));
+}
+
+impl NodePorts {
+    fn label(&self, member: NodeId) -> String {
+        label(&self.published.load().known_members, member)
+    }
+
+    /// Tells of what is new about the cluster in a state that was just published.
+    fn note_cluster(&self, before: &ReadState, now: &ReadState) {
+        if now.cluster.feature_level > before.cluster.feature_level {
+            info!(feature_level = now.cluster.feature_level.0, "cluster feature level raised");
+        }
+        let (known, was_known) = (&now.known_members, &before.known_members);
+        if known.version != was_known.version || !Arc::ptr_eq(&known.all, &was_known.all) {
+            self.members.send_replace(known.clone());
+        }
+        if now.leader_contact != before.leader_contact {
+            self.leader_contact.send_replace(now.leader_contact);
+        }
+        let leads =
+            |state: &ReadState| state.has_quorum && state.status.leader == Some(state.status.id);
+        if self.config.backup.is_none()
+            && now.cluster.archived.0 > 0
+            && leads(now)
+            && !leads(before)
+        {
+            warn!(
+                "nothing is backed up while this member leads, although the cluster has had a \
+                 backup; give all members the same --backup-url, unless you have turned it off"
+            );
+        }
+        if now.membership.is_voter(now.status.id) && !before.membership.is_voter(now.status.id) {
+            info!("this member became a voter");
+        }
+    }
+}
+
+impl Ports for NodePorts {
+    fn now(&mut self) -> Duration {
+        self.started.elapsed()
+    }
+
+    fn unix_time(&mut self) -> Option<Duration> {
+        SystemTime::UNIX_EPOCH.elapsed().ok()
+    }
+
+    fn send(&mut self, to: NodeId, message: PeerMessage) -> Option<PeerMessage> {
+        self.peers.queue(to, message)
+    }
+
+    fn connected(&mut self, peer: NodeId) {
+        self.peers.note_connected(peer);
+    }
+
+    fn flush(&mut self) {
+        self.peers.flush();
+    }
+
+    fn persist(&mut self, persist: Persist) {
+        self.disk.send(Work::Persist(persist));
+    }
+
+    fn fetch(&mut self, fetch: Fetch) {
+        self.disk.send(Work::Fetch(fetch));
+    }
+
+    fn checkpoint(&mut self, work: CheckpointWork) {
+        // The thread ends only when the member stops.
+        let _ = self.checkpoints.send(work);
+    }
+
+    fn read_chunk(&mut self, peer: NodeId, chunk: ChunkId) {
+        self.disk.send(Work::ReadChunk(peer, chunk));
+    }
+
+    fn release(&mut self, release: Release) {
+        self.disk.send(Work::Release(release));
+    }
+
+    fn compacted(&mut self, compaction: Compaction) {
+        // Hashing the compactions of a replayed log would slow the start.
+        if self.has_caught_up {
+            self.compaction_hashes.record(compaction);
+        }
+    }
+
+    fn publish(&mut self, published: ReadState) {
+        if let Some(reason) = published.exclusion {
+            let leader = published.status.leader.filter(|leader| *leader != published.status.id);
+            let leader = leader.and_then(|leader| published.known_members.get(leader));
+            let url = leader.and_then(|leader| self.config.addresses.of(leader).into_iter().next());
+            exclusion::exit(&self.config, &published, reason, url);
+        }
+        let had_caught_up = self.has_caught_up;
+        self.has_caught_up |= published.has_quorum;
+        let published = Arc::new(published);
+        let before = self.published.swap(Arc::clone(&published));
+        space::check_memory(&self.config, (&before, &published), had_caught_up);
+        self.note_cluster(&before, &published);
+        let step = (self.config.memory.limit / RETENTION_CHECKS).max(1).ilog2();
+        let steps = |view: &View| (view.memory() >> step, view.swept_bytes() >> step);
+        if steps(&before.view) != steps(&published.view) {
+            self.memory_changed.notify_waiters();
+        }
+        space::note_disk(before.disk, published.disk);
+        // The alarms of a replayed log are those of the past.
+        if self.has_caught_up {
+            space::note_alarms(had_caught_up.then_some(&before), &published);
+        }
+        self.is_news = true;
+    }
+
+    fn watched(&mut self) -> Watched {
+        self.watching.watched()
+    }
+
+    fn reply(&mut self, replies: &mut Replies) {
+        self.replies.deliver(replies);
+    }
+
+    fn notice(&mut self, notice: Notice) {
+        match notice {
+            Notice::Replaced { peer, admitted, presented } => error!(
+                peer = self.label(peer),
+                %admitted,
+                %presented,
+                "ignoring a peer whose log is not the one that the cluster admitted: its data was \
+                 lost or is a stale copy. Restart it with --join"
+            ),
+            Notice::LostEntries { peer, acknowledged, lacks } => error!(
+                peer = self.label(peer),
+                acknowledged = acknowledged.0,
+                missing = lacks.0,
+                "a peer lost entries that it had acknowledged; resending them. Check that peer's \
+                 disk"
+            ),
+            Notice::Contradicted { index } => error!(
+                index = index.0,
+                "the leader has committed other entries than this member, at or before this index"
+            ),
+            Notice::NeedsCheckpoint { peer, base } => info!(
+                peer = self.label(peer),
+                %base,
+                "a peer needs entries that were discarded from the log; offering it a checkpoint"
+            ),
+        }
+    }
+}
+
+/// Logs a change of leader.
+fn note_leader(
+    replica: &Replica,
+    ports: &NodePorts,
+    known: &mut Option<(Option<NodeId>, raft::Term)>,
+) {
+    let status = replica.status();
+    let now = Some((status.leader, status.term));
+    if *known == now {
+        return;
+    }
+    let before = known.and_then(|(leader, _)| leader);
+    *known = now;
+    METRICS.node.leader_changes.inc_by(status.leader.is_some().into());
+    let term = status.term.0;
+    match status.leader {
+        Some(leader) if leader == status.id => info!(term, "this member became the leader"),
+        Some(leader) => info!(term, leader = ports.label(leader), "following a leader"),
+        None if before.is_some() => info!(term, "lost the leader"),
+        None if status.role == RoleName::Follower => info!(term, "waiting for a leader"),
+        None => info!(term, "starting an election"),
+    }
+}

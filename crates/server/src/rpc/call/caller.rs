@@ -1,0 +1,96 @@
+//! The origin of a call.
+
+use crate::base::metrics::RpcMetrics;
+use crate::net::connections::socket::Socket;
+use crate::rpc::auth::LastSession;
+use bytes::Bytes;
+use http::header::AUTHORIZATION;
+use http::{HeaderMap, HeaderName, HeaderValue};
+use replica::Actor;
+use std::fmt;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+/// The other end of a connection.
+#[derive(Debug, Default)]
+pub struct Client {
+    /// The remote address; `None` on a Unix socket.
+    pub address: Option<SocketAddr>,
+    /// Whether the connection is encrypted.
+    pub is_tls: bool,
+    /// The common name, possibly empty, if the client has presented a verified certificate.
+    pub common_name: Option<Bytes>,
+    /// The token that the connection used last, so that it is verified only once.
+    pub last_session: LastSession,
+    /// Held by the one login that waits for bcrypt, so that connections take turns.
+    pub login_turn: tokio::sync::Mutex<()>,
+}
+
+impl Client {
+    /// Describes the other end of a socket.
+    pub fn of(socket: &Socket) -> Arc<Client> {
+        let common_name = socket.certificate().map(|it| it.common_name.clone().into());
+        let (address, is_tls) = (socket.remote_address(), matches!(socket, Socket::Tls(_)));
+        Arc::new(Client { address, is_tls, common_name, ..Client::default() })
+    }
+}
+
+/// The client that makes a call.
+///
+/// Handlers borrow it, and copy what they need later. Metadata can be a megabyte long, and no budget
+/// counts it once the handler has started.
+#[derive(Default)]
+pub struct Caller {
+    /// The other end of the call's connection.
+    pub client: Arc<Client>,
+    /// The request's metadata, which are its HTTP headers.
+    pub metadata: HeaderMap,
+    /// The party that makes the call, once the router has identified it.
+    pub actor: Actor,
+    /// The metrics of the called method, once the router has found it.
+    pub rpc: Option<&'static RpcMetrics>,
+}
+
+impl Caller {
+    /// Creates a caller that is not identified yet.
+    pub fn new(client: &Arc<Client>, metadata: HeaderMap) -> Caller {
+        Caller { client: Arc::clone(client), metadata, actor: Actor::Anonymous, rpc: None }
+    }
+
+    /// Returns whether the client wants the call to fail when the member has no leader.
+    pub fn requires_leader(&self) -> bool {
+        self.metadata.get("hasleader").is_some_and(|value| value == "true")
+    }
+
+    /// Returns the call's token, if it has one.
+    pub fn token(&self) -> Option<&[u8]> {
+        let value = self.metadata.get("token").or_else(|| self.metadata.get(AUTHORIZATION))?;
+        Some(value.as_bytes().strip_prefix(b"Bearer ").unwrap_or(value.as_bytes()))
+    }
+
+    /// Estimates the memory that the metadata occupies, in bytes.
+    pub(super) fn memory_bytes(&self) -> usize {
+        metadata_bytes(&self.metadata)
+            + self.metadata.len() * size_of::<(HeaderName, HeaderValue)>()
+    }
+}
+
+impl fmt::Display for Caller {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.client.fmt(formatter)
+    }
+}
+
+impl fmt::Display for Client {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.address {
+            Some(address) => address.fmt(formatter),
+            None => formatter.write_str("local"),
+        }
+    }
+}
+
+/// Returns the total length of all names and values.
+pub fn metadata_bytes(metadata: &HeaderMap) -> usize {
+    metadata.iter().map(|(name, value)| name.as_str().len() + value.len()).sum()
+}

@@ -1,0 +1,224 @@
+//! Counts requests by client, user and prefix, only while a call of `Top` asks for that.
+
+use crate::base::limits::{RECORDED_KEY_BYTES, TOP_NAMES_MAX, TOP_WINDOWS_MAX};
+use crate::rpc::call::record::Origin;
+use bytes::Bytes;
+use proto::monitor::{Load, TopResponse};
+use std::cmp::Reverse;
+use std::collections::HashMap;
+use std::net::{IpAddr, Ipv6Addr};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+/// The table of each open window, with its id. Taken to count one request.
+static TABLES: Mutex<Vec<(u64, LoadTable)>> = Mutex::new(Vec::new());
+/// The length of that list, so that a request takes no lock while nothing is counted.
+static OPEN: AtomicUsize = AtomicUsize::new(0);
+static PERMITS: Semaphore = Semaphore::const_new(TOP_WINDOWS_MAX);
+
+/// Bytes of a user's name that are told apart.
+const USER_BYTES_MAX: usize = 128;
+
+/// Requests, received bytes, sent bytes and watchers.
+type Counts = [u64; 4];
+
+/// A time in which requests are counted. It ends when it is dropped.
+pub struct LoadWindow {
+    id: u64,
+    began: Instant,
+    _permit: SemaphorePermit<'static>,
+}
+
+impl LoadWindow {
+    /// Begins to count, as soon as few enough windows are open. `depth` is that of the prefixes.
+    pub async fn open(depth: usize) -> LoadWindow {
+        static NEXT_ID: AtomicU64 = AtomicU64::new(0);
+        let permit = PERMITS.acquire().await.expect("it is never closed");
+        let id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
+        tables().push((id, LoadTable { depth, ..LoadTable::default() }));
+        OPEN.fetch_add(1, Ordering::Relaxed);
+        LoadWindow { id, began: Instant::now(), _permit: permit }
+    }
+
+    /// Returns the counts, and the time for which the window was open.
+    pub fn close(self) -> (LoadTable, Duration) {
+        (self.take().unwrap_or_default(), self.began.elapsed())
+    }
+
+    fn take(&self) -> Option<LoadTable> {
+        tables().extract_if(.., |(id, _)| *id == self.id).next().map(|(_, table)| table)
+    }
+}
+
+impl Drop for LoadWindow {
+    fn drop(&mut self) {
+        OPEN.fetch_sub(1, Ordering::Relaxed);
+        self.take();
+    }
+}
+
+fn tables() -> MutexGuard<'static, Vec<(u64, LoadTable)>> {
+    TABLES.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Counts requests and their bytes in all open windows.
+#[inline]
+pub(super) fn note(origin: &Origin, key: &[u8], [requests, received, sent]: [usize; 3]) {
+    if OPEN.load(Ordering::Relaxed) > 0 {
+        for (_, table) in tables().iter_mut() {
+            table.add(origin, key, [requests, received, sent, 0].map(|count| count as u64));
+        }
+    }
+}
+
+/// The counts of one window, in bounded memory.
+#[derive(Default)]
+pub struct LoadTable {
+    depth: usize,
+    /// By the client's address in 16 bytes, the length of the user's name, that name, and the prefix.
+    rows: HashMap<Box<[u8]>, Counts>,
+    /// The counts that found `rows` full, by the same name without the prefix.
+    overflow: HashMap<Box<[u8]>, Counts>,
+    /// The counts that found both full.
+    rest: Counts,
+    /// A buffer for the name of a row.
+    name: Vec<u8>,
+}
+
+impl LoadTable {
+    /// Counts a watcher of a key, or of a range that begins with it.
+    pub fn add_watcher(&mut self, origin: &Origin, key: &[u8]) {
+        self.add(origin, key, [0, 0, 0, 1]);
+    }
+
+    fn add(&mut self, origin: &Origin, key: &[u8], counts: Counts) {
+        let address = match origin.client.address.map(|address| address.ip()) {
+            Some(IpAddr::V4(address)) => address.to_ipv6_mapped(),
+            Some(IpAddr::V6(address)) => address,
+            None => Ipv6Addr::UNSPECIFIED,
+        };
+        let user = &origin.user[..origin.user.len().min(USER_BYTES_MAX)];
+        let prefix = prefix_of(key, self.depth);
+        self.name.clear();
+        for part in [&address.octets()[..], &[user.len() as u8], user, prefix] {
+            self.name.extend_from_slice(part);
+        }
+        let without_prefix = &self.name[..self.name.len() - prefix.len()];
+        for (rows, name) in [(&mut self.rows, &self.name[..]), (&mut self.overflow, without_prefix)]
+        {
+            if let Some(sum) = rows.get_mut(name) {
+                return add(sum, counts);
+            } else if rows.len() < TOP_NAMES_MAX {
+                rows.insert(name.into(), counts);
+                return;
+            }
+        }
+        add(&mut self.rest, counts);
+    }
+
+    /// Adds up the counts by client, by user and by prefix, and lists the `limit` largest of each.
+    pub fn ranked(&self, limit: usize, time: Duration) -> TopResponse {
+        let [mut clients, mut users, mut prefixes] = [(); 3].map(|()| HashMap::new());
+        let mut other_prefixes = self.rest;
+        self.overflow.values().for_each(|counts| add(&mut other_prefixes, *counts));
+        for (at, (name, counts)) in self.rows.iter().chain(&self.overflow).enumerate() {
+            let Some((address, [user_len, rest @ ..])) = name.split_first_chunk::<16>() else {
+                continue;
+            };
+            let (user, prefix) = rest.split_at(usize::from(*user_len));
+            let client = match Ipv6Addr::from(*address) {
+                Ipv6Addr::UNSPECIFIED => "local".to_owned(),
+                address => address.to_canonical().to_string(),
+            };
+            add(clients.entry(client.into()).or_default(), *counts);
+            add(users.entry(Bytes::copy_from_slice(user)).or_default(), *counts);
+            if at < self.rows.len() {
+                add(prefixes.entry(Bytes::copy_from_slice(prefix)).or_default(), *counts);
+            }
+        }
+        TopResponse {
+            microseconds: time.as_micros() as u64,
+            clients: largest(clients, limit, self.rest),
+            users: largest(users, limit, self.rest),
+            prefixes: largest(prefixes, limit, other_prefixes),
+        }
+    }
+}
+
+/// Returns a key up to its `depth`th slash, not counting one at its start, or else up to its last.
+fn prefix_of(key: &[u8], mut depth: usize) -> &[u8] {
+    let mut len = 0;
+    for (at, _) in key.iter().take(RECORDED_KEY_BYTES).enumerate().filter(|it| *it.1 == b'/') {
+        (len, depth) = (at + 1, depth - usize::from(at > 0));
+        if depth == 0 {
+            break;
+        }
+    }
+    &key[..len]
+}
+
+fn add(sum: &mut Counts, counts: Counts) {
+    sum.iter_mut().zip(counts).for_each(|(sum, count)| *sum += count);
+}
+
+/// Lists the largest rows, and then the sum of the remaining ones and `others`.
+fn largest(rows: HashMap<Bytes, Counts>, limit: usize, mut others: Counts) -> Vec<Load> {
+    let mut rows = Vec::from_iter(rows);
+    rows.sort_unstable_by_key(|(name, [requests, received, sent, watchers])| {
+        (Reverse((*requests, received + sent, *watchers)), name.clone())
+    });
+    rows.drain(limit.min(rows.len())..).for_each(|(_, counts)| add(&mut others, counts));
+    let load = |(name, [requests, received_bytes, sent_bytes, watchers]): (Bytes, Counts)| Load {
+        name,
+        is_others: false,
+        requests,
+        received_bytes,
+        sent_bytes,
+        watchers,
+    };
+    let others =
+        (others != [0; 4]).then(|| Load { is_others: true, ..load((Bytes::new(), others)) });
+    rows.into_iter().map(load).chain(others).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::metrics::RpcMetrics;
+    use crate::base::metrics::RpcType;
+    use crate::rpc::call::Client;
+    use std::sync::Arc;
+
+    #[test]
+    fn prefix_ends_at_a_slash() {
+        let keys = ["/a/b/c/d", "a/b/c", "/a/b", "/a", "a", ""];
+        let prefixes = keys.map(|key| str::from_utf8(prefix_of(key.as_bytes(), 2)).unwrap());
+        assert_eq!(prefixes, ["/a/b/", "a/b/", "/a/", "/", "", ""]);
+    }
+
+    #[test]
+    fn full_table_keeps_its_totals_and_still_tells_clients_apart() {
+        let rpc = &*Box::leak(Box::new(RpcMetrics::new("test", "Test", RpcType::Unary)));
+        let origin = |client: u32| {
+            let address = Some((client.to_be_bytes(), 1).into());
+            Origin {
+                rpc,
+                client: Arc::new(Client { address, ..Client::default() }),
+                user: "u".into(),
+            }
+        };
+        let mut table = LoadTable { depth: 1, ..LoadTable::default() };
+        for (client, n) in (0..15_000).map(|n| (if n < 5000 { 1 } else { n }, n)) {
+            table.add(&origin(client), format!("{n}/key").as_bytes(), [1, 2, 3, 0]);
+        }
+        assert_eq!(table.rows.len() + table.overflow.len(), 2 * TOP_NAMES_MAX);
+        let top = table.ranked(3, Duration::ZERO);
+        assert_eq!((&top.clients[0].name[..], top.clients[0].requests), (&b"0.0.0.1"[..], 5000));
+        for list in [top.clients, top.users, top.prefixes] {
+            assert!(list.len() <= 4 && list.last().unwrap().is_others);
+            assert_eq!(list.iter().map(|load| load.requests).sum::<u64>(), 15_000);
+        }
+    }
+}

@@ -1,0 +1,57 @@
+//! Messages of a streaming call that leave together.
+
+use crate::base::limits::{BATCH_BYTES, SHARED_FIELDS_BYTES_MIN};
+use crate::net::connections::budget::ConnectionBudget;
+use crate::rpc::call::message::{PREFIX_BYTES, put_prefix};
+use bytes::{Bytes, BytesMut};
+use prost::Message;
+use std::sync::Arc;
+
+/// Encoded messages, one after the other. Short ones are copied into one buffer; long parts are shared with whoever has
+/// them, too.
+pub struct MessageBatch {
+    chunks: Vec<Bytes>,
+    last: BytesMut,
+    len: usize,
+    /// The number of messages.
+    pub(super) count: u64,
+    /// Whether each message is a chunk of its own, and the batch full with one.
+    is_for_one: bool,
+}
+
+impl MessageBatch {
+    pub(super) fn new(is_for_one: bool) -> MessageBatch {
+        MessageBatch { chunks: Vec::new(), last: BytesMut::new(), len: 0, count: 0, is_for_one }
+    }
+
+    /// Adds the message that consists of the fields of `head` and of these encoded ones.
+    pub fn push(&mut self, head: &impl Message, fields: &[Bytes]) {
+        let len = head.encoded_len() + fields.iter().map(Bytes::len).sum::<usize>();
+        self.len += PREFIX_BYTES + len;
+        self.count += 1;
+        if self.is_for_one && !self.last.is_empty() {
+            self.chunks.push(self.last.split().freeze());
+        }
+        put_prefix(&mut self.last, len);
+        head.encode(&mut self.last).expect("a buffer grows");
+        for field in fields {
+            if field.len() < SHARED_FIELDS_BYTES_MIN || self.is_for_one {
+                self.last.extend_from_slice(field);
+            } else {
+                self.chunks.extend([self.last.split().freeze(), field.clone()]);
+            }
+        }
+    }
+
+    /// Returns whether the batch should be sent before more is added.
+    pub fn is_full(&self) -> bool {
+        self.len >= if self.is_for_one { 1 } else { BATCH_BYTES }
+    }
+
+    /// Returns the bytes to be sent, charged to the connection as streamed bytes.
+    pub(super) fn into_chunks(mut self, budget: &Arc<ConnectionBudget>) -> Vec<Bytes> {
+        self.chunks.push(self.last.freeze());
+        let chunks = self.chunks.into_iter().filter(|chunk| !chunk.is_empty());
+        chunks.map(|chunk| budget.charge_as(chunk.len(), true).hold(chunk)).collect()
+    }
+}

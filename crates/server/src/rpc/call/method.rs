@@ -1,0 +1,145 @@
+//! Handlers, and how a call is passed to one.
+
+use crate::net::connections::request_budget::RequestCharge;
+use crate::rpc::call::caller::Caller;
+use crate::rpc::call::deadline::expiry;
+use crate::rpc::call::requests::{RequestSource, Requests, only_message};
+use crate::rpc::call::responses::{Responses, SharedResponse};
+use crate::rpc::call::slow::Stage;
+use crate::rpc::call::status;
+use crate::rpc::call::unary::Call;
+use bytes::Bytes;
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+use tokio::time::Instant;
+use tonic::Status;
+
+/// The handler of one RPC of the service `S`.
+pub enum Method<S> {
+    /// One message each way. The function runs on the connection's thread once the message has
+    /// arrived, and passes the call on until it is answered, so a short call needs no task.
+    Unary(fn(&Arc<S>, &Caller, Bytes, Call)),
+    /// Any number of messages each way, for as long as the future runs. The future is dropped when
+    /// the client cancels the call, its connection closes, or its deadline passes.
+    ///
+    /// A handler that leaves many messages unread blocks the other requests of its connection.
+    Streaming(fn(Arc<S>, &Caller, Requests, Responses) -> StreamingCall),
+    /// The call waits until the future that this function makes has decided about it.
+    Later(Box<dyn FnOnce(Arc<S>, Caller) -> Decision<S> + Send>),
+}
+
+/// A future that yields the handler of a call and its caller, or the reason to reject it.
+pub type Decision<S> = Pin<Box<dyn Future<Output = Result<(Method<S>, Caller), Status>> + Send>>;
+
+/// The future that serves a streaming call. Its result is the call's status.
+pub type StreamingCall = Pin<Box<dyn Future<Output = Result<(), Status>> + Send>>;
+
+impl<S: Send + Sync + 'static> Method<S> {
+    /// Starts the handler for a call. Never blocks; must run on the thread of the call's connection.
+    pub fn start(
+        self,
+        service: &Arc<S>,
+        caller: Caller,
+        source: impl RequestSource,
+        mut call: Call,
+    ) {
+        if !call.request.add_call() {
+            return call.refuse(&status::busy());
+        }
+        self.start_charged(service, caller, source, call);
+    }
+
+    fn start_charged(
+        self,
+        service: &Arc<S>,
+        caller: Caller,
+        source: impl RequestSource,
+        mut call: Call,
+    ) {
+        call.with_record(|record| record.note_actor(&caller.actor));
+        match self {
+            Method::Unary(handler) => start_unary(handler, service, caller, source, call),
+            Method::Streaming(handler) => {
+                let Call { response, budget, request, deadline } = call;
+                let responses = Responses::new(response, Arc::clone(&budget));
+                let requests = Requests::new(source, &budget, responses.origin());
+                let response = responses.response();
+                let served = handler(Arc::clone(service), &caller, requests, responses);
+                tokio::spawn(run(served, deadline, response, request));
+            }
+            Method::Later(_) if !call.request.add(caller.memory_bytes()) => {
+                call.refuse(&status::busy());
+            }
+            Method::Later(decide) => {
+                let (decision, service) =
+                    (decide(Arc::clone(service), caller), Arc::clone(service));
+                tokio::spawn(async move {
+                    match call.unless_cancelled(decision).await {
+                        Some(Ok((method, caller))) => {
+                            method.start_charged(&service, caller, source, call);
+                        }
+                        Some(Err(status)) => call.refuse(&status),
+                        None => {}
+                    }
+                });
+            }
+        }
+    }
+}
+
+fn start_unary<S: Send + Sync + 'static>(
+    handler: fn(&Arc<S>, &Caller, Bytes, Call),
+    service: &Arc<S>,
+    caller: Caller,
+    mut source: impl RequestSource,
+    mut call: Call,
+) {
+    let handle =
+        move |service: &Arc<S>, caller: &Caller, message: Result<Bytes, _>, mut call: Call| {
+            match message {
+                Ok(message) => {
+                    call.with_record(|record| record.received_bytes = message.len());
+                    call.request.start_progress(message.len());
+                    handler(service, caller, message, call);
+                }
+                Err(status) => call.refuse(&status),
+            }
+        };
+    match source.poll_only(&mut call.request, &mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(message) => handle(service, &caller, message, call),
+        // The message is large, or the client is slow.
+        Poll::Pending if call.request.add(caller.memory_bytes()) => {
+            let service = Arc::clone(service);
+            tokio::spawn(async move {
+                call.enter(Stage::Queue);
+                let message = only_message(&mut source, &mut call.request, call.deadline).await;
+                call.enter(Stage::Write);
+                drop(source);
+                handle(&service, &caller, message, call);
+            });
+        }
+        Poll::Pending => call.refuse(&status::busy()),
+    }
+}
+
+/// Runs a streaming call until it ends, its deadline passes, or the client is gone.
+pub(super) async fn run(
+    served: impl Future<Output = Result<(), Status>>,
+    deadline: Option<Instant>,
+    response: SharedResponse,
+    _request: RequestCharge,
+) {
+    let (mut served, mut expiry) = (pin!(served), pin!(expiry(deadline, &response)));
+    let result = poll_fn(|context| match response.poll_cancelled(context) {
+        Poll::Ready(()) => Poll::Ready(None),
+        Poll::Pending => match served.as_mut().poll(context) {
+            Poll::Ready(result) => Poll::Ready(Some(result)),
+            Poll::Pending => expiry.as_mut().poll(context).map(|()| Some(Err(status::deadline()))),
+        },
+    });
+    if let Some(result) = result.await {
+        response.end(result);
+    }
+}

@@ -1,0 +1,121 @@
+//! The receiving half of a call: the interface that transports implement, and the limits on
+//! messages that have arrived in part.
+
+use crate::base::limits::REQUEST_ARRIVAL_TIMEOUT;
+use crate::net::connections::budget::ConnectionBudget;
+use crate::net::connections::request_budget::RequestCharge;
+use crate::rpc::call::deadline::within;
+use crate::rpc::call::record::Origin;
+use crate::rpc::call::status;
+use bytes::Bytes;
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::{Instant, sleep};
+use tonic::Status;
+
+/// A transport's side of one request: yields the client's messages as protobuf bytes.
+///
+/// A source reads only when it is polled, so unread messages wait at the client. It adds the bytes
+/// that it reads to `charge`, and fails with [`status::busy`] if they exceed the budget. It lets the
+/// client send the rest of a large message only when that has [its turn](RequestCharge::poll_turn).
+pub trait RequestSource: Send + 'static {
+    /// Polls for the next message of a stream; `None` when the client has finished sending.
+    fn poll_next(
+        &mut self,
+        charge: &mut RequestCharge,
+        context: &mut Context<'_>,
+    ) -> Poll<Result<Option<Bytes>, Status>>;
+
+    /// Polls for the message of a call that has only one, and for the end of the request.
+    fn poll_only(
+        &mut self,
+        charge: &mut RequestCharge,
+        context: &mut Context<'_>,
+    ) -> Poll<Result<Bytes, Status>>;
+
+    /// Returns the number of bytes that were read but not yet returned as a message.
+    fn buffered_bytes(&self) -> usize;
+}
+
+/// The client's messages in a streaming call.
+pub struct Requests {
+    source: Box<dyn RequestSource>,
+    budget: Arc<ConnectionBudget>,
+    /// Covers the source's buffer while a message is incomplete, even if the wait is interrupted.
+    charge: RequestCharge,
+    origin: Option<Arc<Origin>>,
+}
+
+impl Requests {
+    pub(super) fn new(
+        source: impl RequestSource,
+        budget: &Arc<ConnectionBudget>,
+        origin: Option<Arc<Origin>>,
+    ) -> Requests {
+        Requests {
+            source: Box::new(source),
+            budget: Arc::clone(budget),
+            charge: RequestCharge::new(budget),
+            origin,
+        }
+    }
+
+    /// Waits for the next message; `None` when the client has finished sending. Cancel-safe.
+    ///
+    /// # Errors
+    /// When the message is malformed, too large or too slow. The call should end with that status.
+    pub async fn next(&mut self) -> Result<Option<Bytes>, Status> {
+        let (source, charge) = (&mut *self.source, &mut self.charge);
+        // An idle stream costs no timer.
+        let mut timeout = None;
+        let next = poll_fn(|context| match source.poll_next(charge, context) {
+            Poll::Pending if source.buffered_bytes() > 0 => {
+                let timeout =
+                    timeout.get_or_insert_with(|| Box::pin(sleep(REQUEST_ARRIVAL_TIMEOUT)));
+                timeout.as_mut().poll(context).map(|()| Err(status::deadline()))
+            }
+            next => next,
+        });
+        let next = next.await;
+        if let (Ok(Some(message)), Some(origin)) = (&next, &self.origin) {
+            origin.note_received(message.len());
+        }
+        self.charge.release();
+        if !self.charge.add(self.source.buffered_bytes()) {
+            return Err(status::busy());
+        }
+        next
+    }
+
+    /// Waits until the connection may have so many more lease renewals whose responses wait.
+    pub fn queue_renewals(
+        &self,
+        count: usize,
+    ) -> impl Future<Output = OwnedSemaphorePermit> + use<> {
+        let permits = Arc::clone(&self.budget.renewals).acquire_many_owned(count as u32);
+        async { permits.await.expect("a budget is never closed") }
+    }
+
+    /// Waits for the message of a call whose client sends only one.
+    ///
+    /// # Errors
+    /// As for [`Requests::next`], and when there is no message.
+    pub async fn only(mut self) -> Result<Bytes, Status> {
+        let message = only_message(&mut *self.source, &mut self.charge, None).await?;
+        self.origin.inspect(|origin| origin.note_received(message.len()));
+        Ok(message)
+    }
+}
+
+/// Waits for a call's only message, until `deadline` and at most [`REQUEST_ARRIVAL_TIMEOUT`].
+pub(super) async fn only_message(
+    source: &mut dyn RequestSource,
+    charge: &mut RequestCharge,
+    deadline: Option<Instant>,
+) -> Result<Bytes, Status> {
+    let latest = Instant::now() + REQUEST_ARRIVAL_TIMEOUT;
+    let deadline = deadline.map_or(latest, |deadline| deadline.min(latest));
+    within(Some(deadline), poll_fn(|context| source.poll_only(charge, context))).await
+}

@@ -1,0 +1,279 @@
+//! The messages that a call answers with, one after the other.
+
+use crate::base::limits::{
+    ANSWER_BYTES_MAX, ANSWER_PIECE_BYTES, INLINE_CONVERSION_BYTES_MAX, MEDIUM_ANSWER_BYTES_MAX,
+    ROOM_INTERVAL, STREAM_STALL_TIMEOUT,
+};
+use crate::base::readers::Length;
+use crate::net::connections::budget::{Charge, ConnectionBudget};
+use crate::rpc::call::message::{Encoded, LongMessage, PREFIX_BYTES, put_prefix};
+use crate::rpc::call::message_batch::MessageBatch;
+use crate::rpc::call::record::Origin;
+use crate::rpc::call::sink::{Closed, Converter, Response, ResponseSink};
+use crate::rpc::call::status;
+use bytes::{Bytes, BytesMut};
+use prost::Message;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll};
+use std::time::Duration;
+use tokio::sync::oneshot::channel;
+use tonic::Status;
+
+/// Sends messages as fast as the client takes them. For a client that reads nothing, the member holds one
+/// message, and as much as the client's windows let through; then the call waits.
+///
+/// Only the future that serves the call may use it, and no other task: the transport wakes only one.
+pub struct Responses {
+    response: SharedResponse,
+    budget: Arc<ConnectionBudget>,
+    converter: Option<Converter>,
+    /// Whether the client may take as long as it likes, while others do not need the room.
+    is_lasting: bool,
+    /// A message that is collected for the converter, and its full length.
+    unconverted: Option<Box<(LongMessage, usize)>>,
+    /// Time in which the client must take each piece of a message. Tests shorten it.
+    pub stall_timeout: Duration,
+    origin: Option<Arc<Origin>>,
+}
+
+/// The response of a streaming call, shared by its future, which sends, and the task that runs the future,
+/// which notices when the client is gone.
+#[derive(Clone)]
+pub(super) struct SharedResponse {
+    /// Taken for one poll, by the one task that runs the call. None once the client was given up.
+    response: Arc<Mutex<Option<Response>>>,
+}
+
+impl SharedResponse {
+    fn lock(&self) -> MutexGuard<'_, Option<Response>> {
+        self.response.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Ready when nobody waits for the call any more.
+    pub fn poll_cancelled(&self, context: &mut Context<'_>) -> Poll<()> {
+        self.lock()
+            .as_mut()
+            .map_or(Poll::Ready(()), |response| response.sink().poll_cancelled(context))
+    }
+
+    /// Ends the call with its status.
+    pub fn end(&self, result: Result<(), Status>) {
+        if let Some(response) = self.lock().take() {
+            response.end(result.as_ref().copied());
+        }
+    }
+
+    /// Returns whether a message is sent in part.
+    pub fn is_within_message(&self) -> bool {
+        self.lock().as_ref().is_some_and(|response| response.unsent_bytes > 0)
+    }
+
+    fn update_unsent(&self, update: impl FnOnce(usize) -> usize) {
+        if let Some(response) = self.lock().as_mut() {
+            response.unsent_bytes = update(response.unsent_bytes);
+        }
+    }
+
+    fn abort(&self) {
+        if let Some(response) = self.lock().take() {
+            response.abort();
+        }
+    }
+
+    /// Waits for an action on the response.
+    async fn act(
+        &self,
+        mut act: impl FnMut(&mut dyn ResponseSink, &mut Context<'_>) -> Poll<Result<(), Closed>>,
+    ) -> Result<(), Status> {
+        let done = |context: &mut Context<'_>| match self.lock().as_mut() {
+            Some(response) => act(response.sink(), context).map_err(|Closed| status::client_gone()),
+            None => Poll::Ready(Err(status::client_gone())),
+        };
+        poll_fn(done).await
+    }
+}
+
+impl Responses {
+    /// Creates the sender of a call's messages.
+    pub(super) fn new(mut response: Response, budget: Arc<ConnectionBudget>) -> Responses {
+        let converter = response.sink().converter();
+        let origin = response.record.as_ref().map(|record| Arc::new(record.origin.clone()));
+        let response = SharedResponse { response: Arc::new(Mutex::new(Some(response))) };
+        Responses {
+            response,
+            budget,
+            converter,
+            is_lasting: false,
+            unconverted: None,
+            stall_timeout: STREAM_STALL_TIMEOUT,
+            origin,
+        }
+    }
+
+    /// Returns the method and the client, if the call is recorded.
+    pub fn origin(&self) -> Option<Arc<Origin>> {
+        self.origin.clone()
+    }
+
+    fn count_messages(&self, count: u64) {
+        if let Some(origin) = &self.origin {
+            origin.rpc.note_messages(0, count);
+        }
+    }
+
+    /// Lets the client take as long as it likes for what it is sent, as long as there is room for answers to others.
+    pub fn lasting(self) -> Responses {
+        Responses { is_lasting: true, ..self }
+    }
+
+    /// Returns another handle to the response.
+    pub(super) fn response(&self) -> SharedResponse {
+        self.response.clone()
+    }
+
+    /// Waits until the client has taken enough of what it was answered before, on this call and, unless
+    /// the call is lasting, on others.
+    /// [`Responses::send`] does that, too; a call that makes its messages with some effort asks before.
+    ///
+    /// # Errors
+    /// When the client is gone, or takes nothing for too long.
+    pub async fn room(&mut self) -> Result<(), Status> {
+        if self.is_lasting {
+            while !self.budget.has_room_for_streams() {
+                tokio::time::sleep(ROOM_INTERVAL).await;
+            }
+        } else {
+            let (ready, has_room) = channel();
+            self.budget.when_room(move || {
+                let _ = ready.send(());
+            });
+            has_room.await.map_err(|_| status::client_gone())?;
+        }
+        self.act(|sink, context| sink.poll_room(context)).await
+    }
+
+    /// Waits for an action on the response. A client that takes nothing for too long is given up.
+    async fn act(
+        &self,
+        act: impl FnMut(&mut dyn ResponseSink, &mut Context<'_>) -> Poll<Result<(), Closed>>,
+    ) -> Result<(), Status> {
+        let mut done = pin!(self.response.act(act));
+        loop {
+            match tokio::time::timeout(self.stall_timeout, done.as_mut()).await {
+                Ok(result) => return result,
+                Err(_) if !self.is_lasting => {
+                    self.response.abort();
+                    return Err(status::client_gone());
+                }
+                // Half of the room is for answers that are read.
+                Err(_) if self.budget.shared.has_ample_room_for(0) => {}
+                // It may come back for the rest.
+                Err(_) => return Err(status::too_slow()),
+            }
+        }
+    }
+
+    /// Sends a message. Returns when the transport has taken all of it.
+    ///
+    /// # Errors
+    /// When the client is gone, or takes nothing for too long; when the message is longer than an answer may be.
+    pub async fn send(&mut self, message: &impl Message) -> Result<(), Status> {
+        let len = message.encoded_len();
+        if len > ANSWER_BYTES_MAX {
+            return Err(status::answer_too_large(ANSWER_BYTES_MAX));
+        }
+        self.room().await?;
+        self.count_messages(1);
+        self.send_whole(Encoded::new(message, len, self.charge(len))).await
+    }
+
+    /// Starts a message of `len` bytes, which follow by [`Responses::send_encoded`] and
+    /// [`Responses::send_shared`]. These three wait only for flow control.
+    ///
+    /// # Errors
+    /// When the client is gone, or takes nothing for too long.
+    pub async fn start_message(&mut self, len: usize) -> Result<(), Status> {
+        self.count_messages(1);
+        if self.converter.is_some() && self.budget.shared.has_ample_room_for(len) {
+            self.unconverted = Some(Box::new((LongMessage::new(self.charge(len)), len)));
+            return Ok(());
+        }
+        self.response.update_unsent(|_| PREFIX_BYTES + len);
+        let mut prefix = BytesMut::new();
+        put_prefix(&mut prefix, len);
+        self.send_bytes(prefix.freeze()).await
+    }
+
+    /// Sends the next bytes of that message, and charges them until the socket has taken them.
+    ///
+    /// # Errors
+    /// When the client is gone, or takes nothing for too long.
+    pub async fn send_encoded(&mut self, bytes: Bytes) -> Result<(), Status> {
+        self.send_shared(self.charge(bytes.len()).hold(bytes)).await
+    }
+
+    /// Sends the next bytes of that message, which take no memory of their own.
+    ///
+    /// # Errors
+    /// When the client is gone, or takes nothing for too long.
+    pub async fn send_shared(&mut self, bytes: Bytes) -> Result<(), Status> {
+        let Some(unconverted) = &mut self.unconverted else { return self.send_bytes(bytes).await };
+        unconverted.0.add_bytes(&bytes);
+        match self.unconverted.take_if(|it| it.0.encoded_len() == it.1) {
+            Some(complete) => self.send_whole(complete.0.finish()).await,
+            None => Ok(()),
+        }
+    }
+
+    fn charge(&self, bytes: usize) -> Charge {
+        self.budget.charge_as(bytes, self.is_lasting)
+    }
+
+    async fn send_whole(&mut self, message: Encoded) -> Result<(), Status> {
+        let Some(converter) = self.converter else { return self.send_bytes(message.0).await };
+        let (len, charge) = (message.0.len(), self.charge(0));
+        let convert = move |_: &dyn Fn() -> bool| message.convert(converter, charge);
+        let bytes = if len <= INLINE_CONVERSION_BYTES_MAX {
+            convert(&|| true)
+        } else {
+            let length = if len <= MEDIUM_ANSWER_BYTES_MAX { Length::Medium } else { Length::Long };
+            self.budget.shared.readers.run(length, convert).await
+        };
+        self.send_bytes(bytes).await
+    }
+
+    async fn send_bytes(&mut self, mut bytes: Bytes) -> Result<(), Status> {
+        let len = bytes.len();
+        if let Some(origin) = &self.origin {
+            origin.note_traffic(&[], [0, 0, len]);
+        }
+        self.response.update_unsent(|unsent| unsent.max(len));
+        while !bytes.is_empty() {
+            let mut piece = bytes.split_to(bytes.len().min(ANSWER_PIECE_BYTES));
+            self.act(|sink, context| sink.poll_send(&mut piece, context)).await?;
+        }
+        self.response.update_unsent(|unsent| unsent - len);
+        Ok(())
+    }
+
+    /// Returns an empty batch of messages for this call.
+    pub fn batch(&self) -> MessageBatch {
+        // A converter takes one message at a time.
+        MessageBatch::new(self.converter.is_some())
+    }
+
+    /// Sends a batch. Does not wait for room before, as [`Responses::send`] does. Returns when the transport has taken all of it.
+    ///
+    /// # Errors
+    /// When the client is gone, or takes nothing for too long.
+    pub async fn send_batch(&mut self, batch: MessageBatch) -> Result<(), Status> {
+        self.count_messages(batch.count);
+        for chunk in batch.into_chunks(&self.budget) {
+            // Without a converter, the boundaries of chunks do not matter.
+            self.send_whole(Encoded(chunk)).await?;
+        }
+        Ok(())
+    }
+}

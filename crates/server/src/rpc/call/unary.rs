@@ -1,0 +1,267 @@
+//! Calls with one message each way.
+
+use crate::base::limits::{
+    ANSWER_BYTES_MAX, CONNECTION_WHOLE_BYTES_MAX, INLINE_ANSWER_BYTES_MAX,
+    INLINE_CONVERSION_BYTES_MAX, MEDIUM_ANSWER_BYTES_MAX, PIECEWISE_ANSWER_HELD_BYTES,
+};
+use crate::base::readers::Length;
+use crate::net::connections::budget::{Charge, ConnectionBudget};
+use crate::net::connections::request_budget::RequestCharge;
+use crate::rpc::call::caller::Caller;
+use crate::rpc::call::deadline::within;
+use crate::rpc::call::message::{Encoded, decode};
+use crate::rpc::call::method::run;
+use crate::rpc::call::record::CallRecord;
+use crate::rpc::call::responses::Responses;
+use crate::rpc::call::sink::{Converter, Response, Transport};
+use crate::rpc::call::slow::Stage;
+use crate::rpc::call::status;
+use bytes::Bytes;
+use prost::Message;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::Poll;
+use tokio::sync::oneshot::channel;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
+use tonic::Status;
+
+/// A call that has not been answered yet. If it is dropped, the client gets [`status::dropped`]. A
+/// response to a client that is gone is discarded.
+pub struct Call {
+    pub(super) response: Response,
+    pub(super) budget: Arc<ConnectionBudget>,
+    pub(super) request: RequestCharge,
+    /// The client's deadline, if it has one.
+    pub deadline: Option<Instant>,
+}
+
+impl Call {
+    /// Creates a call whose response goes to `transport` and is charged to `budget`.
+    pub fn new(
+        transport: Transport,
+        budget: &Arc<ConnectionBudget>,
+        deadline: Option<Instant>,
+    ) -> Call {
+        let request = RequestCharge::new(budget);
+        Call { response: Response::new(transport), budget: Arc::clone(budget), request, deadline }
+    }
+
+    /// Begins to record the call for the metrics, if the router has found its method.
+    pub fn begin_record(&mut self, caller: &Caller) {
+        self.response.record = CallRecord::begin(caller);
+    }
+
+    /// Notes the first key of the request, and the stage in which the call has been so far.
+    pub fn describe(&mut self, key: &[u8], stage: Stage) {
+        self.with_record(|record| {
+            record.note_key(key);
+            record.rename_stage(stage);
+        });
+    }
+
+    pub(super) fn with_record(&mut self, change: impl FnOnce(&mut CallRecord)) {
+        if let Some(record) = &mut self.response.record {
+            change(record);
+        }
+    }
+
+    pub(super) fn enter(&mut self, stage: Stage) {
+        self.with_record(|record| record.enter(stage));
+    }
+
+    /// Calls `next` once the client has taken enough earlier answers. A call whose client has given up by
+    /// then is dropped.
+    pub fn when_room(mut self, next: impl FnOnce(Call) + Send + 'static) {
+        self.request.end_progress();
+        if self.budget.has_room() && !self.budget.has_waiting() {
+            return next(self);
+        }
+        self.enter(Stage::Queue);
+        Arc::clone(&self.budget).when_room(move || {
+            let mut call = self;
+            let is_late = call.deadline.is_some_and(|deadline| deadline <= Instant::now());
+            if is_late {
+                call.refuse(&status::deadline());
+            } else if !call.response.is_cancelled() {
+                next(call);
+            }
+        });
+    }
+
+    /// Answers with a message, or with an error.
+    pub fn answer(self, result: Result<impl Message + 'static, Status>) {
+        let message = match result {
+            Ok(message) => message,
+            Err(status) => return self.refuse(&status),
+        };
+        let len = message.encoded_len();
+        if len > ANSWER_BYTES_MAX {
+            return self.refuse(&status::answer_too_large(ANSWER_BYTES_MAX));
+        }
+        let charge = self.charge(len);
+        if len <= INLINE_ANSWER_BYTES_MAX {
+            return self.send(Encoded::new(&message, len, charge));
+        }
+        let length = if len > MEDIUM_ANSWER_BYTES_MAX { Length::Long } else { Length::Medium };
+        self.after_reader(length, move |_| Ok(Encoded::new(&message, len, charge)), Call::send);
+    }
+
+    /// Charges an answer of so many bytes to the call's connection.
+    pub fn charge(&self, bytes: usize) -> Charge {
+        self.budget.charge(bytes)
+    }
+
+    /// Runs `work` on a reader thread, and passes its result to `next`. If the client cancels first,
+    /// the work is cancelled too.
+    pub fn after_reader<T: Send + 'static>(
+        mut self,
+        length: Length,
+        work: impl FnOnce(&dyn Fn() -> bool) -> Result<T, Status> + Send + 'static,
+        next: impl FnOnce(Call, T) + Send + 'static,
+    ) {
+        self.enter(Stage::Apply);
+        let result = self.budget.shared.readers.run(length, work);
+        tokio::spawn(async move {
+            match self.unless_cancelled(result).await {
+                Some(Ok(result)) => next(self, result),
+                Some(Err(status)) => self.refuse(&status),
+                None => {}
+            }
+        });
+    }
+
+    /// Responds with the result of `work` on a reader thread, once the client has taken enough
+    /// earlier responses.
+    pub fn answer_on_reader<M: Message + 'static>(
+        self,
+        length: Length,
+        work: impl FnOnce(&dyn Fn() -> bool) -> Result<M, Status> + Send + 'static,
+    ) {
+        self.when_room(move |call| {
+            // Charged in advance, so that a client that reads nothing cannot queue many responses.
+            let charge = call.charge(INLINE_ANSWER_BYTES_MAX);
+            call.after_reader(length, work, |call, response| {
+                drop(charge);
+                call.answer(Ok(response));
+            });
+        });
+    }
+
+    /// Returns whether an answer of about so many bytes should be sent piece by piece. That costs a
+    /// second pass over it, but little memory.
+    pub fn prefers_pieces(&self, bytes: usize) -> bool {
+        bytes > PIECEWISE_ANSWER_HELD_BYTES
+            && (bytes.saturating_add(self.budget.unsent()) > CONNECTION_WHOLE_BYTES_MAX
+                || !self.budget.shared.has_ample_room_for(bytes))
+    }
+
+    /// Answers with one message that `send` encodes piece by piece, as fast as the client takes it.
+    pub fn answer_piecewise<F>(mut self, send: impl FnOnce(Responses) -> F)
+    where
+        F: Future<Output = Result<(), Status>> + Send + 'static,
+    {
+        self.request.end_progress();
+        self.enter(Stage::Apply);
+        let charge = self.charge(PIECEWISE_ANSWER_HELD_BYTES);
+        let responses = Responses::new(self.response, self.budget);
+        let response = responses.response();
+        let sent = run(send(responses), self.deadline, response, self.request);
+        tokio::spawn(async move {
+            sent.await;
+            drop(charge);
+        });
+    }
+
+    /// Waits for a result within the deadline. Returns nothing if the client gives up before.
+    pub(super) async fn unless_cancelled<T>(
+        &mut self,
+        result: impl Future<Output = Result<T, Status>>,
+    ) -> Option<Result<T, Status>> {
+        let mut result = pin!(within(self.deadline, result));
+        poll_fn(|context| match self.response.sink().poll_cancelled(context) {
+            Poll::Ready(()) => Poll::Ready(None),
+            Poll::Pending => result.as_mut().poll(context).map(Some),
+        })
+        .await
+    }
+
+    /// Waits until the client has taken enough earlier answers, and until `count` permits are free.
+    /// Returns nothing if the client gives up before.
+    pub async fn acquire(
+        &mut self,
+        permits: &Arc<Semaphore>,
+        count: u32,
+    ) -> Option<Result<OwnedSemaphorePermit, Status>> {
+        let (budget, permits) = (Arc::clone(&self.budget), Arc::clone(permits));
+        self.request.end_progress();
+        self.enter(Stage::Queue);
+        let permit = self.unless_cancelled(async {
+            loop {
+                let (ready, has_room) = channel();
+                budget.when_room(move || {
+                    let _ = ready.send(());
+                });
+                has_room.await.map_err(|_| status::client_gone())?;
+                let permit = Arc::clone(&permits).acquire_many_owned(count).await;
+                // Other calls of this connection may have been answered meanwhile. A call that waits for
+                // room must not hold permits.
+                if budget.has_room() {
+                    return Ok(permit.expect("nobody closes a budget"));
+                }
+            }
+        });
+        let permit = permit.await;
+        self.enter(Stage::Write);
+        permit
+    }
+
+    /// Sends a message and success. Converts the message first, if the transport requires that.
+    pub fn send(mut self, message: Encoded) {
+        match self.response.sink().converter() {
+            None => self.finish(message.0),
+            Some(converter) => self.send_converted(message, converter),
+        }
+    }
+
+    fn send_converted(self, message: Encoded, converter: Converter) {
+        let (len, charge) = (message.0.len(), self.charge(0));
+        if len <= INLINE_CONVERSION_BYTES_MAX {
+            return self.finish(message.convert(converter, charge));
+        }
+        let length = if len <= MEDIUM_ANSWER_BYTES_MAX { Length::Medium } else { Length::Long };
+        self.after_reader(length, move |_| Ok(message.convert(converter, charge)), Call::finish);
+    }
+
+    fn finish(mut self, bytes: Bytes) {
+        self.with_record(|record| record.sent_bytes = bytes.len());
+        self.response.sink().send(bytes);
+        self.response.end(Ok(()));
+    }
+
+    /// Answers with an error.
+    pub fn refuse(self, status: &Status) {
+        self.response.end(Err(status));
+    }
+
+    /// Answers with the result of an async method, in a task of its own, unless the client gives up before.
+    /// For calls that need not be cheap.
+    pub fn answer_in_task<Q, A, F>(mut self, message: Bytes, method: impl FnOnce(Q) -> F)
+    where
+        Q: Message + Default,
+        A: Message + 'static,
+        F: Future<Output = Result<A, Status>> + Send + 'static,
+    {
+        self.request.end_progress();
+        let answer = match decode(message) {
+            Ok(request) => method(request),
+            Err(status) => return self.refuse(&status),
+        };
+        tokio::spawn(async move {
+            if let Some(answer) = self.unless_cancelled(answer).await {
+                self.answer(answer);
+            }
+        });
+    }
+}

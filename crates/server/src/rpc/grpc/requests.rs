@@ -1,0 +1,273 @@
+//! The receiving half of a gRPC call: splits the request body into messages and decompresses them.
+
+use crate::base::limits::{INLINE_CONVERSION_BYTES_MAX, STREAM_WINDOW_BYTES};
+use crate::base::readers::Length;
+use crate::net::connections::budget::ConnectionBudget;
+use crate::net::connections::request_budget::RequestCharge;
+use crate::rpc::call::{PREFIX_BYTES, RequestSource, status};
+use crate::rpc::grpc::frame::{COMPRESSED, PLAIN, prefix, too_large};
+use crate::rpc::grpc::gzip::{self, TooLong};
+use bytes::{Bytes, BytesMut};
+use h2::RecvStream;
+use http::{HeaderMap, HeaderValue};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use tonic::Status;
+
+/// Reads messages from an HTTP/2 stream. Errors have the codes and texts of grpc-go.
+pub struct GrpcSource {
+    body: RecvStream,
+    encoding: Encoding,
+    /// The longest message, compressed or not.
+    bytes_max: usize,
+    buffer: Buffer,
+    budget: Arc<ConnectionBudget>,
+    /// Bytes that were read, and still count against HTTP/2's windows.
+    withheld: usize,
+    /// The next message, if it is too long to be decompressed on this thread.
+    long: Option<LongCompressed>,
+}
+
+enum LongCompressed {
+    /// The message waits for its turn, because it may grow to the maximum size.
+    Waiting(Bytes),
+    /// A reader thread decompresses it.
+    Running(Pin<Box<dyn Future<Output = Result<Bytes, Status>> + Send>>),
+}
+
+impl RequestSource for GrpcSource {
+    fn poll_next(
+        &mut self,
+        charge: &mut RequestCharge,
+        context: &mut Context<'_>,
+    ) -> Poll<Result<Option<Bytes>, Status>> {
+        loop {
+            if let Some(message) = ready!(self.poll_buffered(charge, context))? {
+                return Poll::Ready(Ok(Some(message)));
+            }
+            if !ready!(self.poll_part(charge, context))? {
+                let is_whole = self.buffer.is_empty();
+                return Poll::Ready(
+                    is_whole.then_some(None).ok_or_else(|| Status::internal("unexpected EOF")),
+                );
+            }
+        }
+    }
+
+    fn poll_only(
+        &mut self,
+        charge: &mut RequestCharge,
+        context: &mut Context<'_>,
+    ) -> Poll<Result<Bytes, Status>> {
+        while self.long.is_none() && ready!(self.poll_part(charge, context))? {}
+        let error = if self.buffer.len() < PREFIX_BYTES { "EOF" } else { "unexpected EOF" };
+        let message = ready!(self.poll_buffered(charge, context))?;
+        Poll::Ready(message.ok_or_else(|| Status::unknown(error)))
+    }
+
+    fn buffered_bytes(&self) -> usize {
+        self.buffer.len()
+    }
+}
+
+impl GrpcSource {
+    /// Creates the source of messages of at most `bytes_max` bytes each.
+    pub fn new(
+        body: RecvStream,
+        encoding: Encoding,
+        bytes_max: usize,
+        budget: &Arc<ConnectionBudget>,
+    ) -> GrpcSource {
+        let (buffer, budget) = (Buffer::default(), Arc::clone(budget));
+        GrpcSource { body, encoding, bytes_max, buffer, budget, withheld: 0, long: None }
+    }
+
+    /// Reads the next part of the body into the buffer. Returns false at the end of the body.
+    fn poll_part(
+        &mut self,
+        charge: &mut RequestCharge,
+        context: &mut Context<'_>,
+    ) -> Poll<Result<bool, Status>> {
+        if let Encoding::Unknown(name) = &self.encoding {
+            return Poll::Ready(Err(gzip::unknown(name)));
+        }
+        if self.withheld > 0 {
+            self.reopen_windows(charge, context);
+        }
+        let Poll::Ready(part) = self.body.poll_data(context) else {
+            charge.wait_for_client(context);
+            return Poll::Pending;
+        };
+        let Some(part) = part else { return Poll::Ready(Ok(false)) };
+        let part = part.map_err(|_| status::client_gone())?;
+        self.withheld += part.len();
+        // Only a unary call reads beyond a complete message, and it ignores those bytes.
+        if !self.is_complete()? {
+            if !charge.add(part.len()) {
+                return Poll::Ready(Err(status::busy()));
+            }
+            self.buffer.push(part);
+            self.is_complete()?;
+        }
+        self.reopen_windows(charge, context);
+        Poll::Ready(Ok(true))
+    }
+
+    /// Lets the client send more, unless the buffer holds the start of a large message that has to
+    /// wait for its turn.
+    fn reopen_windows(&mut self, charge: &mut RequestCharge, context: &mut Context<'_>) {
+        let len = prefix(self.buffer.bytes()).map_or(0, |(_, len)| PREFIX_BYTES + len);
+        let is_large = len > self.buffer.len().max(STREAM_WINDOW_BYTES as usize);
+        if !is_large || charge.poll_turn(len, context).is_ready() {
+            let _ = self.body.flow_control().release_capacity(std::mem::take(&mut self.withheld));
+        }
+        charge.set_withheld(self.withheld);
+    }
+
+    /// Whether all of a message is there. Says what is wrong with it as soon as its prefix is there.
+    fn is_complete(&self) -> Result<bool, Status> {
+        let Some((flag, len)) = prefix(self.buffer.bytes()) else { return Ok(false) };
+        if len > self.bytes_max {
+            return Err(too_large(len, self.bytes_max));
+        }
+        if flag != PLAIN {
+            self.encoding.check(flag)?;
+        }
+        Ok(self.buffer.len() >= PREFIX_BYTES + len)
+    }
+
+    /// Takes the first message out of the buffer, if all of it is there, and decompresses it.
+    fn poll_buffered(
+        &mut self,
+        charge: &mut RequestCharge,
+        context: &mut Context<'_>,
+    ) -> Poll<Result<Option<Bytes>, Status>> {
+        let bytes_max = self.bytes_max;
+        let message = loop {
+            match &mut self.long {
+                None => {
+                    if !self.is_complete()? {
+                        return Poll::Ready(Ok(None));
+                    }
+                    let (flag, len) =
+                        prefix(self.buffer.bytes()).expect("all of a message is there");
+                    let message = self.buffer.take(PREFIX_BYTES + len).split_off(PREFIX_BYTES);
+                    if flag == PLAIN {
+                        return Poll::Ready(Ok(Some(message)));
+                    }
+                    match decompress_short(&message, bytes_max) {
+                        Some(message) => break message?,
+                        None => self.long = Some(LongCompressed::Waiting(message)),
+                    }
+                }
+                Some(LongCompressed::Waiting(compressed)) => {
+                    ready!(charge.poll_turn(bytes_max, context));
+                    let compressed = std::mem::take(compressed);
+                    let message = self.budget.shared.readers.run(Length::Medium, move |_| {
+                        gzip::decompress(&compressed, bytes_max)
+                            .unwrap_or_else(|TooLong| gzip::too_large(bytes_max))
+                    });
+                    self.long = Some(LongCompressed::Running(Box::pin(message)));
+                }
+                Some(LongCompressed::Running(message)) => {
+                    let message = ready!(message.as_mut().poll(context));
+                    self.long = None;
+                    break message?;
+                }
+            }
+        };
+        Poll::Ready(charge.add(message.len()).then_some(Some(message)).ok_or_else(status::busy))
+    }
+}
+
+/// Decompresses a message, unless that is too much work for a network thread.
+fn decompress_short(compressed: &Bytes, bytes_max: usize) -> Option<Result<Bytes, Status>> {
+    if compressed.len() > INLINE_CONVERSION_BYTES_MAX {
+        return None;
+    }
+    match gzip::decompress(compressed, bytes_max.min(INLINE_CONVERSION_BYTES_MAX)) {
+        Err(TooLong) if bytes_max > INLINE_CONVERSION_BYTES_MAX => None,
+        message => Some(message.unwrap_or_else(|TooLong| gzip::too_large(bytes_max))),
+    }
+}
+
+/// Bytes that have arrived and were not taken as messages: the first part as it came, all parts joined once
+/// there is a second.
+#[derive(Default)]
+struct Buffer {
+    first: Bytes,
+    joined: BytesMut,
+}
+
+impl Buffer {
+    fn len(&self) -> usize {
+        self.first.len() + self.joined.len()
+    }
+
+    fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    fn bytes(&self) -> &[u8] {
+        if self.joined.is_empty() { &self.first } else { &self.joined }
+    }
+
+    fn push(&mut self, part: Bytes) {
+        if self.is_empty() {
+            self.first = part;
+            return;
+        }
+        if self.joined.is_empty() {
+            self.joined.extend_from_slice(&std::mem::take(&mut self.first));
+        }
+        self.joined.extend_from_slice(&part);
+    }
+
+    /// Takes the first `len` bytes.
+    fn take(&mut self, len: usize) -> Bytes {
+        if self.joined.is_empty() {
+            self.first.split_to(len)
+        } else {
+            self.joined.split_to(len).freeze()
+        }
+    }
+}
+
+/// How a client's messages may be compressed.
+pub enum Encoding {
+    Plain,
+    Gzip,
+    Unknown(HeaderValue),
+}
+
+impl Encoding {
+    /// Reads the encoding from the headers of a request.
+    pub fn of(headers: &HeaderMap) -> Encoding {
+        match headers.get(gzip::ENCODING) {
+            None => Encoding::Plain,
+            Some(name) if name.is_empty() || name == "identity" => Encoding::Plain,
+            Some(name) if name == gzip::NAME => Encoding::Gzip,
+            Some(name) => Encoding::Unknown(name.clone()),
+        }
+    }
+
+    /// Returns whether responses are compressed: only if the requests are, and the client accepts it.
+    pub fn compresses_responses(&self, headers: &HeaderMap) -> bool {
+        matches!(self, Encoding::Gzip) && gzip::is_read(headers)
+    }
+
+    /// Checks the flag of a message that is not a plain one's.
+    fn check(&self, flag: u8) -> Result<(), Status> {
+        match self {
+            _ if flag != COMPRESSED => {
+                Err(Status::internal(format!("grpc: received unexpected payload format {flag}")))
+            }
+            Encoding::Plain => {
+                Err(Status::internal("grpc: compressed flag set with identity or empty encoding"))
+            }
+            Encoding::Gzip => Ok(()),
+            Encoding::Unknown(name) => Err(gzip::unknown(name)),
+        }
+    }
+}

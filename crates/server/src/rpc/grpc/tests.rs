@@ -1,0 +1,467 @@
+//! gRPC over real HTTP/2 connections, against a small test service.
+
+use crate::base::limits::{
+    ALL_REQUEST_BYTES_MAX, ANSWER_PIECE_BYTES, CALL_BYTES, CLIENT_HELD_BYTES_MAX,
+    PING_INTERVAL_MAX, SMALL_REQUEST_BYTES, STREAM_WINDOW_BYTES,
+};
+use crate::net::connections::budget::{ConnectionBudget, SharedResources};
+use crate::net::connections::request_budget::RequestCharge;
+use crate::net::connections::socket::Socket;
+use crate::rpc::call::{Call, Caller, Method, PREFIX_BYTES, Requests, Responses, decode, status};
+use crate::rpc::grpc;
+use crate::rpc::grpc::frame::prefix;
+use crate::rpc::http2::send::poll_send;
+use crate::rpc::http2::{self, ConnectionLimits};
+use bytes::{Bytes, BytesMut};
+use coalescing_socket::Coalescing;
+use h2::client::ResponseFuture;
+use h2::{Reason, SendStream};
+use http::Request;
+use prost::Message;
+use proto::etcdserverpb::PutRequest as Text;
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tonic::codec::CompressionEncoding;
+use tonic::transport::{Channel, Endpoint};
+use tonic::{Code, IntoStreamingRequest, Status};
+
+const LIMITS: ConnectionLimits = ConnectionLimits {
+    streams_max: 10,
+    keepalive_interval: PING_INTERVAL_MAX,
+    keepalive_timeout: PING_INTERVAL_MAX,
+};
+const MESSAGE_BYTES_MAX: usize = 1 << 20;
+
+/// Answers each message with the same.
+struct Echo {
+    taken: AtomicUsize,
+    ended: UnboundedSender<()>,
+}
+
+/// Says when the future that holds it is dropped.
+struct Ended(UnboundedSender<()>);
+
+impl Drop for Ended {
+    fn drop(&mut self) {
+        let _ = self.0.send(());
+    }
+}
+
+impl Echo {
+    async fn echo(
+        self: Arc<Self>,
+        mut requests: Requests,
+        mut responses: Responses,
+    ) -> Result<(), Status> {
+        let _ended = Ended(self.ended.clone());
+        while let Some(message) = requests.next().await? {
+            self.taken.fetch_add(1, Ordering::Relaxed);
+            let text: Text = decode(message)?;
+            if text.key == "refuse" {
+                return Err(Status::not_found("refused"));
+            }
+            responses.send(&text).await?;
+        }
+        Ok(())
+    }
+
+    async fn wait(self: Arc<Self>) -> Result<(), Status> {
+        let _ended = Ended(self.ended.clone());
+        std::future::pending().await
+    }
+}
+
+fn route(_: &Echo, _: &mut Caller, path: &str) -> Result<Method<Echo>, Status> {
+    Ok(match path {
+        "/Echo/Echo" => Method::Streaming(|echo, _, requests, responses| {
+            Box::pin(echo.echo(requests, responses))
+        }),
+        "/Echo/Wait" => Method::Streaming(|echo, _, _, _| Box::pin(echo.wait())),
+        "/Echo/Once" => Method::Unary(|_, _, message, call| call.answer(decode::<Text>(message))),
+        "/Echo/Caller" => Method::Unary(|_, caller, _, call| {
+            let key = format!("{caller} {:?}", caller.metadata["grpc-timeout"]);
+            call.refuse(&Status::not_found(key));
+        }),
+        "/Drop/Unary" => Method::Unary(|_, _, _, call| drop(call)),
+        "/Drop/Panic" => Method::Unary(|_, _, message, call| {
+            call.answer_in_task::<Text, Text, _>(message, |_| async { panic!("on purpose") });
+        }),
+        "/Drop/Shutdown" => Method::Unary(|_, _, _, call| drop_with_runtime(call)),
+        "/Drop/Queue" => Method::Unary(|_, _, _, call| {
+            let budget = ConnectionBudget::new(
+                SharedResources::start(&crate::settings::memory::MemoryBudgets::largest()).unwrap(),
+            );
+            let _full = budget.charge(1 << 30);
+            budget.when_room(move || call.answer(Ok(Text::default())));
+            budget.close();
+        }),
+        "/Drop/Stream" => Method::Streaming(|_, _, _, _| Box::pin(async { panic!("on purpose") })),
+        "/Drop/StartedStream" => Method::Streaming(|_, _, _, mut responses| {
+            Box::pin(async move {
+                responses.send(&Text::default()).await?;
+                panic!("on purpose")
+            })
+        }),
+        "/Echo/Flood" => Method::Streaming(|echo, _, _, mut responses| {
+            responses.stall_timeout = Duration::from_millis(20);
+            Box::pin(async move {
+                let _ended = Ended(echo.ended.clone());
+                loop {
+                    responses.send(&text("k", 100_000)).await?;
+                }
+            })
+        }),
+        _ => return Err(status::unimplemented(path)),
+    })
+}
+
+/// Leaves a call in a task of a runtime that shuts down.
+fn drop_with_runtime(call: Call) {
+    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+    runtime.spawn(async move { call.answer(Ok(Text::default())) });
+    runtime.shutdown_background();
+}
+
+/// A server of [`Echo`], and what it says.
+struct Server {
+    echo: Arc<Echo>,
+    ended: UnboundedReceiver<()>,
+    budget: Arc<ConnectionBudget>,
+    address: std::net::SocketAddr,
+}
+
+async fn start() -> Server {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let (sender, ended) = unbounded_channel();
+    let echo = Arc::new(Echo { taken: AtomicUsize::new(0), ended: sender });
+    let budget = ConnectionBudget::new(
+        SharedResources::start(&crate::settings::memory::MemoryBudgets::largest()).unwrap(),
+    );
+    let (service, account) = (Arc::clone(&echo), Arc::clone(&budget));
+    tokio::spawn(async move {
+        let socket = Socket::Tcp(listener.accept().await.unwrap().0);
+        let client = crate::rpc::call::Client::of(&socket);
+        let (message_bytes_max, budget) = (MESSAGE_BYTES_MAX, Arc::clone(&account));
+        let server = grpc::Server { service, route, message_bytes_max, budget };
+        let take = |request, respond| server.serve(&client, request, respond);
+        http2::serve(
+            Coalescing::new(socket, CLIENT_HELD_BYTES_MAX),
+            LIMITS,
+            std::future::pending(),
+            &account,
+            take,
+        )
+        .await;
+    });
+    Server { echo, ended, budget, address }
+}
+
+fn run(test: impl Future<Output = ()>) {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    runtime.block_on(async {
+        tokio::time::timeout(Duration::from_secs(60), test).await.expect("done in time");
+    });
+}
+
+fn text(key: &str, bytes: usize) -> Text {
+    Text { key: key.to_owned().into(), value: vec![b'v'; bytes].into(), ..Text::default() }
+}
+
+fn framed(text: &Text) -> Bytes {
+    let len = u32::try_from(text.encoded_len()).unwrap().to_be_bytes();
+    [&[0][..], &len, &text.encode_to_vec()].concat().into()
+}
+
+async fn client(server: &Server) -> tonic::client::Grpc<Channel> {
+    let endpoint = Endpoint::from_shared(format!("http://{}", server.address)).unwrap();
+    tonic::client::Grpc::new(endpoint.connect().await.unwrap())
+}
+
+/// Sends these messages, and reads all answers and the status.
+async fn echoed(
+    client: &mut tonic::client::Grpc<Channel>,
+    texts: Vec<Text>,
+) -> (Vec<Text>, Result<(), Status>) {
+    let request = tokio_stream::iter(texts).into_streaming_request();
+    let codec = tonic_prost::ProstCodec::<Text, Text>::default();
+    let path = http::uri::PathAndQuery::from_static("/Echo/Echo");
+    client.ready().await.unwrap();
+    let mut answers = match client.streaming(request, path, codec).await {
+        Ok(answers) => answers.into_inner(),
+        Err(status) => return (Vec::new(), Err(status)),
+    };
+    let mut texts = Vec::new();
+    loop {
+        match answers.message().await {
+            Ok(Some(text)) => texts.push(text),
+            Ok(None) => return (texts, Ok(())),
+            Err(status) => return (texts, Err(status)),
+        }
+    }
+}
+
+#[test]
+fn many_messages_go_both_ways_until_the_client_ends() {
+    run(async {
+        let mut server = start().await;
+        let mut plain = client(&server).await;
+        let sizes = [0, 1, 100, 20_000, 300_000, 3, 0];
+        let texts: Vec<Text> = (0..300).map(|n| text("", sizes[n % sizes.len()])).collect();
+        let (answers, result) = echoed(&mut plain, texts.clone()).await;
+        result.unwrap();
+        assert!(answers == texts);
+        server.ended.recv().await.unwrap();
+        let gzip = CompressionEncoding::Gzip;
+        let mut compressed = plain.send_compressed(gzip).accept_compressed(gzip);
+        let (answers, result) = echoed(&mut compressed, texts.clone()).await;
+        result.unwrap();
+        assert!(answers == texts);
+        let (answers, result) = echoed(&mut compressed, Vec::new()).await;
+        result.unwrap();
+        assert!(answers.is_empty());
+    });
+}
+
+#[test]
+fn limits_hold_for_each_message_and_errors_come_after_the_answers() {
+    run(async {
+        let server = start().await;
+        let mut client = client(&server).await;
+        for (last, code, message) in [
+            (text("refuse", 0), Code::NotFound, "refused".to_owned()),
+            (
+                text("", MESSAGE_BYTES_MAX),
+                Code::ResourceExhausted,
+                "grpc: received message larger than max (1048580 vs. 1048576)".to_owned(),
+            ),
+        ] {
+            for before in [0, 3] {
+                let mut texts = vec![text("k", MESSAGE_BYTES_MAX - 10); before];
+                texts.push(last.clone());
+                let (answers, result) = echoed(&mut client, texts).await;
+                let status = result.unwrap_err();
+                assert_eq!(answers.len(), before);
+                assert_eq!((status.code(), status.message()), (code, &*message));
+            }
+        }
+    });
+}
+
+/// Opens a call without tonic, which reads by itself.
+async fn open(server: &Server, path: &str, timeout: &str) -> (ResponseFuture, SendStream<Bytes>) {
+    let socket = TcpStream::connect(server.address).await.unwrap();
+    let (requests, connection) = h2::client::handshake(socket).await.unwrap();
+    tokio::spawn(connection);
+    let url = format!("http://{}{path}", server.address);
+    let request = Request::post(url).header("grpc-timeout", timeout).body(()).unwrap();
+    requests.ready().await.unwrap().send_request(request, false).unwrap()
+}
+
+#[test]
+fn a_client_that_reads_nothing_is_bounded_in_bytes_and_served_when_it_reads() {
+    run(async {
+        let server = start().await;
+        let (answer, mut out) = open(&server, "/Echo/Echo", "1H").await;
+        let text = text("k", 50_000);
+        let frame = framed(&text);
+        // The windows of both directions, what the socket takes, and one message.
+        let sent_max = 16 << 20;
+        let (mut sent, mut rest) = (0, frame.clone());
+        loop {
+            let send = poll_fn(|context| poll_send(&mut out, &mut rest, context));
+            // Were this too short, less would be sent, and all that follows still hold.
+            match tokio::time::timeout(Duration::from_millis(300), send).await {
+                Ok(sent) => sent.unwrap(),
+                Err(_) => break,
+            }
+            (sent, rest) = (sent + 1, frame.clone());
+            assert!(sent * frame.len() < sent_max, "nobody reads, and nothing waits");
+        }
+        let taken = server.echo.taken.load(Ordering::Relaxed);
+        assert!(taken * frame.len() + STREAM_WINDOW_BYTES as usize <= sent_max);
+        let held_max = ANSWER_PIECE_BYTES + 2 * frame.len() + (400 << 10);
+        assert!(server.budget.unsent() <= held_max, "{}", server.budget.unsent());
+        // The rest of the message that is under way, while the answers are read.
+        let finish = async {
+            poll_fn(|context| poll_send(&mut out, &mut rest, context)).await.unwrap();
+            out.send_data(Bytes::new(), true).unwrap();
+        };
+        let read = async {
+            let mut body = answer.await.unwrap().into_body();
+            let (mut bytes, mut count) = (BytesMut::new(), 0);
+            while let Some(part) = body.data().await {
+                let part = part.unwrap();
+                body.flow_control().release_capacity(part.len()).unwrap();
+                bytes.extend_from_slice(&part);
+                while let Some((_, len)) = prefix(&bytes)
+                    && bytes.len() >= PREFIX_BYTES + len
+                {
+                    assert!(bytes.split_to(PREFIX_BYTES + len) == frame);
+                    count += 1;
+                }
+            }
+            (count, body.trailers().await.unwrap().unwrap())
+        };
+        let ((), (count, trailers)) = tokio::join!(finish, read);
+        assert_eq!(count, sent + 1);
+        assert_eq!(trailers["grpc-status"], "0");
+    });
+}
+
+#[test]
+fn a_call_that_nobody_waits_for_ends() {
+    run(async {
+        for path in ["/Echo/Wait", "/Echo/Echo"] {
+            let mut server = start().await;
+            let (_answer, mut out) = open(&server, path, "1H").await;
+            // It runs before it is cancelled.
+            while Arc::strong_count(&server.echo) < 3 {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+            out.send_reset(Reason::CANCEL);
+            server.ended.recv().await.unwrap();
+        }
+        // The connection ends; the runtime of the client is gone with all its sockets.
+        let mut server = start().await;
+        let address = server.address;
+        let client = tokio::spawn(async move {
+            let socket = TcpStream::connect(address).await.unwrap();
+            let (requests, connection) = h2::client::handshake(socket).await.unwrap();
+            let request = Request::post("http://h/Echo/Wait").body(()).unwrap();
+            let _call = requests.ready().await.unwrap().send_request(request, false).unwrap();
+            connection.await
+        });
+        while Arc::strong_count(&server.echo) < 3 {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        client.abort();
+        server.ended.recv().await.unwrap();
+    });
+}
+
+#[test]
+fn a_deadline_ends_a_call() {
+    run(async {
+        let mut server = start().await;
+        let (answer, _out) = open(&server, "/Echo/Wait", "20m").await;
+        let head = answer.await.unwrap();
+        let status = Status::from_header_map(head.headers()).expect("a status alone");
+        assert_eq!(status.code(), Code::DeadlineExceeded);
+        server.ended.recv().await.unwrap();
+    });
+}
+
+/// grpc-go reports a status in the middle of a message as `Internal: unexpected EOF`.
+#[test]
+fn deadline_within_a_message_ends_the_call_after_that_message() {
+    run(async {
+        let server = start().await;
+        let (response, mut out) = open(&server, "/Echo/Echo", "300m").await;
+        let message = framed(&text("k", 200_000));
+        out.send_data(message.clone(), false).unwrap();
+        let mut body = response.await.unwrap().into_body();
+        // The message is longer than the client's window, so it is incomplete at the deadline.
+        tokio::time::sleep(Duration::from_millis(350)).await;
+        let mut received = 0;
+        while let Some(data) = body.data().await.transpose().unwrap() {
+            received += data.len();
+            body.flow_control().release_capacity(data.len()).unwrap();
+        }
+        assert_eq!(received, message.len());
+        let status = Status::from_header_map(&body.trailers().await.unwrap().unwrap()).unwrap();
+        assert_eq!(status.code(), Code::DeadlineExceeded);
+    });
+}
+
+#[test]
+fn a_call_with_one_message_each_way_is_served_beside_others() {
+    run(async {
+        let server = start().await;
+        let mut client = client(&server).await;
+        for bytes in [2, 900_000] {
+            let text = text("k", bytes);
+            let path = http::uri::PathAndQuery::from_static("/Echo/Once");
+            let codec = tonic_prost::ProstCodec::<Text, Text>::default();
+            client.ready().await.unwrap();
+            let answer = client.unary(tonic::Request::new(text.clone()), path, codec).await;
+            assert!(answer.unwrap().into_inner() == text);
+        }
+    });
+}
+
+/// Sends one message, and returns the status at the end of the response; an error if the stream is reset.
+async fn final_status(path: &str) -> Result<Status, h2::Error> {
+    let server = start().await;
+    let (response, mut out) = open(&server, path, "1H").await;
+    out.send_data(framed(&text("k", 1)), true)?;
+    let (head, mut body) = response.await?.into_parts();
+    while body.data().await.transpose()?.is_some() {}
+    let fields = body.trailers().await?.unwrap_or(head.headers);
+    Ok(Status::from_header_map(&fields).expect("a response ends with a status"))
+}
+
+#[test]
+fn unary_handler_sees_client_address_and_metadata() {
+    run(async {
+        let status = final_status("/Echo/Caller").await.unwrap();
+        let (address, timeout) = status.message().split_once(' ').unwrap();
+        assert!(address.parse::<std::net::SocketAddr>().unwrap().ip().is_loopback());
+        assert_eq!(timeout, "\"1H\"");
+    });
+}
+
+/// etcd's Go client retries a write after `Canceled`, which is how it reports RST_STREAM(CANCEL).
+#[test]
+fn dropped_call_ends_as_unavailable_and_never_as_canceled() {
+    run(async {
+        let mut wrong = Vec::new();
+        for cause in ["Unary", "Panic", "Shutdown", "Queue", "Stream", "StartedStream"] {
+            match final_status(&format!("/Drop/{cause}")).await {
+                Ok(status) if status.code() == Code::Unavailable => {
+                    assert!(status.message().contains("may have been applied"), "{status}");
+                }
+                other => wrong.push(format!("{cause}: {other:?}")),
+            }
+        }
+        assert!(wrong.is_empty(), "{wrong:#?}");
+    });
+}
+
+#[test]
+fn stalled_stream_is_reset_with_internal_error_and_frees_its_responses() {
+    run(async {
+        let mut server = start().await;
+        let (response, _out) = open(&server, "/Echo/Flood", "1H").await;
+        server.ended.recv().await.unwrap();
+        // The client never releases its window, which the first message exceeds.
+        let read = async {
+            let mut body = response.await?.into_body();
+            while body.data().await.transpose()?.is_some() {}
+            Ok::<(), h2::Error>(())
+        };
+        let error = read.await.unwrap_err();
+        assert_eq!(error.reason(), Some(Reason::INTERNAL_ERROR));
+        assert_eq!(server.budget.unsent(), 0);
+    });
+}
+
+#[test]
+fn metadata_of_incomplete_request_is_charged_to_the_connection() {
+    run(async {
+        let server = start().await;
+        let mut others = RequestCharge::new(&server.budget);
+        assert!(others.add(ALL_REQUEST_BYTES_MAX / 4 * 3 - CALL_BYTES - SMALL_REQUEST_BYTES));
+        let socket = TcpStream::connect(server.address).await.unwrap();
+        let (mut requests, connection) = h2::client::handshake(socket).await.unwrap();
+        tokio::spawn(connection);
+        let request = Request::post("http://member/Echo/Once").header("long", "x".repeat(2000));
+        let (response, _out) = requests.send_request(request.body(()).unwrap(), false).unwrap();
+        let status = Status::from_header_map(response.await.unwrap().headers()).unwrap();
+        assert_eq!(status.code(), Code::ResourceExhausted);
+    });
+}

@@ -1,0 +1,134 @@
+//! The flags for continuous backup.
+
+use crate::base::limits::{
+    BACKUP_FINISH_TIMEOUT, BACKUP_INTERVALS, BACKUP_MERGED_SECONDS, BACKUP_SEGMENT_BYTES,
+    CHECKPOINT_BYTES,
+};
+use crate::settings::error::ConfigError;
+use crate::settings::flags::Flags;
+use crate::settings::typed_values::{duration, invalid};
+use archive::{Keys, Location, Schedule};
+use std::path::{Path, absolute};
+use std::time::Duration;
+
+/// The archive, and when it is written.
+#[derive(Clone, Debug)]
+pub struct BackupConfig {
+    /// The archive.
+    pub location: Location,
+    /// The keys that encrypt it.
+    pub keys: Keys,
+    /// The interval and the retention.
+    pub schedule: Schedule,
+}
+
+/// Reads the flags; `None` without `--backup-url`.
+///
+/// # Errors
+/// The first value that cannot be used.
+pub fn backup_config(
+    given: &Flags,
+    data_dir: &Path,
+    warnings: &mut Vec<String>,
+) -> Result<Option<BackupConfig>, ConfigError> {
+    let url = given.value("backup-url");
+    if url.is_empty() {
+        let others = [
+            "backup-interval",
+            "backup-retention",
+            "backup-keep",
+            "backup-key-file",
+            "backup-verify-interval",
+        ]
+        .into_iter();
+        let unused = others.filter(|flag| given.given(flag).is_some());
+        warnings.extend(unused.map(|flag| format!("--{flag} has no effect without --backup-url")));
+        return Ok(None);
+    }
+    // Without the value, which may hold a key.
+    let location = Location::parse(url)
+        .map_err(|why| ConfigError::Conflict(format!("invalid --backup-url: {why}")))?;
+    if location
+        .directory()
+        .zip(absolute(data_dir).ok())
+        .is_some_and(|(it, own)| it.starts_with(own))
+    {
+        warnings.push(
+            "--backup-url is inside --data-dir, and is lost with it; use another disk".to_owned(),
+        );
+    }
+    let keys = match given.given("backup-key-file") {
+        None => Keys::default(),
+        Some(path) => Keys::read(Path::new(path)).map_err(ConfigError::Conflict)?,
+    };
+    let schedule = schedule(given)?;
+    if let Some(short) = schedule.retention.filter(|it| *it < Duration::from_secs(3600)) {
+        warnings.push(format!(
+            "--backup-retention is only {} s; `m` means minutes, and a month is 30d",
+            short.as_secs()
+        ));
+    }
+    Ok(Some(BackupConfig { location, keys, schedule }))
+}
+
+fn schedule(given: &Flags) -> Result<Schedule, ConfigError> {
+    let interval = duration(given, "backup-interval");
+    if !BACKUP_INTERVALS.contains(&interval) {
+        return Err(invalid(given, "backup-interval", "expected a duration from 10ms to 10m"));
+    }
+    let verify_interval = duration(given, "backup-verify-interval");
+    if verify_interval < Duration::from_secs(1) {
+        return Err(invalid(given, "backup-verify-interval", "expected a duration of at least 1s"));
+    }
+    let bases_min = given.value("backup-keep").parse().ok().filter(|bases| *bases > 0);
+    Ok(Schedule {
+        interval,
+        retention: retention(given)?,
+        bases_min: bases_min
+            .ok_or_else(|| invalid(given, "backup-keep", "expected a number of at least 1"))?,
+        verify_interval,
+        merged_seconds: BACKUP_MERGED_SECONDS,
+        finish_timeout: BACKUP_FINISH_TIMEOUT,
+        base_bytes_min: CHECKPOINT_BYTES as u64,
+        segment_bytes_max: BACKUP_SEGMENT_BYTES,
+    })
+}
+
+fn retention(given: &Flags) -> Result<Option<Duration>, ConfigError> {
+    match long_duration(given.value("backup-retention")) {
+        Some(Duration::ZERO) => Ok(None),
+        Some(retention) if retention >= Duration::from_secs(1) => Ok(Some(retention)),
+        _ => Err(invalid(
+            given,
+            "backup-retention",
+            "expected a duration such as 36h or 7d, or 0 to keep everything",
+        )),
+    }
+}
+
+/// Reads one of Go's durations, which may begin with whole weeks and days.
+fn long_duration(text: &str) -> Option<Duration> {
+    let (mut total, mut rest) = (Duration::ZERO, text);
+    for (unit, days) in [('w', 7), ('d', 1)] {
+        if let Some((count, after)) = rest.split_once(unit) {
+            total += count.parse::<u32>().ok()? * Duration::from_secs(days * 24 * 3600);
+            rest = if after.is_empty() { "0" } else { after };
+        }
+    }
+    Some(total + Duration::from_nanos(go_values::parse_duration(rest)?.try_into().ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn retention_takes_weeks_and_days() {
+        let hours = |text| long_duration(text).map(|it| it.as_secs() / 3600);
+        assert_eq!(
+            ["1w", "7d12h", "1w1d1h", "36h", "0"].map(hours),
+            [168, 180, 193, 36, 0].map(Some)
+        );
+        assert_eq!(["", "7", "d", "1d1w", "-1d", "1d-1h", "1y"].map(hours), [None; 7]);
+    }
+}

@@ -1,0 +1,172 @@
+//! The memory limit, and the budgets that derive from it.
+
+use crate::base::limits::{
+    ADMITTED_BYTES_MAX, ALL_LASTING_BYTES_MAX, ALL_REQUEST_BYTES_MAX, ALL_UNSENT_BYTES_MAX,
+    ALL_WATCHERS_BYTES_MAX, INFLIGHT_BYTES_MAX, LASTING_CALL_BYTES, MEMORY_BASE_BYTES,
+    MEMORY_LIMIT_MIN, QUOTA_PERCENT, REQUEST_SLACK_BYTES, SHORT_CALLS_MIN, STORE_PERCENT_MAX,
+    UNPAGED_STREAMS_MAX,
+};
+use crate::settings::error::ConfigError;
+use crate::settings::flags::Flags;
+use crate::settings::typed_values::invalid;
+
+/// Memory of the limit for each concurrent range that is held as a whole.
+const BYTES_PER_UNPAGED_STREAM: u64 = 512 << 20;
+/// Memory of the limit for each further thread that loads a checkpoint, and so holds a whole file.
+const BYTES_PER_LOAD_THREAD: u64 = 512 << 20;
+
+/// A member's memory limit, and the share of each use. Sizes are in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MemoryBudgets {
+    /// The limit of the process.
+    pub limit: u64,
+    /// Where the limit comes from.
+    pub source: &'static str,
+    /// The size of the store for which the other budgets leave room: the default quota.
+    pub store: u64,
+    /// The size of the largest store that is loaded at all.
+    pub store_max: u64,
+    /// Responses that clients have not taken.
+    pub unsent: usize,
+    /// Requests, from their first byte until their response.
+    pub requests: usize,
+    /// The number of calls that last until their clients end them.
+    pub lasting_calls: usize,
+    /// Writes that are not yet applied and on the disk.
+    pub admitted: usize,
+    /// Entries in flight to one peer.
+    pub inflight: usize,
+    /// Watchers.
+    pub watchers: usize,
+    /// The number of concurrent ranges that cannot be read page by page.
+    pub unpaged_streams: usize,
+}
+
+impl MemoryBudgets {
+    /// Returns whether an old view with `swept` [swept bytes](store::View::swept_bytes) fits into the
+    /// memory beside the current one.
+    pub fn affords_view(&self, swept: u64, current: &store::View) -> bool {
+        let free = self.store.saturating_sub(current.memory()) + self.limit / 16;
+        current.swept_bytes().saturating_sub(swept) <= free
+    }
+
+    /// Reads `--memory-limit`, or asks the system, and divides the limit.
+    ///
+    /// # Errors
+    /// When the flag is no size, or too small.
+    pub fn of_flags(given: &Flags, request_bytes_max: usize) -> Result<MemoryBudgets, ConfigError> {
+        let (limit, source) = match parse_bytes(given.value("memory-limit")) {
+            Some(0) => crate::base::os::memory::limit(),
+            Some(bytes) if bytes >= MEMORY_LIMIT_MIN => (bytes, "--memory-limit"),
+            _ => {
+                let expected =
+                    "expected a size of at least 64MiB, such as 512MiB, 2GiB or 536870912";
+                return Err(invalid(given, "memory-limit", expected));
+            }
+        };
+        Ok(MemoryBudgets { source, ..MemoryBudgets::new(limit, request_bytes_max) })
+    }
+
+    /// Returns the budgets of a member with ample memory.
+    pub fn largest() -> MemoryBudgets {
+        MemoryBudgets::new(u64::MAX, 0)
+    }
+
+    /// Returns the number of concurrent calls that a connection may have.
+    pub fn streams_max(&self) -> u32 {
+        self.lasting_calls as u32 + SHORT_CALLS_MIN
+    }
+
+    /// Returns the number of threads that may load a checkpoint.
+    pub fn load_threads(&self) -> usize {
+        1 + (self.limit / BYTES_PER_LOAD_THREAD) as usize
+    }
+
+    /// Returns the message for a store that exceeds [`MemoryBudgets::store_max`].
+    pub fn too_large(&self, store_bytes: u64) -> String {
+        format!(
+            "a store of {} does not fit into the memory limit of {} ({}). It needs at least {}, and \
+             {} to accept puts: add memory, or raise --memory-limit",
+            mebibytes(store_bytes),
+            mebibytes(self.limit),
+            self.source,
+            mebibytes(
+                (store_bytes / STORE_PERCENT_MAX + 1)
+                    .saturating_mul(100)
+                    .saturating_add(MEMORY_BASE_BYTES)
+            ),
+            mebibytes(
+                (store_bytes / QUOTA_PERCENT + 1)
+                    .saturating_mul(100)
+                    .saturating_add(MEMORY_BASE_BYTES)
+            ),
+        )
+    }
+
+    fn new(limit: u64, request_bytes_max: usize) -> MemoryBudgets {
+        let part = |of: usize, max: usize| {
+            usize::try_from(limit / of as u64).map_or(max, |it| it.min(max))
+        };
+        // Each budget for requests takes at least the largest one.
+        let request = request_bytes_max + REQUEST_SLACK_BYTES;
+        let percent = limit.max(MEMORY_LIMIT_MIN).saturating_sub(MEMORY_BASE_BYTES) / 100;
+        MemoryBudgets {
+            limit,
+            source: "",
+            store: percent * QUOTA_PERCENT,
+            store_max: percent * STORE_PERCENT_MAX,
+            unsent: part(8, ALL_UNSENT_BYTES_MAX).max(request),
+            requests: part(8, ALL_REQUEST_BYTES_MAX).max(2 * request),
+            lasting_calls: part(16, ALL_LASTING_BYTES_MAX) / LASTING_CALL_BYTES,
+            admitted: part(16, ADMITTED_BYTES_MAX),
+            inflight: part(64, INFLIGHT_BYTES_MAX),
+            watchers: part(16, ALL_WATCHERS_BYTES_MAX),
+            unpaged_streams: (limit / BYTES_PER_UNPAGED_STREAM).clamp(1, UNPAGED_STREAMS_MAX as u64)
+                as usize,
+        }
+    }
+}
+
+/// Parses a number of bytes with an optional unit. As in Kubernetes, `Mi` is binary and `M` decimal.
+fn parse_bytes(text: &str) -> Option<u64> {
+    let text = text.trim().to_ascii_lowercase();
+    let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
+    let unit = unit.strip_suffix('b').unwrap_or(unit);
+    let (prefix, base) = unit.strip_suffix('i').map_or((unit, 1000_u32), |prefix| (prefix, 1024));
+    let power = ["", "k", "m", "g", "t"].iter().position(|known| *known == prefix)?;
+    let number: f64 = if text.is_empty() { 0.0 } else { number.trim().parse().ok()? };
+    let is_valid = number >= 0.0 && (power > 0 || base == 1000);
+    is_valid.then(|| (number * f64::from(base).powi(power as i32)).ceil() as u64)
+}
+
+/// Formats a size for a message.
+pub fn mebibytes(bytes: u64) -> String {
+    format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sizes_are_read_with_binary_and_decimal_units() {
+        let valid = ["536870912", "512MiB", "512Mi", "0.5 gib", "524288KiB"];
+        assert_eq!(valid.map(parse_bytes), [Some(512 << 20); 5]);
+        assert_eq!(
+            ["2G", "2000MB", ""].map(parse_bytes),
+            [2_000_000_000, 2_000_000_000, 0].map(Some)
+        );
+        assert_eq!(["MiB", "-1", "5X", "5i", "1e9", "inf", "50%"].map(parse_bytes), [None; 7]);
+    }
+
+    #[test]
+    fn budgets_and_store_fit_into_the_limit() {
+        for limit in [256 << 20, 512 << 20, 4 << 30, 64 << 30] {
+            let it = MemoryBudgets::new(limit, 1 << 20);
+            let requests = it.requests + it.admitted + it.lasting_calls * LASTING_CALL_BYTES;
+            let budgets = (requests + it.unsent + it.watchers + 2 * it.inflight) as u64;
+            assert!(MEMORY_BASE_BYTES + it.store + budgets < limit, "{it:?}");
+            assert!(3 * it.store > limit - MEMORY_BASE_BYTES, "{it:?}");
+        }
+    }
+}
