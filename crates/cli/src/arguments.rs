@@ -137,6 +137,8 @@ pub enum Command {
     #[command(subcommand)]
     Alarm(AlarmCommand),
     /// Free the disk space that each endpoint does not need; members also do this by themselves
+    #[command(after_help = "Example:
+  raft-kv defrag --cluster")]
     Defrag(Endpoints),
     /// List, add and remove members, and show their replication lag
     #[command(subcommand)]
@@ -374,6 +376,7 @@ pub struct Txn {
 #[command(mut_args(with_go_syntax))]
 #[command(after_help = "Example:
   raft-kv compaction 1000")]
+#[command(override_usage = "raft-kv compaction [OPTIONS] <REVISION>")]
 pub struct Compaction {
     /// Oldest revision to keep
     #[arg(value_name = "REVISION")]
@@ -424,12 +427,14 @@ pub enum Lease {
     /// Grant a lease; it expires, and its keys are deleted, unless it is renewed within its TTL
     #[command(after_help = "Example:
   raft-kv lease grant 60               prints the ID for `raft-kv put --lease`")]
+    #[command(override_usage = "raft-kv lease grant [OPTIONS] <TTL>")]
     Grant {
         /// Time to live, in seconds
         #[arg(value_name = "TTL")]
         args: Vec<String>,
     },
     /// Revoke a lease, and delete its keys
+    #[command(override_usage = "raft-kv lease revoke [OPTIONS] <LEASE>")]
     Revoke {
         /// Lease ID, in hexadecimal
         #[arg(value_name = "LEASE")]
@@ -445,6 +450,7 @@ pub enum Lease {
 
 #[derive(Args, Clone, Debug)]
 #[command(mut_args(with_go_syntax))]
+#[command(override_usage = "raft-kv lease timetolive [OPTIONS] <LEASE>")]
 pub struct TimeToLive {
     /// Lease ID, in hexadecimal
     #[arg(value_name = "LEASE")]
@@ -456,6 +462,7 @@ pub struct TimeToLive {
 
 #[derive(Args, Clone, Debug)]
 #[command(mut_args(with_go_syntax))]
+#[command(override_usage = "raft-kv lease keep-alive [OPTIONS] <LEASE>")]
 pub struct KeepAlive {
     /// Lease ID, in hexadecimal
     #[arg(value_name = "LEASE")]
