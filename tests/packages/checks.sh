@@ -147,7 +147,7 @@ purge_stops_the_member_and_keeps_its_data() {
     has m3 ActiveState inactive
     on m3 "[ ! -e $settings ]"
     on m3 '[ ! -L /etc/systemd/system/multi-user.target.wants/raft-kv.service ]'
-    on m3 'id raft-kv && ls /var/lib/raft-kv/*.wal'
+    on m3 'id raft-kv && ls /var/lib/raft-kv/member/*.wal'
 }
 
 # The commands of docs/install.md.

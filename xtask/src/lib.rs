@@ -3,6 +3,7 @@
 
 pub mod doc_comments;
 pub mod import_cycles;
+pub mod layers;
 pub mod links;
 pub mod retired_words;
 

@@ -14,6 +14,9 @@ mod monitor;
 mod namespace;
 mod observer;
 mod options;
+#[cfg(feature = "tls")]
+#[doc(hidden)]
+pub mod pem;
 mod request;
 mod snapshot;
 #[cfg(feature = "tls")]

@@ -72,8 +72,7 @@ static SOCKET: LazyLock<PathBuf> = LazyLock::new(|| {
     let config = Config::new(&given).expect("a member can be configured so");
     let (serves, served) = std::sync::mpsc::channel();
     std::thread::spawn(move || {
-        let running = server::start(config, || false).expect("a member starts");
-        let running = running.expect("nobody stops it");
+        let running = server::start(config, |exit| panic!("{exit}")).expect("a member starts");
         serves.send(()).expect("somebody waits for it");
         running.run_until(std::future::pending());
     });

@@ -2,6 +2,7 @@
 
 use crate::directory_state::{CHANGED, DirectoryState};
 use replica::{Diagnosis, LostEntries, combine, diagnose, diagnose_by_checksums};
+use server::DataDir;
 use server::cluster::Cluster;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -22,16 +23,17 @@ pub struct Options {
 /// Prints one line for each corruption, and one that describes the next start.
 pub fn run(options: &Options) -> ExitCode {
     let dir = options.data_dir.display();
-    let disk = match FileDisk::open_read_only(&options.data_dir) {
-        Ok(disk) => disk,
+    let open = |located: DataDir| Ok((FileDisk::open_read_only(&located.files)?, located));
+    let (disk, located) = match DataDir::existing(&options.data_dir).and_then(open) {
+        Ok(opened) => opened,
         Err(error) => return fail(format_args!("{dir}: {error}")),
     };
     if wal::Wal::exists(&disk).is_ok_and(|exists| !exists) {
         return fail(format_args!("{dir}: the directory holds no Raft-KV log; check the path"));
     }
-    let before = DirectoryState::of(&options.data_dir);
-    let found = diagnose(&disk).map(|diagnosis| examine(&options.data_dir, diagnosis));
-    let has_changed = before != DirectoryState::of(&options.data_dir);
+    let before = DirectoryState::of(&located.files);
+    let found = diagnose(&disk).map(|diagnosis| examine(&located, diagnosis));
+    let has_changed = before != DirectoryState::of(&located.files);
     match found {
         Ok(Examination { damages, outlook }) => {
             let lines = damages.iter().map(|damage| format!("DAMAGED {damage}\n"));
@@ -55,21 +57,21 @@ pub struct Examination {
 }
 
 /// Adds the list of members to the diagnosis of a data directory.
-pub fn examine(dir: &Path, mut diagnosis: Diagnosis) -> Examination {
-    let cluster = server::read_members(dir).unwrap_or_else(|error| {
+pub fn examine(dir: &DataDir, mut diagnosis: Diagnosis) -> Examination {
+    let cluster = server::read_members(&dir.files).unwrap_or_else(|error| {
         diagnosis
             .damages
             .push(format!("{error}; the next start rebuilds it from the checkpoint and the log"));
         None
     });
-    if let Some(why) = server::exclusion(dir) {
+    if let Some((_, why)) = server::exclusion(dir) {
         diagnosis.damages.push(why);
         return Examination {
             damages: diagnosis.damages,
             outlook: "the member will refuse to start".to_owned(),
         };
     }
-    let rebuilt = diagnosis.needs_others.then(|| after_local_repair(dir)).flatten();
+    let rebuilt = diagnosis.needs_others.then(|| after_local_repair(&dir.files)).flatten();
     let outlook = match rebuilt {
         Some(rebuilt) if rebuilt.is_whole() => format!(
             "the member will rebuild the corrupt parts from its own files, and resume after entry \

@@ -3,6 +3,7 @@
 use crate::directory_state::{CHANGED, DirectoryState};
 use crate::doctor;
 use serde_json::{Map, Value};
+use server::DataDir;
 use std::io::{BufWriter, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -31,6 +32,10 @@ pub fn run(options: &Options, format: Option<&str>) -> ExitCode {
         }
     };
     let dir = &options.data_dir;
+    let located = match DataDir::existing(dir) {
+        Ok(located) => located,
+        Err(error) => return fail(format_args!("{}: {error}", dir.display())),
+    };
     let mut out = BufWriter::with_capacity(1 << 16, Output);
     let mut report = |finding| {
         let finding = with_named_kinds(finding);
@@ -40,18 +45,18 @@ pub fn run(options: &Options, format: Option<&str>) -> ExitCode {
             writeln!(out, "{}", text(&finding))
         }
     };
-    let before = DirectoryState::of(dir);
-    let verdict = inspect(dir, &mut report);
+    let before = DirectoryState::of(&located.files);
+    let verdict = inspect(&located, &mut report);
     match verdict.and_then(|verdict| out.flush().map(|()| verdict)) {
         Ok(Verdict::Sound) => ExitCode::SUCCESS,
-        Ok(Verdict::Damaged) if before != DirectoryState::of(dir) => {
+        Ok(Verdict::Damaged) if before != DirectoryState::of(&located.files) => {
             fail(format_args!("{}: {CHANGED}", dir.display()))
         }
         Ok(Verdict::Damaged) => ExitCode::FAILURE,
         Ok(Verdict::NoLog) => {
             fail(format_args!("{} is not a member's data directory{}", dir.display(), nearby(dir)))
         }
-        Err(error) if before != DirectoryState::of(dir) => {
+        Err(error) if before != DirectoryState::of(&located.files) => {
             fail(format_args!("{}: {error}; {CHANGED}", dir.display()))
         }
         Err(error) => fail(format_args!("{}: {error}", dir.display())),
@@ -60,11 +65,11 @@ pub fn run(options: &Options, format: Option<&str>) -> ExitCode {
 
 /// Reports the log, then the checkpoints beside it; after damage, what a start makes of it.
 fn inspect(
-    dir: &Path,
+    dir: &DataDir,
     report: &mut dyn FnMut(Finding) -> std::io::Result<()>,
 ) -> std::io::Result<Verdict> {
-    let of_log = wal::inspect(dir, &mut *report)?;
-    let disk = FileDisk::open_read_only(dir)?;
+    let of_log = wal::inspect(&dir.files, &mut *report)?;
+    let disk = FileDisk::open_read_only(&dir.files)?;
     let are_intact = replica::inspect_checkpoints(&disk, &mut *report)?;
     if of_log == Verdict::NoLog {
         return Ok(of_log);
@@ -107,8 +112,9 @@ impl Write for Output {
 /// Lists the directories below this one that hold a log: `dir` is easily taken for one of them.
 fn nearby(dir: &Path) -> String {
     let has_log = |path: &PathBuf| {
+        let Ok(located) = DataDir::existing(path) else { return false };
         // Stops at the first finding.
-        let verdict = wal::inspect(path, |_| Err(ErrorKind::Interrupted.into()));
+        let verdict = wal::inspect(&located.files, |_| Err(ErrorKind::Interrupted.into()));
         verdict.is_err_and(|error| error.kind() == ErrorKind::Interrupted)
     };
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();

@@ -93,19 +93,28 @@ fn recover(options: &Options) -> Result<(), String> {
     if let Some(why) = discarded.filter(|_| !options.discard_readable_data) {
         return Err(format!("{why} Nothing was changed."));
     }
-    let revision = server::force_new_cluster(
-        &best.locked,
-        (&disks_except(&survivors, best.path), &mut |piece| print(format!("restored {piece}"))),
-        &mut best.cluster.clone(),
-        &PeerAddresses::default(),
-    )
-    .map_err(|error| error.to_string())?;
+    let revision = force(best, &survivors, print).map_err(|error| error.to_string())?;
     print(format!(
         "{path} is now the only member of a new cluster, at revision {revision}. Start it with its \
          usual flags, then start the other members with an empty --data-dir and --join. Restart \
          all clients that watch, because lost revisions will be reused."
     ));
     Ok(())
+}
+
+fn force(
+    best: &Survivor<'_>,
+    survivors: &[Survivor<'_>],
+    print: impl Fn(String),
+) -> Result<store::Revision, server::StartError> {
+    if let Some(why) =
+        server::check_all_stopped(&best.cluster, &PeerAddresses::default(), &|| false)?
+    {
+        print(format!("Warning: {why}; make sure that it has."));
+    }
+    let (others, mut cluster) = (disks_except(survivors, best.path), best.cluster.clone());
+    let report = &mut |piece| print(format!("restored {piece}"));
+    server::force_new_cluster(&best.locked, &others, report, &mut cluster)
 }
 
 fn check_same_cluster(survivors: &[Survivor<'_>]) -> Result<(), String> {
@@ -163,10 +172,11 @@ fn readable_data_lost(
 
 impl Survivor<'_> {
     fn read(path: &Path, may_write: bool) -> Result<Survivor<'_>, Box<dyn std::error::Error>> {
-        let locked = lock(path, may_write)?;
-        let cluster = server::read_members_for_recovery(path)?;
+        let dir = server::DataDir::existing(path)?;
+        let locked = lock(&dir.files, may_write)?;
+        let cluster = server::read_members_for_recovery(&dir.files)?;
         let diagnosis = diagnose(locked.disk())?;
-        let is_excluded = server::exclusion(path).is_some();
+        let is_excluded = server::exclusion(&dir).is_some();
         Ok(Survivor { path, locked, cluster, diagnosis, is_completed: false, is_excluded })
     }
 

@@ -42,6 +42,20 @@ pub struct ReadState {
     pub exclusion: Option<Exclusion>,
 }
 
+impl ReadState {
+    /// Returns false if this member can tell that no quorum would confirm a read now.
+    pub fn may_reach_quorum(&self) -> bool {
+        let own = self.status.id;
+        match self.leader_contact {
+            LeaderContact::Present if self.status.leader != Some(own) => true,
+            LeaderContact::Present | LeaderContact::Electing => {
+                self.membership.is_quorum(|id| id == own || self.connected.contains(&id))
+            }
+            LeaderContact::Absent | LeaderContact::LongAbsent => false,
+        }
+    }
+}
+
 /// A member's contact with a leader, as it concerns clients that ask to fail without one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaderContact {

@@ -65,6 +65,34 @@ fn replica_has_no_import_cycle() {
 }
 
 #[test]
+fn server_has_layers() {
+    let layers = ["base", "settings", "net", "datadir", "rpc", "node", "api", "member"];
+    let found = xtask::layers::check(&shipped(&["server"]), &layers);
+    none(found, "move what is used into a lower layer; see ARCHITECTURE.md");
+}
+
+#[test]
+fn use_of_a_higher_layer_is_found() {
+    let count = |path: &str, line: &str| {
+        let file = Source { path: format!("crates/x/src/{path}"), lines: vec![line.to_owned()] };
+        xtask::layers::check(&[file], &["low", "high"]).len()
+    };
+    for line in ["use crate::high::A;", "crate::A::new()", "use super::super::high::A;"] {
+        assert_eq!(count("low/a.rs", line), 1, "{line}");
+    }
+    assert_eq!([count("high/a.rs", "use crate::low::A;"), count("other/a.rs", "")], [0, 1]);
+}
+
+#[test]
+fn only_one_file_of_server_ends_the_process() {
+    let ends = |line: &String| {
+        ["process::exit", "process::abort", ".exec()"].iter().any(|it| line.contains(it))
+    };
+    let sources = shipped(&["server"]).into_iter().filter(|it| it.lines.iter().any(ends));
+    assert_eq!(Vec::from_iter(sources.map(|it| it.path)), ["crates/server/src/member/run.rs"]);
+}
+
+#[test]
 fn import_cycle_through_a_folder_is_found() {
     let file = |path: &str, line: &str| Source {
         path: format!("crates/x/src/{path}"),

@@ -6,25 +6,16 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
-use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, Error};
 
 use super::failure::is_webpki_error;
 use super::verifier::Verifier;
+use crate::pem;
 
-/// The paths at which operating systems keep their CA bundle.
-const SYSTEM_BUNDLES: [&str; 5] = [
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/ca-bundle.pem",
-    "/etc/ssl/cert.pem",
-    "/usr/local/share/certs/ca-root-nss.crt",
-];
 /// Maximum size of a file, so that a wrong path such as `/dev/zero` cannot exhaust the memory.
 const FILE_BYTES_MAX: u64 = 16 << 20;
-const BOM: &[u8] = b"\xef\xbb\xbf";
 
 /// The paths of a client's TLS files.
 #[derive(Clone, Debug, Default)]
@@ -62,7 +53,9 @@ impl Files {
         let ca = match &self.ca {
             _ if self.skips_verification => None,
             Some(path) => Some(path.clone()),
-            None => Some(system_bundle()?),
+            None => Some(
+                pem::system_bundle().ok_or("this system has no CA bundle; specify a CA file")?,
+            ),
         };
         let (certificate, key) = self.identity.as_ref().map(|(one, other)| (one, other)).unzip();
         Ok(Contents {
@@ -75,13 +68,6 @@ impl Files {
             key: read("key file", key, last.and_then(|last| last.key.as_ref()))?,
         })
     }
-}
-
-fn system_bundle() -> Result<PathBuf, String> {
-    let named = std::env::var_os("SSL_CERT_FILE").filter(|path| !path.is_empty());
-    let usual = || SYSTEM_BUNDLES.iter().map(PathBuf::from).find(|path| path.is_file());
-    let bundle = named.map(PathBuf::from).or_else(usual);
-    bundle.ok_or_else(|| "this system has no CA bundle; specify a CA file".to_owned())
 }
 
 impl Contents {
@@ -148,15 +134,11 @@ impl PemFile {
         if bytes.len() as u64 > FILE_BYTES_MAX {
             return Err(format!("{name} is larger than {} MiB", FILE_BYTES_MAX >> 20));
         }
-        // A bundle that was concatenated from several files can have a BOM before each of them.
-        let lines = bytes.split(|byte| *byte == b'\n');
-        let lines = lines.map(|line| line.strip_prefix(BOM).unwrap_or(line).trim_ascii());
-        Ok(PemFile { name, text: lines.collect::<Vec<_>>().join(&b'\n') })
+        Ok(PemFile { name, text: bytes })
     }
 
-    // The parser's errors are not passed on, because they can quote a line of a private key.
     fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, String> {
-        match CertificateDer::pem_slice_iter(&self.text).collect::<Result<Vec<_>, _>>() {
+        match pem::sections(&self.text) {
             Ok(list) if list.is_empty() => Err(format!("{} has no PEM certificate", self.name)),
             Ok(list) => Ok(list),
             Err(_) => Err(format!("{} has a truncated or malformed PEM block", self.name)),
@@ -164,11 +146,10 @@ impl PemFile {
     }
 
     fn private_key(&self) -> Result<PrivateKeyDer<'static>, String> {
-        let text = String::from_utf8_lossy(&self.text);
-        if text.contains("BEGIN ENCRYPTED") || text.contains("4,ENCRYPTED") {
+        if pem::is_encrypted(&self.text) {
             return Err(format!("{} is encrypted; decrypt it with `openssl pkey`", self.name));
         }
-        PrivateKeyDer::from_pem_slice(&self.text)
+        pem::private_key(&self.text)
             .map_err(|_| format!("{} has no complete PEM private key", self.name))
     }
 }

@@ -155,7 +155,8 @@ fn write_and_open(dataset: Dataset, path: &Path, interrupt: &Interrupt) -> Resul
     let member = RestoreTarget::new(vec![format!("--data-dir={text}")])?;
     write_directory(&member, dataset, interrupt)?;
     let failed = |why: String| format!("a member could not start from the restored data: {why}");
-    let disk = FileDisk::create(path.to_owned()).map_err(|error| failed(error.to_string()))?;
+    let disk = FileDisk::open(server::DataDir::new(path).files)
+        .map_err(|error| failed(error.to_string()))?;
     // The draw names the log's next incarnation, which no other member will see.
     let started = Storage::start(disk, member.cluster().identity(), wal::Options::default(), 1);
     let restored = started.map_err(|error| failed(error.to_string()))?.restored;

@@ -169,7 +169,7 @@ fn simple_token_works_at_every_member_and_after_restarts_until_the_password_chan
             for secret in [PASSWORD, "battery-staple", "$2a$", &token] {
                 assert!(!member.log().contains(secret), "{secret} is in the log");
             }
-            for file in fs::read_dir(member.data_dir()).unwrap() {
+            for file in fs::read_dir(member.files_dir()).unwrap() {
                 let bytes = fs::read(file.unwrap().path()).unwrap_or_default();
                 assert!(!bytes.windows(PASSWORD.len()).any(|it| it == PASSWORD.as_bytes()));
             }

@@ -159,7 +159,7 @@ fn corrupt_entry_in_the_leaders_log_is_repaired_and_leaves_no_gap() {
         fs::rename(&path, &away).unwrap();
         put(&cluster, "key needle").await;
         let leader = &cluster.members[cluster.leader().await];
-        let files = fs::read_dir(leader.data_dir()).unwrap().map(|file| file.unwrap().path());
+        let files = fs::read_dir(leader.files_dir()).unwrap().map(|file| file.unwrap().path());
         let log = files.filter(|it| it.extension().is_some_and(|it| it == "wal")).min().unwrap();
         let log = fs::File::options().read(true).write(true).open(log).unwrap();
         until("the entry is on the leader's disk", async || {

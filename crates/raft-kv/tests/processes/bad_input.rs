@@ -171,9 +171,10 @@ fn second_process_is_refused(member: &Member) {
     let data_dir = member.data_dir();
     let words = [data_dir.to_str().unwrap(), "file LOCK"];
     // A start without `--force-new-cluster` removes this file.
-    std::fs::write(data_dir.join("FORCED"), "").unwrap();
+    std::fs::write(data_dir.join("member/FORCED"), "").unwrap();
     refused(with_flags(member, &changed), &words);
-    std::fs::remove_file(data_dir.join("FORCED")).expect("the second process changed nothing");
+    std::fs::remove_file(data_dir.join("member/FORCED"))
+        .expect("the second process changed nothing");
     let mut forcing = with_flags(member, &changed);
     forcing.arg("--force-new-cluster");
     refused(forcing, &words);
@@ -283,7 +284,7 @@ fn log_of_a_newer_feature_level_is_refused_untouched() {
         let mut cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
         let member = &mut cluster.members[0];
         member.kill();
-        let disk = wal::FileDisk::open(member.data_dir()).unwrap();
+        let disk = wal::FileDisk::open(member.files_dir()).unwrap();
         let (mut log, found) = wal::Wal::open(disk, wal::Options::default()).unwrap();
         let last = *found.entry_ids.last().unwrap();
         // Layout 1, kind 6, the rest of the header, and `RaiseFeatureLevel { level: 99 }`.

@@ -97,7 +97,7 @@ fn memory_stays_below_its_limit() {
             let (stalled, reading) = (spawn(true), spawn(false));
             let connection = Connection::new(&member.endpoint(), START_LIMIT);
             let size = status(&member.endpoint()).await.unwrap().db_size as usize;
-            let disk = disk_mib(&member.data_dir());
+            let disk = disk_mib(&member.files_dir());
             let defragment = pb::DefragmentRequest {};
             connection
                 .typed::<()>("/etcdserverpb.Maintenance/Defragment", &defragment)
@@ -146,7 +146,7 @@ fn memory_stays_below_its_limit_under_random_overwrites() {
         };
         let (clients, mut disk): (Vec<_>, _) = ((0..64).map(client).collect(), 0);
         while !clients.iter().all(tokio::task::JoinHandle::is_finished) {
-            disk = disk.max(disk_mib(&member.data_dir()));
+            disk = disk.max(disk_mib(&member.files_dir()));
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
         for client in clients {
@@ -173,9 +173,9 @@ fn memory_and_disk_of_an_emptied_store_are_small() {
         delete_and_compact(&connection, "key0000001", "kez").await;
         let cleared =
             until("the alarm clears", async || alarms(&connection).await.is_empty()).await;
-        let freed = until("the disk is freed", async || disk_mib(&member.data_dir()) < 100).await;
+        let freed = until("the disk is freed", async || disk_mib(&member.files_dir()) < 100).await;
         restart(member).await;
-        let (disk, peak) = (disk_mib(&member.data_dir()), member.peak_memory());
+        let (disk, peak) = (disk_mib(&member.files_dir()), member.peak_memory());
         print_note(format!(
             "emptied: alarm cleared in {cleared:.1?}, {disk} MiB on disk after {freed:.1?}, {} MB \
              of memory after a restart",

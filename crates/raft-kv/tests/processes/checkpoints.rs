@@ -25,7 +25,7 @@ const RECEIVED: &str = "installed a checkpoint from a peer";
 /// Overwrites a few keys with long values, and compacts if it is to, until the first segment of the member's log is gone.
 async fn overwrite_until_log_is_cut(member: &Member, compacts: bool) {
     let connection = Connection::new(&member.endpoint(), START_LIMIT);
-    let (start, first_segment) = (Instant::now(), member.data_dir().join("0000000000000001.wal"));
+    let (start, first_segment) = (Instant::now(), member.files_dir().join("0000000000000001.wal"));
     while first_segment.exists() {
         assert!(start.elapsed() < 2 * START_LIMIT, "{} does not cut its log", member.name);
         let mut revision = 0;
@@ -111,7 +111,7 @@ fn a_member_that_starts_far_behind_tells_who_asks_and_attracts_nobody() {
         overwrite_until_log_is_cut(&cluster.members[leader], true).await;
         let member = &mut cluster.members[away];
         // No chunk can be written while this is in the way.
-        let obstacle = member.data_dir().join("arriving.tmp");
+        let obstacle = member.files_dir().join("arriving.tmp");
         std::fs::create_dir(&obstacle).unwrap();
         member.start();
         member.says("clients are not served yet", 0).await;

@@ -236,7 +236,7 @@ fn inspect_tells_a_wrong_directory_from_a_damaged_log() {
         let wrong = inspect(empty.path(), "");
         assert!(!wrong.status.success() && wrong.stdout.is_empty(), "{wrong:?}");
         assert!(stderr(&wrong).contains("is not a member's data directory"), "{wrong:?}");
-        let data_dir = member.data_dir();
+        let data_dir = member.files_dir();
         let above = inspect(&member.folder, "");
         assert!(stderr(&above).contains(&format!("try {}", data_dir.display())), "{above:?}");
 

@@ -109,7 +109,7 @@ fn cluster_forms_from_srv_records_grows_and_restarts_without_them() {
 
         cluster.members.iter_mut().for_each(Member::kill);
         let queries = site.dns.zone().srv_queries;
-        std::fs::remove_file(cluster.members[0].data_dir().join("MEMBERS")).unwrap();
+        std::fs::remove_file(cluster.members[0].files_dir().join("MEMBERS")).unwrap();
         cluster.members.iter_mut().for_each(Member::start);
         cluster.wait_until_serving().await;
         assert_eq!(site.dns.zone().srv_queries, queries);

@@ -58,12 +58,12 @@ fn wipe(member: &mut Member) {
 
 /// Copies the directory of a member that is stopped or paused.
 fn back_up(member: &Member) {
-    copy_files(&member.data_dir(), &member.data_dir().with_extension("copy"));
+    copy_files(&member.files_dir(), &member.data_dir().with_extension("copy"));
 }
 
 fn restore(member: &mut Member) {
     wipe(member);
-    copy_files(&member.data_dir().with_extension("copy"), &member.data_dir());
+    copy_files(&member.data_dir().with_extension("copy"), &member.files_dir());
 }
 
 /// Makes one member lag behind an acknowledged write; `lose` changes the disk of another one when

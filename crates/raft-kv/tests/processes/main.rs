@@ -26,6 +26,7 @@ mod conformance_of_auth;
 mod conformance_of_gateway;
 mod conformance_of_members;
 mod console;
+mod data_dirs;
 mod discovery;
 mod draining;
 mod etcd_names;

@@ -8,10 +8,12 @@ use std::time::Instant;
 
 use raft_kv_client::{Client, Get};
 
+use crate::support::archive::connect;
 use crate::support::block_on;
 use crate::support::cluster::{
     Cluster, Kind, Member, START_LIMIT, free_port, wait_until_member_serves,
 };
+use crate::support::store::{load, put};
 
 /// Runs a command of the program. Returns its output, or its errors if it fails.
 pub fn run(cluster: &Cluster, words: &str) -> Result<String, String> {
@@ -156,7 +158,7 @@ fn a_member_that_is_killed_again_and_again_while_it_joins_is_added_once() {
         votes(&mut cluster, 1).await;
         // Nobody leads without it, and it is told all the same.
         cluster.members[1].kill();
-        std::fs::remove_file(cluster.members[1].data_dir().join("MEMBERS")).unwrap();
+        std::fs::remove_file(cluster.members[1].files_dir().join("MEMBERS")).unwrap();
         cluster.members[1].start();
         has_key(&mut cluster.members[1]).await;
         assert_eq!(succeeds(&cluster, "member status").lines().count(), 2);
@@ -276,7 +278,7 @@ fn of_two_survivors_that_have_as_much_the_outvoted_one_is_not_taken() {
     block_on(async {
         let mut cluster = with_key(1).await;
         cluster.members[0].kill();
-        let (whole, outvoted) = (cluster.members[0].data_dir(), cluster.add().data_dir());
+        let (whole, outvoted) = (cluster.members[0].files_dir(), cluster.add().data_dir());
         std::fs::create_dir(&outvoted).unwrap();
         for file in std::fs::read_dir(&whole).unwrap().map(Result::unwrap) {
             std::fs::copy(file.path(), outvoted.join(file.file_name())).unwrap();
@@ -310,15 +312,74 @@ fn a_new_cluster_is_forced_once_and_only_when_no_member_runs() {
 }
 
 #[test]
-fn a_copy_of_a_member_does_not_join_as_another_one() {
+fn member_keeps_its_id_when_its_name_and_address_both_change() {
+    block_on(async {
+        let mut cluster = with_key(3).await;
+        cluster.add().start();
+        votes(&mut cluster, 3).await;
+        let id_of = |cluster: &Cluster, name: &str| {
+            let list = succeeds(cluster, "member list");
+            list.lines()
+                .find(|line| line.contains(name))
+                .unwrap()
+                .split(',')
+                .next()
+                .unwrap()
+                .to_owned()
+        };
+        let id = id_of(&cluster, " m4,");
+        cluster.members[3].terminate();
+        let url = cluster.add().peer_url();
+        succeeds(&cluster, &format!("member update m4 --peer-urls={url}"));
+        std::fs::rename(cluster.members[3].data_dir(), cluster.members[4].data_dir()).unwrap();
+        cluster.members[4].start();
+        has_key(&mut cluster.members[4]).await;
+        assert_eq!(id_of(&cluster, " m5,"), id);
+    });
+}
+
+#[test]
+fn undersized_joiner_blocks_nothing_and_names_a_size_that_suffices() {
     block_on(async {
         let mut cluster = with_key(1).await;
-        cluster.members[0].kill();
-        let (original, new) = (cluster.members[0].data_dir(), cluster.add());
-        std::fs::rename(original, new.data_dir()).unwrap();
-        new.start();
-        assert!(!new.ends().await.success());
-        assert!(new.log().contains("to join as a new member, use an empty --data-dir"));
+        load(&connect(&cluster.members[0]), 300, 100_000, 0).await;
+        let number_before = |log: String, end: &str| {
+            let text = &log[..log.rfind(end).unwrap()];
+            text.rsplit(' ').next().unwrap().parse::<f64>().unwrap().ceil()
+        };
+        let joiner = cluster.add();
+        joiner.flags.push("--memory-limit=64MiB".to_owned());
+        is_refused(joiner, "cannot catch up").await;
+        let memory = number_before(joiner.log(), " MiB to accept puts");
+        joiner.flags.push(format!("--memory-limit={memory}MiB"));
+        joiner.flags.push("--quota-backend-bytes=4000000".to_owned());
+        joiner.start();
+        joiner.says("stays a learner", 0).await;
+        has_key(joiner).await;
+        for member in &cluster.members {
+            put(&connect(member), "beside", 1).await.unwrap();
+        }
+        cluster.members[1].kill();
+        put(&connect(&cluster.members[0]), "without", 1).await.unwrap();
+        let joiner = &mut cluster.members[1];
+        let quota = number_before(joiner.log(), "; size it like") + 1e5;
+        joiner.flags.push(format!("--quota-backend-bytes={quota}"));
+        joiner.start();
+        votes(&mut cluster, 1).await;
+    });
+}
+
+#[test]
+fn survivor_sends_a_snapshot_without_waiting_for_a_quorum() {
+    block_on(async {
+        // A read would wait for longer than the command's timeout.
+        let mut cluster = Cluster::start(Kind::RaftKv, 1, &["--election-timeout=30000"]).await;
+        cluster.add().start();
+        votes(&mut cluster, 1).await;
+        cluster.members.pop().unwrap().kill();
+        let file = cluster.members[0].folder.join("rescue.db");
+        run(&cluster, &format!("snapshot save {}", file.display())).unwrap();
+        cluster.members[0].says("no quorum confirmed", 0).await;
     });
 }
 
@@ -330,7 +391,7 @@ fn a_new_cluster_has_all_that_stands_before_the_damage() {
             succeeds(&cluster, &format!("put {key} value"));
         }
         cluster.members[0].kill();
-        let data_dir = cluster.members[0].data_dir();
+        let data_dir = cluster.members[0].files_dir();
         let segment = data_dir.join("0000000000000001.wal");
         let mut bytes = std::fs::read(&segment).unwrap();
         let at = bytes.windows(6).position(|found| found == b"rotten").unwrap();

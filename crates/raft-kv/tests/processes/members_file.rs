@@ -7,7 +7,7 @@ use crate::support::cluster::{Cluster, Member};
 /// Stops a member, and flips a bit in its `MEMBERS` file.
 fn corrupt(member: &mut Member) {
     member.kill();
-    let path = member.data_dir().join("MEMBERS");
+    let path = member.files_dir().join("MEMBERS");
     let mut bytes = std::fs::read(&path).unwrap();
     bytes[20] ^= 1;
     std::fs::write(path, bytes).unwrap();
@@ -15,7 +15,7 @@ fn corrupt(member: &mut Member) {
 
 fn remove(member: &mut Member) {
     member.kill();
-    std::fs::remove_file(member.data_dir().join("MEMBERS")).unwrap();
+    std::fs::remove_file(member.files_dir().join("MEMBERS")).unwrap();
 }
 
 fn drop_cluster_flags(member: &mut Member) {

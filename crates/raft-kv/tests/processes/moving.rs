@@ -192,7 +192,8 @@ fn outdated_or_default_flag_does_not_undo_member_update() {
         let new = cluster.members[1].peer_url();
         succeeds(&cluster, &format!("member update m2 --peer-urls={new}"));
         all_are_listed(&mut cluster).await;
-        let (member, stored) = (&cluster.members[1], cluster.members[1].data_dir().join("MEMBERS"));
+        let (member, stored) =
+            (&cluster.members[1], cluster.members[1].files_dir().join("MEMBERS"));
         member.says("a member's peer URLs changed", 0).await;
         let start = Instant::now();
         while !std::fs::read_to_string(&stored).unwrap().contains(&new) {
@@ -204,7 +205,7 @@ fn outdated_or_default_flag_does_not_undo_member_update() {
         cluster.members[1].says(IGNORED, logged).await;
         all_are_listed(&mut cluster).await;
         // It responds at both addresses, and its directory is that of a release without the record.
-        std::fs::remove_file(cluster.members[1].data_dir().join("ADVERTISED")).unwrap();
+        std::fs::remove_file(cluster.members[1].files_dir().join("ADVERTISED")).unwrap();
         cluster.members[1].flags.push(format!("--listen-peer-urls={old},{new}"));
         let logged = restart(&mut cluster.members[1]);
         cluster.members[1].says(IGNORED, logged).await;
@@ -234,7 +235,7 @@ fn url_at_which_the_member_does_not_respond_is_not_published() {
 fn copy_beside_its_running_original_is_refused() {
     block_on(async {
         let mut cluster = with_key(2).await;
-        let (original, flags) = (cluster.members[0].data_dir(), cluster.members[0].flags.clone());
+        let (original, flags) = (cluster.members[0].files_dir(), cluster.members[0].flags.clone());
         cluster.members[0].pause();
         let copy = cluster.add();
         std::fs::create_dir(copy.data_dir()).unwrap();

@@ -8,6 +8,7 @@ use std::net::{Ipv4Addr, UdpSocket};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use crate::members::is_refused;
 use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind, Member};
 use crate::support::network::Network;
@@ -117,11 +118,18 @@ const BOTH: &[&str] = &["--initial-cluster=", "--initial-advertise-peer-urls="];
 
 #[test]
 #[ignore = "needs root, network namespaces and `ip`"]
-fn a_slow_resolver_keeps_no_cluster_from_forming() {
+fn slow_resolver_neither_stops_a_cluster_nor_hides_its_members() {
     run(async |network| {
-        let delay = Duration::from_millis(1300);
+        let delay = Duration::from_millis(2300);
         let zone = Zone { addresses: addresses(&network), delay, known_from: None };
-        start(&network, zone, BOTH).await;
+        let member = &mut start(&network, zone, BOTH).await.members[0];
+        member.terminate();
+        member.flags.push("--force-new-cluster".to_owned());
+        is_refused(member, "is still running").await;
+        member.flags.pop();
+        std::fs::remove_dir_all(member.data_dir()).unwrap();
+        is_refused(member, "has already been bootstrapped").await;
+        assert!(!member.data_dir().exists(), "it is refused before it creates a log");
     });
 }
 

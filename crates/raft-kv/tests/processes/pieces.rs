@@ -49,7 +49,7 @@ fn flip(path: &Path, find: impl Fn(&[u8]) -> usize) {
 fn corrupt_entry(member: &Member, number: usize) {
     let text = format!("value {number}");
     let find = |bytes: &[u8]| bytes.windows(text.len()).position(|it| it == text.as_bytes());
-    flip(&member.data_dir().join(SEGMENT), |bytes| find(bytes).unwrap());
+    flip(&member.files_dir().join(SEGMENT), |bytes| find(bytes).unwrap());
 }
 
 fn paths(dir: &Path) -> impl Iterator<Item = PathBuf> {
@@ -57,7 +57,7 @@ fn paths(dir: &Path) -> impl Iterator<Item = PathBuf> {
 }
 
 fn contents(member: &Member) -> BTreeMap<PathBuf, Vec<u8>> {
-    paths(&member.data_dir()).map(|path| (path.clone(), std::fs::read(path).unwrap())).collect()
+    paths(&member.files_dir()).map(|path| (path.clone(), std::fs::read(path).unwrap())).collect()
 }
 
 fn get(address: &str, path: &str) -> String {
@@ -128,7 +128,7 @@ fn sole_member_rebuilds_a_batch_head_as_doctor_predicts() {
     block_on(async {
         let cluster = &mut Cluster::start(Kind::RaftKv, 1, &[]).await;
         write_and_stop(cluster).await;
-        flip(&cluster.members[0].data_dir().join(SEGMENT), |_| 4096 + 40);
+        flip(&cluster.members[0].files_dir().join(SEGMENT), |_| 4096 + 40);
         let said = run(&["doctor"], &cluster.members).unwrap_err();
         assert!(said.contains("will rebuild the corrupt parts from its own files"), "{said}");
         cluster.members[0].start();

@@ -97,7 +97,7 @@ fn sole_member_rewrites_deleted_files_at_a_clean_stop() {
         client.put("key", "v".repeat(20_000)).await.unwrap();
         // The first repair writes the checkpoint that the second round needs.
         for part in [".wal", ".data"] {
-            let files = std::fs::read_dir(member.data_dir()).unwrap().map(Result::unwrap);
+            let files = std::fs::read_dir(member.files_dir()).unwrap().map(Result::unwrap);
             let lost = files.filter(|file| file.file_name().to_string_lossy().contains(part));
             assert!(lost.map(|file| std::fs::remove_file(file.path()).unwrap()).count() > 0);
             member.terminate();
@@ -117,7 +117,7 @@ fn running_members_find_damage_and_repair_it() {
         for number in 0..20 {
             put(&connection, number).await;
         }
-        let dir = cluster.members[0].data_dir();
+        let dir = cluster.members[0].files_dir();
         let segment = dir.join("0000000000000001.wal");
         let segment = OpenOptions::new().write(true).open(segment).unwrap();
         // Or it might be repaired before the doctor looks. A write that was under way may still end.
@@ -156,10 +156,10 @@ fn a_damaged_member_says_what_no_majority_can_give_it_and_waits() {
         let expected = hash(&endpoints[leader], revision).await;
         [leader, damaged].into_iter().for_each(|member| cluster.members[member].kill());
         let seconds = began.elapsed().as_secs() + 1;
-        let segment = cluster.members[damaged].data_dir().join("0000000000000001.wal");
+        let segment = cluster.members[damaged].files_dir().join("0000000000000001.wal");
         let segment = OpenOptions::new().write(true).open(segment).unwrap();
         segment.write_all_at(&[0xa5; SECTOR], 3 << 20).unwrap();
-        let dir = cluster.members[damaged].data_dir();
+        let dir = cluster.members[damaged].files_dir();
         let (foretold, inspected) = (diagnosis(&dir).unwrap(), output_of("inspect", &dir));
         let (_, lost) = foretold.trim_end().rsplit_once(", and loses ").expect(&foretold);
         let range = lost.strip_prefix("entries ").and_then(|range| range.split_once(" to "));
@@ -263,7 +263,7 @@ fn doctor_tells_the_only_member_that_nobody_can_help() {
         put(&connection, 0).await;
         member.kill();
         // The log is intact, and only the diagnosis knows what this means.
-        let outvoted = member.data_dir().join("OUTVOTED");
+        let outvoted = member.files_dir().join("OUTVOTED");
         std::fs::write(&outvoted, "").unwrap();
         let inspected = output_of("inspect", &member.data_dir());
         let said = String::from_utf8_lossy(&inspected.stdout);
@@ -272,7 +272,7 @@ fn doctor_tells_the_only_member_that_nobody_can_help() {
             "{said}"
         );
         std::fs::remove_file(outvoted).unwrap();
-        std::fs::remove_file(member.data_dir().join("0000000000000001.wal")).unwrap();
+        std::fs::remove_file(member.files_dir().join("0000000000000001.wal")).unwrap();
         let said = diagnosis(&member.data_dir()).unwrap();
         assert!(
             said.contains("\nthe member will refuse to start: there is no other member"),
@@ -301,7 +301,7 @@ fn damaged_members_come_back_whole() {
         for number in 0..damages as usize {
             let victim = rng.below(3) as usize;
             cluster.members[victim].kill();
-            let what = damage(&cluster.members[victim].data_dir(), &mut rng);
+            let what = damage(&cluster.members[victim].files_dir(), &mut rng);
             let foretold = diagnosis(&cluster.members[victim].data_dir()).unwrap();
             println!("{what}: {foretold}");
             let logged = cluster.members[victim].log().len();

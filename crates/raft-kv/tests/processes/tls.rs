@@ -228,6 +228,23 @@ fn recover_refuses_while_a_member_with_tls_runs() {
     });
 }
 
+#[test]
+fn new_cluster_is_forced_with_peer_tls_only_once_all_members_have_stopped() {
+    block_on(async {
+        let ca = Ca::new();
+        let mut cluster = secured(&ca, 2, &[]);
+        start(&mut cluster).await;
+        let [forced, other] = &mut cluster.members[..] else { unreachable!() };
+        forced.terminate();
+        forced.flags.push("--force-new-cluster".to_owned());
+        crate::members::is_refused(forced, "member m2 (").await;
+        other.kill();
+        let before = forced.log().len();
+        forced.start();
+        forced.says("ready to serve", before).await;
+    });
+}
+
 /// Requests `/livez` over TLS. Returns the cipher suite, or the error.
 fn livez(
     ca: &Ca,

@@ -33,6 +33,24 @@ const FILLERS_MAX: usize = 1000;
 
 #[test]
 #[ignore = "needs a binary of commit 53932d2a in RAFT_KV_BINARY_53932D2A"]
+fn release_53932d2a_refuses_a_new_directory_and_reopens_its_own() {
+    run_alone(async {
+        let mut cluster = start_cluster_of(&binary("53932d2a"), &[]).await;
+        upgrade(&mut cluster.members[0]).await;
+        cluster.add().start();
+        cluster.wait_until_serving().await;
+        for n in [0, 3] {
+            cluster.members[n].terminate();
+            cluster.members[n].program = Some(binary("53932d2a"));
+        }
+        cluster.members[0].start();
+        wait_until_member_serves(&mut cluster.members[0]).await;
+        crate::members::is_refused(&mut cluster.members[3], "use a different --data-dir").await;
+    });
+}
+
+#[test]
+#[ignore = "needs a binary of commit 53932d2a in RAFT_KV_BINARY_53932D2A"]
 fn rolling_upgrade_from_53932d2a_loses_nothing() {
     run_alone(upgrade_from(&binary("53932d2a"), FeatureLevel(11)));
 }
@@ -118,7 +136,7 @@ fn corrupt_member_among_members_of_fc0957e_replaces_its_log() {
         let mut cluster = start_cluster_of(&binary("fc0957e"), &[]).await;
         let member = &mut cluster.members[0];
         member.kill();
-        std::fs::remove_file(member.data_dir().join("0000000000000001.wal")).unwrap();
+        std::fs::remove_file(member.files_dir().join("0000000000000001.wal")).unwrap();
         member.program = None;
         member.start();
         member.says("replacing this member's log", 0).await;
@@ -281,7 +299,7 @@ fn logged_level(member: &Member) -> FeatureLevel {
 /// checkpoint. Then has all members write another one, at which they compare state digests.
 async fn start_from_checkpoint(cluster: &mut Cluster, stopped: usize, running: usize) {
     let endpoint = cluster.members[running].endpoint();
-    let has_whole_log = |member: &Member| member.data_dir().join("0000000000000001.wal").exists();
+    let has_whole_log = |member: &Member| member.files_dir().join("0000000000000001.wal").exists();
     let others = || cluster.members.iter().enumerate().filter(|(n, _)| *n != stopped);
     fill_log_until(&endpoint, || !others().any(|(_, member)| has_whole_log(member))).await;
 
@@ -295,7 +313,7 @@ async fn start_from_checkpoint(cluster: &mut Cluster, stopped: usize, running: u
 
 /// Returns the file name of a member's newest checkpoint. Names sort by log index.
 fn newest_checkpoint(member: &Member) -> Option<String> {
-    let files = std::fs::read_dir(member.data_dir()).unwrap();
+    let files = std::fs::read_dir(member.files_dir()).unwrap();
     let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
     names.filter(|name| name.ends_with(".checkpoint")).max()
 }

@@ -3,7 +3,7 @@
 //! A member may lag behind a change that has granted a right or created a token's user. So a
 //! refusal counts only if it is repeated after a read barrier.
 
-use super::rules::Rule;
+use super::row::Rule;
 use crate::base::limits::SHORT_READ_KEYS_MAX;
 use crate::base::readers::Length;
 use crate::node::shared::Shared;

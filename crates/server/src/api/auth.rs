@@ -1,11 +1,12 @@
 //! The service `etcdserverpb.Auth`: logins, users and roles.
 
 use super::access::authorize;
+use super::row::{Rpc, Rule};
 use crate::base::limits::MEMBER_CHANGE_PAUSE;
 use crate::node::shared::Shared;
 use crate::node::threads::pending_requests::submit_and_wait;
 use crate::rpc::auth::simple_token::SimpleToken;
-use crate::rpc::call::{Call, Caller, Client, Method, status};
+use crate::rpc::call::{Call, Caller, Client, status};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
@@ -22,38 +23,75 @@ use wire::log::auth_change::Action as Change;
 /// The response to every change: they all have a header and nothing else.
 type Changed = pb::AuthEnableResponse;
 
-/// Finds a method of `etcdserverpb.Auth`.
-pub(super) fn method(name: &str) -> Option<Method<Shared>> {
-    let handler: fn(&Arc<Shared>, &Caller, Bytes, Call) = match name {
-        "Authenticate" => |it, by, message, call| serve(it, by, message, call, Served::login),
-        "AuthStatus" => |it, by, message, call| serve(it, by, message, call, Served::status),
-        "AuthEnable" => |it, by, message, call| serve(it, by, message, call, Served::enable),
-        "AuthDisable" => |it, by, message, call| serve(it, by, message, call, Served::disable),
-        "UserAdd" => |it, by, message, call| serve(it, by, message, call, Served::add_user),
-        "UserGet" => |it, by, message, call| serve(it, by, message, call, Served::get_user),
-        "UserList" => |it, by, message, call| serve(it, by, message, call, Served::list_users),
-        "UserDelete" => |it, by, message, call| serve(it, by, message, call, Served::delete_user),
-        "UserChangePassword" => {
-            |it, by, message, call| serve(it, by, message, call, Served::change_password)
-        }
-        "UserGrantRole" => |it, by, message, call| serve(it, by, message, call, Served::grant_role),
-        "UserRevokeRole" => {
-            |it, by, message, call| serve(it, by, message, call, Served::revoke_role)
-        }
-        "RoleAdd" => |it, by, message, call| serve(it, by, message, call, Served::add_role),
-        "RoleGet" => |it, by, message, call| serve(it, by, message, call, Served::get_role),
-        "RoleList" => |it, by, message, call| serve(it, by, message, call, Served::list_roles),
-        "RoleDelete" => |it, by, message, call| serve(it, by, message, call, Served::delete_role),
-        "RoleGrantPermission" => {
-            |it, by, message, call| serve(it, by, message, call, Served::grant)
-        }
-        "RoleRevokePermission" => {
-            |it, by, message, call| serve(it, by, message, call, Served::revoke)
-        }
-        _ => return None,
-    };
-    Some(Method::Unary(handler))
-}
+/// The RPCs of `etcdserverpb.Auth`.
+pub(super) const RPCS: &[Rpc] = &[
+    Rpc::unary("Authenticate", Rule::Open, &["auth/authenticate"], |it, by, message, call| {
+        serve(it, by, message, call, Served::login);
+    }),
+    Rpc::unary("AuthStatus", Rule::Open, &["auth/status"], |it, by, message, call| {
+        serve(it, by, message, call, Served::status);
+    }),
+    Rpc::unary("AuthEnable", Rule::Admin, &["auth/enable"], |it, by, message, call| {
+        serve(it, by, message, call, Served::enable);
+    }),
+    Rpc::unary("AuthDisable", Rule::Admin, &["auth/disable"], |it, by, message, call| {
+        serve(it, by, message, call, Served::disable);
+    }),
+    Rpc::unary("UserAdd", Rule::Admin, &["auth/user/add"], |it, by, message, call| {
+        serve(it, by, message, call, Served::add_user);
+    }),
+    Rpc::unary("UserGet", Rule::User, &["auth/user/get"], |it, by, message, call| {
+        serve(it, by, message, call, Served::get_user);
+    }),
+    Rpc::unary("UserList", Rule::Admin, &["auth/user/list"], |it, by, message, call| {
+        serve(it, by, message, call, Served::list_users);
+    }),
+    Rpc::unary("UserDelete", Rule::Admin, &["auth/user/delete"], |it, by, message, call| {
+        serve(it, by, message, call, Served::delete_user);
+    }),
+    Rpc::unary(
+        "UserChangePassword",
+        Rule::Admin,
+        &["auth/user/changepw"],
+        |it, by, message, call| {
+            serve(it, by, message, call, Served::change_password);
+        },
+    ),
+    Rpc::unary("UserGrantRole", Rule::Admin, &["auth/user/grant"], |it, by, message, call| {
+        serve(it, by, message, call, Served::grant_role);
+    }),
+    Rpc::unary("UserRevokeRole", Rule::Admin, &["auth/user/revoke"], |it, by, message, call| {
+        serve(it, by, message, call, Served::revoke_role);
+    }),
+    Rpc::unary("RoleAdd", Rule::Admin, &["auth/role/add"], |it, by, message, call| {
+        serve(it, by, message, call, Served::add_role);
+    }),
+    Rpc::unary("RoleGet", Rule::User, &["auth/role/get"], |it, by, message, call| {
+        serve(it, by, message, call, Served::get_role);
+    }),
+    Rpc::unary("RoleList", Rule::Admin, &["auth/role/list"], |it, by, message, call| {
+        serve(it, by, message, call, Served::list_roles);
+    }),
+    Rpc::unary("RoleDelete", Rule::Admin, &["auth/role/delete"], |it, by, message, call| {
+        serve(it, by, message, call, Served::delete_role);
+    }),
+    Rpc::unary(
+        "RoleGrantPermission",
+        Rule::Admin,
+        &["auth/role/grant"],
+        |it, by, message, call| {
+            serve(it, by, message, call, Served::grant);
+        },
+    ),
+    Rpc::unary(
+        "RoleRevokePermission",
+        Rule::Admin,
+        &["auth/role/revoke"],
+        |it, by, message, call| {
+            serve(it, by, message, call, Served::revoke);
+        },
+    ),
+];
 
 fn serve<Q, A, F>(
     service: &Arc<Shared>,
@@ -86,7 +124,8 @@ impl Served {
         // An operator needs the status most when there is no leader. If this member has missed a
         // password change, the token ends wherever that change is known.
         let auth = Arc::clone(&self.service.published.load().cluster.auth);
-        if !self.service.published.load().has_quorum
+        let has_quorum = |state: &replica::ReadState| state.has_quorum && state.may_reach_quorum();
+        if !has_quorum(&self.service.published.load())
             && let Ok(response) = self.login_with(&auth, request.clone()).await
         {
             return Ok(response);

@@ -1,8 +1,9 @@
 //! The services of `raftkv.backup.v1`: the state of continuous backup, and revisions by time.
 
 use super::access::authorize;
+use super::row::{Rpc, Rule};
 use crate::node::shared::Shared;
-use crate::rpc::call::{Method, decode};
+use crate::rpc::call::decode;
 use archive::{Bound, Health, Task, UploadStatus, format_time};
 use proto::backup as pb;
 use replica::{Action, Actor, FeatureLevel, TimeSample};
@@ -14,36 +15,45 @@ use tonic::Status;
 /// The candidates for a time that an error names. Clients limit the length of its text.
 const CANDIDATES_MAX: usize = 32;
 
-/// Finds a method of `raftkv.backup.v1.Backup`.
-pub(super) fn method(name: &str) -> Option<Method<Shared>> {
-    Some(match name {
-        "Status" => Method::Unary(|service, _, message, call| {
-            call.answer(
-                decode(message)
-                    .map(|_: pb::StatusRequest| service.backup_status(&service.upload_status())),
-            );
-        }),
-        "RevisionAt" => Method::Unary(|service, _, message, call| {
+/// The RPCs of `raftkv.backup.v1.Backup`.
+pub(super) const RPCS: &[Rpc] = &[
+    Rpc::unary("Status", Rule::Admin, &["raftkv/backup/status"], |service, _, message, call| {
+        call.answer(
+            decode(message)
+                .map(|_: pb::StatusRequest| service.backup_status(&service.upload_status())),
+        );
+    }),
+    Rpc::unary(
+        "RevisionAt",
+        Rule::User,
+        &["raftkv/backup/revisionat"],
+        |service, _, message, call| {
             call.answer_in_task(message, |request| Arc::clone(service).revision_at(request));
-        }),
-        _ => return None,
-    })
-}
+        },
+    ),
+];
 
-/// Finds a method of `raftkv.backup.v1.Archive`.
-pub(super) fn archive_method(name: &str) -> Option<Method<Shared>> {
-    Some(match name {
-        "Coverage" => Method::Unary(|service, caller, message, call| {
+/// The RPCs of `raftkv.backup.v1.Archive`.
+pub(super) const ARCHIVE_RPCS: &[Rpc] = &[
+    Rpc::unary(
+        "Coverage",
+        Rule::User,
+        &["raftkv/backup/coverage"],
+        |service, caller, message, call| {
             call.answer(
                 decode(message).map(|_: pb::CoverageRequest| service.coverage_for(&caller.actor)),
             );
-        }),
-        "TakeBase" => Method::Unary(|service, _, message, call| {
+        },
+    ),
+    Rpc::unary(
+        "TakeBase",
+        Rule::Admin,
+        &["raftkv/backup/takebase"],
+        |service, _, message, call| {
             call.answer_in_task(message, |request| Arc::clone(service).take_base(request));
-        }),
-        _ => return None,
-    })
-}
+        },
+    ),
+];
 
 impl Shared {
     /// Returns the state of continuous backup at this member, and the states that can be restored.
@@ -58,7 +68,8 @@ impl Shared {
         (response.gaps, response.verified_second) =
             (gaps(&upload), upload.verified_second.unwrap_or(0));
         if let Some(backup) = &self.config.backup {
-            response.key_id = backup.keys.current_id().map(|id| id.to_string()).unwrap_or_default();
+            response.key_id =
+                self.setup.keys.backup.current_id().map(|id| id.to_string()).unwrap_or_default();
             // Without a retention, an operator may forbid deletes on purpose.
             let matters = |error: &&String| {
                 backup.schedule.retention.is_some() || !error.starts_with("cannot remove")

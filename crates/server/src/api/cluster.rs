@@ -1,11 +1,12 @@
 //! The service `etcdserverpb.Cluster`: the members of the cluster.
 
+use super::row::{Rpc, Rule};
 use crate::base::limits::{MEMBER_CHANGE_PAUSE, PEER_URLS_BYTES_MAX};
 use crate::base::os::random::random_u64;
 use crate::base::urls::Url;
 use crate::node::shared::Shared;
 use crate::node::threads::pending_requests;
-use crate::rpc::call::{Method, status};
+use crate::rpc::call::status;
 use prost::Message as _;
 use proto::etcdserverpb as pb;
 use replica::{Actor, FeatureLevel, Input, Member, MemberRefusal, Proposal, Reply, RequestKind};
@@ -16,31 +17,48 @@ use tonic::Status;
 use wire::log::member_change::Change;
 use wire::log::{AddMember, MemberChange, PromoteMember, RemoveMember, UpdateMember};
 
-/// Finds a method of `etcdserverpb.Cluster`.
-pub(super) fn method(name: &str) -> Option<Method<Shared>> {
-    Some(match name {
-        "MemberList" => Method::Unary(|service, _, message, call| {
-            call.answer_in_task(message, |request| Arc::clone(service).member_list(request));
-        }),
-        "MemberAdd" => Method::Unary(|service, caller, message, call| {
+/// The RPCs of `etcdserverpb.Cluster`.
+pub(super) const RPCS: &[Rpc] = &[
+    Rpc::unary("MemberList", Rule::User, &["cluster/member/list"], |service, _, message, call| {
+        call.answer_in_task(message, |request| Arc::clone(service).member_list(request));
+    }),
+    Rpc::unary(
+        "MemberAdd",
+        Rule::Admin,
+        &["cluster/member/add"],
+        |service, caller, message, call| {
             let (service, actor) = (Arc::clone(service), caller.actor.clone());
             call.answer_in_task(message, |request| service.member_add(actor, request));
-        }),
-        "MemberRemove" => Method::Unary(|service, caller, message, call| {
+        },
+    ),
+    Rpc::unary(
+        "MemberRemove",
+        Rule::Admin,
+        &["cluster/member/remove"],
+        |service, caller, message, call| {
             let (service, actor) = (Arc::clone(service), caller.actor.clone());
             call.answer_in_task(message, |request| service.member_remove(actor, request));
-        }),
-        "MemberUpdate" => Method::Unary(|service, caller, message, call| {
+        },
+    ),
+    Rpc::unary(
+        "MemberUpdate",
+        Rule::Admin,
+        &["cluster/member/update"],
+        |service, caller, message, call| {
             let (service, actor) = (Arc::clone(service), caller.actor.clone());
             call.answer_in_task(message, |request| service.member_update(actor, request));
-        }),
-        "MemberPromote" => Method::Unary(|service, caller, message, call| {
+        },
+    ),
+    Rpc::unary(
+        "MemberPromote",
+        Rule::Admin,
+        &["cluster/member/promote"],
+        |service, caller, message, call| {
             let (service, actor) = (Arc::clone(service), caller.actor.clone());
             call.answer_in_task(message, |request| service.member_promote(actor, request));
-        }),
-        _ => return None,
-    })
-}
+        },
+    ),
+];
 
 impl Shared {
     async fn member_list(
@@ -119,7 +137,7 @@ impl Shared {
     pub async fn update_own_peer_urls(&self, urls: &[Url]) -> Result<(), Status> {
         let peer_urls = checked_urls(&urls.iter().map(Url::to_string).collect::<Vec<_>>())?;
         let change = Change::Update(UpdateMember { peer_urls });
-        self.change_member(&Actor::Member, self.config.cluster.own.0, change).await
+        self.change_member(&Actor::Member, self.setup.cluster.own.0, change).await
     }
 
     async fn change_member(

@@ -83,8 +83,8 @@ pub fn peer_port_calls(service: &Arc<Shared>) -> OtherCalls {
         message_bytes_max: 2 * PEER_URLS_BYTES_MAX,
         budget: ConnectionBudget::new(Arc::clone(&service.resources)),
     };
-    let config = &service.config;
-    let pieces = PieceServer::new(config.data_dir.clone(), config.cluster.identity());
+    let setup = &service.setup;
+    let pieces = PieceServer::new(setup.dir.files.clone(), setup.cluster.identity());
     Box::new(move |client, request, respond| {
         if request.uri().path() != FETCH_PIECES {
             return server.serve(client, request, respond);

@@ -1,8 +1,9 @@
 //! The service `v3electionpb.Election`: elections that this member takes part in for its clients.
 
 use super::claims::{as_unknown, authorize_name, delete, end_of, prefix_of};
+use super::row::{Rpc, Rule};
 use crate::node::shared::Shared;
-use crate::rpc::call::{Method, Requests, Responses, decode};
+use crate::rpc::call::{Requests, Responses, decode};
 use bytes::Bytes;
 use futures_util::TryFutureExt;
 use proto::etcdserverpb::request_op::Request;
@@ -15,42 +16,44 @@ use replica::Actor;
 use std::sync::Arc;
 use tonic::Status;
 
-/// Finds a method of `v3electionpb.Election`.
-pub(super) fn method(name: &str) -> Option<Method<Shared>> {
-    Some(match name {
-        "Campaign" => Method::Unary(|service, caller, message, call| {
-            let (service, actor) = (Arc::clone(service), caller.actor.clone());
-            call.answer_in_task(message, |request| async {
-                let campaign = Arc::clone(&service).campaign(actor, request);
-                service.serve_lasting(false, campaign).await.map_err(as_unknown)
-            });
-        }),
-        "Proclaim" => Method::Unary(|service, caller, message, call| {
-            let (service, actor) = (Arc::clone(service), caller.actor.clone());
-            call.answer_in_task(message, |request| async move {
-                service.proclaim(actor, request).await.map_err(as_unknown)
-            });
-        }),
-        "Resign" => Method::Unary(|service, caller, message, call| {
-            let (service, actor) = (Arc::clone(service), caller.actor.clone());
-            call.answer_in_task(message, |request| async move {
-                service.resign(actor, request).await.map_err(as_unknown)
-            });
-        }),
-        "Leader" => Method::Unary(|service, caller, message, call| {
-            let (service, actor) = (Arc::clone(service), caller.actor.clone());
-            call.answer_in_task(message, |request| async move {
-                service.leader(actor, request).await.map_err(as_unknown)
-            });
-        }),
-        "Observe" => Method::Streaming(|service, caller, requests, responses| {
+/// The RPCs of `v3electionpb.Election`.
+pub(super) const RPCS: &[Rpc] = &[
+    Rpc::unary("Campaign", Rule::User, &["election/campaign"], |service, caller, message, call| {
+        let (service, actor) = (Arc::clone(service), caller.actor.clone());
+        call.answer_in_task(message, |request| async {
+            let campaign = Arc::clone(&service).campaign(actor, request);
+            service.serve_lasting(false, campaign).await.map_err(as_unknown)
+        });
+    }),
+    Rpc::unary("Proclaim", Rule::User, &["election/proclaim"], |service, caller, message, call| {
+        let (service, actor) = (Arc::clone(service), caller.actor.clone());
+        call.answer_in_task(message, |request| async move {
+            service.proclaim(actor, request).await.map_err(as_unknown)
+        });
+    }),
+    Rpc::unary("Resign", Rule::User, &["election/resign"], |service, caller, message, call| {
+        let (service, actor) = (Arc::clone(service), caller.actor.clone());
+        call.answer_in_task(message, |request| async move {
+            service.resign(actor, request).await.map_err(as_unknown)
+        });
+    }),
+    Rpc::unary("Leader", Rule::User, &["election/leader"], |service, caller, message, call| {
+        let (service, actor) = (Arc::clone(service), caller.actor.clone());
+        call.answer_in_task(message, |request| async move {
+            service.leader(actor, request).await.map_err(as_unknown)
+        });
+    }),
+    Rpc::streaming(
+        "Observe",
+        Rule::User,
+        &["election/observe"],
+        |service, caller, requests, responses| {
             let observe =
                 Arc::clone(&service).observe(caller.actor.clone(), requests, responses.lasting());
             Box::pin(service.serve_lasting(caller.requires_leader(), observe.map_err(as_unknown)))
-        }),
-        _ => return None,
-    })
-}
+        },
+    ),
+];
 
 impl Shared {
     /// Waits until the client leads. If it gives up before, its claim goes.

@@ -1,25 +1,28 @@
 //! gRPC's health service. Only the server as a whole has a state.
 
+use super::row::{Rpc, Rule};
 use crate::base::limits::HEALTH_POLL_INTERVAL;
 use crate::node::shared::Shared;
-use crate::rpc::call::{Method, Requests, Responses, decode};
+use crate::rpc::call::{Requests, Responses, decode};
 use proto::health as pb;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tonic::Status;
 
-/// Finds a method of `grpc.health.v1.Health`.
-pub(super) fn method(name: &str) -> Option<Method<Shared>> {
-    Some(match name {
-        "Check" => Method::Unary(|service, _, message, call| {
-            call.answer_in_task(message, |request| Arc::clone(service).health_check(request));
-        }),
-        "Watch" => Method::Streaming(|service, _, requests, responses| {
-            Box::pin(service.health_watch(requests, responses))
-        }),
-        _ => return None,
-    })
-}
+/// The RPCs of `grpc.health.v1.Health`.
+pub(super) const RPCS: &[Rpc] = &[
+    Rpc::unary("Check", Rule::Open, &[], |service, _, message, call| {
+        call.answer_in_task(message, |request| Arc::clone(service).health_check(request));
+    }),
+    Rpc::unary("List", Rule::Open, &[], |service, _, message, call| {
+        let mut response = pb::HealthListResponse::default();
+        response.statuses.insert(String::new(), service.serving());
+        call.answer(decode(message).map(|_: pb::HealthListRequest| response));
+    }),
+    Rpc::streaming("Watch", Rule::Open, &[], |service, _, requests, responses| {
+        Box::pin(service.health_watch(requests, responses))
+    }),
+];
 
 impl Shared {
     fn serving(&self) -> pb::HealthCheckResponse {

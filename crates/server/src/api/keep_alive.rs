@@ -3,7 +3,6 @@
 
 use super::writes::unexpected;
 use crate::base::limits::LEASE_REQUESTS_MAX;
-use crate::base::metrics::METRICS;
 use crate::node::shared::Shared;
 use crate::rpc::auth::ClientCredentials;
 use crate::rpc::call::{Requests, Responses, decode};
@@ -120,7 +119,7 @@ impl Shared {
         let (header, asked_at) = (Some(self.header_of(&self.published.load())), Instant::now());
         let reply = self.ask_of_lease(LeaseId(request.id), LeaseQuery::Renew).await?;
         let Reply::LeaseRenewed { ttl } = reply else { return Err(unexpected(&reply)) };
-        METRICS.clients.renewals.inc();
+        self.setup.metrics.clients.renewals.inc();
         Ok(Renewal {
             response: pb::LeaseKeepAliveResponse { header, id: request.id, ttl },
             asked_at,

@@ -1,9 +1,10 @@
 //! The service `raftkv.keys.v1.Keys`. The crate [`browse`] reads each page, on a reader thread.
 
 use super::access::authorize;
+use super::row::{Rpc, Rule};
 use crate::base::readers::Length;
 use crate::node::shared::Shared;
-use crate::rpc::call::{Call, Caller, Method, Stage, decode, status};
+use crate::rpc::call::{Call, Caller, Stage, decode, status};
 use browse::{Error, IsWanted, prefix_end};
 use bytes::Bytes;
 use prost::Message;
@@ -15,16 +16,13 @@ use std::time::UNIX_EPOCH;
 use store::{Revision, Span};
 use tonic::Status;
 
-/// Finds a method of `raftkv.keys.v1.Keys`.
-pub(super) fn method(name: &str) -> Option<Method<Shared>> {
-    Some(Method::Unary(match name {
-        "List" => serve::<pb::ListRequest>,
-        "Usage" => serve::<pb::UsageRequest>,
-        "Find" => serve::<pb::FindRequest>,
-        "History" => serve::<pb::HistoryRequest>,
-        _ => return None,
-    }))
-}
+/// The RPCs of `raftkv.keys.v1.Keys`.
+pub(super) const RPCS: &[Rpc] = &[
+    Rpc::unary("List", Rule::User, &["raftkv/keys/list"], serve::<pb::ListRequest>),
+    Rpc::unary("Usage", Rule::User, &["raftkv/keys/usage"], serve::<pb::UsageRequest>),
+    Rpc::unary("Find", Rule::User, &["raftkv/keys/find"], serve::<pb::FindRequest>),
+    Rpc::unary("History", Rule::User, &["raftkv/keys/history"], serve::<pb::HistoryRequest>),
+];
 
 /// The keys that a request reads, and how.
 struct Scope {

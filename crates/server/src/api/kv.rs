@@ -4,16 +4,14 @@ use super::access::authorize;
 use super::outcome;
 use super::range_pages::RangePages;
 use super::reads::{self, Read};
+use super::row::{Rpc, Rule};
 use super::writes::{Answer, unexpected};
 use crate::base::limits::{
     RANGE_PAGE_KEYS, RANGE_STREAM_FIRST_KEYS, RANGE_STREAM_PART_BYTES, TXN_STEPS_DECODED_MAX,
 };
-use crate::base::metrics::METRICS;
 use crate::node::shared::Shared;
 use crate::node::threads::pending_requests::{self, DeadlinePassed};
-use crate::rpc::call::{
-    Call, Caller, Method, Requests, Responses, Stage, decode, decode_sound, status,
-};
+use crate::rpc::call::{Call, Caller, Requests, Responses, Stage, decode, decode_sound, status};
 use bytes::Bytes;
 use proto::etcdserverpb as pb;
 use replica::{Action, Actor, Input, Reply, RequestKind};
@@ -22,20 +20,17 @@ use store::{Command, Outcome, Range, Refusal, Span, Txn};
 use tokio::sync::SemaphorePermit;
 use tonic::Status;
 
-/// Finds a method of `etcdserverpb.KV`.
-pub(super) fn method(name: &str) -> Option<Method<Shared>> {
-    Some(match name {
-        "Put" => Method::Unary(Shared::put),
-        "Range" => Method::Unary(Shared::range),
-        "Txn" => Method::Unary(Shared::txn),
-        "DeleteRange" => Method::Unary(Shared::delete_range),
-        "Compact" => Method::Unary(Shared::compact),
-        "RangeStream" => Method::Streaming(|service, caller, requests, responses| {
-            Box::pin(service.range_stream(caller.actor.clone(), requests, responses))
-        }),
-        _ => return None,
-    })
-}
+/// The RPCs of `etcdserverpb.KV`.
+pub(super) const RPCS: &[Rpc] = &[
+    Rpc::unary("Put", Rule::User, &["kv/put"], Shared::put),
+    Rpc::unary("Range", Rule::User, &["kv/range"], Shared::range),
+    Rpc::unary("Txn", Rule::User, &["kv/txn"], Shared::txn),
+    Rpc::unary("DeleteRange", Rule::User, &["kv/deleterange"], Shared::delete_range),
+    Rpc::unary("Compact", Rule::Admin, &["kv/compaction"], Shared::compact),
+    Rpc::streaming("RangeStream", Rule::User, &[], |service, caller, requests, responses| {
+        Box::pin(service.range_stream(caller.actor.clone(), requests, responses))
+    }),
+];
 
 impl Shared {
     fn range(self: &Arc<Self>, caller: &Caller, message: Bytes, call: Call) {
@@ -215,7 +210,7 @@ pub(super) fn after_read_barrier(call: Call, read: impl FnOnce(Call) + Send + 's
     let next = move |reply| match reply {
         Ok(Reply::Readable) => read(call),
         failed => {
-            METRICS.clients.failed_reads.inc();
+            call.note_failed_read();
             call.refuse(&match failed {
                 Ok(reply) => status::failed(&reply, status::Access::Read),
                 Err(DeadlinePassed) => status::deadline(),

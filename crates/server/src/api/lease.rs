@@ -1,13 +1,14 @@
 //! The service `etcdserverpb.Lease`: keys that are deleted when nobody renews their lease any more.
 
 use super::access::authorize;
+use super::row::{Rpc, Rule};
 use super::writes::unexpected;
 use crate::base::limits::{MEDIUM_READ_KEYS_MAX, SHORT_READ_KEYS_MAX};
 use crate::base::readers::Length;
 use crate::node::shared::Shared;
 use crate::node::threads::pending_requests::submit_and_wait;
 use crate::rpc::auth::ClientCredentials;
-use crate::rpc::call::{Call, Caller, LongMessage, Method, decode, decode_sound, status};
+use crate::rpc::call::{Call, Caller, LongMessage, decode, decode_sound, status};
 use bytes::Bytes;
 use prost::Message;
 use proto::etcdserverpb as pb;
@@ -21,25 +22,37 @@ const LISTED_BYTES: usize = 12;
 /// Leases in a part of that list.
 const LIST_PART: usize = 4096;
 
-/// Finds a method of `etcdserverpb.Lease`.
-pub(super) fn method(name: &str) -> Option<Method<Shared>> {
-    Some(match name {
-        "LeaseGrant" => Method::Unary(Shared::lease_grant),
-        "LeaseRevoke" => Method::Unary(Shared::lease_revoke),
-        "LeaseKeepAlive" => Method::Streaming(|service, caller, requests, responses| {
+/// The RPCs of `etcdserverpb.Lease`.
+pub(super) const RPCS: &[Rpc] = &[
+    Rpc::unary("LeaseGrant", Rule::User, &["lease/grant"], Shared::lease_grant),
+    Rpc::unary(
+        "LeaseRevoke",
+        Rule::User,
+        &["lease/revoke", "kv/lease/revoke"],
+        Shared::lease_revoke,
+    ),
+    Rpc::streaming(
+        "LeaseKeepAlive",
+        Rule::EachRequest,
+        &["lease/keepalive"],
+        |service, caller, requests, responses| {
             let credentials = ClientCredentials::of(caller);
             let keep_alive =
                 Arc::clone(&service).keep_alive(credentials, requests, responses.lasting());
             Box::pin(service.serve_lasting(caller.requires_leader(), keep_alive))
-        }),
-        "LeaseTimeToLive" => Method::Unary(|service, caller, message, call| {
+        },
+    ),
+    Rpc::unary(
+        "LeaseTimeToLive",
+        Rule::User,
+        &["lease/timetolive", "kv/lease/timetolive"],
+        |service, caller, message, call| {
             let (service, actor) = (Arc::clone(service), caller.actor.clone());
             call.answer_in_task(message, |request| service.time_to_live(actor, request));
-        }),
-        "LeaseLeases" => Method::Unary(Shared::leases),
-        _ => return None,
-    })
-}
+        },
+    ),
+    Rpc::unary("LeaseLeases", Rule::User, &["lease/leases", "kv/lease/leases"], Shared::leases),
+];
 
 impl Shared {
     fn lease_grant(self: &Arc<Self>, caller: &Caller, message: Bytes, call: Call) {

@@ -1,9 +1,9 @@
 //! The service `v3lockpb.Lock`: locks that this member acquires for its clients.
 
 use super::claims::as_unknown;
+use super::row::{Rpc, Rule};
 use super::writes::unexpected;
 use crate::node::shared::Shared;
-use crate::rpc::call::Method;
 use bytes::Bytes;
 use proto::etcdserverpb::DeleteRangeRequest;
 use proto::v3lockpb as pb;
@@ -12,25 +12,22 @@ use std::sync::Arc;
 use store::Outcome;
 use tonic::Status;
 
-/// Finds a method of `v3lockpb.Lock`.
-pub(super) fn method(name: &str) -> Option<Method<Shared>> {
-    Some(match name {
-        "Lock" => Method::Unary(|service, caller, message, call| {
-            let (service, actor) = (Arc::clone(service), caller.actor.clone());
-            call.answer_in_task(message, |request| async {
-                let lock = Arc::clone(&service).lock(actor, request);
-                service.serve_lasting(false, lock).await.map_err(as_unknown)
-            });
-        }),
-        "Unlock" => Method::Unary(|service, caller, message, call| {
-            let (service, actor) = (Arc::clone(service), caller.actor.clone());
-            call.answer_in_task(message, |request| async move {
-                service.unlock(actor, request).await.map_err(as_unknown)
-            });
-        }),
-        _ => return None,
-    })
-}
+/// The RPCs of `v3lockpb.Lock`.
+pub(super) const RPCS: &[Rpc] = &[
+    Rpc::unary("Lock", Rule::User, &["lock/lock"], |service, caller, message, call| {
+        let (service, actor) = (Arc::clone(service), caller.actor.clone());
+        call.answer_in_task(message, |request| async {
+            let lock = Arc::clone(&service).lock(actor, request);
+            service.serve_lasting(false, lock).await.map_err(as_unknown)
+        });
+    }),
+    Rpc::unary("Unlock", Rule::User, &["lock/unlock"], |service, caller, message, call| {
+        let (service, actor) = (Arc::clone(service), caller.actor.clone());
+        call.answer_in_task(message, |request| async move {
+            service.unlock(actor, request).await.map_err(as_unknown)
+        });
+    }),
+];
 
 impl Shared {
     /// Waits until the client has the lock. If it gives up before, its claim goes.

@@ -1,12 +1,13 @@
 //! The service `etcdserverpb.Maintenance`: state and leadership of this member.
 
 use super::reads::check_wanted;
+use super::row::{Rpc, Rule};
 use crate::base::readers::Length;
 use crate::base::version::{API_VERSION, CLUSTER_VERSION};
 use crate::node::shared::Shared;
 use crate::node::space::alarm_type;
 use crate::node::threads::pending_requests;
-use crate::rpc::call::{Method, status};
+use crate::rpc::call::status;
 use proto::etcdserverpb as pb;
 use raft::NodeId;
 use replica::{Input, KvHash, Reply};
@@ -14,37 +15,49 @@ use std::sync::Arc;
 use store::View;
 use tonic::Status;
 
-/// Finds a method of `etcdserverpb.Maintenance`.
-pub(super) fn method(name: &str) -> Option<Method<Shared>> {
-    Some(match name {
-        "Status" => Method::Unary(|service, _, message, call| {
-            call.answer_in_task(message, |request| Arc::clone(service).status(request));
-        }),
-        "Alarm" => Method::Unary(|service, caller, message, call| {
-            let (service, actor) = (Arc::clone(service), caller.actor.clone());
-            call.answer_in_task(message, |request| service.alarm(actor, request));
-        }),
-        "MoveLeader" => Method::Unary(|service, _, message, call| {
+/// The RPCs of `etcdserverpb.Maintenance`.
+pub(super) const RPCS: &[Rpc] = &[
+    Rpc::unary("Status", Rule::User, &["maintenance/status"], |service, _, message, call| {
+        call.answer_in_task(message, |request| Arc::clone(service).status(request));
+    }),
+    Rpc::unary("Alarm", Rule::User, &["maintenance/alarm"], |service, caller, message, call| {
+        let (service, actor) = (Arc::clone(service), caller.actor.clone());
+        call.answer_in_task(message, |request| service.alarm(actor, request));
+    }),
+    Rpc::unary(
+        "MoveLeader",
+        Rule::Admin,
+        &["maintenance/transfer-leadership"],
+        |service, _, message, call| {
             call.answer_in_task(message, |request| Arc::clone(service).move_leader(request));
-        }),
-        "Downgrade" => Method::Unary(|service, _, message, call| {
+        },
+    ),
+    Rpc::unary(
+        "Downgrade",
+        Rule::Admin,
+        &["maintenance/downgrade"],
+        |service, _, message, call| {
             call.answer_in_task(message, |request| Arc::clone(service).downgrade(request));
-        }),
-        "HashKV" => Method::Unary(|service, _, message, call| {
-            call.answer_in_task(message, |request| Arc::clone(service).hash_kv(request));
-        }),
-        "Hash" => Method::Unary(|service, _, message, call| {
-            call.answer_in_task(message, |request| Arc::clone(service).hash(request));
-        }),
-        "Defragment" => {
-            Method::Unary(|_, _, message, call| call.answer_in_task(message, defragment))
-        }
-        "Snapshot" => Method::Streaming(|service, caller, requests, responses| {
+        },
+    ),
+    Rpc::unary("HashKV", Rule::Admin, &["maintenance/hashkv"], |service, _, message, call| {
+        call.answer_in_task(message, |request| Arc::clone(service).hash_kv(request));
+    }),
+    Rpc::unary("Hash", Rule::Admin, &["maintenance/hash"], |service, _, message, call| {
+        call.answer_in_task(message, |request| Arc::clone(service).hash(request));
+    }),
+    Rpc::unary("Defragment", Rule::Admin, &["maintenance/defragment"], |_, _, message, call| {
+        call.answer_in_task(message, defragment)
+    }),
+    Rpc::streaming(
+        "Snapshot",
+        Rule::Admin,
+        &["maintenance/snapshot"],
+        |service, caller, requests, responses| {
             Box::pin(service.snapshot(caller.actor.clone(), requests, responses))
-        }),
-        _ => return None,
-    })
-}
+        },
+    ),
+];
 
 impl Shared {
     async fn status(self: Arc<Self>, _: pb::StatusRequest) -> Result<pb::StatusResponse, Status> {

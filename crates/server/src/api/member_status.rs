@@ -85,7 +85,7 @@ impl Shared {
             if own.member_id == member.id.0 {
                 own
             } else {
-                progress_of(member, &self.config.addresses).await?
+                progress_of(member, &self.setup.addresses).await?
             };
         Some(Sample { commit: commit.max(own.commit), applied, missing_bytes })
     }

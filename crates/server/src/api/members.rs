@@ -2,11 +2,11 @@
 
 use super::access::authorize;
 use super::cluster::{checked_urls, new_id};
+use super::row::{Rpc, Rule};
 use crate::base::cluster::label;
 use crate::base::identity::Id;
 use crate::base::limits::PEER_URLS_BYTES_MAX;
 use crate::node::shared::Shared;
-use crate::rpc::call::Method;
 use proto::members::{JoinRequest, JoinResponse};
 use raft::NodeId;
 use replica::{Action, Actor, Member, Members, ReadState};
@@ -15,22 +15,19 @@ use tonic::Status;
 use wire::log::member_change::Change;
 use wire::log::{AddMember, MemberChange};
 
-/// Finds a method of `raftkv.members.v1.Members`.
-pub(super) fn method(name: &str) -> Option<Method<Shared>> {
-    Some(match name {
-        "Join" => Method::Unary(|service, caller, message, call| {
-            let (service, actor) = (Arc::clone(service), caller.actor.clone());
-            call.answer_in_task(message, |request| service.join(actor, request));
-        }),
-        "Status" => Method::Unary(|service, _, message, call| {
-            call.answer_in_task(message, |request| Arc::clone(service).member_status(request));
-        }),
-        "Progress" => Method::Unary(|service, _, message, call| {
-            call.answer_in_task(message, |request| Arc::clone(service).progress(request));
-        }),
-        _ => return None,
-    })
-}
+/// The RPCs of `raftkv.members.v1.Members`.
+pub(super) const RPCS: &[Rpc] = &[
+    Rpc::unary("Join", Rule::Admin, &[], |service, caller, message, call| {
+        let (service, actor) = (Arc::clone(service), caller.actor.clone());
+        call.answer_in_task(message, |request| service.join(actor, request));
+    }),
+    Rpc::unary("Status", Rule::User, &["raftkv/members/status"], |service, _, message, call| {
+        call.answer_in_task(message, |request| Arc::clone(service).member_status(request));
+    }),
+    Rpc::unary("Progress", Rule::User, &[], |service, _, message, call| {
+        call.answer_in_task(message, |request| Arc::clone(service).progress(request));
+    }),
+];
 
 /// The place in the cluster of a member that asks to join.
 enum Place {
@@ -77,9 +74,9 @@ impl Shared {
         };
         let Members { version, all, leaving, removed } = &self.published.load().known_members;
         Ok(JoinResponse {
-            cluster_id: self.config.cluster.id.0,
+            cluster_id: self.setup.cluster.id.0,
             member_id,
-            first: self.config.cluster.first.iter().map(Into::into).collect(),
+            first: self.setup.cluster.first.iter().map(Into::into).collect(),
             version: *version,
             members: all.iter().map(Into::into).collect(),
             leaving: leaving.iter().map(Into::into).collect(),

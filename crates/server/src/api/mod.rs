@@ -29,7 +29,7 @@ mod piecewise;
 mod range_pages;
 mod reads;
 mod router;
-mod rules;
+mod row;
 mod snapshot;
 #[cfg(test)]
 mod tests;
@@ -37,4 +37,4 @@ mod watch;
 mod watch_access;
 mod writes;
 
-pub use router::{register_rpcs, route, route_on_peer_port};
+pub use router::{recorders, route, route_on_peer_port};

@@ -1,42 +1,46 @@
 //! The service `raftkv.monitor.v1.Monitor`: observing this member.
 
+use super::row::{Rpc, Rule};
 use crate::base::limits::{TOP_DEPTH, TOP_ROWS, TOP_TIME, TOP_TIME_MAX};
 use crate::base::logging;
 use crate::base::readers::Length;
 use crate::node::shared::Shared;
-use crate::rpc::call::{Caller, LoadWindow, Method, decode, recent_slow_requests};
+use crate::rpc::call::{Caller, decode};
 use proto::monitor as pb;
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::Status;
 use tracing::{Level, warn};
 
-/// Finds a method of `raftkv.monitor.v1.Monitor`.
-pub(super) fn method(name: &str) -> Option<Method<Shared>> {
-    Some(match name {
-        "LogLevel" => Method::Unary(|_, caller, message, call| {
+/// The RPCs of `raftkv.monitor.v1.Monitor`.
+pub(super) const RPCS: &[Rpc] = &[
+    Rpc::unary(
+        "LogLevel",
+        Rule::Admin,
+        &["raftkv/monitor/loglevel"],
+        |_, caller, message, call| {
             call.answer(decode(message).and_then(|request| log_level(caller, &request)));
-        }),
-        "Overview" => Method::Unary(|service, caller, _, call| {
-            let (service, actor) = (Arc::clone(service), caller.actor.clone());
-            call.after_reader(
-                Length::Medium,
-                move |_| Ok(service.overview(&actor)),
-                |call, overview| call.answer(Ok(overview)),
-            );
-        }),
-        "Events" => Method::Unary(|_, _, _, call| {
-            call.when_room(|call| {
-                let (events, slow_requests) = (logging::recent_lines(), recent_slow_requests());
-                call.answer(Ok(pb::EventsResponse { events, slow_requests }));
-            });
-        }),
-        "Top" => Method::Unary(|service, _, message, call| {
-            call.answer_in_task(message, |request| Arc::clone(service).top(request));
-        }),
-        _ => return None,
-    })
-}
+        },
+    ),
+    Rpc::unary("Overview", Rule::User, &["raftkv/monitor/overview"], |service, caller, _, call| {
+        let (service, actor) = (Arc::clone(service), caller.actor.clone());
+        call.after_reader(
+            Length::Medium,
+            move |_| Ok(service.overview(&actor)),
+            |call, overview| call.answer(Ok(overview)),
+        );
+    }),
+    Rpc::unary("Events", Rule::Admin, &["raftkv/monitor/events"], |service, _, _, call| {
+        let calls = Arc::clone(&service.calls);
+        call.when_room(move |call| {
+            let (events, slow_requests) = (logging::recent_lines(), calls.slow.recent());
+            call.answer(Ok(pb::EventsResponse { events, slow_requests }));
+        });
+    }),
+    Rpc::unary("Top", Rule::Admin, &["raftkv/monitor/top"], |service, _, message, call| {
+        call.answer_in_task(message, |request| Arc::clone(service).top(request));
+    }),
+];
 
 fn log_level(
     caller: &Caller,
@@ -62,7 +66,7 @@ impl Shared {
             Duration::ZERO => TOP_TIME,
             time => time.min(TOP_TIME_MAX),
         };
-        let window = LoadWindow::open(or(request.depth, TOP_DEPTH)).await;
+        let window = self.calls.load.open(or(request.depth, TOP_DEPTH)).await;
         let mut stopped = self.stopped.clone();
         // A member that stops responds early, so that it does not wait for this call.
         let _ = tokio::time::timeout(time, stopped.wait_for(|stopped| *stopped)).await;

@@ -1,8 +1,7 @@
 //! The overview of a member: the state that the console shows, in one response.
 
-use crate::base::metrics::{self, METRICS};
+use crate::base::metrics;
 use crate::base::os::process_stats::resident_bytes;
-use crate::node::peers::releases;
 use crate::node::shared::Shared;
 use crate::node::space::{alarm_advice, alarm_type};
 use proto::monitor as pb;
@@ -12,7 +11,8 @@ use std::time::UNIX_EPOCH;
 impl Shared {
     /// Reads a file of the system, so it must not run on a network thread.
     pub(super) fn overview(&self, actor: &Actor) -> pb::OverviewResponse {
-        let (state, clients, disk) = (self.published.load(), &METRICS.clients, &METRICS.disk);
+        let (state, clients, disk) =
+            (self.published.load(), &self.setup.metrics.clients, &self.setup.metrics.disk);
         let certificate = |(flag, subject, expiry_second): (&str, String, i64)| pb::Certificate {
             flag: flag.to_owned(),
             subject,
@@ -25,7 +25,11 @@ impl Shared {
             leader: state.status.leader.map_or(0, |leader| leader.0),
             commit: state.status.commit.0,
             applied: state.status.applied.0,
-            members: state.known_members.present().map(|member| peer(&state, member)).collect(),
+            members: state
+                .known_members
+                .present()
+                .map(|member| peer(self, &state, member))
+                .collect(),
             alarms: state.cluster.alarms.iter().map(alarm).collect(),
             keys: state.view.keys(),
             leases: state.view.lease_count() as u64,
@@ -36,11 +40,11 @@ impl Shared {
             resident_bytes: resident_bytes().unwrap_or_default(),
             memory_limit_bytes: self.config.memory.limit,
             disk_free_bytes: disk.free_bytes.get().max(0) as u64,
-            requests: Some(metrics::request_durations()),
+            requests: Some(self.setup.metrics.calls.request_durations()),
             failed_requests: clients.failed_reads.get() + clients.failed_writes.get(),
             syncs: Some(metrics::durations_of(&disk.syncs)),
             backup: self.coverage_for(actor).status,
-            certificates: self.config.certificates().into_iter().map(certificate).collect(),
+            certificates: self.setup.keys.certificates().into_iter().map(certificate).collect(),
             user: match actor {
                 Actor::User { name, .. } => name.clone(),
                 _ => Default::default(),
@@ -49,7 +53,7 @@ impl Shared {
     }
 }
 
-fn peer(state: &ReadState, member: &Member) -> pb::Peer {
+fn peer(service: &Shared, state: &ReadState, member: &Member) -> pb::Peer {
     let is_own = member.id == state.status.id;
     pb::Peer {
         id: member.id.0,
@@ -57,7 +61,11 @@ fn peer(state: &ReadState, member: &Member) -> pb::Peer {
         client_urls: member.client_urls.clone(),
         is_voter: state.membership.is_voter(member.id),
         is_connected: is_own || state.connected.contains(&member.id),
-        version: if is_own { releases::OWN.to_owned() } else { releases::of(member.id) },
+        version: if is_own {
+            service.setup.build.release()
+        } else {
+            service.releases.of(member.id)
+        },
     }
 }
 

@@ -8,7 +8,6 @@ use crate::base::limits::{
     INLINE_ANSWER_BYTES_MAX, MEDIUM_ANSWER_BYTES_MAX, MEDIUM_READ_KEYS_MAX, NESTED_READ_KEYS_MAX,
     NESTED_READ_OPS_MAX, RANGE_PAGE_KEYS, SHORT_READ_KEYS_MAX,
 };
-use crate::base::metrics::METRICS;
 use crate::base::readers::Length;
 use crate::net::connections::budget::Charge;
 use crate::node::shared::Shared;
@@ -60,7 +59,7 @@ pub(super) fn first_key(txn: &Txn) -> &[u8] {
 impl Shared {
     /// Reads the published state once the client has room for the answer.
     pub(super) fn read(self: &Arc<Self>, call: Call, actor: Actor, read: Read) {
-        METRICS.clients.reads.inc();
+        self.setup.metrics.clients.reads.inc();
         let service = Arc::clone(self);
         call.when_room(move |call| service.read_now(call, actor, read));
     }

@@ -1,49 +1,51 @@
 //! Finds the handler of each call.
 
-use super::rules::{RULES, Rule};
+use super::row::Rpc;
 use super::{
     auth, backup, cluster, election, health, keys, kv, lease, lock, maintenance, members, monitor,
     watch,
 };
-use crate::base::metrics::{RpcMetrics, RpcType};
 use crate::node::shared::Shared;
-use crate::rpc::call::{Caller, Method, status};
+use crate::rpc::call::{CallRecorder, Caller, Method, RpcRecorder, status};
 use replica::{Actor, LeaderContact};
-use std::sync::LazyLock;
+use std::sync::Arc;
 use tonic::Status;
 use tracing::debug;
 
-/// The RPCs of a client port.
-static RPCS: LazyLock<Vec<Rpc>> = LazyLock::new(|| {
-    let of_row = |(service, rule, names): &(&'static str, Rule, &'static [&'static str])| {
-        let (service, rule) = (*service, *rule);
-        names.iter().map(move |name| Rpc::new(service, name, rule))
-    };
-    RULES.iter().flat_map(of_row).collect()
-});
+/// The services of a client port. A call is looked up in this order, so the frequent ones come first.
+const SERVICES: &[(&str, &[Rpc])] = &[
+    ("etcdserverpb.KV", kv::RPCS),
+    ("etcdserverpb.Watch", watch::RPCS),
+    ("etcdserverpb.Lease", lease::RPCS),
+    ("etcdserverpb.Cluster", cluster::RPCS),
+    ("etcdserverpb.Maintenance", maintenance::RPCS),
+    ("etcdserverpb.Auth", auth::RPCS),
+    ("v3lockpb.Lock", lock::RPCS),
+    ("v3electionpb.Election", election::RPCS),
+    ("raftkv.members.v1.Members", members::RPCS),
+    ("raftkv.backup.v1.Backup", backup::RPCS),
+    ("raftkv.backup.v1.Archive", backup::ARCHIVE_RPCS),
+    ("raftkv.monitor.v1.Monitor", monitor::RPCS),
+    ("raftkv.keys.v1.Keys", keys::RPCS),
+    ("grpc.health.v1.Health", health::RPCS),
+];
 
-struct Rpc {
-    path: String,
-    service: &'static str,
-    rule: Rule,
-    metrics: RpcMetrics,
+/// Iterates over all RPCs, with the names of their services.
+pub(super) fn rpcs() -> impl Iterator<Item = (&'static str, &'static Rpc)> {
+    SERVICES.iter().flat_map(|(service, rpcs)| rpcs.iter().map(|rpc| (*service, rpc)))
 }
 
-impl Rpc {
-    fn new(service: &'static str, name: &'static str, rule: Rule) -> Rpc {
-        let kind = match method(service, name) {
-            _ if rule == Rule::EachRequest => RpcType::BidiStream,
-            Some(Method::Streaming(_)) => RpcType::ServerStream,
-            _ => RpcType::Unary,
-        };
-        let metrics = RpcMetrics::new(service, name, kind);
-        Rpc { path: format!("/{service}/{name}"), service, rule, metrics }
-    }
+/// Creates the recorder of each RPC, so that its metrics exist before the first call.
+pub fn recorders(calls: &Arc<CallRecorder>) -> Vec<Arc<RpcRecorder>> {
+    rpcs().map(|(service, rpc)| calls.of_rpc(service, rpc.name, rpc.kind())).collect()
 }
 
-/// Creates the metrics of the RPCs, so that they exist before the first call.
-pub fn register_rpcs() {
-    LazyLock::force(&RPCS);
+/// Finds the RPC of `/package.Service/Method`, and its place among [`rpcs`].
+fn find(path: &str) -> Option<(usize, &'static Rpc)> {
+    let (wanted, name) = path.strip_prefix('/')?.split_once('/')?;
+    let found =
+        rpcs().enumerate().find(|(_, (service, rpc))| rpc.name == name && *service == wanted);
+    found.map(|(place, (_, rpc))| (place, rpc))
 }
 
 /// Finds the handler of a call on a client port.
@@ -51,14 +53,11 @@ pub fn register_rpcs() {
 /// # Errors
 /// When there is no such method, or the member cannot serve the caller now.
 pub fn route(service: &Shared, caller: &mut Caller, path: &str) -> Result<Method<Shared>, Status> {
-    let rpc = RPCS.iter().find(|rpc| rpc.path == path);
-    caller.rpc = rpc.map(|rpc| &rpc.metrics);
-    let guarded = |caller: &mut Caller| {
-        let Rpc { service: package, rule, metrics, .. } = rpc?;
-        Some(service.guard(caller, *rule, method(package, metrics.method)?))
-    };
+    let found = find(path);
+    caller.rpc = found.map(|(place, _)| Arc::clone(&service.rpcs[place]));
     admit(service, caller)
-        .and_then(|()| guarded(caller).ok_or_else(|| status::unimplemented(path)))
+        .and_then(|()| found.ok_or_else(|| status::unimplemented(path)))
+        .map(|(_, rpc)| service.guard(caller, rpc.rule, rpc.method()))
         .map(|method| require_leader(service, caller, method))
         .inspect_err(
             |status| debug!(client = %caller, path, reason = status.message(), "rejected a call"),
@@ -82,31 +81,10 @@ pub fn route_on_peer_port(
             service.identifier.identify((&caller.client, caller.token()), auth).unwrap_or_default()
         }
     };
-    let name = path.strip_prefix("/raftkv.members.v1.Members/");
-    name.and_then(members::method).ok_or_else(|| {
+    let found = find(path).filter(|_| path.starts_with("/raftkv.members.v1.Members/"));
+    found.map(|(_, rpc)| rpc.method()).ok_or_else(|| {
         Status::unimplemented("the peer port does not serve this method; use a client URL")
     })
-}
-
-/// Finds a method of `package.Service`. Each service knows its own.
-pub(super) fn method(service: &str, name: &str) -> Option<Method<Shared>> {
-    match service {
-        "etcdserverpb.KV" => kv::method(name),
-        "etcdserverpb.Watch" => watch::method(name),
-        "etcdserverpb.Lease" => lease::method(name),
-        "etcdserverpb.Cluster" => cluster::method(name),
-        "etcdserverpb.Maintenance" => maintenance::method(name),
-        "etcdserverpb.Auth" => auth::method(name),
-        "v3lockpb.Lock" => lock::method(name),
-        "v3electionpb.Election" => election::method(name),
-        "raftkv.members.v1.Members" => members::method(name),
-        "raftkv.backup.v1.Backup" => backup::method(name),
-        "raftkv.backup.v1.Archive" => backup::archive_method(name),
-        "raftkv.monitor.v1.Monitor" => monitor::method(name),
-        "raftkv.keys.v1.Keys" => keys::method(name),
-        "grpc.health.v1.Health" => health::method(name),
-        _ => None,
-    }
 }
 
 /// Refuses calls that etcd refuses whatever their method is.
@@ -137,4 +115,31 @@ fn require_leader(service: &Shared, caller: &Caller, method: Method<Shared>) -> 
             }
         })
     }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_rpc_of_a_client_port_has_a_row() {
+        let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../proto/proto");
+        let mut count = 0;
+        for file in std::fs::read_dir(directory).unwrap() {
+            let text = std::fs::read_to_string(file.unwrap().path()).unwrap();
+            let (mut package, mut service) = ("", "");
+            for line in text.lines() {
+                match line.trim().split([' ', '(', ';']).collect::<Vec<_>>()[..] {
+                    ["package", name, ..] => package = name,
+                    ["service", name, ..] => service = name,
+                    ["rpc", name, ..] if package != "raftkv.peer.v1" => {
+                        assert!(find(&format!("/{package}.{service}/{name}")).is_some(), "{name}");
+                        count += 1;
+                    }
+                    _ => {}
+                }
+            }
+        }
+        assert!(count >= 54, "only {count} RPCs were found");
+    }
 }

@@ -42,7 +42,7 @@ impl Shared {
     ) -> Result<(), Status> {
         let _permit = self.resources.snapshots.acquire().await;
         // A snapshot is most needed after the loss of a quorum, so this is not an error.
-        if self.read_barrier().await.is_err() {
+        if !self.confirm_state().await {
             warn!("no quorum confirmed this member's state; the snapshot may lack recent writes");
         }
         let (service, start) = (Arc::clone(self), Instant::now());
@@ -59,6 +59,19 @@ impl Shared {
         self.while_affordable(swept, self.send_chunks(encoder, responses)).await?;
         info!(revision, bytes, took = ?start.elapsed(), "snapshot sent");
         Ok(())
+    }
+
+    /// Waits for a read barrier, unless this member can tell that no quorum will confirm it.
+    async fn confirm_state(&self) -> bool {
+        let quorum_lost = async {
+            while self.published.load().may_reach_quorum() {
+                tokio::time::sleep(self.config.heartbeat).await;
+            }
+        };
+        tokio::select! {
+            confirmed = self.read_barrier() => confirmed.is_ok(),
+            () = quorum_lost => false,
+        }
     }
 
     async fn send_chunks(

@@ -1,7 +1,8 @@
 //! The handlers of a running member, called through the in-memory transport.
 
-use super::{Shared, route};
+use super::route;
 use crate::net::connections::budget::ConnectionBudget;
+use crate::node::shared::Shared;
 use crate::node::threads::watching::{self, WatchingThreads};
 use crate::rpc::call::Caller;
 use crate::rpc::call::memory::MemoryClient;
@@ -19,8 +20,12 @@ use tonic::{Code, Status};
 struct Member(Arc<Shared>);
 
 impl Member {
-    fn open_as(&self, mut caller: Caller, method: &str) -> MemoryClient {
-        let method = route(&self.0, &mut caller, &format!("/etcdserverpb.{method}")).unwrap();
+    fn open_as(&self, caller: Caller, method: &str) -> MemoryClient {
+        self.open_path(caller, &format!("/etcdserverpb.{method}"))
+    }
+
+    fn open_path(&self, mut caller: Caller, path: &str) -> MemoryClient {
+        let method = route(&self.0, &mut caller, path).unwrap();
         let budget = ConnectionBudget::new(Arc::clone(&self.0.resources));
         MemoryClient::start(method, &self.0, caller, &budget)
     }
@@ -56,7 +61,7 @@ fn with_member(test: impl AsyncFnOnce(Member)) {
         "--listen-peer-urls=http://127.0.0.1:0".to_owned(),
     ];
     let Ok(Invocation::Run(given)) = flags::read(words, []) else { panic!("invalid flags") };
-    let running = crate::start(Config::new(&given).unwrap(), || false).unwrap().unwrap();
+    let running = crate::start(Config::new(&given).unwrap(), drop).unwrap();
     let service = Arc::clone(&running.service);
     running.run_until(async {
         // The node does not wake this thread for new changes, so watchers here see only history.
@@ -64,7 +69,7 @@ fn with_member(test: impl AsyncFnOnce(Member)) {
             0,
             WatchingThreads::new(1),
             Arc::clone(&service.published),
-            &service.config,
+            &service.setup,
         );
         let test = tokio::time::timeout(Duration::from_secs(60), test(Member(service)));
         test.await.expect("the test finishes in time");
@@ -158,5 +163,36 @@ fn call_that_requires_a_leader_waits_during_an_election_and_fails_later() {
         assert!(served.next::<pb::LeaseKeepAliveResponse>().await.is_some());
         member.0.leader_contact.send_replace(LeaderContact::LongAbsent);
         assert_eq!(error(served).await.message(), "etcdserver: no leader");
+    });
+}
+
+#[test]
+fn halted_member_acknowledges_and_applies_nothing() {
+    with_member(async |member| {
+        let revision = member.put("before", Bytes::new()).await.unwrap().header.unwrap().revision;
+        member.0.setup.halt.report(crate::Exit::Disk(std::io::Error::other("injected")));
+        let put = tokio::time::timeout(Duration::from_secs(1), member.put("after", Bytes::new()));
+        assert!(put.await.is_err());
+        assert_eq!(member.0.published.load().view.revision().0, revision);
+    });
+}
+
+#[test]
+fn members_in_one_process_have_their_own_metrics() {
+    for _ in 0..2 {
+        with_member(async |member| {
+            member.call::<pb::RangeResponse>("KV/Range", all_keys()).await.unwrap();
+            assert_eq!(member.0.setup.metrics.clients.reads.get(), 1);
+        });
+    }
+}
+
+#[test]
+fn health_list_has_the_server_as_a_whole() {
+    with_member(async |member| {
+        let mut client = member.open_path(Caller::default(), "/grpc.health.v1.Health/List");
+        client.send(&());
+        let list: proto::health::HealthListResponse = client.next().await.unwrap();
+        assert_eq!((list.statuses.len(), list.statuses[""].status().as_str_name()), (1, "SERVING"));
     });
 }

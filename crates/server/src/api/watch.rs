@@ -4,12 +4,13 @@
 //! connection.
 
 use super::piecewise::send_piece;
+use super::row::{Rpc, Rule};
 use super::watch_access::{WatchAccess, refusal};
 use crate::base::limits::{WATCH_BURST, WATCH_REQUESTS_MAX, WATCH_WORK_MAX};
 use crate::node::shared::Shared;
 use crate::node::threads::watching::WatchStream;
 use crate::rpc::auth::ClientCredentials;
-use crate::rpc::call::{MessageBatch, Method, Requests, Responses, decode};
+use crate::rpc::call::{MessageBatch, Requests, Responses, decode};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use proto::etcdserverpb as pb;
@@ -22,17 +23,17 @@ use tokio::time::Sleep;
 use tonic::Status;
 use watchers::{LongResponse, Next, Now, Step};
 
-/// Finds a method of `etcdserverpb.Watch`.
-pub(super) fn method(name: &str) -> Option<Method<Shared>> {
-    Some(match name {
-        "Watch" => Method::Streaming(|service, caller, requests, responses| {
-            let access = WatchAccess::new(ClientCredentials::of(caller));
-            let watch = Arc::clone(&service).watch(access, requests, responses);
-            Box::pin(service.serve_lasting(caller.requires_leader(), watch))
-        }),
-        _ => return None,
-    })
-}
+/// The RPCs of `etcdserverpb.Watch`.
+pub(super) const RPCS: &[Rpc] = &[Rpc::streaming(
+    "Watch",
+    Rule::EachRequest,
+    &["watch"],
+    |service, caller, requests, responses| {
+        let access = WatchAccess::new(ClientCredentials::of(caller));
+        let watch = Arc::clone(&service).watch(access, requests, responses);
+        Box::pin(service.serve_lasting(caller.requires_leader(), watch))
+    },
+)];
 
 /// A stream of watchers, and its connection.
 struct WatchCall {

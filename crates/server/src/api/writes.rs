@@ -1,7 +1,6 @@
 //! Writes: each is replicated and applied before its call is answered.
 
 use crate::base::limits::{COSTLY_WRITE_KEYS_MAX, COSTLY_WRITE_KEYS_MIN, REQUEST_ENVELOPE_BYTES};
-use crate::base::metrics::METRICS;
 use crate::node::shared::Shared;
 use crate::node::threads::pending_requests::{self, DeadlinePassed};
 use crate::rpc::call::{Call, status, within};
@@ -159,7 +158,7 @@ impl Shared {
         answer: Answer<M>,
     ) {
         if let Err(_) | Ok(Reply::NoLeader | Reply::TimedOut | Reply::OutcomeUnknown) = reply {
-            METRICS.clients.failed_writes.inc();
+            self.setup.metrics.clients.failed_writes.inc();
         }
         let result = match reply {
             Ok(Reply::Applied { outcome, revision }) => outcome

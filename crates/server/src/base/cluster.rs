@@ -78,7 +78,7 @@ pub fn voter(id: Id, name: &str, peer_urls: &[Url]) -> Member {
 }
 
 /// Returns the peer URLs in the member list. To reach the member, use
-/// [`PeerAddresses::of`](crate::net::addresses::PeerAddresses::of).
+/// `PeerAddresses::of`.
 pub fn peer_urls(member: &Member) -> Vec<Url> {
     member.peer_urls.iter().filter_map(|url| Url::parse(url).ok()).collect()
 }

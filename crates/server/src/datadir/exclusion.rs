@@ -4,10 +4,9 @@
 //! The marker's name holds the reason and the incarnation of the excluded log. So it works on a full
 //! disk, where it stays empty, and does not apply to other files that are put into the directory.
 
-use crate::base::os::exit::fatal;
 use crate::base::urls::Url;
+use crate::datadir::layout::DataDir;
 use crate::datadir::text_files::{FORCED, TEXT_FILES};
-use crate::settings::Config;
 use replica::{Exclusion, ReadState};
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -17,22 +16,23 @@ use wal::{FileDisk, LockedDisk};
 
 const MARKER_PREFIX: &str = "EXCLUDED.";
 
-/// Records the exclusion in the data directory, and exits. `via` is a member of the cluster.
-pub fn exit(config: &Config, state: &ReadState, exclusion: Exclusion, via: Option<Url>) -> ! {
-    let (data_dir, own) = (&config.data_dir, state.logs.own);
+/// Records the exclusion in the data directory, and returns the message for the operator. `via` is
+/// a member of the cluster.
+pub fn record(dir: &DataDir, state: &ReadState, exclusion: Exclusion, via: Option<Url>) -> String {
+    let (data_dir, own) = (&dir.files, state.logs.own);
     // A repair also empties a log, but begins a later incarnation.
     if own.start == 1 && state.status.last.index == raft::Index(0) {
         if let Err(error) = remove_empty_log(data_dir) {
             warn!(%error, "cannot remove the empty log; delete it before you use --join");
         }
-        fatal(&already_bootstrapped(data_dir, via.as_ref()));
+        return already_bootstrapped(&dir.root, via.as_ref());
     }
     let marker = marker(data_dir, exclusion, own.id);
-    let message = message(data_dir, exclusion, &marker, via.as_ref());
+    let message = message(&dir.root, exclusion, &marker, via.as_ref());
     if let Err(error) = write(data_dir, &marker, &message) {
         warn!(%error, marker = %marker.display(), "cannot record the exclusion; check the disk");
     }
-    fatal(&message)
+    message
 }
 
 /// Returns the message for a member that starts empty although its cluster knows it.
@@ -46,20 +46,14 @@ pub fn already_bootstrapped(data_dir: &Path, via: Option<&Url>) -> String {
     )
 }
 
-/// Returns whether the directory's log was excluded as stale, so that joining [sets it
-/// aside](set_aside).
-pub fn is_stale(data_dir: &Path) -> bool {
-    matches!(find(data_dir), Some((Exclusion::Stale, _)))
-}
-
-/// Returns why the member of this directory refuses to start, if its log was excluded.
-pub fn refusal(data_dir: &Path) -> Option<String> {
-    let (exclusion, marker) = find(data_dir)?;
+/// Returns the reason and the message, if the directory's log was excluded.
+pub fn read(dir: &DataDir) -> Option<(Exclusion, String)> {
+    let (exclusion, marker) = find(&dir.files)?;
     let recorded = fs::read_to_string(&marker).ok();
     let recorded = recorded.as_deref().and_then(|text| text.strip_suffix('\n'));
     let recorded = recorded.map(|line| line.replace(char::is_control, " "));
-    let message = recorded.unwrap_or_else(|| message(data_dir, exclusion, &marker, None));
-    Some(format!("excluded at an earlier start: {message}"))
+    let message = recorded.unwrap_or_else(|| message(&dir.root, exclusion, &marker, None));
+    Some((exclusion, format!("excluded at an earlier start: {message}")))
 }
 
 /// Moves the member's files to a new subdirectory. META goes last, so the marker applies to an
@@ -167,6 +161,14 @@ mod tests {
         let options = Options { segment_bytes: 64 << 10, ..Options::default() };
         let disk = FileDisk::open(path).unwrap();
         Wal::create(disk, Identity { cluster: 1, member: 2 }, options).unwrap().incarnation().id
+    }
+
+    fn refusal(path: &Path) -> Option<String> {
+        read(&DataDir::locate(path).unwrap()).map(|(_, message)| message)
+    }
+
+    fn is_stale(path: &Path) -> bool {
+        matches!(find(path), Some((Exclusion::Stale, _)))
     }
 
     fn names(path: &Path) -> String {

@@ -2,7 +2,8 @@
 //! deserve a warning.
 
 use crate::base::logging::LogOutput;
-use crate::datadir::text_files::{Contents, FORCED, TEXT_FILES};
+use crate::datadir::layout::{DataDir, FOLDER};
+use crate::datadir::text_files::{FORCED, TEXT_FILES, is_own_text};
 use crate::settings::Config;
 use std::fs::{self, File, Metadata};
 use std::io::{self, Read as _};
@@ -14,8 +15,9 @@ use tracing::warn;
 /// Maximum number of file names in the warning.
 const NAMES_LOGGED_MAX: usize = 10;
 
-/// Paths that identify the data directory of etcd, or its `member` subdirectory.
-const ETCD: [&str; 3] = ["member/wal", "member/snap", "snap/db"];
+/// Paths that identify the data directory of etcd, or its `member` subdirectory. The slash excludes
+/// the regular file that a member keeps under that name.
+const ETCD: [&str; 3] = ["member/wal", "member/snap/", "snap/db"];
 
 /// Paths that identify the data directory of another database.
 const DATABASES: [(&str, &str); 13] = [
@@ -34,31 +36,59 @@ const DATABASES: [(&str, &str); 13] = [
     ("COCKROACHDB_VERSION", "CockroachDB"),
 ];
 
-/// Classifies an existing directory that has no log.
+/// Files that prevent a first start.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Foreign {
+    /// The data of an etcd member.
+    Etcd,
+    /// The data of another database, and the file that identifies it.
+    Database { database: &'static str, file: &'static str },
+    /// A file with this name, which a member would read, replace or remove.
+    Reserved(String),
+}
+
+/// Looks for such files in a data directory that has no log, and in its folder `member`.
 ///
 /// # Errors
 /// When it cannot be read.
-pub fn classify(path: &Path) -> io::Result<Contents> {
+pub fn find(dir: &DataDir) -> io::Result<Option<Foreign>> {
+    if dir.files.is_file() && !is_own_text(&dir.files) {
+        return Ok(Some(Foreign::Reserved(FOLDER.to_owned())));
+    }
+    let within = |found| match found {
+        Foreign::Reserved(name) => Foreign::Reserved(format!("{FOLDER}/{name}")),
+        found => found,
+    };
+    Ok(classify(&dir.root)?.or(classify(&dir.files)?.map(within)))
+}
+
+fn classify(path: &Path) -> io::Result<Option<Foreign>> {
+    if !path.is_dir() {
+        return Ok(None);
+    }
     let names = names(path)?;
     let is_etcd_segment = |name: &String| {
         let numbers = name.strip_suffix(".wal").and_then(|stem| stem.split_once('-'));
         numbers.is_some_and(|(sequence, index)| (sequence.len(), index.len()) == (16, 16))
     };
     if ETCD.iter().any(|file| path.join(file).exists()) || names.iter().any(is_etcd_segment) {
-        return Ok(Contents::Etcd);
+        return Ok(Some(Foreign::Etcd));
     }
     if let Some((file, database)) = DATABASES.iter().find(|(file, _)| path.join(file).exists()) {
-        return Ok(Contents::Database { database, file });
+        return Ok(Some(Foreign::Database { database, file }));
     }
     if path.join("CURRENT").exists() && names.iter().any(|name| name.starts_with("MANIFEST-")) {
-        return Ok(Contents::Database { database: "LevelDB, RocksDB or Pebble", file: "CURRENT" });
+        return Ok(Some(Foreign::Database {
+            database: "LevelDB, RocksDB or Pebble",
+            file: "CURRENT",
+        }));
     }
     let is_reserved = |name: &String| {
         replica::is_checkpoint_file(name)
             || name == FORCED
             || TEXT_FILES.contains(&name.as_str()) && !is_own_text(&path.join(name))
     };
-    Ok(names.into_iter().find(is_reserved).map_or(Contents::Nothing, Contents::Reserved))
+    Ok(names.into_iter().find(is_reserved).map(Foreign::Reserved))
 }
 
 /// Logs a warning if the directory of a first start holds files that are not the member's.
@@ -68,7 +98,7 @@ pub fn warn_of_others(config: &Config) {
         TEXT_FILES.contains(&name.as_str())
             || wal::is_temporary(name)
             || wal::is_log_file(name)
-            || ["LOCK", "lost+found"].contains(&name.as_str())
+            || [FOLDER, "LOCK", "lost+found"].contains(&name.as_str())
             || name.starts_with('.')
             || fs::metadata(config.data_dir.join(name))
                 .is_ok_and(|file| own.contains(&inode(&file)))
@@ -91,14 +121,6 @@ fn names(path: &Path) -> io::Result<Vec<String>> {
     let mut names = fs::read_dir(path)?.map(name).collect::<io::Result<Vec<String>>>()?;
     names.sort_unstable();
     Ok(names)
-}
-
-/// Returns whether a file is empty or begins like the text files of a member, and may be replaced.
-fn is_own_text(path: &Path) -> bool {
-    const START: &[u8] = b"raft-kv ";
-    let mut start = Vec::new();
-    let read = |file: File| file.take(START.len() as u64).read_to_end(&mut start);
-    path.is_file() && File::open(path).and_then(read).is_ok() && START.starts_with(&start)
 }
 
 /// Returns the inodes of this process's log files, redirected standard streams and unix sockets.
@@ -127,22 +149,22 @@ fn inode(file: &Metadata) -> (u64, u64) {
 mod tests {
     use super::*;
 
-    fn contents(files: &[&str]) -> Contents {
+    fn contents(files: &[&str]) -> Option<Foreign> {
         let folder = tempfile::tempdir().unwrap();
         for file in files.iter().map(|file| folder.path().join(file)) {
             fs::create_dir_all(file.parent().unwrap()).unwrap();
             fs::write(file, "content").unwrap();
         }
-        classify(folder.path()).unwrap()
+        find(&DataDir::new(folder.path())).unwrap()
     }
 
     #[test]
     fn other_stores_are_recognised() {
         for file in ["member/wal/x", "snap/db", "0000000000000000-0000000000000000.wal"] {
-            assert_eq!(contents(&[file]), Contents::Etcd, "{file}");
+            assert_eq!(contents(&[file]), Some(Foreign::Etcd), "{file}");
         }
         for files in [&["PG_VERSION"][..], &["raft/raft.db"], &["CURRENT", "MANIFEST-000001"]] {
-            assert!(matches!(contents(files), Contents::Database { .. }), "{files:?}");
+            assert!(matches!(contents(files), Some(Foreign::Database { .. })), "{files:?}");
         }
     }
 
@@ -153,18 +175,28 @@ mod tests {
             "0000000000000005.checkpoint.damaged",
             "78828f0504452373.data",
             "data.tmp",
+            "member",
+            "member/78828f0504452373.data",
             "OUTVOTED",
             "FORCED",
             "MEMBERS",
             "ADVERTISED",
         ] {
-            assert_eq!(contents(&["a", name]), Contents::Reserved(name.to_owned()));
+            assert_eq!(contents(&["a", name]), Some(Foreign::Reserved(name.to_owned())));
         }
     }
 
     #[test]
     fn similar_names_are_harmless() {
-        let files = ["CURRENT", "member/notes", "my.data", "my.checkpoint", "my.wal", "META.txt"];
-        assert_eq!(contents(&files), Contents::Nothing);
+        let files = [
+            "CURRENT",
+            "member/notes",
+            "member/snap",
+            "my.data",
+            "my.checkpoint",
+            "my.wal",
+            "META.txt",
+        ];
+        assert_eq!(contents(&files), None);
     }
 }

@@ -1,8 +1,9 @@
 //! The data directory, apart from the log and the checkpoints.
 
 pub mod exclusion;
+pub mod facts;
 pub mod foreign_files;
-pub mod lock;
+pub mod layout;
 pub mod rebuild;
 pub mod text_files;
 pub mod write_behind;

@@ -2,6 +2,8 @@
 
 use crate::base::cluster::Cluster;
 use crate::base::identity::{Id, cluster_id};
+use crate::datadir::layout::has_log;
+use crate::datadir::text_files::read_members;
 use raft::NodeId;
 use replica::{Member, MemberHistory};
 use std::io;
@@ -12,6 +14,7 @@ use wal::FileDisk;
 const FOUNDER_SETS_MAX: usize = 1 << 20;
 
 /// The cluster, as far as a data directory without `MEMBERS` describes it.
+#[derive(Clone)]
 pub struct Rebuilt {
     /// The cluster after all readable entries. It may lack founders and peer URLs, which is enough
     /// to force a new cluster.
@@ -55,6 +58,26 @@ pub fn rebuild(data_dir: &Path, from_flags: &[Member]) -> io::Result<Rebuilt> {
         // A corrupt log hides how much of it is committed.
         && (latest.is_alone() || !committed.is_alone());
     Ok(Rebuilt { latest, complete: is_complete.then_some(committed) })
+}
+
+/// Reads the members for a recovery: from `MEMBERS`, or else from the checkpoint and the log. A
+/// rebuilt list may lack peer URLs, and is not suitable for a normal start.
+///
+/// # Errors
+/// When neither source can be read.
+pub fn read_members_for_recovery(path: &Path) -> io::Result<Cluster> {
+    if let Ok(Some(cluster)) = read_members(path) {
+        return Ok(cluster);
+    }
+    if !has_log(path)? {
+        return Err(io::Error::other("the directory holds no member's log; check the path"));
+    }
+    Some(rebuild(path, &[])?.latest).filter(Cluster::is_valid).ok_or_else(|| {
+        io::Error::other(
+            "MEMBERS is corrupt or missing, and the log ends before this member joined; use the \
+             directory of another member",
+        )
+    })
 }
 
 /// Returns whether all members have peer URLs, or none are needed. A sole member publishes its own.

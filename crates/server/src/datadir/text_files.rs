@@ -1,4 +1,4 @@
-//! A member's data directory, apart from its log: what it holds, and the members of the cluster.
+//! The small files beside a member's log: above all, the members of the cluster.
 //!
 //! Flags name the members of the cluster at the first start, and the file `MEMBERS` at each later one: flags
 //! may change, but not the members to whom this one has made promises. It has the first members and, once they have
@@ -7,15 +7,12 @@
 use crate::base::cluster::{Cluster, peer_urls, voter};
 use crate::base::identity::{Id, hex_digest};
 use crate::base::urls::{Url, to_list};
-use crate::datadir::foreign_files;
-use crate::datadir::rebuild::rebuild;
 use replica::{Member, Members};
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write as _};
+use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
-use wal::{FileDisk, Identity, Wal};
 
 /// The file that lists the members.
 const MEMBERS: &str = "MEMBERS";
@@ -33,49 +30,6 @@ pub const FORCED: &str = "FORCED";
 /// The text files of a member. Each begins with `raft-kv`.
 pub(super) const TEXT_FILES: [&str; 3] = [MEMBERS, UNFINISHED, ADVERTISED];
 
-/// The contents of a data directory.
-#[derive(Debug, PartialEq, Eq)]
-pub enum Contents {
-    /// No data of a member or of another store. There may be unrelated files.
-    Nothing,
-    /// A member's log.
-    Log,
-    /// The data of an etcd member.
-    Etcd,
-    /// The data of another database.
-    Database {
-        /// The name of the database.
-        database: &'static str,
-        /// The file that identifies it.
-        file: &'static str,
-    },
-    /// No log, but a file with this name, which a member would read, replace or remove.
-    Reserved(String),
-}
-
-/// Examines a directory; one that does not exist holds nothing.
-///
-/// # Errors
-/// When it cannot be read.
-pub fn inspect(path: &Path) -> io::Result<Contents> {
-    let disk = match FileDisk::open_read_only(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Contents::Nothing),
-        disk => disk?,
-    };
-    if Wal::exists(&disk).map_err(io::Error::other)? {
-        return Ok(Contents::Log);
-    }
-    foreign_files::classify(path)
-}
-
-/// Reads whose log the directory has.
-///
-/// # Errors
-/// When that cannot be read.
-pub fn owner(path: &Path) -> io::Result<Identity> {
-    wal::owner(&FileDisk::open_read_only(path)?).map_err(io::Error::other)
-}
-
 /// Reads the members of the cluster; `None` if the directory has no list.
 ///
 /// # Errors
@@ -88,26 +42,6 @@ pub fn read_members(path: &Path) -> io::Result<Option<Cluster>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error),
     }
-}
-
-/// Reads the members for a recovery: from `MEMBERS`, or else from the checkpoint and the log. A
-/// rebuilt list may lack peer URLs, and is not suitable for a normal start.
-///
-/// # Errors
-/// When neither source can be read.
-pub fn read_members_for_recovery(path: &Path) -> io::Result<Cluster> {
-    if let Ok(Some(cluster)) = read_members(path) {
-        return Ok(cluster);
-    }
-    if inspect(path)? != Contents::Log {
-        return Err(io::Error::other("the directory holds no member's log; check the path"));
-    }
-    Some(rebuild(path, &[])?.latest).filter(Cluster::is_valid).ok_or_else(|| {
-        io::Error::other(
-            "MEMBERS is corrupt or missing, and the log ends before this member joined; use the \
-             directory of another member",
-        )
-    })
 }
 
 /// Reads the peer URLs that an earlier start recorded, if it did.
@@ -144,6 +78,14 @@ pub fn write_members(path: &Path, cluster: &Cluster) -> io::Result<()> {
     write_synced(&unfinished, &text)?;
     fs::rename(&unfinished, path.join(MEMBERS))?;
     File::open(path)?.sync_all()
+}
+
+/// Returns whether a file is empty or begins like the text files of a member, and may be replaced.
+pub fn is_own_text(path: &Path) -> bool {
+    const START: &[u8] = b"raft-kv ";
+    let mut start = Vec::new();
+    let read = |file: File| file.take(START.len() as u64).read_to_end(&mut start);
+    path.is_file() && File::open(path).and_then(read).is_ok() && START.starts_with(&start)
 }
 
 fn write_synced(path: &Path, text: &str) -> io::Result<()> {
@@ -239,7 +181,6 @@ mod tests {
         assert_eq!(read_members(folder.path()).unwrap(), None);
         write_members(folder.path(), &cluster()).unwrap();
         assert_eq!(read_members(folder.path()).unwrap(), Some(cluster()));
-        assert_eq!(inspect(folder.path()).unwrap(), Contents::Nothing, "the first start goes on");
         let text = fs::read_to_string(folder.path().join(MEMBERS)).unwrap();
         for at in 0..text.len() {
             let mut damaged = text.clone().into_bytes();
@@ -247,21 +188,5 @@ mod tests {
             assert_eq!(decode(&String::from_utf8(damaged).unwrap()), None, "at {at}");
             assert_eq!(decode(&text[..at]), None, "up to {at}");
         }
-    }
-
-    #[test]
-    fn what_is_not_ours_is_told_from_nothing() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path();
-        assert_eq!(inspect(&path.join("nowhere")).unwrap(), Contents::Nothing);
-        fs::create_dir(path.join("lost+found")).unwrap();
-        assert_eq!(inspect(path).unwrap(), Contents::Nothing);
-        fs::write(path.join("PG_VERSION"), "17").unwrap();
-        assert_eq!(
-            inspect(path).unwrap(),
-            Contents::Database { database: "PostgreSQL", file: "PG_VERSION" }
-        );
-        fs::create_dir_all(path.join("member/snap")).unwrap();
-        assert_eq!(inspect(path).unwrap(), Contents::Etcd);
     }
 }

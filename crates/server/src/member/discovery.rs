@@ -1,12 +1,12 @@
 //! The first start with `--discovery-srv`: the member reads its cluster from DNS.
 
-use crate::base::cluster::{Cluster, voter};
+use crate::base::cluster::{Cluster, Join, voter};
 use crate::base::identity;
 use crate::base::limits::{LOOKUP_RETRY_INTERVAL, OWN_NAMES_TIMEOUT};
 use crate::base::logging::warnings::warn_rate_limited;
 use crate::base::urls::{Url, to_list};
 use crate::net::connections::resolver;
-use crate::settings::{Config, Discovery};
+use crate::settings::Discovery;
 use futures_util::future::join_all;
 use srv_records::{Found, Service, Target};
 use std::net::SocketAddr;
@@ -19,12 +19,12 @@ struct Listed {
     others: Vec<Url>,
 }
 
-/// Fills in the cluster, and the members to ask if this member joins it. Retries for
+/// Returns the cluster, and adds the members to ask to a request to `join` it. Retries for
 /// [`OWN_NAMES_TIMEOUT`], because records may appear later than the machine that they name.
 ///
 /// # Errors
 /// The failure of the last attempt.
-pub async fn discover(discovery: &Discovery, config: &mut Config) -> Result<(), String> {
+pub async fn discover(discovery: &Discovery, join: Option<&mut Join>) -> Result<Cluster, String> {
     let deadline = Instant::now() + OWN_NAMES_TIMEOUT;
     let Listed { own, others } = loop {
         match look_up(discovery).await {
@@ -39,19 +39,15 @@ pub async fn discover(discovery: &Discovery, config: &mut Config) -> Result<(), 
     let all = || others.iter().chain([&own]);
     // Records have no member names. Each member publishes its own when it starts.
     let first = all().map(|url| voter(id(url), "", std::slice::from_ref(url))).collect();
-    config.cluster = Cluster::new(identity::cluster_id(all().map(id)), id(&own), first);
-    if discovery.trusts_system_cas {
-        // A forged record could name any host that has a public certificate.
-        config.addresses.dialer.server_name = Some(discovery.domain.name().to_owned());
-    }
-    if let Some(join) = &mut config.join {
+    let cluster = Cluster::new(identity::cluster_id(all().map(id)), id(&own), first);
+    if let Some(join) = join {
         join.urls = others;
         // `member add` may have been given either spelling.
         if !discovery.advertised.contains(&own) {
             join.request.peer_urls.push(own.to_string());
         }
     }
-    Ok(())
+    Ok(cluster)
 }
 
 async fn look_up(discovery: &Discovery) -> Result<Listed, String> {

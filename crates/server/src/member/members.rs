@@ -10,7 +10,7 @@ use tracing::{info, warn};
 /// Follows the list until this member is gone from it, and then has it end.
 pub async fn follow(service: Arc<Shared>) {
     let mut members = service.members.subscribe();
-    let mut cluster = service.config.cluster.clone();
+    let mut cluster = service.setup.cluster.clone();
     loop {
         let known = members.borrow_and_update().clone();
         log_changes(&cluster.known, &known);
@@ -26,7 +26,7 @@ pub async fn follow(service: Arc<Shared>) {
 }
 
 async fn keep(service: &Shared, cluster: Cluster) {
-    let path = service.config.data_dir.clone();
+    let path = service.setup.dir.files.clone();
     // The disk may hang, and this thread accepts the connections of clients.
     let written = tokio::task::spawn_blocking(move || text_files::write_members(&path, &cluster));
     if let Ok(Err(error)) = written.await {

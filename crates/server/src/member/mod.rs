@@ -1,13 +1,15 @@
 //! The process of a member: how it starts, runs and stops.
 
+mod cancel;
 mod discovery;
+mod execution;
 mod join;
 mod last_check;
 mod members;
-pub mod membership;
 mod moving;
 pub mod new_cluster;
 mod open_data;
+mod plan;
 mod registry;
 mod repair;
 pub mod restore;
@@ -16,3 +18,4 @@ pub mod running;
 pub mod server_name;
 pub mod start_error;
 pub mod startup;
+mod threads;

@@ -4,7 +4,7 @@
 //! an outdated value. The flag is therefore published only if it has changed since the previous
 //! start, the listed URLs no longer lead to this member, and the new ones do.
 
-use crate::base::cluster::{Join, label, peer_urls};
+use crate::base::cluster::{Cluster, Join, label, peer_urls};
 use crate::base::limits::MOVE_RETRY_INTERVAL;
 use crate::base::logging::warnings::warn_rate_limited;
 use crate::base::urls::{Url, are_equal, to_list};
@@ -12,9 +12,11 @@ use crate::datadir::text_files;
 use crate::member::join;
 use crate::member::running::Running;
 use crate::member::start_error::StartError;
+use crate::net::addresses::PeerAddresses;
 use crate::net::dialer::Dialer;
 use crate::node::peers::Outgoing;
-use crate::node::peers::calls::{find_running, member_at};
+use crate::node::peers::probes::member_at;
+use crate::node::setup::Setup;
 use crate::node::shared::Shared;
 use crate::settings::Config;
 use futures_util::future::join_all;
@@ -29,47 +31,54 @@ use tracing::{info, warn};
 ///
 /// # Errors
 /// When a process with this member's id responds at its address.
-pub async fn check_not_running(config: &Config) -> Result<(), StartError> {
-    let members = &config.cluster.known;
-    let Some(own) = members.get(config.cluster.own.into()) else { return Ok(()) };
-    let advertised = config.advertise_peer_urls.as_deref();
+pub async fn check_not_running(
+    config: &Config,
+    cluster: &Cluster,
+    addresses: &PeerAddresses,
+) -> Result<(), StartError> {
+    let members = &cluster.known;
+    let Some(own) = members.get(cluster.own.into()) else { return Ok(()) };
+    let advertised = config.bootstrap.advertised_in(cluster);
     let has_moved = advertised.is_some_and(|urls| !are_equal(urls, &peer_urls(own)));
     // Unrelated one-member clusters that keep the default peer URL all have the same ids.
     if members.present().count() == 1 && !has_moved {
         return Ok(());
     }
-    match find_running(&[own], &config.addresses).await {
-        Some((id, url)) => Err(StartError::RunsElsewhere { member: label(members, id), url }),
+    let urls = addresses.of(own);
+    let found = join_all(urls.iter().map(|url| member_at(&addresses.dialer, url))).await;
+    match urls.into_iter().zip(found).find(|(_, found)| *found == Some(own.id)) {
+        Some((url, _)) => Err(StartError::RunsElsewhere { member: label(members, own.id), url }),
         None => Ok(()),
     }
 }
 
 /// Returns the advertised peer URLs if they may have to be published, and otherwise records them
 /// for the next start. `is_new` is true at the first start.
-pub fn changed_urls(config: &Config, is_new: bool) -> Option<Vec<Url>> {
-    let (advertised, id) = (config.advertise_peer_urls.as_ref()?, config.cluster.own.into());
-    let listed = peer_urls(config.cluster.known.get(id)?);
-    let recorded = text_files::read_advertised(&config.data_dir);
+pub fn changed_urls(setup: &Setup, is_new: bool) -> Option<Vec<Url>> {
+    let (advertised, id) =
+        (setup.config.bootstrap.advertised_in(&setup.cluster)?, setup.cluster.own.into());
+    let listed = peer_urls(setup.cluster.known.get(id)?);
+    let recorded = text_files::read_advertised(&setup.dir.files);
     // After a crash the stored list may lack the last move, so it cannot settle a changed flag.
     let has_changed = recorded.as_ref().is_some_and(|urls| !are_equal(urls, advertised));
     if is_new || (are_equal(advertised, &listed) && !has_changed) {
-        record(config, advertised);
+        record(setup, advertised);
         return None;
     }
     // Earlier releases kept no record, but a founder's first flags are known.
-    let first = || config.cluster.first.iter().find(|member| member.id == id).map(peer_urls);
+    let first = || setup.cluster.first.iter().find(|member| member.id == id).map(peer_urls);
     let previous = recorded.or_else(first);
     if !listed.is_empty() && previous.is_some_and(|previous| are_equal(&previous, advertised)) {
         warn_ignored(&listed);
         return None;
     }
     // If the move is interrupted, the next start must not take any value for unchanged.
-    record(config, &[]);
-    Some(advertised.clone())
+    record(setup, &[]);
+    Some(advertised.to_vec())
 }
 
-fn record(config: &Config, urls: &[Url]) {
-    if let Err(error) = text_files::write_advertised(&config.data_dir, urls) {
+fn record(setup: &Setup, urls: &[Url]) {
+    if let Err(error) = text_files::write_advertised(&setup.dir.files, urls) {
         warn!(%error, "cannot record the advertised peer URLs in the data directory; check the disk");
     }
 }
@@ -109,9 +118,9 @@ async fn complete(service: Arc<Shared>, outgoing: Arc<Outgoing>, advertised: Vec
 /// Asks every known address which member is there, and for its member list. Two members that both
 /// moved have no other way to meet, and one of them may be the leader.
 async fn search_peers(service: &Shared, advertised: &[Url]) {
-    let Config { cluster, addresses, name, .. } = &*service.config;
+    let Setup { cluster, addresses, .. } = &*service.setup;
     let known = service.published.load().known_members.clone();
-    let mut request = Join::request(name, advertised);
+    let mut request = Join::request(&service.config.name, advertised);
     request.member_id = cluster.own.0;
     let urls: BTreeSet<Url> = known.present().flat_map(|member| addresses.of(member)).collect();
     let ask = async |url: Url| {
@@ -130,16 +139,16 @@ async fn search_peers(service: &Shared, advertised: &[Url]) {
 async fn publish(service: &Arc<Shared>, advertised: &[Url]) {
     // From then on the member list is current.
     service.ready.wait().await;
-    let (own, dialer) = (service.config.cluster.own.into(), &service.config.addresses.dialer);
+    let (own, dialer) = (service.setup.cluster.own.into(), &service.setup.addresses.dialer);
     let members = || service.published.load().known_members.clone();
     let Some(at_start) = members().get(own).map(peer_urls) else { return };
     loop {
         let members = members();
         let Some(listed) = members.get(own).map(peer_urls) else { return };
         if are_equal(&listed, advertised) {
-            let (config, urls) = (Arc::clone(&service.config), listed);
+            let (setup, urls) = (Arc::clone(&service.setup), listed);
             // The disk may hang, and this thread accepts the connections of clients.
-            let _ = tokio::task::spawn_blocking(move || record(&config, &urls)).await;
+            let _ = tokio::task::spawn_blocking(move || record(&setup, &urls)).await;
             return;
         }
         if !listed.is_empty() && !have_equal_addresses(&listed, advertised) {

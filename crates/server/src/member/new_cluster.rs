@@ -4,9 +4,10 @@ use crate::base::cluster::{Cluster, label};
 use crate::base::os::random::random_u64;
 use crate::datadir::exclusion;
 use crate::datadir::text_files::{self, FORCED};
+use crate::member::cancel::unless_cancelled;
 use crate::member::start_error::StartError;
 use crate::net::addresses::PeerAddresses;
-use crate::node::peers::calls::{find_running, find_unidentified};
+use crate::node::peers::probes::{Found, Probe, probe_all};
 use raft::Term;
 use replica::{Report, diagnose};
 use std::path::Path;
@@ -16,22 +17,17 @@ use store::Revision;
 use tracing::warn;
 use wal::{FileDisk, LockedDisk};
 
-/// Returns whether `--force-new-cluster` acted at an earlier start, and is now ignored.
-pub fn was_forced(data_dir: &Path) -> bool {
-    data_dir.join(FORCED).exists()
-}
-
 /// Makes the member of this directory the only one of a new cluster, and returns the revision of
 /// its store. A corrupt directory is first copied to its subdirectory `damaged-...`, and then
-/// completed with pieces of the `others`.
+/// completed with pieces of the `others`. Call [`check_all_stopped`] first.
 ///
 /// # Errors
-/// When a member of the cluster runs, or the directory cannot be used.
+/// When the directory cannot be used.
 pub fn force_new_cluster(
     locked: &LockedDisk<FileDisk>,
-    (others, report): (&[FileDisk], Report<'_>),
+    others: &[FileDisk],
+    report: Report<'_>,
     cluster: &mut Cluster,
-    addresses: &PeerAddresses,
 ) -> Result<Revision, StartError> {
     let data_dir = locked.disk().path();
     let at = |error| StartError::DataDir { path: data_dir.to_owned(), error };
@@ -41,7 +37,6 @@ pub fn force_new_cluster(
         ))
     };
     let own = cluster.known.get(cluster.own.into()).ok_or_else(was_removed)?;
-    check_nobody_runs(cluster, addresses)?;
     let draw = random_u64()?;
     if is_damaged(data_dir).map_err(at)? {
         keep_copy(data_dir, &data_dir.join(format!("damaged-{draw:x}"))).map_err(at)?;
@@ -66,39 +61,29 @@ pub(super) fn first_term() -> Term {
     Term(SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as u64))
 }
 
-/// Does what `--force-new-cluster` asks for, if it `is_given`: once. A flag that was forgotten in a service's file
-/// would otherwise part the cluster in two when that has grown again.
+/// Forces a new cluster for `--force-new-cluster`, and records that the flag has acted.
 ///
 /// # Errors
-/// Those of [`force_new_cluster`], and when anything would be given up for damage.
-pub fn follow_flag(
-    is_given: bool,
+/// Those of [`force_new_cluster`], and when corrupt data would be discarded.
+pub(super) fn follow_flag(
     locked: &LockedDisk<FileDisk>,
     cluster: &mut Cluster,
     addresses: &PeerAddresses,
 ) -> Result<(), StartError> {
     let data_dir = locked.disk().path();
-    let at = |error| StartError::DataDir { path: data_dir.to_owned(), error };
-    let mark = data_dir.join(FORCED);
-    if !is_given {
-        let _ = fs::remove_file(mark);
-    } else if was_forced(data_dir) {
-        warn!(
-            "ignoring --force-new-cluster, which was applied at an earlier start: remove the \
-             flag. To force a new cluster again, run `raft-kv recover`"
-        );
-    } else if is_damaged(data_dir).map_err(at)? {
+    let at = StartError::at(data_dir);
+    if is_damaged(data_dir).map_err(at)? {
         return Err(at(io::Error::other(
             "its log is corrupt; run `raft-kv recover` to see what can be recovered",
         )));
-    } else {
-        if let Some(warning) = unchecked_members(cluster, addresses) {
-            warn!("{warning}");
-        }
-        let revision = force_new_cluster(locked, (&[], &mut drop), cluster, addresses)?.0;
-        fs::write(mark, "").and_then(|()| fs::File::open(data_dir)?.sync_all()).map_err(at)?;
-        warn!(revision, "forced a new cluster with this member as its only member");
     }
+    if let Some(warning) = unchecked_members(cluster, addresses) {
+        warn!("{warning}");
+    }
+    let revision = force_new_cluster(locked, &[], &mut drop, cluster)?.0;
+    let recorded = fs::write(data_dir.join(FORCED), "");
+    recorded.and_then(|()| fs::File::open(data_dir)?.sync_all()).map_err(at)?;
+    warn!(revision, "forced a new cluster with this member as its only member");
     Ok(())
 }
 
@@ -117,15 +102,36 @@ pub fn unchecked_members(cluster: &Cluster, addresses: &PeerAddresses) -> Option
     })
 }
 
-/// Checks that no member answers, this one included: the directory may be a copy. That one has no leader says
-/// nothing, for it may have one in a moment.
-fn check_nobody_runs(cluster: &Cluster, addresses: &PeerAddresses) -> Result<(), StartError> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let members: Vec<_> = cluster.known.present().collect();
-    let running = runtime.block_on(find_running(&members, addresses));
-    let running = running.or_else(|| runtime.block_on(find_unidentified(&members, addresses)));
-    runtime.shutdown_background();
-    running.map_or(Ok(()), |(id, _)| Err(StartError::StillRuns(label(&cluster.known, id))))
+/// Checks that no member runs, this one included, because the directory may be a copy. A member
+/// without a leader counts, because it may have one in a moment. Returns a message if a failing
+/// name server leaves a member unchecked.
+///
+/// # Errors
+/// When a member runs, or a process at its address cannot be told from it.
+pub fn check_all_stopped(
+    cluster: &Cluster,
+    addresses: &PeerAddresses,
+    cancelled: &dyn Fn() -> bool,
+) -> Result<Option<String>, StartError> {
+    let (members, mut unchecked) = (&cluster.known, None);
+    let still_runs = |id| Err(StartError::StillRuns(label(members, id)));
+    for Probe { member, found } in
+        unless_cancelled(probe_all(members.present(), addresses), cancelled)?
+    {
+        match found {
+            // Members may have exchanged addresses.
+            Found::Member(id) if members.get(id).is_some() => return still_runs(id),
+            // A copy would accept this member's certificate, so a proxy holds its own port.
+            Found::Refusing if member == cluster.own.into() && addresses.dialer.tls.is_some() => {}
+            Found::Refusing | Found::Silent => return still_runs(member),
+            Found::Unknown(why) => {
+                let member = label(members, member);
+                unchecked = Some(format!("cannot check that member {member} has stopped ({why})"));
+            }
+            Found::Member(_) | Found::Nothing => {}
+        }
+    }
+    Ok(unchecked)
 }
 
 fn is_damaged(data_dir: &Path) -> io::Result<bool> {

@@ -8,7 +8,7 @@ use crate::base::identity;
 use crate::base::limits::LOOKUP_RETRY_INTERVAL;
 use crate::base::logging::warnings::warn_rate_limited;
 use crate::base::urls::Url;
-use crate::settings::{Config, Registry};
+use crate::settings::Registry;
 use raft_kv_client::{Client, Error, Get, KeyValue, SortOrder, SortTarget};
 use tracing::info;
 
@@ -38,15 +38,15 @@ impl From<Error> for Failure {
     }
 }
 
-/// Registers this member, waits without a limit for the other founders, and fills in the cluster.
+/// Registers this member, waits without a limit for the other founders, and returns the cluster.
 ///
 /// # Errors
 /// When the registry refuses a request, is full, or has invalid keys.
-pub async fn register(registry: &Registry, config: &mut Config) -> Result<(), String> {
+pub async fn register(registry: &Registry, name: &str) -> Result<Cluster, String> {
     let client = Client::with_options(&registry.endpoints, registry.options.clone());
     let client = client.map_err(|error| error.to_string())?;
     let founders = loop {
-        match attempt(&client, registry, &config.name).await {
+        match attempt(&client, registry, name).await {
             Ok(founders) => break founders,
             Err(Failure::Final(why)) => return Err(why),
             Err(Failure::Pending(why)) => warn_rate_limited(format!("discovery is waiting: {why}")),
@@ -57,8 +57,7 @@ pub async fn register(registry: &Registry, config: &mut Config) -> Result<(), St
     let id = |urls: &[Url]| identity::member_id(urls, &registry.token);
     let first = founders.iter().map(|it| voter(id(&it.urls), &it.name, &it.urls)).collect();
     let cluster_id = identity::cluster_id(founders.iter().map(|it| id(&it.urls)));
-    config.cluster = Cluster::new(cluster_id, id(&registry.advertised), first);
-    Ok(())
+    Ok(Cluster::new(cluster_id, id(&registry.advertised), first))
 }
 
 /// Registers this member unless it is listed, and returns the founders if all are listed.

@@ -7,18 +7,16 @@ use crate::base::limits::{
     JOIN_WARNING_INTERVAL, PEER_HANDSHAKE_TIMEOUT, PIECE_POLL_INTERVAL, PIECE_RETRY_INTERVAL,
     PIECE_TIMEOUT, UNASKABLE_PEER_TIMEOUT,
 };
-use crate::base::os::open_files::FileBudget;
 use crate::base::urls::Url;
+use crate::member::cancel::{Cancelled, unless_cancelled};
+use crate::member::execution::Sockets;
 use crate::member::start_error::StartError;
-use crate::member::startup::unless_cancelled;
-use crate::net::connections::listeners::Listeners;
 use crate::node::peers::{RepairPort, calls, pieces};
-use crate::settings::Config;
+use crate::node::setup::Setup;
 use futures_util::future::join_all;
 use raft::NodeId;
 use replica::{Member, PieceRepair, RepairStep, Source, Started, StorageError};
 use std::collections::BTreeMap;
-use std::io;
 use std::time::{Duration, Instant};
 use tonic::{Code, Status};
 use tracing::{info, warn};
@@ -31,8 +29,6 @@ pub(super) enum Repaired {
     Started(Box<Started<FileDisk>>),
     /// The log must be replaced by the other members', because of this error.
     StartOver(StorageError),
-    /// The process was told to stop.
-    Cancelled,
 }
 
 /// Retries `start`, which failed with `error`, whenever peers have supplied pieces. Waits until it
@@ -41,33 +37,35 @@ pub(super) enum Repaired {
 /// # Errors
 /// When the disk fails, or the only voter lacks a piece that no learner has.
 pub(super) fn repair(
-    (config, disk): (&Config, &FileDisk),
-    ports: (&Listeners, &FileBudget),
-    (start, mut error): (impl Fn() -> Result<Started<FileDisk>, StorageError>, StorageError),
-    cancelled: &impl Fn() -> bool,
+    setup: &Setup,
+    disk: &FileDisk,
+    sockets: &Sockets,
+    start: impl Fn() -> Result<Started<FileDisk>, StorageError>,
+    mut error: StorageError,
+    cancelled: Cancelled<'_>,
 ) -> Result<Repaired, StartError> {
-    let path = || config.data_dir.clone();
-    if !config.cluster.is_alone() {
+    let path = || setup.dir.root.clone();
+    if !setup.cluster.is_alone() {
         warn!(
-            data = %config.data_dir.display(),
+            data = %setup.dir.root.display(),
             %error,
             "data directory is corrupt; restoring the missing data from the other members. This \
              member takes no part in elections until then"
         );
     }
-    let mut waiting = Waiting::new(config, RepairPort::start(config, ports)?);
+    let mut waiting =
+        Waiting::new(setup, RepairPort::start(setup, &sockets.listeners, &sockets.files)?);
     loop {
         match waiting.next_step(disk, &error, cancelled)? {
-            None => return Ok(Repaired::Cancelled),
-            Some(RepairStep::Start) => match start() {
+            RepairStep::Start => match start() {
                 Ok(started) => return Ok(Repaired::Started(Box::new(started))),
                 Err(next) if next.can_be_repaired() => error = next,
                 Err(error) => return Err(StartError::Storage { path: path(), error }),
             },
-            Some(_) if config.cluster.is_alone() => {
+            _ if setup.cluster.is_alone() => {
                 return Err(StartError::DamagedAlone { path: path(), error });
             }
-            Some(_) => {
+            _ => {
                 warn!(%error, "cannot restore the corrupt data in place; replacing this member's \
                     log with the leader's");
                 return Ok(Repaired::StartOver(error));
@@ -90,7 +88,7 @@ type Peers = BTreeMap<NodeId, Peer>;
 
 /// The state of a member between its attempts to fetch pieces.
 struct Waiting<'a> {
-    config: &'a Config,
+    setup: &'a Setup,
     port: RepairPort,
     repair: PieceRepair,
     /// When each running peer that cannot be asked for pieces was first and last noticed.
@@ -98,36 +96,36 @@ struct Waiting<'a> {
 }
 
 impl Waiting<'_> {
-    fn new(config: &Config, port: RepairPort) -> Waiting<'_> {
-        Waiting { config, port, repair: PieceRepair::default(), unaskable: BTreeMap::new() }
+    fn new(setup: &Setup, port: RepairPort) -> Waiting<'_> {
+        Waiting { setup, port, repair: PieceRepair::default(), unaskable: BTreeMap::new() }
     }
 
-    /// Waits until there is something to do; `None` if it is cancelled. Returns a step that waits
+    /// Waits until there is something to do. Returns a step that waits
     /// only for a sole voter that has asked all learners in vain.
     fn next_step(
         &mut self,
         disk: &FileDisk,
         error: &StorageError,
-        cancelled: &impl Fn() -> bool,
-    ) -> Result<Option<RepairStep>, StartError> {
+        cancelled: Cancelled<'_>,
+    ) -> Result<RepairStep, StartError> {
         let (mut asked, mut retry_at, mut warn_at) = (None, Instant::now(), Instant::now());
         let mut meets_other_history = false;
         loop {
-            let Some(peers) = unless_cancelled(self.poll(), cancelled)? else { return Ok(None) };
+            let peers = unless_cancelled(self.poll(), cancelled)?;
             // An attempt reads the whole directory, here and at the peers.
             if asked.as_ref() != Some(&peers) || Instant::now() >= retry_at {
                 let step = self.attempt(disk, &peers, cancelled)?;
-                let is_futile = self.config.cluster.is_alone() && self.missing(&peers).is_empty();
+                let is_futile = self.setup.cluster.is_alone() && self.missing(&peers).is_empty();
                 match step {
-                    _ if cancelled() => return Ok(None),
+                    _ if cancelled() => return Err(StartError::Cancelled),
                     RepairStep::Wait | RepairStep::WaitBesideOtherHistory if !is_futile => {}
-                    step => return Ok(Some(step)),
+                    step => return Ok(step),
                 }
                 meets_other_history = step == RepairStep::WaitBesideOtherHistory;
                 retry_at = Instant::now() + PIECE_RETRY_INTERVAL;
             }
             if self.must_start_over_blindly(&peers) && !meets_other_history {
-                return Ok(Some(RepairStep::StartOver));
+                return Ok(RepairStep::StartOver);
             }
             if Instant::now() >= warn_at {
                 warn_at = Instant::now() + JOIN_WARNING_INTERVAL;
@@ -142,19 +140,19 @@ impl Waiting<'_> {
     }
 
     fn others(&self) -> impl Iterator<Item = &Member> {
-        let cluster = &self.config.cluster;
+        let cluster = &self.setup.cluster;
         cluster.known.present().filter(|member| member.id != cluster.own.into())
     }
 
     /// Returns the peers that respond now.
     async fn poll(&self) -> Peers {
         let poll = async |member: &Member| {
-            for url in self.config.addresses.of(member) {
+            for url in self.setup.addresses.of(member) {
                 let request = PieceRequest::default();
                 match self.call((member.id, &url), request, PEER_HANDSHAKE_TIMEOUT).await {
                     Ok(response) => return Some((member.id, Peer::Serves(url, response.into()))),
                     Err(status) if status.code() == Code::Unimplemented => {
-                        let progress = calls::progress_of(member, &self.config.addresses).await?;
+                        let progress = calls::progress_of(member, &self.setup.addresses).await?;
                         let is_leader = progress.leader == member.id.0;
                         return Some((member.id, Peer::Older { is_leader }));
                     }
@@ -172,10 +170,12 @@ impl Waiting<'_> {
         request: PieceRequest,
         timeout: Duration,
     ) -> Result<PieceResponse, Status> {
-        let request = PieceRequest { cluster_id: self.config.cluster.id.0, to: peer.0, ..request };
+        let request = PieceRequest { cluster_id: self.setup.cluster.id.0, to: peer.0, ..request };
+        // Outside the timeout, because a slow name server does not make a peer unavailable.
+        self.setup.addresses.dialer.look_up(url).await.map_err(Status::unavailable)?;
         let response = tokio::time::timeout(
             timeout,
-            pieces::fetch(&self.config.addresses.dialer, url, &request),
+            pieces::fetch(&self.setup.addresses.dialer, url, &request),
         )
         .await;
         response.unwrap_or_else(|_| Err(Status::unavailable("timed out waiting for a response")))
@@ -185,7 +185,7 @@ impl Waiting<'_> {
         &mut self,
         disk: &FileDisk,
         peers: &Peers,
-        cancelled: &impl Fn() -> bool,
+        cancelled: Cancelled<'_>,
     ) -> Result<RepairStep, StartError> {
         let mut repair = std::mem::take(&mut self.repair);
         let this = &*self;
@@ -195,11 +195,9 @@ impl Waiting<'_> {
             // A peer that hangs costs one timeout per attempt, not one per chunk.
             Some(move |request: &PieceRequest| {
                 let call = this.call((id, &url), request.clone(), PIECE_TIMEOUT);
-                let done: io::Result<_> = match has_failed.get() || cancelled() {
-                    true => Ok(None),
-                    false => unless_cancelled(call, cancelled),
-                };
-                let response = done.ok().flatten().and_then(Result::ok);
+                let is_asked = !has_failed.get() && !cancelled();
+                let response =
+                    is_asked.then(|| unless_cancelled(call, cancelled).ok()?.ok()).flatten();
                 has_failed.set(response.is_none());
                 response
             })
@@ -207,19 +205,19 @@ impl Waiting<'_> {
         let sources: Vec<_> = peers.iter().filter_map(source).collect();
         let sources: Vec<Source<'_>> = sources.iter().map(|it| it as Source<'_>).collect();
         let report = &mut |piece| info!(piece, "restored a corrupt or missing piece");
-        let step = repair.attempt(disk, this.config.cluster.identity(), &sources, report);
+        let step = repair.attempt(disk, this.setup.cluster.identity(), &sources, report);
         self.repair = repair;
-        step.map_err(|error| StartError::Storage { path: self.config.data_dir.clone(), error })
+        step.map_err(|error| StartError::Storage { path: self.setup.dir.root.clone(), error })
     }
 
     /// Returns whether to start over because of a running voter that cannot be asked: its release
     /// is older, or it dials this member but cannot be reached. It may need this member's vote, so
     /// waiting could keep a cluster down that would recover.
     fn must_start_over_blindly(&mut self, peers: &Peers) -> bool {
-        if self.config.cluster.is_alone() {
+        if self.setup.cluster.is_alone() {
             return false;
         }
-        let (now, known) = (Instant::now(), &self.config.cluster.known);
+        let (now, known) = (Instant::now(), &self.setup.cluster.known);
         let older = peers.iter().filter(|(_, peer)| matches!(peer, Peer::Older { .. }));
         for id in self.port.take_diallers().into_iter().chain(older.map(|(id, _)| *id)) {
             if !known.is_gone(id) && !known.get(id).is_some_and(|member| member.is_learner) {
@@ -236,13 +234,13 @@ impl Waiting<'_> {
     /// Returns the labels of the members that did not respond.
     fn missing(&self, peers: &Peers) -> Vec<String> {
         let missing = self.others().filter(|member| !peers.contains_key(&member.id));
-        missing.map(|member| label(&self.config.cluster.known, member.id)).collect()
+        missing.map(|member| label(&self.setup.cluster.known, member.id)).collect()
     }
 
     fn warn_of_other_history(&self, error: &StorageError) {
         warn!(
             %error,
-            data = %self.config.data_dir.display(),
+            data = %self.setup.dir.root.display(),
             "another member has another history of this cluster, and cannot repair this corrupt \
              data directory, which holds acknowledged writes that the other history lacks. To \
              adopt the other history, move the directory away and start with --join. To keep this \

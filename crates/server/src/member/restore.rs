@@ -1,14 +1,15 @@
 //! Writes the data directory of a member of a restored cluster.
 
 use crate::base::cluster::Cluster;
-use crate::datadir::text_files;
+use crate::datadir::layout::{DataDir, FOLDER, GUARD};
+use crate::datadir::text_files::{self, is_own_text};
 use crate::datadir::write_behind::WriteBehind;
-use crate::member::membership::founding_cluster;
 use crate::member::new_cluster::first_term;
 use crate::settings::Config;
+use crate::settings::bootstrap::founders;
 use crate::settings::flags::{self, Invocation};
 use replica::{Dataset, Pace, found_cluster};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::{fs, io};
 use wal::{FileDisk, Lockable as _, LockedDisk};
 
@@ -19,7 +20,7 @@ const HARMLESS: [&str; 2] = ["lost+found", "LOCK"];
 /// A member of a cluster that is yet to be restored.
 #[derive(Debug)]
 pub struct RestoreTarget {
-    data_dir: PathBuf,
+    dir: DataDir,
     cluster: Cluster,
 }
 
@@ -36,15 +37,16 @@ impl RestoreTarget {
         if given.given("data-dir") == Some("") {
             return Err("--data-dir is empty; name a directory".to_owned());
         }
-        let cluster = founding_cluster(&given).map_err(|error| error.to_string())?;
-        let target = RestoreTarget { data_dir: Config::data_dir_of(&given), cluster };
-        check_empty(&target.data_dir).map_err(|error| target.failure(&error))?;
+        let cluster =
+            founders(&given, given.value("name")).map_err(|error| error.to_string())?.cluster;
+        let target = RestoreTarget { dir: DataDir::new(&Config::data_dir_of(&given)), cluster };
+        check_empty(&target.dir.root).map_err(|error| target.failure(&error))?;
         Ok(target)
     }
 
     /// Returns the data directory.
     pub fn data_dir(&self) -> &Path {
-        &self.data_dir
+        &self.dir.root
     }
 
     /// Returns the cluster that the member will be in.
@@ -58,9 +60,9 @@ impl RestoreTarget {
     /// The disk's, or that of `pace`. Everything that was written is then removed.
     pub fn write(&self, dataset: Dataset, pace: Pace<'_>) -> Result<(), String> {
         let is_missing = |path: &&Path| !path.as_os_str().is_empty() && !path.exists();
-        let created: Vec<&Path> = self.data_dir.ancestors().take_while(is_missing).collect();
+        let created: Vec<&Path> = self.dir.files.ancestors().take_while(is_missing).collect();
         let written = self.lock().and_then(|locked| {
-            self.write_files(&locked, dataset, pace).inspect_err(|_| remove_files(&self.data_dir))
+            self.write_files(&locked, dataset, pace).inspect_err(|_| remove_files(&self.dir.files))
         });
         written.map_err(|error| {
             created.iter().for_each(|directory| _ = fs::remove_dir(directory));
@@ -69,9 +71,9 @@ impl RestoreTarget {
     }
 
     fn lock(&self) -> io::Result<LockedDisk<FileDisk>> {
-        let locked = FileDisk::create(self.data_dir.clone())?.locked().map_err(io::Error::other)?;
+        let locked = self.dir.create()?.locked().map_err(io::Error::other)?;
         // Again, because reading the backup may have taken minutes.
-        check_empty(&self.data_dir).map(|()| locked)
+        check_empty(&self.dir.root).map(|()| locked)
     }
 
     fn write_files(
@@ -80,15 +82,16 @@ impl RestoreTarget {
         dataset: Dataset,
         pace: Pace<'_>,
     ) -> io::Result<()> {
+        self.dir.guard()?;
         let log = (self.cluster.identity(), wal::Options::default());
         let files = WriteBehind::start(locked.disk().clone())?;
         let founders = self.cluster.first.clone();
         let known = found_cluster((locked, files), log, founders, dataset, first_term(), pace)?;
-        text_files::write_members(&self.data_dir, &Cluster { known, ..self.cluster.clone() })
+        text_files::write_members(&self.dir.files, &Cluster { known, ..self.cluster.clone() })
     }
 
     fn failure(&self, error: &io::Error) -> String {
-        format!("cannot restore into {}: {error}", self.data_dir.display())
+        format!("cannot restore into {}: {error}", self.dir.root.display())
     }
 }
 
@@ -99,7 +102,10 @@ fn check_empty(path: &Path) -> io::Result<()> {
     };
     for entry in entries {
         let name = entry?.file_name();
-        if !HARMLESS.iter().any(|harmless| name == *harmless) {
+        let is_guard = (name == FOLDER || name == GUARD) && is_own_text(&path.join(&name));
+        if name == FOLDER && path.join(FOLDER).is_dir() {
+            check_empty(&path.join(FOLDER))?;
+        } else if !is_guard && !HARMLESS.iter().any(|harmless| name == *harmless) {
             return Err(io::Error::other(format!(
                 "the directory is not empty (it has {name:?}); move it away, or choose another \
                  --data-dir"

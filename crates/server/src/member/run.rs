@@ -1,20 +1,25 @@
-//! A member as a process: command line, signals, exit code.
+//! A member as a process: command line, signals, exit code. No other file ends the process.
 
 use crate::base::key_files::start_reloader;
 use crate::base::logging;
-use crate::base::os::exit::{EXIT_FAILURE, EXIT_USAGE, IS_STOPPING, abort_on_panic, fatal, refuse};
 use crate::base::os::{open_files, service_manager};
-use crate::datadir::lock::DataDirLock;
+use crate::base::version::Build;
+use crate::member::cancel::Cancelled;
 use crate::member::server_name::ServerName;
 use crate::member::start_error::StartError;
-use crate::member::startup::start_with_lock;
+use crate::member::startup::Planned;
+use crate::node::exit::{Exit, Halt};
 use crate::settings::Config;
 use crate::settings::flags::{self, Invocation};
 use std::io::Write as _;
-use std::process::ExitCode;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::os::unix::process::CommandExt as _;
+use std::process::{Command, ExitCode};
 use tokio::signal::unix::{SignalKind, signal};
+
+/// The exit code for a wrong command line.
+const EXIT_USAGE: u8 = 2;
+/// The exit code for a member that cannot start, or cannot continue.
+const EXIT_FAILURE: u8 = 1;
 
 /// Runs a member as a process: reads flags and environment, and serves until a signal says stop. An error is
 /// one line on standard error.
@@ -23,7 +28,7 @@ use tokio::signal::unix::{SignalKind, signal};
 pub fn run(
     name: ServerName,
     arguments: impl IntoIterator<Item = std::ffi::OsString>,
-    commit: Option<&str>,
+    commit: Option<&'static str>,
 ) -> ExitCode {
     let mut words = Vec::new();
     for word in arguments {
@@ -41,59 +46,59 @@ pub fn run(
         Err(error) => return refuse(EXIT_USAGE, &error.to_string()),
     };
     name.add_data_dir(&mut given);
-    // First, because the settings include the member list in the data directory.
-    let mut lock = DataDirLock::new(Config::data_dir_of(&given));
-    if let Err(error) = lock.take_if_used() {
-        return refuse(EXIT_FAILURE, &given.locate(&error));
-    }
-    let config = match Config::new(&given) {
-        Ok(config) => config,
-        Err(error) => return refuse(EXIT_USAGE, &given.locate(&error)),
+    let report = |error: StartError| {
+        let code = if matches!(error, StartError::Usage(_)) { EXIT_USAGE } else { EXIT_FAILURE };
+        refuse(code, &given.locate(&error))
+    };
+    let planned = match Config::new(&given).map_err(StartError::Usage).and_then(Planned::new) {
+        Ok(planned) => planned,
+        Err(error) => return report(error),
     };
     open_files::raise_limit();
     open_files::enlarge_table();
-    if let Err(line) = logging::start(&config.log) {
+    if let Err(line) = logging::start(&planned.config.log) {
         return refuse(EXIT_FAILURE, &given.locate(&line));
     }
     abort_on_panic();
-    let located = config.warnings.iter().map(|warning| given.locate(warning));
+    let located = planned.warnings().map(|warning| given.locate(warning));
     for warning in given.warnings.iter().cloned().chain(located) {
         tracing::warn!("{warning}");
     }
-    match serve(config, lock) {
-        Ok(()) => {
-            logging::flush();
-            ExitCode::SUCCESS
-        }
-        Err(error) => refuse(EXIT_FAILURE, &given.locate(&error)),
+    match serve(planned, Build { commit }) {
+        Ok(()) => {}
+        Err(cancelled @ StartError::Cancelled) => tracing::info!("{cancelled}"),
+        Err(error) => return report(error),
     }
+    logging::flush();
+    ExitCode::SUCCESS
 }
 
 /// Starts the member, and serves until a signal comes.
-fn serve(config: Config, lock: DataDirLock) -> Result<(), StartError> {
-    let asked_to_stop = Arc::new(AtomicBool::new(false));
+fn serve(planned: Planned, build: Build) -> Result<(), StartError> {
     let (stop, mut stopped) = tokio::sync::watch::channel(false);
-    watch_signals(Arc::clone(&asked_to_stop), stop)?;
-    start_reloader(config.key_files())?;
-    let is_cancelled = || asked_to_stop.load(Ordering::Relaxed);
-    match start_with_lock(config, lock, is_cancelled)? {
-        Some(running) => {
-            service_manager::notify("READY=1");
-            running.run_until(async move {
-                let _ = stopped.wait_for(|stopped| *stopped).await;
-            });
-        }
-        None => tracing::info!("member stopped before joining the cluster"),
+    watch_signals(stop)?;
+    start_reloader(planned.keys.watched())?;
+    let is_stopping = stopped.clone();
+    let halt = Halt::new(move |exit| end(&exit, &|| *is_stopping.borrow()));
+    let running = planned.start(build, halt.clone(), &|| *stopped.borrow());
+    let served = running.map(|running| {
+        service_manager::notify("READY=1");
+        let member = running.run_until(async move {
+            let _ = stopped.wait_for(|stopped| *stopped).await;
+        });
+        // Freeing the store value by value takes seconds per gigabyte, and the process ends now.
+        std::mem::forget(member);
+    });
+    // The thread that has reported a failure sets the exit code.
+    while halt.is_halted() {
+        std::thread::park();
     }
-    Ok(())
+    served
 }
 
 /// Handles signals on a thread of its own: the first one stops the member in good order, the second ends the
 /// process at once.
-fn watch_signals(
-    stopping: Arc<AtomicBool>,
-    stop: tokio::sync::watch::Sender<bool>,
-) -> std::io::Result<()> {
+fn watch_signals(stop: tokio::sync::watch::Sender<bool>) -> std::io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (mut terminate, mut interrupt) = {
         let _inside = runtime.enter();
@@ -106,13 +111,12 @@ fn watch_signals(
                     _ = terminate.recv() => "SIGTERM",
                     _ = interrupt.recv() => "SIGINT",
                 };
-                if stopping.swap(true, Ordering::Relaxed) {
+                if *stop.borrow() {
                     fatal(&format!("received {name} during shutdown; exiting immediately"));
                 }
                 tracing::info!(signal = %name, "shutting down gracefully");
                 service_manager::notify("STOPPING=1");
-                IS_STOPPING.store(true, Ordering::Relaxed);
-                let _ = stop.send(true);
+                stop.send_replace(true);
             }
         });
     })?;
@@ -123,4 +127,63 @@ fn print(text: &str) -> ExitCode {
     // If nobody reads it, there is nobody to tell.
     let _ = std::io::stdout().write_all(text.as_bytes());
     ExitCode::SUCCESS
+}
+
+/// Makes a panic end the process, after a log line. A panic means that an invariant of the program is
+/// violated: nothing that this member would do from here on could be trusted. A panic in the S3
+/// client is the exception, and only fails a request of the backup.
+fn abort_on_panic() {
+    std::panic::set_hook(Box::new(|panic| {
+        if archive::is_panic_contained() {
+            return;
+        }
+        let thread = std::thread::current();
+        let payload = panic.payload();
+        let text = payload.downcast_ref::<String>().map(String::as_str);
+        let message = text.or_else(|| payload.downcast_ref().copied()).unwrap_or("no message");
+        let place = panic.location().map_or_else(String::new, ToString::to_string);
+        tracing::error!(
+            thread = thread.name().unwrap_or("?"),
+            place,
+            "invariant violated; aborting. Please report this bug: {message}"
+        );
+        logging::flush();
+        std::process::abort();
+    }));
+}
+
+/// Ends the process with a log line.
+fn fatal(line: &str) -> ! {
+    tracing::error!("{line}");
+    logging::flush();
+    std::process::exit(i32::from(EXIT_FAILURE));
+}
+
+/// Ends the process of a halted member. If a start resolves the fault, replaces the process with a
+/// new one that has the same arguments and the same id.
+fn end(exit: &Exit, is_stopping: Cancelled<'_>) -> ! {
+    if !exit.wants_restart() {
+        fatal(&exit.to_string());
+    }
+    tracing::error!("{exit}. Restarting the member");
+    logging::flush();
+    if is_stopping() {
+        std::process::exit(i32::from(EXIT_FAILURE));
+    }
+    let mut arguments = std::env::args_os();
+    // An upgrade may have removed the file.
+    let path = std::env::current_exe().ok().filter(|path| path.exists());
+    let mut program = Command::new(path.unwrap_or_else(|| "/proc/self/exe".into()));
+    if let Some(name) = arguments.next() {
+        program.arg0(name);
+    }
+    // Files and sockets close with it, and so does the lock of the data directory.
+    let error = program.args(arguments).exec();
+    fatal(&format!("cannot restart the member: {error}. Start it manually"));
+}
+
+/// Prints a line on standard error, and returns the exit code.
+fn refuse(code: u8, line: &str) -> ExitCode {
+    logging::print_error(format!("raft-kv server: {line}"));
+    ExitCode::from(code)
 }

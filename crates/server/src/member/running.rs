@@ -4,14 +4,14 @@ use crate::api::dispatch;
 use crate::base::cluster::label;
 use crate::base::identity::Id;
 use crate::base::limits::{DRAIN_TIMEOUT, JOIN_WARNING_INTERVAL};
-use crate::base::os::exit::fatal;
 use crate::base::os::open_files::{ConnectionKind, FileBudget};
 use crate::base::urls::Url;
-use crate::base::version::API_VERSION;
+use crate::base::version::{API_VERSION, VERSION};
 use crate::member::last_check::check_and_repair;
 use crate::member::start_error::StartError;
 use crate::net::connections::accept::LimitedListener;
 use crate::net::connections::listeners::Port;
+use crate::node::exit::Exit;
 use crate::node::peers::Outgoing;
 use crate::node::shared::Shared;
 use crate::node::space;
@@ -52,6 +52,16 @@ pub struct Running {
     pub(super) networks: Vec<JoinHandle<()>>,
     /// Tasks that accept connections of clients.
     pub(super) accept_tasks: Vec<tokio::task::JoinHandle<()>>,
+}
+
+/// The memory of a member that has stopped. Dropping it takes seconds per gigabyte of the store.
+pub struct Stopped(Arc<Shared>);
+
+impl Stopped {
+    /// Frees the memory on a thread of its own, so that an exit does not wait for that.
+    pub(super) fn free_later(self) {
+        let _ = std::thread::Builder::new().name("free".to_owned()).spawn(|| drop(self.0));
+    }
 }
 
 /// The damage that a member starts with.
@@ -101,7 +111,7 @@ impl Running {
     pub(super) async fn join(&self, loss: &Loss, cancelled: impl Fn() -> bool) -> bool {
         let config = &self.service.config;
         let publish = wire::log::MemberAttributes {
-            member_id: config.cluster.own.0,
+            member_id: self.member_id().0,
             name: config.name.clone(),
             client_urls: config.advertise_client_urls.iter().map(Url::to_string).collect(),
         };
@@ -153,7 +163,10 @@ impl Running {
     fn missing_token_key(&self) -> Option<Proposal> {
         let cluster = &self.service.published.load().cluster;
         let secret = cluster.auth.lacks_token_key().then(SimpleToken::new_key)?;
-        let secret = secret.unwrap_or_else(|| fatal("cannot generate a key for tokens"));
+        let Some(secret) = secret else {
+            self.service.setup.halt.report(Exit::NoTokenKey);
+            return None;
+        };
         let change =
             AuthChange { action: Action::SetTokenKey.into(), secret, ..AuthChange::default() };
         Some(Proposal::of_member(cluster.feature_level, RequestKind::AuthChange, &change))
@@ -208,21 +221,20 @@ impl Running {
         clients: Vec<Port>,
         files: &FileBudget,
         handles: Vec<PendingHandle>,
-        stopped: &watch::Receiver<bool>,
     ) -> Result<Running, StartError> {
         let mut senders = Vec::new();
         for (number, handle) in handles.into_iter().enumerate() {
             let (sender, accepted) = tokio::sync::mpsc::unbounded_channel();
             senders.push(sender);
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-            let (member, stopped) = (Arc::clone(&self.service), stopped.clone());
+            let (member, stopped) = (Arc::clone(&self.service), self.service.stopped.clone());
             let (watching, published) =
                 (Arc::clone(&member.watching), Arc::clone(&member.published));
             let thread = std::thread::Builder::new().name(format!("net-{number}"));
             self.networks.push(thread.spawn(move || {
                 runtime.block_on(async move {
                     pending_requests::install(handle);
-                    watching::install(number, watching, published, &member.config);
+                    watching::install(number, watching, published, &member.setup);
                     let runtime = tokio::runtime::Handle::current();
                     let own_tasks = runtime.metrics().num_alive_tasks();
                     dispatch::serve(Arc::clone(&member), accepted, stopped).await;
@@ -252,7 +264,8 @@ impl Running {
         info!(
             name = self.service.config.name,
             urls = urls.join(","),
-            version = env!("CARGO_PKG_VERSION"),
+            version = VERSION,
+            commit = self.service.setup.build.commit(),
             api = API_VERSION,
             "ready to serve client requests"
         );
@@ -260,11 +273,11 @@ impl Running {
 
     /// Returns this member's id.
     pub fn member_id(&self) -> Id {
-        self.service.config.cluster.own
+        self.service.setup.cluster.own
     }
 
     /// Serves until `end` is ready or this member was removed from its cluster, then stops.
-    pub fn run_until(mut self, end: impl Future<Output = ()>) {
+    pub fn run_until(mut self, end: impl Future<Output = ()>) -> Stopped {
         let own = self.member_id().into();
         let (mut members, mut is_gone) =
             (self.service.members.subscribe(), self.service.is_removed.subscribe());
@@ -284,18 +297,18 @@ impl Running {
             }
         });
         if is_leaving {
-            // The leader keeps sending the log for a moment, so writes in flight are still answered.
+            // The leader completes the removal once the writes in flight are answered.
             info!("this member is being removed; sending its clients to the other members");
             self.close_client_ports();
             self.drain_clients();
             self.control.block_on(end);
         }
-        self.stop();
+        self.stop()
     }
 
     /// Stops in good order: transfers leadership, finishes calls in flight, rewrites missing files,
-    /// and closes the log. Ends the process with an error if the files cannot be rewritten.
-    pub fn stop(mut self) {
+    /// and closes the log. Reports an [`Exit`] if the files cannot be rewritten.
+    pub fn stop(mut self) -> Stopped {
         // First of all: a new client is better served by another member, and is told so.
         self.close_client_ports();
         self.control.block_on(self.transfer_leadership());
@@ -322,14 +335,11 @@ impl Running {
         // This one gives the directory free for another process.
         self.disk_work.send(Work::Stop);
         wait_for(&|| self.disk.is_finished());
-        if let Err(damage) = checked {
-            fatal(&format!(
-                "stopped before the data directory was repaired: {damage}. Run `raft-kv doctor`"
-            ));
+        match checked {
+            Ok(()) => info!("member stopped"),
+            Err(damage) => self.service.setup.halt.report(Exit::Unrepaired(damage)),
         }
-        info!("member stopped");
-        // It holds the store. To free that value by value takes seconds per gigabyte, and the process ends now.
-        std::mem::forget(self.service);
+        Stopped(self.service)
     }
 
     fn close_client_ports(&mut self) {

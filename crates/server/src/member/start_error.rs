@@ -2,26 +2,28 @@
 
 use crate::base::os::open_files::TooFewFiles;
 use crate::base::urls::Url;
-use crate::datadir::text_files::Contents;
+use crate::datadir::foreign_files::Foreign;
+use crate::net::connections::listeners::BindError;
 use crate::settings::ConfigError;
 use replica::StorageError;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
 /// The reason why a member cannot start. One line when displayed.
 #[derive(Debug)]
 pub enum StartError {
-    /// A setting is wrong.
+    /// A flag that this start needs is wrong, or a key file is.
+    Usage(ConfigError),
+    /// The flags prove wrong once their names are resolved.
     Config(ConfigError),
     /// The member cannot listen on a URL.
-    Bind {
-        /// The URL.
-        url: String,
-        /// The flag that has it, without dashes.
-        flag: &'static str,
-        /// The system's error.
-        error: io::Error,
-    },
+    Bind(BindError),
+    /// `--force-new-cluster` without data.
+    NothingToForce(PathBuf),
+    /// `--force-new-cluster` while a member cannot be checked. The text says why.
+    MayStillRun(String),
+    /// The member was told to stop before it was ready. That is no failure.
+    Cancelled,
     /// The data directory cannot be used.
     DataDir {
         /// The directory's path.
@@ -71,7 +73,7 @@ pub enum StartError {
         /// The directory's path.
         path: PathBuf,
         /// The contents.
-        found: Contents,
+        found: Foreign,
     },
     /// The limit of open files is too low.
     OpenFiles(TooFewFiles),
@@ -79,12 +81,32 @@ pub enum StartError {
     System(io::Error),
 }
 
+impl StartError {
+    /// Returns a function that ascribes an error to the data directory at `path`.
+    pub(super) fn at(path: &Path) -> impl Fn(io::Error) -> StartError + Copy {
+        move |error| StartError::DataDir { path: path.to_owned(), error }
+    }
+}
+
 impl fmt::Display for StartError {
     // Long because it is a table with one message for each variant.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            StartError::Config(error) => error.fmt(f),
-            StartError::Bind { url, flag, error } => {
+            StartError::Usage(error) | StartError::Config(error) => error.fmt(f),
+            StartError::Cancelled => f.write_str("member stopped before joining the cluster"),
+            StartError::NothingToForce(path) => write!(
+                f,
+                "cannot use the data directory {}: --force-new-cluster needs existing member data, \
+                 but the directory has none; nothing was changed. Check --data-dir, or remove the \
+                 flag",
+                path.display()
+            ),
+            StartError::MayStillRun(why) => write!(
+                f,
+                "cannot force a new cluster: {why}; nothing was changed. Repair the name server, or \
+                 make sure that all members are stopped and run `raft-kv recover --new-cluster`"
+            ),
+            StartError::Bind(BindError { url, flag, error }) => {
                 write!(f, "cannot listen on {url} (--{flag}): {error}")
             }
             StartError::DataDir { path, error } => {
@@ -136,13 +158,13 @@ impl fmt::Display for StartError {
                  member remains, run `raft-kv recover`",
                 path.display()
             ),
-            StartError::NotOurs { path, found: Contents::Database { database, file } } => write!(
+            StartError::NotOurs { path, found: Foreign::Database { database, file } } => write!(
                 f,
                 "data directory {} is not empty and holds no Raft-KV data: {file:?} belongs to \
                  {database}. Check --data-dir",
                 path.display()
             ),
-            StartError::NotOurs { path, found: Contents::Reserved(name) } => write!(
+            StartError::NotOurs { path, found: Foreign::Reserved(name) } => write!(
                 f,
                 "data directory {} has the file {name:?} and no log. If it held a member, put the \
                  log files back (META.*, *.wal), or empty it and start with --join. After an \
@@ -150,7 +172,7 @@ impl fmt::Display for StartError {
                  because Raft-KV uses its name",
                 path.display()
             ),
-            StartError::NotOurs { path, .. } => write!(
+            StartError::NotOurs { path, found: Foreign::Etcd } => write!(
                 f,
                 "data directory {} belongs to an etcd member: use a different --data-dir. To move \
                  the data there, run `raft-kv snapshot restore` on a snapshot of etcd. Do not \
@@ -169,6 +191,12 @@ impl fmt::Display for StartError {
 }
 
 impl std::error::Error for StartError {}
+
+impl From<ConfigError> for StartError {
+    fn from(error: ConfigError) -> StartError {
+        StartError::Usage(error)
+    }
+}
 
 impl From<io::Error> for StartError {
     fn from(error: io::Error) -> StartError {

@@ -1,10 +1,11 @@
 //! Opens connections to peers.
 
-use crate::base::limits::PEER_CONNECT_TIMEOUT;
+use crate::base::limits::{PEER_CONNECT_TIMEOUT, PEER_HANDSHAKE_TIMEOUT, TLS_HANDSHAKE_TIMEOUT};
 use crate::base::os::tcp;
 use crate::base::urls::Url;
 use crate::net::connections::resolver;
 use crate::net::connections::socket::Socket;
+use crate::net::last_answers::LastAnswers;
 use crate::net::tls::Credentials;
 use futures_util::TryFutureExt as _;
 use std::net::SocketAddr;
@@ -19,6 +20,7 @@ pub struct Dialer {
     pub tls: Option<Arc<Credentials>>,
     /// The name that peer certificates must have instead of the dialled host.
     pub server_name: Option<String>,
+    resolved: LastAnswers<Vec<SocketAddr>>,
 }
 
 impl Dialer {
@@ -27,7 +29,7 @@ impl Dialer {
     /// # Errors
     /// The failure at the last address.
     pub async fn dial(&self, url: &Url) -> Result<Socket, String> {
-        self.secure(connect_to_any(url).await?, url).await
+        self.secure(open(url, self.look_up(url).await?).await?, url).await
     }
 
     /// Connects to one address of a URL.
@@ -38,7 +40,24 @@ impl Dialer {
         self.secure(connect(address).await?, url).await
     }
 
-    async fn secure(&self, socket: Socket, url: &Url) -> Result<Socket, String> {
+    /// Looks up the addresses of a URL; none for a Unix socket. Only the first call for a URL waits
+    /// for a slow name server.
+    ///
+    /// # Errors
+    /// Why no address is known.
+    pub async fn look_up(&self, url: &Url) -> Result<Vec<SocketAddr>, String> {
+        if url.socket_path().is_some() {
+            return Ok(Vec::new());
+        }
+        let url = url.clone();
+        self.resolved.get(url.to_string(), async move { resolver::look_up(&url).await }).await
+    }
+
+    /// Completes the TLS handshake, if the URL asks for one.
+    ///
+    /// # Errors
+    /// Why it failed.
+    pub async fn secure(&self, socket: Socket, url: &Url) -> Result<Socket, String> {
         match &self.tls {
             _ if !url.is_tls() => Ok(socket),
             Some(credentials) => {
@@ -50,22 +69,28 @@ impl Dialer {
     }
 }
 
-/// Opens a connection to a URL's Unix socket, or to the first of its addresses that accepts it.
+/// Opens a connection to a URL's Unix socket, or to the first of its `addresses` that accepts it.
 ///
 /// # Errors
 /// The failure at the last address.
-pub async fn connect_to_any(url: &Url) -> Result<Socket, String> {
+pub async fn open(url: &Url, addresses: Vec<SocketAddr>) -> Result<Socket, String> {
     if let Some(path) = url.socket_path() {
         return UnixStream::connect(path).await.map(Socket::Unix).map_err(root_cause);
     }
     let mut socket = Err(String::new());
-    for address in resolver::look_up(url).await? {
+    for address in addresses {
         socket = connect(address).await;
         if socket.is_ok() {
             break;
         }
     }
     socket
+}
+
+/// Returns the time in which a running peer responds on a new connection. With TLS, the peer may
+/// first look up the names in this member's certificate.
+pub fn response_timeout(url: &Url) -> Duration {
+    if url.is_tls() { TLS_HANDSHAKE_TIMEOUT } else { PEER_HANDSHAKE_TIMEOUT }
 }
 
 async fn connect(address: SocketAddr) -> Result<Socket, String> {

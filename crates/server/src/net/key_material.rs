@@ -1,26 +1,61 @@
-//! The TLS settings of a member.
+//! The certificates and keys that the settings name, once they are read.
 
-use crate::base::urls::Url;
+use crate::base::key_files::jwt_keys::JwtSettings;
+use crate::base::key_files::{Reloadable, Watched};
 use crate::net::tls::Credentials;
-use crate::settings::error::ConfigError;
-use crate::settings::flags::Flags;
-use crate::settings::tls::{Side, TlsSettings};
-use crate::settings::typed_values::urls;
+use crate::settings::Config;
+use crate::settings::auth::TokenKind;
 use std::sync::Arc;
 
-/// Reads the certificates of a side; `None` if its flags name none.
-pub fn credentials(
-    given: &Flags,
-    side: Side,
-    warnings: &mut Vec<String>,
-) -> Result<Option<Arc<Credentials>>, ConfigError> {
-    let flags: &[&str] = match side {
-        Side::Clients => &["listen-client-urls", "listen-client-http-urls", "listen-metrics-urls"],
-        Side::Peers => &["listen-peer-urls"],
-    };
-    let lists: Vec<Vec<Url>> =
-        flags.iter().map(|flag| urls(given, flag)).collect::<Result<_, _>>()?;
-    let listened: Vec<&Url> = lists.iter().flatten().collect();
-    let settings = TlsSettings::of_flags(given, side, &listened, warnings);
-    settings.and_then(|it| it.map(Credentials::new).transpose()).map_err(ConfigError::Conflict)
+/// All certificates and keys of a member.
+pub struct KeyMaterial {
+    /// The certificates of the client and metrics ports.
+    pub client_tls: Option<Arc<Credentials>>,
+    /// The certificates of the peer ports, and of connections to peers.
+    pub peer_tls: Option<Arc<Credentials>>,
+    pub tokens: TokenKeys,
+    pub backup: archive::Keys,
+}
+
+/// A [`TokenKind`] with its keys.
+#[derive(Clone)]
+pub enum TokenKeys {
+    Nothing,
+    Simple,
+    Jwt(Arc<Reloadable<JwtSettings>>),
+}
+
+impl KeyMaterial {
+    /// Reads all files.
+    ///
+    /// # Errors
+    /// The first file that cannot be used, and why.
+    pub fn load(config: &Config) -> Result<KeyMaterial, String> {
+        let key_file = config.backup.as_ref().and_then(|backup| backup.key_file.as_deref());
+        Ok(KeyMaterial {
+            peer_tls: config.peer_tls.clone().map(Credentials::new).transpose()?,
+            client_tls: config.client_tls.clone().map(Credentials::new).transpose()?,
+            tokens: match &config.auth.tokens {
+                TokenKind::Nothing => TokenKeys::Nothing,
+                TokenKind::Simple => TokenKeys::Simple,
+                TokenKind::Jwt(settings) => TokenKeys::Jwt(Reloadable::load(settings.clone())?),
+            },
+            backup: key_file.map(archive::Keys::read).transpose()?.unwrap_or_default(),
+        })
+    }
+
+    /// Returns the sets of files that may change while the member runs.
+    pub fn watched(&self) -> Vec<Arc<dyn Watched>> {
+        let tls = self.client_tls.iter().chain(&self.peer_tls).map(|it| it.watched());
+        let jwt = match &self.tokens {
+            TokenKeys::Jwt(keys) => Some(Arc::clone(keys) as _),
+            TokenKeys::Nothing | TokenKeys::Simple => None,
+        };
+        tls.chain(jwt).collect()
+    }
+
+    /// Returns the flag, the subject and the Unix time of expiry of each certificate in use.
+    pub fn certificates(&self) -> Vec<(&'static str, String, i64)> {
+        self.client_tls.iter().chain(&self.peer_tls).flat_map(|side| side.expiries()).collect()
+    }
 }

@@ -4,4 +4,5 @@ pub mod addresses;
 pub mod connections;
 pub mod dialer;
 pub mod key_material;
+mod last_answers;
 pub mod tls;

@@ -1,7 +1,9 @@
 //! A running replica: its threads, its peers, and the state that it shares with the API.
 
+pub mod exit;
 pub mod lease_ids;
 pub mod peers;
+pub mod setup;
 pub mod shared;
 pub mod space;
 pub mod threads;

@@ -1,13 +1,15 @@
-//! The state that all methods of the API share.
+//! The state that the threads of a running member share.
 
 use crate::base::identity::Id;
 use crate::net::connections::budget::SharedResources;
 use crate::node::lease_ids::LeaseIds;
+use crate::node::peers::releases::Releases;
+use crate::node::setup::Setup;
 use crate::node::threads::compaction_hashes::CompactionHashes;
 use crate::node::threads::pending_requests;
 use crate::node::threads::watching::WatchingThreads;
 use crate::rpc::auth::{Identifier, Passwords};
-use crate::rpc::call::status;
+use crate::rpc::call::{CallRecorder, RpcRecorder, status};
 use crate::settings::Config;
 use arc_swap::ArcSwap;
 use proto::etcdserverpb::ResponseHeader;
@@ -20,10 +22,18 @@ use store::Revision;
 use tokio::sync::{Mutex, Notify, SetOnce, watch};
 use tonic::Status;
 
-/// The member as the API sees it, on all threads.
+/// A running member, as its threads and the API's handlers see it.
 pub struct Shared {
     /// The member's settings.
     pub config: Arc<Config>,
+    /// Everything else that the start has settled.
+    pub setup: Arc<Setup>,
+    /// The load and the slow requests of clients.
+    pub calls: Arc<CallRecorder>,
+    /// The recorder of each RPC, in the order of the API's table.
+    pub rpcs: Vec<Arc<RpcRecorder>>,
+    /// The versions of the peers.
+    pub releases: Releases,
     /// The replica's state as of its last round.
     pub published: Arc<ArcSwap<ReadState>>,
     /// The newest list of members that this one knows.
@@ -35,9 +45,9 @@ pub struct Shared {
     /// The last status of all members, and when they were asked. Held while they are asked.
     pub member_status: Mutex<Option<(Instant, StatusResponse)>>,
     /// Bytes that are still to come of the checkpoint that this member receives.
-    pub missing_bytes: Arc<AtomicU64>,
+    pub missing_bytes: AtomicU64,
     /// The longest turn of the node's loop in the last minute or two, in microseconds.
-    pub longest_turn: Arc<AtomicU64>,
+    pub longest_turn: AtomicU64,
     /// Threads and budgets that the connections of all clients share.
     pub resources: Arc<SharedResources>,
     /// The threads that may have watchers.
@@ -61,9 +71,9 @@ pub struct Shared {
     /// The published state's contact with a leader, for calls that wait until it changes.
     pub leader_contact: watch::Sender<LeaderContact>,
     /// Notified whenever the store has grown, or was swept, by a noticeable part of the memory limit.
-    pub memory_changed: Arc<Notify>,
+    pub memory_changed: Notify,
     /// The hashes at the revisions of the last compactions.
-    pub compaction_hashes: Arc<CompactionHashes>,
+    pub compaction_hashes: CompactionHashes,
     /// The state of the backup at this member.
     pub upload: watch::Sender<archive::UploadStatus>,
     /// The entry after which an operator wants a full base; 0 once the uploader has taken it.
@@ -84,8 +94,8 @@ impl Shared {
     }
 
     fn ids(&self) -> ResponseHeader {
-        let Id(cluster_id) = self.config.cluster.id;
-        let Id(member_id) = self.config.cluster.own;
+        let Id(cluster_id) = self.setup.cluster.id;
+        let Id(member_id) = self.setup.cluster.own;
         ResponseHeader { cluster_id, member_id, ..ResponseHeader::default() }
     }
 

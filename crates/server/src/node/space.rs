@@ -2,16 +2,18 @@
 
 use crate::base::cluster::label;
 use crate::base::limits::{QUOTA_WARNING_INTERVAL, QUOTA_WARNING_PERCENT, SPACE_INTERVAL};
-use crate::base::os::exit::fatal;
 use crate::base::readers::Length;
+use crate::node::exit::Exit;
 use crate::node::shared::Shared;
 use crate::settings::Config;
-use crate::settings::memory::mebibytes;
+use crate::settings::memory::{limit_for_quota, mebibytes};
 use proto::etcdserverpb::AlarmType;
 use replica::{Alarm, AlarmCause, AlarmKind, Alarms, DiskLevel, ReadState};
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tracing::{error, info, warn};
+
+const SHORTAGE_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Logs the memory limit, and all that derives from it.
 pub fn note_limits(config: &Config) {
@@ -30,18 +32,63 @@ pub fn note_limits(config: &Config) {
     );
 }
 
-/// Exits if the log builds a store that cannot fit: at the start, or later with puts that were
-/// accepted while this member lagged. Deletes during an alarm are applied, as the way out.
-pub fn check_memory(config: &Config, (before, now): (&ReadState, &ReadState), is_serving: bool) {
+/// Checks that the store fits into memory: at the start, and later with puts that were accepted
+/// while this member lagged. Deletes during an alarm are applied, as the way out.
+///
+/// # Errors
+/// The exit, with the memory that the store needs. A learner names the size of the leader's store.
+pub fn check_memory(
+    config: &Config,
+    before: &ReadState,
+    now: &ReadState,
+    is_serving: bool,
+) -> Result<(), Exit> {
     let (bytes, bytes_max) = (now.view.memory(), config.memory.store_max);
+    let too_large = |action: &str, bytes| {
+        Err(Exit::OutOfMemory(format!("cannot {action}: {}", config.memory.too_large(bytes))))
+    };
+    if let Some(shortage) = now.shortage.filter(|it| it.store_bytes > bytes_max) {
+        return too_large("catch up", shortage.store_bytes);
+    }
     let was_bypassed = || {
-        config.space.quota_bytes.is_some_and(|quota| quota < bytes_max)
-            && bytes > before.view.memory()
+        bytes > before.view.memory()
             && now.view.keys() >= before.view.keys()
             && !now.cluster.alarms.restrict(AlarmKind::NoSpace)
     };
     if bytes > bytes_max && (!is_serving || was_bypassed()) {
-        fatal(&format!("cannot apply the log: {}", config.memory.too_large(bytes)));
+        return too_large("apply the log", bytes);
+    }
+    Ok(())
+}
+
+/// Warns while this member stays a learner for lack of space, and names the space that it needs.
+pub async fn warn_of_shortage(member: Arc<Shared>) {
+    let memory = &member.config.memory;
+    loop {
+        tokio::time::sleep(SPACE_INTERVAL).await;
+        let Some(shortage) = member.published.load().shortage else { continue };
+        let mut needs = Vec::new();
+        if let Some(quota) = shortage.quota_bytes {
+            if quota > memory.store {
+                needs.push(format!(
+                    "a --memory-limit of {} MiB",
+                    limit_for_quota(quota).div_ceil(1 << 20)
+                ));
+            }
+            if member.config.space.quota_bytes != Some(memory.store) {
+                needs.push(format!("a --quota-backend-bytes of {quota}"));
+            }
+        }
+        needs.extend(
+            shortage.disk_bytes.map(|it| format!("{} MiB more on its disk", it.div_ceil(1 << 20))),
+        );
+        warn!(
+            "this member stays a learner, because the cluster's store of {} does not fit. To vote it \
+             needs at least {}; size it like the other members. It can be stopped safely",
+            mebibytes(shortage.store_bytes),
+            needs.join(" and ")
+        );
+        tokio::time::sleep(SHORTAGE_WARNING_INTERVAL).await;
     }
 }
 
@@ -94,7 +141,8 @@ pub async fn warn_early(member: Arc<Shared>) {
             warn!("disk space is low; keeping only one checkpoint and little log. Add space");
         }
         let percent = published.view.memory().saturating_mul(100) / quota.max(1);
-        if percent >= QUOTA_WARNING_PERCENT && is_due(store_warned) {
+        if percent >= QUOTA_WARNING_PERCENT && published.shortage.is_none() && is_due(store_warned)
+        {
             store_warned = Some(Instant::now());
             let config = Arc::clone(&member.config);
             let note = move |_: &dyn Fn() -> bool| note_store(&config, &published, quota);

@@ -1,10 +1,8 @@
 //! The flags of authentication.
 
-use crate::base::key_files::Reloadable;
 use crate::base::key_files::jwt_keys::JwtSettings;
 use crate::settings::flags::Flags;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// The lifetime of a token unless a flag sets one, as in etcd.
@@ -20,7 +18,7 @@ pub enum TokenKind {
     /// Tokens that are signed with the cluster's own key, and renewed by their use.
     Simple,
     /// JSON Web Tokens with the operator's keys.
-    Jwt(Arc<Reloadable<JwtSettings>>),
+    Jwt(JwtSettings),
 }
 
 /// The settings of authentication.
@@ -37,10 +35,10 @@ pub struct AuthSettings {
 }
 
 impl AuthSettings {
-    /// Reads the flags, and the keys that they name.
+    /// Reads the flags.
     ///
     /// # Errors
-    /// The option or file that cannot be used, and why.
+    /// The option that cannot be used, and why.
     pub fn of_flags(given: &Flags, warnings: &mut Vec<String>) -> Result<AuthSettings, String> {
         let number = |flag| go_values::parse_unsigned(given.value(flag)).unwrap_or_default();
         let mut parts = given.value("auth-token").split(',').map(str::trim);
@@ -59,7 +57,7 @@ impl AuthSettings {
             tokens,
             ttl: if ttl.is_zero() { DEFAULT_TTL } else { ttl },
             bcrypt_cost: valid_cost.unwrap_or(DEFAULT_COST),
-            uses_certificates: given.value("client-cert-auth") == "true",
+            uses_certificates: given.is_on("client-cert-auth"),
         })
     }
 }
@@ -80,5 +78,5 @@ fn jwt<'a>(
     let nanos = nanos.ok_or("--auth-token: ttl must be a duration such as 5m")?;
     let settings = JwtSettings::new(take("sign-method"), take("priv-key"), take("pub-key"))?;
     warnings.extend(options.keys().map(|name| format!("--auth-token: {name} is no option")));
-    Ok((TokenKind::Jwt(Reloadable::load(settings)?), Duration::from_nanos(nanos.unsigned_abs())))
+    Ok((TokenKind::Jwt(settings), Duration::from_nanos(nanos.unsigned_abs())))
 }

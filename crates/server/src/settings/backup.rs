@@ -7,8 +7,8 @@ use crate::base::limits::{
 use crate::settings::error::ConfigError;
 use crate::settings::flags::Flags;
 use crate::settings::typed_values::{duration, invalid};
-use archive::{Keys, Location, Schedule};
-use std::path::{Path, absolute};
+use archive::{Location, Schedule};
+use std::path::{Path, PathBuf, absolute};
 use std::time::Duration;
 
 /// The archive, and when it is written.
@@ -16,8 +16,8 @@ use std::time::Duration;
 pub struct BackupConfig {
     /// The archive.
     pub location: Location,
-    /// The keys that encrypt it.
-    pub keys: Keys,
+    /// The file with the keys that encrypt it.
+    pub key_file: Option<PathBuf>,
     /// The interval and the retention.
     pub schedule: Schedule,
 }
@@ -57,10 +57,7 @@ pub fn backup_config(
             "--backup-url is inside --data-dir, and is lost with it; use another disk".to_owned(),
         );
     }
-    let keys = match given.given("backup-key-file") {
-        None => Keys::default(),
-        Some(path) => Keys::read(Path::new(path)).map_err(ConfigError::Conflict)?,
-    };
+    let key_file = given.given("backup-key-file").map(PathBuf::from);
     let schedule = schedule(given)?;
     if let Some(short) = schedule.retention.filter(|it| *it < Duration::from_secs(3600)) {
         warnings.push(format!(
@@ -68,7 +65,7 @@ pub fn backup_config(
             short.as_secs()
         ));
     }
-    Ok(Some(BackupConfig { location, keys, schedule }))
+    Ok(Some(BackupConfig { location, key_file, schedule }))
 }
 
 fn schedule(given: &Flags) -> Result<Schedule, ConfigError> {

@@ -1,35 +1,28 @@
 //! The settings of a member: flags with their meaning, units and bounds.
 
-use crate::base::cluster::{Cluster, Join};
-use crate::base::key_files::Watched;
 use crate::base::limits::{
     CLIENT_PING_INTERVAL_MIN, ELECTION_MILLIS_MAX, HEARTBEATS_PER_ELECTION_MIN,
     NETWORK_THREADS_MAX, PROGRESS_INTERVAL_MIN, REQUEST_BYTES_MAX, SCRUB_INTERVAL,
 };
 use crate::base::logging::{LogConfig, LogOutput};
 use crate::base::urls::Url;
-use crate::member::membership::{Membership, advertise_peer_urls, read_membership};
-use crate::net::addresses::PeerAddresses;
-use crate::net::key_material::credentials;
-use crate::net::tls::Credentials;
-use crate::settings::auth::{AuthSettings, TokenKind};
+use crate::settings::auth::AuthSettings;
 use crate::settings::backup::{BackupConfig, backup_config};
-use crate::settings::discovery::Discovery;
+use crate::settings::bootstrap::Bootstrap;
 use crate::settings::error::ConfigError;
 use crate::settings::flags::Flags;
 use crate::settings::http::HttpConfig;
 use crate::settings::memory::MemoryBudgets;
 use crate::settings::monitoring::MonitoringConfig;
-use crate::settings::registry::Registry;
 use crate::settings::space::space_limits;
-use crate::settings::tls::Side;
+use crate::settings::tls::{Side, TlsSettings};
 use crate::settings::typed_values::{duration, invalid, number, urls};
 use replica::SpaceLimits;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
-/// All settings of a member, checked.
+/// All settings of a member, checked. They never change, and hold nothing that was read from the
+/// data directory or from a key file.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// This member's name.
@@ -46,33 +39,18 @@ pub struct Config {
     pub listen_metrics_urls: Vec<Url>,
     /// URLs at which clients reach it, as they are told.
     pub advertise_client_urls: Vec<Url>,
-    /// URLs at which peers reach it according to the flags; `None` if the flags do not say.
-    pub advertise_peer_urls: Option<Vec<Url>>,
-    /// The certificates of the client and metrics ports, if any.
-    pub(crate) client_tls: Option<Arc<Credentials>>,
+    /// The TLS of the client and metrics ports, if any.
+    pub(crate) client_tls: Option<TlsSettings>,
+    /// The TLS between members, if any.
+    pub(crate) peer_tls: Option<TlsSettings>,
     /// The gateway, and the hosts and origins that may use HTTP.
     pub(crate) http: HttpConfig,
     /// How clients are identified.
     pub(crate) auth: AuthSettings,
-    /// The cluster, as it was known at the start.
-    pub cluster: Cluster,
-    /// The request by which the start finds out the cluster, if neither the flags nor the data directory tell it.
-    pub join: Option<Join>,
-    /// The DNS lookup that completes `cluster` and `join`, if the data directory cannot.
-    pub(crate) discovery: Option<Discovery>,
-    /// The registration in another cluster that completes `cluster` at the first start.
-    pub(crate) registry: Option<Registry>,
-    /// The addresses at which members are reached.
-    pub addresses: PeerAddresses,
-    /// This member's URLs in `--initial-cluster` and in `--initial-advertise-peer-urls`, if only a resolver
-    /// can tell whether they are the same. They must be, at the first start.
-    pub urls_to_compare: Option<(Vec<Url>, Vec<Url>)>,
+    /// The flags for a first start.
+    pub(crate) bootstrap: Bootstrap,
     /// Warnings, one line each, to be logged once logging has started.
     pub warnings: Vec<String>,
-    /// Whether flags say where other members reach this one. Without that it is meant to stay alone.
-    pub expects_peers: bool,
-    /// Whether the start makes this member the only one of a new cluster.
-    pub forces_new_cluster: bool,
     /// Whether changes of members must pass etcd's strict check.
     pub is_reconfig_strict: bool,
     /// The most learners that clients may add.
@@ -120,8 +98,7 @@ impl Config {
         }
     }
 
-    /// Checks the flags and fills in the rest. The members of the cluster are read from the data directory,
-    /// if it has a log: the flags name them only for the first start. Changes nothing on disk.
+    /// Checks the flags and fills in the rest.
     ///
     /// # Errors
     /// The first setting that cannot be used.
@@ -130,9 +107,8 @@ impl Config {
         let (heartbeat, election) = intervals(given)?;
         let data_dir = Config::data_dir_of(given);
         let mut warnings = Vec::new();
-        let Membership { join, discovery, registry, cluster, mut addresses, urls_to_compare } =
-            read_membership(given, &name, &data_dir, &mut warnings)?;
-        addresses.dialer.tls = credentials(given, Side::Peers, &mut warnings)?;
+        let bootstrap = Bootstrap::of_flags(given, &name)?;
+        let peer_tls = tls(given, Side::Peers, &mut warnings)?;
         let request_bytes_max = request_bytes_max(given, &mut warnings)?;
         let network_threads = network_threads(given)?;
         let memory = MemoryBudgets::of_flags(given, request_bytes_max)?;
@@ -147,23 +123,16 @@ impl Config {
             listen_metrics_urls: listen_urls(given, "listen-metrics-urls")?,
             http: HttpConfig::of_flags(given, &advertise_client_urls)?,
             advertise_client_urls,
-            advertise_peer_urls: advertise_peer_urls(given, &cluster)?,
-            client_tls: credentials(given, Side::Clients, &mut warnings)?,
+            peer_tls,
+            client_tls: tls(given, Side::Clients, &mut warnings)?,
             auth: AuthSettings::of_flags(given, &mut warnings).map_err(ConfigError::Conflict)?,
-            cluster,
-            join,
-            discovery,
-            registry,
-            addresses,
-            urls_to_compare,
+            bootstrap,
             warnings,
-            expects_peers: given.given("initial-advertise-peer-urls").is_some(),
-            forces_new_cluster: given.value("force-new-cluster") == "true",
-            is_reconfig_strict: given.value("strict-reconfig-check") == "true",
+            is_reconfig_strict: given.is_on("strict-reconfig-check"),
             learners_max: learners_max(given),
             heartbeat,
             election,
-            pre_vote: given.value("pre-vote") == "true",
+            pre_vote: given.is_on("pre-vote"),
             request_bytes_max,
             txn_ops_max: number(given, "max-txn-ops", 0, u64::MAX)? as usize,
             // 0 is no limit, as with etcd.
@@ -186,22 +155,6 @@ impl Config {
         })
     }
 
-    /// Returns the sets of files that may change while the member runs.
-    pub(crate) fn key_files(&self) -> Vec<Arc<dyn Watched>> {
-        let tls = self.client_tls.iter().chain(&self.addresses.dialer.tls).map(|it| it.watched());
-        let jwt = match &self.auth.tokens {
-            TokenKind::Jwt(keys) => Some(Arc::clone(keys) as _),
-            TokenKind::Nothing | TokenKind::Simple => None,
-        };
-        tls.chain(jwt).collect()
-    }
-
-    /// Returns the flag, the subject and the Unix time of expiry of each certificate in use.
-    pub(crate) fn certificates(&self) -> Vec<(&'static str, String, i64)> {
-        let sides = self.client_tls.iter().chain(&self.addresses.dialer.tls);
-        sides.flat_map(|side| side.expiries()).collect()
-    }
-
     /// Returns the time in which a request is answered at the latest: as long as in etcd.
     pub fn request_timeout(&self) -> Duration {
         Duration::from_secs(5) + 2 * self.election
@@ -213,6 +166,22 @@ impl Config {
         let least = 3 * heartbeats / 2 * self.heartbeat;
         least.as_millis().div_ceil(1000) as i64
     }
+}
+
+/// Reads the TLS flags of a side; `None` if they name no certificate.
+fn tls(
+    given: &Flags,
+    side: Side,
+    warnings: &mut Vec<String>,
+) -> Result<Option<TlsSettings>, ConfigError> {
+    let flags: &[&str] = match side {
+        Side::Clients => &["listen-client-urls", "listen-client-http-urls", "listen-metrics-urls"],
+        Side::Peers => &["listen-peer-urls"],
+    };
+    let lists: Vec<Vec<Url>> =
+        flags.iter().map(|flag| urls(given, flag)).collect::<Result<_, _>>()?;
+    let listened: Vec<&Url> = lists.iter().flatten().collect();
+    TlsSettings::of_flags(given, side, &listened, warnings).map_err(ConfigError::Conflict)
 }
 
 fn member_name(given: &Flags) -> Result<String, ConfigError> {
@@ -334,7 +303,8 @@ mod tests {
     }
 
     fn refusal(arguments: &[&str]) -> String {
-        config(arguments).expect_err("must be refused")
+        let first_start = |config: Config| config.bootstrap.source.map_err(|it| it.to_string());
+        config(arguments).and_then(first_start).expect_err("must be refused")
     }
 
     const THREE: &str = "a=http://127.0.0.1:1,b=http://127.0.0.1:2,c=http://127.0.0.1:3";
@@ -343,9 +313,10 @@ mod tests {
     fn defaults_are_a_cluster_of_one() {
         let config = config(&[]).unwrap();
         assert_eq!(config.data_dir, PathBuf::from("default.raft-kv"));
-        assert_eq!(config.cluster.first.len(), 1);
-        assert_eq!(config.cluster.own.to_string(), "8e9e05c52164694d", "what etcd has by default");
-        assert_eq!(config.cluster.id.to_string(), "cdf818194e3a8c32", "what etcd has by default");
+        let cluster = config.bootstrap.founded().unwrap();
+        assert_eq!(cluster.first.len(), 1);
+        assert_eq!(cluster.own.to_string(), "8e9e05c52164694d", "what etcd has by default");
+        assert_eq!(cluster.id.to_string(), "cdf818194e3a8c32", "what etcd has by default");
         assert_eq!(config.request_timeout(), Duration::from_secs(7));
         assert_eq!(config.keepalive_interval, Duration::from_secs(7200));
         assert_eq!(config.space.quota_bytes, Some(config.memory.store));
@@ -371,8 +342,9 @@ mod tests {
             "--initial-advertise-peer-urls=http://127.0.0.1:2",
         ])
         .unwrap();
-        assert_eq!(config.cluster.first.len(), 3);
-        assert_eq!(config.cluster.known.get(config.cluster.own.into()).unwrap().name, "b");
+        let cluster = config.bootstrap.founded().unwrap();
+        assert_eq!(cluster.first.len(), 3);
+        assert_eq!(cluster.known.get(cluster.own.into()).unwrap().name, "b");
     }
 
     #[test]
@@ -383,7 +355,8 @@ mod tests {
             "--initial-advertise-peer-urls=http://127.0.0.1:3,http://127.0.0.1:1",
         ])
         .unwrap();
-        assert_eq!(config.cluster.first.len(), 2);
+        let cluster = config.bootstrap.founded().unwrap();
+        assert_eq!(cluster.first.len(), 2);
     }
 
     #[test]
@@ -418,14 +391,14 @@ mod tests {
     }
 
     #[test]
-    fn quota_follows_the_memory_limit_unless_it_is_given() {
+    fn quota_follows_the_memory_limit_unless_a_lower_one_is_given() {
         let quota = |value: &str| {
             let config =
                 config(&["--memory-limit=512MiB", &format!("--quota-backend-bytes={value}")])
                     .unwrap();
             (config.space.quota_bytes.map(|bytes| bytes >> 20), config.warnings.len())
         };
-        let expected = [(Some(211), 0), (Some(1), 0), (Some(2048), 1), (None, 1)];
+        let expected = [(Some(211), 0), (Some(1), 0), (Some(211), 1), (Some(211), 1)];
         assert_eq!(["0", "1048576", "2147483648", "-1"].map(quota), expected);
     }
 

@@ -4,7 +4,7 @@ use crate::base::urls::{Url, UrlError, to_list};
 use std::fmt;
 
 /// An error in the settings. One line when displayed.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConfigError {
     /// A value is malformed or out of bounds.
     Value {

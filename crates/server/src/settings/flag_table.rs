@@ -70,18 +70,31 @@ pub struct Flag {
     pub usage: Use,
     /// The description for `--help`; empty unless the flag is served.
     pub help: &'static str,
+    /// Whether the value is a comma-separated list, which a configuration file may give as a sequence.
+    pub is_list: bool,
+    /// Whether etcd has the flag. Others also apply beside a configuration file, because no command
+    /// line for etcd relies on their being ignored, and an ignored `--join` would found a cluster.
+    pub is_in_etcd: bool,
 }
 
 const fn served(name: &'static str, default: &'static str, help: &'static str) -> Flag {
-    Flag { name, default, kind: ValueType::Text, usage: Use::Served, help }
+    Flag {
+        name,
+        default,
+        kind: ValueType::Text,
+        usage: Use::Served,
+        help,
+        is_list: false,
+        is_in_etcd: true,
+    }
 }
 
 const fn ignored(name: &'static str, default: &'static str) -> Flag {
-    Flag { name, default, kind: ValueType::Text, usage: Use::Ignored, help: "" }
+    Flag { usage: Use::Ignored, ..served(name, default, "") }
 }
 
 const fn refused(name: &'static str, reason: &'static str) -> Flag {
-    Flag { name, default: "", kind: ValueType::Text, usage: Use::Refused(reason), help: "" }
+    Flag { usage: Use::Refused(reason), ..served(name, "", "") }
 }
 
 impl Flag {
@@ -89,6 +102,15 @@ impl Flag {
     const fn of(mut self, kind: ValueType) -> Flag {
         self.kind = kind;
         self
+    }
+
+    const fn list(self) -> Flag {
+        Flag { is_list: true, ..self }
+    }
+
+    /// Marks a flag that etcd lacks.
+    const fn own(self) -> Flag {
+        Flag { is_in_etcd: false, ..self }
     }
 
     /// Makes the flag a switch that is off by default.
@@ -104,39 +126,39 @@ const NO_DISCOVERY: &str = "v2 discovery is not supported: use --initial-cluster
 pub static FLAGS: &[Flag] = &[
     served("name", "default", "name of this member, as listed in --initial-cluster"),
     served("data-dir", "", "path of the data directory [${name}.raft-kv]"),
-    served("listen-peer-urls", "http://localhost:2380", "URLs to listen on for peer traffic"),
-    served("listen-client-urls", "http://localhost:2379", "URLs to listen on for client traffic"),
+    served("listen-peer-urls", "http://localhost:2380", "URLs to listen on for peer traffic").list(),
+    served("listen-client-urls", "http://localhost:2379", "URLs to listen on for client traffic").list(),
     served(
         "listen-client-http-urls",
         "",
         "additional URLs that serve the HTTP endpoints and the JSON gateway, but not gRPC",
-    ),
+    ).list(),
     served(
         "listen-metrics-urls",
         "",
         "additional URLs that serve the HTTP endpoints, even before the member is ready",
-    ),
+    ).list(),
     served("enable-grpc-gateway", "true", "serve the API as JSON over HTTP, below `/v3/`")
         .of(ValueType::Switch),
     served("enable-ui", "true", "serve the web console at `/ui/`; it needs the JSON gateway")
-        .of(ValueType::Switch),
-    served("cors", "", "other origins whose web pages may use the JSON gateway; `*` for all"),
-    served("host-whitelist", "*", "hosts that an HTTP request without TLS may name"),
+        .of(ValueType::Switch).own(),
+    served("cors", "", "other origins whose web pages may use the JSON gateway; `*` for all").list(),
+    served("host-whitelist", "*", "hosts that an HTTP request without TLS may name").list(),
     served(
         "initial-advertise-peer-urls",
         "http://localhost:2380",
         "URLs at which peers reach this member; a member that moved publishes the new value",
-    ),
+    ).list(),
     served(
         "advertise-client-urls",
         "http://localhost:2379",
         "URLs at which clients reach this member",
-    ),
+    ).list(),
     served(
         "initial-cluster",
         "",
         "initial members as `name=url,name=url,...`; used at the first start [only this member]",
-    ),
+    ).list(),
     served(
         "initial-cluster-state",
         "new",
@@ -162,7 +184,7 @@ pub static FLAGS: &[Flag] = &[
         "discovery-endpoints",
         "",
         "client endpoints of a cluster in which the initial members register; used at the first start",
-    ),
+    ).list(),
     served("discovery-token", "", "name of the new cluster at --discovery-endpoints"),
     served("discovery-dial-timeout", "2s", "timeout for a connection to --discovery-endpoints")
         .of(ValueType::Duration),
@@ -190,8 +212,8 @@ pub static FLAGS: &[Flag] = &[
         "",
         "join a running cluster through these members, `host:port,...`, if the data directory is \
          empty",
-    ),
-    served("replace", "", "with --join: name or ID of a failed member to replace"),
+    ).list().own(),
+    served("replace", "", "with --join: name or ID of a failed member to replace").own(),
     served(
         "force-new-cluster",
         "false",
@@ -214,27 +236,27 @@ pub static FLAGS: &[Flag] = &[
         "backup-url",
         "",
         "archive for continuous backup, the same on all members: file:///path or s3://bucket/prefix",
-    ),
+    ).own(),
     served("backup-interval", "1s", "time between two uploads of new writes to the archive")
-        .of(ValueType::Duration),
+        .of(ValueType::Duration).own(),
     served(
         "backup-retention",
         "7d",
         "time for which past states stay restorable, such as 36h or 30d; 0 keeps all",
-    ),
+    ).own(),
     served("backup-keep", "1", "minimum number of bases that --backup-retention leaves")
-        .of(ValueType::Integer),
+        .of(ValueType::Integer).own(),
     served(
         "backup-key-file",
         "",
         "file from `raft-kv backup keygen`; its first key encrypts the archive, and all decrypt",
-    ),
+    ).own(),
     served(
         "backup-verify-interval",
         "1h",
         "time after which the leader reads the archive's newest state back again",
     )
-    .of(ValueType::Duration),
+    .of(ValueType::Duration).own(),
     served(
         "heartbeat-interval",
         "100",
@@ -288,7 +310,7 @@ pub static FLAGS: &[Flag] = &[
         "",
         "memory that the member may use, such as 512MiB; all budgets derive from it [the \
          cgroup's limit, or the machine's memory]",
-    ),
+    ).own(),
     served(
         "auto-compaction-mode",
         "periodic",
@@ -331,12 +353,12 @@ pub static FLAGS: &[Flag] = &[
         "client-cert-allowed-hostname",
         "",
         "comma-separated hosts, one of which a client's certificate must name",
-    ),
+    ).list(),
     served(
         "client-cert-allowed-cn",
         "",
         "comma-separated common names, one of which a client's certificate must have",
-    ),
+    ).list().own(),
     served("auto-tls", "", "serve clients with a self-signed certificate, created at each start")
         .off(),
     served("peer-cert-file", "", "certificate chain for connections between members, in PEM"),
@@ -359,12 +381,12 @@ pub static FLAGS: &[Flag] = &[
         "peer-cert-allowed-cn",
         "",
         "comma-separated common names, one of which a peer's certificate must have",
-    ),
+    ).list(),
     served(
         "peer-cert-allowed-hostname",
         "",
         "comma-separated hosts, one of which a peer's certificate must name",
-    ),
+    ).list(),
     served(
         "peer-skip-client-san-verification",
         "",
@@ -383,7 +405,7 @@ pub static FLAGS: &[Flag] = &[
         "cipher-suites",
         "",
         "comma-separated cipher suites for TLS 1.2, by Go's names [all secure ones]",
-    ),
+    ).list(),
     served("tls-min-version", "TLS1.2", "oldest TLS version: TLS1.2 or TLS1.3")
         .of(ValueType::OneOf(&["TLS1.2", "TLS1.3"])),
     served("tls-max-version", "", "newest TLS version: TLS1.2 or TLS1.3 [TLS1.3]")
@@ -403,7 +425,7 @@ pub static FLAGS: &[Flag] = &[
         "log-outputs",
         "default",
         "comma-separated log outputs: stderr (default), stdout or a file path",
-    ),
+    ).list(),
     served(
         "warning-unary-request-duration",
         "300ms",
@@ -422,7 +444,7 @@ pub static FLAGS: &[Flag] = &[
         "0",
         "number of threads that serve clients; 0 means half the cores, at most 8",
     )
-    .of(ValueType::Unsigned),
+    .of(ValueType::Unsigned).own(),
     served(
         "config-file",
         "",
@@ -460,7 +482,7 @@ pub static FLAGS: &[Flag] = &[
     ignored("raft-read-timeout", "5s").of(ValueType::Duration),
     ignored("raft-write-timeout", "5s").of(ValueType::Duration),
     ignored("unsafe-no-fsync", "false").off(),
-    ignored("feature-gates", ""),
+    ignored("feature-gates", "").list(),
     ignored("enable-distributed-tracing", "false").off(),
     ignored("distributed-tracing-address", "localhost:4317"),
     ignored("distributed-tracing-service-name", "etcd"),
@@ -474,23 +496,6 @@ pub static FLAGS: &[Flag] = &[
     ignored("proxy-dial-timeout", "1000"),
     ignored("proxy-write-timeout", "5000"),
     ignored("proxy-read-timeout", "0"),
-];
-
-/// The flags that etcd lacks. They also apply beside a configuration file, because no command line
-/// written for etcd relies on their being ignored, and an ignored `--join` would found a cluster.
-pub const NOT_IN_ETCD: &[&str] = &[
-    "join",
-    "replace",
-    "backup-url",
-    "backup-interval",
-    "backup-retention",
-    "backup-keep",
-    "backup-key-file",
-    "backup-verify-interval",
-    "memory-limit",
-    "network-threads",
-    "client-cert-allowed-cn",
-    "enable-ui",
 ];
 
 /// Served flags whose names began with `experimental-` in older releases of etcd. The old names

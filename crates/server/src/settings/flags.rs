@@ -5,7 +5,7 @@
 
 use crate::settings::file::ConfigFile;
 use crate::settings::flag_names::{self, current_name, find, nearest, retired};
-use crate::settings::flag_table::{FLAGS, NOT_IN_ETCD, RETIRED, Use, ValueType};
+use crate::settings::flag_table::{FLAGS, RETIRED, Use, ValueType};
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -36,6 +36,11 @@ impl Flags {
     /// If there is no such flag in the table.
     pub fn value(&self, name: &str) -> &str {
         self.given(name).unwrap_or_else(|| default_of(name))
+    }
+
+    /// Returns whether a switch is on.
+    pub fn is_on(&self, name: &str) -> bool {
+        self.value(name) == "true"
     }
 
     /// Returns the value of a flag, if one was given.
@@ -215,14 +220,15 @@ fn complete(
 }
 
 /// Replaces the flags and variables with the settings of a file, as etcd does, and warns of them.
-/// Those in [`NOT_IN_ETCD`] remain unless the file sets them.
+/// Those that etcd lacks remain unless the file sets them.
 fn override_with(
     file: ConfigFile,
     given: &mut Flags,
     by_old_name: &mut BTreeMap<&'static str, String>,
     environment: &mut Vec<(String, String)>,
 ) {
-    let is_overridden = |name: &str| !NOT_IN_ETCD.contains(&name) || file.sets(name);
+    let is_overridden =
+        |name: &str| find(name).is_none_or(|flag| flag.is_in_etcd) || file.sets(name);
     let flags = given.values.extract_if(.., |name, _| is_overridden(name));
     let mut overridden: Vec<String> = flags.map(|(name, _)| format!("--{name}")).collect();
     let old_names = std::mem::take(by_old_name).into_keys();

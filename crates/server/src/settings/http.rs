@@ -31,10 +31,10 @@ impl HttpConfig {
         let host = |name: &str| name.trim_matches(['[', ']']).to_owned();
         let origins: Option<_> = list("cors").map(origin_of).collect();
         let hosts: Vec<String> = list("host-whitelist").map(host).collect();
-        let has_gateway = given.value("enable-grpc-gateway") == "true";
+        let has_gateway = given.is_on("enable-grpc-gateway");
         Ok(HttpConfig {
             has_gateway,
-            has_console: has_gateway && given.value("enable-ui") == "true",
+            has_console: has_gateway && given.is_on("enable-ui"),
             origins: origins.ok_or_else(|| {
                 invalid(given, "cors", "expected `*` or origins such as https://example.com:8443")
             })?,

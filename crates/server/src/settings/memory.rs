@@ -95,11 +95,8 @@ impl MemoryBudgets {
                     .saturating_mul(100)
                     .saturating_add(MEMORY_BASE_BYTES)
             ),
-            mebibytes(
-                (store_bytes / QUOTA_PERCENT + 1)
-                    .saturating_mul(100)
-                    .saturating_add(MEMORY_BASE_BYTES)
-            ),
+            // With the margin that a new voter needs, and that clears an alarm.
+            mebibytes(limit_for_quota(store_bytes.saturating_add(store_bytes / 16))),
         )
     }
 
@@ -125,6 +122,11 @@ impl MemoryBudgets {
                 as usize,
         }
     }
+}
+
+/// Returns the memory limit whose default quota has this size.
+pub fn limit_for_quota(quota_bytes: u64) -> u64 {
+    (quota_bytes / QUOTA_PERCENT + 1).saturating_mul(100).saturating_add(MEMORY_BASE_BYTES)
 }
 
 /// Parses a number of bytes with an optional unit. As in Kubernetes, `Mi` is binary and `M` decimal.

@@ -2,9 +2,10 @@
 
 pub(crate) mod auth;
 pub(crate) mod backup;
+pub(crate) mod bootstrap;
 mod config;
-pub(crate) mod discovery;
-pub(crate) mod error;
+mod discovery;
+mod error;
 mod file;
 mod flag_names;
 pub mod flag_table;
@@ -13,10 +14,10 @@ mod http;
 mod local_member;
 pub mod memory;
 pub(crate) mod monitoring;
-pub(crate) mod registry;
+mod registry;
 mod space;
 pub(crate) mod tls;
-pub(crate) mod typed_values;
+mod typed_values;
 
 pub use config::Config;
 pub(crate) use discovery::Discovery;

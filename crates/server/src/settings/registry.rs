@@ -69,7 +69,7 @@ impl Registry {
 
 /// Returns the TLS settings, if any flag asks for TLS.
 fn tls(given: &Flags) -> Result<Option<Tls>, &'static str> {
-    let mut tls = (given.value("discovery-insecure-transport") == "false").then(Tls::new);
+    let mut tls = (!given.is_on("discovery-insecure-transport")).then(Tls::new);
     match (given.value("discovery-cert"), given.value("discovery-key")) {
         ("", "") => {}
         ("", _) | (_, "") => return Err("give both --discovery-cert and --discovery-key"),
@@ -78,7 +78,7 @@ fn tls(given: &Flags) -> Result<Option<Tls>, &'static str> {
     if !given.value("discovery-cacert").is_empty() {
         tls = Some(tls.unwrap_or_default().ca_file(given.value("discovery-cacert")));
     }
-    if given.value("discovery-insecure-skip-tls-verify") == "true" {
+    if given.is_on("discovery-insecure-skip-tls-verify") {
         tls = Some(tls.unwrap_or_default().insecure_skip_verify());
     }
     Ok(tls)

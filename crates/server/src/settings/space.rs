@@ -8,7 +8,8 @@ use crate::settings::typed_values::invalid;
 use replica::{HistoryRetention, SpaceLimits};
 use std::time::Duration;
 
-/// Reads the flags, and adds to the `warnings` if they allow more than fits into memory.
+/// Reads the flags, and lowers a quota that the memory limit cannot hold. A member could otherwise
+/// accept a store that it cannot load again.
 ///
 /// # Errors
 /// The first value that cannot be used.
@@ -18,18 +19,19 @@ pub fn space_limits(
     warnings: &mut Vec<String>,
 ) -> Result<SpaceLimits, ConfigError> {
     let quota_bytes = match go_values::parse_integer(given.value("quota-backend-bytes")) {
-        Some(0) => Some(memory.store),
-        Some(bytes) => u64::try_from(bytes).ok(),
+        Some(0) => memory.store,
+        Some(bytes) => u64::try_from(bytes).unwrap_or(u64::MAX),
         None => return Err(invalid(given, "quota-backend-bytes", "expected a number of bytes")),
     };
-    if quota_bytes.is_none_or(|quota| quota > memory.store) {
+    if quota_bytes > memory.store {
         warnings.push(format!(
-            "--quota-backend-bytes lets the store grow beyond the {} that safely fit into the memory \
-             limit of {}, so this member may run out of memory. Remove the flag, or add memory",
+            "--quota-backend-bytes exceeds the {} that fit into the memory limit of {}, so the \
+             quota is that size. For a larger store, add memory or raise --memory-limit",
             mebibytes(memory.store),
             mebibytes(memory.limit)
         ));
     }
+    let quota_bytes = quota_bytes.min(memory.store);
     let retention = retention(given)?;
     let text = given.value("auto-compaction-retention");
     if matches!(retention, Some(HistoryRetention::Revisions(_))) && text.parse::<i64>().is_err() {
@@ -39,11 +41,9 @@ pub fn space_limits(
         ));
     }
     // Half the default quota again is the most that is safe.
-    let tombstone_bytes_max = quota_bytes
-        .and_then(|quota| memory.store.checked_sub(quota))
-        .map(|unused| unused + memory.store / 2);
+    let tombstone_bytes_max = Some(memory.store - quota_bytes + memory.store / 2);
     Ok(SpaceLimits {
-        quota_bytes,
+        quota_bytes: Some(quota_bytes),
         tombstone_bytes_max,
         reserve_bytes: DISK_RESERVE_BYTES,
         retention,

@@ -1,20 +1,13 @@
 //! The TLS flags of the client ports and of the peer ports.
 
+use crate::base::key_files::pem;
 use crate::base::urls::Url;
 use crate::settings::flags::Flags;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::version::{TLS12, TLS13};
 use rustls::{SupportedCipherSuite, SupportedProtocolVersion};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
-
-/// The places of the system's CA bundle on Debian, Fedora, SUSE, and Alpine or macOS.
-const SYSTEM_BUNDLES: [&str; 4] = [
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/ca-bundle.pem",
-    "/etc/ssl/cert.pem",
-];
 
 /// The two sets of TLS flags.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,6 +71,7 @@ pub struct AllowedNames {
 }
 
 /// The TLS settings of one side.
+#[derive(Clone, Debug)]
 pub struct TlsSettings {
     pub side: Side,
     /// The files, by flag.
@@ -196,9 +190,7 @@ fn list(given: &Flags, flag: &str) -> Vec<String> {
 }
 
 fn system_bundle(flag: &str) -> Result<PathBuf, String> {
-    let found = || SYSTEM_BUNDLES.into_iter().map(Path::new).find(|path| path.exists());
-    let path = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
-    path.or_else(|| found().map(PathBuf::from))
+    pem::system_bundle()
         .ok_or_else(|| format!("this system has no CA bundle to verify peers with; set --{flag}"))
 }
 

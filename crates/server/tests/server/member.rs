@@ -41,12 +41,9 @@ fn what_was_written_is_there_after_a_restart() {
         let answer = places.kv(0).await.range(get("k")).await.unwrap().into_inner();
         assert_eq!(answer.kvs[0].value, "11");
         let header = answer.header.unwrap();
-        let config = places.config(0, &[]);
+        let cluster = places.cluster(0);
         assert_eq!(header.revision, 11);
-        assert_eq!(
-            (header.cluster_id, header.member_id),
-            (config.cluster.id.0, config.cluster.own.0)
-        );
+        assert_eq!((header.cluster_id, header.member_id), (cluster.id.0, cluster.own.0));
     });
     member.stop();
 }
@@ -125,7 +122,7 @@ fn health_and_version_are_pages() {
     assert_eq!(get("/health"), ok(r#"{"health":"true","reason":""}"#));
     let api = r#"{"etcdserver":"3.7.3","etcdcluster":"3.7.0","storage":"3.7.0","raft-kv":""#;
     assert_eq!(get("/version"), ok(&format!("{api}{}\"}}", env!("CARGO_PKG_VERSION"))));
-    let id = places.config(0, &[]).cluster.own;
+    let id = places.cluster(0).own;
     assert!(get("/status").1.starts_with(&format!(r#"{{"member":"{id}","role":"Leader","#)));
     assert!(get("/debug/vars").1.contains(&format!(r#""lead":"{id}","raftState":"StateLeader""#)));
     assert_eq!(get("/livez"), ok("ok\n"));
@@ -155,7 +152,7 @@ fn three_members_take_writes_anywhere_and_transfer_leadership() {
         }
         let mut status = MaintenanceClient::new(places.channel(0).await);
         let before = status.status(pb::StatusRequest {}).await.unwrap().into_inner().leader;
-        let leader = (0..3).find(|n| places.config(*n, &[]).cluster.own.0 == before).unwrap();
+        let leader = (0..3).find(|n| places.cluster(*n).own.0 == before).unwrap();
         members[leader].take().unwrap().stop();
         let other = (leader + 1) % 3;
         // The leader hands over before it exits, so a successor exists without an election timeout.
@@ -224,7 +221,7 @@ fn member_hashes_its_keys_and_defragments() {
 fn members_connect_when_only_one_of_them_can_be_reached() {
     for is_larger in [false, true] {
         let places = Places::new(2);
-        let id = |member| places.config(member, &[]).cluster.own;
+        let id = |member| places.cluster(member).own;
         let unreachable = usize::from((id(1) > id(0)) == is_larger);
         let elsewhere = format!("--listen-peer-urls=http://127.0.0.1:{}", free_port());
         let members: Vec<Started> = (0..2)
@@ -307,10 +304,10 @@ fn a_member_that_lost_its_data_takes_no_part() {
         for n in 0..2 {
             places.kv(n).await.put(put("k", "v")).await.unwrap();
         }
-        let id = |n: usize| places.config(n, &[]).cluster.own.0;
+        let id = |n: usize| places.cluster(n).own.0;
         let (smaller, larger) = if id(0) < id(1) { (0, 1) } else { (1, 0) };
         let hello = wire::peer::Hello {
-            cluster_id: places.config(0, &[]).cluster.id.0,
+            cluster_id: places.cluster(0).id.0,
             from: id(larger),
             to: id(smaller),
             protocol_version: replica::PROTOCOL_VERSION,
@@ -371,11 +368,11 @@ async fn shake_hands(port: u16, frame: bytes::Bytes) -> tonic::Status {
 
 /// Greetings of those who are no peers, and what the refusal must say.
 fn strangers(places: &Places) -> Vec<(wire::peer::Hello, &'static str)> {
-    let config = places.config(0, &[]);
+    let cluster = places.cluster(0);
     let own = wire::peer::Hello {
-        cluster_id: config.cluster.id.0,
+        cluster_id: cluster.id.0,
         from: 77,
-        to: config.cluster.own.0,
+        to: cluster.own.0,
         protocol_version: replica::PROTOCOL_VERSION,
         incarnation_start: 1,
         incarnation_id: 7,
@@ -399,9 +396,12 @@ fn contents(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 fn a_start_that_is_refused_changes_nothing() {
     let places = Places::new(1);
     places.start(0).stop();
-    let before = contents(&places.data_dir(0));
+    let before = contents(&places.data_dir(0).join("member"));
     let refusal = |more: &[&str]| {
-        server::start(places.config(0, more), || false).map(|_| ()).unwrap_err().to_string()
+        server::start(places.config(0, more), |exit| panic!("{exit}"))
+            .map(|_| ())
+            .unwrap_err()
+            .to_string()
     };
     let taken = TcpListener::bind(("127.0.0.1", places.clients[0])).unwrap();
     let line = refusal(&[]);
@@ -414,10 +414,10 @@ fn a_start_that_is_refused_changes_nothing() {
     ]);
     assert!(line.contains("lists no other member to join through"), "{line}");
     assert!(!nowhere.exists());
-    assert!(contents(&places.data_dir(0)) == before);
+    assert!(contents(&places.data_dir(0).join("member")) == before);
     // With data, `existing` is an ordinary start.
     let config = places.config(0, &["--initial-cluster-state=existing"]);
-    server::start(config, || false).unwrap().unwrap().stop();
+    server::start(config, |exit| panic!("{exit}")).unwrap().stop();
 }
 
 #[test]
@@ -433,22 +433,20 @@ fn who_a_member_is_stays_what_its_directory_says() {
         format!("--listen-peer-urls=http://127.0.0.1:{peer}"),
     ];
     let moved: Vec<&str> = moved.iter().map(String::as_str).collect();
-    let (before, after) = (places.config(0, &[]), places.config(0, &moved));
-    assert_eq!((before.cluster.id, before.cluster.own), (after.cluster.id, after.cluster.own));
-    assert!(before.warnings.is_empty(), "{:?}", before.warnings);
-    assert!(after.warnings[0].contains("apply to the first start only"), "{:?}", after.warnings);
+    let own = places.cluster(0).own;
     let member = places.start_with(0, &moved);
     run(async {
         let answer = places.kv(0).await.put(put("k", "v")).await.unwrap().into_inner();
-        assert_eq!(answer.header.unwrap().member_id, before.cluster.own.0);
+        assert_eq!(answer.header.unwrap().member_id, own.0);
     });
     member.stop();
     // Without the file, the log still decides.
-    std::fs::remove_file(places.data_dir(0).join("MEMBERS")).unwrap();
+    std::fs::remove_file(places.data_dir(0).join("member/MEMBERS")).unwrap();
     let other = places.config(0, &["--initial-cluster-token=other"]);
-    assert_eq!(other.cluster.identity(), before.cluster.identity());
-    server::start(other, || false).unwrap().unwrap().stop();
-    assert!(places.data_dir(0).join("MEMBERS").exists());
+    let running = server::start(other, |exit| panic!("{exit}")).unwrap();
+    assert_eq!(running.member_id(), own);
+    running.stop();
+    assert!(places.data_dir(0).join("member/MEMBERS").exists());
 }
 
 #[test]
@@ -456,7 +454,8 @@ fn a_directory_that_is_not_a_members_is_left_alone() {
     let places = Places::new(1);
     let folder = places.data_dir(0);
     let refusal = || {
-        let refused = server::start(places.config(0, &[]), || false).map(|_| ()).unwrap_err();
+        let refused =
+            server::start(places.config(0, &[]), |exit| panic!("{exit}")).map(|_| ()).unwrap_err();
         assert_eq!(std::fs::read_dir(&folder).unwrap().count(), 1, "nothing was added");
         refused.to_string()
     };

@@ -131,6 +131,11 @@ impl Member {
         self.folder.join("data")
     }
 
+    /// Returns the directory of the log, in either layout.
+    pub fn files_dir(&self) -> PathBuf {
+        server::DataDir::locate(&self.data_dir()).unwrap().files
+    }
+
     /// Returns the flags with which a restore writes this member's data directory.
     pub fn restore_flags(&self) -> Vec<&str> {
         let names = ["--name=", "--data-dir=", "--initial-cluster=", "--initial-advertise-peer"];

@@ -1,17 +1,41 @@
 //! Turns an HTTP request into a call.
 
+use crate::api::router;
 use crate::node::shared::Shared;
 use crate::rpc::call::{Call, Caller, Client, Transport};
-use crate::rpc::gateway::routes::{self, Route};
 use crate::rpc::gateway::{JsonBody, JsonSource, RequestBody, error_response};
 use crate::rpc::grpc;
 use crate::rpc::http_response::{Body, whole};
 use http::header::CONTENT_LENGTH;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, Method, Request, Response};
-use std::sync::Arc;
+use std::collections::HashMap;
+use std::sync::{Arc, LazyLock};
 use tokio::time::Instant;
 use tonic::Status;
+
+/// The route of each path below `/v3/`: an index of the API's constant table.
+static ROUTES: LazyLock<HashMap<&str, Route>> = LazyLock::new(|| {
+    let mut routes = HashMap::new();
+    for (service, row) in router::rpcs() {
+        for path in row.gateway {
+            let grpc_path = format!("/{service}/{}", row.name);
+            let rpc = proto_json::Rpc::find(&grpc_path).expect("it has a descriptor");
+            routes.insert(*path, Route { grpc_path, rpc });
+        }
+    }
+    routes
+});
+
+struct Route {
+    grpc_path: String,
+    rpc: proto_json::Rpc,
+}
+
+/// Returns the part of a path after the gateway's prefix, if it has that prefix.
+pub fn route_name(path: &str) -> Option<&str> {
+    path.strip_prefix("/v3/").or_else(|| path.strip_prefix("/v3beta/"))
+}
 
 /// Serves a request below `/v3/` with the handlers and limits of a connection's gRPC server.
 /// Must run on the connection's thread.
@@ -30,13 +54,14 @@ pub async fn serve(
     let source = JsonSource::new((body, length), &route.rpc, server.message_bytes_max, budget);
     let (sink, response) = JsonBody::new(&route.rpc, budget);
     let call = Call::new(Transport::Json(sink), budget, deadline);
-    server.start(route.grpc_path, Caller::new(client, metadata(head.headers)), source, call);
+    server.start(&route.grpc_path, Caller::new(client, metadata(head.headers)), source, call);
     response.into_response().await
 }
 
 /// Returns a request's route and deadline, or the error with which etcd rejects it.
 fn checked(head: &Parts) -> Result<(&'static Route, Option<Instant>), Status> {
-    let route = routes::find(head.uri.path()).ok_or_else(|| Status::not_found("Not Found"))?;
+    let route = route_name(head.uri.path()).and_then(|name| ROUTES.get(name));
+    let route = route.ok_or_else(|| Status::not_found("Not Found"))?;
     if head.method != Method::POST {
         return Err(Status::unimplemented("Method Not Allowed"));
     }

@@ -1,9 +1,8 @@
 //! The page `/metrics`: the counted metrics, and those that are read from the member's state.
 
 use crate::base::limits::LASTING_CALL_BYTES;
-use crate::base::metrics::{METRICS, REGISTRY};
 use crate::base::os::process_stats::ProcessStats;
-use crate::base::version::API_VERSION;
+use crate::base::version::{API_VERSION, VERSION};
 use crate::node::shared::Shared;
 use crate::node::space::alarm_type;
 use prometheus::{Counter, Gauge, Opts, Registry, TextEncoder};
@@ -27,7 +26,7 @@ pub fn render(service: &Shared) -> String {
     page.add_certificates(service);
     page.add_process();
     let mut families = page.0.gather();
-    families.extend(REGISTRY.gather());
+    families.extend(service.setup.metrics.registry.gather());
     families.sort_unstable_by(|a, b| a.name().cmp(b.name()));
     TextEncoder::new().encode_to_string(&families).expect("gathered families are complete")
 }
@@ -38,13 +37,13 @@ struct Page(Registry);
 #[rustfmt::skip]
 impl Page {
     fn add_identity(&self, service: &Shared) {
-        let own = service.config.cluster.own.to_string();
+        let own = service.setup.cluster.own.to_string();
         let minor = API_VERSION.rsplit_once('.').map_or(API_VERSION, |(minor, _)| minor);
-        let build = [("version", env!("CARGO_PKG_VERSION")), ("name", &service.config.name)];
+        let build = [("version", VERSION), ("commit", service.setup.build.commit()), ("name", &service.config.name)];
         self.labelled("etcd_server_id", "This member's id.", &[("server_id", &own)], 1.0);
         self.labelled("etcd_server_version", "The version of etcd's API.", &[("server_version", API_VERSION)], 1.0);
         self.labelled("etcd_cluster_version", "The minor version of etcd's API.", &[("cluster_version", minor)], 1.0);
-        self.labelled("raftkv_build_info", "Raft-KV's version, and this member's name.", &build, 1.0);
+        self.labelled("raftkv_build_info", "Raft-KV's version and commit, and this member's name.", &build, 1.0);
     }
 
     fn add_consensus(&self, service: &Shared, state: &ReadState) {
@@ -85,7 +84,6 @@ impl Page {
         let (view, tally) = (&state.view, state.view.tally());
         self.gauge("etcd_mvcc_db_total_size_in_bytes", "Memory of the store, as the quota counts it.", view.memory());
         self.gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "The same, because nothing needs defragmenting.", view.memory());
-        // Without a quota, rules that compare the size with it must not fire.
         if let Some(quota) = service.config.space.quota_bytes {
             self.gauge("etcd_server_quota_backend_bytes", "The size of the store at which puts are refused.", quota);
         }
@@ -108,8 +106,8 @@ impl Page {
         for (budget, used, max) in [
             ("responses", shared.unsent_bytes(), memory.unsent),
             ("requests", shared.request_bytes(), memory.requests),
-            ("writes", METRICS.node.admitted_bytes.load(Ordering::Relaxed), memory.admitted),
-            ("watchers", METRICS.clients.watcher_bytes.load(Ordering::Relaxed), memory.watchers),
+            ("writes", service.setup.metrics.node.admitted_bytes.load(Ordering::Relaxed), memory.admitted),
+            ("watchers", service.setup.metrics.clients.watcher_bytes.load(Ordering::Relaxed), memory.watchers),
             ("lasting_calls", lasting * LASTING_CALL_BYTES, memory.lasting_calls * LASTING_CALL_BYTES),
         ] {
             self.labelled("raftkv_budget_used_bytes", "Memory in use of a budget.", &[("budget", budget)], used as f64);
@@ -140,7 +138,7 @@ impl Page {
 
     fn add_certificates(&self, service: &Shared) {
         let mut earliest = BTreeMap::new();
-        for (flag, _, expiry) in service.config.certificates() {
+        for (flag, _, expiry) in service.setup.keys.certificates() {
             earliest.entry(flag).and_modify(|known| *known = expiry.min(*known)).or_insert(expiry);
         }
         for (flag, expiry) in earliest {

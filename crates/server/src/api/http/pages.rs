@@ -1,9 +1,8 @@
 //! The pages over plain HTTP: health, version, status and metrics.
 
 use super::metrics;
-use crate::base::metrics::METRICS;
 use crate::base::readers::Length;
-use crate::base::version::{API_VERSION, CLUSTER_VERSION};
+use crate::base::version::{API_VERSION, Build, CLUSTER_VERSION, VERSION};
 use crate::node::shared::Shared;
 use crate::node::space::alarm_type;
 use crate::rpc::http_response::{JSON, TEXT, response};
@@ -137,7 +136,7 @@ pub async fn answer<B>(service: &Arc<Shared>, request: &Request<B>) -> Response<
     }
     match checks {
         Some(checks) => run_checks(service, root, &checks, &query).await,
-        None if path == "/version" => version(),
+        None if path == "/version" => version(service.setup.build),
         None if path == "/status" => status(service),
         None if path == "/debug/vars" => debug_vars(service),
         None if path == "/metrics" => {
@@ -178,7 +177,7 @@ fn status(service: &Shared) -> Response<Bytes> {
         ("pinned_bytes", pinned_bytes.into()),
         ("longest_turn_us", longest_turn.into()),
         ("dropped_messages", dropped.into()),
-        ("version", env!("CARGO_PKG_VERSION").into()),
+        ("version", VERSION.into()),
     ]) + "\n";
     response(StatusCode::OK, JSON, text)
 }
@@ -208,12 +207,13 @@ fn select(all: &[Check], rest: &str) -> Option<Vec<Check>> {
 
 /// Names the version of the API as etcd does, and this program's beside it: clients ignore a name that they
 /// do not know.
-fn version() -> Response<Bytes> {
+fn version(build: Build) -> Response<Bytes> {
     let text = json_object(&[
         ("etcdserver", API_VERSION.into()),
         ("etcdcluster", CLUSTER_VERSION.into()),
         ("storage", CLUSTER_VERSION.into()),
-        ("raft-kv", env!("CARGO_PKG_VERSION").into()),
+        ("raft-kv", VERSION.into()),
+        ("raft-kv-commit", build.commit().into()),
     ]);
     response(StatusCode::OK, JSON, text)
 }
@@ -230,8 +230,10 @@ async fn health(service: &Shared, query: &Query<'_>) -> Response<Bytes> {
         check.run(service).await.err().map(|status| format!("RANGE ERROR:{}", status.message()))
     };
     let (status, counter) = match reason {
-        None => (StatusCode::OK, &METRICS.clients.health_successes),
-        Some(_) => (StatusCode::SERVICE_UNAVAILABLE, &METRICS.clients.health_failures),
+        None => (StatusCode::OK, &service.setup.metrics.clients.health_successes),
+        Some(_) => {
+            (StatusCode::SERVICE_UNAVAILABLE, &service.setup.metrics.clients.health_failures)
+        }
     };
     counter.inc();
     let text = json_object(&[
@@ -259,8 +261,14 @@ async fn run_checks(
     for check in checks.iter().filter(|check| !query.exclude.contains(&check.name())) {
         let (name, result) = (check.name(), check.run(service).await);
         let (kind, outcome) = (&root[1..], if result.is_ok() { "success" } else { "error" });
-        METRICS.clients.check_results.with_label_values(&[kind, name]).set(result.is_ok().into());
-        METRICS.clients.checks.with_label_values(&[kind, name, outcome]).inc();
+        service
+            .setup
+            .metrics
+            .clients
+            .check_results
+            .with_label_values(&[kind, name])
+            .set(result.is_ok().into());
+        service.setup.metrics.clients.checks.with_label_values(&[kind, name, outcome]).inc();
         // Writing to a String does not fail.
         let _ = match result {
             Ok(()) => writeln!(lines, "[+]{name} ok"),

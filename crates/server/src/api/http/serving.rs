@@ -3,7 +3,7 @@
 use super::{access, console_files, gateway, pages};
 use crate::node::shared::Shared;
 use crate::rpc::call::Client;
-use crate::rpc::gateway::{RequestBody, route_name};
+use crate::rpc::gateway::RequestBody;
 use crate::rpc::grpc;
 use crate::rpc::http_response::{Body, whole};
 use crate::rpc::http2::send::poll_send;
@@ -23,7 +23,7 @@ pub async fn serve(
     request: Request<RequestBody>,
 ) -> Response<Body> {
     let config = &server.service.config.http;
-    let is_call = config.has_gateway && route_name(request.uri().path()).is_some();
+    let is_call = config.has_gateway && gateway::route_name(request.uri().path()).is_some();
     let origin = access::allowed_origin(&server.service, request.headers());
     let is_checked = is_call && origin.is_none();
     let mut response = match access::refusal(config, client.is_tls, is_checked, &request) {

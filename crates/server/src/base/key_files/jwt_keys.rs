@@ -17,7 +17,7 @@ const PUBLIC: &str = "auth-token pub-key";
 
 type Verification = &'static dyn VerificationAlgorithm;
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 enum Algorithm {
     Hmac(hmac::Algorithm),
     Rsa(&'static RsaSignatureEncoding, Verification),
@@ -59,6 +59,7 @@ impl Algorithm {
 }
 
 /// The algorithm and the files of `--auth-token=jwt,...`.
+#[derive(Clone, Debug)]
 pub struct JwtSettings {
     name: String,
     algorithm: Algorithm,

@@ -1,9 +1,10 @@
 //! The metrics of each RPC. A series appears when it is first used, except those that dashboards
 //! and alerts divide or subtract.
 
-use super::counters::{counters, durations_of, histograms, latency_bounds};
+use crate::base::metrics::durations_of;
+use crate::base::metrics::registrar::{Registrar, latency_bounds};
 use prometheus::{DEFAULT_BUCKETS, Histogram, HistogramVec, IntCounter, IntCounterVec};
-use std::sync::{LazyLock, OnceLock};
+use std::sync::OnceLock;
 use std::time::Duration;
 use tonic::Code;
 
@@ -15,10 +16,9 @@ const CODES: [&str; 17] = [
     "Unimplemented", "Internal", "Unavailable", "DataLoss", "Unauthenticated",
 ];
 
-static FAMILIES: LazyLock<Families> = LazyLock::new(Families::new);
-
 /// The metrics with their labels still open.
-struct Families {
+#[derive(Clone)]
+pub struct CallFamilies {
     started: IntCounterVec,
     handled: IntCounterVec,
     received: IntCounterVec,
@@ -28,17 +28,22 @@ struct Families {
 }
 
 #[rustfmt::skip]
-impl Families {
-    fn new() -> Families {
+impl CallFamilies {
+    /// Returns the durations of all requests on keys.
+    pub fn request_durations(&self) -> proto::monitor::Durations {
+        durations_of(&self.durations)
+    }
+
+    pub(super) fn new(new: &Registrar) -> CallFamilies {
         let labels = ["grpc_type", "grpc_service", "grpc_method", "grpc_code"];
         let rpc = &labels[..3];
-        Families {
-            started: counters("grpc_server_started_total", "Calls that began, over gRPC or the gateway.", rpc),
-            handled: counters("grpc_server_handled_total", "Calls that ended, by status.", &labels),
-            received: counters("grpc_server_msg_received_total", "Messages received on streams.", rpc),
-            sent: counters("grpc_server_msg_sent_total", "Messages sent on streams.", rpc),
-            handling: histograms("grpc_server_handling_seconds", "Duration of calls; only with --metrics=extensive.", rpc, DEFAULT_BUCKETS.to_vec()),
-            durations: histograms("etcd_server_request_duration_seconds", "Duration of ranges, puts, deletes and transactions.", &["type", "success"], latency_bounds()),
+        CallFamilies {
+            started: new.counters("grpc_server_started_total", "Calls that began, over gRPC or the gateway.", rpc),
+            handled: new.counters("grpc_server_handled_total", "Calls that ended, by status.", &labels),
+            received: new.counters("grpc_server_msg_received_total", "Messages received on streams.", rpc),
+            sent: new.counters("grpc_server_msg_sent_total", "Messages sent on streams.", rpc),
+            handling: new.histograms("grpc_server_handling_seconds", "Duration of calls; only with --metrics=extensive.", rpc, DEFAULT_BUCKETS.to_vec()),
+            durations: new.histograms("etcd_server_request_duration_seconds", "Duration of ranges, puts, deletes and transactions.", &["type", "success"], latency_bounds()),
         }
     }
 }
@@ -61,6 +66,7 @@ pub struct RpcMetrics {
     /// Whether a long call is reported as slow. Streams, locks and maintenance take long by design.
     pub may_be_slow: bool,
     labels: [&'static str; 3],
+    families: CallFamilies,
     started: OnceLock<IntCounter>,
     handled: [OnceLock<IntCounter>; CODES.len()],
     /// Messages received and sent, if it streams.
@@ -72,7 +78,12 @@ pub struct RpcMetrics {
 
 impl RpcMetrics {
     /// Creates the series of an RPC.
-    pub fn new(service: &'static str, method: &'static str, kind: RpcType) -> RpcMetrics {
+    pub fn new(
+        families: &CallFamilies,
+        service: &'static str,
+        method: &'static str,
+        kind: RpcType,
+    ) -> RpcMetrics {
         let type_name = match kind {
             RpcType::Unary => "unary",
             RpcType::ServerStream => "server_stream",
@@ -84,6 +95,7 @@ impl RpcMetrics {
             method,
             may_be_slow: is_on_keys || service == "etcdserverpb.Lease" && kind == RpcType::Unary,
             labels: [type_name, service, method],
+            families: families.clone(),
             started: OnceLock::new(),
             handled: Default::default(),
             messages: (kind != RpcType::Unary).then(OnceLock::new),
@@ -113,11 +125,11 @@ impl RpcMetrics {
         let (seconds, is_ok) = (duration.as_secs_f64(), code == Code::Ok);
         if let Some(durations) = &self.durations {
             let labels = [self.method, if is_ok { "true" } else { "false" }];
-            let create = || FAMILIES.durations.with_label_values(&labels);
+            let create = || self.families.durations.with_label_values(&labels);
             durations[usize::from(is_ok)].get_or_init(create).observe(seconds);
         }
         if is_extensive {
-            let create = || FAMILIES.handling.with_label_values(&self.labels);
+            let create = || self.families.handling.with_label_values(&self.labels);
             self.handling.get_or_init(create).observe(seconds);
         }
     }
@@ -126,26 +138,22 @@ impl RpcMetrics {
     pub fn note_messages(&self, received: u64, sent: u64) {
         let Some(messages) = &self.messages else { return };
         let series = |family: &IntCounterVec| family.with_label_values(&self.labels);
-        let counters = messages.get_or_init(|| [&FAMILIES.received, &FAMILIES.sent].map(series));
+        let counters =
+            messages.get_or_init(|| [&self.families.received, &self.families.sent].map(series));
         counters[0].inc_by(received);
         counters[1].inc_by(sent);
     }
 
     fn started(&self) -> &IntCounter {
-        self.started.get_or_init(|| FAMILIES.started.with_label_values(&self.labels))
+        self.started.get_or_init(|| self.families.started.with_label_values(&self.labels))
     }
 
     fn handled(&self, code: Code) -> &IntCounter {
         self.handled[code as usize].get_or_init(|| {
             let [kind, service, method] = self.labels;
-            FAMILIES.handled.with_label_values(&[kind, service, method, code_name(code)])
+            self.families.handled.with_label_values(&[kind, service, method, code_name(code)])
         })
     }
-}
-
-/// Returns the durations of all requests on keys.
-pub fn request_durations() -> proto::monitor::Durations {
-    durations_of(&FAMILIES.durations)
 }
 
 /// Returns the name of a status code, as etcd's metrics have it.

@@ -6,19 +6,25 @@ use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Writes to the log, each from its beginning until it is durable.
-pub static DISK: Stalls = Stalls::new();
-/// Uninterrupted work of the node's thread, which is long only when it applies entries.
-pub static APPLY: Stalls = Stalls::new();
-/// Times at which writes waited for capacity in the leader's log.
-pub static BACKLOG: Stalls = Stalls::new();
+/// The stalls of each kind.
+#[derive(Default)]
+pub struct AllStalls {
+    /// Writes to the log, each from its beginning until it is durable.
+    pub disk: Stalls,
+    /// Uninterrupted work of the node's thread, which is long only when it applies entries.
+    pub apply: Stalls,
+    /// Times at which writes waited for capacity in the leader's log.
+    pub backlog: Stalls,
+}
 
 /// The last stalls of one kind.
+#[derive(Default)]
 pub struct Stalls(
     /// Taken for a few instructions by the thread that stalls, and for a scan by a slow request.
     Mutex<State>,
 );
 
+#[derive(Default)]
 struct State {
     /// The beginning of the stall in progress.
     since: Option<Instant>,
@@ -26,10 +32,6 @@ struct State {
 }
 
 impl Stalls {
-    const fn new() -> Stalls {
-        Stalls(Mutex::new(State { since: None, past: VecDeque::new() }))
-    }
-
     /// Begins a stall, unless one is in progress.
     pub fn begin(&self, now: Instant) {
         self.lock().since.get_or_insert(now);
@@ -71,7 +73,7 @@ mod tests {
 
     #[test]
     fn overlaps_are_clipped_and_include_the_stall_in_progress() {
-        let (stalls, zero) = (Stalls::new(), Instant::now());
+        let (stalls, zero) = (Stalls::default(), Instant::now());
         let at = |millis| zero + Duration::from_millis(millis);
         for (begin, end) in [(0, 40), (50, 120), (130, 131), (140, 190)] {
             stalls.begin(at(begin));

@@ -1,6 +1,5 @@
 //! Operating system facilities. Code that differs between platforms belongs here.
 
-pub mod exit;
 pub mod huge_pages;
 pub mod memory;
 pub mod open_files;

@@ -3,8 +3,8 @@
 
 use crate::base::os;
 use crate::base::urls::Url;
-use crate::member::start_error::StartError;
 use crate::net::connections::security::Security;
+use crate::net::key_material::KeyMaterial;
 use crate::net::tls::{Credentials, Protocols};
 use crate::settings::Config;
 use std::io;
@@ -24,14 +24,23 @@ pub struct Listeners {
     pub early_pages: Vec<Port>,
 }
 
+/// A URL on which a member cannot listen.
+#[derive(Debug)]
+pub struct BindError {
+    pub url: String,
+    /// The flag that has it, without dashes.
+    pub flag: &'static str,
+    pub error: io::Error,
+}
+
 impl Listeners {
     /// Binds all ports and sockets of the configuration.
     ///
     /// # Errors
     /// The first URL on which the member cannot listen.
-    pub fn bind(config: &Config) -> Result<Listeners, StartError> {
-        let (clients, tls) = (&config.listen_client_urls, config.client_tls.as_ref());
-        let for_peers = (config.addresses.dialer.tls.as_ref(), Protocols::Both);
+    pub fn bind(config: &Config, keys: &KeyMaterial) -> Result<Listeners, BindError> {
+        let (clients, tls) = (&config.listen_client_urls, keys.client_tls.as_ref());
+        let for_peers = (keys.peer_tls.as_ref(), Protocols::Both);
         let (for_clients, for_pages) = ((tls, Protocols::Both), (tls, Protocols::Http1));
         let peers = bind(&config.listen_peer_urls, "listen-peer-urls", for_peers)?;
         let mut clients = bind(clients, "listen-client-urls", for_clients)?;
@@ -49,7 +58,7 @@ fn bind(
     urls: &[Url],
     flag: &'static str,
     (credentials, protocols): (Option<&Arc<Credentials>>, Protocols),
-) -> Result<Vec<Port>, StartError> {
+) -> Result<Vec<Port>, BindError> {
     let mut urls: Vec<&Url> = urls.iter().collect();
     // `0.0.0.0` comes last, so that it takes IPv6 only where no other URL has named that port.
     urls.sort_by_key(|url| url.host() == "0.0.0.0");
@@ -62,7 +71,7 @@ fn bind(
         let tls = credentials.filter(|_| url.is_tls()).cloned();
         assert_eq!(tls.is_some(), url.is_tls(), "the settings have certificates for TLS URLs");
         Port::bind(url, Security { tls, protocols, is_tls_optional: has_twin(url) })
-            .map_err(|error| StartError::Bind { url: url.to_string(), flag, error })
+            .map_err(|error| BindError { url: url.to_string(), flag, error })
     };
     urls.iter().filter(|url| url.is_tls() || !has_twin(url)).map(named).collect()
 }

@@ -3,6 +3,7 @@
 
 use crate::base::limits::{LOOKUP_RETRY_INTERVAL, LOOKUP_TIMEOUT};
 use crate::base::urls::Url;
+use dns_lookup::LookupErrorKind;
 use std::net::SocketAddr;
 use tokio::net::lookup_host;
 use tokio::time::{Instant, sleep, timeout};
@@ -23,6 +24,18 @@ pub async fn look_up(url: &Url) -> Result<Vec<SocketAddr>, String> {
         return Err(format!("cannot resolve {:?}: it has no address", url.host()));
     }
     Ok(addresses)
+}
+
+/// Returns whether the name server says that a URL's host has no address, rather than failing.
+pub async fn is_unknown_name(url: &Url) -> bool {
+    let host = url.host().to_owned();
+    let lookup = tokio::task::spawn_blocking(move || {
+        let error = dns_lookup::getaddrinfo(Some(&host), None, None).err();
+        error.is_some_and(|it| {
+            matches!(it.kind(), LookupErrorKind::NoName | LookupErrorKind::NoData)
+        })
+    });
+    matches!(timeout(LOOKUP_TIMEOUT, lookup).await, Ok(Ok(true)))
 }
 
 /// Returns whether each URL of either list has an address in common with one of the other list.

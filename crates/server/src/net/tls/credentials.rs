@@ -6,6 +6,7 @@ use crate::base::limits::{
 };
 use crate::base::logging::warnings::RecentWarnings;
 use crate::net::connections::socket::Socket;
+use crate::net::last_answers::LastAnswers;
 use crate::net::tls::certificate::Certificate;
 use crate::net::tls::failures::{describe, describe_io};
 use crate::net::tls::material::Material;
@@ -45,6 +46,8 @@ pub enum Protocols {
 pub struct Credentials {
     files: Arc<Reloadable<TlsSettings>>,
     thread: Handle,
+    /// The peers whose certificates name the addresses from which they dial.
+    sources: LastAnswers<()>,
     /// Ends the thread when it is dropped.
     _running: oneshot::Sender<()>,
 }
@@ -67,7 +70,12 @@ impl Credentials {
             Ok(handle)
         };
         let thread = start().map_err(|error: io::Error| format!("cannot start TLS: {error}"))?;
-        Ok(Arc::new(Credentials { files, thread, _running: running }))
+        Ok(Arc::new(Credentials {
+            files,
+            thread,
+            sources: LastAnswers::default(),
+            _running: running,
+        }))
     }
 
     /// Returns the files, for the reloader.
@@ -119,7 +127,10 @@ impl Credentials {
         if let (Some(certificate), Some(source)) = (&socket.certificate, source)
             && self.files.settings.checks_source
         {
-            source_address::check(certificate, source.ip()).await.map_err(io::Error::other)?;
+            let (certificate, source) = (certificate.clone(), source.ip());
+            let question = format!("{source} {:?}", certificate.hosts());
+            let check = async move { source_address::check(&certificate, source).await };
+            self.sources.get(question, check).await.map_err(io::Error::other)?;
         }
         Ok(Socket::Tls(Box::new(socket)))
     }

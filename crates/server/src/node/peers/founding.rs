@@ -4,15 +4,18 @@
 //! asks the other founders. It also listens, because members that joined later keep dialling it;
 //! for a sole founder that is the only evidence.
 
-use crate::base::limits::{FOUNDING_DELAY, PEER_HANDSHAKE_TIMEOUT};
+use crate::base::cluster::Cluster;
+use crate::base::limits::FOUNDING_DELAY;
 use crate::base::urls::Url;
+use crate::net::addresses::PeerAddresses;
 use crate::net::connections::accept::LimitedListener;
 use crate::net::connections::security::Incoming;
+use crate::net::connections::socket::Socket;
+use crate::net::dialer::{open, response_timeout};
 use crate::node::peers::connection;
 use crate::node::peers::frames::Frames;
 use crate::node::peers::handshake::was_removed;
 use crate::node::peers::hello::{self, Response};
-use crate::settings::Config;
 use futures_util::StreamExt as _;
 use futures_util::future::select_all;
 use futures_util::stream::FuturesUnordered;
@@ -29,26 +32,36 @@ pub struct Witness {
 
 /// Looks for a witness until the other founders have responded or failed. A sole founder waits for
 /// [`FOUNDING_DELAY`].
-pub async fn find_witness(listeners: &[LimitedListener], config: &Config) -> Option<Witness> {
+pub async fn find_witness(
+    listeners: &[LimitedListener],
+    cluster: &Cluster,
+    addresses: &PeerAddresses,
+) -> Option<Witness> {
     let asked = async {
-        if config.cluster.first.len() > 1 {
-            return tokio::time::timeout(PEER_HANDSHAKE_TIMEOUT, ask_founders(config))
-                .await
-                .ok()?;
+        if cluster.first.len() > 1 {
+            return ask_founders(cluster, addresses).await;
         }
         tokio::time::sleep(FOUNDING_DELAY).await;
         None
     };
     tokio::select! {
-        witness = listen(listeners, config) => Some(witness),
+        witness = listen(listeners, cluster) => Some(witness),
         witness = asked => witness,
     }
 }
 
-async fn ask_founders(config: &Config) -> Option<Witness> {
-    let others = config.cluster.first.iter().filter(|it| it.id != config.cluster.own.into());
-    let urls = others.flat_map(|it| config.addresses.of(it).into_iter().map(|url| (it.id, url)));
-    let mut asked: FuturesUnordered<_> = urls.map(|(id, url)| ask(config, id, url)).collect();
+async fn ask_founders(cluster: &Cluster, addresses: &PeerAddresses) -> Option<Witness> {
+    let others = cluster.first.iter().filter(|it| it.id != cluster.own.into());
+    let urls = others.flat_map(|it| addresses.of(it).into_iter().map(|url| (it.id, url)));
+    let ask = async |(founder, url): (NodeId, Url)| {
+        let dialer = &addresses.dialer;
+        // Outside the timeout, because a slow name server must not hide a witness.
+        let socket = open(&url, dialer.look_up(&url).await.ok()?).await.ok()?;
+        let asked =
+            async { ask(cluster, founder, &url, dialer.secure(socket, &url).await.ok()?).await };
+        tokio::time::timeout(response_timeout(&url), asked).await.ok()?
+    };
+    let mut asked: FuturesUnordered<_> = urls.map(ask).collect();
     while let Some(witness) = asked.next().await {
         if witness.is_some() {
             return witness;
@@ -57,38 +70,36 @@ async fn ask_founders(config: &Config) -> Option<Witness> {
     None
 }
 
-async fn ask(config: &Config, founder: NodeId, url: Url) -> Option<Witness> {
-    let socket = config.addresses.dialer.dial(&url).await.ok()?;
+async fn ask(cluster: &Cluster, founder: NodeId, url: &Url, socket: Socket) -> Option<Witness> {
     let (calls, connection) = connection::open(socket).await.ok()?;
     // An older release takes this for the first incarnation of a new log.
     let probe = Hello { is_probe: true, incarnation_start: 1, ..Hello::default() };
     let response = tokio::select! {
         biased;
-        response = hello::send(hello::addressed(config, founder, probe), &url, calls) => response,
+        response = hello::send(hello::addressed(cluster, founder, probe), url, calls) => response,
         _ = connection => return None,
     };
     let is_known = match response.ok()? {
-        Response::Refused(_, Some(hello)) => is_known_to(config, &hello),
+        Response::Refused(_, Some(hello)) => is_known_to(cluster, &hello),
         Response::Refused(why, None) => {
-            why.contains("has already been bootstrapped")
-                || why == was_removed(config.cluster.own.0)
+            why.contains("has already been bootstrapped") || why == was_removed(cluster.own.0)
         }
         Response::Accepted(..) => false,
     };
-    is_known.then_some(Witness { url: Some(url) })
+    is_known.then_some(Witness { url: Some(url.clone()) })
 }
 
 /// Returns whether the sender of a handshake knows a log of this member, or expects a restored one.
-fn is_known_to(config: &Config, hello: &Hello) -> bool {
+fn is_known_to(cluster: &Cluster, hello: &Hello) -> bool {
     let standing = Standing::decode(hello);
     // The cluster of a sole founder has no other member before the founder has had a log.
-    config.cluster.first.len() == 1 && hello.cluster_id == config.cluster.id.0
-        || hello::is_for(config, hello)
+    cluster.first.len() == 1 && hello.cluster_id == cluster.id.0
+        || hello::is_for(cluster, hello)
             && (standing.knows_peer() || standing.awaits_restored_peers())
 }
 
 /// Waits until a witness dials. Other connections are closed, so founders never wait for each other.
-async fn listen(listeners: &[LimitedListener], config: &Config) -> Witness {
+async fn listen(listeners: &[LimitedListener], cluster: &Cluster) -> Witness {
     let mut hellos = JoinSet::new();
     loop {
         let next = select_all(listeners.iter().map(|listener| Box::pin(listener.next())));
@@ -97,7 +108,7 @@ async fn listen(listeners: &[LimitedListener], config: &Config) -> Witness {
                 hellos.spawn(async move { (read_hello(incoming).await, permit) });
             }
             Some(done) = hellos.join_next() => match done {
-                Ok((Some(hello), _)) if is_known_to(config, &hello) => {
+                Ok((Some(hello), _)) if is_known_to(cluster, &hello) => {
                     return Witness { url: hello::url_of(&hello) };
                 }
                 _ => {}

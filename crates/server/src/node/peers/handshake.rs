@@ -1,23 +1,19 @@
 //! The handshake on a stream between members: who they are, and whether their logs belong together.
 
-use crate::base::cluster::label;
+use crate::base::cluster::{Cluster, label};
 use crate::base::limits::PEER_HANDSHAKE_TIMEOUT;
 use crate::base::logging::warnings::warn_rate_limited;
 use crate::base::urls::Url;
-use crate::datadir::exclusion;
 use crate::net::dialer::within;
 use crate::node::peers::frames::Frames;
 use crate::node::peers::hello::{self, Response};
-use crate::settings::Config;
-use arc_swap::ArcSwap;
+use crate::node::peers::releases::Releases;
+use crate::node::shared::Shared;
 use bytes::Bytes;
 use h2::SendStream;
 use raft::{Incarnation, NodeId};
-use replica::{
-    FeatureLevel, ForeignLog, Mismatch, NoPeer, ReadState, Received, Standing, negotiate,
-};
+use replica::{FeatureLevel, Mismatch, NoPeer, ReadState, Received, Standing, negotiate};
 use std::sync::Arc;
-use tokio::sync::watch;
 use tonic::Status;
 use wire::peer::Hello;
 
@@ -32,8 +28,8 @@ pub struct PeerIdentity {
 
 impl PeerIdentity {
     /// Reads a valid handshake, and records the peer's version.
-    fn accept(hello: &Hello) -> PeerIdentity {
-        super::releases::note(NodeId(hello.from), &hello.release);
+    fn accept(hello: &Hello, releases: &Releases) -> PeerIdentity {
+        releases.note(NodeId(hello.from), &hello.release);
         let Hello { incarnation_start: start, incarnation_id: id, .. } = *hello;
         // Releases before level 2 do not say it.
         let feature_level = FeatureLevel(hello.feature_level).max(FeatureLevel::FIRST);
@@ -47,24 +43,23 @@ impl PeerIdentity {
 
 /// Makes and checks the handshakes of streams.
 pub struct Handshake {
-    pub config: Arc<Config>,
-    pub published: Arc<ArcSwap<ReadState>>,
-    /// Set when a peer says that this member was removed.
-    pub is_removed: watch::Sender<bool>,
+    pub service: Arc<Shared>,
 }
 
 impl Handshake {
     /// Names a member as log lines do.
     pub fn label(&self, member: NodeId) -> String {
-        label(&self.published.load().known_members, member)
+        label(&self.service.published.load().known_members, member)
     }
 
     /// Returns the handshake of this member to a peer.
     pub fn hello(&self, to: NodeId) -> Hello {
-        let published = self.published.load();
+        let published = self.service.published.load();
         let own = published.known_members.get(published.status.id);
         let url = own.and_then(|own| own.peer_urls.first()).cloned().unwrap_or_default();
-        hello::addressed(&self.config, to, Standing::of(&published, to).encode(url))
+        let release = self.service.setup.build.release();
+        let hello = Hello { release, ..Standing::of(&published, to).encode(url) };
+        hello::addressed(self.cluster(), to, hello)
     }
 
     /// Reads the handshake of a peer that dialled.
@@ -83,7 +78,7 @@ impl Handshake {
             warn_rate_limited(format!("refused a stream from {}: {why}", self.label(from)));
             return Err(hello::refusal(why, &self.hello(from)));
         }
-        Ok(PeerIdentity::accept(&hello))
+        Ok(PeerIdentity::accept(&hello, &self.service.releases))
     }
 
     /// Opens a stream to a peer that was dialled, and exchanges handshakes.
@@ -100,13 +95,14 @@ impl Handshake {
             )),
             Response::Accepted(hello, frames, out) => {
                 self.validate(&hello)?;
-                Ok((PeerIdentity::accept(&hello), frames, out))
+                Ok((PeerIdentity::accept(&hello, &self.service.releases), frames, out))
             }
             Response::Refused(why, hello) => {
-                if why == was_removed(self.config.cluster.own.0) {
-                    self.is_removed.send_replace(true);
-                } else if let Some(hello) = hello.filter(|it| hello::is_for(&self.config, it)) {
-                    let is_foreign = self.check_log(&self.published.load(), &hello).is_err();
+                if why == was_removed(self.cluster().own.0) {
+                    self.service.is_removed.send_replace(true);
+                } else if let Some(hello) = hello.filter(|it| hello::is_for(self.cluster(), it)) {
+                    let is_foreign =
+                        self.check_log(&self.service.published.load(), &hello).is_err();
                     if is_foreign && hello.from != peer.0 {
                         // A wiped founder at its successor's address has no peer to dial, and
                         // judges only a handshake that is meant for it.
@@ -118,13 +114,18 @@ impl Handshake {
         }
     }
 
-    /// Compares a peer's log with this member's, and exits if this member is the one at fault.
-    fn check_log(&self, published: &ReadState, hello: &Hello) -> Result<(), ForeignLog> {
+    fn cluster(&self) -> &Cluster {
+        &self.service.setup.cluster
+    }
+
+    /// Compares a peer's log with this member's, and halts if this member is the one at fault.
+    fn check_log(&self, published: &ReadState, hello: &Hello) -> Result<(), String> {
         match Standing::of(published, NodeId(hello.from)).check(&Standing::decode(hello)) {
             Ok(()) => Ok(()),
-            Err(Mismatch::Refuse(foreign)) => Err(foreign),
+            Err(Mismatch::Refuse(foreign)) => Err(foreign.to_string()),
             Err(Mismatch::Stop(reason)) => {
-                exclusion::exit(&self.config, published, reason, hello::url_of(hello))
+                self.service.setup.exclude(published, reason, hello::url_of(hello));
+                Err("the member has halted".to_owned())
             }
         }
     }
@@ -132,16 +133,17 @@ impl Handshake {
     /// Checks that a handshake comes from a peer, and is meant for this member.
     fn validate(&self, hello: &Hello) -> Result<(), String> {
         let Hello { cluster_id, from, to, .. } = *hello;
-        let cluster = self.config.cluster.id;
+        let cluster = self.cluster().id;
         if cluster_id != cluster.0 {
             return Err(format!(
                 "cluster ID mismatch: the stream is for cluster {cluster_id:x}, but member {:x} \
                  belongs to cluster {}; compare --initial-cluster and --initial-cluster-token on \
                  both members",
-                self.config.cluster.own.0, cluster
+                self.cluster().own.0,
+                cluster
             ));
         }
-        let published = self.published.load();
+        let published = self.service.published.load();
         let id = NodeId(from);
         let is_member = published.known_members.check_peer(id, hello.members_version);
         // Whomever it has meant: another member may have taken that place since. But it must not end by the word of a
@@ -151,11 +153,11 @@ impl Handshake {
         {
             return Err(was_removed(from));
         }
-        if to != self.config.cluster.own.0 {
+        if to != self.cluster().own.0 {
             return Err(format!(
                 "member ID mismatch: the stream is for member {to:x}, but reached member {:x}; \
                  check the peer URLs",
-                self.config.cluster.own.0
+                self.cluster().own.0
             ));
         }
         if from == to {
@@ -163,7 +165,7 @@ impl Handshake {
         }
         negotiate(hello)?;
         // Also for a stranger: it may have joined after the copy that this member runs on was made.
-        self.check_log(&published, hello).map_err(|foreign| foreign.to_string())?;
+        self.check_log(&published, hello)?;
         if is_member == Err(NoPeer::Unknown) {
             return Err(format!("{from:x} is not a member of cluster {cluster}"));
         }

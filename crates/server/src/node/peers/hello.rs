@@ -1,10 +1,10 @@
 //! The first message on a stream between members, and the call that carries it.
 
+use crate::base::cluster::Cluster;
 use crate::base::urls::Url;
 use crate::net::dialer::root_cause;
 use crate::node::peers::frames::Frames;
 use crate::rpc::http2;
-use crate::settings::Config;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use bytes::Bytes;
@@ -28,22 +28,21 @@ pub(super) enum Response {
 }
 
 /// Completes a handshake to `to` with the identity and the versions of this member.
-pub(super) fn addressed(config: &Config, to: NodeId, hello: Hello) -> Hello {
+pub(super) fn addressed(cluster: &Cluster, to: NodeId, hello: Hello) -> Hello {
     Hello {
-        cluster_id: config.cluster.id.0,
-        from: config.cluster.own.0,
+        cluster_id: cluster.id.0,
+        from: cluster.own.0,
         to: to.0,
         protocol_version: PROTOCOL_VERSION,
         protocol_version_min: PROTOCOL_VERSION_MIN,
         feature_level: FeatureLevel::LATEST.0,
-        release: super::releases::OWN.to_owned(),
         ..hello
     }
 }
 
 /// Returns whether a handshake is meant for this member, and so describes this member's log.
-pub(super) fn is_for(config: &Config, hello: &Hello) -> bool {
-    (hello.cluster_id, hello.to) == (config.cluster.id.0, config.cluster.own.0)
+pub(super) fn is_for(cluster: &Cluster, hello: &Hello) -> bool {
+    (hello.cluster_id, hello.to) == (cluster.id.0, cluster.own.0)
 }
 
 /// Returns the peer URL that the sender of a handshake states.

@@ -17,12 +17,12 @@ mod hello;
 mod incoming;
 mod outgoing;
 pub mod pieces;
+pub mod probes;
 pub mod releases;
 pub mod repair_pages;
 mod repair_port;
 mod transport;
 
-pub use handshake::Handshake;
 pub use outgoing::Outgoing;
 pub use repair_port::RepairPort;
 pub use transport::{OtherCalls, Transport};

@@ -2,7 +2,6 @@
 //! [`PeerQueue`] decides what leaves when, and what is dropped.
 
 use crate::base::limits::STREAM_SETTLING_TIME;
-use crate::base::metrics::PeerMetrics;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use prost::Message;
@@ -71,7 +70,6 @@ impl Outgoing {
         }
         let mut peers = BTreeMap::clone(&self.peers.load());
         peers.remove(&peer);
-        PeerMetrics::remove(peer);
         self.peers.store(Arc::new(peers));
     }
 

@@ -13,8 +13,8 @@ use crate::node::peers::frames::Frames;
 use crate::node::peers::hello::CONNECT;
 use crate::node::peers::pieces::{FETCH_PIECES, PieceServer, send_response};
 use crate::node::peers::repair_pages::{self, REPAIRING};
+use crate::node::setup::Setup;
 use crate::rpc::grpc;
-use crate::settings::Config;
 use bytes::Bytes;
 use h2::RecvStream;
 use h2::server::SendResponse;
@@ -52,12 +52,13 @@ impl RepairPort {
     /// # Errors
     /// When the system provides no thread or file descriptor.
     pub fn start(
-        config: &Config,
-        (listeners, files): (&Listeners, &FileBudget),
+        setup: &Setup,
+        listeners: &Listeners,
+        files: &FileBudget,
     ) -> io::Result<RepairPort> {
-        let identity = config.cluster.identity();
+        let identity = setup.cluster.identity();
         let (sender, diallers) = mpsc::channel(replica::MEMBERS_MAX);
-        let pieces = PieceServer::new(config.data_dir.clone(), identity);
+        let pieces = PieceServer::new(setup.dir.files.clone(), identity);
         let handler = Handler { identity, pieces, diallers: sender };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let context = runtime.enter();

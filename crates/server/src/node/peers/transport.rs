@@ -8,9 +8,8 @@ use crate::base::logging::warnings::warn_rate_limited;
 use crate::base::metrics::PeerMetrics;
 use crate::base::urls::Url;
 use crate::net::connections::accept::LimitedListener;
-use crate::net::connections::resolver;
 use crate::net::connections::socket::Socket;
-use crate::net::dialer::{root_cause, within};
+use crate::net::dialer::{Dialer, root_cause, within};
 use crate::node::peers::connection::{self, CLOSED, SILENT, keep_alive, poll_silent};
 use crate::node::peers::frames::Frames;
 use crate::node::peers::handshake::{Handshake, PeerIdentity};
@@ -18,10 +17,11 @@ use crate::node::peers::hello::CONNECT;
 use crate::node::peers::incoming::{InboundMessages, NodeGone};
 use crate::node::peers::outgoing::{Origin, Outgoing, StreamSender};
 use crate::node::peers::pieces::FETCH_PIECES;
+use crate::node::setup::Setup;
+use crate::node::shared::Shared;
 use crate::node::threads::inbox::NodeInbox;
 use crate::rpc::call::Client;
 use crate::rpc::{grpc, http2};
-use crate::settings::Config;
 use bytes::Bytes;
 use h2::server::SendResponse;
 use h2::{RecvStream, SendStream};
@@ -56,7 +56,7 @@ pub struct Transport {
 }
 
 struct Inner {
-    config: Arc<Config>,
+    setup: Arc<Setup>,
     own: NodeId,
     outgoing: Arc<Outgoing>,
     inbox: NodeInbox,
@@ -67,16 +67,15 @@ struct Inner {
 impl Transport {
     /// Creates the transport of a member. Nothing is connected yet.
     pub fn new(
-        handshake: Handshake,
+        service: &Arc<Shared>,
         outgoing: Arc<Outgoing>,
         inbox: NodeInbox,
         other_calls: OtherCalls,
     ) -> Transport {
-        let config = Arc::clone(&handshake.config);
-        let own = config.cluster.own.into();
-        Transport {
-            inner: Arc::new(Inner { config, own, outgoing, inbox, handshake, other_calls }),
-        }
+        let (setup, handshake) =
+            (Arc::clone(&service.setup), Handshake { service: Arc::clone(service) });
+        let own = setup.cluster.own.into();
+        Transport { inner: Arc::new(Inner { setup, own, outgoing, inbox, handshake, other_calls }) }
     }
 
     /// Follows the list of members: dials each whenever there is no stream to it, until it is gone.
@@ -88,12 +87,20 @@ impl Transport {
                 self.inner.outgoing.add(member.id);
                 tokio::spawn(Arc::clone(&self.inner).keep_dialling(member.id));
             }
+            // A peer that dials first is never looked up otherwise, and `member status` cannot wait
+            // for a slow name server.
+            let others = members.present().filter(|member| member.id != self.inner.own);
+            for url in others.flat_map(|member| self.inner.setup.addresses.of(member)) {
+                let dialer = self.inner.setup.addresses.dialer.clone();
+                tokio::spawn(async move { dialer.look_up(&url).await });
+            }
             for peer in self.inner.outgoing.peers().into_iter().filter(|id| members.is_gone(*id)) {
-                let outgoing = Arc::clone(&self.inner.outgoing);
+                let inner = Arc::clone(&self.inner);
                 tokio::spawn(async move {
                     // It has yet to hear that it is gone, and what became of its clients' last writes.
                     tokio::time::sleep(DRAIN_TIMEOUT).await;
-                    outgoing.remove(peer);
+                    inner.outgoing.remove(peer);
+                    inner.setup.metrics.peers.remove(peer);
                 });
             }
             if list.changed().await.is_err() {
@@ -167,7 +174,7 @@ impl Inner {
             Ok(peer) => peer,
             Err(status) => return grpc::refuse(&mut respond, &status),
         };
-        let metrics = metrics.get_or_init(|| PeerMetrics::of(peer.id));
+        let metrics = metrics.get_or_init(|| self.setup.metrics.peers.of(peer.id));
         let Ok(mut out) = respond.send_response(grpc::head(), false) else { return };
         if http2::send::send(&mut out, encode_hello(self.handshake.hello(peer.id))).await.is_ok()
             && self.is_confirmed(peer.id, &mut frames).await
@@ -262,7 +269,8 @@ impl Inner {
         (frames, metrics): (&mut Frames, &PeerMetrics),
     ) {
         let from = peer.id;
-        let mut inbound = InboundMessages::new(from, self.inbox.clone(), self.config.heartbeat / 4);
+        let mut inbound =
+            InboundMessages::new(from, self.inbox.clone(), self.setup.config.heartbeat / 4);
         let why = loop {
             let received = tokio::select! {
                 biased;
@@ -307,25 +315,33 @@ impl Inner {
             return;
         }
         if !self.is_gone(peer) {
-            PeerMetrics::of(peer).failures.inc();
+            self.setup.metrics.peers.of(peer).failures.inc();
             warn!(peer = self.handshake.label(peer), reason = why, "lost the connection to a peer");
         }
         let _ = self.inbox.send(NodeEvent::Inputs(vec![Input::Disconnected(peer)]).into());
     }
 
     fn is_gone(&self, peer: NodeId) -> bool {
-        self.handshake.published.load().known_members.is_gone(peer)
+        self.handshake.service.published.load().known_members.is_gone(peer)
     }
 
     /// Returns the URLs that a peer has now; `None` if it is no member any more.
     fn urls_of(&self, peer: NodeId) -> Option<Vec<Url>> {
-        Some(self.config.addresses.of(self.handshake.published.load().known_members.get(peer)?))
+        Some(
+            self.setup.addresses.of(self
+                .handshake
+                .service
+                .published
+                .load()
+                .known_members
+                .get(peer)?),
+        )
     }
 
     async fn keep_dialling(self: Arc<Self>, peer: NodeId) {
         let mut backoff = DIAL_BACKOFF_MIN;
         let mut routes: BTreeMap<Url, Route> = BTreeMap::new();
-        let metrics = PeerMetrics::of(peer);
+        let metrics = self.setup.metrics.peers.of(peer);
         for attempt in 0.. {
             self.outgoing.disconnected(peer).await;
             if self.own < peer {
@@ -365,11 +381,11 @@ impl Inner {
         peer: (NodeId, &PeerMetrics),
         route: &mut Route,
     ) -> Result<(), String> {
-        let (dialer, url) = (&self.config.addresses.dialer, route.url.clone());
+        let (dialer, url) = (&self.setup.addresses.dialer, route.url.clone());
         if url.socket_path().is_some() {
             return self.try_dial(peer, &url, dialer.dial(&url)).await;
         }
-        let addresses = route.addresses().await?;
+        let addresses = route.addresses(dialer).await?;
         let mut failures = Vec::new();
         for &address in &addresses {
             match self.try_dial(peer, &url, dialer.dial_address(&url, address)).await {
@@ -446,10 +462,10 @@ impl Route {
         Route { url, last: None }
     }
 
-    async fn addresses(&mut self) -> Result<Vec<SocketAddr>, String> {
+    async fn addresses(&mut self, dialer: &Dialer) -> Result<Vec<SocketAddr>, String> {
         match self.last.take() {
             Some(address) => Ok(vec![address]),
-            None => resolver::look_up(&self.url).await,
+            None => dialer.look_up(&self.url).await,
         }
     }
 }

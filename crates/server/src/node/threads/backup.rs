@@ -99,11 +99,11 @@ impl archive::Member for Member {
         timeout(BACKUP_OPEN_TIMEOUT, opened)
             .await
             .map_err(hangs)??
-            .map(|it| it.with_keys(self.config.keys.clone()))
+            .map(|it| it.with_keys(self.service.setup.keys.backup.clone()))
     }
 
     fn cluster(&self) -> u64 {
-        self.service.config.cluster.id.0
+        self.service.setup.cluster.id.0
     }
 
     fn state(&self) -> Arc<ReadState> {

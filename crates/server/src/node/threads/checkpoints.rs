@@ -1,18 +1,19 @@
 //! The thread that writes checkpoints, beside the log and never before it.
 
-use crate::base::metrics::METRICS;
-use crate::base::os::exit::{fatal, start_again};
 use crate::base::os::huge_pages::HugePages;
+use crate::node::exit::{Exit, Halt};
+use crate::node::setup::Setup;
+use crate::node::shared::Shared;
 use crate::node::threads::checkpoint_pacer::Pacer;
 use crate::node::threads::inbox::NodeInbox;
-use crate::settings::memory::{MemoryBudgets, mebibytes};
+use crate::settings::memory::mebibytes;
 use replica::{
     CheckpointEvent, CheckpointFiles, CheckpointWork, Divergence, Input, Misfit, NodeEvent,
     Verdict, Written,
 };
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::Instant;
@@ -26,24 +27,23 @@ pub struct CheckpointThread {
 }
 
 impl CheckpointThread {
-    /// Starts the thread. It ends when the sender is dropped, and keeps in `missing_bytes` what is still to come of
-    /// a checkpoint that it receives.
+    /// Starts the thread. It ends when the sender is dropped.
     ///
     /// # Errors
     /// When the system gives no thread.
     pub fn start<D: Disk>(
         mut files: CheckpointFiles<D>,
-        memory: MemoryBudgets,
+        service: &Arc<Shared>,
         inbox: &NodeInbox,
-        missing_bytes: Arc<AtomicU64>,
     ) -> io::Result<(Sender<CheckpointWork>, CheckpointThread)> {
-        files.limit_memory(memory.store_max);
+        files.limit_memory(service.config.memory.store_max);
+        let service = Arc::clone(service);
         let (sender, work) = channel();
         let is_stopping = Arc::new(AtomicBool::new(false));
         let (stops, inbox) = (Arc::clone(&is_stopping), inbox.clone());
         let thread =
             std::thread::Builder::new().name("checkpoint".to_owned()).spawn(move || {
-                run(files, &memory, &work, &inbox, &stops, &missing_bytes);
+                run(files, &service, &work, &inbox, &stops);
             })?;
         Ok((sender, CheckpointThread { thread, is_stopping }))
     }
@@ -59,13 +59,13 @@ impl CheckpointThread {
     }
 }
 
-/// Logs failed work, and exits if a received checkpoint needs a newer release.
-fn on_error(error: &io::Error, is_received: bool, is_full: &mut bool) {
+/// Logs failed work, and halts the member if a received checkpoint needs a newer release.
+fn on_error(setup: &Setup, error: io::Error, is_received: bool, is_full: &mut bool) {
     if is_received && error.kind() == io::ErrorKind::Unsupported {
-        fatal(&format!("cannot install the checkpoint of a peer: {error}"));
+        return setup.halt.report(Exit::UnsupportedCheckpoint(error));
     }
-    METRICS.disk.checkpoint_failures.inc();
-    let was_full = std::mem::replace(is_full, wal::is_full(error));
+    setup.metrics.disk.checkpoint_failures.inc();
+    let was_full = std::mem::replace(is_full, wal::is_full(&error));
     if !(was_full && *is_full) {
         warn!(
             %error,
@@ -77,12 +77,12 @@ fn on_error(error: &io::Error, is_received: bool, is_full: &mut bool) {
 
 fn run<D: Disk>(
     mut files: CheckpointFiles<D>,
-    memory: &MemoryBudgets,
+    service: &Shared,
     queue: &Receiver<CheckpointWork>,
     inbox: &NodeInbox,
     is_stopping: &AtomicBool,
-    missing_bytes: &AtomicU64,
 ) {
+    let setup = &*service.setup;
     let mut pacer = Pacer::new(queue, is_stopping);
     // A full disk is logged once, although the work is retried every few seconds.
     let (mut last_receive, mut is_full) = (None, false);
@@ -98,7 +98,7 @@ fn run<D: Disk>(
             // The next chunk is asked for after this.
             CheckpointWork::Take(chunk) => pacer.admit_chunk(chunk.bytes.len()),
             CheckpointWork::Repair(_, damage) => {
-                METRICS.disk.repairs.inc();
+                setup.metrics.disk.repairs.inc();
                 warn!(
                     error = %damage,
                     "found a corrupt file; rewriting its data from memory. Check the disk"
@@ -109,22 +109,22 @@ fn run<D: Disk>(
         let (began, is_received) = (Instant::now(), matches!(work, CheckpointWork::Take(_)));
         // The last chunk begins the loading.
         let arriving_bytes = if is_received { files.arriving_bytes() } else { 0 };
-        let huge_pages = HugePages::for_loading(arriving_bytes, memory.limit);
+        let huge_pages = HugePages::for_loading(arriving_bytes, setup.config.memory.limit);
         let done = files.carry_out(work, &mut |bytes| pacer.step(bytes));
         drop(huge_pages);
         if is_stopping.load(Ordering::Relaxed) {
             return;
         }
         let event = done.unwrap_or_else(|error| {
-            on_error(&error, is_received, &mut is_full);
+            on_error(setup, error, is_received, &mut is_full);
             Some(CheckpointEvent::GivenUp)
         });
-        missing_bytes.store(files.missing_bytes(), Ordering::Relaxed);
+        service.missing_bytes.store(files.missing_bytes(), Ordering::Relaxed);
         let Some(event) = event else { continue };
-        note(&event, began);
+        note(setup, &event, began);
         match &event {
-            CheckpointEvent::Diverged(divergence) => on_divergence(divergence),
-            CheckpointEvent::Misfit(misfit) => on_misfit(*misfit, memory, &mut is_full),
+            CheckpointEvent::Diverged(divergence) => on_divergence(&setup.halt, divergence),
+            CheckpointEvent::Misfit(misfit) => on_misfit(*misfit, setup, &mut is_full),
             CheckpointEvent::Written(..) | CheckpointEvent::Received(_) => is_full = false,
             _ => {}
         }
@@ -143,13 +143,13 @@ fn note_receive(index: u64, is_retry: bool) {
     }
 }
 
-fn note(event: &CheckpointEvent, began: Instant) {
+fn note(setup: &Setup, event: &CheckpointEvent, began: Instant) {
     let milliseconds = began.elapsed().as_millis() as u64;
     match event {
         CheckpointEvent::Written(Written { at, bytes, bytes_in_all, .. }, _) => {
-            METRICS.disk.checkpoints.inc();
-            METRICS.disk.checkpoint_bytes.inc_by(*bytes);
-            METRICS.disk.checkpoint_seconds.inc_by(began.elapsed().as_secs_f64());
+            setup.metrics.disk.checkpoints.inc();
+            setup.metrics.disk.checkpoint_bytes.inc_by(*bytes);
+            setup.metrics.disk.checkpoint_seconds.inc_by(began.elapsed().as_secs_f64());
             info!(
                 index = at.index.0,
                 bytes,
@@ -159,7 +159,7 @@ fn note(event: &CheckpointEvent, began: Instant) {
             );
         }
         CheckpointEvent::Received(restored) => {
-            METRICS.disk.installs.inc();
+            setup.metrics.disk.installs.inc();
             info!(index = restored.at().index.0, "installed a checkpoint from a peer");
         }
         // The repair that follows logs the file.
@@ -171,8 +171,8 @@ fn note(event: &CheckpointEvent, began: Instant) {
     }
 }
 
-/// Reports a peer's checkpoint that does not fit. Exits or restarts if memory is the reason.
-fn on_misfit(misfit: Misfit, memory: &MemoryBudgets, is_reported: &mut bool) {
+/// Reports a peer's checkpoint that does not fit. Halts the member if memory is the reason.
+fn on_misfit(misfit: Misfit, setup: &Setup, is_reported: &mut bool) {
     match misfit {
         Misfit::Disk { lacking } if !std::mem::replace(is_reported, true) => error!(
             "cannot catch up: the disk needs {} more for the leader's checkpoint. Add that space \
@@ -181,19 +181,16 @@ fn on_misfit(misfit: Misfit, memory: &MemoryBudgets, is_reported: &mut bool) {
         ),
         Misfit::Disk { .. } | Misfit::DiskBeforeCut => {}
         Misfit::Memory { store_bytes } => {
-            fatal(&format!("cannot catch up: {}", memory.too_large(store_bytes)));
+            let sizes = setup.config.memory.too_large(store_bytes);
+            setup.halt.report(Exit::OutOfMemory(format!("cannot catch up: {sizes}")));
         }
-        Misfit::MemoryForBoth => {
-            start_again(
-                "received a checkpoint that does not fit into memory beside the obsolete store",
-            );
-        }
+        Misfit::MemoryForBoth => setup.halt.report(Exit::ObsoleteStore),
     }
 }
 
 /// Ends a member whose state is wrong: nobody may read from it any more. It starts again from its log, or from what
 /// the others have.
-fn on_divergence(Divergence { checkpoint, verdict, files, keys }: &Divergence) {
+fn on_divergence(halt: &Halt, Divergence { checkpoint, verdict, files, keys }: &Divergence) {
     let text = |key: &[u8]| String::from_utf8_lossy(key).into_owned();
     let keys = match keys {
         Some((first, last)) => format!(
@@ -207,12 +204,13 @@ fn on_divergence(Divergence { checkpoint, verdict, files, keys }: &Divergence) {
     };
     match verdict {
         Verdict::MemoryChanged => {
-            start_again("detected data corruption in memory: test this machine's memory");
+            let why = "detected data corruption in memory: test this machine's memory";
+halt.report(Exit::WrongData(why.to_owned()));
         }
-        Verdict::Outvoted => start_again(&format!(
+        Verdict::Outvoted => halt.report(Exit::WrongData(format!(
             "after entry {checkpoint} this member's data differ from those of a majority{keys}: test this \
              machine's memory"
-        )),
+        ))),
         Verdict::Undecided => error!(
             "after entry {checkpoint} this member's data differ from another member's{keys}. No \
              majority agrees on either version, so nothing was repaired: make sure that all \

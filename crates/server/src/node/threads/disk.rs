@@ -2,11 +2,13 @@
 //! only the peer that needs it, and no commit.
 
 use crate::base::limits::SPACE_INTERVAL;
-use crate::base::metrics::{METRICS, stalls};
+use crate::base::metrics::Metrics;
+use crate::node::exit::{Exit, Halt};
 use crate::node::threads::inbox::NodeInbox;
 use raft::{Fetch, NodeId, Persist};
 use replica::{ChunkId, DiskReader, DiskWriter, Input, NodeEvent, Release, Storage};
 use std::io;
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::Instant;
@@ -61,29 +63,31 @@ impl DiskHandle {
     }
 }
 
-/// Starts both threads. The returned one owns the log, and releases it when it ends. `fail` is called once,
-/// with the first error of the disk: requests that were under way must be taken as not done, and no others
-/// may follow.
+/// Starts both threads. The returned one owns the log, and releases it when it ends. The first
+/// error of the disk halts the member, and no request that was in flight is reported as done.
 ///
 /// # Errors
 /// When the system gives no thread.
 pub fn start<D: Disk>(
     storage: Storage<D>,
     inbox: &NodeInbox,
-    fail: fn(io::Error),
+    metrics: &Arc<Metrics>,
+    halt: &Halt,
 ) -> io::Result<(DiskHandle, JoinHandle<()>)> {
+    let (metrics, halt) = (Arc::clone(metrics), halt.clone());
+    let fail = move |error| halt.report(Exit::Disk(error));
     let (writes, write_queue) = channel();
     let (reads, read_queue) = channel();
     let reader = DiskReader::new(&storage);
-    let read_inbox = inbox.clone();
+    let (read_inbox, read_fail) = (inbox.clone(), fail.clone());
     std::thread::Builder::new()
         .name("fetch".to_owned())
-        .spawn(move || read(reader, &read_queue, &read_inbox).unwrap_or_else(fail))?;
+        .spawn(move || read(reader, &read_queue, &read_inbox).unwrap_or_else(read_fail))?;
     let writer = DiskWriter::new(storage);
     let write_inbox = inbox.clone();
     let disk = std::thread::Builder::new()
         .name("disk".to_owned())
-        .spawn(move || write(writer, &write_queue, &write_inbox).unwrap_or_else(fail))?;
+        .spawn(move || write(writer, &write_queue, &write_inbox, &metrics).unwrap_or_else(fail))?;
     Ok((DiskHandle { writes, reads }, disk))
 }
 
@@ -91,6 +95,7 @@ fn write<D: Disk>(
     mut writer: DiskWriter<D>,
     queue: &Receiver<Write>,
     inbox: &NodeInbox,
+    metrics: &Metrics,
 ) -> io::Result<()> {
     let (mut stop, mut measure_at) = (false, Instant::now());
     loop {
@@ -98,7 +103,7 @@ fn write<D: Disk>(
             measure_at = Instant::now() + SPACE_INTERVAL;
             let measured = writer.measure_space()?;
             if let Input::DiskSpace(space) = &measured {
-                METRICS.disk.free_bytes.set(space.free_bytes.try_into().unwrap_or(i64::MAX));
+                metrics.disk.free_bytes.set(space.free_bytes.try_into().unwrap_or(i64::MAX));
             }
             let _ = inbox.send(NodeEvent::Inputs(vec![measured]).into());
         }
@@ -111,7 +116,7 @@ fn write<D: Disk>(
             match write {
                 Write::Persist(persist) => {
                     let bytes = persist.entries.iter().map(|entry| entry.payload.len() as u64);
-                    METRICS.disk.logged_bytes.inc_by(bytes.sum());
+                    metrics.disk.logged_bytes.inc_by(bytes.sum());
                     writer.push(persist);
                 }
                 Write::Release(release) => writer.release(release),
@@ -119,7 +124,7 @@ fn write<D: Disk>(
             }
         }
         while writer.is_blocked() || writer.begin() {
-            stalls::DISK.begin(Instant::now());
+            metrics.stalls.disk.begin(Instant::now());
             let persisted = writer.finish()?;
             let has_written = persisted.is_some();
             if let Some(persisted) = persisted {
@@ -128,8 +133,9 @@ fn write<D: Disk>(
             if writer.is_blocked() {
                 break;
             }
-            if let Some(duration) = stalls::DISK.end(Instant::now()).filter(|_| has_written) {
-                METRICS.disk.syncs.observe(duration.as_secs_f64());
+            if let Some(duration) = metrics.stalls.disk.end(Instant::now()).filter(|_| has_written)
+            {
+                metrics.disk.syncs.observe(duration.as_secs_f64());
             }
         }
         if stop {
@@ -202,7 +208,11 @@ mod tests {
         let identity = Identity { cluster: 1, member: 2 };
         let started = Storage::start(disk, identity, Options::default(), 1).unwrap();
         let (inbox, messages) = unbounded_channel();
-        let (disk, _) = start(started.storage, &inbox, fail).unwrap();
+        let halt = Halt::new(move |exit| match exit {
+            Exit::Disk(error) => fail(error),
+            other => panic!("{other}"),
+        });
+        let (disk, _) = start(started.storage, &inbox, &Arc::new(Metrics::new()), &halt).unwrap();
         (disk, messages)
     }
 

@@ -8,85 +8,64 @@
 
 use crate::base::cluster::label;
 use crate::base::limits::RETENTION_CHECKS;
-use crate::base::metrics::{METRICS, stalls};
-use crate::base::os::exit::fatal;
+use crate::base::metrics::Metrics;
 use crate::base::os::service_manager::Watchdog;
-use crate::datadir::exclusion;
+use crate::node::exit::Exit;
 use crate::node::peers::Outgoing;
+use crate::node::shared::Shared;
 use crate::node::space;
-use crate::node::threads::compaction_hashes::CompactionHashes;
 use crate::node::threads::disk::{DiskHandle, Work};
 use crate::node::threads::inbox::NodeMessage;
 use crate::node::threads::pending_requests::{Replies, ReplyRouter};
-use crate::node::threads::watching::WatchingThreads;
-use crate::settings::Config;
-use arc_swap::ArcSwap;
 use raft::{Fetch, NodeId, Notice, Persist, RoleName};
 use replica::{
-    CheckpointWork, ChunkId, Compaction, EventLoop, LeaderContact, Members, PeerMessage, Ports,
-    ReadState, Release, Replica, TURN_EVENTS_MAX, Watched,
+    CheckpointWork, ChunkId, Compaction, EventLoop, PeerMessage, Ports, ReadState, Release,
+    Replica, TURN_EVENTS_MAX, Watched,
 };
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::Sender;
 use std::time::{Duration, SystemTime};
 use store::View;
 use tokio::sync::mpsc::UnboundedReceiver;
-use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tracing::{error, info, warn};
 
 /// The receivers of everything that the loop delivers.
 pub struct NodePorts {
-    /// The member's settings.
-    pub config: Arc<Config>,
-    /// The published state, for readers.
-    pub published: Arc<ArcSwap<ReadState>>,
-    /// The threads that tell watchers of a new state.
-    pub watching: Arc<WatchingThreads>,
-    /// Whether there is one that they have not heard of.
-    pub is_news: bool,
+    /// The state that other threads read.
+    pub service: Arc<Shared>,
+    /// Whether there is a state that the watchers have not been told of.
+    is_news: bool,
     /// Whether the member has caught up with a leader since its start.
-    pub has_caught_up: bool,
+    has_caught_up: bool,
     /// The queues to the peers.
-    pub peers: Arc<Outgoing>,
-    /// The disk's threads.
-    pub disk: DiskHandle,
-    /// The thread that writes checkpoints.
-    pub checkpoints: Sender<CheckpointWork>,
-    /// The thread that hashes the store from before a compaction.
-    pub compaction_hashes: Arc<CompactionHashes>,
+    peers: Arc<Outgoing>,
+    disk: DiskHandle,
+    checkpoints: Sender<CheckpointWork>,
     /// The threads that wait for replies.
-    pub replies: ReplyRouter,
+    replies: ReplyRouter,
     /// The zero of the loop's clock.
-    pub started: Instant,
-    /// The longest turn in the last minute or two, in microseconds.
-    pub longest_turn: Arc<AtomicU64>,
-    /// The watchdog that hears of each turn.
-    pub watchdog: Watchdog,
-    /// The newest list of members, for those who follow it.
-    pub members: watch::Sender<Members>,
-    /// The contact with a leader, likewise.
-    pub leader_contact: watch::Sender<LeaderContact>,
-    /// The calls that hold old views, and check their cost when the store's memory changes.
-    pub memory_changed: Arc<Notify>,
+    started: Instant,
+    /// The watchdog that is notified of each turn.
+    watchdog: Watchdog,
 }
 
-/// Runs the loop until it is told to stop.
+/// Runs the loop until it is told to stop. Once the member has halted, events are discarded.
 pub async fn run(
     replica: Replica,
     tick: Duration,
     mut inbox: UnboundedReceiver<NodeMessage>,
     mut ports: NodePorts,
 ) {
-    let started = ports.started;
+    let (started, metrics) = (ports.started, Arc::clone(&ports.service.setup.metrics));
     let mut event_loop = EventLoop::new(replica, tick, ports.now());
     let mut timer = std::pin::pin!(tokio::time::sleep_until(started + event_loop.wake_at()));
     let mut messages = Vec::new();
     let mut events = Vec::new();
     let mut permits = Vec::new();
     let mut leader = None;
-    loop {
+    while !ports.is_halted() {
         if !event_loop.has_work() {
             let wake_at = started + ports.watchdog.wake_at(event_loop.wake_at());
             if timer.deadline() != wake_at {
@@ -116,34 +95,43 @@ pub async fn run(
             }
         }
         let began = Instant::now().into_std();
-        stalls::APPLY.begin(began);
+        metrics.stalls.apply.begin(began);
         event_loop.turn(events.drain(..), &mut ports);
         if let Some(unsupported) = event_loop.replica().unsupported() {
-            fatal(&format!("cannot apply the log: {unsupported}"));
+            ports.service.setup.halt.report(Exit::UnsupportedLog(unsupported));
         }
         // Behind the replies: whoever wrote does not wait until all watchers are told.
         if std::mem::take(&mut ports.is_news) {
-            ports.watching.wake();
+            ports.service.watching.wake();
         }
         permits.clear();
         let now = Instant::now();
         ports.watchdog.note_turn(now - started);
-        measure_turn(&event_loop, began, now.into_std());
+        measure_turn(&metrics, &event_loop, began, now.into_std());
         note_leader(event_loop.replica(), &ports, &mut leader);
-        ports.longest_turn.store(event_loop.longest_turn().as_micros() as u64, Ordering::Relaxed);
+        ports
+            .service
+            .longest_turn
+            .store(event_loop.longest_turn().as_micros() as u64, Ordering::Relaxed);
     }
+    while let Some(NodeMessage::Event(..)) = inbox.recv().await {}
 }
 
 /// Updates the metrics and the stalls after a turn.
-fn measure_turn(event_loop: &EventLoop, began: std::time::Instant, now: std::time::Instant) {
-    let (replica, metrics) = (event_loop.replica(), &METRICS.node);
+fn measure_turn(
+    metrics: &Metrics,
+    event_loop: &EventLoop,
+    began: std::time::Instant,
+    now: std::time::Instant,
+) {
+    let (replica, stalls, metrics) = (event_loop.replica(), &metrics.stalls, &metrics.node);
     if !event_loop.has_work() {
-        stalls::APPLY.end(now);
+        stalls.apply.end(now);
     }
     if replica.has_backlog() {
-        stalls::BACKLOG.begin(now);
+        stalls.backlog.begin(now);
     } else {
-        stalls::BACKLOG.end(now);
+        stalls.backlog.end(now);
     }
     metrics.busy_seconds.inc_by((now - began).as_secs_f64());
     metrics.pending_writes.set(replica.pending_writes() as i64);
@@ -153,8 +141,34 @@ fn measure_turn(event_loop: &EventLoop, began: std::time::Instant, now: std::tim
 }
 
 impl NodePorts {
+    /// Connects the loop to the other threads of its member.
+    pub fn new(
+        service: &Arc<Shared>,
+        peers: &Arc<Outgoing>,
+        disk: DiskHandle,
+        checkpoints: Sender<CheckpointWork>,
+        replies: ReplyRouter,
+    ) -> NodePorts {
+        NodePorts {
+            service: Arc::clone(service),
+            is_news: false,
+            has_caught_up: false,
+            peers: Arc::clone(peers),
+            disk,
+            checkpoints,
+            replies,
+            started: Instant::now(),
+            watchdog: Watchdog::from_environment(),
+        }
+    }
+
+    /// Returns whether the member has halted. The rest of the turn then reaches no client or peer.
+    fn is_halted(&self) -> bool {
+        self.service.setup.halt.is_halted()
+    }
+
     fn label(&self, member: NodeId) -> String {
-        label(&self.published.load().known_members, member)
+        label(&self.service.published.load().known_members, member)
     }
 
     /// Tells of what is new about the cluster in a state that was just published.
@@ -164,14 +178,14 @@ impl NodePorts {
         }
         let (known, was_known) = (&now.known_members, &before.known_members);
         if known.version != was_known.version || !Arc::ptr_eq(&known.all, &was_known.all) {
-            self.members.send_replace(known.clone());
+            self.service.members.send_replace(known.clone());
         }
         if now.leader_contact != before.leader_contact {
-            self.leader_contact.send_replace(now.leader_contact);
+            self.service.leader_contact.send_replace(now.leader_contact);
         }
         let leads =
             |state: &ReadState| state.has_quorum && state.status.leader == Some(state.status.id);
-        if self.config.backup.is_none()
+        if self.service.config.backup.is_none()
             && now.cluster.archived.0 > 0
             && leads(now)
             && !leads(before)
@@ -197,7 +211,7 @@ impl Ports for NodePorts {
     }
 
     fn send(&mut self, to: NodeId, message: PeerMessage) -> Option<PeerMessage> {
-        self.peers.queue(to, message)
+        if self.is_halted() { None } else { self.peers.queue(to, message) }
     }
 
     fn connected(&mut self, peer: NodeId) {
@@ -232,7 +246,7 @@ impl Ports for NodePorts {
     fn compacted(&mut self, compaction: Compaction) {
         // Hashing the compactions of a replayed log would slow the start.
         if self.has_caught_up {
-            self.compaction_hashes.record(compaction);
+            self.service.compaction_hashes.record(compaction);
         }
     }
 
@@ -240,19 +254,27 @@ impl Ports for NodePorts {
         if let Some(reason) = published.exclusion {
             let leader = published.status.leader.filter(|leader| *leader != published.status.id);
             let leader = leader.and_then(|leader| published.known_members.get(leader));
-            let url = leader.and_then(|leader| self.config.addresses.of(leader).into_iter().next());
-            exclusion::exit(&self.config, &published, reason, url);
+            let url = leader
+                .and_then(|leader| self.service.setup.addresses.of(leader).into_iter().next());
+            self.service.setup.exclude(&published, reason, url);
+        }
+        if self.is_halted() {
+            return;
         }
         let had_caught_up = self.has_caught_up;
         self.has_caught_up |= published.has_quorum;
         let published = Arc::new(published);
-        let before = self.published.swap(Arc::clone(&published));
-        space::check_memory(&self.config, (&before, &published), had_caught_up);
+        let before = self.service.published.swap(Arc::clone(&published));
+        if let Err(exit) =
+            space::check_memory(&self.service.config, &before, &published, had_caught_up)
+        {
+            return self.service.setup.halt.report(exit);
+        }
         self.note_cluster(&before, &published);
-        let step = (self.config.memory.limit / RETENTION_CHECKS).max(1).ilog2();
+        let step = (self.service.config.memory.limit / RETENTION_CHECKS).max(1).ilog2();
         let steps = |view: &View| (view.memory() >> step, view.swept_bytes() >> step);
         if steps(&before.view) != steps(&published.view) {
-            self.memory_changed.notify_waiters();
+            self.service.memory_changed.notify_waiters();
         }
         space::note_disk(before.disk, published.disk);
         // The alarms of a replayed log are those of the past.
@@ -263,10 +285,13 @@ impl Ports for NodePorts {
     }
 
     fn watched(&mut self) -> Watched {
-        self.watching.watched()
+        self.service.watching.watched()
     }
 
     fn reply(&mut self, replies: &mut Replies) {
+        if self.is_halted() {
+            replies.clear();
+        }
         self.replies.deliver(replies);
     }
 
@@ -312,7 +337,7 @@ fn note_leader(
     }
     let before = known.and_then(|(leader, _)| leader);
     *known = now;
-    METRICS.node.leader_changes.inc_by(status.leader.is_some().into());
+    ports.service.setup.metrics.node.leader_changes.inc_by(status.leader.is_some().into());
     let term = status.term.0;
     match status.leader {
         Some(leader) if leader == status.id => info!(term, "this member became the leader"),

@@ -2,11 +2,12 @@
 //! has in memory what it took.
 
 use crate::base::limits::{SCRUB_REST_MAX, SCRUB_RETRY_INTERVAL};
-use crate::base::metrics::METRICS;
 use crate::base::os::priority;
+use crate::node::setup::Setup;
 use crate::node::threads::inbox::NodeInbox;
 use replica::{Input, NodeEvent, Scrubber};
 use std::io;
+use std::sync::Arc;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 use tracing::{info, warn};
 use wal::Disk;
@@ -17,25 +18,26 @@ use wal::Disk;
 /// When the system gives no thread.
 pub fn start<D: Disk>(
     scrubber: Scrubber<D>,
-    interval: Duration,
+    setup: Arc<Setup>,
     inbox: NodeInbox,
 ) -> io::Result<()> {
     let thread = std::thread::Builder::new().name("scrub".to_owned());
     thread.spawn(move || {
         priority::lower_for_this_thread();
-        run(scrubber, interval, &inbox);
+        run(scrubber, &setup, &inbox);
     })?;
     Ok(())
 }
 
-fn run<D: Disk>(mut scrubber: Scrubber<D>, interval: Duration, inbox: &NodeInbox) {
+fn run<D: Disk>(mut scrubber: Scrubber<D>, setup: &Setup, inbox: &NodeInbox) {
+    let interval = setup.config.scrub_interval;
     let rest_until = |until| rest_until(until, inbox);
     while !inbox.is_closed() {
         let began = Instant::now();
         match read_all(&mut scrubber, interval, rest_until) {
             Ok(bytes) => {
                 let now = UNIX_EPOCH.elapsed().unwrap_or_default();
-                METRICS.disk.scrubbed_at.set(now.as_secs().cast_signed());
+                setup.metrics.disk.scrubbed_at.set(now.as_secs().cast_signed());
                 info!(bytes, "disk scrub found no corruption");
                 rest_until(began + interval);
             }

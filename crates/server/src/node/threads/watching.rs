@@ -7,9 +7,9 @@ use crate::base::limits::{
     PIECEWISE_ANSWER_BYTES_MAX, REQUEST_SLACK_BYTES, WATCH_CAUGHT_UP_INTERVAL, WATCH_LONG_BYTES,
     WATCH_RESPONSE_BYTES, WATCH_WORK_MAX,
 };
-use crate::base::metrics::METRICS;
+use crate::base::metrics::Metrics;
+use crate::node::setup::Setup;
 use crate::rpc::call::{LoadTable, Origin};
-use crate::settings::Config;
 use arc_swap::ArcSwap;
 use futures_util::task::AtomicWaker;
 use proto::etcdserverpb::{ResponseHeader, WatchRequest, WatchResponse};
@@ -94,6 +94,7 @@ struct Watching {
     threads: (Arc<WatchingThreads>, usize),
     /// The hub's size as the metrics have it.
     counted: (usize, usize),
+    metrics: Arc<Metrics>,
 }
 
 thread_local! {
@@ -110,7 +111,7 @@ pub fn install(
     number: usize,
     threads: Arc<WatchingThreads>,
     published: Arc<ArcSwap<ReadState>>,
-    config: &Config,
+    Setup { config, metrics, .. }: &Setup,
 ) {
     let hub = Hub::new(Limits {
         work_max: WATCH_WORK_MAX,
@@ -128,6 +129,7 @@ pub fn install(
         task: None,
         threads: (threads, number),
         counted: (0, 0),
+        metrics: Arc::clone(metrics),
     }));
     tokio::spawn(async move {
         let mut retry = None;
@@ -196,7 +198,7 @@ impl Watching {
     fn wake_ready(&mut self) {
         let (count, bytes) = self.hub.size();
         if (count, bytes) != self.counted {
-            let clients = &METRICS.clients;
+            let clients = &self.metrics.clients;
             clients.watchers.add(count as i64 - self.counted.0 as i64);
             clients.watcher_bytes.fetch_add(bytes.wrapping_sub(self.counted.1), Ordering::Relaxed);
             self.counted = (count, bytes);
@@ -246,7 +248,7 @@ impl WatchStream {
                 watching.report(Watched { seen: -1, caught_up: -1 });
                 watching.wake_task();
             }
-            METRICS.clients.watch_streams.inc();
+            watching.metrics.clients.watch_streams.inc();
             let stream = watching.hub.open();
             watching.origins.extend(origin.map(|origin| (stream.0, origin)));
             WatchStream(stream)
@@ -309,12 +311,12 @@ impl WatchStream {
 
 impl Drop for WatchStream {
     fn drop(&mut self) {
-        METRICS.clients.watch_streams.dec();
         // While the thread ends, its watchers may be gone.
         let _ = WATCHING.try_with(|watching| {
             if let Ok(mut watching) = watching.try_borrow_mut()
                 && let Some(watching) = watching.as_mut()
             {
+                watching.metrics.clients.watch_streams.dec();
                 // The memory of a task is kept for as long as it could be woken.
                 let StreamId(stream) = self.0;
                 watching.streams.get_mut(stream as usize).and_then(Option::take);

@@ -2,10 +2,11 @@
 
 use crate::base::key_files::jwt_keys::JwtKeys;
 use crate::base::limits::{SESSIONS_MAX, TOKEN_BYTES_MAX};
+use crate::net::key_material::TokenKeys;
 use crate::rpc::auth::jwt;
 use crate::rpc::auth::simple_token::SimpleToken;
 use crate::rpc::call::{Caller, Client, status};
-use crate::settings::auth::{AuthSettings, TokenKind};
+use crate::settings::auth::AuthSettings;
 use bytes::Bytes;
 use replica::{Actor, Auth, AuthRefusal, NAME_BYTES_MAX};
 use std::collections::HashMap;
@@ -59,6 +60,7 @@ impl ClientCredentials {
 /// Issues tokens, and identifies clients.
 pub struct Identifier {
     settings: AuthSettings,
+    keys: TokenKeys,
     /// The sessions by token. Locked for a look-up when a connection changes its token.
     sessions: Mutex<Sessions>,
 }
@@ -72,8 +74,8 @@ struct Sessions {
 
 impl Identifier {
     /// Creates an identifier without sessions.
-    pub fn new(settings: AuthSettings) -> Identifier {
-        Identifier { settings, sessions: Mutex::default() }
+    pub fn new(settings: AuthSettings, keys: TokenKeys) -> Identifier {
+        Identifier { settings, keys, sessions: Mutex::default() }
     }
 
     /// Issues a token for a user whose password was checked against `auth`.
@@ -82,12 +84,12 @@ impl Identifier {
     /// When this member has no key to sign with.
     pub fn issue(&self, name: &str, auth: &Auth) -> Result<String, Status> {
         let (revision, issued) = (auth.revision(), unix_millis());
-        match &self.settings.tokens {
-            TokenKind::Nothing => Err(status::authentication_failed()),
-            TokenKind::Simple => {
+        match &self.keys {
+            TokenKeys::Nothing => Err(status::authentication_failed()),
+            TokenKeys::Simple => {
                 Ok(SimpleToken { name: name.into(), revision, issued }.sign(auth.token_key()))
             }
-            TokenKind::Jwt(keys) => {
+            TokenKeys::Jwt(keys) => {
                 let expires = issued.saturating_add(self.ttl_millis()) / 1000;
                 let epoch = jwt::epoch(auth.token_key());
                 jwt::issue(&keys.current(), name, &epoch, revision, expires).ok_or_else(|| {
@@ -144,8 +146,8 @@ impl Identifier {
     }
 
     fn has_current_keys(&self, session: &Session) -> bool {
-        match (&session.keys, &self.settings.tokens) {
-            (Some(used), TokenKind::Jwt(keys)) => Arc::ptr_eq(used, &keys.current()),
+        match (&session.keys, &self.keys) {
+            (Some(used), TokenKeys::Jwt(keys)) => Arc::ptr_eq(used, &keys.current()),
             _ => true,
         }
     }
@@ -171,14 +173,14 @@ impl Identifier {
     }
 
     fn verify(&self, token: &[u8], auth: &Auth, now: u64) -> Option<Session> {
-        let (name, revision, ends, keys) = match &self.settings.tokens {
-            TokenKind::Nothing => return None,
-            TokenKind::Simple => {
+        let (name, revision, ends, keys) = match &self.keys {
+            TokenKeys::Nothing => return None,
+            TokenKeys::Simple => {
                 let SimpleToken { name, revision, issued } =
                     SimpleToken::verify(auth.token_key(), token)?;
                 (name, revision, issued.saturating_add(self.ttl_millis()), None)
             }
-            TokenKind::Jwt(keys) => {
+            TokenKeys::Jwt(keys) => {
                 let keys = keys.current();
                 let claims = jwt::verify(&keys, token).filter(|it| it.not_before <= now / 1000)?;
                 let is_foreign = claims.epoch.is_some_and(|it| it != jwt::epoch(auth.token_key()));
@@ -222,9 +224,11 @@ mod tests {
             auth.apply(&AuthChange { action, user, role, secret, ..AuthChange::default() })
                 .unwrap();
         }
-        let (tokens, ttl) = (TokenKind::Simple, Duration::from_secs(100));
-        let member =
-            Identifier::new(AuthSettings { tokens, ttl, bcrypt_cost: 4, uses_certificates: false });
+        let (tokens, ttl) = (crate::settings::auth::TokenKind::Simple, Duration::from_secs(100));
+        let member = Identifier::new(
+            AuthSettings { tokens, ttl, bcrypt_cost: 4, uses_certificates: false },
+            TokenKeys::Simple,
+        );
         let token = SimpleToken { name: b"root".to_vec(), revision: 3, issued: 0 };
         let token = token.sign(auth.token_key());
         let is_valid = |second: u64| {

@@ -1,8 +1,8 @@
 //! The origin of a call.
 
-use crate::base::metrics::RpcMetrics;
 use crate::net::connections::socket::Socket;
 use crate::rpc::auth::LastSession;
+use crate::rpc::call::RpcRecorder;
 use bytes::Bytes;
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, HeaderName, HeaderValue};
@@ -47,8 +47,8 @@ pub struct Caller {
     pub metadata: HeaderMap,
     /// The party that makes the call, once the router has identified it.
     pub actor: Actor,
-    /// The metrics of the called method, once the router has found it.
-    pub rpc: Option<&'static RpcMetrics>,
+    /// The records of the called method, on their way from the router to the call.
+    pub rpc: Option<Arc<RpcRecorder>>,
 }
 
 impl Caller {

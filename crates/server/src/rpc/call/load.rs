@@ -12,64 +12,76 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// The table of each open window, with its id. Taken to count one request.
-static TABLES: Mutex<Vec<(u64, LoadTable)>> = Mutex::new(Vec::new());
-/// The length of that list, so that a request takes no lock while nothing is counted.
-static OPEN: AtomicUsize = AtomicUsize::new(0);
-static PERMITS: Semaphore = Semaphore::const_new(TOP_WINDOWS_MAX);
-
 /// Bytes of a user's name that are told apart.
 const USER_BYTES_MAX: usize = 128;
 
 /// Requests, received bytes, sent bytes and watchers.
 type Counts = [u64; 4];
 
-/// A time in which requests are counted. It ends when it is dropped.
-pub struct LoadWindow {
-    id: u64,
-    began: Instant,
-    _permit: SemaphorePermit<'static>,
+/// The open windows of a member.
+pub struct LoadCounter {
+    /// The table of each window, with its id. Taken to count one request.
+    tables: Mutex<Vec<(u64, LoadTable)>>,
+    /// The length of that list, so that a request takes no lock while nothing is counted.
+    open: AtomicUsize,
+    next_id: AtomicU64,
+    permits: Semaphore,
 }
 
-impl LoadWindow {
-    /// Begins to count, as soon as few enough windows are open. `depth` is that of the prefixes.
-    pub async fn open(depth: usize) -> LoadWindow {
-        static NEXT_ID: AtomicU64 = AtomicU64::new(0);
-        let permit = PERMITS.acquire().await.expect("it is never closed");
-        let id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
-        tables().push((id, LoadTable { depth, ..LoadTable::default() }));
-        OPEN.fetch_add(1, Ordering::Relaxed);
-        LoadWindow { id, began: Instant::now(), _permit: permit }
+/// A time in which requests are counted. It ends when it is dropped.
+pub struct LoadWindow<'a> {
+    counter: &'a LoadCounter,
+    id: u64,
+    began: Instant,
+    _permit: SemaphorePermit<'a>,
+}
+
+impl LoadCounter {
+    pub(super) fn new() -> LoadCounter {
+        let (tables, open, next_id) = Default::default();
+        LoadCounter { tables, open, next_id, permits: Semaphore::new(TOP_WINDOWS_MAX) }
     }
 
+    /// Begins to count, as soon as few enough windows are open. `depth` is that of the prefixes.
+    pub async fn open(&self, depth: usize) -> LoadWindow<'_> {
+        let permit = self.permits.acquire().await.expect("it is never closed");
+        let id = self.next_id.fetch_add(1, Ordering::Relaxed);
+        self.tables().push((id, LoadTable { depth, ..LoadTable::default() }));
+        self.open.fetch_add(1, Ordering::Relaxed);
+        LoadWindow { counter: self, id, began: Instant::now(), _permit: permit }
+    }
+
+    /// Counts requests and their bytes in all open windows.
+    #[inline]
+    pub(super) fn note(&self, origin: &Origin, key: &[u8], [requests, received, sent]: [usize; 3]) {
+        if self.open.load(Ordering::Relaxed) > 0 {
+            for (_, table) in self.tables().iter_mut() {
+                table.add(origin, key, [requests, received, sent, 0].map(|count| count as u64));
+            }
+        }
+    }
+
+    fn tables(&self) -> MutexGuard<'_, Vec<(u64, LoadTable)>> {
+        self.tables.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl LoadWindow<'_> {
     /// Returns the counts, and the time for which the window was open.
     pub fn close(self) -> (LoadTable, Duration) {
         (self.take().unwrap_or_default(), self.began.elapsed())
     }
 
     fn take(&self) -> Option<LoadTable> {
-        tables().extract_if(.., |(id, _)| *id == self.id).next().map(|(_, table)| table)
+        let mut tables = self.counter.tables();
+        tables.extract_if(.., |(id, _)| *id == self.id).next().map(|(_, table)| table)
     }
 }
 
-impl Drop for LoadWindow {
+impl Drop for LoadWindow<'_> {
     fn drop(&mut self) {
-        OPEN.fetch_sub(1, Ordering::Relaxed);
+        self.counter.open.fetch_sub(1, Ordering::Relaxed);
         self.take();
-    }
-}
-
-fn tables() -> MutexGuard<'static, Vec<(u64, LoadTable)>> {
-    TABLES.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// Counts requests and their bytes in all open windows.
-#[inline]
-pub(super) fn note(origin: &Origin, key: &[u8], [requests, received, sent]: [usize; 3]) {
-    if OPEN.load(Ordering::Relaxed) > 0 {
-        for (_, table) in tables().iter_mut() {
-            table.add(origin, key, [requests, received, sent, 0].map(|count| count as u64));
-        }
     }
 }
 
@@ -186,7 +198,9 @@ fn largest(rows: HashMap<Bytes, Counts>, limit: usize, mut others: Counts) -> Ve
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::metrics::RpcMetrics;
+    use crate::base::metrics::Metrics;
+    use crate::settings::monitoring::MonitoringConfig;
+
     use crate::base::metrics::RpcType;
     use crate::rpc::call::Client;
     use std::sync::Arc;
@@ -200,11 +214,13 @@ mod tests {
 
     #[test]
     fn full_table_keeps_its_totals_and_still_tells_clients_apart() {
-        let rpc = &*Box::leak(Box::new(RpcMetrics::new("test", "Test", RpcType::Unary)));
+        let calls =
+            crate::rpc::call::CallRecorder::new(&Metrics::new().into(), MonitoringConfig::DEFAULT);
+        let rpc = calls.of_rpc("test", "Test", RpcType::Unary);
         let origin = |client: u32| {
             let address = Some((client.to_be_bytes(), 1).into());
             Origin {
-                rpc,
+                rpc: rpc.clone(),
                 client: Arc::new(Client { address, ..Client::default() }),
                 user: "u".into(),
             }

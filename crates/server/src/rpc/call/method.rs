@@ -20,15 +20,21 @@ use tonic::Status;
 pub enum Method<S> {
     /// One message each way. The function runs on the connection's thread once the message has
     /// arrived, and passes the call on until it is answered, so a short call needs no task.
-    Unary(fn(&Arc<S>, &Caller, Bytes, Call)),
+    Unary(UnaryHandler<S>),
     /// Any number of messages each way, for as long as the future runs. The future is dropped when
     /// the client cancels the call, its connection closes, or its deadline passes.
     ///
     /// A handler that leaves many messages unread blocks the other requests of its connection.
-    Streaming(fn(Arc<S>, &Caller, Requests, Responses) -> StreamingCall),
+    Streaming(StreamingHandler<S>),
     /// The call waits until the future that this function makes has decided about it.
     Later(Box<dyn FnOnce(Arc<S>, Caller) -> Decision<S> + Send>),
 }
+
+/// The function of [`Method::Unary`].
+pub type UnaryHandler<S> = fn(&Arc<S>, &Caller, Bytes, Call);
+
+/// The function of [`Method::Streaming`].
+pub type StreamingHandler<S> = fn(Arc<S>, &Caller, Requests, Responses) -> StreamingCall;
 
 /// A future that yields the handler of a call and its caller, or the reason to reject it.
 pub type Decision<S> = Pin<Box<dyn Future<Output = Result<(Method<S>, Caller), Status>> + Send>>;
@@ -90,7 +96,7 @@ impl<S: Send + Sync + 'static> Method<S> {
 }
 
 fn start_unary<S: Send + Sync + 'static>(
-    handler: fn(&Arc<S>, &Caller, Bytes, Call),
+    handler: UnaryHandler<S>,
     service: &Arc<S>,
     caller: Caller,
     mut source: impl RequestSource,

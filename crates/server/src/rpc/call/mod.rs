@@ -28,13 +28,13 @@ mod wire_types;
 
 pub use caller::{Caller, Client, metadata_bytes};
 pub use deadline::within;
-pub use load::{LoadTable, LoadWindow};
+pub use load::LoadTable;
 pub use message::{Encoded, LongMessage, PREFIX_BYTES, decode, decode_sound};
 pub use message_batch::MessageBatch;
-pub use method::Method;
-pub use record::{Origin, configure_records};
+pub use method::{Method, StreamingHandler, UnaryHandler};
+pub use record::{CallRecorder, Origin, RpcRecorder};
 pub use requests::{RequestSource, Requests};
 pub use responses::Responses;
 pub use sink::{Closed, Converter, ResponseSink, Transport};
-pub use slow::{Stage, recent_slow_requests, register_slow_requests};
+pub use slow::Stage;
 pub use unary::Call;

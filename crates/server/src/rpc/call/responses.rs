@@ -119,7 +119,7 @@ impl Responses {
 
     fn count_messages(&self, count: u64) {
         if let Some(origin) = &self.origin {
-            origin.rpc.note_messages(0, count);
+            origin.rpc.metrics.note_messages(0, count);
         }
     }
 

@@ -3,9 +3,11 @@
 use crate::base::limits::{RECENT_SLOW_REQUESTS_MAX, SLOW_REQUEST_INTERVAL, STALL_MIN};
 use crate::base::logging::Recent;
 use crate::base::logging::warnings::WarnInterval;
-use crate::base::metrics::{METRICS, code_name, stalls};
+use crate::base::metrics::stalls::{AllStalls, Stalls};
+use crate::base::metrics::{Metrics, code_name};
 use crate::rpc::call::caller::Client;
 use bytes::Bytes;
+use prometheus::IntCounter;
 use proto::monitor::SlowRequest;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 use tonic::Code;
@@ -18,11 +20,6 @@ const CAUSES: [(&str, &str); 4] = [
     ("queue", "it waited behind other requests, or for its own client"),
     ("apply", "applying or reading keys took long; look for requests on many keys"),
 ];
-
-static LINES: [WarnInterval; CAUSES.len()] =
-    [const { WarnInterval::every(SLOW_REQUEST_INTERVAL) }; CAUSES.len()];
-
-static RECENT: Recent<SlowRequest> = Recent::new(RECENT_SLOW_REQUESTS_MAX);
 
 /// The thing that a call waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,9 +46,9 @@ pub(super) struct Parts {
 impl Parts {
     /// Adds a stage. A wait for the node is divided by the stalls that it overlaps, and the
     /// remainder is ascribed to the other members.
-    pub(super) fn add(&mut self, stage: Stage, from: Instant, until: Instant) {
+    pub(super) fn add(&mut self, stalls: &AllStalls, stage: Stage, from: Instant, until: Instant) {
         let mut rest = until - from;
-        let mut take = |part: &mut Duration, stalls: &stalls::Stalls, count_max: usize| {
+        let mut take = |part: &mut Duration, stalls: &Stalls, count_max: usize| {
             if rest >= STALL_MIN {
                 let overlaps = stalls.overlaps(from, until).into_iter().take(count_max);
                 let share = overlaps.sum::<Duration>().min(rest);
@@ -61,13 +58,13 @@ impl Parts {
         match stage {
             Stage::Queue => return self.queue += until - from,
             Stage::Apply => return self.apply += until - from,
-            Stage::Read => take(&mut self.apply, &stalls::APPLY, usize::MAX),
+            Stage::Read => take(&mut self.apply, &stalls.apply, usize::MAX),
             Stage::Write => {
                 // A write waits for the batch in flight and for its own. Other batches overlap it
                 // only because the disk is in use.
-                take(&mut self.disk, &stalls::DISK, 2);
-                take(&mut self.apply, &stalls::APPLY, usize::MAX);
-                take(&mut self.queue, &stalls::BACKLOG, usize::MAX);
+                take(&mut self.disk, &stalls.disk, 2);
+                take(&mut self.apply, &stalls.apply, usize::MAX);
+                take(&mut self.queue, &stalls.backlog, usize::MAX);
             }
         }
         self.quorum += rest;
@@ -78,57 +75,70 @@ impl Parts {
     }
 }
 
-/// Creates the counters of all causes, so that a rate includes the first slow request.
-pub fn register_slow_requests() {
-    for (cause, _) in CAUSES {
-        METRICS.clients.slow_requests.with_label_values(&[cause]);
+/// The slow requests of a member.
+pub struct SlowRequests {
+    /// For each cause. They exist from the start, so that a rate includes the first slow request.
+    counters: [IntCounter; CAUSES.len()],
+    lines: [WarnInterval; CAUSES.len()],
+    recent: Recent<SlowRequest>,
+}
+
+impl SlowRequests {
+    pub(super) fn new(metrics: &Metrics) -> SlowRequests {
+        SlowRequests {
+            counters: CAUSES
+                .map(|(cause, _)| metrics.clients.slow_requests.with_label_values(&[cause])),
+            lines: CAUSES.map(|_| WarnInterval::every(SLOW_REQUEST_INTERVAL)),
+            recent: Recent::new(RECENT_SLOW_REQUESTS_MAX),
+        }
     }
-}
 
-/// Returns the last slow requests, newest first.
-pub fn recent_slow_requests() -> Vec<SlowRequest> {
-    RECENT.to_vec()
-}
+    /// Returns the last slow requests, newest first.
+    pub fn recent(&self) -> Vec<SlowRequest> {
+        self.recent.to_vec()
+    }
 
-/// Records a slow request, and logs it unless one with the same cause was logged a moment ago.
-pub(super) fn report(
-    (method, code): (&'static str, Code),
-    (client, user): (&Client, &[u8]),
-    key: &[u8],
-    parts: &Parts,
-) {
-    let all = parts.all();
-    let largest = (0..all.len()).max_by_key(|at| all[*at]).unwrap_or_default();
-    let (cause, advice) = CAUSES[largest];
-    METRICS.clients.slow_requests.with_label_values(&[cause]).inc();
-    let [disk_ms, quorum_ms, queue_ms, apply_ms] = all.map(|part| part.as_millis() as u64);
-    RECENT.push(SlowRequest {
-        milliseconds: UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64,
-        method: method.to_owned(),
-        client: client.to_string(),
-        user: Bytes::copy_from_slice(user),
-        key: Bytes::copy_from_slice(key),
-        code: code_name(code).to_owned(),
-        cause: cause.to_owned(),
-        disk_milliseconds: disk_ms,
-        quorum_milliseconds: quorum_ms,
-        queue_milliseconds: queue_ms,
-        apply_milliseconds: apply_ms,
-    });
-    let Some(count) = LINES[largest].count(Instant::now()) else { return };
-    warn!(
-        cause,
-        method,
-        client = %client,
-        user = &*String::from_utf8_lossy(user),
-        key = &*String::from_utf8_lossy(key),
-        status = code_name(code),
-        milliseconds = all.iter().sum::<Duration>().as_millis() as u64,
-        disk_ms,
-        quorum_ms,
-        queue_ms,
-        apply_ms,
-        not_logged = count - 1,
-        "slow request: {advice}"
-    );
+    /// Records a slow request, and logs it unless one with the same cause was logged a moment ago.
+    pub(super) fn report(
+        &self,
+        (method, code): (&'static str, Code),
+        (client, user): (&Client, &[u8]),
+        key: &[u8],
+        parts: &Parts,
+    ) {
+        let all = parts.all();
+        let largest = (0..all.len()).max_by_key(|at| all[*at]).unwrap_or_default();
+        let (cause, advice) = CAUSES[largest];
+        self.counters[largest].inc();
+        let [disk_ms, quorum_ms, queue_ms, apply_ms] = all.map(|part| part.as_millis() as u64);
+        self.recent.push(SlowRequest {
+            milliseconds: UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64,
+            method: method.to_owned(),
+            client: client.to_string(),
+            user: Bytes::copy_from_slice(user),
+            key: Bytes::copy_from_slice(key),
+            code: code_name(code).to_owned(),
+            cause: cause.to_owned(),
+            disk_milliseconds: disk_ms,
+            quorum_milliseconds: quorum_ms,
+            queue_milliseconds: queue_ms,
+            apply_milliseconds: apply_ms,
+        });
+        let Some(count) = self.lines[largest].count(Instant::now()) else { return };
+        warn!(
+            cause,
+            method,
+            client = %client,
+            user = &*String::from_utf8_lossy(user),
+            key = &*String::from_utf8_lossy(key),
+            status = code_name(code),
+            milliseconds = all.iter().sum::<Duration>().as_millis() as u64,
+            disk_ms,
+            quorum_ms,
+            queue_ms,
+            apply_ms,
+            not_logged = count - 1,
+            "slow request: {advice}"
+        );
+    }
 }

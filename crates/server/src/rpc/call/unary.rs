@@ -49,8 +49,15 @@ impl Call {
     }
 
     /// Begins to record the call for the metrics, if the router has found its method.
-    pub fn begin_record(&mut self, caller: &Caller) {
+    pub fn begin_record(&mut self, caller: &mut Caller) {
         self.response.record = CallRecord::begin(caller);
+    }
+
+    /// Counts a linearizable read that no leader has confirmed.
+    pub fn note_failed_read(&self) {
+        if let Some(record) = &self.response.record {
+            record.origin.rpc.calls.metrics.clients.failed_reads.inc();
+        }
     }
 
     /// Notes the first key of the request, and the stage in which the call has been so far.

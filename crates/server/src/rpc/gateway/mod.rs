@@ -4,12 +4,10 @@ mod errors;
 mod request_body;
 mod requests;
 mod response;
-pub mod routes;
 mod sink;
 
 pub use errors::error_response;
 pub use request_body::RequestBody;
 pub use requests::JsonSource;
 pub use response::JsonBody;
-pub use routes::route_name;
 pub use sink::JsonSink;

@@ -60,7 +60,7 @@ impl<S: Send + Sync + 'static> Server<S> {
         mut call: Call,
     ) {
         let method = (self.route)(&self.service, &mut caller, path);
-        call.begin_record(&caller);
+        call.begin_record(&mut caller);
         match method {
             Ok(method) => method.start(&self.service, caller, source, call),
             Err(status) => call.refuse(&status),

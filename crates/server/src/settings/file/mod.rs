@@ -12,7 +12,7 @@ mod values;
 mod yaml;
 
 use crate::settings::flag_names::find;
-use crate::settings::flag_table::{Flag, NOT_IN_ETCD};
+use crate::settings::flag_table::Flag;
 use keys::Meaning;
 use problem::Problem;
 use std::collections::BTreeMap;
@@ -74,7 +74,7 @@ impl ConfigFile {
         for flag in words.filter_map(|word| find(word.strip_prefix("--")?)) {
             let place = match self.settings.get(flag.name) {
                 Some(Setting { key, line, .. }) => format!("key {key} at line {line}"),
-                None if NOT_IN_ETCD.contains(&flag.name) => continue,
+                None if !flag.is_in_etcd => continue,
                 None => format!("key {} is not set", keys::key_of(flag.name)),
             };
             if !places.contains(&place) {

@@ -6,18 +6,6 @@ use crate::settings::file::yaml::Value;
 use crate::settings::flag_table::{Flag, ValueType};
 use go_values::{parse_duration, parse_integer};
 
-/// Flags whose value is a comma-separated list, apart from those of URLs and of allowed names.
-const LISTS: &[&str] = &[
-    "cipher-suites",
-    "cors",
-    "discovery-endpoints",
-    "feature-gates",
-    "host-whitelist",
-    "initial-cluster",
-    "join",
-    "log-outputs",
-];
-
 /// Flags for which etcd gives `""` a meaning of its own: other IDs, and no tokens.
 const KEEP_EMPTY: &[&str] = &["initial-cluster-token", "auth-token"];
 
@@ -28,18 +16,15 @@ const NANOS_PER_MILLI: i64 = 1_000_000;
 /// # Errors
 /// The expected shape, if the value has another.
 pub fn flag_text(flag: &Flag, value: &Value) -> Result<Option<String>, &'static str> {
-    let is_list = LISTS.contains(&flag.name)
-        || flag.name.ends_with("-urls")
-        || flag.name.contains("-allowed-");
     let text = match value {
         Value::Null => return Ok(None),
-        Value::Scalar(text) if is_list => join_list([text.as_str()]),
+        Value::Scalar(text) if flag.is_list => join_list([text.as_str()]),
         Value::Scalar(text) => convert(flag, text).unwrap_or_else(|| text.clone()),
-        Value::List(items) if is_list => {
+        Value::List(items) if flag.is_list => {
             let items = items.iter().map(|item| list_item(flag, item));
             join_list(items.collect::<Result<Vec<_>, _>>()?)
         }
-        _ if is_list => return Err("expected a list or comma-separated text, not a section"),
+        _ if flag.is_list => return Err("expected a list or comma-separated text, not a section"),
         _ => return Err("expected one value, not a list or a section"),
     };
     Ok(Some(text).filter(|text| !text.is_empty() || KEEP_EMPTY.contains(&flag.name)))

@@ -2,8 +2,11 @@
 
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::kv_client::KvClient;
+use server::cluster::Cluster;
+use server::identity::{cluster_id, member_id};
 use server::settings::Config;
 use server::settings::flags::{self, Invocation};
+use server::urls::Url;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -54,6 +57,14 @@ impl Places {
         }
     }
 
+    /// Returns the cluster as the flags of a member describe it.
+    pub fn cluster(&self, member: usize) -> Cluster {
+        let urls = |port: &u16| Url::parse_list(&format!("http://127.0.0.1:{port}")).unwrap();
+        let ids: Vec<_> =
+            self.peers.iter().map(|it| member_id(&urls(it), "etcd-cluster")).collect();
+        Cluster { own: ids[member], id: cluster_id(ids), ..Cluster::default() }
+    }
+
     /// Starts a member on a thread of its own.
     pub fn start(&self, member: usize) -> Started {
         self.start_with(member, &[])
@@ -63,11 +74,11 @@ impl Places {
     pub fn start_with(&self, member: usize, more: &[&str]) -> Started {
         let config = self.config(member, more);
         let (stop, stopped) = oneshot::channel::<()>();
-        // A member that finds its files deleted when it stops would end the whole test process.
+        // A member that finds its files deleted when it stops reports a failure.
         let root = Arc::clone(&self.root);
         let thread = std::thread::spawn(move || {
             let _root = root;
-            let running = server::start(config, || false).unwrap().unwrap();
+            let running = server::start(config, |exit| panic!("{exit}")).unwrap();
             running.run_until(async {
                 let _ = stopped.await;
             });

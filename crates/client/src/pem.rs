@@ -1,7 +1,26 @@
 //! PEM files as editors and tools save them. No error quotes a file, which may hold a key.
+//!
+//! The server shares this module. It is not a part of the public API.
 
 use rustls::pki_types::pem::{Error, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use std::path::PathBuf;
+
+/// The paths at which operating systems keep their CA bundle.
+const SYSTEM_BUNDLES: [&str; 5] = [
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/ssl/ca-bundle.pem",
+    "/etc/ssl/cert.pem",
+    "/usr/local/share/certs/ca-root-nss.crt",
+];
+
+/// Returns the path of the system's CA bundle. `SSL_CERT_FILE` overrides it, unless it is empty.
+pub fn system_bundle() -> Option<PathBuf> {
+    let named = std::env::var_os("SSL_CERT_FILE").filter(|path| !path.is_empty());
+    let usual = || SYSTEM_BUNDLES.iter().map(PathBuf::from).find(|path| path.is_file());
+    named.map(PathBuf::from).or_else(usual)
+}
 
 /// Returns a file's text without byte order marks, carriage returns and indentation.
 pub fn normalized(file: &[u8]) -> String {
@@ -41,12 +60,16 @@ pub fn certificates(file: &[u8]) -> Result<Vec<CertificateDer<'static>>, String>
 /// # Errors
 /// When the file has none, or only an encrypted one.
 pub fn private_key(file: &[u8]) -> Result<PrivateKeyDer<'static>, String> {
-    let text = String::from_utf8_lossy(file);
-    if text.contains("ENCRYPTED PRIVATE KEY") || text.contains(",ENCRYPTED") {
+    if is_encrypted(file) {
         return Err("the key is encrypted; decrypt it with `openssl pkey`".to_owned());
     }
     let missing = "the file has no private key; expected PEM in PKCS#1, SEC1 or PKCS#8";
     sections(file)?.into_iter().next().ok_or_else(|| missing.to_owned())
+}
+
+pub(crate) fn is_encrypted(file: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(file);
+    text.contains("ENCRYPTED PRIVATE KEY") || text.contains(",ENCRYPTED")
 }
 
 #[cfg(test)]

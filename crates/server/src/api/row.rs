@@ -1,0 +1,68 @@
+//! The row that defines an RPC. Each service's file has a table of them.
+
+use crate::base::metrics::RpcType;
+use crate::node::shared::Shared;
+use crate::rpc::call::{Method, StreamingHandler, UnaryHandler};
+
+/// Everything about one RPC. Its routes and metrics derive from this.
+pub(super) struct Rpc {
+    pub(super) name: &'static str,
+    pub(super) rule: Rule,
+    /// The paths below `/v3/` at which the JSON gateway serves it.
+    pub(super) gateway: &'static [&'static str],
+    handler: Handler,
+}
+
+/// The check that a call passes before its handler starts, while authentication is enabled.
+/// Handlers and the state machine then authorize the keys and leases that a request names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Rule {
+    /// None.
+    Open,
+    /// None yet: the stream identifies its client for each request, because tokens end.
+    EachRequest,
+    /// The client must be identified.
+    User,
+    /// The client must have the role `root`.
+    Admin,
+}
+
+enum Handler {
+    Unary(UnaryHandler<Shared>),
+    Streaming(StreamingHandler<Shared>),
+}
+
+impl Rpc {
+    pub(super) const fn unary(
+        name: &'static str,
+        rule: Rule,
+        gateway: &'static [&'static str],
+        handler: UnaryHandler<Shared>,
+    ) -> Rpc {
+        Rpc { name, rule, gateway, handler: Handler::Unary(handler) }
+    }
+
+    pub(super) const fn streaming(
+        name: &'static str,
+        rule: Rule,
+        gateway: &'static [&'static str],
+        handler: StreamingHandler<Shared>,
+    ) -> Rpc {
+        Rpc { name, rule, gateway, handler: Handler::Streaming(handler) }
+    }
+
+    pub(super) fn method(&self) -> Method<Shared> {
+        match self.handler {
+            Handler::Unary(handler) => Method::Unary(handler),
+            Handler::Streaming(handler) => Method::Streaming(handler),
+        }
+    }
+
+    pub(super) fn kind(&self) -> RpcType {
+        match self.handler {
+            Handler::Unary(_) => RpcType::Unary,
+            Handler::Streaming(_) if self.rule == Rule::EachRequest => RpcType::BidiStream,
+            Handler::Streaming(_) => RpcType::ServerStream,
+        }
+    }
+}

@@ -1,0 +1,230 @@
+//! Starts the threads of a member whose data is open, and connects them.
+
+use crate::api::http::http1;
+use crate::api::{self, dispatch};
+use crate::base::limits::{
+    APPEND_BYTES_MAX, CHECKPOINT_BYTES, TAIL_BYTES_MAX, TICKS_PER_HEARTBEAT,
+};
+use crate::base::os::open_files::{ConnectionKind, FileBudget};
+use crate::base::os::random::random_u64;
+use crate::member::execution::Sockets;
+use crate::member::members;
+use crate::member::running::Running;
+use crate::member::start_error::StartError;
+use crate::net::connections::accept::LimitedListener;
+use crate::net::connections::budget::SharedResources;
+use crate::net::connections::listeners::Port;
+use crate::node::lease_ids::LeaseIds;
+use crate::node::peers::releases::Releases;
+use crate::node::peers::{Outgoing, Transport};
+use crate::node::setup::Setup;
+use crate::node::shared::Shared;
+use crate::node::space::warn_of_shortage;
+use crate::node::threads::backup::BackupThread;
+use crate::node::threads::checkpoints::CheckpointThread;
+use crate::node::threads::compaction_hashes::CompactionHashes;
+use crate::node::threads::inbox::NodeMessage;
+use crate::node::threads::node::{self, NodePorts};
+use crate::node::threads::pending_requests::{self, PendingHandle, ReplyRouter};
+use crate::node::threads::watching::WatchingThreads;
+use crate::node::threads::{disk, scrubbing};
+use crate::rpc::auth::{Identifier, Passwords};
+use crate::rpc::call::CallRecorder;
+use crate::settings::Config;
+use arc_swap::ArcSwap;
+use replica::{BackupSource, FeatureLevel, Replica, Scrubber, Started};
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::thread::JoinHandle;
+use std::time::Duration;
+use tokio::runtime::Runtime;
+use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
+use tokio::sync::{SetOnce, watch};
+use tracing::info;
+use wal::FileDisk;
+
+/// Returns the member, which does not accept clients yet.
+pub(super) fn start(
+    setup: Arc<Setup>,
+    Started { storage, checkpoints, restored, .. }: Started<FileDisk>,
+    Sockets { listeners, files }: Sockets,
+) -> Result<Running, StartError> {
+    let control = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let (stop, stopped) = watch::channel(false);
+    let (inbox, messages) = unbounded_channel();
+    let (replies, mut handles) = ReplyRouter::new(setup.config.network_threads + 3, &inbox);
+    let [node_handle, control_handle, backup_handle] =
+        [(); 3].map(|()| handles.pop().expect("there are three more"));
+    let replica = Replica::new(replica_config(&setup)?, restored);
+    let service = new_service(&setup, &replica, stopped)?;
+    let outgoing = Arc::new(Outgoing::new(setup.cluster.own.into()));
+    let (scrubber, file_check) = (Scrubber::new(&storage), storage.file_check());
+    let backup = BackupThread::start(&service, BackupSource::new(&storage), &inbox, backup_handle)?;
+    let (disk_work, disk) = disk::start(storage, &inbox, &setup.metrics, &setup.halt)?;
+    let (checkpoint_work, checkpoints) = CheckpointThread::start(checkpoints, &service, &inbox)?;
+    scrubbing::start(scrubber, Arc::clone(&setup), inbox.clone())?;
+    let calls = dispatch::peer_port_calls(&service);
+    let node = NodeThread {
+        replica,
+        messages,
+        handle: node_handle,
+        ports: NodePorts::new(&service, &outgoing, disk_work.clone(), checkpoint_work, replies),
+        transport: Transport::new(&service, Arc::clone(&outgoing), inbox.clone(), calls),
+    };
+    let node = node.start(listeners.peers, &files)?;
+    let accept_tasks =
+        serve_early(&control, control_handle, listeners.early_pages, &files, &service)?;
+    let running = Running {
+        service,
+        outgoing,
+        inbox,
+        stop,
+        control,
+        node,
+        disk,
+        disk_work,
+        checkpoints,
+        backup,
+        file_check,
+        networks: Vec::new(),
+        accept_tasks,
+    };
+    running.serve(listeners.clients, &files, handles)
+}
+
+/// Creates the state that the API's methods share.
+fn new_service(
+    setup: &Arc<Setup>,
+    replica: &Replica,
+    stopped: watch::Receiver<bool>,
+) -> io::Result<Arc<Shared>> {
+    let config = Arc::clone(&setup.config);
+    let calls = CallRecorder::new(&setup.metrics, config.monitoring);
+    let published = Arc::new(ArcSwap::from_pointee(replica.read_state()));
+    let compaction_hashes = CompactionHashes::start(Arc::clone(&published), config.memory)?;
+    Ok(Arc::new(Shared {
+        setup: Arc::clone(setup),
+        rpcs: api::recorders(&calls),
+        calls,
+        releases: Releases::default(),
+        resources: SharedResources::start(&config.memory)?,
+        compaction_hashes,
+        identifier: Identifier::new(config.auth.clone(), setup.keys.tokens.clone()),
+        passwords: Passwords::default(),
+        watching: WatchingThreads::new(config.network_threads),
+        started: std::time::SystemTime::now(),
+        config,
+        published,
+        longest_turn: Default::default(),
+        members: watch::Sender::new(replica.read_state().known_members),
+        is_removed: watch::Sender::new(replica.is_removed()),
+        missing_bytes: Default::default(),
+        member_change: tokio::sync::Mutex::default(),
+        member_status: tokio::sync::Mutex::default(),
+        accepting: SetOnce::new(),
+        ready: SetOnce::new(),
+        stopping: AtomicBool::new(false),
+        stopped,
+        lease_ids: LeaseIds::new(setup.cluster.own.0),
+        memory_changed: Default::default(),
+        upload: watch::Sender::default(),
+        base_request: Default::default(),
+        leader_contact: watch::Sender::new(replica.read_state().leader_contact),
+    }))
+}
+
+/// Prepares the main thread for requests to the node, and serves the pages that do not wait until the member
+/// has joined.
+fn serve_early(
+    control: &Runtime,
+    handle: PendingHandle,
+    listeners: Vec<Port>,
+    files: &FileBudget,
+    member: &Arc<Shared>,
+) -> io::Result<Vec<tokio::task::JoinHandle<()>>> {
+    control.block_on(async {
+        pending_requests::install(handle);
+        tokio::spawn(members::follow(Arc::clone(member)));
+        tokio::spawn(warn_of_shortage(Arc::clone(member)));
+        let serve = |listener| {
+            let listener = LimitedListener::new(listener, ConnectionKind::Pages, files)?;
+            Ok(tokio::spawn(http1::serve_port(
+                listener,
+                Arc::clone(member),
+                member.stopped.clone(),
+            )))
+        };
+        listeners.into_iter().map(serve).collect()
+    })
+}
+
+fn tick(config: &Config) -> Duration {
+    config.heartbeat / TICKS_PER_HEARTBEAT
+}
+
+fn replica_config(Setup { config, cluster, .. }: &Setup) -> Result<replica::Config, StartError> {
+    let tick = tick(config);
+    let ticks = |time: Duration| (time.as_micros() / tick.as_micros().max(1)) as u32;
+    let seed = random_u64()?;
+    info!(seed, "seeded Raft's random number generator");
+    Ok(replica::Config {
+        raft: raft::Config {
+            id: cluster.own.into(),
+            election_ticks: ticks(config.election),
+            heartbeat_ticks: TICKS_PER_HEARTBEAT,
+            seed,
+            pre_vote: config.pre_vote,
+            check_quorum: true,
+            append_bytes_max: APPEND_BYTES_MAX,
+            inflight_bytes_max: config.memory.inflight,
+            tail_bytes_max: TAIL_BYTES_MAX,
+        },
+        boot_id: random_u64()?,
+        members: cluster.first.clone(),
+        known_members: cluster.known.clone(),
+        tick,
+        request_ticks_max: ticks(config.request_timeout()),
+        admitted_bytes_max: config.memory.admitted,
+        budget: replica::RoundBudget::default(),
+        cost_limits: store::CostLimits::default(),
+        checkpoint_bytes: CHECKPOINT_BYTES,
+        space: config.space,
+        feature_level: FeatureLevel::LATEST,
+    })
+}
+
+/// The parts that run on the node's thread: the replica, and the streams to its peers. Clients'
+/// calls run on other threads, and cannot delay heartbeats.
+struct NodeThread {
+    replica: Replica,
+    messages: UnboundedReceiver<NodeMessage>,
+    handle: PendingHandle,
+    ports: NodePorts,
+    transport: Transport,
+}
+
+impl NodeThread {
+    fn start(self, listeners: Vec<Port>, files: &FileBudget) -> io::Result<JoinHandle<()>> {
+        let NodeThread { replica, messages, handle, ports, transport } = self;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        runtime.spawn(transport.clone().follow(ports.service.members.subscribe()));
+        for listener in listeners {
+            let _context = runtime.enter();
+            let listener = LimitedListener::new(listener, ConnectionKind::Peers, files)?;
+            runtime.spawn(transport.clone().accept(listener));
+        }
+        let tick = tick(&ports.service.config);
+        std::thread::Builder::new().name("node".to_owned()).spawn(move || {
+            runtime.block_on(async move {
+                // For members that ask on the peer port to join.
+                pending_requests::install(handle);
+                // As a task, because waking what `block_on` itself runs costs a system call.
+                let node = tokio::spawn(node::run(replica, tick, messages, ports));
+                node.await.expect("a panic ends the process");
+            });
+            // A name may still be looked up, which cannot be cancelled.
+            runtime.shutdown_background();
+        })
+    }
+}

@@ -1,0 +1,35 @@
+//! The result of a start's first half.
+
+use crate::base::cluster::Cluster;
+use crate::base::metrics::Metrics;
+use crate::base::urls::Url;
+use crate::base::version::Build;
+use crate::datadir::exclusion;
+use crate::datadir::layout::DataDir;
+use crate::net::addresses::PeerAddresses;
+use crate::net::key_material::KeyMaterial;
+use crate::node::exit::{Exit, Halt};
+use crate::settings::Config;
+use replica::{Exclusion, ReadState};
+use std::sync::Arc;
+
+/// Everything about a member that is settled before its log is opened.
+pub struct Setup {
+    pub config: Arc<Config>,
+    pub dir: DataDir,
+    /// The cluster, as it was known at the start.
+    pub cluster: Cluster,
+    /// The addresses at which members are reached.
+    pub addresses: PeerAddresses,
+    pub keys: KeyMaterial,
+    pub build: Build,
+    pub metrics: Arc<Metrics>,
+    pub halt: Halt,
+}
+
+impl Setup {
+    /// Halts a member whose log no longer belongs to its cluster. `via` is a member of that cluster.
+    pub fn exclude(&self, state: &ReadState, reason: Exclusion, via: Option<Url>) {
+        self.halt.report(Exit::Excluded(exclusion::record(&self.dir, state, reason, via)));
+    }
+}
