@@ -7,10 +7,11 @@ use super::retention::Ages;
 use super::status::Task;
 use super::uploader::Uploader;
 use crate::catalog::Catalog;
-use crate::names::GapName;
+use crate::names::{DataName, GapName};
 use crate::objects::missing;
 use bytes::Bytes;
 use raft::Index;
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::io;
 use store::Revision;
@@ -29,10 +30,10 @@ impl<M: Member> Uploader<'_, M> {
             let next =
                 began + self.schedule.base_interval().min(self.schedule.check_interval() * pages);
             let cleanup = async {
-                let mut catalog = catalog;
+                let mut catalog = catalog?;
                 if self.expire(&mut ages).await? {
                     drop(catalog);
-                    catalog = self.list_all().await.0;
+                    catalog = self.list_all().await.0?;
                 }
                 self.merge(&catalog, &mut merged, next).await
             };
@@ -42,13 +43,16 @@ impl<M: Member> Uploader<'_, M> {
     }
 
     /// Returns the history's contents, and the pages of a listing. The backup counts as failing until
-    /// this succeeds, because the reported ranges may be outdated.
-    async fn list_all(&self) -> (Catalog, u32) {
+    /// the listing succeeds, because the reported ranges may be outdated. An unreadable older base only
+    /// fails the cleanup.
+    async fn list_all(&self) -> (io::Result<Catalog>, u32) {
         let attempt = async || {
             let files = self.check_newest_base().await?;
-            let catalog = self.report_ranges().await?;
-            let pages = 1 + (files + catalog.segments.len()) / PAGE_OBJECTS;
-            Ok((catalog, pages as u32))
+            let listed = self.history.listing(usize::MAX, &mut |_, _, _| {}).await?;
+            // Listed after the bases, so that the files of a base that has just landed are included.
+            let present = self.data_objects().await?;
+            let pages = 1 + (files + listed.segments.len()) / PAGE_OBJECTS;
+            Ok((self.report_ranges(listed, &present).await, pages as u32))
         };
         self.reporter.retry(Task::Survey, attempt).await
     }
@@ -71,10 +75,12 @@ impl<M: Member> Uploader<'_, M> {
         Ok(present.len())
     }
 
-    async fn report_ranges(&self) -> io::Result<Catalog> {
-        let listed = self.history.listing(usize::MAX, &mut |_, _, _| {}).await?;
-        // Listed after the bases, so that the files of a base that has just landed are included.
-        let mut catalog = self.history.without_lost(listed, &self.data_objects().await?).await?;
+    async fn report_ranges(
+        &self,
+        listed: Catalog,
+        present: &BTreeSet<DataName>,
+    ) -> io::Result<Catalog> {
+        let mut catalog = self.history.without_lost(listed, present).await?;
         let cutoff = self
             .schedule
             .retention
