@@ -8,7 +8,7 @@ use raft_kv_client::{Client, Options};
 use tokio::task::JoinSet;
 
 use crate::members::succeeds;
-use crate::support::cluster::{Cluster, Kind, START_LIMIT, wait_until_member_serves};
+use crate::support::cluster::{Cluster, Kind, Member, START_LIMIT, wait_until_member_serves};
 use crate::support::kv::status;
 use crate::support::run_alone;
 use crate::support::store::until;
@@ -86,5 +86,18 @@ fn no_put_fails_when_a_follower_and_then_the_leader_are_removed() {
         }
         writers.progress().await;
         writers.assert_no_errors();
+    });
+}
+
+#[test]
+fn member_without_a_quorum_stops_cleanly_with_puts_pending() {
+    run_alone(async {
+        let mut cluster = Cluster::start(Kind::RaftKv, 3, &[]).await;
+        let writers = Writers::start(vec![cluster.members[0].endpoint(); 3]);
+        writers.progress().await;
+        let before = cluster.members[0].log().len();
+        cluster.members[1..].iter_mut().for_each(Member::kill);
+        cluster.members[0].says("slow request", before).await;
+        assert!(cluster.members[0].terminate().success());
     });
 }

@@ -240,6 +240,10 @@ impl Running {
                     dispatch::serve(Arc::clone(&member), accepted, stopped).await;
                     drain(&member, &runtime, own_tasks).await;
                 });
+                // A call logs when it is dropped, which panics in a thread-local's destructor.
+                drop(runtime);
+                pending_requests::uninstall();
+                watching::uninstall();
             })?);
         }
         let (service, tasks) = (&self.service, &mut self.accept_tasks);

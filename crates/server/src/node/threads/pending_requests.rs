@@ -111,6 +111,11 @@ fn with<T>(act: impl FnOnce(&mut PendingRequests) -> T) -> T {
     PENDING.with_borrow_mut(|pending| act(pending.as_mut().expect("this thread takes requests")))
 }
 
+/// Drops this thread's unanswered requests. Its runtime must have ended.
+pub fn uninstall() {
+    drop(PENDING.take());
+}
+
 /// Lets this thread send requests. The tasks that serve them run on the current runtime, which must be of
 /// one thread.
 pub fn install(handle: PendingHandle) {

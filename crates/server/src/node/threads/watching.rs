@@ -105,6 +105,11 @@ fn with<T>(act: impl FnOnce(&mut Watching) -> T) -> T {
     WATCHING.with_borrow_mut(|watching| act(watching.as_mut().expect("this thread has watchers")))
 }
 
+/// Drops this thread's watchers. Its runtime must have ended.
+pub fn uninstall() {
+    drop(WATCHING.take());
+}
+
 /// Lets this thread, the one of this number, have watchers. The tasks that serve them run on the current runtime, which
 /// must be of one thread.
 pub fn install(
