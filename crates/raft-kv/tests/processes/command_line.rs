@@ -238,7 +238,10 @@ fn inspect_tells_a_wrong_directory_from_a_damaged_log() {
         assert!(stderr(&wrong).contains("is not a member's data directory"), "{wrong:?}");
         let data_dir = member.files_dir();
         let above = inspect(&member.folder, "");
-        assert!(stderr(&above).contains(&format!("try {}", data_dir.display())), "{above:?}");
+        assert!(
+            stderr(&above).contains(&format!("try {}", member.data_dir().display())),
+            "{above:?}"
+        );
 
         let sound = inspect(&data_dir, "");
         assert!(sound.status.success(), "{sound:?}");

@@ -1,7 +1,5 @@
 //! The server's side of the console. `tests/console` drives the pages in a browser.
 
-use serde_json::json;
-
 use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind};
 use crate::support::http1::Http;
@@ -19,8 +17,8 @@ fn console_may_call_every_member_unless_it_is_disabled() {
         let is_complete = async || {
             let members = Http::new(own).ok(overview, "")["members"].take();
             members.as_array().unwrap().iter().all(|member| {
-                member["version"] == json!(env!("CARGO_PKG_VERSION"))
-                    && member["client_urls"].is_array()
+                let version = member["version"].as_str().unwrap_or_default();
+                version.starts_with(env!("CARGO_PKG_VERSION")) && member["client_urls"].is_array()
             })
         };
         until("all members are known", is_complete).await;

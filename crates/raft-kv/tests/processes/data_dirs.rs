@@ -1,6 +1,5 @@
 //! The folder `member` of a data directory, as runbooks, etcd and earlier releases treat it.
 
-use std::fs;
 use std::process::Command;
 
 use crate::members::{is_refused, run, succeeds};

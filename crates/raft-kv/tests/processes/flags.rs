@@ -109,7 +109,6 @@ const VALUES: &[(&str, Verdict)] = &[
     ("--log-outputs=default,stdout", TakenHere(LENIENT)),
     ("--log-outputs=systemd/journal", TakenHere("etcd needs a journal that is there")),
     ("--log-outputs=", Refused),
-    ("--log-outputs=/no/such/folder/log", Refused),
     // URLs.
     ("--listen-client-urls=http://127.0.0.1:1", Refused),
     (
@@ -161,6 +160,7 @@ const VALUES: &[(&str, Verdict)] = &[
 /// Flags that are checked only when a member starts. PEER and CLIENT are its URLs, FOLDER is its
 /// own.
 const STARTS: &[(&str, Verdict)] = &[
+    ("--log-outputs=/no/such/folder/log", Refused),
     ("--initial-cluster=m=PEER", Taken),
     ("--initial-cluster=,m=PEER,", Taken),
     ("--initial-cluster=m=PEER,m=PEER", Refused),

@@ -195,11 +195,11 @@ fn member_that_was_excluded_while_empty_starts_once_its_files_are_back() {
         cluster.members[LOST].says("starting with an empty log", before).await;
         cluster.members[WHOLE].start();
         is_excluded(&mut cluster.members[LOST], "has none of its data").await;
-        let data = cluster.members[LOST].data_dir();
+        let data = cluster.members[LOST].files_dir();
         // Until the exit, the disk thread may restore its reserve, which no start looks at.
         let names = std::fs::read_dir(&data).unwrap().map(|entry| entry.unwrap().file_name());
         assert_eq!(names.filter(|name| name != "raft-kv.reserve").collect::<Vec<_>>(), ["LOCK"]);
-        copy_files(&data.with_extension("copy"), &data);
+        copy_files(&cluster.members[LOST].data_dir().with_extension("copy"), &data);
         start_serving(&mut cluster, &[LOST]).await;
         assert_eq!(get(&cluster, LOST).await, "kept");
     });

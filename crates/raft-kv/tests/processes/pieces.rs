@@ -158,7 +158,7 @@ fn recover_discards_readable_entries_only_with_the_flag() {
 fn corrupt_data_files_at_all_members_are_restored_by_a_start_and_by_recover() {
     run_alone(async {
         let cluster = &mut Cluster::start(Kind::RaftKv, 3, &[]).await;
-        let dirs: Vec<PathBuf> = cluster.members.iter().map(Member::data_dir).collect();
+        let dirs: Vec<PathBuf> = cluster.members.iter().map(Member::files_dir).collect();
         let mut keys = 0;
         // Until the logs are cut, a start does not depend on a checkpoint.
         while dirs.iter().any(|dir| dir.join(SEGMENT).exists()) {
@@ -187,8 +187,9 @@ fn corrupt_data_files_at_all_members_are_restored_by_a_start_and_by_recover() {
         let said = run(&["recover", "--new-cluster"], &cluster.members[..1]).unwrap_err();
         assert!(said.contains("--discard-readable-data"), "{said}");
         let said = run(&["recover", "--new-cluster"], &cluster.members).unwrap();
-        let is_chosen = |dir: &PathBuf| said.contains(&format!("{} is now the", dir.display()));
-        let chosen = &mut cluster.members[dirs.iter().position(is_chosen).unwrap()];
+        let is_chosen =
+            |it: &&mut Member| said.contains(&format!("{} is now the", it.data_dir().display()));
+        let chosen = cluster.members.iter_mut().find(is_chosen).unwrap();
         chosen.start();
         wait_until_member_serves(chosen).await;
         assert_eq!(count(chosen).await, keys);

@@ -38,7 +38,7 @@ pub enum StoredMembers {
     Intact(Cluster),
     /// From the checkpoint and the log.
     Rebuilt { fault: String, rebuilt: Rebuilt },
-    /// Those cannot be read either.
+    /// The checkpoint or the log cannot be read either.
     Unreadable { fault: String, error: String },
 }
 

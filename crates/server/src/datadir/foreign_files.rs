@@ -6,7 +6,7 @@ use crate::datadir::layout::{DataDir, FOLDER};
 use crate::datadir::text_files::{FORCED, TEXT_FILES, is_own_text};
 use crate::settings::Config;
 use std::fs::{self, File, Metadata};
-use std::io::{self, Read as _};
+use std::io;
 use std::os::fd::{AsFd as _, BorrowedFd};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;

@@ -104,7 +104,7 @@ fn beside_etcd(root: &Path, folders: &[&str]) -> io::Error {
     let (root, folders) = (quoted(root), folders.join(" "));
     io::Error::other(format!(
         "it holds two sets of data, Raft-KV's and etcd's ({folders}); nothing was changed. To keep \
-         Raft-KV's, run `cd {root} && mv {folders} \"$(mktemp -d unused.XXXX)\"`. To use etcd's, \
+         Raft-KV's, run `cd {root} && mv {folders} \"$(mktemp -d -p .)\"`. To use etcd's, \
          run `raft-kv snapshot restore` on its snapshot, with an empty --data-dir"
     ))
 }
@@ -113,9 +113,9 @@ fn two_members(root: &Path) -> io::Error {
     let root = quoted(root);
     io::Error::other(format!(
         "it holds two sets of data, one at its top and one in member/; nothing was changed. To \
-         keep the one at the top, run `cd {root} && mv member \"$(mktemp -d unused.XXXX)\"`. To keep \
+         keep the one at the top, run `cd {root} && mv member \"$(mktemp -d -p .)\"`. To keep \
          member/, as after a restore, run `cd {root} && mv $(ls | grep -E \
-         '^META|[0-9a-f]{{16}}[.](wal|checkpoint|data)') \"$(mktemp -d unused.XXXX)\"`"
+         '^META|[0-9a-f]{{16}}[.](wal|checkpoint|data)') \"$(mktemp -d -p .)\"`"
     ))
 }
 

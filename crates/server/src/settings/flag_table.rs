@@ -301,8 +301,8 @@ pub static FLAGS: &[Flag] = &[
     served(
         "quota-backend-bytes",
         "0",
-        "size of the store, in bytes, at which puts are refused; 0 derives it from the memory \
-         limit, and a negative value turns it off",
+        "size of the store, in bytes, at which puts are refused; 0 or less derives it from the \
+         memory limit, which also caps it",
     )
     .of(ValueType::Integer),
     served(

@@ -121,7 +121,8 @@ fn health_and_version_are_pages() {
     // The port is open before it is served; the first answer waits for that.
     assert_eq!(get("/health"), ok(r#"{"health":"true","reason":""}"#));
     let api = r#"{"etcdserver":"3.7.3","etcdcluster":"3.7.0","storage":"3.7.0","raft-kv":""#;
-    assert_eq!(get("/version"), ok(&format!("{api}{}\"}}", env!("CARGO_PKG_VERSION"))));
+    let commit = r#"","raft-kv-commit":"unknown"}"#;
+    assert_eq!(get("/version"), ok(&format!("{api}{}{commit}", env!("CARGO_PKG_VERSION"))));
     let id = places.cluster(0).own;
     assert!(get("/status").1.starts_with(&format!(r#"{{"member":"{id}","role":"Leader","#)));
     assert!(get("/debug/vars").1.contains(&format!(r#""lead":"{id}","raftState":"StateLeader""#)));

@@ -61,9 +61,7 @@ pub async fn run(
     let (started, metrics) = (ports.started, Arc::clone(&ports.service.setup.metrics));
     let mut event_loop = EventLoop::new(replica, tick, ports.now());
     let mut timer = std::pin::pin!(tokio::time::sleep_until(started + event_loop.wake_at()));
-    let mut messages = Vec::new();
-    let mut events = Vec::new();
-    let mut permits = Vec::new();
+    let (mut messages, mut events, mut permits) = (Vec::new(), Vec::new(), Vec::new());
     let mut leader = None;
     while !ports.is_halted() {
         if !event_loop.has_work() {
@@ -109,10 +107,8 @@ pub async fn run(
         ports.watchdog.note_turn(now - started);
         measure_turn(&metrics, &event_loop, began, now.into_std());
         note_leader(event_loop.replica(), &ports, &mut leader);
-        ports
-            .service
-            .longest_turn
-            .store(event_loop.longest_turn().as_micros() as u64, Ordering::Relaxed);
+        let longest = event_loop.longest_turn().as_micros() as u64;
+        ports.service.longest_turn.store(longest, Ordering::Relaxed);
     }
     while let Some(NodeMessage::Event(..)) = inbox.recv().await {}
 }
