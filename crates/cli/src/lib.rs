@@ -32,6 +32,7 @@ mod backup_now;
 mod backup_status;
 mod bench;
 mod browse;
+mod bulk;
 mod check;
 mod discovery;
 mod downgrade;

@@ -3,14 +3,11 @@
 //! It reads everything that it will write before it writes anything. So the user confirms exactly
 //! what is written, and a compaction during the writes has no effect on them.
 
-mod members;
 mod plan;
 mod space;
 mod summary;
-mod writer;
 
 use std::ffi::OsString;
-use std::io::{IsTerminal as _, Write as _, stderr, stdin};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -20,6 +17,7 @@ use raft_kv_client::{Client, Get, KeyValue, prefix_range};
 use crate::answer::Format;
 use crate::arguments::Global;
 use crate::backup_status::leader_status;
+use crate::bulk::{self, Space, Writer};
 use crate::failure::Failure;
 use crate::keys::bytes;
 use crate::moment::Moment;
@@ -29,8 +27,6 @@ use crate::session::Session;
 use crate::signals::Signals;
 use crate::stdio::print_error;
 use plan::Plan;
-use space::Space;
-use writer::Writer;
 
 /// The arguments of `raft-kv undelete`.
 #[derive(Debug, clap::Args)]
@@ -106,11 +102,8 @@ pub fn undelete(
         if session.format != Format::Simple {
             return Err(Failure::feature("undelete prints only `-w simple`"));
         }
-        if !(options.dry_run || options.yes || stdin().is_terminal()) {
-            return Err(Failure::arguments(
-                "cannot ask for confirmation, because standard input is not a terminal; check the \
-                 changes with --dry-run, then add --yes",
-            ));
+        if !(options.dry_run || options.yes) {
+            bulk::require_terminal()?;
         }
         let client = session.client()?;
         // Later requests are retried for a long time; a wrong endpoint or user fails here at once.
@@ -123,13 +116,13 @@ pub fn undelete(
         if plan.writes.is_empty() {
             summary::print_hint(&client, options, &plan).await;
         } else {
-            Space::read(session, &client, cluster_id).await.check(&plan)?;
+            space::check(&Space::read(session, &client, cluster_id).await, &plan)?;
         }
         if plan.writes.is_empty() || options.dry_run {
             return session.print("Nothing was changed.\n");
         }
-        if !options.yes && !confirm(plan.writes.len()) {
-            return Err(Failure::error("not confirmed; nothing was changed"));
+        if !options.yes {
+            bulk::confirm(plan.writes.len())?;
         }
         options.write(session, &client, cluster_id, &plan).await
     });
@@ -237,16 +230,17 @@ impl Undelete {
         let mut writer = Writer::new(client, self.detach_expired_leases);
         let result = tokio::select! {
             result = writer.write(&plan.writes) => match result {
-                Err(error) if space::is_exceeded(&error) => {
-                    session.print(writer.describe())?;
+                Err(error) if bulk::is_exceeded(&error) => {
+                    session.print(writer.describe("Restored"))?;
                     let cause = format!("{error}; the remaining keys were not restored");
-                    return Err(Space::read(session, client, cluster_id).await.failure(&cause, plan));
+                    let space = Space::read(session, client, cluster_id).await;
+                    return Err(space::failure(&space, &cause, plan));
                 }
                 result => result.map_err(Failure::from),
             },
             _ = signals.next() => Err(Failure::interrupted("interrupted")),
         };
-        session.print(writer.describe())?;
+        session.print(writer.describe("Restored"))?;
         if result.is_err() {
             // A time such as `10m ago` would name another revision by then.
             print_error(format_args!(
@@ -262,14 +256,7 @@ impl Undelete {
 /// Returns the leader's history from its overview, which users without the role `root` may read.
 async fn history_in_overview(session: &Session, client: &Client) -> Option<String> {
     let leader = client.overview().await.ok()?.leader;
-    let all = members::call_each(session, client, |it| async move { it.overview().await }).await;
+    let all = bulk::call_each(session, client, |it| async move { it.overview().await }).await;
     let mut statuses = all.into_iter().filter_map(|overview| overview.backup);
     statuses.find(|status| status.member_id == leader).map(|status| status.history)
-}
-
-fn confirm(keys: usize) -> bool {
-    let _ = write!(stderr(), "Write {}? [y/N] ", plan::count(keys));
-    let mut line = String::new();
-    stdin().read_line(&mut line).is_ok()
-        && matches!(line.trim().to_lowercase().as_str(), "y" | "yes")
 }

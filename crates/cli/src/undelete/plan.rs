@@ -8,31 +8,12 @@ use raft_kv_client::{Client, Error};
 use tokio::task::JoinSet;
 
 use super::Undelete;
+use crate::bulk::{Group, Write, count};
 use crate::pages::{Pages, size};
 use crate::progress::Progress;
 use crate::retry::retry;
 
-/// Maximum number of keys that are shown of each group.
-const SAMPLE_KEYS_MAX: usize = 10;
-/// Longer keys are shown shortened.
-const SAMPLE_KEY_BYTES_MAX: usize = 200;
 const LEASE_QUERIES_IN_FLIGHT_MAX: usize = 64;
-
-/// A put, and its condition.
-pub(super) struct Write {
-    pub(super) key: Bytes,
-    pub(super) value: Bytes,
-    pub(super) lease: i64,
-    /// The `mod_revision` that the key had when it was compared; 0 if it was missing.
-    pub(super) seen_revision: i64,
-}
-
-/// A number of keys, and the first of them.
-#[derive(Default)]
-pub(super) struct Group {
-    pub(super) len: usize,
-    sample: Vec<Bytes>,
-}
 
 /// The changes that restore a range to a revision.
 #[derive(Default)]
@@ -116,37 +97,6 @@ impl Plan {
     }
 }
 
-impl Group {
-    pub(super) fn add(&mut self, key: &[u8]) {
-        self.len += 1;
-        if self.sample.len() < SAMPLE_KEYS_MAX {
-            self.sample.push(Bytes::copy_from_slice(key));
-        }
-    }
-
-    /// Returns a line with the count, and the sample as quoted text; nothing for an empty group.
-    pub(super) fn describe(&self, label: &str) -> String {
-        if self.len == 0 {
-            return String::new();
-        }
-        let line = |key: &Bytes| match key.split_at_checked(SAMPLE_KEY_BYTES_MAX) {
-            Some((start, [_, ..])) => format!("  {}...\n", quote(start)),
-            _ => format!("  {}\n", quote(key)),
-        };
-        let mut text = format!("{} {label}:\n", count(self.len));
-        text.extend(self.sample.iter().map(line));
-        if self.len > self.sample.len() {
-            text += &format!("  and {} more\n", self.len - self.sample.len());
-        }
-        text
-    }
-}
-
-/// Returns `1 key` or `N keys`.
-pub(super) fn count(keys: usize) -> String {
-    format!("{keys} {}", if keys == 1 { "key" } else { "keys" })
-}
-
 /// Queries each lease by itself, because listing all leases needs permission for all their keys.
 async fn expired_leases(client: &Client, writes: &[Write]) -> Result<BTreeSet<i64>, Error> {
     let leases: BTreeSet<i64> = writes.iter().map(|it| it.lease).filter(|id| *id != 0).collect();
@@ -163,20 +113,5 @@ async fn expired_leases(client: &Client, writes: &[Write]) -> Result<BTreeSet<i6
         if response?.ttl < 0 {
             expired.insert(id);
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn sample_is_bounded_and_has_no_control_characters() {
-        let mut group = Group::default();
-        group.add(b"\x1b[2J\n\xff");
-        (0..11).for_each(|_| group.add(&[b'k'; 5000]));
-        let long = format!("  \"{}\"...\n", "k".repeat(SAMPLE_KEY_BYTES_MAX)).repeat(9);
-        let expected = format!("12 keys lost:\n  \"\\x1b[2J\\n\\xff\"\n{long}  and 2 more\n");
-        assert_eq!(group.describe("lost"), expected);
     }
 }

@@ -4,7 +4,8 @@ use go_values::quote;
 use raft_kv_client::{Client, Get};
 
 use super::Undelete;
-use super::plan::{Plan, count};
+use super::plan::Plan;
+use crate::bulk::count;
 use crate::keys::bytes;
 use crate::moment::local_time;
 use crate::past::describe_time;

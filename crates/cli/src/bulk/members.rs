@@ -12,7 +12,7 @@ use crate::session::Session;
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the responses of the endpoints and of the members' advertised URLs, without the errors.
-pub(super) async fn call_each<T, F>(
+pub(crate) async fn call_each<T, F>(
     session: &Session,
     client: &Client,
     request: impl Fn(Client) -> F,

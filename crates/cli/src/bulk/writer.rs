@@ -3,21 +3,31 @@
 
 use std::collections::BTreeSet;
 
+use bytes::Bytes;
 use proto::etcdserverpb::response_op::Response;
 use raft_kv_client::{Client, Code, Compare, Comparison, Error, Put, Txn};
 
-use super::plan::{Group, Write, count};
+use super::{Group, count};
 use crate::failure::Failure;
 use crate::progress::Progress;
 use crate::retry::{TooBig, retry};
 
 /// The default `--max-txn-ops` is 128, and the operations of a nested transaction count too.
-pub(super) const BATCH_KEYS_MAX: usize = 127;
+pub(crate) const BATCH_KEYS_MAX: usize = 127;
 /// Two thirds of the default `--max-request-bytes`.
 const BATCH_BYTES_MAX: usize = 1 << 20;
 
+/// A put, and its condition.
+pub(crate) struct Write {
+    pub(crate) key: Bytes,
+    pub(crate) value: Bytes,
+    pub(crate) lease: i64,
+    /// The `mod_revision` that the key had when it was compared; 0 if it was missing.
+    pub(crate) seen_revision: i64,
+}
+
 /// The state and the results of the writes.
-pub(super) struct Writer<'a> {
+pub(crate) struct Writer<'a> {
     client: &'a Client,
     detaches_expired_leases: bool,
     /// The limits of a batch, which are lowered when the server has lower ones.
@@ -25,7 +35,7 @@ pub(super) struct Writer<'a> {
     bytes_max: usize,
     /// The leases that have ended since the plan was made.
     expired_leases: BTreeSet<i64>,
-    restored: usize,
+    written: usize,
     changed: Group,
     expired: Group,
     refused: Group,
@@ -44,14 +54,14 @@ enum Refusal {
 }
 
 impl<'a> Writer<'a> {
-    pub(super) fn new(client: &'a Client, detaches_expired_leases: bool) -> Self {
+    pub(crate) fn new(client: &'a Client, detaches_expired_leases: bool) -> Self {
         Writer {
             client,
             detaches_expired_leases,
             keys_max: BATCH_KEYS_MAX,
             bytes_max: BATCH_BYTES_MAX,
             expired_leases: BTreeSet::new(),
-            restored: 0,
+            written: 0,
             changed: Group::default(),
             expired: Group::default(),
             refused: Group::default(),
@@ -59,7 +69,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    pub(super) async fn write(&mut self, mut writes: &[Write]) -> Result<(), Error> {
+    pub(crate) async fn write(&mut self, mut writes: &[Write]) -> Result<(), Error> {
         let (mut progress, mut done, total) = (Progress::new("writing"), 0, size(writes));
         let mut keys_max = BATCH_KEYS_MAX;
         while !writes.is_empty() {
@@ -78,19 +88,20 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    pub(super) fn describe(&self) -> String {
+    /// Reports the results. `verb` is a past tense such as `Restored`.
+    pub(crate) fn describe(&self, verb: &str) -> String {
         format!(
-            "Restored {}.\n{}{}{}",
-            count(self.restored),
+            "{verb} {}.\n{}{}{}",
+            count(self.written),
             self.changed.describe("skipped, because another client wrote or deleted them"),
             self.expired.describe("skipped, because their lease has just ended"),
             self.refused.describe("refused by the server")
         )
     }
 
-    pub(super) fn check_none_refused(&self) -> Result<(), Failure> {
+    pub(crate) fn check_none_refused(&self) -> Result<(), Failure> {
         let Some(refusal) = &self.refusal else { return Ok(()) };
-        Err(Failure::error(format!("{} could not be restored: {refusal}", count(self.refused.len))))
+        Err(Failure::error(format!("{} could not be written: {refusal}", count(self.refused.len))))
     }
 
     /// Returns the number of writes in the next batch, which is at least 1.
@@ -138,7 +149,7 @@ impl<'a> Writer<'a> {
         for (write, is_applied) in sent.into_iter().zip(applied) {
             // The compare also fails if an attempt with an unknown outcome has written the key.
             if is_applied || (was_retried && self.has_value(write).await?) {
-                self.restored += 1;
+                self.written += 1;
             } else {
                 self.changed.add(&write.key);
             }

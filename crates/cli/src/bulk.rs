@@ -1,0 +1,13 @@
+//! The steps of a command that writes many keys: preview, quota check, confirmation and batches.
+
+mod confirmation;
+mod group;
+mod members;
+mod space;
+mod writer;
+
+pub(crate) use confirmation::{confirm, require_terminal};
+pub(crate) use group::{Group, count};
+pub(crate) use members::call_each;
+pub(crate) use space::{Space, is_exceeded, needed_bytes};
+pub(crate) use writer::{Write, Writer};

@@ -1,0 +1,26 @@
+//! Asks the user before keys are written.
+
+use std::io::{IsTerminal as _, Write as _, stderr, stdin};
+
+use super::count;
+use crate::failure::Failure;
+
+/// Fails if [`confirm`] could not ask, so that a command fails before its slow steps.
+pub(crate) fn require_terminal() -> Result<(), Failure> {
+    if stdin().is_terminal() {
+        return Ok(());
+    }
+    Err(Failure::arguments(
+        "cannot ask for confirmation, because standard input is not a terminal; check the changes \
+         with --dry-run, then add --yes",
+    ))
+}
+
+/// Fails unless the user agrees.
+pub(crate) fn confirm(keys: usize) -> Result<(), Failure> {
+    let _ = write!(stderr(), "Write {}? [y/N] ", count(keys));
+    let mut line = String::new();
+    let agrees = stdin().read_line(&mut line).is_ok()
+        && matches!(line.trim().to_lowercase().as_str(), "y" | "yes");
+    if agrees { Ok(()) } else { Err(Failure::error("not confirmed; nothing was changed")) }
+}

@@ -1,0 +1,70 @@
+//! Predicts whether writes fit into the quota.
+
+use raft_kv_client::{Client, Error};
+
+use super::members::call_each;
+use super::writer::{BATCH_KEYS_MAX, Write};
+use crate::session::Session;
+use crate::table::size;
+
+/// The bytes of `dbSize` beside keys and values, for each version and for each key.
+const VERSION_OVERHEAD_BYTES: usize = 16;
+const KEY_OVERHEAD_BYTES: usize = 20;
+/// The bytes that must be free for each put of a request, beside its key and value.
+const PUT_QUOTA_BYTES: usize = 256;
+
+/// The space of a cluster, as far as its members report it.
+pub(crate) struct Space {
+    used_bytes: i64,
+    /// The smallest quota of any member. etcd before 3.6 does not report it.
+    quota_bytes: Option<i64>,
+    has_alarm: bool,
+}
+
+impl Space {
+    pub(crate) async fn read(session: &Session, client: &Client, cluster_id: u64) -> Space {
+        let mut all = call_each(session, client, |it| async move { it.status().await }).await;
+        all.retain(|status| status.header.is_some_and(|header| header.cluster_id == cluster_id));
+        // A lagging member may not have applied a compaction, or the end of an alarm.
+        let newest = all.iter().max_by_key(|status| status.raft_applied_index);
+        Space {
+            used_bytes: newest.map_or(0, |status| status.db_size_in_use),
+            quota_bytes: all.iter().map(|it| it.db_size_quota).filter(|bytes| *bytes > 0).min(),
+            has_alarm: newest.is_some_and(|it| it.errors.iter().any(|it| it.contains("NOSPACE"))),
+        }
+    }
+
+    /// Returns the reason why writes of `needed` bytes would be refused, if there is one.
+    pub(crate) fn shortage(&self, needed: i64) -> Option<String> {
+        match self.quota_bytes {
+            Some(quota) if self.used_bytes.saturating_add(needed) >= quota => Some(format!(
+                "the keys need {}, but only {} of the quota of {} are free",
+                size(needed),
+                size(quota.saturating_sub(self.used_bytes)),
+                size(quota)
+            )),
+            _ => self.has_alarm.then(|| "the alarm NOSPACE is active".to_owned()),
+        }
+    }
+
+    /// Returns a quota, in bytes, with space for `needed` more bytes.
+    pub(crate) fn sufficient_quota(&self, needed: i64) -> i64 {
+        let full = self.used_bytes.saturating_add(needed);
+        // The margin lets an alarm clear, and leaves space for other clients.
+        (full.max(self.quota_bytes.unwrap_or(0)) / 4).saturating_mul(5)
+    }
+}
+
+pub(crate) fn is_exceeded(error: &Error) -> bool {
+    error.message().ends_with("database space exceeded")
+}
+
+/// Returns the free quota that writes need.
+pub(crate) fn needed_bytes(writes: &[Write], are_keys_indexed: bool) -> i64 {
+    let stored = writes.iter().map(|write| {
+        let is_new = !are_keys_indexed && write.seen_revision == 0;
+        let index = if is_new { KEY_OVERHEAD_BYTES } else { 0 };
+        write.key.len() + write.value.len() + VERSION_OVERHEAD_BYTES + index
+    });
+    (stored.sum::<usize>() + PUT_QUOTA_BYTES * writes.len().min(BATCH_KEYS_MAX)) as i64
+}
