@@ -10,7 +10,7 @@ use crate::settings::{HttpConfig, origin_of};
 use bytes::Bytes;
 use http::header::{self, HOST, ORIGIN};
 use http::uri::Authority;
-use http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
+use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, Uri};
 use std::net::IpAddr;
 use tonic::Status;
 
@@ -29,24 +29,43 @@ pub fn refusal<B>(
     let authority = request.uri().authority().cloned();
     let authority =
         authority.or_else(|| Authority::try_from(request.headers().get(HOST)?.as_bytes()).ok());
-    let host = authority.as_ref().map_or("", Authority::host).trim_matches(['[', ']']);
-    let names = |hosts: &[String]| hosts.iter().any(|it| it.eq_ignore_ascii_case(host));
-    let is_whitelisted = config.hosts.as_deref().map(names);
+    let host = authority.as_ref().map_or("", host_of);
+    let is_whitelisted = config.hosts.as_deref().map(|hosts| has_host(hosts, host));
     if !is_tls && is_whitelisted == Some(false) {
         let text = "the Host header is not in --host-whitelist, which protects against DNS \
                     rebinding; add the host to that flag, or use TLS\n";
         return Some(response(StatusCode::MISDIRECTED_REQUEST, TEXT, text));
     }
     // Without TLS, any site can make its own name resolve to this member.
-    let is_own_host = is_tls
-        || is_whitelisted == Some(true)
-        || host.parse::<IpAddr>().is_ok()
-        || names(&config.own_hosts);
+    let is_own = |host: &str| {
+        host.parse::<IpAddr>().is_ok()
+            || has_host(&config.own_hosts, host)
+            || config.hosts.as_deref().is_some_and(|hosts| has_host(hosts, host))
+    };
     let scheme = if is_tls { "https" } else { "http" };
     let own_origin = format!("{scheme}://{}", authority.as_ref().map_or("", Authority::as_str));
-    let is_same = origin?.as_bytes().eq_ignore_ascii_case(own_origin.as_bytes()) && is_own_host;
+    let is_same = origin?.as_bytes().eq_ignore_ascii_case(own_origin.as_bytes())
+        && (is_tls || is_own(host))
+        || proxied_origin(request.headers()).is_some_and(|page| {
+            page.scheme_str() == Some("https") || page.authority().map(host_of).is_some_and(is_own)
+        });
     let text = "requests from another origin are refused; add the origin to --cors";
     (!is_same).then(|| error_response(&Status::permission_denied(text)))
+}
+
+/// Returns the page's origin, if the browser reports that it sent the request to that same origin.
+/// A proxy changes the scheme or the host, but passes this header on, and no script can set it.
+fn proxied_origin(headers: &HeaderMap) -> Option<Uri> {
+    headers.get("sec-fetch-site").filter(|site| *site == "same-origin")?;
+    Uri::try_from(headers.get(ORIGIN)?.as_bytes()).ok()
+}
+
+fn host_of(authority: &Authority) -> &str {
+    authority.host().trim_matches(['[', ']'])
+}
+
+fn has_host(hosts: &[String], host: &str) -> bool {
+    hosts.iter().any(|it| it.eq_ignore_ascii_case(host))
 }
 
 /// Returns the value of `Access-Control-Allow-Origin`, if the request's origin is named by `--cors`,
@@ -114,6 +133,26 @@ mod tests {
             (true, "", "https://other.test", 403),
         ] {
             assert_eq!(status(&config, is_tls, host, origin), expected, "{host} from {origin}");
+        }
+    }
+
+    #[test]
+    fn proxied_call_needs_the_browsers_report_and_an_origin_that_cannot_be_rebound() {
+        for (host, origin, site, is_served) in [
+            ("kv.test", "https://kv.test", "same-origin", true),
+            ("10.0.0.1:2379", "https://kv.test", "same-origin", true),
+            ("10.0.0.1:2379", "http://[::1]:9000", "same-origin", true),
+            ("kv.test", "https://kv.test", "", false),
+            ("kv.test", "https://kv.test", "cross-site", false),
+            ("kv.test", "https://wiki.kv.test", "same-site", false),
+            ("rebound.test", "http://rebound.test", "same-origin", false),
+            ("10.0.0.1:2379", "http://rebound.test", "same-origin", false),
+            ("10.0.0.1:2379", "null", "same-origin", false),
+        ] {
+            let request = Request::post("/v3/kv/put").header(HOST, host).header(ORIGIN, origin);
+            let request = request.header("sec-fetch-site", site).body(()).unwrap();
+            let refusal = refusal(&HttpConfig::default(), false, true, &request);
+            assert_eq!(refusal.is_none(), is_served, "{host} from {origin}, {site}");
         }
     }
 
