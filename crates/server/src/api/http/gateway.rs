@@ -45,7 +45,7 @@ pub async fn serve(
     request: Request<RequestBody>,
 ) -> Response<Body> {
     let (head, body) = request.into_parts();
-    let (route, deadline) = match checked(&head) {
+    let (route, deadline) = match check_cluster(&server.service, &head).and(checked(&head)) {
         Ok(checked) => checked,
         Err(status) => return whole(error_response(&status)),
     };
@@ -56,6 +56,19 @@ pub async fn serve(
     let call = Call::new(Transport::Json(sink), budget, deadline);
     server.start(&route.grpc_path, Caller::new(client, metadata(head.headers)), source, call);
     response.into_response().await
+}
+
+/// Refuses a request whose query has the `cluster_id` of another cluster. A client cannot check
+/// this by itself, because a port forward or a proxy may change its target between two requests.
+fn check_cluster(service: &Shared, head: &Parts) -> Result<(), Status> {
+    let mut parameters = head.uri.query().unwrap_or_default().split('&');
+    match parameters.find_map(|parameter| parameter.strip_prefix("cluster_id=")) {
+        Some(id) if id.parse() != Ok(service.setup.cluster.id.0) => {
+            // The console matches this text.
+            Err(Status::failed_precondition("raft-kv: the request is for another cluster"))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Returns a request's route and deadline, or the error with which etcd rejects it.
