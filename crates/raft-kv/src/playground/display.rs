@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 use std::io::Write;
+use std::path::PathBuf;
 
 use super::cluster::Cluster;
 use crate::cert::{Subject, shell_words};
@@ -41,9 +42,11 @@ pub fn welcome(cluster: &Cluster) -> String {
     let tls = tls.map(|flags| format!(" {}", shell_words(&flags, " "))).unwrap_or_default();
     let first = endpoints.split(',').next().unwrap_or_default();
     let scheme = if client.certificates.is_some() { "" } else { "http://" };
+    let files = client.certificates.as_ref().map(|files| files.files_of(&Subject::root()));
+    let hint = files.map(browser_hint).unwrap_or_default();
     format!(
         "{} members are running; their data and logs are in {}\n\n{}\n\
-         the console: {scheme}{first}/ui/\n\n\
+         the console: {scheme}{first}/ui/\n{hint}\n\
          from another terminal:\n  \
          {binary} --endpoints={endpoints}{tls} put greeting hello\n  \
          etcdctl --endpoints={endpoints}{tls} get greeting\n\n\
@@ -51,6 +54,19 @@ pub fn welcome(cluster: &Cluster) -> String {
         cluster.members.len(),
         cluster.data_dir.display(),
         member_table(cluster),
+    )
+}
+
+/// Says how to give a browser the client certificate, without which the members refuse it.
+fn browser_hint([ca, certificate, key]: [PathBuf; 3]) -> String {
+    let bundle = certificate.with_extension("p12");
+    let [ca, certificate, key, bundle] = [ca, certificate, key, bundle].map(|path| {
+        let path = path.to_string_lossy();
+        shlex::try_quote(&path).unwrap_or_else(|_| path.clone()).into_owned()
+    });
+    format!(
+        "  the browser must trust {ca}, and needs a client certificate; import the result of\n  \
+         openssl pkcs12 -export -in {certificate} -inkey {key} -out {bundle}\n"
     )
 }
 
