@@ -84,7 +84,7 @@ test("catch-up of a member shows its progress", async (t) => {
   const id = (await cluster.call("maintenance/status", {})).header.member_id;
   // A real catch-up on loopback ends too soon to be seen, so this test supplies the lag.
   let entries = 8000;
-  await page.route("**/members/status", (route) => {
+  await page.route("**/members/status*", (route) => {
     const lag = { entries: String(entries), milliseconds: "90000" };
     return route.fulfill({ json: { members: [{ id, state: "VOTER", lag }] } });
   });

@@ -49,7 +49,8 @@ export async function newPage(browser, options) {
 
 /**
  * Serves `/ui/` from a directory, with the member's headers. Playwright's own routing would also
- * intercept the calls, and answer their preflights in place of the members.
+ * intercept the calls, and answer their preflights in place of the members. Pages with TLS come
+ * from the binary.
  * @param {Page} page @param {string} directory
  */
 async function serveFrom(page, directory) {
@@ -57,11 +58,11 @@ async function serveFrom(page, directory) {
   await page.context().grantPermissions(["local-network-access"]);
   const session = await page.context().newCDPSession(page);
   session.on("Fetch.requestPaused", async ({ requestId, request }) => {
-    const { origin, pathname } = new URL(request.url);
-    const file = pathname.slice("/ui/".length) || "index.html";
+    const [base, path] = request.url.split(/\/ui\/(.*)/);
+    const file = path || "index.html";
     try {
       const [{ headers }, body] = await Promise.all([
-        fetch(`${origin}/ui/`),
+        fetch(`${base}/ui/`),
         readFile(join(directory, file), "base64"),
       ]);
       const responseHeaders = [...headers, ["content-type", TYPES[extname(file)]]]
@@ -80,16 +81,17 @@ async function serveFrom(page, directory) {
       await session.send("Fetch.failRequest", { requestId, errorReason: "Failed" }).catch(() => {});
     }
   });
-  await session.send("Fetch.enable", { patterns: [{ urlPattern: "*/ui/*" }] });
+  await session.send("Fetch.enable", { patterns: [{ urlPattern: "http://*/ui/*" }] });
 }
 
 /**
  * Opens a link for one test, which fails if the page has had a problem.
  * @param {import("node:test").TestContext} test @param {string} origin
+ * @param {import("playwright-core").BrowserContextOptions} [options]
  */
-export async function openConsole(test, origin, route = "") {
+export async function openConsole(test, origin, route = "", options = {}) {
   const browser = await launch();
-  const { page, problems } = await newPage(browser);
+  const { page, problems } = await newPage(browser, options);
   test.after(async () => {
     const seen = [...problems];
     await browser.close();

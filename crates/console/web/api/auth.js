@@ -25,7 +25,8 @@ function toPermission({ key, range_end, permType = "READ" }) {
 
 /** Gets a token, and uses it from then on. @param {string} name @param {string} password */
 export async function logIn(name, password) {
-  storeCredentials(name, (await read("auth/authenticate", { name, password })).token);
+  const { token, header } = await read("auth/authenticate", { name, password });
+  storeCredentials(name, token, header.cluster_id);
 }
 
 /** @param {AbortSignal} [signal] */

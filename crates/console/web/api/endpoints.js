@@ -1,24 +1,29 @@
 // Chooses the member for each call, and moves to another one when it fails.
 
-import { credentials, loginEvents } from "./credentials.js";
-import { ApiError, Code, hasCode, needsLogin, post } from "./http.js";
+import { credentials, loginEvents, storeCredentials } from "./credentials.js";
+import { ApiError, Code, hasCode, needsLogin, otherCluster, post } from "./http.js";
+import { identity, LOST_ADVICE, OWN_URL } from "./identity.js";
 
 /** @import { Json } from "./http.js" */
 
 /** Longer than the server's own request timeout, whose error says more. */
 const CALL_TIMEOUT_MILLISECONDS = 30_000;
+/** After a longer silence, as in a hidden tab, an address may lead to another cluster. */
+const TRUST_MILLISECONDS = 2000;
 
-/** An origin at which this browser may reach a member. */
+/** An address at which this browser may reach a member. */
 export class Endpoint {
   /** The member that responded last; empty before the first response. */
   memberId = "";
   isUp = false;
   hasLeader = false;
+  /** In Unix milliseconds, because that clock also runs while the machine sleeps. */
+  #trustedUntil = 0;
   #outage = new AbortController();
 
-  /** @param {string} origin */
-  constructor(origin) {
-    this.origin = origin;
+  /** @param {string} url */
+  constructor(url) {
+    this.url = url;
   }
 
   /**
@@ -30,13 +35,23 @@ export class Endpoint {
     const limit = AbortSignal.timeout(CALL_TIMEOUT_MILLISECONDS);
     const ends = AbortSignal.any([limit, this.#outage.signal, signal ?? limit]);
     try {
-      return await post(this.origin, path, request, token, ends);
+      const hasSecret = token || "password" in request;
+      if (hasSecret && Date.now() > this.#trustedUntil) await this.#probe(ends);
+      return await this.#post(path, request, token, ends);
     } catch (error) {
       // Another member may lag behind the login, or may not see this browser's certificate.
       const isCurrent = token === credentials.token && this === preferred()[0];
       if (needsLogin(error) && isCurrent) loginEvents.dispatchEvent(new Event("rejected"));
       throw error;
     }
+  }
+
+  /**
+   * Checks the cluster without the token, also at a server that ignores `cluster_id`.
+   * @param {AbortSignal} [signal]
+   */
+  async verify(signal = AbortSignal.timeout(CALL_TIMEOUT_MILLISECONDS)) {
+    await this.#post("auth/status", {}, "", AbortSignal.any([signal, this.#outage.signal]));
   }
 
   /** Records an outage. If another member is up, ends the calls that wait here. */
@@ -46,10 +61,50 @@ export class Endpoint {
     this.#outage.abort();
     this.#outage = new AbortController();
   }
+
+  /**
+   * Checks the cluster without the token and without a leader. A member checks `cluster_id` before
+   * it asks for a login.
+   * @param {AbortSignal} signal
+   */
+  async #probe(signal) {
+    await this.#post("raftkv/monitor/overview", {}, "", signal).catch((error) => {
+      if (!needsLogin(error)) throw error;
+    });
+  }
+
+  /**
+   * Sends a request that a member of another cluster refuses, and checks the response's cluster.
+   * @param {string} path @param {object} request @param {string} token @param {AbortSignal} signal
+   */
+  async #post(path, request, token, signal) {
+    if (identity.isLost) throw new ApiError(Code.OTHER_CLUSTER, LOST_ADVICE);
+    const wanted = identity.clusterId || credentials.clusterId;
+    try {
+      const query = wanted && `?cluster_id=${wanted}`;
+      const response = await post(this.url, path + query, request, token, signal);
+      if (wanted && (response.header?.cluster_id ?? wanted) !== wanted)
+        throw otherCluster(this.url);
+      this.#trustedUntil = Date.now() + TRUST_MILLISECONDS;
+      return response;
+    } catch (error) {
+      if (isMemberFailure(error)) this.#trustedUntil = 0;
+      if (hasCode(error, Code.OTHER_CLUSTER) && this.url === OWN_URL) {
+        storeCredentials("", "");
+        // Calls to the other members end too: the user may take this page for the new cluster.
+        identity.isLost = Boolean(identity.clusterId);
+      }
+      throw error;
+    }
+  }
 }
 
-/** The page's own origin, and then the other members. */
-export const endpoints = [new Endpoint(location.origin)];
+/** Tells whether another member may serve a failed call. @param {unknown} error */
+const isMemberFailure = (error) =>
+  hasCode(error, Code.NO_RESPONSE, Code.UNAVAILABLE, Code.OTHER_CLUSTER);
+
+/** The page's own address, and then the other members. */
+export const endpoints = [new Endpoint(OWN_URL)];
 
 /** Returns the endpoints to try, best first. */
 export function preferred() {
@@ -70,7 +125,7 @@ export async function read(path, request, signal) {
       return await endpoint.call(path, request, signal);
     } catch (error) {
       signal?.throwIfAborted();
-      if (!hasCode(error, Code.NO_RESPONSE, Code.UNAVAILABLE)) throw error;
+      if (!isMemberFailure(error)) throw error;
       failure = error;
     }
   }
@@ -82,8 +137,10 @@ export async function read(path, request, signal) {
  * @param {string} path @param {object} request
  */
 export async function write(path, request) {
+  const [endpoint] = preferred();
+  await endpoint.verify();
   try {
-    return await preferred()[0].call(path, request);
+    return await endpoint.call(path, request);
   } catch (error) {
     if (!(error instanceof ApiError && hasCode(error, Code.NO_RESPONSE, Code.UNAVAILABLE)))
       throw error;

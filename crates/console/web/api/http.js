@@ -6,8 +6,9 @@
  * @typedef {any} Json
  */
 
-/** The gRPC status codes that the console tells apart, and one for a call without a response. */
+/** The gRPC status codes that the console tells apart, and negative ones of its own. */
 export const Code = {
+  OTHER_CLUSTER: -2,
   NO_RESPONSE: -1,
   INVALID_ARGUMENT: 3,
   PERMISSION_DENIED: 7,
@@ -24,6 +25,10 @@ export class ApiError extends Error {
     this.code = code;
   }
 }
+
+/** @param {string} url */
+export const otherCluster = (url) =>
+  new ApiError(Code.OTHER_CLUSTER, `the address ${url} serves another cluster`);
 
 /** @param {unknown} error @param {number[]} codes */
 export const hasCode = (error, ...codes) => error instanceof ApiError && codes.includes(error.code);
@@ -48,26 +53,24 @@ export const repeated = (field, convert) => (field ?? []).map((item) => convert(
 
 /**
  * Sends a request, and returns the response or throws an `ApiError`.
- * @param {string} origin @param {string} path the part after `/v3/` @param {object} request
+ * @param {string} url @param {string} path the part after `/v3/` @param {object} request
  * @param {string} token @param {AbortSignal} signal @returns {Promise<Json>}
  */
-export async function post(origin, path, request, token, signal) {
+export async function post(url, path, request, token, signal) {
   /** @type {Record<string, string>} */
   const headers = token ? { Authorization: token } : {};
   // The browser presents a client certificate only to the page's own origin.
   const options = { method: "POST", headers, body: JSON.stringify(request), signal };
-  const { response, text } = await fetch(`${origin}/v3/${path}`, options)
+  const { response, text } = await fetch(`${url}/v3/${path}`, options)
     .then(async (response) => ({ response, text: await response.text() }))
     .catch(() => {
-      throw new ApiError(Code.NO_RESPONSE, `no response from ${origin}`);
+      throw new ApiError(Code.NO_RESPONSE, `no response from ${url}`);
     });
   const body = parseObject(text);
   if (response.ok && body) return body;
+  if (body?.message === "raft-kv: the request is for another cluster") throw otherCluster(url);
   if (body?.message) throw new ApiError(body.code, body.message);
-  throw new ApiError(
-    Code.UNAVAILABLE,
-    `${origin} sent HTTP status ${response.status} without JSON`,
-  );
+  throw new ApiError(Code.UNAVAILABLE, `${url} sent HTTP status ${response.status} without JSON`);
 }
 
 /** @param {string} text @returns {Json} */

@@ -1,6 +1,7 @@
 // The state of the cluster, combined from the last overview of each member.
 
 import { endpoints } from "../api/endpoints.js";
+import { identity, LOST_ADVICE } from "../api/identity.js";
 import { hexId } from "../lib/format.js";
 
 /** @import { Overview } from "../api/monitor.js" */
@@ -56,7 +57,7 @@ export function members() {
       const overview = liveOverview(peer.id);
       // A paused process keeps its connections, so a member that stops responding is down too.
       const isLost = endpoints.some(
-        (it) => it.memberId === peer.id && peer.clientUrls.includes(it.origin),
+        (it) => it.memberId === peer.id && peer.clientUrls.includes(it.url),
       );
       const isUp = Boolean(overview) || (isOnline && peer.isConnected && !isLost);
       const name = peer.name || hexId(peer.id);
@@ -73,6 +74,7 @@ export const memberName = (id) => members().find((member) => member.id === id)?.
  * @returns {{ tone: "good" | "warn" | "bad", label: string, advice?: string }}
  */
 export function health() {
+  if (identity.isLost) return { tone: "bad", label: "Another cluster", advice: LOST_ADVICE };
   const all = members();
   const down = all.filter((member) => !member.isUp).length;
   if (reachable().length === 0) {

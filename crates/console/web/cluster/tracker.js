@@ -2,7 +2,8 @@
 
 import { credentials } from "../api/credentials.js";
 import { Endpoint, endpoints } from "../api/endpoints.js";
-import { needsLogin, post } from "../api/http.js";
+import { Code, hasCode, needsLogin } from "../api/http.js";
+import { identity } from "../api/identity.js";
 import { overview } from "../api/monitor.js";
 import { poll } from "../lib/poll.js";
 import { current, notifyClusterChange, overviews } from "./state.js";
@@ -15,7 +16,13 @@ const UNSEEN_INTERVAL_MILLISECONDS = 10_000;
 
 /** Fetches the overview of the member that served the page; throws if that fails. */
 export async function contactOwnMember() {
-  record(endpoints[0], await overview(endpoints[0]));
+  const [own] = endpoints;
+  // The first call discards a stored token that another cluster has issued.
+  const first = await overview(own).catch((error) =>
+    hasCode(error, Code.OTHER_CLUSTER) ? overview(own) : Promise.reject(error),
+  );
+  identity.clusterId = first.clusterId;
+  record(own, first);
 }
 
 /** Starts polling all members that the page's policy lets it contact. */
@@ -49,7 +56,7 @@ const originOf = (url) => (URL.canParse(url) ? new URL(url).origin : "");
 
 /** Returns the member that has the endpoint among its client URLs. @param {Endpoint} endpoint */
 function advertiser(endpoint) {
-  return current().members.find((peer) => peer.clientUrls.map(originOf).includes(endpoint.origin));
+  return current().members.find((peer) => peer.clientUrls.map(originOf).includes(endpoint.url));
 }
 
 /**
@@ -65,28 +72,13 @@ function isNeeded(endpoint) {
 async function refresh(endpoint) {
   const signal = AbortSignal.timeout(TIMEOUT_MILLISECONDS);
   try {
-    if (!endpoint.memberId && credentials.token) await verify(endpoint, signal);
-    const fresh = await overview(endpoint, signal);
-    checkCluster(fresh.clusterId);
-    record(endpoint, fresh);
+    // Behind a port forward, an advertised URL such as `localhost:2379` may lead to any server.
+    if (!endpoint.memberId && credentials.token) await endpoint.verify(signal);
+    record(endpoint, await overview(endpoint, signal));
   } catch (error) {
     if (!needsLogin(error)) endpoint.markDown();
   }
   notifyClusterChange();
-}
-
-/**
- * Checks the cluster without the token. Behind a port forward, an advertised URL such as
- * `localhost:2379` may lead to another cluster, which must not receive the token.
- * @param {Endpoint} endpoint @param {AbortSignal} signal
- */
-async function verify(endpoint, signal) {
-  checkCluster((await post(endpoint.origin, "auth/status", {}, "", signal)).header.cluster_id);
-}
-
-/** @param {string} clusterId */
-function checkCluster(clusterId) {
-  if (clusterId !== current().clusterId) throw new Error("the endpoint serves another cluster");
 }
 
 /** @param {Endpoint} endpoint @param {import("../api/monitor.js").Overview} fresh */

@@ -2,6 +2,7 @@
 
 import { credentials, storeCredentials } from "../api/credentials.js";
 import { preferred } from "../api/endpoints.js";
+import { identity } from "../api/identity.js";
 import { access } from "../cluster/access.js";
 import { health, memberName, onClusterChange } from "../cluster/state.js";
 import { h, update } from "../lib/dom.js";
@@ -11,7 +12,7 @@ import { link, pageName } from "./router.js";
 import { shortcut, showShortcuts } from "./shortcuts.js";
 import { nameText } from "./text.js";
 import { toggleTheme } from "./theme.js";
-import { emptyState, iconButton, notice } from "./widgets.js";
+import { button, emptyState, iconButton, notice } from "./widgets.js";
 
 /** @import { Page } from "./router.js" */
 /** @typedef {{ name: import("./icons.js").IconName, title: string, build: Page }} PageEntry */
@@ -46,7 +47,8 @@ export function startShell(pages) {
   onClusterChange(() => {
     const { advice } = health();
     update(status, statusLines());
-    update(outage, advice && notice("bad", advice));
+    const reload = identity.isLost && button("Reload", "", () => location.reload());
+    update(outage, advice && notice("bad", advice, reload));
   });
   rebuild();
   return rebuild;

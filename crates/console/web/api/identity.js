@@ -1,0 +1,15 @@
+// The address and the cluster that this tab belongs to.
+
+/** The URL of the member that served the page, with the path prefix of a proxy. */
+export const OWN_URL = new URL("..", location.href).href.slice(0, -1);
+
+export const identity = {
+  /** The cluster whose data the tab shows; empty until a member has responded. */
+  clusterId: "",
+  /** `OWN_URL` has led to another cluster. The tab then makes no call until it is reloaded. */
+  isLost: false,
+};
+
+export const LOST_ADVICE =
+  `The address ${OWN_URL} now serves another cluster. This page shows the previous one, and ` +
+  "makes no more calls. Reload it to continue.";
