@@ -246,3 +246,22 @@ test("export has every key of the prefix at the chosen revision", async (t) => {
     keys.map((key) => [key, "\0\xfe"]),
   );
 });
+
+test("restore of a lock's key warns of the lost lease, and that key is then the holder", async (t) => {
+  const cluster = await Cluster.start(t);
+  const [first, second] = [await cluster.lease(600), await cluster.lease(600)];
+  const key = atob((await cluster.call("lock/lock", { name: btoa("job"), lease: first })).key);
+  await cluster.call("lease/revoke", { ID: first });
+  const page = await openConsole(t, cluster.members[0].url, `keys?key=${key}&tab=history`);
+  await press(page, "Restore the deleted value");
+  await see(page, "dialog .notice", "will not expire");
+  await confirm(page, "Restore");
+
+  const blocked = cluster.call("lock/lock", { name: btoa("job"), lease: second });
+  await go(page, "leases");
+  await see(page, "tr", new RegExp(`Holder${key}.*Never`));
+  await see(page, "tr", `Waiter 1 of 1${BigInt(second).toString(16)}`);
+  await cluster.delete(key);
+  await blocked;
+  await see(page, "tr", `Holder${BigInt(second).toString(16)}`);
+});

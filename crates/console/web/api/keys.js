@@ -19,7 +19,7 @@ import { number, repeated } from "./http.js";
  */
 
 /** @param {Json} kv */
-const toKeyValue = (kv) => ({
+export const toKeyValue = (kv) => ({
   key: fromBase64(kv.key),
   value: fromBase64(kv.value),
   createRevision: number(kv.create_revision),
@@ -161,6 +161,16 @@ export async function history(key, start, limit, keysOnly, signal) {
 export async function get(key, revision, signal) {
   const response = await read("kv/range", { key: btoa(key), revision }, signal);
   return repeated(response.kvs, toKeyValue).at(0);
+}
+
+/**
+ * Returns the keys of a range that were created first, and the number of all its keys.
+ * @param {KeyRange} range @param {number} limit @param {AbortSignal} signal
+ */
+export async function oldest(range, limit, signal) {
+  const request = { ...rangeFields(range), limit, sort_target: "CREATE", sort_order: "ASCEND" };
+  const response = await read("kv/range", request, signal);
+  return { first: repeated(response.kvs, toKeyValue), keys: number(response.count) };
 }
 
 /**

@@ -26,8 +26,13 @@ import { openLink } from "./links.js";
 
 /**
  * A write that awaits its confirmation. `seen` is the key as its diff shows it.
- * @typedef {{ key: Bytes, value: Bytes, seen?: KeyValue, warning?: Node, back?: () => Step }} Write
+ * @typedef {{ key: Bytes, value: Bytes, seen?: KeyValue, warning?: Node, back?: () => Step,
+ *   hadLease?: boolean }} Write
  */
+
+const LEASE_WARNING =
+  "This version had a lease. The restored key has none, and will not expire. If it belongs to a " +
+  "lock or an election, it blocks all later clients until it is deleted.";
 
 /** @param {Bytes} prefix */
 export function createKey(prefix) {
@@ -73,10 +78,10 @@ export function editKey(seen) {
 }
 
 /** Writes an earlier value as a new version. @param {KeyValue} version */
-export function restoreVersion({ key, value, modRevision }) {
+export function restoreVersion({ key, value, modRevision, lease }) {
   const title = `Restore revision ${integer(modRevision)}`;
   openLoadedDialog(title, async () => ({
-    ...review({ key, value, seen: await get(key, 0) }),
+    ...review({ key, value, seen: await get(key, 0), hadLease: Boolean(lease) }),
     title,
     confirm: "Restore",
   }));
@@ -93,6 +98,7 @@ function review(write) {
     isWide: true,
     body: [
       warning,
+      write.hadLease && !seen?.lease && notice("warn", LEASE_WARNING),
       h("p", "", keyText(key)),
       diffView(seen?.value, value),
       h("small", "", condition, seen?.lease && " It keeps its lease."),

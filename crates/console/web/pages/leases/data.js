@@ -1,20 +1,23 @@
 // Finds leases and locks, and keeps the details of those on the screen.
 
 import { Code, hasCode } from "../../api/http.js";
-import { find, get } from "../../api/keys.js";
+import { find, oldest } from "../../api/keys.js";
 import { leaseIds, timeToLive } from "../../api/leases.js";
-import { readablePrefixes } from "../../cluster/access.js";
+import { canRead, readablePrefixes } from "../../cluster/access.js";
 import { hexId } from "../../lib/format.js";
 import { mapLimited } from "../../lib/lists.js";
+import { prefixRange } from "../../lib/ranges.js";
 
-/** @import { Match } from "../../api/keys.js" */
+/** @import { KeyValue, Match } from "../../api/keys.js" */
 /** @import { Lease } from "../../api/leases.js" */
 /** @import { Bytes } from "../../lib/bytes.js" */
 /**
- * The first claim holds the lock, and the others wait in this order.
+ * A name, and the keys that clients have created to claim it, oldest first.
  * @typedef {{ name: Bytes, claims: Match[] }} Lock
  */
 
+/** The holder and the first waiters. */
+const QUEUE_KEYS_MAX = 4;
 const REFRESH_MILLISECONDS = 1500;
 /** The keys of a larger lease are fetched only once. */
 const REFRESHED_KEYS_MAX = 100;
@@ -64,12 +67,12 @@ async function leasedKeys(pattern, signal) {
 export class LeaseCache {
   /** @type {Map<string, Lease & { loadedAt: number, areKeysHidden: boolean }>} */
   #leases = new Map();
-  /** The values of claims, by revision. @type {Map<number, Bytes>} */
-  #values = new Map();
+  /** @type {Map<Bytes, { lock: Lock, first: KeyValue[], keys: number }>} */
+  #queues = new Map();
   /** @type {Set<string>} */
   #wantedLeases = new Set();
-  /** @type {Map<number, Bytes>} */
-  #wantedValues = new Map();
+  /** @type {Map<Bytes, Lock>} */
+  #wantedLocks = new Map();
 
   /** @param {string} id */
   lease(id) {
@@ -78,26 +81,36 @@ export class LeaseCache {
   }
 
   /**
-   * Returns the value of a claim, which in an election names the candidate.
-   * @param {Match} claim
+   * Returns the holder and the first waiters. As in the server, every key below the name counts,
+   * also one without a lease or of a nested lock.
+   * @param {Lock} lock
    */
-  value({ key, modRevision, valueBytes }) {
-    if (valueBytes) this.#wantedValues.set(modRevision, key);
-    return this.#values.get(modRevision);
+  queue(lock) {
+    this.#wantedLocks.set(lock.name, lock);
+    return this.#queues.get(lock.name);
   }
 
   /** @param {AbortSignal} signal */
   async refresh(signal) {
-    const [ids, claims] = [[...this.#wantedLeases], [...this.#wantedValues]];
+    const [ids, locks] = [[...this.#wantedLeases], [...this.#wantedLocks.values()]];
     this.#wantedLeases.clear();
-    this.#wantedValues.clear();
+    this.#wantedLocks.clear();
     const leases = await mapLimited(ids, (id) => this.#load(id, signal));
     this.#leases = new Map(leases.map((lease) => [lease.id, lease]));
-    const values = await mapLimited(
-      claims,
-      async ([revision, key]) => this.#values.get(revision) ?? (await get(key, 0, signal))?.value,
-    );
-    this.#values = new Map(claims.map(([revision], index) => [revision, values[index] ?? ""]));
+    const queues = await mapLimited(locks, (lock) => this.#loadQueue(lock, signal));
+    this.#queues = new Map(queues.map((queue) => [queue.lock.name, queue]));
+  }
+
+  /**
+   * Reads a queue once after each search for locks.
+   * @param {Lock} lock @param {AbortSignal} signal
+   */
+  async #loadQueue(lock, signal) {
+    const [old, range] = [this.#queues.get(lock.name), prefixRange(`${lock.name}/`)];
+    if (old?.lock === lock) return old;
+    // A user who may read only some of the keys cannot know the holder.
+    if (!canRead(range)) return { lock, first: [], keys: 0 };
+    return { lock, ...(await oldest(range, QUEUE_KEYS_MAX, signal)) };
   }
 
   /** @param {string} id @param {AbortSignal} signal */

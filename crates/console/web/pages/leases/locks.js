@@ -7,22 +7,16 @@ import { keyText } from "../../ui/text.js";
 import { badge, muted, table } from "../../ui/widgets.js";
 import { countdown } from "./leases.js";
 
-/** The holder and the first waiters. */
-const CLAIMS_MAX = 4;
-
 /** @param {import("./data.js").Lock[]} locks @param {import("./data.js").LeaseCache} cache */
 export function locksTable(locks, cache) {
-  const rows = locks.flatMap(({ name, claims }) =>
-    claims
-      .slice(0, CLAIMS_MAX)
-      .map((claim, place) => ({ name, claim, place, waiters: claims.length - 1 })),
-  );
+  const rows = locks.flatMap((lock) => {
+    const { first = [], keys = 0 } = cache.queue(lock) ?? {};
+    return first.map((claim, place) => ({ name: lock.name, claim, place, waiters: keys - 1 }));
+  });
   /** @param {(typeof rows)[number]} row */
-  const client = ({ claim }) => {
-    const value = cache.value(claim);
-    return h("a", { href: keyLink(claim.key) }, keyText(value?.slice(0, 80) || hexId(claim.lease)));
-  };
-  return table(rows, (row) => row.claim.key, [
+  const client = ({ claim: { key, value, lease } }) =>
+    h("a", { href: keyLink(key) }, keyText(value.slice(0, 80) || (lease ? hexId(lease) : key)));
+  return table(rows, (row) => `${row.name} ${row.claim.key}`, [
     [
       "Name",
       ({ name, place }) =>
@@ -36,6 +30,10 @@ export function locksTable(locks, cache) {
     ],
     ["Value or lease", client, "wide optional"],
     ["Since revision", ({ claim }) => muted(integer(claim.createRevision)), "number optional"],
-    ["Expires in", ({ claim }) => countdown(cache.lease(claim.lease))],
+    [
+      "Expires in",
+      ({ claim }) =>
+        claim.lease ? countdown(cache.lease(claim.lease)) : badge("warn", "Never: it has no lease"),
+    ],
   ]);
 }
