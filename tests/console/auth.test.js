@@ -122,11 +122,18 @@ test("administrator adds and removes users, roles and permissions", async (t) =>
   await press(page, "Add user");
   await page.getByLabel("Name").fill("ben");
   await page.getByLabel("Password", { exact: true }).fill("first");
+  await page.getByLabel("Repeat").fill("first");
   await confirm(page, "Add user");
   await press(row("ben"), "Grant role");
+  assert.equal(await page.getByRole("combobox").inputValue(), "");
+  await page.getByRole("combobox").selectOption("reader");
   await confirm(page, "Grant role");
   await press(row("ben"), "Change password");
   await page.getByLabel("New password").fill("second");
+  await page.getByLabel("Repeat").fill("secnod");
+  await press(page.locator("dialog"), "Change password");
+  await see(page, "dialog .notice", "passwords differ");
+  await page.getByLabel("Repeat").fill("second");
   await confirm(page, "Change password");
   await cluster.call("auth/authenticate", { name: "ben", password: "second" });
   assert.deepEqual((await cluster.call("auth/user/get", { name: "ben" })).roles, ["reader"]);

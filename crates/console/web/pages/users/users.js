@@ -53,22 +53,32 @@ export function usersCard(users, allRoles, paging, onChange) {
   return card("Users", tools, users.length ? rows : emptyState("users", "No users"));
 }
 
-const passwordInput = () => textInput({ type: "password", autocomplete: "new-password" });
+/**
+ * Asks for a password twice, because a typing error in a masked field would lock the user out.
+ * @param {string} label @param {import("../../lib/dom.js").Child} [hint]
+ */
+function passwordFields(label, hint) {
+  const input = () => textInput({ type: "password", autocomplete: "new-password" });
+  const [first, second] = [input(), input()];
+  const read = () => {
+    if (first.value !== second.value) throw new Error("The passwords differ. Type both again.");
+    return first.value;
+  };
+  return { fields: [field(label, first), field("Repeat the password", second, hint)], read };
+}
 
 function add() {
-  const [name, password] = [textInput(), passwordInput()];
-  return askFor("Add user", [field("Name", name), field("Password", password)], () =>
-    addUser(name.value, password.value),
+  const [name, password] = [textInput(), passwordFields("Password")];
+  return askFor("Add user", [field("Name", name), password.fields], () =>
+    addUser(name.value, password.read()),
   );
 }
 
 /** @param {string} name */
 function setPassword(name) {
-  const password = passwordInput();
   const hint = ["This ends all sessions of ", nameText(name), "."];
-  return askFor("Change password", field("New password", password, hint), () =>
-    changePassword(name, password.value),
-  );
+  const password = passwordFields("New password", hint);
+  return askFor("Change password", password.fields, () => changePassword(name, password.read()));
 }
 
 /** @param {User} user @param {string[]} allRoles */
@@ -78,6 +88,7 @@ function grant(user, allRoles) {
   const select = h(
     "select",
     { required: true },
+    h("option", { value: "" }, offered.length ? "Choose a role" : "This user has every role"),
     offered.map((role) => h("option", { value: role }, escapeKey(fromText(role)))),
   );
   return askFor("Grant role", field("Role", select, ["For ", nameText(user.name)]), () =>
