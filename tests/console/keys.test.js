@@ -265,3 +265,20 @@ test("restore of a lock's key warns of the lost lease, and that key is then the 
   await blocked;
   await see(page, "tr", `Holder${BigInt(second).toString(16)}`);
 });
+
+test("Escape asks before it discards an edit, however often it is pressed", async (t) => {
+  const cluster = await Cluster.start(t);
+  const page = await openConsole(t, cluster.members[0].url, "keys");
+  await press(page, "New key");
+  await page.getByLabel("Value").fill("unsaved");
+  for (let round = 0; round < 3; round++) {
+    await page.keyboard.press("Escape");
+    await see(page, "dialog", "Discard your changes?");
+    await page.keyboard.press("Escape");
+    await seeNo(page, "dialog", "Discard your changes?");
+  }
+  assert.equal(await page.getByLabel("Value").inputValue(), "unsaved");
+  await page.keyboard.press("Escape");
+  await press(page, "Discard");
+  await seeNo(page, "dialog", "New key");
+});

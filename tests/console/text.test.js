@@ -116,3 +116,51 @@ test("odd bytes in names of members, users, roles, locks and prefixes are text",
   await seeAsText(page, ".pair td", SHOWN_NAME);
   await seeAsText(page, "tr", "Put <b>\\x07\\xff/key");
 });
+
+test("text with CRLF, a byte order mark and joiners keeps these bytes in an edit", async (t) => {
+  const cluster = await Cluster.start(t);
+  const value = Buffer.from("\ufeffمی\u200cروم\r\n👩\u200d💻\r\n").toString("latin1");
+  await cluster.put("text", value);
+  await cluster.put("mixed", "a\r\nb\n");
+  const page = await openConsole(t, cluster.members[0].url, "keys?key=text");
+  await press(page, "Edit");
+  await page.keyboard.press("Control+End");
+  await page.keyboard.type("more\n");
+  await press(page, "Review");
+  await confirm(page, "Save");
+  assert.equal(await cluster.get("text"), `${value}more\r\n`);
+
+  await go(page, "keys?key=mixed");
+  await see(page, "pre", "a\\x0d");
+  await press(page, "Edit");
+  assert.equal(await page.getByLabel("Value").inputValue(), "61 0d 0a 62 0a");
+  await confirm(page, "Cancel");
+
+  await press(page, "New key");
+  await page.getByRole("textbox", { name: "Key" }).fill("pasted");
+  await page.getByLabel("Value").fill("a\r\nb");
+  await see(page, "dialog small", "saved with LF");
+  await press(page, "CRLF");
+  await press(page, "Review");
+  await confirm(page, "Save");
+  assert.equal(await cluster.get("pasted"), "a\r\nb");
+});
+
+test("keys that differ only in spaces, or at the end of a long name, look different", async (t) => {
+  const cluster = await Cluster.start(t);
+  await cluster.putAll([" a b", "a b", "a b ", "a\xc2\xa0b"]);
+  const page = await openConsole(t, cluster.members[0].url, "keys");
+  await see(page, ".tree-row", "a b");
+  assert.deepEqual(await page.locator(".tree-row .name").allTextContents(), [
+    "\\x20a b",
+    "a b",
+    "a b\\x20",
+    "a\\xc2\\xa0b",
+  ]);
+
+  await cluster.put(`${"long-".repeat(60)}end`, "x");
+  await go(page, "space");
+  const label = page.locator(".treemap strong", { hasText: "-end" });
+  const [tile, text] = [await label.boundingBox(), await label.locator("bdi").boundingBox()];
+  assert.ok(tile && text && text.x < tile.x && text.x + text.width <= tile.x + tile.width);
+});

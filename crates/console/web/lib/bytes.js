@@ -72,8 +72,15 @@ export function pieces(bytes, kept = "") {
   return result;
 }
 
-/** Tells whether a text field can hold the bytes without changing them. @param {Bytes} bytes */
-export const isPlainText = (bytes) => pieces(bytes, "\n\t").every((piece) => !piece.isEscape);
+/**
+ * Tells whether the bytes are UTF-8 without control characters other than tabs and line endings.
+ * Joiners and direction marks are part of ordinary text.
+ * @param {Bytes} bytes
+ */
+export function isText(bytes) {
+  for (const [, valid] of bytes.matchAll(SEQUENCE)) if (!valid) return false;
+  return !/[^\P{Cc}\t\r\n]/u.test(toText(bytes));
+}
 
 /** Returns the form of a key for links and input fields. @param {Bytes} key */
 export function escapeKey(key) {

@@ -23,6 +23,7 @@ export function openDialog(step) {
   const dialog = h("dialog");
   const closed = new AbortController();
   document.body.append(dialog);
+  guardEdits(dialog);
   dialog.showModal();
   show(dialog, step, closed.signal);
   return new Promise((resolve) => {
@@ -40,6 +41,31 @@ export function openDialog(step) {
  */
 export async function openLoadedDialog(title, load) {
   return openDialog(await load().catch((error) => ({ title, body: errorNotice(error) })));
+}
+
+/** Makes Escape ask first, once a value has been typed. @param {HTMLDialogElement} dialog */
+function guardEdits(dialog) {
+  let isEdited = false;
+  dialog.oninput = ({ target }) => {
+    isEdited ||= target instanceof HTMLTextAreaElement;
+  };
+  /** @param {Event} event */
+  const ask = (event) => {
+    if (!isEdited) return;
+    event.preventDefault();
+    openDialog({
+      title: "Discard your changes?",
+      body: h("p", "", "The value has not been saved."),
+      confirm: "Discard",
+      isDestructive: true,
+      action: async () => dialog.close(),
+    });
+  };
+  dialog.oncancel = ask;
+  // A browser lets a page prevent `cancel` only once in a row.
+  dialog.addEventListener("keydown", (event) => {
+    if (event.key === "Escape" && !event.isComposing) ask(event);
+  });
 }
 
 /** @param {HTMLDialogElement} dialog @param {Step} step @param {AbortSignal} signal */

@@ -1,6 +1,6 @@
 // Shows keys, values and names. Invisible or misleading bytes appear as marked escapes.
 
-import { fromText, pieces } from "../lib/bytes.js";
+import { fromText, pieces, toHex } from "../lib/bytes.js";
 import { h } from "../lib/dom.js";
 import { isPrefix, isSingleKey, NO_END } from "../lib/ranges.js";
 
@@ -13,10 +13,30 @@ const LABEL_BYTES_MAX = 512;
 export const escaped = (bytes, kept) =>
   pieces(bytes, kept).map(({ text, isEscape }) => (isEscape ? h("span", "escape", text) : text));
 
+/** Spaces at either end, and those that only look like an ordinary space. */
+const HIDDEN_SPACES = /(^ +| +$|[^\P{Zs} ]+)/u;
+
+/** Like `escaped`, and also marks the spaces that make two keys look alike. @param {Bytes} key */
+const withMarkedSpaces = (key) =>
+  escaped(key).map((piece) =>
+    typeof piece === "string"
+      ? piece
+          .split(HIDDEN_SPACES)
+          .map((text, index) =>
+            index % 2 ? h("span", "escape", `\\x${toHex(fromText(text), "\\x")}`) : text,
+          )
+      : piece,
+  );
+
 /** Shows a key, isolated from the direction of the text around it. @param {Bytes} key */
 export function keyText(key) {
   const rest = key.length > LABEL_BYTES_MAX && "…";
-  return h("bdi", { class: "mono", dir: "ltr" }, escaped(key.slice(0, LABEL_BYTES_MAX)), rest);
+  return h(
+    "bdi",
+    { class: "mono", dir: "ltr" },
+    withMarkedSpaces(key.slice(0, LABEL_BYTES_MAX)),
+    rest,
+  );
 }
 
 /** Shows a name or a message from the cluster. @param {string} name */

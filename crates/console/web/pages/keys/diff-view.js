@@ -1,6 +1,6 @@
 // The difference between two values, line by line.
 
-import { hexDump, isPlainText } from "../../lib/bytes.js";
+import { hexDump, isText } from "../../lib/bytes.js";
 import { diffLines } from "../../lib/diff.js";
 import { h } from "../../lib/dom.js";
 import { plural } from "../../lib/format.js";
@@ -56,6 +56,5 @@ function comparable(values) {
     // A change of white space alone must be visible too.
     if (indented[0] !== indented[1]) return indented;
   }
-  const isText = present.every((value) => isPlainText(value.replaceAll("\r", "")));
-  return isText ? values : values.map((value) => value && hexDump(value));
+  return present.every(isText) ? values : values.map((value) => value && hexDump(value));
 }

@@ -1,24 +1,17 @@
 // Creates, edits and restores a key. Each write shows its diff first, and is a compare-and-swap.
 
 import { get, putIfUnchanged } from "../../api/keys.js";
-import {
-  escapeKey,
-  fromHex,
-  fromText,
-  isPlainText,
-  toHex,
-  toText,
-  unescapeKey,
-} from "../../lib/bytes.js";
-import { h, update } from "../../lib/dom.js";
+import { escapeKey, unescapeKey } from "../../lib/bytes.js";
+import { h } from "../../lib/dom.js";
 import { integer } from "../../lib/format.js";
 import { isJson } from "../../lib/json.js";
 import { openDialog, openLoadedDialog } from "../../ui/dialog.js";
 import { navigate } from "../../ui/router.js";
 import { keyText } from "../../ui/text.js";
-import { errorNotice, field, notice, segmented, textInput } from "../../ui/widgets.js";
+import { field, notice, textInput } from "../../ui/widgets.js";
 import { diffView } from "./diff-view.js";
 import { openLink } from "./links.js";
+import { ValueInput } from "./value-input.js";
 
 /** @import { KeyValue } from "../../api/keys.js" */
 /** @import { Bytes } from "../../lib/bytes.js" */
@@ -37,7 +30,7 @@ const LEASE_WARNING =
 /** @param {Bytes} prefix */
 export function createKey(prefix) {
   const name = textInput({ class: "mono", value: escapeKey(prefix) });
-  const input = valueInput("");
+  const input = new ValueInput("");
   /** @type {Step} */
   const step = {
     title: "New key",
@@ -60,7 +53,7 @@ export function createKey(prefix) {
 
 /** @param {KeyValue} seen */
 export function editKey(seen) {
-  const input = valueInput(seen.value);
+  const input = new ValueInput(seen.value);
   /** @type {Step} */
   const step = {
     title: "Edit key",
@@ -129,51 +122,4 @@ function conflict(write, now) {
   );
   const step = review({ ...write, seen: now, warning });
   return { ...step, title: "Conflict", confirm: "Overwrite", isDestructive: true };
-}
-
-/**
- * A field for a value. Bytes that a text field would alter can be edited only as hex.
- * @param {Bytes} initial
- */
-function valueInput(initial) {
-  const area = h("textarea", {
-    class: "mono",
-    rows: 14,
-    spellcheck: "false",
-    "aria-label": "Value",
-  });
-  const [tools, problem] = [h("div", "tools"), h("div", "problem")];
-  let isHex = false;
-  const read = () => (isHex ? fromHex(area.value) : fromText(area.value));
-  /** @param {Bytes} value @param {boolean} wantsHex */
-  const show = (value, wantsHex) => {
-    if (!wantsHex && !isPlainText(value)) {
-      throw new Error("This value has control characters or invalid UTF-8, so edit it as hex.");
-    }
-    isHex = wantsHex;
-    area.value = isHex ? toHex(value).replace(/(.{47}) /g, "$1\n") : toText(value);
-    update(problem);
-    update(
-      tools,
-      segmented(
-        "Edit as",
-        [
-          ["text", "Text"],
-          ["hex", "Hex"],
-        ],
-        isHex ? "hex" : "text",
-        choose,
-      ),
-    );
-  };
-  /** @param {string} format */
-  const choose = (format) => {
-    try {
-      show(read(), format === "hex");
-    } catch (error) {
-      update(problem, errorNotice(error));
-    }
-  };
-  show(initial, !isPlainText(initial));
-  return { element: h("div", "stack", tools, area, problem), read };
 }

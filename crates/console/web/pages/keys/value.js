@@ -1,6 +1,6 @@
 // A value as text, JSON or hex.
 
-import { hexDump, isPlainText } from "../../lib/bytes.js";
+import { hexDump, isText } from "../../lib/bytes.js";
 import { h, update } from "../../lib/dom.js";
 import { size } from "../../lib/format.js";
 import { isJson, jsonTokens } from "../../lib/json.js";
@@ -39,7 +39,7 @@ export class ValueView {
       ["hex", "Hex"],
     ];
     const offered = formats.filter(([format]) => format !== "json" || hasJson);
-    const natural = hasJson ? "json" : isPlainText(value.replaceAll("\r", "")) ? "text" : "hex";
+    const natural = hasJson ? "json" : isText(value) ? "text" : "hex";
     const format = offered.find(([name]) => name === this.#format)?.[0] ?? natural;
     const chooser = segmented("Format", offered, format, (choice) => {
       this.#format = choice;
