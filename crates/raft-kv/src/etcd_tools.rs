@@ -18,6 +18,8 @@ const NOT_IN_ETCDCTL: &[&str] = &[
     "hashkv",
     "backup",
     "undelete",
+    "export",
+    "import",
     "ls",
     "du",
     "find",

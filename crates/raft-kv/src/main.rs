@@ -68,6 +68,10 @@ enum Command {
     Backup(backup::Command),
     /// Write the keys of a prefix back as they were at a time or a revision
     Undelete(cli::Undelete),
+    /// Save the keys of a prefix, all from one revision, as JSON
+    Export(cli::Export),
+    /// Write the keys of an exported file, after a preview
+    Import(cli::Import),
     /// Write the man pages of all commands into a directory
     Man(man::Options),
     #[command(flatten)]
@@ -142,6 +146,8 @@ impl Program {
             Command::Hashkv(options) => snapshots::hash_kv(&options, &global),
             Command::Backup(command) => backup::run(command, &global),
             Command::Undelete(options) => cli::undelete(&options, &global, backup::read_archive),
+            Command::Export(options) => cli::export(&options, &global),
+            Command::Import(options) => cli::import(&options, &global),
             Command::Browse(command) => cli::browse(command, &global),
             Command::Man(options) => man::run(&options, grammar),
             Command::Client(command) => cli::run(command, &global, grammar),

@@ -31,6 +31,7 @@ mod discovery;
 mod draining;
 mod etcd_names;
 mod etcdctl;
+mod export_import;
 mod faults;
 mod first_start;
 mod flags;

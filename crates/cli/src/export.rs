@@ -1,0 +1,147 @@
+//! The command `export`, which writes the keys of a prefix at one revision as JSON.
+//!
+//! The format is the console's: a range response of the JSON gateway, with one key on each line.
+
+use std::ffi::OsString;
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use raft_kv_client::{Error, Get, KeyValue, prefix_range};
+
+use crate::answer::Format;
+use crate::arguments::Global;
+use crate::bulk::count;
+use crate::failure::Failure;
+use crate::import::FILE_BYTES_MAX;
+use crate::keys::bytes;
+use crate::moment::Moment;
+use crate::pages::Pages;
+use crate::past;
+use crate::progress::Progress;
+use crate::session::Session;
+use crate::signals::Signals;
+use crate::snapshot::PartFile;
+use crate::stdio::print_error;
+
+/// The output is written in pieces of about this size.
+const BUFFER_BYTES: usize = 64 << 10;
+
+/// The arguments of `raft-kv export`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  raft-kv export config/ --output config.json
+  raft-kv export config/ --at '10m ago' | gzip > config.json.gz
+
+All keys come from one revision. `raft-kv import` and the console read the file. It has no history,
+leases or users; `raft-kv snapshot save` keeps those.")]
+pub struct Export {
+    /// Prefix of the keys; '' for all keys
+    prefix: OsString,
+    /// Time, such as `14:03`, `10m ago` or RFC 3339; a number is a revision [default: now]
+    #[arg(long, value_name = "TIME|REVISION")]
+    at: Option<Moment>,
+    /// File to create or replace once the export is complete [default: standard output]
+    #[arg(long, short, value_name = "FILE")]
+    output: Option<PathBuf>,
+}
+
+/// Runs the command.
+pub fn export(options: &Export, global: &Global) -> ExitCode {
+    let done = crate::in_session(global, async |session| {
+        if !matches!(session.format, Format::Simple | Format::Json) {
+            return Err(Failure::feature("export writes only JSON; omit -w"));
+        }
+        let report = match options.output.as_deref().filter(|path| *path != Path::new("-")) {
+            Some(path) => options.save(session, path).await?,
+            None => options.write(session, |text| session.print(text)).await?,
+        };
+        print_error(report);
+        Ok(())
+    });
+    done.map_or_else(Failure::report, |()| ExitCode::SUCCESS)
+}
+
+impl Export {
+    /// Replaces the file at `path` by a complete export, and returns the report.
+    async fn save(&self, session: &Session, path: &Path) -> Result<String, Failure> {
+        let failed =
+            |error: io::Error| Failure::error(format!("cannot write {}: {error}", path.display()));
+        let mut signals = Signals::catch()?;
+        let part = PartFile::create(path).map_err(failed)?;
+        let output = |text: &str| part.file().write_all(text.as_bytes()).map_err(failed);
+        let report = tokio::select! {
+            report = self.write(session, output) => report?,
+            _ = signals.next() => {
+                return Err(Failure::interrupted("interrupted; nothing was saved"));
+            }
+        };
+        part.file().sync_all().and_then(|()| part.rename(path)).map_err(failed)?;
+        Ok(report)
+    }
+
+    /// Passes the export to `output` in pieces, and returns the report.
+    async fn write(
+        &self,
+        session: &Session,
+        output: impl Fn(&str) -> Result<(), Failure>,
+    ) -> Result<String, Failure> {
+        let (client, prefix) = (session.client()?, bytes(self.prefix.clone()));
+        // Later requests are retried for a long time; a wrong endpoint or user fails here at once.
+        let now = client.get(Get::prefix(prefix.clone()).count_only()).await?;
+        let revision = match self.at {
+            Some(moment) => past::revision(&client, moment).await?,
+            None => now.header.unwrap_or_default().revision,
+        };
+        let mut pages = Pages::of_cluster(&client, prefix_range(prefix), revision);
+        let (mut progress, mut keys, mut len) = (Progress::without_size("exporting"), 0, 0);
+        let mut text = format!("{{\"header\":{{\"revision\":\"{revision}\"}},\"kvs\":[\n");
+        while let Some(kv) = pages.next().await.map_err(|error| read_failure(error, revision))? {
+            text += if keys == 0 { "" } else { ",\n" };
+            push_key(&mut text, &kv);
+            keys += 1;
+            progress.set(keys as u64, (keys + pages.remaining()) as u64);
+            if text.len() >= BUFFER_BYTES {
+                output(&text)?;
+                len += text.len();
+                text.clear();
+            }
+        }
+        text += &format!("\n],\"count\":\"{keys}\"}}\n");
+        output(&text)?;
+        let warning = match (len + text.len()) as u64 > FILE_BYTES_MAX {
+            true => "\nWarning: the file is too large for `raft-kv import`; export its subfolders.",
+            false => "",
+        };
+        Ok(format!("Exported {} at revision {revision}.{warning}", count(keys)))
+    }
+}
+
+fn read_failure(error: Error, revision: i64) -> Failure {
+    if !past::is_compacted(&error) {
+        return error.into();
+    }
+    Failure::error(format!(
+        "the export is incomplete, because revision {revision} has been compacted; export a later \
+         revision"
+    ))
+}
+
+/// Appends a key as the gateway writes it: numbers are strings, and defaults are omitted.
+fn push_key(text: &mut String, kv: &KeyValue) {
+    *text += r#"{"key":""#;
+    BASE64_STANDARD.encode_string(&kv.key, text);
+    *text += &format!(
+        r#"","create_revision":"{}","mod_revision":"{}","version":"{}"#,
+        kv.create_revision, kv.mod_revision, kv.version
+    );
+    if !kv.value.is_empty() {
+        *text += r#"","value":""#;
+        BASE64_STANDARD.encode_string(&kv.value, text);
+    }
+    if kv.lease != 0 {
+        *text += &format!(r#"","lease":"{}"#, kv.lease);
+    }
+    *text += r#""}"#;
+}

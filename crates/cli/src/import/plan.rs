@@ -1,0 +1,101 @@
+//! Compares the keys of a file with the current ones, and decides which to write.
+
+use bytes::Bytes;
+use go_values::quote;
+use raft_kv_client::{Client, Code, Error, KeyValue};
+
+use super::Import;
+use super::key_file::Entry;
+use crate::bulk::{Group, Write, count};
+use crate::failure::Failure;
+use crate::pages::Pages;
+use crate::progress::Progress;
+use crate::retry::retry;
+
+/// The changes that import a file.
+#[derive(Default)]
+pub(super) struct Plan {
+    /// In ascending order of their keys.
+    pub(super) writes: Vec<Write>,
+    missing: Group,
+    differing: Group,
+    /// Missing keys that had a lease. Its id is not reused, because in this cluster it may belong
+    /// to another client.
+    leased: Group,
+    unchanged: usize,
+}
+
+impl Plan {
+    /// Compares `entries`, which are sorted, with the cluster's current keys.
+    pub(super) async fn new(
+        client: &Client,
+        options: &Import,
+        entries: Vec<Entry>,
+    ) -> Result<Plan, Failure> {
+        let mut pages = entries.first().zip(entries.last()).map(|(first, last)| {
+            let end = [&last.key[..], b"\0"].concat();
+            Pages::of_cluster(client, (first.key.clone(), end.into()), 0)
+        });
+        let (mut plan, total) = (Plan::default(), entries.len() as u64);
+        let mut progress = Progress::without_size("comparing");
+        for (done, entry) in (0..).zip(entries) {
+            progress.set(done, total);
+            let now = current(client, &mut pages, &entry.key).await.map_err(|error| {
+                let key = quote(&entry.key);
+                Failure::error(format!("cannot read the key {key}: {error}. Nothing was changed"))
+            })?;
+            plan.add(options, entry, now);
+        }
+        Ok(plan)
+    }
+
+    pub(super) fn describe(&self, options: &Import) -> String {
+        let differing = match options.overwrite {
+            true => "with a different value, to be overwritten",
+            false => "with a different value, to be kept (see --overwrite)",
+        };
+        let leased = match options.detach_leases {
+            true => "that had a lease, to be created without one",
+            false => "that had a lease, to be skipped (see --detach-leases)",
+        };
+        format!(
+            "The file, compared with the cluster:\n{}{}{}{} unchanged\n",
+            self.missing.describe("missing, to be created"),
+            self.differing.describe(differing),
+            self.leased.describe(leased),
+            count(self.unchanged)
+        )
+    }
+
+    fn add(&mut self, options: &Import, entry: Entry, now: Option<KeyValue>) {
+        let (group, is_written) = match &now {
+            Some(now) if now.value == entry.value => {
+                self.unchanged += 1;
+                return;
+            }
+            Some(_) => (&mut self.differing, options.overwrite),
+            None if entry.had_lease => (&mut self.leased, options.detach_leases),
+            None => (&mut self.missing, true),
+        };
+        group.add(&entry.key);
+        if is_written {
+            let (lease, seen_revision) = now.map_or((0, 0), |now| (now.lease, now.mod_revision));
+            self.writes.push(Write { key: entry.key, value: entry.value, lease, seen_revision });
+        }
+    }
+}
+
+/// Reads a key from `pages`, or by itself if the user may not read the keys between the file's.
+async fn current(
+    client: &Client,
+    pages: &mut Option<Pages<'_>>,
+    key: &Bytes,
+) -> Result<Option<KeyValue>, Error> {
+    if let Some(range) = pages {
+        match range.seek(key).await {
+            Err(error) if error.code() == Code::PermissionDenied => *pages = None,
+            found => return found,
+        }
+    }
+    Ok(retry(|_| client.get(key.clone())).await?.kvs.pop())
+}

@@ -1,0 +1,125 @@
+//! The commands `export` and `import`.
+
+use std::fs;
+
+use rustix::process::Signal;
+use tempfile::NamedTempFile;
+
+use crate::support::archive::{assert_prints, client, connect, put, stdout};
+use crate::support::block_on;
+use crate::support::cluster::{Cluster, Kind};
+use crate::support::running::Running;
+use crate::support::store::{self, grant, load, until};
+
+/// Saves the output of a command, and deletes all keys that begin with `key`. Returns the file and
+/// the command that imports it.
+async fn save_and_delete(cluster: &Cluster, words: &str) -> (NamedTempFile, String) {
+    let file = NamedTempFile::new().unwrap();
+    fs::write(&file, stdout(client(cluster, words).await)).unwrap();
+    stdout(client(cluster, "del --prefix key").await);
+    let import = format!("import {}", file.path().display());
+    (file, import)
+}
+
+#[test]
+fn import_of_either_format_overwrites_and_detaches_only_on_request() {
+    block_on(async {
+        let cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
+        let connection = connect(&cluster.members[0]);
+        grant(&connection, 7).await;
+        load(&connection, 300, 10, 0).await;
+        for source in ["export key", "get --prefix key -w json"] {
+            put(&cluster, "key/leased old --lease=7").await;
+            put(&cluster, "key/changed old").await;
+            let before = client(&cluster, "get --prefix key").await.stdout;
+            let (_file, words) = save_and_delete(&cluster, source).await;
+            put(&cluster, "key/changed new --lease=7").await;
+            let import = async |flags| client(&cluster, &format!("{words} {flags}")).await;
+            assert_prints(&import("").await, false, &["--yes"]);
+            let plan = ["300 keys missing", "1 key with a different", "1 key that had a lease"];
+            assert_prints(&import("--dry-run").await, true, &plan);
+            assert_prints(&import("-y").await, true, &["Imported 300 keys."]);
+            let forced = import("-y --overwrite --detach-leases").await;
+            assert_prints(&forced, true, &["300 keys unchanged", "Imported 2 keys."]);
+            assert_eq!(client(&cluster, "get --prefix key").await.stdout, before);
+            let lease = client(&cluster, "lease timetolive 7 --keys").await;
+            assert_prints(&lease, true, &["[key/changed]"]);
+        }
+    });
+}
+
+#[test]
+fn export_has_one_revision_and_a_failure_keeps_the_old_file() {
+    block_on(async {
+        let cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
+        load(&connect(&cluster.members[0]), 300, 10, 0).await;
+        let revision = put(&cluster, "other 1").await;
+        let (file, _) = save_and_delete(&cluster, "export key").await;
+        let before = fs::read(&file).unwrap();
+        fs::remove_file(&file).unwrap();
+        let words = format!("export key --at={revision} -o {}", file.path().display());
+        assert_prints(&client(&cluster, &words).await, true, &["Exported 300 keys"]);
+        stdout(client(&cluster, &format!("compaction {}", revision + 1)).await);
+        assert_prints(&client(&cluster, &words).await, false, &["has been compacted"]);
+        assert_eq!(fs::read(&file).unwrap(), before);
+    });
+}
+
+#[test]
+fn import_changes_nothing_if_the_file_is_invalid_or_does_not_fit() {
+    block_on(async {
+        let cluster = Cluster::start(Kind::RaftKv, 1, &["--quota-backend-bytes=4000000"]).await;
+        load(&connect(&cluster.members[0]), 600, 4096, 0).await;
+        let (file, words) = save_and_delete(&cluster, "export key").await;
+        let revision = put(&cluster, "other 1").await;
+        let import = async || client(&cluster, &format!("{words} -y")).await;
+        assert_prints(&import().await, false, &["of the quota", "Nothing was changed"]);
+        let text = fs::read_to_string(&file).unwrap();
+        fs::write(&file, text.replace("\n]", ",\n{\"key\":\"?\"}\n]")).unwrap();
+        assert_prints(&import().await, false, &["line 602, column 8", "base64"]);
+        file.as_file().set_len((1 << 30) + 1).unwrap();
+        assert_prints(&import().await, false, &["larger than 1 GiB"]);
+        assert_eq!(put(&cluster, "other 2").await, revision + 1);
+    });
+}
+
+#[test]
+fn interrupted_import_is_reported_and_a_second_run_completes_it() {
+    block_on(async {
+        let source = Cluster::start(Kind::RaftKv, 1, &[]).await;
+        load(&connect(&source.members[0]), 3000, 1, 0).await;
+        let (_file, words) = save_and_delete(&source, "export key").await;
+        // With one key in each transaction, the command runs long enough to be interrupted.
+        let cluster = Cluster::start(Kind::RaftKv, 1, &["--max-txn-ops=1"]).await;
+        let connection = connect(&cluster.members[0]);
+        let keys = async || connection.range(store::all_keys()).await.unwrap().count;
+        let mut import = Running::start(&cluster.endpoints(), &format!("{words} -y"));
+        until("a key is imported", async || keys().await > 0).await;
+        import.signal(Signal::INT);
+        import.prints("Imported").await;
+        import.prints("The import of 3000 keys is incomplete").await;
+        assert!(!import.child.wait().unwrap().success());
+        stdout(client(&cluster, &format!("{words} -y")).await);
+        assert_eq!(keys().await, 3000);
+    });
+}
+
+#[test]
+fn import_needs_permission_only_for_the_keys_of_the_file() {
+    block_on(async {
+        let cluster = Cluster::start(Kind::RaftKv, 1, &["--bcrypt-cost=4"]).await;
+        grant(&connect(&cluster.members[0]), 7).await;
+        put(&cluster, "key1 a").await;
+        put(&cluster, "key3 b").await;
+        let (_file, import) = save_and_delete(&cluster, "export key").await;
+        let steps = "user add root:r,user grant-role root root,user add app:a,role add app,\
+                     role grant-permission app readwrite key1,user grant-role app app,auth enable";
+        for words in steps.split(',') {
+            stdout(client(&cluster, words).await);
+        }
+        let import = format!("{import} -y --user=app:a");
+        assert_prints(&client(&cluster, &import).await, false, &["key3", "permission denied"]);
+        stdout(client(&cluster, "role grant-permission app readwrite key3 --user=root:r").await);
+        assert_prints(&client(&cluster, &import).await, true, &["Imported 2 keys."]);
+    });
+}
