@@ -195,7 +195,7 @@ export async function* scan(range, revision, signal) {
     const response = await read("kv/range", request, signal);
     const kvs = repeated(response.kvs, (kv) => JSON.stringify(kv));
     const text = kvs.join(",\n");
-    if (text) yield { text, keys: kvs.length };
+    if (text) yield { text, kvs: response.kvs };
     if (!response.more) return;
     key = `${fromBase64(response.kvs.at(-1).key)}\0`;
     limit = Math.min(Math.ceil((limit * pageBytes) / text.length), limit * 4, 20_000);
@@ -233,7 +233,7 @@ export function deleteIfNoneAdded(range, revision) {
 }
 
 /** @param {Bytes} key @param {KeyValue | undefined} seen */
-function isUnchanged(key, seen) {
+export function isUnchanged(key, seen) {
   return { key: btoa(key), target: "MOD", result: "EQUAL", mod_revision: seen?.modRevision ?? 0 };
 }
 

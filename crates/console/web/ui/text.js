@@ -2,12 +2,14 @@
 
 import { fromText, pieces, toHex } from "../lib/bytes.js";
 import { h } from "../lib/dom.js";
+import { integer } from "../lib/format.js";
 import { isPrefix, isSingleKey, NO_END } from "../lib/ranges.js";
 
 /** @import { Bytes } from "../lib/bytes.js" */
 
 /** A key may be as long as a value, and is cut to this length in lists. */
 const LABEL_BYTES_MAX = 512;
+const SAMPLE_ITEMS_MAX = 10;
 
 /** Returns text and marked escapes. @param {Bytes} bytes @param {string} [kept] see `pieces` */
 export const escaped = (bytes, kept) =>
@@ -58,3 +60,13 @@ export function rangeText(range) {
  * @param {Bytes} prefix @param {Bytes} name
  */
 export const shortName = (prefix, name) => keyText(name.slice(prefix.lastIndexOf("/") + 1) || name);
+
+/**
+ * Lists the first items, and counts the others.
+ * @template T @param {T[]} items @param {(item: T) => Node} show
+ */
+export function sampleList(items, show) {
+  const rows = items.slice(0, SAMPLE_ITEMS_MAX).map((item) => h("li", "", show(item)));
+  const rest = items.length - rows.length;
+  return h("ul", "sample", rows, rest > 0 && h("li", "muted", `and ${integer(rest)} more`));
+}

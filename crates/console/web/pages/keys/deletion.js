@@ -45,7 +45,12 @@ async function confirmation(prefix, warning) {
     body: [
       warning,
       h("p", "", "This deletes every key that begins with ", keyText(prefix)),
-      recoveryHint(),
+      h(
+        "small",
+        "",
+        `To undo it before the next compaction, go back in time to revision ${revision} and `,
+        "restore the folder, or use raft-kv undelete.",
+      ),
     ],
     confirm: `Delete ${amount}`,
     isDestructive: true,

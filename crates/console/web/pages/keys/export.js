@@ -18,7 +18,7 @@ export function exportPrefix(prefix, pastRevision) {
     const revision = pastRevision || counted.revision;
     const progress = h("div");
     const format =
-      "The file is a range response of the JSON gateway, with keys and values in base64.";
+      "The file is JSON, with keys and values in base64. Import and raft-kv import read it.";
     return {
       title: `Export ${plural(counted.keys, "key")}`,
       body: [
@@ -53,7 +53,7 @@ async function collect(range, revision, signal, onProgress) {
   let keys = 0;
   for await (const page of scan(range, revision, signal)) {
     parts.push(new Blob([keys ? ",\n" : "", page.text]));
-    keys += page.keys;
+    keys += page.kvs.length;
     onProgress(keys);
   }
   return new Blob([...parts, `\n],"count":"${keys}"}\n`], { type: "application/json" });

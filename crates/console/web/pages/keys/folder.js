@@ -22,6 +22,7 @@ import {
 import { deletePrefix } from "./deletion.js";
 import { exportPrefix } from "./export.js";
 import { detailHeader, openLink } from "./links.js";
+import { restorePrefix } from "./restore.js";
 
 /** @import { Entry } from "../../api/keys.js" */
 /** @import { Bytes } from "../../lib/bytes.js" */
@@ -57,14 +58,18 @@ function actions(prefix, revision, keys) {
     navigate(linkWith({ under: escapeKey(prefix) }));
     document.querySelector("input")?.focus();
   };
-  const isChangeable = !revision && canChange(prefixRange(prefix));
+  const isChangeable = canChange(prefixRange(prefix));
   return [
     badge("", plural(keys, "key")),
     prefix && button("Search", "search", search),
     !revision &&
       button("Space", "space", () => navigate(link("space", { prefix: escapeKey(prefix) }))),
     button("Export", "download", () => exportPrefix(prefix, revision)),
+    revision > 0 &&
+      isChangeable &&
+      button("Restore", "restore", () => restorePrefix(prefix, revision)),
     prefix &&
+      !revision &&
       isChangeable &&
       button("Delete", "trash", () => deletePrefix(prefix), { class: "danger" }),
   ];
@@ -76,7 +81,9 @@ function entriesTable(prefix, entries, hasMore) {
     return emptyState(
       "keys",
       "No keys",
-      prefix ? "No key begins with this prefix." : "The store is empty.",
+      prefix
+        ? "No key begins with this prefix. Go back in time to restore deleted keys."
+        : "The store is empty.",
     );
   }
   /** @param {Entry} entry */

@@ -8,6 +8,7 @@ import { shortcut } from "../../ui/shortcuts.js";
 import { button, pageHeader } from "../../ui/widgets.js";
 import { createKey } from "./editor.js";
 import { showFolder } from "./folder.js";
+import { importFile } from "./import.js";
 import { showKey } from "./key.js";
 import { showResults } from "./results.js";
 import { SEARCH_PARAMS, SearchForm } from "./search-form.js";
@@ -53,6 +54,7 @@ function tools() {
   const create = () => createKey(param("key") ? selection().replace(/[^/]*$/, "") : selection());
   return [
     button("Go back in time", "clock", chooseTime, shortcut("t")),
+    button("Import", "upload", importFile, { disabled: isReadOnly }),
     button("New key", "plus", create, { class: "solid", disabled: isReadOnly, ...shortcut("n") }),
   ];
 }

@@ -67,7 +67,10 @@ async function resolve(text) {
 function unavailability(revision) {
   const { compactRevision } = current();
   if (revision >= compactRevision) return undefined;
-  return `Revision ${integer(revision)} is compacted. The oldest one is ${integer(compactRevision)}.`;
+  return (
+    `Revision ${integer(revision)} is compacted. The oldest one is ${integer(compactRevision)}. ` +
+    "With a backup archive, raft-kv undelete restores older keys."
+  );
 }
 
 /** Says which time the page shows, unless that is the present. */

@@ -1,0 +1,75 @@
+// Reads and writes many keys, in transactions that fit the members' limits.
+
+import { read, write } from "./endpoints.js";
+import { ApiError, repeated } from "./http.js";
+import { isUnchanged, toKeyValue } from "./keys.js";
+
+/** @import { Bytes } from "../lib/bytes.js" */
+/** @import { KeyValue } from "./keys.js" */
+/**
+ * A put, which applies only while the key is as `seen`.
+ * @typedef {{ key: Bytes, value: Bytes, lease?: string, seen?: KeyValue }} Put
+ */
+
+/** The default `--max-txn-ops` is 128, and the operations of a nested transaction count too. */
+const BATCH_KEYS_MAX = 127;
+/** In base64, this still fits the 1 MiB that proxies often allow. */
+const BATCH_BYTES_MAX = 512 << 10;
+const TOO_BIG = /too many operations|request is too large|larger than max/;
+
+/**
+ * Yields batches of the puts, each with the current state of its key.
+ * @template {Put} T @param {T[]} puts @param {AbortSignal} signal
+ */
+export function withCurrent(puts, signal) {
+  return inBatches(puts, signal, async (batch) => {
+    const success = batch.map(({ key }) => ({ request_range: { key: btoa(key) } }));
+    const { responses } = await read("kv/txn", { success }, signal);
+    return batch.map((put, index) => ({
+      ...put,
+      seen: repeated(responses[index].response_range.kvs, toKeyValue).at(0),
+    }));
+  });
+}
+
+/**
+ * Writes the puts, and yields the results of each batch. `signal` stops it between two batches.
+ * @param {Put[]} puts @param {AbortSignal} signal
+ */
+export function putEachIfUnchanged(puts, signal) {
+  return inBatches(puts, signal, async (batch) => {
+    const txns = batch.map(({ key, value, lease, seen }) => ({
+      compare: [isUnchanged(key, seen)],
+      success: [{ request_put: { key: btoa(key), value: btoa(value), lease: lease || undefined } }],
+    }));
+    const isNested = txns.length > 1;
+    const request = isNested ? { success: txns.map((txn) => ({ request_txn: txn })) } : txns[0];
+    const response = await write("kv/txn", request);
+    const results = isNested ? repeated(response.responses, (it) => it.response_txn) : [response];
+    return batch.map(({ key }, index) => ({ key, isWritten: Boolean(results[index].succeeded) }));
+  });
+}
+
+/**
+ * Yields the result of `send` for each batch, and halves a batch that a member refuses as too big.
+ * @template {Put} T @template Result
+ * @param {T[]} puts @param {AbortSignal} signal @param {(batch: T[]) => Promise<Result>} send
+ */
+async function* inBatches(puts, signal, send) {
+  for (let done = 0, keysMax = BATCH_KEYS_MAX; done < puts.length; ) {
+    signal.throwIfAborted();
+    let bytes = 0;
+    const batch = puts.slice(done, done + keysMax).filter(({ key, value }, index) => {
+      bytes += 2 * key.length + value.length;
+      return index === 0 || bytes <= BATCH_BYTES_MAX;
+    });
+    try {
+      yield await send(batch);
+      done += batch.length;
+    } catch (error) {
+      if (batch.length === 1 || !(error instanceof ApiError && TOO_BIG.test(error.message)))
+        throw error;
+      keysMax = batch.length >> 1;
+    }
+  }
+}

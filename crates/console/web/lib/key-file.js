@@ -1,0 +1,91 @@
+// Parses a range response in JSON, as an export, the gateway and `get -w json` write it.
+// `crates/cli/src/import/key_file.rs` has the same rules.
+
+import { JsonSource } from "./json-source.js";
+
+/** @import { Bytes } from "./bytes.js" */
+/** @import { Value } from "./json-source.js" */
+
+const FILE_FIELDS = ["header", "kvs", "more", "count"];
+const KEY_FIELDS = ["key", "value", "lease", "create_revision", "mod_revision", "version"];
+
+/**
+ * Returns the keys, or throws an error that names the line of a fault.
+ * @param {Uint8Array} bytes
+ */
+export function parseKeyFile(bytes) {
+  const source = new JsonSource(decode(bytes));
+  const { header, kvs, more } = fieldsOf(source, source.root, FILE_FIELDS);
+  // The response for an empty range has only a header.
+  if (!kvs && !header) throw source.fault(source.root.offset, '"kvs" is missing');
+  if (kvs && !kvs.items) throw source.fault(kvs.offset, '"kvs" is not a list');
+  /** @type {Map<Bytes, number>} */
+  const offsets = new Map();
+  const entries = (kvs?.items ?? []).map((kv) => {
+    const entry = toEntry(source, kv);
+    const first = offsets.get(entry.key);
+    if (first)
+      throw source.fault(
+        kv.offset,
+        `the same key is also at ${source.position(first)}; remove one`,
+      );
+    offsets.set(entry.key, kv.offset);
+    return entry;
+  });
+  return { entries, isPartial: more?.token === "true" };
+}
+
+/** Decodes UTF-8 or UTF-16, and drops a byte order mark. @param {Uint8Array} bytes */
+function decode(bytes) {
+  const [first, second] = bytes;
+  if (["\x1f\x8b", "PK"].includes(String.fromCharCode(first, second)))
+    throw new Error("the file is compressed; unpack it first");
+  // JSON begins with ASCII, so a zero byte shows the order of UTF-16 without a mark.
+  if (first === 0xff || second === 0) return new TextDecoder("utf-16le").decode(bytes);
+  return new TextDecoder(first === 0xfe || first === 0 ? "utf-16be" : "utf-8").decode(bytes);
+}
+
+/** @param {JsonSource} source @param {Value} kv */
+function toEntry(source, kv) {
+  const fields = fieldsOf(source, kv, KEY_FIELDS);
+  const [key, value] = ["key", "value"].map((name) => {
+    const { token = '""', offset = 0 } = fields[name] ?? {};
+    const bytes = fromStrictBase64(token);
+    if (bytes === undefined) throw source.fault(offset, `"${name}" is not a string in base64`);
+    return bytes;
+  });
+  if (!key) throw source.fault(kv.offset, '"key" is missing or empty');
+  const { token = "0", offset = 0 } = fields.lease ?? {};
+  if (!/^"?-?\d+"?$/.test(token)) throw source.fault(offset, '"lease" is not an integer');
+  return { key, value, hadLease: /[1-9]/.test(token) };
+}
+
+/**
+ * `atob` alone would accept most plain words, because it needs no padding.
+ * @param {string} token
+ */
+function fromStrictBase64(token) {
+  try {
+    const text = JSON.parse(token);
+    const bytes = atob(text);
+    return btoa(bytes) === text ? bytes : undefined;
+  } catch {
+    return undefined;
+  }
+}
+
+/**
+ * Returns the fields that are not null. An unknown field is a fault, because a misspelt `value`
+ * would otherwise import an empty value.
+ * @param {JsonSource} source @param {Value} object @param {string[]} known
+ * @returns {Record<string, Value | undefined>}
+ */
+function fieldsOf(source, { fields, offset }, known) {
+  const expected = () => `expected an object with the fields ${known.join(", ")}`;
+  if (!fields) throw source.fault(offset, expected());
+  for (const [name, value] of fields) {
+    if (!known.includes(name))
+      throw source.fault(value.offset, `unknown field "${name}"; ${expected()}`);
+  }
+  return Object.fromEntries([...fields].filter(([, value]) => value.token !== "null"));
+}

@@ -1,0 +1,75 @@
+// Writes the keys of an import or a restore, and reports how far it got.
+
+import { putEachIfUnchanged } from "../../api/batches.js";
+import { current, overviews } from "../../cluster/state.js";
+import { h, update } from "../../lib/dom.js";
+import { integer, plural, size } from "../../lib/format.js";
+import { sum } from "../../lib/lists.js";
+import { openDialog } from "../../ui/dialog.js";
+import { keyText, sampleList } from "../../ui/text.js";
+import { errorNotice, meter, notice } from "../../ui/widgets.js";
+
+/** @import { Put } from "../../api/batches.js" */
+/**
+ * The texts of an import or a restore.
+ * @typedef {{ verb: string, done: string, spaceAdvice: string }} Job
+ */
+
+/** The bytes of the store that a new key takes beside its name and value. */
+const KEY_OVERHEAD_BYTES = 36;
+
+/**
+ * Returns a confirmation, or a report if some keys were not written.
+ * @param {Job} job @param {Put[]} puts @param {HTMLElement} progress @param {AbortSignal} signal
+ */
+export async function writeAll(job, puts, progress, signal) {
+  checkSpace(job, puts);
+  /** @type {string[]} */
+  const skipped = [];
+  let sent = 0;
+  const tally = () =>
+    `${job.done} ${integer(sent - skipped.length)} of ${plural(puts.length, "key")}`;
+  /** @param {Event} event */
+  const askBeforeLeaving = (event) => event.preventDefault();
+  addEventListener("beforeunload", askBeforeLeaving);
+  let failure;
+  try {
+    for await (const results of putEachIfUnchanged(puts, signal)) {
+      sent += results.length;
+      skipped.push(...results.filter((it) => !it.isWritten).map((it) => it.key));
+      update(progress, h("small", "", tally()), meter(["accent", sent / puts.length]));
+      progress.scrollIntoView({ block: "nearest" });
+    }
+  } catch (error) {
+    failure =
+      error === signal.reason ? notice("warn", "You cancelled the rest.") : errorNotice(error);
+  }
+  removeEventListener("beforeunload", askBeforeLeaving);
+  if (!failure && skipped.length === 0) return `${job.done} ${plural(sent, "key")}`;
+  const report = {
+    title: tally(),
+    body: [
+      failure && [
+        failure,
+        h("p", "", `The written keys stay. ${job.verb} again to write the others.`),
+      ],
+      skipped.length > 0 && [
+        notice("warn", "These keys were skipped, because another client wrote or deleted them:"),
+        sampleList(skipped, keyText),
+      ],
+    ],
+  };
+  // Cancelling has closed the dialog that would show the report.
+  return signal.aborted ? openDialog(report) : report;
+}
+
+/** Throws if the keys exceed the smallest known quota. @param {Job} job @param {Put[]} puts */
+function checkSpace(job, puts) {
+  const { members, storeBytes } = current();
+  const quota = Math.min(...members.map(({ id }) => overviews.get(id)?.quotaBytes || Infinity));
+  const free = Math.max(quota - storeBytes, 0);
+  const needed = sum(puts, ({ key, value }) => key.length + value.length + KEY_OVERHEAD_BYTES);
+  if (needed < free) return;
+  const cause = `The keys need ${size(needed)}, but only ${size(free)} of the quota are free.`;
+  throw new Error(`${cause} Nothing was changed. ${job.spaceAdvice}`);
+}

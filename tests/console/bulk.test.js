@@ -1,0 +1,133 @@
+// Actions on many keys: import, restore of a folder, and compaction.
+
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { readFile } from "node:fs/promises";
+import { test } from "node:test";
+import { confirm, logIn, openConsole, press, see } from "./support/browser.js";
+import { BINARY, Cluster, numbered } from "./support/cluster.js";
+
+/** @param {import("playwright-core").Page} page @param {Buffer | string} contents */
+async function review(page, contents) {
+  await press(page, "Import");
+  const file = { name: "keys.json", mimeType: "application/json", buffer: Buffer.from(contents) };
+  await page.getByLabel("File").setInputFiles(file);
+  await press(page, "Review");
+}
+
+/** @param {string[]} keys */
+const fileOf = (keys, value = "file") =>
+  JSON.stringify({ kvs: keys.map((key) => ({ key: btoa(key), value: btoa(value) })) });
+
+/** @param {Cluster} cluster @param {string} words */
+const cli = (cluster, words) =>
+  execFileSync(BINARY, [`--endpoints=${cluster.members[0].url}`, ...words.split(" ")], {
+    encoding: "utf8",
+    stdio: "pipe",
+  });
+
+test("import reads both formats, and overwrites or drops a lease only on request", async (t) => {
+  const cluster = await Cluster.start(t, 1, ["--max-txn-ops=50"]);
+  await cluster.putAll([...numbered("app/", 200), "app/\xff"], "\0\xfe", 50);
+  await cluster.put("app/leased", "x", await cluster.lease(600));
+  const page = await openConsole(t, cluster.members[0].url, "keys?prefix=app/");
+  await press(page, "Export");
+  const [download] = await Promise.all([page.waitForEvent("download"), confirm(page, "Download")]);
+  const exported = await readFile(await download.path(), "utf8");
+  assert.equal(exported, cli(cluster, "export app/"));
+  const utf16 = Buffer.from(`\ufeff${cli(cluster, "get --prefix app/ -w json")}\r\n`, "utf16le");
+  const before = cli(cluster, "get --prefix app/ --hex");
+  cli(cluster, "del --prefix app/");
+  await cluster.put("app/000001", "newer");
+
+  await review(page, exported);
+  await see(page, "dialog", "Create 200 missing keys");
+  await page.locator("summary", { hasText: "app/000001" }).click();
+  await see(page, "dialog del", "newer");
+  await confirm(page, "Import");
+  assert.deepEqual(
+    [await cluster.get("app/000001"), await cluster.get("app/leased")],
+    ["newer", undefined],
+  );
+  await review(page, utf16);
+  await page.getByLabel("Overwrite 1 key").check();
+  await page.getByLabel("1 key that had a lease").check();
+  await confirm(page, "Import");
+  assert.equal(cli(cluster, "get --prefix app/ --hex"), before);
+  await review(page, utf16.swap16());
+  await see(page, "dialog", /Nothing to write.*202 keys unchanged/);
+});
+
+test("import of an invalid, forbidden or oversized file changes nothing", async (t) => {
+  const cluster = await Cluster.start(t, 1, ["--quota-backend-bytes=1000000"]);
+  await cluster.addUser("anna", [["READWRITE", "a", "c"]]);
+  await cluster.enableAuth();
+  const page = await openConsole(t, cluster.members[0].url, "keys");
+  await logIn(page, "anna");
+  for (const [rest, message] of /** @type {const} */ ([
+    ['{"key":"config"}]}', /line 3, column 8: "key" is not a string in base64/],
+    ['{"key":"Yg==","vaule":""}]}', /line 3.*unknown field "vaule"/],
+    ['{"key":"Yg==","key":"Yg=="}]}', /line 3.*appears twice/],
+    ['{"key":"YQ=="}]}', /line 3.*also at line 2/],
+    ["{}]}", /line 3.*missing or empty/],
+    ["]}", /line 3.*expected a value/],
+    ['{"key":"Yg=="}', /line 3.*ends too early/],
+    ['{"key":"eg=="}]}', /may not change the key z/],
+  ])) {
+    await review(page, `\ufeff{"kvs":[\r\n{"key":"YQ=="},\r\n${rest}`);
+    await see(page, "dialog .notice", message);
+    await confirm(page, "Cancel");
+  }
+  await review(page, fileOf(["a", "b"], "x".repeat(600_000)));
+  await press(page.locator("dialog"), "Import");
+  await see(page, "dialog .notice", "of the quota are free");
+  assert.equal(await cluster.get("a"), undefined);
+});
+
+test("import reports a concurrent write, a cancellation and a failure, and can resume", async (t) => {
+  const cluster = await Cluster.start(t);
+  const file = fileOf(numbered("k", 300));
+  const page = await openConsole(t, cluster.members[0].url, "keys");
+  await review(page, file);
+  await see(page, "dialog", "Create 300 missing keys");
+  await cluster.put("k000005", "theirs");
+  await page.route("**/kv/txn*", (route) => confirm(page, "Cancel").then(() => route.continue()), {
+    times: 1,
+  });
+  await press(page.locator("dialog"), "Import");
+  await see(page, "dialog", /Imported 126 of 300 keys.*cancelled.*skipped.*k000005/);
+  await confirm(page, "Close");
+
+  await review(page, file);
+  await see(page, "dialog", "Create 173 missing keys");
+  await page.route("**/kv/txn*", (route) => route.abort(), { times: 1 });
+  await press(page.locator("dialog"), "Import");
+  await see(page, "dialog", /Imported 0 of 173 keys.*may have been applied/);
+  await confirm(page, "Close");
+  await review(page, file);
+  await confirm(page, "Import");
+  assert.deepEqual(
+    [await cluster.get("k000005"), await cluster.get("k000299")],
+    ["theirs", "file"],
+  );
+});
+
+test("restore of a folder keeps newer keys and live leases, and skips expired ones", async (t) => {
+  const cluster = await Cluster.start(t);
+  const [live, ended] = [await cluster.lease(600), await cluster.lease(600)];
+  await cluster.putAll([...numbered("app/", 200), "app0"], "old");
+  await cluster.put("app/live", "old", live);
+  const revision = await cluster.put("app/ended", "old", ended);
+  await cluster.call("lease/revoke", { ID: ended });
+  cli(cluster, "del --prefix app");
+  await cluster.putAll(["app/000000", "app/new"], "new");
+  const page = await openConsole(t, cluster.members[0].url, `keys?prefix=app/&rev=${revision}`);
+  await press(page, "Restore");
+  await press(page, "Review");
+  await see(page, "dialog", /200 missing keys.*Overwrite 1 key.*1 key that had a lease/);
+  await confirm(page, "Restore");
+  const keys = ["app/000199", "app/000000", "app/new", "app/ended", "app0"];
+  const values = await Promise.all(keys.map((key) => cluster.get(key)));
+  assert.deepEqual(values, ["old", "new", "new", undefined, undefined]);
+  assert.equal((await cluster.call("kv/range", { key: btoa("app/live") })).kvs[0].lease, live);
+});
