@@ -94,7 +94,11 @@ test("restricted user sees and changes only what its roles permit", async (t) =>
   ]) {
     await go(page, route);
     await see(page, "main", text);
-    assert.doesNotMatch(await page.locator("main").innerText(), /hidden|denied|Add user/, route);
+    assert.doesNotMatch(
+      await page.locator("main").innerText(),
+      /hidden|denied|Add user|Compact/,
+      route,
+    );
   }
   await go(page, "keys");
   await cluster.call("auth/role/revoke", { role: "anna", key: btoa("single") });

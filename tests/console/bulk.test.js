@@ -131,3 +131,28 @@ test("restore of a folder keeps newer keys and live leases, and skips expired on
   assert.deepEqual(values, ["old", "new", "new", undefined, undefined]);
   assert.equal((await cluster.call("kv/range", { key: btoa("app/live") })).kvs[0].lease, live);
 });
+
+test("compaction discards only the confirmed history, and the page measures again", async (t) => {
+  const cluster = await Cluster.start(t);
+  for (let version = 0; version < 9; version++) await cluster.put("hot", `v${version}`);
+  const page = await openConsole(t, cluster.members[0].url, "space");
+  await press(page, "Compact");
+  await press(page, "Review");
+  await see(page, "dialog .notice", /no (older )?history/i);
+  await page.getByLabel("oldest revision").fill("99");
+  await press(page, "Review");
+  await see(page, "dialog .notice", "newest revision is 10");
+  await page.getByLabel("oldest revision").fill("5");
+  await press(page, "Review");
+  await see(page, "dialog", /Discard 4 revisions.*cannot be undone/);
+  await confirm(page, "Compact");
+  await cluster.call("kv/range", { key: btoa("hot"), revision: 5 });
+  await assert.rejects(cluster.call("kv/range", { key: btoa("hot"), revision: 4 }), /compacted/);
+
+  await press(page, "Compact");
+  await page.getByLabel("History to keep").selectOption("None");
+  await press(page, "Review");
+  await confirm(page, "Compact");
+  await see(page, ".stat", /History0 B/);
+  assert.equal(await cluster.get("hot"), "v8");
+});

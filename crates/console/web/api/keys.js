@@ -217,6 +217,9 @@ export function putIfUnchanged(key, value, seen) {
   return transact(isUnchanged(key, seen), { request_put: put });
 }
 
+/** Discards the history before a revision, and waits until it is freed. @param {number} revision */
+export const compact = (revision) => write("kv/compaction", { revision, physical: true });
+
 /** Deletes a key, unless it has changed. @param {KeyValue} seen */
 export function deleteIfUnchanged(seen) {
   return transact(isUnchanged(seen.key, seen), { request_delete_range: { key: btoa(seen.key) } });

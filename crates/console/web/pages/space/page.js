@@ -1,5 +1,6 @@
 // The memory that each prefix takes.
 
+import { access } from "../../cluster/access.js";
 import { current } from "../../cluster/state.js";
 import { escapeKey } from "../../lib/bytes.js";
 import { h, update } from "../../lib/dom.js";
@@ -21,6 +22,7 @@ import {
   stat,
   table,
 } from "../../ui/widgets.js";
+import { compactHistory } from "./compaction.js";
 import { measure, totalBytes } from "./measure.js";
 import { picture } from "./picture.js";
 
@@ -38,12 +40,15 @@ export function spacePage(root, signal) {
   const render = () => {
     const progress = isRunning && muted(`Measuring… ${integer(sum(sizes, (it) => it.keys))} keys`);
     const refresh = button("Measure again", "restore", run, { disabled: isRunning });
+    const compact =
+      access.isAdmin &&
+      button("Compact", "trash", () => compactHistory(run), { disabled: isRunning });
     const nothing = isRunning
       ? loadingState()
       : emptyState("space", "No keys", "Nothing that you may read takes space here.");
     const content =
       errorNotice(error, "measure the keys") ?? (sizes.length ? report(prefix, sizes) : nothing);
-    update(root, pageHeader("Space", progress, refresh), content);
+    update(root, pageHeader("Space", progress, refresh, compact), content);
   };
   const run = async () => {
     [isRunning, error] = [true, undefined];
