@@ -46,7 +46,7 @@ test("encryption key and lost history are shown", async (t) => {
   await restartWith(member, `--backup-key-file=${key}`);
   await see(page, ".facts", /s agoEncryptionKey \w+/);
   await restartWith(member, `--backup-url=file://${cluster.directory}/other`);
-  await see(page, ".card .notice", /Gap before .*The earlier history was lost/);
+  await see(page, ".card .notice", /Gap before .*left an earlier history/);
   await see(page, ".notice", /Revisions before \d+ cannot be restored/);
 });
 
