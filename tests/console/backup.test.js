@@ -60,7 +60,7 @@ test("gaps and cleanup errors fit a narrow screen, and an older leader is explai
   const closed = [10, 20, 30].map((it) => ({ after: state(it), before: state(it + 5) }));
   const gaps = [...closed, { after: state(40), cause: "a segment is missing" }];
   const json = { status, gaps, cleanup_error: `cannot delete ${"x".repeat(200)}` };
-  await page.route("**/backup/coverage", (route) => route.fulfill({ json }));
+  await page.route("**/backup/coverage*", (route) => route.fulfill({ json }));
   await see(page, ".facts", /Not known yetGaps4Last verifiedNot yet/);
   await see(page, ".notice", /Gap since .*revision 40.*A segment is missing/);
   await see(page, ".notice", /Cleanup fails.*Cannot delete/);
@@ -69,7 +69,7 @@ test("gaps and cleanup errors fit a narrow screen, and an older leader is explai
   await see(page, ".notice", /Gap between .*revision 10.*revision 15/);
 
   const missing = { status: 404, json: { code: 5, message: "Not Found" } };
-  await page.route("**/backup/coverage", (route) => route.fulfill(missing));
+  await page.route("**/backup/coverage*", (route) => route.fulfill(missing));
   await see(page, ".card footer", "older release");
   await see(page, ".stat", /Backup\s*Up to date/);
 });
@@ -80,7 +80,7 @@ test("ambiguous time shows its candidates, and one can be chosen", async (t) => 
   const page = await openConsole(t, cluster.members[0].url, "keys");
   // A real one needs a leader with a wrong clock, so this test supplies the error.
   const message = "the time is ambiguous: it may be revision 1, or revision 2. Choose a revision";
-  await page.route("**/backup/revisionat", (route) =>
+  await page.route("**/backup/revisionat*", (route) =>
     route.fulfill({ status: 400, json: { code: 9, message } }),
   );
   await press(page, "Go back in time");
