@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 /// The time for which a lookup is waited for, if there is an earlier answer.
-const LOOKUP_TIMEOUT: Duration = Duration::from_millis(100);
+const FRESH_TIMEOUT: Duration = Duration::from_millis(100);
 /// Maximum number of answers. It is far above the URLs of a cluster.
 const ANSWERS_MAX: usize = 1024;
 
@@ -55,7 +55,7 @@ impl<V: Clone + Send + 'static> LastAnswers<V> {
             result
         });
         let result = match last {
-            Some(last) => tokio::time::timeout(LOOKUP_TIMEOUT, task).await.unwrap_or(Ok(Ok(last))),
+            Some(last) => tokio::time::timeout(FRESH_TIMEOUT, task).await.unwrap_or(Ok(Ok(last))),
             None => task.await,
         };
         result.map_err(|error| error.to_string())?
