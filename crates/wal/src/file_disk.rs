@@ -133,7 +133,7 @@ impl FileDisk {
 
     /// Opens a file with these options, and a second time for direct writes if they are supported.
     fn open_file(&self, name: &str, options: &OpenOptions) -> io::Result<DiskFileHandle> {
-        let path = self.file_path(name);
+        let path = self.file_path(name)?;
         let file = options.open(&path)?;
         let calls = match self.directory.calls {
             Calls::Portable => FileCalls::Portable,
@@ -145,8 +145,19 @@ impl FileDisk {
         Ok(DiskFileHandle { file, calls })
     }
 
-    fn file_path(&self, name: &str) -> PathBuf {
-        self.directory.path.join(name)
+    /// Returns the directory's path, unless that now names another directory. A restored directory
+    /// that was moved into place must not be taken for a corrupt one, and repaired.
+    pub fn own_path(&self) -> io::Result<&Path> {
+        let (named, open) = (self.path().metadata()?, self.directory.handle.metadata()?);
+        if (named.dev(), named.ino()) != (open.dev(), open.ino()) {
+            let path = self.path().display();
+            return Err(io::Error::other(format!("{path} was replaced while it was in use")));
+        }
+        Ok(self.path())
+    }
+
+    fn file_path(&self, name: &str) -> io::Result<PathBuf> {
+        Ok(self.own_path()?.join(name))
     }
 }
 
@@ -177,7 +188,7 @@ impl Disk for FileDisk {
         let writes = !self.directory.read_only;
         let mut options = OpenOptions::new();
         options.create(writes).truncate(false).read(true).write(writes);
-        let file = match options.open(self.file_path(LOCK_NAME)) {
+        let file = match options.open(self.file_path(LOCK_NAME)?) {
             // A copy may lack the file. Then no process holds the lock, and a reader creates nothing.
             Err(error) if !writes && error.kind() == io::ErrorKind::NotFound => {
                 return self.directory.handle.try_clone();
@@ -193,7 +204,7 @@ impl Disk for FileDisk {
 
     fn names(&self) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
-        for entry in std::fs::read_dir(&self.directory.path)? {
+        for entry in std::fs::read_dir(self.own_path()?)? {
             let entry = entry?;
             // A name that is not UTF-8 is not one of ours.
             if entry.file_type()?.is_file()
@@ -215,15 +226,15 @@ impl Disk for FileDisk {
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        std::fs::rename(self.file_path(from), self.file_path(to))
+        std::fs::rename(self.file_path(from)?, self.file_path(to)?)
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        std::fs::remove_file(self.file_path(name))
+        std::fs::remove_file(self.file_path(name)?)
     }
 
     fn remove_in_background(&self, name: &str) -> io::Result<()> {
-        let file = OpenOptions::new().write(true).open(self.file_path(name));
+        let file = OpenOptions::new().write(true).open(self.file_path(name)?);
         self.remove(name)?;
         // Whatever fails, the system frees the rest when the file is closed.
         let Ok(file) = file else { return Ok(()) };
@@ -241,7 +252,7 @@ impl Disk for FileDisk {
     }
 
     fn remove_in_steps(&self, name: &str, rest: Rest<'_>) -> io::Result<()> {
-        let file = OpenOptions::new().write(true).open(self.file_path(name));
+        let file = OpenOptions::new().write(true).open(self.file_path(name)?);
         self.remove(name)?;
         file.map_or(Ok(()), |file| free(file, rest))
     }
@@ -458,7 +469,7 @@ mod tests {
         for name in ["file", "hurried"] {
             disk.create(name).unwrap().allocate(4 * FREED_AT_ONCE).unwrap();
         }
-        std::fs::hard_link(disk.file_path("file"), disk.file_path("backup")).unwrap();
+        std::fs::hard_link(disk.path().join("file"), disk.path().join("backup")).unwrap();
         assert_eq!(lengths_at_rests("file", false), [4]);
         assert_eq!(lengths_at_rests("backup", false), [3, 2, 1, 1]);
         assert_eq!(lengths_at_rests("hurried", true), [3, 3]);

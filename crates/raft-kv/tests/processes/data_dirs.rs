@@ -60,6 +60,20 @@ fn runbooks_wipe_and_restore_through_the_member_folder() {
 }
 
 #[test]
+fn running_member_leaves_a_directory_alone_that_replaces_its_own() {
+    block_on(async {
+        for script in ["mv data/member old; mv new/member data/", "mv data old; mv new data"] {
+            let mut cluster = backed_up().await;
+            cluster.members[0].start();
+            cluster.wait_until_serving().await;
+            shell(&cluster.members[0], &format!("restore new; {script}"));
+            cluster.members[0].terminate();
+            assert_eq!(value(&mut cluster).await, "saved", "{script}");
+        }
+    });
+}
+
+#[test]
 fn two_sets_of_data_are_refused_with_commands_that_resolve_it() {
     block_on(async {
         let restored = format!("{FLATTEN}; restore new; mv new/member data/");

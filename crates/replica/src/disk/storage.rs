@@ -602,7 +602,8 @@ impl fmt::Display for StorageError {
             StorageError::EntriesLost { last, checkpoint } => write!(
                 f,
                 "the disk lost synced entries: the log ends at {last}, but a checkpoint was \
-                 taken at {checkpoint}; check the disk and its write cache"
+                 taken at {checkpoint}; check the disk and its write cache, and whether another \
+                 data directory was copied over this one"
             ),
             StorageError::OtherHistory(at) => write!(
                 f,

@@ -14,7 +14,7 @@ use wal::{FileDisk, Wal};
 /// The folder of the member's files.
 pub const FOLDER: &str = "member";
 /// A regular file in that folder, where etcd needs a directory. etcd therefore exits instead of
-/// serving an empty store, and earlier releases refuse the data directory as etcd's.
+/// serving an empty store, and release 53932d2a refuses the data directory as etcd's.
 pub const GUARD: &str = "snap";
 const GUARD_TEXT: &str = "raft-kv keeps this file so that etcd does not start on its data\n";
 
@@ -115,7 +115,8 @@ fn two_members(root: &Path) -> io::Error {
         "it holds two sets of data, one at its top and one in member/; nothing was changed. To \
          keep the one at the top, run `cd {root} && mv member \"$(mktemp -d -p .)\"`. To keep \
          member/, as after a restore, run `cd {root} && mv $(ls | grep -E \
-         '^META|[0-9a-f]{{16}}[.](wal|checkpoint|data)') \"$(mktemp -d -p .)\"`"
+         '^(META|MEMBERS|ADVERTISED|FORCED|LOCK|raft-kv[.]reserve)|\
+         [0-9a-f]{{16}}[.](wal|checkpoint|data)') \"$(mktemp -d -p .)\"`"
     ))
 }
 

@@ -26,9 +26,10 @@ pub async fn follow(service: Arc<Shared>) {
 }
 
 async fn keep(service: &Shared, cluster: Cluster) {
-    let path = service.setup.dir.files.clone();
+    let disk = service.setup.disk.clone();
     // The disk may hang, and this thread accepts the connections of clients.
-    let written = tokio::task::spawn_blocking(move || text_files::write_members(&path, &cluster));
+    let written =
+        tokio::task::spawn_blocking(move || text_files::write_members(disk.own_path()?, &cluster));
     if let Ok(Err(error)) = written.await {
         warn!(
             %error,

@@ -78,7 +78,8 @@ pub fn changed_urls(setup: &Setup, is_new: bool) -> Option<Vec<Url>> {
 }
 
 fn record(setup: &Setup, urls: &[Url]) {
-    if let Err(error) = text_files::write_advertised(&setup.dir.files, urls) {
+    let written = setup.disk.own_path().and_then(|path| text_files::write_advertised(path, urls));
+    if let Err(error) = written {
         warn!(%error, "cannot record the advertised peer URLs in the data directory; check the disk");
     }
 }

@@ -88,8 +88,9 @@ impl Planned {
         let locked = execution.prepare_directory(plan.sets_aside)?;
         // From here on the log holds the lock, and releases it when the member stops.
         let Execution { addresses, .. } = { execution };
-        let metrics = Arc::new(Metrics::new());
-        let setup = Arc::new(Setup { config, dir, cluster, addresses, keys, build, metrics, halt });
+        let (disk, metrics) = (locked.disk().clone(), Arc::new(Metrics::new()));
+        let setup =
+            Arc::new(Setup { config, dir, disk, cluster, addresses, keys, build, metrics, halt });
         let (started, loss) = open_data(&setup, locked, &sockets, cancelled)?;
         let new_urls = moving::changed_urls(&setup, started.is_new);
         let running = threads::start(setup, started, sockets)?;

@@ -17,6 +17,8 @@ use std::sync::Arc;
 pub struct Setup {
     pub config: Arc<Config>,
     pub dir: DataDir,
+    /// The open directory of the files. Writers take their path from it, because it may be replaced.
+    pub disk: wal::FileDisk,
     /// The cluster, as it was known at the start.
     pub cluster: Cluster,
     /// The addresses at which members are reached.
@@ -30,6 +32,9 @@ pub struct Setup {
 impl Setup {
     /// Halts a member whose log no longer belongs to its cluster. `via` is a member of that cluster.
     pub fn exclude(&self, state: &ReadState, reason: Exclusion, via: Option<Url>) {
-        self.halt.report(Exit::Excluded(exclusion::record(&self.dir, state, reason, via)));
+        self.halt.report(match self.disk.own_path() {
+            Ok(_) => Exit::Excluded(exclusion::record(&self.dir, state, reason, via)),
+            Err(error) => Exit::Disk(error),
+        });
     }
 }
