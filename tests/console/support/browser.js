@@ -136,7 +136,3 @@ export async function logIn(page, user, password = "secret") {
   await page.getByLabel("Password").fill(password);
   await press(page, "Log in");
 }
-
-/** @param {Page} page @param {string} name */
-export const memberRow = (page, name) =>
-  page.locator("tr", { has: page.locator(".member strong", { hasText: name }) });

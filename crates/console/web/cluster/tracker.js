@@ -2,12 +2,11 @@
 
 import { credentials } from "../api/credentials.js";
 import { Endpoint, endpoints } from "../api/endpoints.js";
-import { healthReport } from "../api/health.js";
 import { Code, hasCode, needsLogin } from "../api/http.js";
 import { identity } from "../api/identity.js";
 import { overview } from "../api/monitor.js";
 import { poll } from "../lib/poll.js";
-import { current, healthReports, notifyClusterChange, overviews } from "./state.js";
+import { current, notifyClusterChange, overviews } from "./state.js";
 
 /** Short enough to show the death of a member within a second. */
 const INTERVAL_MILLISECONDS = 300;
@@ -23,7 +22,7 @@ export async function contactOwnMember() {
     hasCode(error, Code.OTHER_CLUSTER) ? overview(own) : Promise.reject(error),
   );
   identity.clusterId = first.clusterId;
-  await record(own, first);
+  record(own, first);
 }
 
 /** Starts polling all members that the page's policy lets it contact. */
@@ -75,20 +74,15 @@ async function refresh(endpoint) {
   try {
     // Behind a port forward, an advertised URL such as `localhost:2379` may lead to any server.
     if (!endpoint.memberId && credentials.token) await endpoint.verify(signal);
-    await record(endpoint, await overview(endpoint, signal), signal);
+    record(endpoint, await overview(endpoint, signal));
   } catch (error) {
     if (!needsLogin(error)) endpoint.markDown();
   }
   notifyClusterChange();
 }
 
-/**
- * Stores an overview together with the member's health, so that no member is shown unjudged.
- * @param {Endpoint} endpoint @param {import("../api/monitor.js").Overview} fresh
- * @param {AbortSignal} [signal]
- */
-async function record(endpoint, fresh, signal) {
-  healthReports.set(fresh.memberId, await healthReport(endpoint, signal));
+/** @param {Endpoint} endpoint @param {import("../api/monitor.js").Overview} fresh */
+function record(endpoint, fresh) {
   overviews.set(fresh.memberId, fresh);
   Object.assign(endpoint, {
     memberId: fresh.memberId,
