@@ -108,7 +108,7 @@ fn force(
     print: impl Fn(String),
 ) -> Result<store::Revision, server::StartError> {
     if let Some(why) =
-        server::check_all_stopped(&best.cluster, &PeerAddresses::default(), &|| false)?
+        server::check_all_stopped(&best.cluster, &PeerAddresses::default(), &[], &|| false)?
     {
         print(format!("Warning: {why}; make sure that it has."));
     }

@@ -6,6 +6,8 @@
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, UdpSocket};
 use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::members::is_refused;
@@ -23,6 +25,8 @@ struct Zone {
     delay: Duration,
     /// Time from which on names are known; always, if there is none.
     known_from: Option<Instant>,
+    /// Whether all names were deleted.
+    is_withdrawn: Arc<AtomicBool>,
 }
 
 impl Zone {
@@ -54,7 +58,8 @@ impl Zone {
         }
         let question = &query[12..at + 5];
         let asks_for_ipv4 = query[at + 1..at + 3] == [0, 1];
-        let known = self.known_from.is_none_or(|from| Instant::now() >= from);
+        let known = self.known_from.is_none_or(|from| Instant::now() >= from)
+            && !self.is_withdrawn.load(Ordering::Relaxed);
         let found = self.addresses.get(&name).filter(|_| known);
         let error = if found.is_some() { 0 } else { 3 };
         let addresses = found.filter(|_| asks_for_ipv4).map_or(&[][..], Vec::as_slice);
@@ -121,7 +126,7 @@ const BOTH: &[&str] = &["--initial-cluster=", "--initial-advertise-peer-urls="];
 fn slow_resolver_neither_stops_a_cluster_nor_hides_its_members() {
     run(async |network| {
         let delay = Duration::from_millis(2300);
-        let zone = Zone { addresses: addresses(&network), delay, known_from: None };
+        let zone = Zone { addresses: addresses(&network), delay, ..Zone::default() };
         let member = &mut start(&network, zone, BOTH).await.members[0];
         member.terminate();
         member.flags.push("--force-new-cluster".to_owned());
@@ -130,6 +135,19 @@ fn slow_resolver_neither_stops_a_cluster_nor_hides_its_members() {
         std::fs::remove_dir_all(member.data_dir()).unwrap();
         is_refused(member, "has already been bootstrapped").await;
         assert!(!member.data_dir().exists(), "it is refused before it creates a log");
+    });
+}
+
+#[test]
+#[ignore = "needs root, network namespaces and `ip`"]
+fn forced_start_is_refused_while_no_name_resolves() {
+    run(async |network| {
+        let zone = Zone { addresses: addresses(&network), ..Zone::default() };
+        let member = &mut start(&network, zone.clone(), BOTH).await.members[0];
+        member.terminate();
+        zone.is_withdrawn.store(true, Ordering::Relaxed);
+        member.flags.push("--force-new-cluster".to_owned());
+        is_refused(member, "cannot check that member").await;
     });
 }
 

@@ -86,6 +86,12 @@ impl DataDir {
                 "this data directory has its files at the top, not in member/, so removing or \
                  replacing member/ neither wipes nor restores it; handle the whole directory"
             );
+        } else if has_log(&self.files)? {
+            warn!(
+                data = %self.root.display(),
+                "member/snap was removed, but the member still has its data; to wipe a member, \
+                 remove all of member/"
+            );
         }
         File::open(parent)?.sync_all()
     }

@@ -141,9 +141,12 @@ impl Execution<'_> {
     }
 
     fn force(&mut self, mut cluster: Cluster) -> Result<(Cluster, Sockets), StartError> {
-        if let Some(why) =
-            new_cluster::check_all_stopped(&cluster, &self.addresses, self.cancelled)?
-        {
+        if let Some(why) = new_cluster::check_all_stopped(
+            &cluster,
+            &self.addresses,
+            &self.config.bootstrap.advertised,
+            self.cancelled,
+        )? {
             return Err(StartError::MayStillRun(why));
         }
         let sockets = self.bind(&cluster)?;

@@ -2,6 +2,7 @@
 
 use crate::base::cluster::{Cluster, label};
 use crate::base::os::random::random_u64;
+use crate::base::urls::Url;
 use crate::datadir::exclusion;
 use crate::datadir::text_files::{self, FORCED};
 use crate::member::cancel::unless_cancelled;
@@ -104,31 +105,37 @@ pub fn unchecked_members(cluster: &Cluster, addresses: &PeerAddresses) -> Option
 
 /// Checks that no member runs, this one included, because the directory may be a copy. A member
 /// without a leader counts, because it may have one in a moment. Returns a message if a failing
-/// name server leaves a member unchecked.
+/// name server leaves a member unchecked. One that lacks a name which this member still advertises
+/// counts as failing.
 ///
 /// # Errors
 /// When a member runs, or a process at its address cannot be told from it.
 pub fn check_all_stopped(
     cluster: &Cluster,
     addresses: &PeerAddresses,
+    advertised: &[Url],
     cancelled: &dyn Fn() -> bool,
 ) -> Result<Option<String>, StartError> {
     let (members, mut unchecked) = (&cluster.known, None);
     let still_runs = |id| Err(StartError::StillRuns(label(members, id)));
-    for Probe { member, found } in
-        unless_cancelled(probe_all(members.present(), addresses), cancelled)?
-    {
+    let probes = unless_cancelled(probe_all(members.present(), addresses), cancelled)?;
+    let lacks_own_name =
+        probes.iter().any(|it| it.found == Found::NoName && advertised.contains(&it.url));
+    let cannot_check = |id, why: &str| {
+        Some(format!("cannot check that member {} has stopped ({why})", label(members, id)))
+    };
+    for Probe { member, found, .. } in probes {
         match found {
             // Members may have exchanged addresses.
             Found::Member(id) if members.get(id).is_some() => return still_runs(id),
             // A copy would accept this member's certificate, so a proxy holds its own port.
             Found::Refusing if member == cluster.own.into() && addresses.dialer.tls.is_some() => {}
             Found::Refusing | Found::Silent => return still_runs(member),
-            Found::Unknown(why) => {
-                let member = label(members, member);
-                unchecked = Some(format!("cannot check that member {member} has stopped ({why})"));
+            Found::Unknown(why) => unchecked = cannot_check(member, &why),
+            Found::NoName if lacks_own_name && member != cluster.own.into() => {
+                unchecked = cannot_check(member, "neither its name nor this member's resolves");
             }
-            Found::Member(_) | Found::Nothing => {}
+            Found::Member(_) | Found::Nothing | Found::NoName => {}
         }
     }
     Ok(unchecked)

@@ -68,7 +68,8 @@ pub async fn warn_of_shortage(member: Arc<Shared>) {
         tokio::time::sleep(SPACE_INTERVAL).await;
         let Some(shortage) = member.published.load().shortage else { continue };
         let mut needs = Vec::new();
-        if let Some(quota) = shortage.quota_bytes {
+        // With a margin, because the store grows until the member is restarted.
+        if let Some(quota) = shortage.quota_bytes.map(|it| it.saturating_add(it / 8)) {
             if quota > memory.store {
                 needs.push(format!(
                     "a --memory-limit of {} MiB",

@@ -16,8 +16,10 @@ use replica::Member;
 pub enum Found {
     /// A member with this id.
     Member(NodeId),
-    /// No member: the name does not exist, the port is closed or unreachable, or another program has it.
+    /// No member: the port is closed or unreachable, or another program has it.
     Nothing,
+    /// The host name does not exist.
+    NoName,
     /// A process that does not respond, as a member that is paused or loads its data.
     Silent,
     /// A process that fails the TLS handshake. It may be a member with other certificates.
@@ -29,6 +31,7 @@ pub enum Found {
 /// The result at one URL of a member.
 pub struct Probe {
     pub member: NodeId,
+    pub url: Url,
     pub found: Found,
 }
 
@@ -39,7 +42,8 @@ pub async fn probe_all(
 ) -> Vec<Probe> {
     let urls =
         members.into_iter().flat_map(|it| addresses.of(it).into_iter().map(|url| (it.id, url)));
-    let ask = async |(member, url)| Probe { member, found: probe(&addresses.dialer, &url).await };
+    let ask =
+        async |(member, url)| Probe { member, found: probe(&addresses.dialer, &url).await, url };
     join_all(urls.map(ask)).await
 }
 
@@ -52,7 +56,7 @@ pub async fn member_at(dialer: &Dialer, url: &Url) -> Option<NodeId> {
 async fn probe(dialer: &Dialer, url: &Url) -> Found {
     let addresses = match dialer.look_up(url).await {
         Ok(addresses) => addresses,
-        Err(_) if is_unknown_name(url).await => return Found::Nothing,
+        Err(_) if is_unknown_name(url).await => return Found::NoName,
         Err(why) => return Found::Unknown(why),
     };
     let Ok(socket) = open(url, addresses).await else { return Found::Nothing };
