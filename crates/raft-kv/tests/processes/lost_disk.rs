@@ -198,7 +198,9 @@ fn member_that_was_excluded_while_empty_starts_once_its_files_are_back() {
         let data = cluster.members[LOST].files_dir();
         // Until the exit, the disk thread may restore its reserve, which no start looks at.
         let names = std::fs::read_dir(&data).unwrap().map(|entry| entry.unwrap().file_name());
-        assert_eq!(names.filter(|name| name != "raft-kv.reserve").collect::<Vec<_>>(), ["LOCK"]);
+        let mut names: Vec<_> = names.filter(|name| name != "raft-kv.reserve").collect();
+        names.sort();
+        assert_eq!(names, ["LOCK", "snap"]);
         copy_files(&cluster.members[LOST].data_dir().with_extension("copy"), &data);
         start_serving(&mut cluster, &[LOST]).await;
         assert_eq!(get(&cluster, LOST).await, "kept");
