@@ -177,7 +177,7 @@ def exhaust_resources(cluster: Cluster) -> None:
     )
     load.kill()
 
-    with open(min((FOLDER / "m2").glob("*.wal")), "r+b") as segment:
+    with open(min((FOLDER / "m2").rglob("*.wal")), "r+b") as segment:
         segment.seek(16384)
         segment.write(b"corrupt" * 1000)
     wait_for_alerts("RaftKvCorruptionFound")
