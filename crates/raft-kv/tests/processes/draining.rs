@@ -3,15 +3,17 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use raft_kv_client::{Client, Options};
 use tokio::task::JoinSet;
 
 use crate::members::succeeds;
+use crate::support::archive::connect;
 use crate::support::cluster::{Cluster, Kind, Member, START_LIMIT, wait_until_member_serves};
 use crate::support::kv::status;
 use crate::support::run_alone;
-use crate::support::store::until;
+use crate::support::store::{put, until};
 
 /// Clients that put without a pause, on a thread of their own. Each prefers another member.
 struct Writers {
@@ -93,11 +95,12 @@ fn no_put_fails_when_a_follower_and_then_the_leader_are_removed() {
 fn member_without_a_quorum_stops_cleanly_with_puts_pending() {
     run_alone(async {
         let mut cluster = Cluster::start(Kind::RaftKv, 3, &[]).await;
-        let writers = Writers::start(vec![cluster.members[0].endpoint(); 3]);
-        writers.progress().await;
-        let before = cluster.members[0].log().len();
+        let connection = connect(&cluster.members[0]);
         cluster.members[1..].iter_mut().for_each(Member::kill);
-        cluster.members[0].says("slow request", before).await;
+        // The connection's thread logs this put as slow, and the next one when it drops it.
+        put(&connection, "key", 1).await.unwrap_err();
+        let pending = std::pin::pin!(put(&connection, "key", 1));
+        tokio::time::timeout(Duration::from_millis(500), pending).await.unwrap_err();
         assert!(cluster.members[0].terminate().success());
     });
 }
