@@ -89,6 +89,24 @@ fn moved_member_publishes_its_urls_and_can_move_back() {
 }
 
 #[test]
+fn moved_member_finds_a_peer_whose_move_only_its_log_has() {
+    block_on(async {
+        let mut cluster = with_joined_members(1).await;
+        let stored = cluster.members[0].files_dir().join("MEMBERS");
+        let outdated = std::fs::read(&stored).unwrap();
+        move_to(&mut cluster.members[1], free_port());
+        restart(&mut cluster.members[1]);
+        all_are_listed(&mut cluster).await;
+        // As if it had crashed before it stored the new list.
+        cluster.members[0].kill();
+        std::fs::write(&stored, outdated).unwrap();
+        move_to(&mut cluster.members[0], free_port());
+        cluster.members[0].start();
+        all_are_listed(&mut cluster).await;
+    });
+}
+
+#[test]
 fn members_that_all_moved_are_seen_by_status_and_recovery() {
     block_on(async {
         let mut cluster = with_key(3).await;

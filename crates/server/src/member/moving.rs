@@ -21,10 +21,11 @@ use crate::node::shared::Shared;
 use crate::settings::Config;
 use futures_util::future::join_all;
 use raft::NodeId;
-use replica::Members;
+use replica::{MemberHistory, Members};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use tracing::{info, warn};
+use wal::FileDisk;
 
 /// Checks that this member is not running already, from another copy of its data directory. Call it
 /// before the peer port is bound, because a bound port that is not served yet delays the check.
@@ -103,6 +104,8 @@ pub fn spawn(running: &Running, new_urls: Option<Vec<Url>>) {
 /// Searches for the peers until this member's new URLs are published, or prove to be outdated.
 async fn complete(service: Arc<Shared>, outgoing: Arc<Outgoing>, advertised: Vec<Url>) {
     let search = async {
+        let setup = Arc::clone(&service.setup);
+        let _ = tokio::task::spawn_blocking(move || hint_from_log(&setup)).await;
         loop {
             if !outgoing.unconnected().is_empty() || outgoing.connected() == 0 {
                 search_peers(&service, &advertised).await;
@@ -113,6 +116,20 @@ async fn complete(service: Arc<Shared>, outgoing: Arc<Outgoing>, advertised: Vec
     tokio::select! {
         () = search => {}
         () = publish(&service, &advertised) => {}
+    }
+}
+
+/// Adds the URLs in this member's log to the hints. After a crash, the log may have a peer's move
+/// that the stored list lacks, and that is not applied before the two have met.
+fn hint_from_log(setup: &Setup) {
+    // The log is being written, so this may fail. Then the member has a leader, and needs no hint.
+    let Ok(history) =
+        FileDisk::open_read_only(setup.disk.path()).and_then(|it| MemberHistory::read(&it))
+    else {
+        return;
+    };
+    for member in history.latest_list(&setup.cluster.first).present() {
+        setup.addresses.hint(member.id, peer_urls(member));
     }
 }
 
