@@ -32,7 +32,8 @@ use crate::{
 ///
 /// A request goes to the endpoint that responded last. A read fails over to the next endpoint when
 /// one is unavailable or unresponsive, and is retried until it succeeds or times out. A write fails
-/// over only if it certainly was not applied, and is not sent to an unresponsive endpoint.
+/// over only if it certainly was not applied. After a pause or a failure, the client first looks
+/// for an endpoint that responds and is healthy.
 #[derive(Clone)]
 pub struct Client {
     pub(crate) endpoints: Arc<Endpoints>,

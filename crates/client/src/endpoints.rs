@@ -10,8 +10,10 @@ use std::time::Duration;
 use proto::etcdserverpb::AuthenticateRequest;
 use proto::etcdserverpb::auth_client::AuthClient;
 use proto::health::HealthCheckRequest;
+use proto::health::health_check_response::ServingStatus;
 use proto::health::health_client::HealthClient;
 use tokio::time::{Instant, sleep, timeout_at};
+use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
@@ -291,7 +293,8 @@ impl Endpoints {
     }
 
     /// Finds an endpoint that answered a moment ago, or does so now: a write to one that hangs
-    /// would have an unknown outcome.
+    /// would have an unknown outcome. So would one to an unhealthy member, which is therefore
+    /// chosen only after all endpoints were asked.
     async fn responsive(&self, deadlines: Deadlines) -> Result<usize, Error> {
         let current = self.current.load(Ordering::Relaxed);
         let answered = self.list[current].answered.load(Ordering::Relaxed);
@@ -299,8 +302,18 @@ impl Endpoints {
         if self.list.len() == 1 || (answered > 0 && age < deadlines.silence) {
             return Ok(current);
         }
-        let rpc = |channel, request| async move {
+        let attempts = &AtomicUsize::new(0);
+        let rpc = |channel, mut request: Request<HealthCheckRequest>| async move {
+            let is_strict = attempts.fetch_add(1, Ordering::Relaxed) < self.list.len();
+            if is_strict {
+                // etcd and older releases know no such service, but refuse the call without a leader.
+                request.get_mut().service = "readiness".to_owned();
+                request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
+            }
             match HealthClient::new(channel).check(request).await {
+                Ok(it) if is_strict && it.get_ref().status() == ServingStatus::NotServing => {
+                    Err(Status::unavailable("the member is unhealthy"))
+                }
                 // A connection that broke, and whoever says to come back later. Any other word is a sign of life.
                 Err(status) if may_succeed_elsewhere(&status) => Err(status),
                 _ => Ok(Response::new(())),
