@@ -8,6 +8,7 @@ use raft_kv_client::{Client, Code, Error};
 use crate::answer::{Answer, Format, Health};
 use crate::arguments::{Endpoint, Endpoints, HashKv};
 use crate::failure::Failure;
+use crate::observers::report_of;
 use crate::session::Session;
 use crate::stdio::print_error;
 
@@ -76,6 +77,19 @@ async fn health(session: &Session, endpoints: &[String]) -> Result<(), Failure> 
 /// Checks the only endpoint of `client`; returns the problem, empty if there is none, and the time
 /// that a read took.
 async fn check_health(client: &Client, start: Instant) -> (String, std::time::Duration) {
+    // The member's own verdict comes first, because a read involves no disk, and names no cause.
+    match report_of(client, false).await {
+        Ok(Some(report)) => {
+            let own = report.members.iter().find(|member| member.id == report.member_id);
+            if let Some(own) = own.filter(|own| !own.ailment.is_empty()) {
+                return (own.cause.clone(), start.elapsed());
+            }
+        }
+        Err(error @ (Error::Unreachable { .. } | Error::Unavailable { .. })) => {
+            return (error.to_string(), start.elapsed());
+        }
+        _ => {}
+    }
     // A read of any key takes a round through the cluster.
     let answer = client.get("health").await;
     let took = start.elapsed();

@@ -118,6 +118,10 @@ impl From<Error> for Failure {
                 ..Failure::error(message)
             },
             Error::Endpoint { .. } | Error::Options { .. } => Failure::arguments(error.to_string()),
+            Error::Refused { message, .. } if message.ends_with("user name is empty") => {
+                Failure::error(error.to_string())
+                    .with_hint("Authentication is enabled; pass --user or a client certificate.")
+            }
             _ => Failure::error(error.to_string()),
         }
     }

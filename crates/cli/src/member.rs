@@ -8,7 +8,7 @@ use crate::answer::{Answer, Format};
 use crate::arguments::MemberCommand;
 use crate::failure::Failure;
 use crate::session::Session;
-use crate::{json, keys, member_status};
+use crate::{json, keys, member_gates, member_status};
 
 pub(crate) async fn run(session: &Session, command: MemberCommand) -> Result<(), Failure> {
     let client = session.client()?;
@@ -22,7 +22,8 @@ pub(crate) async fn run(session: &Session, command: MemberCommand) -> Result<(),
             return session.print(Answer::Members(&list).render(session.style())?);
         }
         MemberCommand::Status => return member_status::show(session).await,
-        MemberCommand::Wait { member } => return member_status::wait(session, &member).await,
+        MemberCommand::Wait { member } => return member_gates::wait(session, &member).await,
+        MemberCommand::CanStop { member } => return member_gates::can_stop(session, &member).await,
         MemberCommand::Add { name, peer_urls, learner } => {
             return add(session, &name, peer_urls, learner).await;
         }
@@ -124,23 +125,29 @@ pub(crate) fn check_format(session: &Session) -> Result<(), Failure> {
     }
 }
 
-/// Finds the id of a member. An id comes before a name that looks like it.
 async fn id_of(client: &Client, given: &str) -> Result<u64, Failure> {
-    let id = u64::from_str_radix(given, 16).ok();
     let members = client.member_list(true).await?.members;
-    let named = members.iter().filter(|member| member.name == given && !given.is_empty());
-    match (id, &named.collect::<Vec<_>>()[..]) {
-        (Some(id), named) if named.is_empty() || members.iter().any(|member| member.id == id) => {
-            Ok(id)
-        }
-        (_, [member]) => Ok(member.id),
-        (_, []) => Err(Failure::arguments(format!(
-            "no member has the ID or name {given:?}; see `raft-kv member list`"
-        ))),
+    resolve(given, members.iter().map(|member| (member.id, &*member.name)))
+}
+
+/// Finds a member's id among these ids and names. An id comes before a name that looks like it.
+pub(crate) fn resolve<'a>(
+    given: &str,
+    mut members: impl Iterator<Item = (u64, &'a str)> + Clone,
+) -> Result<u64, Failure> {
+    let named = members.clone().filter(|(_, name)| *name == given && !given.is_empty());
+    match (u64::from_str_radix(given, 16).ok(), &named.collect::<Vec<_>>()[..]) {
+        (Some(id), named) if named.is_empty() || members.any(|(listed, _)| listed == id) => Ok(id),
+        (_, [(id, _)]) => Ok(*id),
+        (_, []) => Err(unknown(given)),
         _ => Err(Failure::arguments(format!(
             "several members are named {given:?}; use the ID from `raft-kv member list`"
         ))),
     }
+}
+
+pub(crate) fn unknown(given: &str) -> Failure {
+    Failure::arguments(format!("no member has the ID or name {given:?}; see `raft-kv member list`"))
 }
 
 /// Adds to a refusal which members were never seen, do not answer or are behind. The server must say no more than etcd

@@ -1,129 +1,136 @@
-//! The commands member status and member wait: the state of members, and how far they are behind.
+//! The command `member status`: the state of members, their health, and how far they are behind.
 
-use std::time::{Duration, Instant};
-
-use proto::members::{Lag, MemberState, MemberStatus};
+use proto::members::{HealthReport, Lag, MemberState, MemberStatus};
 use raft_kv_client::Client;
 
 use crate::answer::Format;
 use crate::failure::Failure;
 use crate::json::{self, Object};
+use crate::observers::{Observers, has_quorum, report_of};
 use crate::session::Session;
+use crate::stdio::print_error;
 use crate::table::{Table, size};
 
-/// Time for which a member is waited for that is not listed, or does not answer.
-const ABSENCE_TIMEOUT: Duration = Duration::from_secs(30);
-
 pub(crate) async fn show(session: &Session) -> Result<(), Failure> {
-    let status = session.client()?.member_status().await?;
-    let row = |member: &MemberStatus| {
-        let leads = if member.id == status.leader { " (leader)" } else { "" };
-        vec![
-            format!("{:x}", member.id),
-            member.name.clone(),
-            state(member) + leads,
-            progress(member),
-        ]
+    let (client, _) = Observers::new(session)?.ask(false, has_quorum).await?;
+    let status = client.member_status().await?;
+    let report = report_of(&client, false).await?;
+    let rows = status.members.iter().map(|status| Row { status, report: report.as_ref() });
+    let cells = |row: Row| {
+        let leads = if row.status.id == status.leader { " (leader)" } else { "" };
+        let id = format!("{:x}", row.status.id);
+        vec![id, row.status.name.clone(), state(row.status) + leads, row.progress()]
     };
     let table = Table {
         heading: &["ID", "Name", "State", "Progress"],
-        rows: status.members.iter().map(row).collect(),
+        rows: rows.clone().map(cells).collect(),
     };
     session.print(match session.format {
         Format::Simple => table.rows.iter().map(|row| row.join(", ") + "\n").collect(),
         Format::Table => table.draw(),
-        Format::Json => {
-            let members = status.members.iter().map(|member| as_json(member, status.leader));
-            json::to_line(&members.collect::<Vec<_>>())
-        }
+        Format::Json => json::to_line(&rows.map(|it| it.json(status.leader)).collect::<Vec<_>>()),
         Format::Fields => return Err(Failure::feature("fields not supported as output format")),
         Format::Protobuf => return Err(crate::protobuf::unsupported()),
-    })
-}
-
-/// Prints the progress of a member whenever it changes, until the member has caught up.
-pub(crate) async fn wait(session: &Session, name: &str) -> Result<(), Failure> {
-    let client = session.client()?;
-    let (mut printed, mut heard, mut was_gone) = (String::new(), Instant::now(), false);
-    while heard.elapsed() < ABSENCE_TIMEOUT {
-        // Each answer takes a quarter of a second.
-        let members = client.member_status().await?.members;
-        let member = match find(&members, name, &mut was_gone) {
-            Found::Member(member) => member,
-            Found::Pending => continue,
-            Found::Removed => {
-                return Err(Failure::error(format!("member {name} was removed from the cluster")));
-            }
-        };
-        if printed != line(member) {
-            printed = line(member);
-            session.print(format!("{printed}\n"))?;
-        }
-        match member.state() {
-            MemberState::Voter | MemberState::Learner if has_caught_up(member) => return Ok(()),
-            MemberState::Gone => {
-                return Err(Failure::error(format!("member {name} was removed from the cluster")));
-            }
-            _ if member.lag.is_some() => heard = Instant::now(),
-            _ => {}
-        }
+    })?;
+    // Programs expect only members on standard output.
+    if let Some(report) = report.filter(|_| session.format != Format::Json) {
+        print_error(format_args!("Summary: {}", report.summary));
     }
-    Err(Failure::error(format!(
-        "member {name} is unknown or has not responded for {ABSENCE_TIMEOUT:?}; check \
-         `raft-kv member status` and the member's log"
-    )))
-}
-
-/// The result of looking for the member to wait for in one status.
-#[derive(Debug, PartialEq)]
-enum Found<'a> {
-    Member(&'a MemberStatus),
-    /// A later status may list it.
-    Pending,
-    /// The member of that name was removed, and has no replacement.
-    Removed,
-}
-
-/// Finds a member by id or name. A replacement takes over the name, and a status that was being
-/// collected at that moment lists only the old member. So a name that is gone counts as removed
-/// only if the next status has no other member of that name; `was_gone` carries that over.
-fn find<'a>(members: &'a [MemberStatus], name: &str, was_gone: &mut bool) -> Found<'a> {
-    let with_id = members.iter().find(|member| format!("{:x}", member.id) == name);
-    let mut named = members.iter().filter(|member| member.name == name);
-    let present = named.clone().find(|member| member.state() != MemberState::Gone);
-    match with_id.or(present) {
-        Some(member) => Found::Member(member),
-        None if *was_gone => Found::Removed,
-        None => {
-            *was_gone = named.next().is_some();
-            Found::Pending
-        }
-    }
+    Ok(())
 }
 
 /// Returns a line for each member that has not caught up; none if the cluster does not tell.
 pub(crate) async fn lagging(client: &Client) -> Vec<String> {
     let members = client.member_status().await.unwrap_or_default().members;
+    let report = report_of(client, false).await.unwrap_or_default();
     let lags =
         |member: &&MemberStatus| member.state() != MemberState::Gone && !has_caught_up(member);
-    members.iter().filter(lags).map(line).collect()
+    members
+        .iter()
+        .filter(lags)
+        .map(|status| Row { status, report: report.as_ref() }.line())
+        .collect()
 }
 
-fn has_caught_up(member: &MemberStatus) -> bool {
+pub(crate) fn has_caught_up(member: &MemberStatus) -> bool {
     member.lag.is_some_and(|lag| lag.milliseconds == Some(0))
 }
 
-fn line(member: &MemberStatus) -> String {
-    let name =
-        if member.name.is_empty() { format!("{:x}", member.id) } else { member.name.clone() };
-    format!("{name} ({}): {}", state(member), progress(member))
+/// Returns the reason why a member is unhealthy, or the members that it does not reach.
+pub(crate) fn problem_of(id: u64, report: &HealthReport) -> Option<String> {
+    let find = |id| report.members.iter().find(|member| member.id == id);
+    let Some(member) = find(id) else { return Some("it is not listed".to_owned()) };
+    let others = member.cut_off_from.iter().filter_map(|id| find(*id));
+    let others: Vec<String> = others.map(|other| name_or_id(&other.name, other.id)).collect();
+    match (&member.cause, others.is_empty()) {
+        (cause, true) => Some(cause.clone()).filter(|cause| !cause.is_empty()),
+        _ => Some(format!("it does not reach {}", others.join(" and "))),
+    }
+}
+
+/// One member, with the health report if the server has one.
+#[derive(Clone, Copy)]
+pub(crate) struct Row<'a> {
+    pub(crate) status: &'a MemberStatus,
+    pub(crate) report: Option<&'a HealthReport>,
+}
+
+impl Row<'_> {
+    pub(crate) fn line(self) -> String {
+        let name = name_or_id(&self.status.name, self.status.id);
+        format!("{name} ({}): {}", state(self.status), self.progress())
+    }
+
+    fn progress(self) -> String {
+        let problem = self.report.and_then(|report| problem_of(self.status.id, report));
+        let (Some(problem), Some(lag)) = (problem, self.status.lag) else {
+            return lag_in_words(self.status);
+        };
+        match self.ailment() {
+            _ if has_caught_up(self.status) || (lag.entries, lag.bytes) == (0, 0) => problem,
+            Some("behind") => lag_in_words(self.status),
+            _ => format!("{problem}; {}", lag_in_words(self.status)),
+        }
+    }
+
+    fn ailment(&self) -> Option<&str> {
+        let member = self.report?.members.iter().find(|member| member.id == self.status.id)?;
+        Some(member.ailment.as_str()).filter(|ailment| !ailment.is_empty())
+    }
+
+    fn json(self, leader: u64) -> Object {
+        let lag = |lag: Lag| {
+            Object::default()
+                .field("entries", lag.entries)
+                .field("entriesPerSecond", lag.entries_per_second)
+                .field("bytes", lag.bytes)
+                .field("bytesPerSecond", lag.bytes_per_second)
+                .optional("milliseconds", lag.milliseconds)
+        };
+        let member = self.status;
+        let of_member = self.report.filter(|_| member.state() != MemberState::Gone);
+        Object::default()
+            .field("ID", format!("{:x}", member.id))
+            .field("name", &member.name)
+            .field("state", state(member))
+            .field("isLeader", member.id == leader)
+            .field("neverSeen", member.is_unseen)
+            .optional("lag", member.lag.map(lag))
+            .optional("ailment", self.ailment())
+            .optional("cause", of_member.and_then(|report| problem_of(member.id, report)))
+            .optional("toleratedFailures", self.report.map(|it| i64::from(it.tolerated_failures)))
+    }
+}
+
+fn name_or_id(name: &str, id: u64) -> String {
+    if name.is_empty() { format!("{id:x}") } else { name.to_owned() }
 }
 
 fn state(member: &MemberStatus) -> String {
     member.state().as_str_name().to_lowercase()
 }
 
-fn progress(member: &MemberStatus) -> String {
+fn lag_in_words(member: &MemberStatus) -> String {
     let Lag { entries, entries_per_second, bytes, bytes_per_second, milliseconds } =
         match member.lag {
             _ if member.state() == MemberState::Gone => return "safe to stop".to_owned(),
@@ -141,45 +148,9 @@ fn progress(member: &MemberStatus) -> String {
     format!("behind by {entries} entries; {pace}{}", end.unwrap_or_default())
 }
 
-fn as_json(member: &MemberStatus, leader: u64) -> Object {
-    let lag = |lag: Lag| {
-        Object::default()
-            .field("entries", lag.entries)
-            .field("entriesPerSecond", lag.entries_per_second)
-            .field("bytes", lag.bytes)
-            .field("bytesPerSecond", lag.bytes_per_second)
-            .optional("milliseconds", lag.milliseconds)
-    };
-    Object::default()
-        .field("ID", format!("{:x}", member.id))
-        .field("name", &member.name)
-        .field("state", state(member))
-        .field("isLeader", member.id == leader)
-        .field("neverSeen", member.is_unseen)
-        .optional("lag", member.lag.map(lag))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn wait_follows_a_name_to_its_replacement() {
-        let member = |id, name: &str, state: MemberState| MemberStatus {
-            id,
-            name: name.to_owned(),
-            state: state.into(),
-            ..MemberStatus::default()
-        };
-        let during = [member(1, "m", MemberState::Gone)];
-        let after = [member(1, "", MemberState::Gone), member(2, "m", MemberState::Joining)];
-        let mut was_gone = false;
-        assert_eq!(find(&[], "m", &mut was_gone), Found::Pending);
-        assert_eq!(find(&during, "m", &mut was_gone), Found::Pending);
-        assert_eq!(find(&after, "m", &mut was_gone), Found::Member(&after[1]));
-        assert_eq!(find(&after[..1], "m", &mut was_gone), Found::Removed);
-        assert_eq!(find(&after, "1", &mut false), Found::Member(&after[0]));
-    }
 
     #[test]
     fn a_line_says_how_far_how_fast_and_how_long() {
@@ -192,7 +163,7 @@ mod tests {
         };
         let member = MemberStatus { id: 0xab, lag: Some(lag), ..MemberStatus::default() };
         assert_eq!(
-            line(&member),
+            Row { status: &member, report: None }.line(),
             "ab (joining): behind by 70 entries; 500 MB to receive at 200 MB/s; done in 3 s"
         );
     }

@@ -4,8 +4,9 @@ use proto::etcdserverpb as pb;
 use proto::etcdserverpb::cluster_client::ClusterClient;
 use proto::etcdserverpb::downgrade_request::DowngradeAction;
 use proto::etcdserverpb::maintenance_client::MaintenanceClient;
+use proto::members::cluster_health_client::ClusterHealthClient;
 use proto::members::members_client::MembersClient;
-use proto::members::{StatusRequest, StatusResponse};
+use proto::members::{HealthReport, HealthRequest, StatusRequest, StatusResponse};
 
 use crate::endpoints::Repeat;
 use crate::{Client, Error};
@@ -67,6 +68,18 @@ impl Client {
         let rpc =
             |channel, request| async move { MembersClient::new(channel).status(request).await };
         self.endpoints.call(Repeat::Safe, StatusRequest {}, rpc).await
+    }
+
+    /// Returns the responding member's verdict on each member and on the cluster. With `verify`, it
+    /// first commits a test entry, and also says which members can be stopped. etcd does not
+    /// implement this call.
+    pub async fn cluster_health(&self, verify: bool) -> Result<HealthReport, Error> {
+        let rpc = |channel, request| async move {
+            ClusterHealthClient::new(channel).report(request).await
+        };
+        let mut request = HealthRequest::default();
+        request.verify = verify;
+        self.endpoints.call(Repeat::Safe, request, rpc).await
     }
 
     /// Transfers leadership to a voter. The request must reach the leader, so use a client that has

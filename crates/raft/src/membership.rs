@@ -109,6 +109,15 @@ impl Membership {
         })
     }
 
+    /// Returns how many of the members for which `holds` is true a quorum can do without, whichever
+    /// they are; `None` if they are no quorum.
+    pub fn spare_voters(&self, holds: impl Fn(NodeId) -> bool) -> Option<usize> {
+        let spare = |voters: &[NodeId]| {
+            voters.iter().filter(|id| holds(**id)).count().checked_sub(voters.len() / 2 + 1)
+        };
+        self.voter_sets().map(spare).min().flatten()
+    }
+
     /// Returns whether `holds` is true of a member of every majority, of each set of voters.
     pub fn meets_every_majority(&self, holds: impl Fn(NodeId) -> bool) -> bool {
         self.voter_sets().all(|voters| {

@@ -196,6 +196,17 @@ impl Node {
         self.membership().only_voter() == Some(self.core.config.id) && !self.core.lacks_entries()
     }
 
+    /// Returns whether this member's log may lack entries that it had acknowledged before it was
+    /// corrupted.
+    pub fn lacks_entries(&self) -> bool {
+        self.core.lacks_entries()
+    }
+
+    /// Returns whether this member's own vote and disk count.
+    pub fn is_admitted(&self) -> bool {
+        self.core.is_admitted()
+    }
+
     /// Returns whether this member leads, and is `id` or has heard of it within an election timeout or two.
     pub fn hears(&self, id: NodeId) -> bool {
         let Role::Leader(leader) = &self.role else { return false };

@@ -26,6 +26,8 @@ pub struct Config {
     /// last one may exceed it. Its own clients get at most half. While the log is full, the members
     /// take turns, and the leader holds one further write of each peer.
     pub admitted_bytes_max: usize,
+    /// Leadership moves to the healthy voter with the highest value.
+    pub leader_priority: u32,
     /// Limits of the work between two looks at the clock.
     pub budget: RoundBudget,
     /// Limits of the cost of one step: the same at all members, for ever. Only simulated clusters have

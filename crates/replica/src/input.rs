@@ -72,7 +72,9 @@ pub enum Input {
         /// The request that is answered.
         request: RequestId,
     },
-    /// A measurement of the disk's space.
+    /// The member has begun to shut down, so its peers must not count on it.
+    Stopping,
+    /// A measurement of the disk's space. A disk that reports none for seconds counts as stalled.
     DiskSpace(wal::Space),
     /// The files of checkpoints have changed.
     Checkpoints(CheckpointEvent),

@@ -59,6 +59,7 @@ mod config;
 mod context;
 mod disk;
 mod event_loop;
+mod health;
 mod input;
 mod invariants;
 mod leases;
@@ -99,6 +100,9 @@ pub use disk::storage::{OpenedLog, Restored, Started, Storage, StorageError};
 pub use event_loop::{
     EventLoop, NodeEvent, Ports, SWEEP_TURN_MAX, TURN_EVENTS_MAX, TURN_MAX, Watched,
 };
+pub use health::cluster::{ClusterHealth, MemberHealth, Observations};
+pub use health::member::Ailment;
+pub use health::vitals::Vitals;
 pub use input::Input;
 pub use leases::{
     LeaseAge, LeaseAges, LeaseAgesRequest, Relay, Remembers, Renew, RenewalId, Renewed,

@@ -1,11 +1,12 @@
 //! The state that a member publishes after each round.
 
+use crate::health::cluster::{ClusterHealth, Observations, judge_cluster};
 use crate::peer::log_identities::LogIdentities;
 use crate::space::disk::DiskLevel;
 use crate::space::shortage::Shortage;
 use crate::state::cluster::ClusterState;
 use crate::state::cluster::members::Members;
-use raft::{Membership, NodeId, Status};
+use raft::{Index, Membership, NodeId, Status};
 use std::sync::Arc;
 use store::View;
 
@@ -38,11 +39,20 @@ pub struct ReadState {
     pub disk: DiskLevel,
     /// The space that this member lacks to become a voter.
     pub shortage: Option<Shortage>,
+    /// This member's verdict on itself, and the vitals of its peers.
+    pub health: Arc<Observations>,
+    /// Whether this leader slows its writers, so that a member can catch up.
+    pub is_pacing: bool,
     /// The reason why this member must stop at once, before this state reaches any reader.
     pub exclusion: Option<Exclusion>,
 }
 
 impl ReadState {
+    /// Judges the cluster by the vitals that have reached the entry `since`; 0 takes all recent ones.
+    pub fn cluster_health(&self, since: Index) -> ClusterHealth {
+        judge_cluster(self.status.id, &self.health, &self.known_members, since)
+    }
+
     /// Returns false if this member can tell that no quorum would confirm a read now.
     pub fn may_reach_quorum(&self) -> bool {
         let own = self.status.id;

@@ -1,6 +1,7 @@
 //! One member: inputs in, effects out.
 
 mod applying;
+mod health;
 mod histories;
 mod member_changes;
 mod proposing;
@@ -13,6 +14,8 @@ use crate::checkpoint::work::{CheckpointEvent, CheckpointWork, RestoredState};
 use crate::config::{Config, Limits, RoundBudget};
 use crate::context::Context;
 use crate::disk::storage::Restored;
+use crate::health::Times;
+use crate::health::lag::Lag;
 use crate::input::Input;
 use crate::invariants::{Facts, Invariants};
 use crate::leases::Leases;
@@ -39,6 +42,7 @@ use std::time::Duration;
 use store::Revision;
 
 use applying::Waiter;
+use health::Health;
 use histories::Histories;
 use member_changes::MemberChanges;
 use readiness::ReadinessChecks;
@@ -58,6 +62,7 @@ pub struct Replica {
     transfer: Option<Transfer>,
     member_changes: MemberChanges,
     readiness: ReadinessChecks,
+    health: Health,
     /// Requests of this round that nobody waits for any more.
     cancelled: BTreeSet<RequestId>,
     /// The request whose entry is being applied; between rounds, that of a long command.
@@ -97,6 +102,7 @@ impl Replica {
         let leases = Leases::new((config.tick, election), config.boot_id, log.hard_state.term);
         let supported_levels = SupportedLevels::new(config.feature_level);
         let unsupported = supported_levels.check(state.feature_level()).err();
+        let times = Times::new(config.tick, limits.election_ticks);
         let context = Context {
             id,
             node: Node::new(config.raft, membership(&state.members()), log),
@@ -120,6 +126,7 @@ impl Replica {
             transfer: None,
             member_changes: MemberChanges::new(config.known_members),
             readiness: ReadinessChecks::default(),
+            health: Health::new(times, config.leader_priority),
             waiter: None,
             sweep_until: Some(i64::MAX),
             led_at: 0,
@@ -158,6 +165,7 @@ impl Replica {
         if self.unsupported.is_some() {
             return self.publish(outbox);
         }
+        self.note_progress(outbox);
         self.sweep(outbox);
         outbox.more = self.wants_to_sweep() || !self.committed.is_empty() || self.leases.more;
         self.checkpoints.dispatch(&mut self.context, &self.space.disk, outbox);
@@ -264,13 +272,14 @@ impl Replica {
             Input::Disconnected(peer) => {
                 self.context.node.disconnected(peer);
                 self.context.supported_levels.forget(peer);
+                self.health.forget(peer);
             }
             Input::NotSent(peer, PeerMessage::Refused { boot_id, sequences }) => {
                 self.context.proposals.not_sent(peer, boot_id, &sequences);
             }
             Input::NotSent(..) => {}
             Input::Connected(peer) => self.on_connected(peer, outbox),
-            Input::Supports(peer, level) => self.context.supported_levels.note(peer, level),
+            Input::Supports(peer, level) => self.on_supports(peer, level, outbox),
             Input::Contact(peer) => {
                 self.context.node.contact(peer);
                 self.checkpoints.receiving.on_contact(&self.context, peer);
@@ -300,7 +309,8 @@ impl Replica {
                 self.context.invariants.taken += 1;
                 self.checkpoints.reclaiming.push(request);
             }
-            Input::DiskSpace(space) => self.space.disk.note_space(space),
+            Input::DiskSpace(space) => self.on_disk_space(space),
+            Input::Stopping => self.on_stopping(outbox),
             Input::Checkpoints(event) => self.on_checkpoint_event(event, outbox),
             Input::Damaged(what) => self.checkpoints.on_damage(&self.context, what),
             Input::ChunkRead(peer, chunk) => outbox.peers.push((peer, PeerMessage::Chunk(chunk))),
@@ -312,6 +322,12 @@ impl Replica {
     fn on_persisted(&mut self, ticket: Ticket) {
         self.context.node.persisted(ticket);
         self.leases.durable.note_persisted(ticket);
+        self.health.on_persisted(ticket, self.context.now);
+    }
+
+    fn on_disk_space(&mut self, space: wal::Space) {
+        self.space.disk.note_space(space);
+        self.health.on_disk_space(self.context.now);
     }
 
     fn on_checkpoint_event(&mut self, event: CheckpointEvent, outbox: &mut Outbox) {
@@ -352,6 +368,7 @@ impl Replica {
         }
         self.checkpoints.tick(&self.context, outbox);
         self.tend_space(outbox);
+        self.tend_health(outbox);
     }
 
     fn on_peer(&mut self, from: NodeId, message: PeerMessage, outbox: &mut Outbox) {
@@ -389,6 +406,7 @@ impl Replica {
                 self.on_readiness_request(from, request, outbox)
             }
             PeerMessage::Readiness(readiness) => self.on_readiness(from, readiness),
+            PeerMessage::Vitals(vitals) => self.health.on_vitals(from, vitals, self.context.now),
             PeerMessage::StateDigest(digest) => {
                 self.checkpoints.on_digest(&self.context, from, digest, outbox)
             }
@@ -417,7 +435,7 @@ impl Replica {
 
     fn on_transfer(&mut self, request: RequestId, to: Option<NodeId>, outbox: &mut Outbox) {
         self.context.invariants.taken += 1;
-        match self.context.node.transfer(to) {
+        match self.context.node.transfer(to.or_else(|| self.preferred_successor())) {
             Ok(to) => {
                 let deadline = self.context.deadline();
                 let newer = Transfer { request, to, deadline };
@@ -457,6 +475,7 @@ impl Replica {
             self.checkpoints.propose_if_needed(&mut self.context);
             self.propose(outbox);
             self.ask_for_reads();
+            self.measure_lag();
             self.leases.tend(&mut self.context, outbox);
             // No more than what is applied soon is taken out of the log.
             self.context.node.pause_apply(!self.committed.is_empty());
@@ -529,6 +548,7 @@ impl Replica {
         if let Some(persist) = ready.persist {
             self.checkpoints.note_write(&persist.entries);
             self.leases.durable.note_write(&persist);
+            self.health.on_write(persist.ticket, self.context.now);
             outbox.persists.push(persist);
         }
         outbox.fetches.extend(ready.fetches.into_iter().map(FetchThrottle::shorten));
@@ -543,10 +563,16 @@ impl Replica {
         self.committed.extend(ready.committed);
         self.apply_committed(room, outbox);
         for read in ready.reads {
-            self.reads.confirmed(read);
+            match read.id {
+                Lag::READ => self.health.lag.on_confirmed(read.index),
+                _ => self.reads.confirmed(read),
+            }
         }
         for read in ready.reads_lost {
-            self.reads.lost(read);
+            match read {
+                Lag::READ => self.health.lag.on_lost(),
+                _ => self.reads.lost(read),
+            }
         }
         self.serve_reads(outbox);
     }
@@ -619,6 +645,8 @@ impl Replica {
             dated: self.time_records.dated,
             disk: self.space.disk.level(),
             shortage: self.shortage(),
+            health: Arc::clone(&self.health.seen),
+            is_pacing: self.health.pacing.is_active(),
             exclusion: self.histories.exclusion,
             cluster: Arc::clone(self.context.state.cluster()),
             known_members: self.known_members().clone(),

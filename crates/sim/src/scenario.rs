@@ -20,6 +20,8 @@ pub struct Scenario {
     pub size: u64,
     /// The fewest voters that removals leave, if members come and go while faults happen.
     pub churn: Option<usize>,
+    /// Whether members with higher ids are preferred as leaders.
+    pub has_priorities: bool,
     /// The time during which faults happen.
     pub fault_time: Micros,
     /// Members' clocks, limits and timeouts.
@@ -148,7 +150,18 @@ impl Scenario {
         let members = MemberSettings { checkpoint_bytes, ..members };
         let churn = rng.one_in(6).then(|| rng.pick(&[1, 3, 3]));
         let members = MemberSettings { reserve_bytes: rng.pick(&[0, 0, 256 << 10]), ..members };
-        let mut scenario = Scenario { size, churn, fault_time, members, load, delay, write, rates };
+        let has_priorities = rng.one_in(10);
+        let mut scenario = Scenario {
+            size,
+            churn,
+            has_priorities,
+            fault_time,
+            members,
+            load,
+            delay,
+            write,
+            rates,
+        };
         // Drawn apart: the members do the same whether somebody watches or not.
         let watching = Rng::new(seed, RngStream::Watching).fork(0).pick(&[0, 0, 1, 3]);
         scenario.load.watching = overrides.clients.unwrap_or(u32::MAX).min(watching);

@@ -61,6 +61,12 @@ pub trait Disk: Clone + Send + Sync + 'static {
     /// Makes all creations, renames and removals up to now durable.
     fn sync_directory(&self) -> io::Result<()>;
 
+    /// Completes a durable write that changes no file's contents. Fails only if the disk can write
+    /// nothing at all.
+    fn probe(&self) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Returns the bytes that new files can take; `u64::MAX` if that is unknown.
     fn free_bytes(&self) -> u64 {
         u64::MAX

@@ -20,6 +20,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 #[cfg(target_os = "linux")]
+use rustix::fs::{Timespec, Timestamps, UTIME_NOW, futimens};
+use rustix::io::Errno;
+
 use crate::block_buffer::is_aligned;
 use crate::disk::{Disk, DiskFile, Job, Rest};
 
@@ -200,6 +203,21 @@ impl Disk for FileDisk {
             Err(TryLockError::WouldBlock) => Err(io::Error::from(io::ErrorKind::WouldBlock)),
             Err(TryLockError::Error(error)) => Err(error),
         }
+    }
+
+    fn probe(&self) -> io::Result<()> {
+        // A new modification time needs no space, and a sync must write it to the device.
+        let touch = || {
+            let file = OpenOptions::new().write(true).open(self.file_path(LOCK_NAME)?)?;
+            // Unlike a given time, this needs no ownership of the file.
+            let now = Timespec { tv_sec: 0, tv_nsec: UTIME_NOW };
+            futimens(&file, &Timestamps { last_access: now, last_modification: now })?;
+            file.sync_all()
+        };
+        let is_fatal = |error: &io::Error| {
+            matches!(Errno::from_io_error(error), Some(Errno::IO | Errno::ROFS))
+        };
+        touch().or_else(|error| if is_fatal(&error) { Err(error) } else { Ok(()) })
     }
 
     fn names(&self) -> io::Result<Vec<String>> {

@@ -430,6 +430,7 @@ fn config(id: u64, size: u64, draw: u64) -> Config {
         cost_limits: store::CostLimits::default(),
         checkpoint_bytes: 30_000,
         space: SpaceLimits { is_archived: true, ..SpaceLimits::default() },
+        leader_priority: 0,
         feature_level: FeatureLevel::LATEST,
     }
 }

@@ -12,10 +12,15 @@ pub enum MemberCommand {
         #[arg(long, default_value = "l")]
         consistency: String,
     },
-    /// Show each member's state and replication lag, and whether a removed member is safe to stop
+    /// Show each member's state, health and lag, and how many more failures the cluster tolerates
     Status,
-    /// Print a member's progress until it has caught up; a joining member is then a voter
+    /// Print a member's progress until it has caught up and is healthy; a joiner is then a voter
     Wait {
+        /// Member ID in hexadecimal, or member name
+        member: String,
+    },
+    /// Succeed only if the other members can elect a leader and commit without this one
+    CanStop {
         /// Member ID in hexadecimal, or member name
         member: String,
     },

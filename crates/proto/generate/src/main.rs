@@ -55,6 +55,9 @@ const EXTENSIBLE: &[&str] = &[
     ".raftkv.backup.v1.CoverageResponse",
     ".raftkv.backup.v1.TakeBaseRequest",
     ".raftkv.backup.v1.TakeBaseResponse",
+    ".raftkv.members.v1.HealthRequest",
+    ".raftkv.members.v1.HealthReport",
+    ".raftkv.members.v1.MemberHealth",
 ];
 
 /// Configures the generator for one crate, and names its files.

@@ -16,14 +16,14 @@ use crate::support::run_alone;
 use crate::support::store::{put, until};
 
 /// Clients that put without a pause, on a thread of their own. Each prefers another member.
-struct Writers {
+pub struct Writers {
     puts: Arc<AtomicUsize>,
     is_over: Arc<AtomicBool>,
     thread: JoinHandle<Vec<String>>,
 }
 
 impl Writers {
-    fn start(endpoints: Vec<String>) -> Writers {
+    pub fn start(endpoints: Vec<String>) -> Writers {
         let (puts, is_over) = (Arc::<AtomicUsize>::default(), Arc::<AtomicBool>::default());
         let (counted, told) = (Arc::clone(&puts), Arc::downgrade(&is_over));
         let writer = move |number: usize| {
@@ -48,12 +48,12 @@ impl Writers {
         Writers { puts, is_over, thread: std::thread::spawn(move || runtime.block_on(all)) }
     }
 
-    async fn progress(&self) {
+    pub async fn progress(&self) {
         let before = self.puts.load(Ordering::Relaxed);
         until("puts continue", async || self.puts.load(Ordering::Relaxed) > before + 500).await;
     }
 
-    fn assert_no_errors(self) {
+    pub fn assert_no_errors(self) {
         self.is_over.store(true, Ordering::Relaxed);
         assert_eq!(self.thread.join().unwrap(), [""; 0]);
     }

@@ -36,6 +36,7 @@ mod faults;
 mod first_start;
 mod flags;
 mod gateway;
+mod health;
 mod heavy_use;
 mod http2;
 mod joining;

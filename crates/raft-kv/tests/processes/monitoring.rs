@@ -22,7 +22,7 @@ fn metrics(member: &Member) -> BTreeMap<String, f64> {
 }
 
 /// Adds up the series whose names contain all of these texts.
-fn sum(member: &Member, texts: &[&str]) -> f64 {
+pub fn sum(member: &Member, texts: &[&str]) -> f64 {
     let is_meant = |name: &str| texts.iter().all(|text| name.contains(text));
     metrics(member).iter().filter(|(name, _)| is_meant(name)).map(|(_, value)| value).sum()
 }

@@ -147,6 +147,15 @@ impl<D: Disk> DiskWriter<D> {
         Ok(Input::DiskSpace(if self.is_blocked { none } else { self.storage.measure_space()? }))
     }
 
+    /// Makes the disk complete a write that changes no data. A driver does this while the log has no
+    /// writes. If the disk hangs, the measurements of its space stop, and the member notices.
+    ///
+    /// # Errors
+    /// The disk's. It ends the member.
+    pub fn probe(&self) -> io::Result<()> {
+        self.storage.disk().probe()
+    }
+
     /// Carries out the releases that are queued behind a blocked write, as far as no pending write
     /// replaces their entries. They may free the space that it waits for.
     fn release_early(&mut self) -> io::Result<()> {

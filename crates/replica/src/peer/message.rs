@@ -3,6 +3,7 @@
 
 use crate::checkpoint::chunk::{Chunk, ChunkId};
 use crate::checkpoint::digests::StateDigest;
+use crate::health::vitals::Vitals;
 use crate::leases::{LeaseAges, LeaseAgesRequest, Renew, Renewed};
 use crate::peer::standing::Standing;
 use crate::state::entry::{Header, UnknownEntry};
@@ -61,6 +62,8 @@ pub enum PeerMessage {
     ReadinessRequest(pb::ReadinessRequest),
     /// The response to that.
     Readiness(pb::Readiness),
+    /// The sender's report on its health.
+    Vitals(Vitals),
 }
 
 impl PeerMessage {
@@ -85,6 +88,7 @@ impl PeerMessage {
             | PeerMessage::Readiness(_) => 64,
             PeerMessage::LeaseAges(ages) => ages.bytes(),
             PeerMessage::Standing(standing) => standing.bytes(),
+            PeerMessage::Vitals(vitals) => vitals.bytes(),
         }
     }
 
@@ -97,7 +101,8 @@ impl PeerMessage {
             | PeerMessage::ChunkRequest(_)
             | PeerMessage::LeaseAgesRequest(_)
             | PeerMessage::ReadinessRequest(_)
-            | PeerMessage::Readiness(_) => true,
+            | PeerMessage::Readiness(_)
+            | PeerMessage::Vitals(_) => true,
             PeerMessage::Refused { .. }
             | PeerMessage::StateDigest(_)
             | PeerMessage::Renew(_)
@@ -143,6 +148,7 @@ impl PeerMessage {
             PeerMessage::Standing(standing) => Kind::Standing(standing.encode(String::new())),
             PeerMessage::ReadinessRequest(request) => Kind::ReadinessRequest(request),
             PeerMessage::Readiness(readiness) => Kind::Readiness(readiness),
+            PeerMessage::Vitals(vitals) => Kind::Vitals(vitals.encode()),
         };
         pb::PeerMessage { message: Some(message) }
     }
@@ -192,6 +198,7 @@ impl PeerMessage {
             Kind::Standing(_) => Err(Unreadable::Misaddressed),
             Kind::ReadinessRequest(request) => Ok(PeerMessage::ReadinessRequest(request)),
             Kind::Readiness(readiness) => Ok(PeerMessage::Readiness(readiness)),
+            Kind::Vitals(vitals) => Ok(PeerMessage::Vitals(Vitals::decode(vitals))),
         }
     }
 
@@ -214,7 +221,7 @@ pub(crate) fn elements(message: &[u8]) -> usize {
         // Digests, of which eight bytes are one.
         7 => content.len() / 8,
         // Leases, and short numbers that become eight bytes.
-        8..=12 => content.len(),
+        8..=12 | 15 => content.len(),
         _ => 0,
     };
     fields(message).map(count).sum()
@@ -474,6 +481,13 @@ mod tests {
                 checkpoint: Index(7),
                 digest: u64::MAX,
                 files: vec![1, 2],
+            }),
+            PeerMessage::Vitals(Vitals {
+                ailment: Some(crate::Ailment::DiskStalled),
+                lacks_quorum: true,
+                reached: Index(7),
+                priority: 100,
+                heard: [(to, Index(6))].into(),
             }),
         ];
         for message in raft.chain(others).chain(of_leases(2)) {

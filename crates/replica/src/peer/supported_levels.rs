@@ -35,6 +35,11 @@ impl SupportedLevels {
         self.peers.iter().filter(move |(_, supported)| **supported >= level).map(|(id, _)| *id)
     }
 
+    /// Iterates over the connected peers that do not support this level.
+    pub(crate) fn lacking(&self, level: FeatureLevel) -> impl Iterator<Item = NodeId> {
+        self.peers.iter().filter(move |(_, supported)| **supported < level).map(|(id, _)| *id)
+    }
+
     /// Returns whether a peer is connected.
     pub(crate) fn is_connected(&self, peer: NodeId) -> bool {
         self.peers.contains_key(&peer)

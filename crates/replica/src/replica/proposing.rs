@@ -84,7 +84,7 @@ impl Replica {
             }
         }
         let bytes_max = self.context.limits.admitted_bytes_max;
-        let free = bytes_max.saturating_sub(self.unfinished_bytes());
+        let free = self.free_bytes();
         let proposals = &mut self.context.proposals;
         proposals.set_own_window(bytes_max.div_ceil(2).min(proposals.pending_bytes() + free));
         if free == 0 && proposals.waiting_bytes() > 0 {
@@ -95,6 +95,14 @@ impl Replica {
     /// Returns whether this leader's log admits no further write. The size of that write does not
     /// matter, because small writes could otherwise keep a large one out until its deadline.
     fn is_full(&self) -> bool {
-        self.unfinished_bytes() >= self.context.limits.admitted_bytes_max
+        self.free_bytes() == 0
+    }
+
+    /// Returns the bytes of writes that this leader's log admits now.
+    fn free_bytes(&self) -> usize {
+        if self.health.pacing.holds_writes() {
+            return 0;
+        }
+        self.context.limits.admitted_bytes_max.saturating_sub(self.unfinished_bytes())
     }
 }

@@ -65,6 +65,8 @@ impl FeatureLevel {
     pub const COMPACT_ARCHIVES: FeatureLevel = FeatureLevel(12);
     /// A release that supports this level reports whether it is ready to vote, or to leave.
     pub(crate) const READINESS: FeatureLevel = FeatureLevel(12);
+    /// A release that supports this level exchanges vitals with its peers.
+    pub(crate) const VITALS: FeatureLevel = FeatureLevel(12);
 
     /// Returns the limits of a command's cost at this level, given those of one step.
     pub fn cost_limits(self, one_step: CostLimits) -> CostLimits {

@@ -10,6 +10,7 @@ mod cluster;
 mod connections;
 mod event_loop;
 mod feature_level;
+mod health;
 mod lease_bounds;
 mod leases;
 mod long_commands;

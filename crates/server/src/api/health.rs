@@ -1,13 +1,17 @@
-//! gRPC's health service. Only the server as a whole has a state.
+//! gRPC's health service. The server as a whole serves until it stops, as in etcd, so that suits a
+//! liveness probe. The service `readiness` follows the member's health.
 
 use super::row::{Rpc, Rule};
 use crate::base::limits::HEALTH_POLL_INTERVAL;
 use crate::node::shared::Shared;
 use crate::rpc::call::{Requests, Responses, decode};
 use proto::health as pb;
+use proto::health::health_check_response::ServingStatus;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tonic::Status;
+
+const READINESS: &str = "readiness";
 
 /// The RPCs of `grpc.health.v1.Health`.
 pub(super) const RPCS: &[Rpc] = &[
@@ -16,7 +20,8 @@ pub(super) const RPCS: &[Rpc] = &[
     }),
     Rpc::unary("List", Rule::Open, &[], |service, _, message, call| {
         let mut response = pb::HealthListResponse::default();
-        response.statuses.insert(String::new(), service.serving());
+        let status = |name: &str| Some((name.to_owned(), service.serving(name)?));
+        response.statuses.extend(["", READINESS].into_iter().filter_map(status));
         call.answer(decode(message).map(|_: pb::HealthListRequest| response));
     }),
     Rpc::streaming("Watch", Rule::Open, &[], |service, _, requests, responses| {
@@ -25,25 +30,22 @@ pub(super) const RPCS: &[Rpc] = &[
 ];
 
 impl Shared {
-    fn serving(&self) -> pb::HealthCheckResponse {
-        use pb::health_check_response::ServingStatus;
-        let status = if self.stopping.load(Ordering::Relaxed) {
-            ServingStatus::NotServing
-        } else {
-            ServingStatus::Serving
+    /// Returns the state of a service; `None` if there is no such service.
+    fn serving(&self, service: &str) -> Option<pb::HealthCheckResponse> {
+        let is_serving = match service {
+            "" => !self.stopping.load(Ordering::Relaxed),
+            READINESS => self.ailment().is_none(),
+            _ => return None,
         };
-        pb::HealthCheckResponse { status: status.into() }
+        let status = if is_serving { ServingStatus::Serving } else { ServingStatus::NotServing };
+        Some(pb::HealthCheckResponse { status: status.into() })
     }
 
     async fn health_check(
         self: Arc<Self>,
         request: pb::HealthCheckRequest,
     ) -> Result<pb::HealthCheckResponse, Status> {
-        if request.service.is_empty() {
-            Ok(self.serving())
-        } else {
-            Err(Status::not_found("unknown service"))
-        }
+        self.serving(&request.service).ok_or_else(|| Status::not_found("unknown service"))
     }
 
     /// Sends the current state, and each later one.
@@ -52,14 +54,11 @@ impl Shared {
         requests: Requests,
         mut responses: Responses,
     ) -> Result<(), Status> {
-        use pb::health_check_response::ServingStatus;
         let request: pb::HealthCheckRequest = decode(requests.only().await?)?;
         let mut sent = None;
         loop {
-            let mut now = self.serving();
-            if !request.service.is_empty() {
-                now.set_status(ServingStatus::ServiceUnknown);
-            }
+            let unknown = pb::HealthCheckResponse { status: ServingStatus::ServiceUnknown.into() };
+            let now = self.serving(&request.service).unwrap_or(unknown);
             if sent.as_ref() != Some(&now) {
                 responses.send(&now).await?;
                 sent = Some(now);

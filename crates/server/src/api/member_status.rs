@@ -9,7 +9,7 @@ use proto::members::{
     Lag, MemberState, MemberStatus, ProgressRequest, ProgressResponse, StatusRequest,
     StatusResponse,
 };
-use raft::NodeId;
+use raft::{Index, NodeId};
 use replica::{Member, ReadState};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -19,7 +19,6 @@ use tonic::Status;
 /// One look at a member.
 #[derive(Clone, Copy)]
 struct Sample {
-    /// The highest commit index that it, or the member that asks, knew.
     commit: u64,
     applied: u64,
     missing_bytes: u64,
@@ -44,8 +43,22 @@ impl Shared {
             return Ok(status.clone());
         }
         let (asked, known) = (Instant::now(), self.published.load().known_members.clone());
-        let lags = join_all(known.present().map(|member| self.lag_of(member))).await;
+        let looks = join_all(known.present().map(|member| self.look_twice(member))).await;
         let state = self.published.load();
+        let health = state.cluster_health(Index(0));
+        // A member that is behind receives the commit index late too, so all are held to the highest.
+        let commits = looks.iter().flatten().map(|(before, now, _)| (before.commit, now.commit));
+        let commits = commits.fold((0, 0), |max, it| (it.0.max(max.0), it.1.max(max.1)));
+        let lags = known.present().zip(looks).map(|(member, look)| {
+            let (before, now, between) = look?;
+            let before = Sample { commit: commits.0, ..before };
+            let mut lag = lag(before, Sample { commit: commits.1, ..now }, between);
+            // A time of 0 is what tools wait for before they stop the next member.
+            let is_healthy = health.tolerated_failures.is_some()
+                && health.members.get(&member.id).is_some_and(|it| it.ailment.is_none());
+            lag.milliseconds = lag.milliseconds.filter(|time| *time > 0 || is_healthy);
+            Some(lag)
+        });
         let status = |id: NodeId, lag| MemberStatus {
             id: id.0,
             name: known.get(id).map(|member| member.name.clone()).unwrap_or_default(),
@@ -73,21 +86,21 @@ impl Shared {
         }
     }
 
-    async fn lag_of(&self, member: &Member) -> Option<Lag> {
+    /// Returns two samples of a member, and the time between them.
+    async fn look_twice(&self, member: &Member) -> Option<(Sample, Sample, Duration)> {
         let (before, since) = (self.sample(member).await?, Instant::now());
         tokio::time::sleep(LAG_SAMPLE_TIME).await;
-        Some(lag(before, self.sample(member).await?, since.elapsed()))
+        Some((before, self.sample(member).await?, since.elapsed()))
     }
 
     async fn sample(&self, member: &Member) -> Option<Sample> {
-        let own = self.own_progress();
         let ProgressResponse { commit, applied, missing_bytes, .. } =
-            if own.member_id == member.id.0 {
-                own
+            if self.setup.cluster.own.0 == member.id.0 {
+                self.own_progress()
             } else {
                 progress_of(member, &self.setup.addresses).await?
             };
-        Some(Sample { commit: commit.max(own.commit), applied, missing_bytes })
+        Some(Sample { commit, applied, missing_bytes })
     }
 }
 

@@ -8,6 +8,7 @@ mod auth;
 mod backup;
 mod claims;
 mod cluster;
+mod cluster_health;
 pub mod dispatch;
 mod downgrade;
 mod election;

@@ -2,8 +2,8 @@
 
 use super::row::Rpc;
 use super::{
-    auth, backup, cluster, election, health, keys, kv, lease, lock, maintenance, members, monitor,
-    watch,
+    auth, backup, cluster, cluster_health, election, health, keys, kv, lease, lock, maintenance,
+    members, monitor, watch,
 };
 use crate::node::shared::Shared;
 use crate::rpc::call::{CallRecorder, Caller, Method, RpcRecorder, status};
@@ -23,6 +23,7 @@ const SERVICES: &[(&str, &[Rpc])] = &[
     ("v3lockpb.Lock", lock::RPCS),
     ("v3electionpb.Election", election::RPCS),
     ("raftkv.members.v1.Members", members::RPCS),
+    ("raftkv.members.v1.ClusterHealth", cluster_health::RPCS),
     ("raftkv.backup.v1.Backup", backup::RPCS),
     ("raftkv.backup.v1.Archive", backup::ARCHIVE_RPCS),
     ("raftkv.monitor.v1.Monitor", monitor::RPCS),
@@ -64,7 +65,7 @@ pub fn route(service: &Shared, caller: &mut Caller, path: &str) -> Result<Method
         )
 }
 
-/// Finds the handler of a call on the peer port, which serves only the `Members` service.
+/// Finds the handler of a call on the peer port, which serves only `raftkv.members.v1`.
 /// A caller with a peer certificate is a member; any other needs a token to change the cluster.
 ///
 /// # Errors
@@ -81,7 +82,7 @@ pub fn route_on_peer_port(
             service.identifier.identify((&caller.client, caller.token()), auth).unwrap_or_default()
         }
     };
-    let found = find(path).filter(|_| path.starts_with("/raftkv.members.v1.Members/"));
+    let found = find(path).filter(|_| path.starts_with("/raftkv.members.v1."));
     found.map(|(_, rpc)| rpc.method()).ok_or_else(|| {
         Status::unimplemented("the peer port does not serve this method; use a client URL")
     })

@@ -307,8 +307,16 @@ pub const RETENTION_CHECKS: u64 = 128;
 pub const COMPACTION_HASHES_MAX: usize = 10;
 /// Number of versions that the hash of a compaction reads between two checks of its cost.
 pub const COMPACTION_HASH_CHECK_VERSIONS: usize = 64;
-/// Interval in which the health of the member is looked at for clients that watch it.
+/// Interval at which the member's health is read for the log, and for clients that watch it.
 pub const HEALTH_POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The leader logs a change of the cluster's health once it has lasted this many of those intervals.
+pub const HEALTH_LOG_POLLS: u32 = 3;
+/// Maximum time for all members to confirm a test entry. It is below the clients' usual timeout.
+pub const VERIFY_TIMEOUT: Duration = Duration::from_secs(3);
+/// Interval at which their confirmations are checked.
+pub const VERIFY_POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// A disk without writes is probed at this interval, so that a stall shows in an idle cluster too.
+pub const DISK_PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
 // Reads.
 

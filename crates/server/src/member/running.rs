@@ -14,15 +14,15 @@ use crate::net::connections::listeners::Port;
 use crate::node::exit::Exit;
 use crate::node::peers::Outgoing;
 use crate::node::shared::Shared;
-use crate::node::space;
 use crate::node::threads::backup::BackupThread;
 use crate::node::threads::checkpoints::CheckpointThread;
 use crate::node::threads::disk::{DiskHandle, Work};
 use crate::node::threads::inbox::{NodeInbox, NodeMessage};
 use crate::node::threads::pending_requests::{self, PendingHandle};
 use crate::node::threads::watching;
+use crate::node::{health, space};
 use crate::rpc::auth::simple_token::SimpleToken;
-use replica::{FileCheck, Input, LostEntries, Proposal, Reply, RequestKind};
+use replica::{Ailment, FileCheck, Input, LostEntries, NodeEvent, Proposal, Reply, RequestKind};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -106,56 +106,47 @@ async fn report_missing_members(member: Arc<Shared>) {
 }
 
 impl Running {
-    /// Publishes this member's name and addresses through the log. Once that is applied here, there is a
-    /// leader and this member has caught up with it. Returns false if it was cancelled before.
+    /// Publishes this member's name and addresses through the log, and waits until it has caught up
+    /// with a leader. Returns false if it was cancelled before.
     pub(super) async fn join(&self, loss: &Loss, cancelled: impl Fn() -> bool) -> bool {
-        let config = &self.service.config;
-        let publish = wire::log::MemberAttributes {
-            member_id: self.member_id().0,
-            name: config.name.clone(),
-            client_urls: config.advertise_client_urls.iter().map(Url::to_string).collect(),
-        };
+        let mut joining = std::pin::pin!(self.publish_and_catch_up());
         let mut complained = Instant::now();
-        // A member that the others know by name must have something on its disk: with an empty disk it is
-        // refused from then on.
-        while self.service.published.load().status.durable == raft::Index(0) {
-            if cancelled() {
-                return false;
-            }
+        while !cancelled() {
             if complained.elapsed() >= JOIN_WARNING_INTERVAL {
                 complained = Instant::now();
                 self.on_slow_join(loss);
             }
+            if tokio::time::timeout(Duration::from_millis(100), joining.as_mut()).await.is_ok() {
+                return true;
+            }
+        }
+        false
+    }
+
+    async fn publish_and_catch_up(&self) {
+        let service = &self.service;
+        // A member that the others know by name must have something on its disk: with an empty disk it is
+        // refused from then on.
+        while service.published.load().status.durable == raft::Index(0) {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
         let mut is_published = false;
         loop {
             let proposal = match self.missing_token_key() {
-                _ if !is_published => Proposal::new(RequestKind::MemberAttributes, &publish),
+                _ if !is_published => service.own_attributes(),
                 Some(token_key) => token_key,
-                None => return true,
+                None => break,
             };
-            let asked =
-                pending_requests::submit_and_wait(|request| Input::Propose { request, proposal });
-            let mut asked = std::pin::pin!(asked);
-            let reply = loop {
-                if cancelled() {
-                    return false;
-                }
-                if complained.elapsed() >= JOIN_WARNING_INTERVAL {
-                    complained = Instant::now();
-                    self.on_slow_join(loss);
-                }
-                let wait = Duration::from_millis(100);
-                if let Ok(reply) = tokio::time::timeout(wait, asked.as_mut()).await {
-                    break reply;
-                }
-            };
-            if reply == Reply::Recorded {
+            let propose = |request| Input::Propose { request, proposal };
+            if pending_requests::submit_and_wait(propose).await == Reply::Recorded {
                 is_published = true;
             } else {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
+        }
+        // Under load, the entry may have been seconds old when it was applied here.
+        while matches!(service.ailment(), Some(Ailment::Behind | Ailment::NoLeader)) {
+            tokio::time::sleep(Duration::from_millis(2)).await;
         }
     }
 
@@ -175,13 +166,13 @@ impl Running {
     /// Says why the member is not ready yet: in the log, and to clients if it is catching up.
     fn on_slow_join(&self, loss: &Loss) {
         let status = self.service.published.load().status;
-        let (applied, last) = (status.applied.0, status.last.index.0);
         if status.leader.is_some() {
             let _ = self.service.accepting.set(());
             match self.service.missing_bytes.load(Ordering::Relaxed) {
                 0 => info!(
-                    applied,
-                    last, "catching up with the leader's log; clients are not served yet"
+                    applied = status.applied.0,
+                    ailment = self.service.ailment().map(|it| health::describe(it).name),
+                    "catching up with the leader's log; clients are not served yet"
                 ),
                 missing_bytes => {
                     info!(
@@ -262,6 +253,7 @@ impl Running {
         let _ = (self.service.ready.set(()), self.service.accepting.set(()));
         // They end with their runtime.
         self.control.spawn(report_missing_members(Arc::clone(&self.service)));
+        self.control.spawn(health::log_changes(Arc::clone(&self.service)));
         self.control.spawn(space::warn_early(Arc::clone(&self.service)));
         let urls: Vec<String> =
             self.service.config.listen_client_urls.iter().map(Url::to_string).collect();
@@ -346,7 +338,9 @@ impl Running {
         Stopped(self.service)
     }
 
+    /// Refuses new clients, and tells the peers not to count on this member.
     fn close_client_ports(&mut self) {
+        let _ = self.inbox.send(NodeEvent::Inputs(vec![Input::Stopping]).into());
         for task in std::mem::take(&mut self.accept_tasks) {
             task.abort();
             let _ = self.control.block_on(task);

@@ -186,6 +186,7 @@ fn replica_config(Setup { config, cluster, .. }: &Setup) -> Result<replica::Conf
         tick,
         request_ticks_max: ticks(config.request_timeout()),
         admitted_bytes_max: config.memory.admitted,
+        leader_priority: config.leader_priority,
         budget: replica::RoundBudget::default(),
         cost_limits: store::CostLimits::default(),
         checkpoint_bytes: CHECKPOINT_BYTES,

@@ -1,6 +1,7 @@
 //! A running replica: its threads, its peers, and the state that it shares with the API.
 
 pub mod exit;
+pub mod health;
 pub mod lease_ids;
 pub mod peers;
 pub mod setup;

@@ -1,6 +1,7 @@
 //! The state that the threads of a running member share.
 
 use crate::base::identity::Id;
+use crate::base::urls::Url;
 use crate::net::connections::budget::SharedResources;
 use crate::node::lease_ids::LeaseIds;
 use crate::node::peers::releases::Releases;
@@ -14,7 +15,7 @@ use crate::settings::Config;
 use arc_swap::ArcSwap;
 use proto::etcdserverpb::ResponseHeader;
 use proto::members::StatusResponse;
-use replica::{Input, LeaderContact, Members, ReadState, Reply};
+use replica::{Input, LeaderContact, Members, Proposal, ReadState, Reply, RequestKind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::{Instant, SystemTime};
@@ -120,6 +121,16 @@ impl Shared {
             _ = contact.wait_for(is_leaderless), if needs_leader => Err(status::no_leader()),
             result = call => result,
         }
+    }
+
+    /// Returns the proposal that publishes this member's name and client URLs.
+    pub fn own_attributes(&self) -> Proposal {
+        let attributes = wire::log::MemberAttributes {
+            member_id: self.setup.cluster.own.0,
+            name: self.config.name.clone(),
+            client_urls: self.config.advertise_client_urls.iter().map(Url::to_string).collect(),
+        };
+        Proposal::new(RequestKind::MemberAttributes, &attributes)
     }
 
     /// Waits until the published state holds every write that was acknowledged before the call.

@@ -61,6 +61,8 @@ pub struct Config {
     pub election: Duration,
     /// Whether candidates ask for pre-votes.
     pub pre_vote: bool,
+    /// Leadership moves to the healthy voter with the highest value.
+    pub leader_priority: u32,
     /// The most bytes of a request, as it is replicated.
     pub request_bytes_max: usize,
     /// The most operations in one list of a transaction.
@@ -133,6 +135,7 @@ impl Config {
             heartbeat,
             election,
             pre_vote: given.is_on("pre-vote"),
+            leader_priority: number(given, "leader-priority", 0, u32::MAX.into())? as u32,
             request_bytes_max,
             txn_ops_max: number(given, "max-txn-ops", 0, u64::MAX)? as usize,
             // 0 is no limit, as with etcd.

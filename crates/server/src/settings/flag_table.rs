@@ -276,6 +276,13 @@ pub static FLAGS: &[Flag] = &[
          leader",
     )
     .of(ValueType::Switch),
+    served(
+        "leader-priority",
+        "100",
+        "leadership moves to the healthy voter with the highest value; any voter leads if it must",
+    )
+    .of(ValueType::Unsigned)
+    .own(),
     served("max-request-bytes", "1572864", "maximum size of a write request, in bytes")
         .of(ValueType::Unsigned),
     served(

@@ -88,14 +88,16 @@ impl Cluster {
         }
     }
 
-    /// Has a member measure its disk's space, and again soon as long as that is limited.
+    /// Has a member measure its disk's space, and again soon as long as that is limited. With
+    /// priorities it always continues, because a member whose disk is silent never gets to lead.
     pub(crate) fn on_measure(&mut self, id: NodeId, boot: u64) {
         let (now, interval) = (self.events.now(), self.scenario.members.election() / 5);
+        let has_priorities = self.scenario.has_priorities;
         let Machine { process: Some(process), disk, .. } = self.machine(id) else { return };
         if process.boot != boot {
             return;
         }
-        let repeats = disk.has_limited_capacity() || process.writer.is_blocked();
+        let repeats = has_priorities || disk.has_limited_capacity() || process.writer.is_blocked();
         let is_next = repeats && process.measure_at <= now;
         if is_next {
             process.measure_at = now + interval;

@@ -367,6 +367,7 @@ impl Cluster {
             cost_limits,
             checkpoint_bytes: self.scenario.members.checkpoint_bytes,
             space: SpaceLimits { reserve_bytes: settings.reserve_bytes, ..SpaceLimits::default() },
+            leader_priority: if self.scenario.has_priorities { id.0 as u32 } else { 0 },
             feature_level: FeatureLevel::LATEST,
         }
     }

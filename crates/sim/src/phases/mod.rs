@@ -7,6 +7,7 @@ pub(crate) mod damaged_disk;
 pub(crate) mod figure_8;
 pub(crate) mod full_disk;
 pub(crate) mod heal;
+pub(crate) mod health;
 pub(crate) mod healthy_cluster;
 pub(crate) mod leases;
 pub(crate) mod lost_file;
@@ -52,6 +53,10 @@ impl Cluster {
         self.check_hashes();
         self.heal_quorum();
         self.heal_all();
+        // The later phases need a leader that stays.
+        if self.scenario.has_priorities {
+            return self.health_is_true();
+        }
         self.serve_while_healthy();
         self.transfer_leadership();
         self.leases_expire();

@@ -158,6 +158,7 @@ fn config(id: NodeId, members: Vec<Member>, known_members: Members, draw: u64) -
         cost_limits: store::CostLimits::default(),
         checkpoint_bytes: 1000,
         space: replica::SpaceLimits::default(),
+        leader_priority: 0,
         feature_level: FeatureLevel::LATEST,
     }
 }

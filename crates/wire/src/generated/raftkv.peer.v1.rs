@@ -182,7 +182,7 @@ pub struct Part {
 pub struct PeerMessage {
     #[prost(
         oneof = "peer_message::Message",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15"
     )]
     pub message: ::core::option::Option<peer_message::Message>,
 }
@@ -216,12 +216,35 @@ pub mod peer_message {
         /// for peers that support feature level 7.
         #[prost(message, tag = "12")]
         Standing(super::Hello),
-        /// Both only for peers that support feature level 12.
+        /// These three only for peers that support feature level 12.
         #[prost(message, tag = "13")]
         ReadinessRequest(super::ReadinessRequest),
         #[prost(message, tag = "14")]
         Readiness(super::Readiness),
+        #[prost(message, tag = "15")]
+        Vitals(super::Vitals),
     }
+}
+/// The sender's report on its health, to all peers, several times a second.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Vitals {
+    /// The number of the sender's ailment; 0 if it is healthy.
+    #[prost(uint32, tag = "1")]
+    pub ailment: u32,
+    /// The sender has no leader, or one that cannot commit.
+    #[prost(bool, tag = "2")]
+    pub lacks_quorum: bool,
+    /// The last entry that the sender has both applied and synced.
+    #[prost(uint64, tag = "3")]
+    pub reached: u64,
+    /// The sender's --leader-priority.
+    #[prost(uint32, tag = "4")]
+    pub priority: u32,
+    /// The peers whose vitals the sender receives, and the last `reached` of each.
+    #[prost(fixed64, repeated, tag = "5")]
+    pub heard: ::prost::alloc::vec::Vec<u64>,
+    #[prost(uint64, repeated, tag = "6")]
+    pub heard_reached: ::prost::alloc::vec::Vec<u64>,
 }
 /// From the leader to a member that has no vote, or that is leaving.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -59,6 +59,10 @@ pub struct Cluster {
     pub hung: Option<Vec<CheckpointWork>>,
     /// A member whose state is not what its log says.
     pub faulty: Option<NodeId>,
+    /// Members that start with another `Config::leader_priority` than 100.
+    pub priorities: BTreeMap<NodeId, u32>,
+    /// Members whose disk neither writes nor measures its space.
+    pub frozen: Vec<NodeId>,
     /// The members that found their state to differ from the others'.
     pub diverged: Vec<(NodeId, Divergence)>,
 }
@@ -121,6 +125,8 @@ impl Cluster {
             digests: BTreeMap::new(),
             hung: None,
             faulty: None,
+            priorities: BTreeMap::new(),
+            frozen: Vec::new(),
             diverged: Vec::new(),
         };
         for number in 1..=size {
@@ -176,6 +182,7 @@ impl Cluster {
             known_members: replica::Members::default(),
             checkpoint_bytes: self.checkpoint_bytes.get(&member).copied().unwrap_or(2000),
             space: self.space,
+            leader_priority: self.priorities.get(&member).copied().unwrap_or(100),
             feature_level,
         }
     }
@@ -337,7 +344,7 @@ impl Cluster {
     /// Writes all that is queued. False if the disk failed, which ends the member.
     pub fn run_disk(&mut self, member: NodeId) -> bool {
         let Some(life) = &mut self.slots.get_mut(&member).unwrap().life else { return true };
-        if !life.writer.is_blocked() && !life.writer.begin() {
+        if self.frozen.contains(&member) || !life.writer.is_blocked() && !life.writer.begin() {
             return true;
         }
         let Ok(persisted) = life.writer.finish() else { return false };
@@ -379,6 +386,7 @@ impl Cluster {
                     &mut self.slots.get_mut(&member).unwrap().life.as_mut().unwrap().writer;
                 let reported = self.reported_space.get(&member).copied().map(Input::DiskSpace);
                 let space = reported.or(writer.measure_space().ok());
+                let space = space.filter(|_| !self.frozen.contains(&member));
                 self.round(member, space.into_iter().chain([Input::Tick]).collect());
             }
             self.settle();

@@ -3,11 +3,12 @@
 use crate::base::limits::LASTING_CALL_BYTES;
 use crate::base::os::process_stats::ProcessStats;
 use crate::base::version::{API_VERSION, VERSION};
+use crate::node::health::{describe, tolerated_failures};
 use crate::node::shared::Shared;
 use crate::node::space::alarm_type;
 use prometheus::{Counter, Gauge, Opts, Registry, TextEncoder};
 use proto::backup::{ArchivedState, State};
-use replica::{DiskLevel, ReadState};
+use replica::{Ailment, DiskLevel, ReadState};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
@@ -19,6 +20,7 @@ pub fn render(service: &Shared) -> String {
     let (page, state) = (Page(Registry::new()), service.published.load());
     page.add_identity(service);
     page.add_consensus(service, &state);
+    page.add_health(&state);
     page.add_peers(&state);
     page.add_store(service, &state);
     page.add_memory(service);
@@ -65,6 +67,16 @@ impl Page {
             let labels = [("server_id", &*member), ("alarm_type", alarm_type(&alarm).as_str_name())];
             self.labelled("etcd_debugging_server_alarms", "1 for each active alarm.", &labels, 1.0);
         }
+    }
+
+    fn add_health(&self, state: &ReadState) {
+        for ailment in Ailment::OWN {
+            let is_current = state.health.own.ailment == Some(ailment);
+            self.labelled("raftkv_member_ailment", "1 for the reason why this member is unhealthy.", &[("ailment", describe(ailment).name)], is_current.into());
+        }
+        let failures = tolerated_failures(&state.cluster_health(raft::Index(0)));
+        self.labelled("raftkv_tolerated_failures", "Voters that can still fail, as this member sees it; -1 without a working quorum.", &[], failures.into());
+        self.gauge("raftkv_writes_paced", "1 while this leader slows writes so that a member can catch up.", state.is_pacing.into());
     }
 
     fn add_peers(&self, state: &ReadState) {

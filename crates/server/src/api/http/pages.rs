@@ -3,12 +3,13 @@
 use super::metrics;
 use crate::base::readers::Length;
 use crate::base::version::{API_VERSION, Build, CLUSTER_VERSION, VERSION};
+use crate::node::health::describe;
 use crate::node::shared::Shared;
 use crate::node::space::alarm_type;
 use crate::rpc::http_response::{JSON, TEXT, response};
 use bytes::Bytes;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
-use replica::{Alarm, AlarmCause, AlarmKind};
+use replica::{Ailment, Alarm, AlarmCause, AlarmKind};
 use serde::Serializer as _;
 use serde_json::Value;
 use std::fmt::Write as _;
@@ -25,6 +26,9 @@ enum Check {
     LinearizableRead,
     NonLearner,
 }
+
+/// The reason that etcd gives at `/health`.
+const NO_LEADER: &str = "RAFT NO LEADER";
 
 const LIVEZ: &[Check] = &[Check::SerializableRead];
 const READYZ: &[Check] =
@@ -61,8 +65,15 @@ impl Check {
                 if service.accepting.initialized() && !service.ready.initialized() {
                     return Err(crate::rpc::call::status::catching_up());
                 }
+                // A read succeeds at a member with a stalled disk, and in a cluster that commits
+                // nothing. During a brief election it waits, and so does the verdict.
+                let verdict = || match service.ailment() {
+                    Some(ailment) => Err(Status::unavailable(describe(ailment).cause)),
+                    None => Ok(()),
+                };
+                verdict()?;
                 service.read_barrier().await?;
-                read(service)
+                verdict().and_then(|()| read(service))
             }
         }
     }
@@ -223,7 +234,12 @@ async fn health(service: &Shared, query: &Query<'_>) -> Response<Bytes> {
     let reason = if let Some(alarm) = find_alarm(service, |it| !query.exclude.contains(&name(it))) {
         Some(format!("ALARM {}", name(&alarm)))
     } else if !query.serializable && service.published.load().status.leader.is_none() {
-        Some("RAFT NO LEADER".to_owned())
+        Some(NO_LEADER.to_owned())
+    } else if let Some(ailment) = service.ailment().filter(|_| !query.serializable) {
+        Some(match ailment {
+            Ailment::NoLeader => NO_LEADER.to_owned(),
+            ailment => format!("UNHEALTHY: {}", describe(ailment).cause),
+        })
     } else {
         let check =
             if query.serializable { Check::SerializableRead } else { Check::LinearizableRead };

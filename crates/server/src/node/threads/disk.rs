@@ -1,7 +1,7 @@
 //! The disk's threads: one writes the log, and one reads entries back from it, so that a slow read delays
 //! only the peer that needs it, and no commit.
 
-use crate::base::limits::SPACE_INTERVAL;
+use crate::base::limits::{DISK_PROBE_INTERVAL, SPACE_INTERVAL};
 use crate::base::metrics::Metrics;
 use crate::node::exit::{Exit, Halt};
 use crate::node::threads::inbox::NodeInbox;
@@ -98,6 +98,7 @@ fn write<D: Disk>(
     metrics: &Metrics,
 ) -> io::Result<()> {
     let (mut stop, mut measure_at) = (false, Instant::now());
+    let mut probe_at = Instant::now() + DISK_PROBE_INTERVAL;
     loop {
         if writer.has_changed_space() || Instant::now() >= measure_at {
             measure_at = Instant::now() + SPACE_INTERVAL;
@@ -112,6 +113,12 @@ fn write<D: Disk>(
             Err(RecvTimeoutError::Disconnected) => return Ok(()),
             first => first.ok(),
         };
+        if first.is_some() {
+            probe_at = Instant::now() + DISK_PROBE_INTERVAL;
+        } else if Instant::now() >= probe_at {
+            writer.probe()?;
+            probe_at = Instant::now() + DISK_PROBE_INTERVAL;
+        }
         for write in first.into_iter().chain(queue.try_iter()) {
             match write {
                 Write::Persist(persist) => {

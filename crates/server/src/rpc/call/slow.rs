@@ -16,7 +16,10 @@ use tracing::warn;
 /// The name of each cause with its advice, in the order of [`Parts::all`].
 const CAUSES: [(&str, &str); 4] = [
     ("disk", "this member's disk was slow to sync the log"),
-    ("quorum", "it waited for the leader or a quorum; check their disks and the network"),
+    (
+        "quorum",
+        "it waited for a quorum, or for this member to catch up; see `raft-kv member status`",
+    ),
     ("queue", "it waited behind other requests, or for its own client"),
     ("apply", "applying or reading keys took long; look for requests on many keys"),
 ];

@@ -1,0 +1,119 @@
+//! The verdict on the cluster, from the vitals that one member has received.
+
+use super::member::Ailment;
+use super::vitals::Vitals;
+use crate::state::cluster::members::Members;
+use raft::{Index, Membership, NodeId};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// One member's knowledge of the health of all.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Observations {
+    /// The observer's own vitals.
+    pub own: Vitals,
+    /// The recent vitals of connected peers; `None` for a release that sends none.
+    pub peers: BTreeMap<NodeId, Option<Vitals>>,
+    /// The members that consensus counts now.
+    pub membership: Membership,
+}
+
+/// The verdict on the cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClusterHealth {
+    /// The verdict on each member.
+    pub members: BTreeMap<NodeId, MemberHealth>,
+    /// The number of voters that can still fail, whichever they are; `None` if no quorum works.
+    pub tolerated_failures: Option<usize>,
+}
+
+/// The verdict on one member, as part of the cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MemberHealth {
+    /// The reason why the member is unhealthy, if it is.
+    pub ailment: Option<Ailment>,
+    /// Whether the member runs a release that sends no vitals. It counts as healthy while it is
+    /// connected, except for `can_stop`.
+    pub is_unreported: bool,
+    /// For a healthy member, the healthy members to which it has no working link.
+    pub cut_off_from: BTreeSet<NodeId>,
+    /// Whether the others can elect a leader and commit without this member.
+    pub can_stop: bool,
+}
+
+/// Judges the cluster as the member `observer` sees it.
+///
+/// Only vitals that have reached the entry `since` count. With an entry that was proposed for the
+/// purpose, the verdict thus rests on disks and links that have worked since that moment.
+pub fn judge_cluster(
+    observer: NodeId,
+    seen: &Observations,
+    list: &Members,
+    since: Index,
+) -> ClusterHealth {
+    let vitals = |id: NodeId| match id == observer {
+        true => Some(Some(&seen.own)),
+        false => seen.peers.get(&id).map(Option::as_ref),
+    };
+    let judge = |id| {
+        let ailment = match vitals(id) {
+            None => Some(Ailment::Unreachable),
+            Some(None) => None,
+            Some(Some(it)) => it.ailment.or((it.reached < since).then_some(Ailment::Unconfirmed)),
+        };
+        MemberHealth { ailment, is_unreported: vitals(id) == Some(None), ..MemberHealth::default() }
+    };
+    let mut members: BTreeMap<_, _> = list.present().map(|it| (it.id, judge(it.id))).collect();
+    let reporting = ids(&members, |_, it| it.ailment.is_none() && !it.is_unreported);
+    let hears = |one, other| {
+        let heard = vitals(one).flatten().and_then(|it| it.heard.get(&other));
+        one == other || heard.is_some_and(|reached| *reached >= since)
+    };
+    for (&id, member) in members.iter_mut().filter(|(id, _)| reporting.contains(id)) {
+        let is_cut = |other: &NodeId| !hears(id, *other) || !hears(*other, id);
+        member.cut_off_from = reporting.iter().copied().filter(is_cut).collect();
+    }
+    let works = !seen.own.lacks_quorum;
+    let stoppable = ids(&members, |id, _| works && can_stop(id, &members, seen, list));
+    members.iter_mut().for_each(|(id, member)| member.can_stop = stoppable.contains(id));
+    let healthy = ids(&members, |id, it| it.ailment.is_none() && seen.membership.is_voter(id));
+    let spare = spare_voters(&seen.membership, healthy, &members);
+    ClusterHealth { members, tolerated_failures: works.then(|| spare.unwrap_or(0)) }
+}
+
+type Verdicts = BTreeMap<NodeId, MemberHealth>;
+
+fn ids(members: &Verdicts, holds: impl Fn(NodeId, &MemberHealth) -> bool) -> BTreeSet<NodeId> {
+    members.iter().filter(|(id, it)| holds(**id, it)).map(|(id, _)| *id).collect()
+}
+
+/// Returns whether the others are a quorum of today's voters, and of those that a pending change
+/// of members leads to.
+fn can_stop(stopped: NodeId, members: &Verdicts, seen: &Observations, list: &Members) -> bool {
+    let may_be_promoted = |id| matches!(members[&id].ailment, None | Some(Ailment::Behind));
+    let voters = list.all.iter().filter(|member| !member.is_learner).map(|member| member.id);
+    let next = voters.filter(|id| seen.membership.is_voter(*id) || may_be_promoted(*id));
+    [&seen.membership, &Membership::new(next)].into_iter().all(|membership| {
+        let remains = |id, it: &MemberHealth| {
+            id != stopped && membership.is_voter(id) && it.ailment.is_none() && !it.is_unreported
+        };
+        spare_voters(membership, ids(members, remains), members).is_some()
+    })
+}
+
+/// Returns by how many the `voters` that all reach each other exceed a quorum.
+///
+/// One voter that reaches a quorum is not enough, because it may lack entries, and then gets no
+/// votes. The search is greedy, so with several broken links the result may be too low.
+fn spare_voters(
+    membership: &Membership,
+    mut voters: BTreeSet<NodeId>,
+    members: &Verdicts,
+) -> Option<usize> {
+    loop {
+        let broken = |id: &NodeId| (members[id].cut_off_from.intersection(&voters).count(), *id);
+        match voters.iter().map(broken).max() {
+            Some((1.., worst)) => voters.remove(&worst),
+            _ => return membership.spare_voters(|id| voters.contains(&id)),
+        };
+    }
+}

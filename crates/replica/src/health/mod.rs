@@ -1,0 +1,38 @@
+//! Health: each member judges itself, sends the result to its peers as [`vitals::Vitals`], and
+//! judges the cluster from theirs. Every probe, command and metric reports these two verdicts.
+
+pub(crate) mod cluster;
+pub(crate) mod lag;
+pub(crate) mod member;
+pub(crate) mod pacing;
+pub(crate) mod priority;
+pub(crate) mod vitals;
+
+use std::time::Duration;
+
+/// A fault counts once it has lasted this long, or an election timeout if that is longer.
+const PATIENCE_MIN: Duration = Duration::from_secs(3);
+
+/// The interval at which a member measures its lag and sends its vitals.
+const INTERVAL: Duration = Duration::from_millis(250);
+
+/// The times of the health checks, in ticks.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Times {
+    tick: Duration,
+    pub(crate) patience: u64,
+    pub(crate) interval: u64,
+}
+
+impl Times {
+    pub(crate) fn new(tick: Duration, election_ticks: u64) -> Times {
+        let times = Times { tick, patience: 0, interval: 0 };
+        let patience = times.ticks(PATIENCE_MIN).max(election_ticks);
+        Times { patience, interval: times.ticks(INTERVAL), ..times }
+    }
+
+    /// Converts a duration to at least one tick.
+    fn ticks(&self, duration: Duration) -> u64 {
+        (duration.as_nanos() / self.tick.as_nanos().max(1)).max(1) as u64
+    }
+}

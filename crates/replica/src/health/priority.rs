@@ -1,0 +1,41 @@
+//! Decides when a leader hands over to a member with a higher `--leader-priority`.
+
+use super::Times;
+use raft::NodeId;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// A transfer within this time of the last one to the same member waits twice as long.
+const MEMORY: Duration = Duration::from_secs(600);
+/// The wait doubles at most this often, so that it stays below [`MEMORY`].
+const DOUBLINGS_MAX: u32 = 6;
+
+/// A leader's view of the members that should lead in its place.
+#[derive(Debug, Default)]
+pub(crate) struct Priorities {
+    /// The tick since which each such member has been fit to take over, without a break.
+    fit_since: BTreeMap<NodeId, u64>,
+    /// The tick of the last transfer to each member, and the number of recent ones.
+    transfers: BTreeMap<NodeId, (u64, u32)>,
+}
+
+impl Priorities {
+    /// Returns the member that should get the leadership now. `fit` has the priorities of those
+    /// that outrank this member and could take over, and is empty unless this member leads.
+    pub(crate) fn tick(
+        &mut self,
+        now: u64,
+        times: Times,
+        fit: &BTreeMap<NodeId, u32>,
+    ) -> Option<NodeId> {
+        self.transfers.retain(|_, (at, _)| now < *at + times.ticks(MEMORY));
+        self.fit_since.retain(|id, _| fit.contains_key(id));
+        fit.keys().for_each(|id| _ = self.fit_since.entry(*id).or_insert(now));
+        let recent = |id: &NodeId| self.transfers.get(id).map_or(0, |(_, count)| *count);
+        let has_settled = |id: &NodeId| now >= self.fit_since[id] + (times.patience << recent(id));
+        let to = fit.keys().copied().filter(has_settled).max_by_key(|id| fit[id])?;
+        self.transfers.insert(to, (now, (recent(&to) + 1).min(DOUBLINGS_MAX)));
+        self.fit_since.clear();
+        Some(to)
+    }
+}

@@ -1,0 +1,260 @@
+//! Gathers a member's symptoms, exchanges vitals with its peers, and acts on them as the leader.
+
+use super::Replica;
+use crate::health::Times;
+use crate::health::cluster::Observations;
+use crate::health::lag::Lag;
+use crate::health::member::{Ailment, Symptoms, judge_member};
+use crate::health::pacing::Pacing;
+use crate::health::priority::Priorities;
+use crate::health::vitals::Vitals;
+use crate::outbox::Outbox;
+use crate::peer::message::PeerMessage;
+use crate::read_state::LeaderContact;
+use crate::reply::AlarmKind;
+use crate::space::disk::DiskLevel;
+use crate::state::cluster::alarms::AlarmCause;
+use crate::state::feature_level::FeatureLevel;
+use raft::{Index, NodeId, Ticket};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Everything about health that a member tracks. Times are ticks.
+#[derive(Debug)]
+pub(super) struct Health {
+    times: Times,
+    priority: u32,
+    is_stopping: bool,
+    pub(super) lag: Lag,
+    pub(super) pacing: Pacing,
+    priorities: Priorities,
+    /// The last report of the disk's thread, which measures the space several times a second.
+    disk_heard_at: u64,
+    /// The last write in flight, and the time since which no write has completed.
+    writing: Option<(Ticket, u64)>,
+    /// The commit index, and the time since which this leader has waited to raise it.
+    committing: (Index, u64),
+    /// The last vitals of each peer, and the time of their arrival.
+    peers: BTreeMap<NodeId, (u64, Vitals)>,
+    send_at: u64,
+    /// The state that is published.
+    pub(super) seen: Arc<Observations>,
+}
+
+impl Health {
+    pub(super) fn new(times: Times, priority: u32) -> Health {
+        let own = Vitals {
+            ailment: Some(Ailment::NoLeader),
+            lacks_quorum: true,
+            priority,
+            ..Vitals::default()
+        };
+        Health {
+            times,
+            priority,
+            is_stopping: false,
+            lag: Lag::default(),
+            pacing: Pacing::default(),
+            priorities: Priorities::default(),
+            disk_heard_at: 0,
+            writing: None,
+            committing: (Index(0), 0),
+            peers: BTreeMap::new(),
+            send_at: 0,
+            seen: Arc::new(Observations { own, ..Observations::default() }),
+        }
+    }
+
+    pub(super) fn on_write(&mut self, ticket: Ticket, now: u64) {
+        self.writing = Some((ticket, self.writing.map_or(now, |(_, since)| since)));
+    }
+
+    pub(super) fn on_persisted(&mut self, ticket: Ticket, now: u64) {
+        self.disk_heard_at = now;
+        self.writing = self.writing.filter(|(last, _)| *last > ticket).map(|(last, _)| (last, now));
+    }
+
+    pub(super) fn on_disk_space(&mut self, now: u64) {
+        self.disk_heard_at = now;
+    }
+
+    pub(super) fn on_vitals(&mut self, from: NodeId, vitals: Vitals, now: u64) {
+        self.peers.insert(from, (now, vitals));
+    }
+
+    /// Discards a peer's vitals, because its process may have ended.
+    pub(super) fn forget(&mut self, peer: NodeId) {
+        self.peers.remove(&peer);
+    }
+
+    fn is_disk_stalled(&self, now: u64) -> bool {
+        let since = self.writing.map_or(now, |(_, since)| since).min(self.disk_heard_at);
+        now - since > self.times.patience
+    }
+}
+
+impl Replica {
+    pub(super) fn on_stopping(&mut self, outbox: &mut Outbox) {
+        self.health.is_stopping = true;
+        self.observe(outbox);
+    }
+
+    /// Notes the release of a peer that has just connected, and sends it this member's vitals, so
+    /// that they precede its votes.
+    pub(super) fn on_supports(&mut self, peer: NodeId, level: FeatureLevel, outbox: &mut Outbox) {
+        self.context.supported_levels.note(peer, level);
+        if level >= FeatureLevel::VITALS {
+            outbox.peers.push((peer, PeerMessage::Vitals(self.health.seen.own.clone())));
+        }
+    }
+
+    /// Begins the next measurement of the lag, if it is due and there is a leader.
+    pub(super) fn measure_lag(&mut self) {
+        let now = self.context.now;
+        if self.health.lag.is_due(now) && self.context.node.read(Lag::READ).is_ok() {
+            self.health.lag.on_asked(now, self.health.times);
+        }
+    }
+
+    /// Notes a round's progress. A recovery is published at once, because a start waits for it.
+    pub(super) fn note_progress(&mut self, outbox: &mut Outbox) {
+        if self.health.lag.advance(self.reached()) && self.health.seen.own.ailment.is_some() {
+            self.observe(outbox);
+        }
+    }
+
+    /// Runs at each tick.
+    pub(super) fn tend_health(&mut self, outbox: &mut Outbox) {
+        let (now, times, status) = (self.context.now, self.health.times, self.status());
+        let leads = status.leader == Some(status.id);
+        let is_committing = leads && status.last.index > status.commit;
+        if !is_committing || status.commit != self.health.committing.0 {
+            self.health.committing = (status.commit, now);
+        }
+        self.health.peers.retain(|_, (at, _)| now - *at <= times.patience);
+        self.observe(outbox);
+        let peers = self.health.peers.iter().filter(|_| leads);
+        let behind = peers.filter(|(_, (_, vitals))| vitals.ailment == Some(Ailment::Behind));
+        let behind = behind.map(|(id, (_, vitals))| (*id, vitals.reached)).collect();
+        self.health.pacing.tick(now, times, status, &behind);
+        let mut fit = self.fit_to_lead();
+        fit.retain(|_, priority| *priority > self.health.priority);
+        if let Some(to) = self.health.priorities.tick(now, times, &fit)
+            && self.transfer.is_none()
+        {
+            // It fails only for a member that is no voter, and those are not fit.
+            let _ = self.context.node.transfer(Some(to));
+        }
+    }
+
+    /// Returns the member that should follow this leader, unless priorities make no difference.
+    pub(super) fn preferred_successor(&self) -> Option<NodeId> {
+        let fit = self.fit_to_lead();
+        let (best, highest) = fit.iter().max_by_key(|(_, priority)| **priority)?;
+        self.health.peers.values().any(|(_, it)| it.priority < *highest).then_some(*best)
+    }
+
+    /// Returns the priority of each peer that could take over from this leader at once, and would
+    /// reach every member that this one reaches.
+    fn fit_to_lead(&self) -> BTreeMap<NodeId, u32> {
+        let (node, peers) = (&self.context.node, &self.health.peers);
+        let hears = |one: &Vitals, other: NodeId| one.heard.contains_key(&other);
+        let reaches_all = |id: NodeId, vitals: &Vitals| {
+            let mut others = peers.iter().filter(|(other, _)| **other != id);
+            others.all(|(other, (_, theirs))| hears(vitals, *other) && hears(theirs, id))
+        };
+        let is_fit = |id: NodeId, vitals: &Vitals| {
+            node.keeps_up(id)
+                && vitals.ailment.is_none()
+                && node.membership().is_voter(id)
+                && !node.is_changing_members()
+                && !self.known_members().removed.contains(&id)
+                && reaches_all(id, vitals)
+        };
+        let fit = peers.iter().filter(|(id, (_, vitals))| is_fit(**id, vitals));
+        fit.map(|(id, (_, vitals))| (*id, vitals.priority)).collect()
+    }
+
+    /// Judges this member. Sends and publishes the result at each interval, and when it changes.
+    fn observe(&mut self, outbox: &mut Outbox) {
+        let (symptoms, now, seen) = (self.symptoms(), self.context.now, &self.health.seen);
+        let (ailment, lacks_quorum) = (judge_member(symptoms), symptoms.lacks_quorum);
+        let peers = &self.health.peers;
+        let has_news = (ailment, lacks_quorum) != (seen.own.ailment, seen.own.lacks_quorum)
+            || !peers.keys().eq(seen.own.heard.keys());
+        let is_due = has_news || self.health.send_at <= now;
+        let was_seen = |(id, (_, vitals)): (&NodeId, &(u64, Vitals))| {
+            seen.peers.get(id).is_some_and(|seen| seen.as_ref() == Some(vitals))
+        };
+        if !is_due && peers.iter().all(was_seen) {
+            return;
+        }
+        let heard = peers.iter().map(|(id, (_, vitals))| (*id, vitals.reached)).collect();
+        let (reached, priority) = (self.reached(), self.health.priority);
+        let own = Vitals { ailment, lacks_quorum, reached, priority, heard };
+        let reported = peers.iter().map(|(id, (_, vitals))| (*id, Some(vitals.clone())));
+        let peers = self.older_peers().map(|id| (id, None)).chain(reported).collect();
+        if is_due {
+            self.health.send_at = now + self.health.times.interval;
+            let receivers = self.context.supported_levels.supporting(FeatureLevel::VITALS);
+            outbox.peers.extend(receivers.map(|peer| (peer, PeerMessage::Vitals(own.clone()))));
+        }
+        let seen = Observations { own, peers, membership: self.membership().clone() };
+        if seen != *self.health.seen {
+            (self.health.seen, self.published) = (Arc::new(seen), None);
+        }
+    }
+
+    fn symptoms(&mut self) -> Symptoms {
+        let (now, node) = (self.context.now, &self.context.node);
+        let is_behind = self.health.lag.is_behind(now, self.health.times);
+        let lacks_leader = match self.leader_contact() {
+            LeaderContact::Present => false,
+            // A quick election is no ailment.
+            LeaderContact::Electing => is_behind,
+            LeaderContact::Absent | LeaderContact::LongAbsent => true,
+        };
+        let alarm = self.context.state.cluster().alarms.get(self.context.id, AlarmKind::Corrupt);
+        Symptoms {
+            is_stopping: self.health.is_stopping,
+            is_disk_full: self.space.disk.level() == DiskLevel::Exhausted,
+            is_disk_stalled: self.health.is_disk_stalled(now),
+            lacks_leader,
+            is_repairing: node.lacks_entries()
+                || alarm.is_some_and(|alarm| alarm.cause == AlarmCause::Outvoted),
+            is_undersized: self.shortage().is_some(),
+            lacks_quorum: lacks_leader || self.leader_lacks_quorum(),
+            // A member that the log has not admitted yet counts for no quorum.
+            is_behind: is_behind || !node.is_admitted(),
+        }
+    }
+
+    /// Returns whether the leader commits nothing, or would not if it had a write.
+    fn leader_lacks_quorum(&self) -> bool {
+        let (health, own, now) = (&self.health, self.context.id, self.context.now);
+        let Some(leader) = self.status().leader else { return false };
+        if leader != own {
+            // A new leader's last vitals may date from the election.
+            let reports = |it: &Vitals| it.lacks_quorum && it.ailment != Some(Ailment::NoLeader);
+            return health.peers.get(&leader).is_some_and(|(_, vitals)| reports(vitals));
+        }
+        let acknowledges = |id: NodeId| match health.peers.get(&id) {
+            Some((_, vitals)) => !vitals.ailment.is_some_and(Ailment::prevents_acknowledging),
+            None if id == own => !health.is_disk_stalled(now),
+            None => self.older_peers().any(|peer| peer == id),
+        };
+        now - health.committing.1 > health.times.patience
+            || !self.membership().is_quorum(acknowledges)
+    }
+
+    /// Iterates over the connected peers whose release sends no vitals.
+    fn older_peers(&self) -> impl Iterator<Item = NodeId> {
+        self.context.supported_levels.lacking(FeatureLevel::VITALS)
+    }
+
+    /// Returns the last entry that is both applied and synced.
+    fn reached(&self) -> Index {
+        let status = self.status();
+        status.applied.min(status.durable)
+    }
+}

@@ -1,0 +1,71 @@
+//! The service `raftkv.members.v1.ClusterHealth`.
+
+use super::row::{Rpc, Rule};
+use crate::base::limits::{VERIFY_POLL_INTERVAL, VERIFY_TIMEOUT};
+use crate::node::health::{describe, summary, tolerated_failures};
+use crate::node::shared::Shared;
+use crate::node::threads::pending_requests;
+use proto::members::{HealthReport, HealthRequest, MemberHealth};
+use raft::Index;
+use replica::{Input, ReadState, Reply};
+use std::sync::Arc;
+use tokio::time::{Instant, timeout_at};
+use tonic::Status;
+
+/// The RPCs of `raftkv.members.v1.ClusterHealth`.
+pub(super) const RPCS: &[Rpc] =
+    &[Rpc::unary("Report", Rule::User, &["raftkv/members/health"], |service, _, message, call| {
+        call.answer_in_task(message, |request| Arc::clone(service).health_report(request));
+    })];
+
+impl Shared {
+    async fn health_report(
+        self: Arc<Self>,
+        request: HealthRequest,
+    ) -> Result<HealthReport, Status> {
+        let since = if request.verify { self.test_cluster().await } else { Index(0) };
+        Ok(report(&self.published.load(), since))
+    }
+
+    /// Commits a test entry, and waits until the members have reported it to each other. Returns an
+    /// index that is not below the entry's, or one that no member reaches if it was not committed.
+    async fn test_cluster(&self) -> Index {
+        let deadline = Instant::now() + VERIFY_TIMEOUT;
+        // Publishing the same attributes again changes nothing, and no alarm refuses it.
+        let proposal = self.own_attributes();
+        let write =
+            pending_requests::submit_and_wait(|request| Input::Propose { request, proposal });
+        if timeout_at(deadline, write).await != Ok(Reply::Recorded) {
+            return Index(u64::MAX);
+        }
+        let since = self.published.load().status.applied;
+        let is_confirmed =
+            |state: &ReadState| state.cluster_health(since) == state.cluster_health(Index(0));
+        while !is_confirmed(&self.published.load()) && Instant::now() < deadline {
+            tokio::time::sleep(VERIFY_POLL_INTERVAL).await;
+        }
+        since
+    }
+}
+
+fn report(state: &ReadState, since: Index) -> HealthReport {
+    let health = state.cluster_health(since);
+    let mut report = HealthReport::default();
+    report.member_id = state.status.id.0;
+    report.leader = state.status.leader.map_or(0, |leader| leader.0);
+    report.tolerated_failures = tolerated_failures(&health);
+    report.summary = summary(state, &health);
+    for (id, verdict) in health.members {
+        let mut member = MemberHealth::default();
+        member.id = id.0;
+        member.name = state.known_members.get(id).map(|it| it.name.clone()).unwrap_or_default();
+        if let Some(description) = verdict.ailment.map(describe) {
+            (member.ailment, member.cause) = (description.name.into(), description.cause.into());
+        }
+        member.is_unreported = verdict.is_unreported;
+        member.cut_off_from = verdict.cut_off_from.iter().map(|id| id.0).collect();
+        member.can_stop = verdict.can_stop && since > Index(0);
+        report.members.push(member);
+    }
+    report
+}
