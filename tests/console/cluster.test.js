@@ -1,12 +1,8 @@
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { test } from "node:test";
-import { confirm, go, openConsole, press, see, seeNo } from "./support/browser.js";
+import { confirm, go, memberRow, openConsole, press, see, seeNo } from "./support/browser.js";
 import { BINARY, Cluster, freePorts, until } from "./support/cluster.js";
-
-/** @param {import("playwright-core").Page} page @param {string} name */
-const memberRow = (page, name) =>
-  page.locator("tr", { has: page.locator(".member strong", { hasText: name }) });
 
 test("death of the leader that served the page shows within a second, and edits continue", async (t) => {
   const cluster = await Cluster.start(t, 3);

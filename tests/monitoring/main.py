@@ -118,6 +118,7 @@ def lose_members(cluster: Cluster) -> None:
     wait_for_alerts(
         "RaftKvMemberDown", "RaftKvPeerDisconnected", "RaftKvNoQuorumMargin", "etcdMembersDown"
     )
+    wait_for_alerts("RaftKvToleranceReduced")
     quorum_alerts = {"RaftKvNoLeader", "etcdNoLeader", "etcdInsufficientMembers"}
     wait_until("the others have a leader", lambda: cluster.succeeds("endpoint health"))
     assert not quorum_alerts & prometheus.firing(), (

@@ -27,6 +27,19 @@ def voters(total: int, working: int, learners: int = 0) -> Series:
     return series
 
 
+def ailment(name: str, minutes: int) -> tuple[int, list[Series], list[Series]]:
+    """Returns the cases of an alert on a lasting ailment. A brief or another one stays quiet."""
+    own, other = (f'raftkv_member_ailment{{ailment="{it}"}}' for it in (name, "stopping"))
+    return minutes + 1, [{own: 1}], [{own: 0, other: 1}, {own: f"0 0 1x{minutes}"}]
+
+
+def tolerated(total: int, *views: int) -> Series:
+    series: Series = {"raftkv_voters": total}
+    for number, failures in enumerate(views):
+        series[f"raftkv_tolerated_failures@{number}"] = f"{failures}+0x60"
+    return series
+
+
 def histogram(selector: str, fast_percent: float) -> Series:
     counts = {"0.032": fast_percent, "0.256": fast_percent, "0.512": 100, "+Inf": 100}
     return {selector % bound: f"0+{count}x60" for bound, count in counts.items()}
@@ -71,6 +84,14 @@ CASES: dict[str, tuple[int, list[Series], list[Series]]] = {
     "MemberDown": (4, [{"up": 0}], [{"up": 1}, {"up": "1 1 0 0 0"}]),
     "PeerDisconnected": (4, [{PEER: 0}], [{PEER: "0 0 1 0 0"}]),
     "NoLeader": (2, [{"etcd_server_has_leader": 0}], [{"etcd_server_has_leader": "1 1 0"}]),
+    "DiskStalled": ailment("disk_stalled", 1),
+    "CannotCommit": ailment("cannot_commit", 1),
+    "MemberBehind": ailment("behind", 5),
+    "ToleranceReduced": (
+        11,
+        [tolerated(1, -1), tolerated(3, 0, 0, -1), tolerated(4, 0), tolerated(5, 1)],
+        [tolerated(1, 0), tolerated(2, 0), tolerated(3, 1, -1), tolerated(4, 1), tolerated(5, 2)],
+    ),
     "NoQuorumMargin": (
         16,
         [voters(3, 2), voters(3, 2, learners=1), voters(4, 3), voters(5, 3)],

@@ -38,6 +38,41 @@ groups:
           summary: '{{ $labels.instance }} of {{ $labels.job }} has no leader.'
           runbook: docs/monitoring.md#alerts
 
+      - alert: RaftKvDiskStalled
+        expr: raftkv_member_ailment{job=~".*raft-kv.*", ailment="disk_stalled"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: 'The disk of {{ $labels.instance }} of {{ $labels.job }} completes no write.'
+          runbook: docs/monitoring.md#alerts
+
+      - alert: RaftKvCannotCommit
+        expr: raftkv_member_ailment{job=~".*raft-kv.*", ailment="cannot_commit"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} of {{ $labels.job }} has a leader, but cannot commit writes.'
+          runbook: docs/monitoring.md#alerts
+
+      - alert: RaftKvMemberBehind
+        expr: raftkv_member_ailment{job=~".*raft-kv.*", ailment="behind"} == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} of {{ $labels.job }} is too far behind to be ready.'
+          runbook: docs/monitoring.md#alerts
+
+      # Takes the best view, because a member that is cut off reports -1.
+      - alert: RaftKvToleranceReduced
+        expr: |
+          max by (job) (raftkv_tolerated_failures{job=~".*raft-kv.*"})
+          < floor((max by (job) (raftkv_voters{job=~".*raft-kv.*"}) - 1) / 2)
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.job }} tolerates fewer failures than its number of voters allows.'
+          runbook: docs/monitoring.md#alerts
+
       # A cluster of one or two voters never has a margin.
       - alert: RaftKvNoQuorumMargin
         expr: |

@@ -136,3 +136,7 @@ export async function logIn(page, user, password = "secret") {
   await page.getByLabel("Password").fill(password);
   await press(page, "Log in");
 }
+
+/** @param {Page} page @param {string} name */
+export const memberRow = (page, name) =>
+  page.locator("tr", { has: page.locator(".member strong", { hasText: name }) });

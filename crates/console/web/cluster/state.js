@@ -1,7 +1,6 @@
 // The state of the cluster, combined from the last overview of each member.
 
 import { endpoints } from "../api/endpoints.js";
-import { identity, LOST_ADVICE } from "../api/identity.js";
 import { hexId } from "../lib/format.js";
 
 /** @import { Overview } from "../api/monitor.js" */
@@ -12,6 +11,12 @@ import { hexId } from "../lib/format.js";
  * @type {Map<string, Overview>}
  */
 export const overviews = new Map();
+
+/**
+ * The health report that came with each of those overviews; none from an older release.
+ * @type {Map<string, import("../api/health.js").HealthReport | undefined>}
+ */
+export const healthReports = new Map();
 
 const changes = new EventTarget();
 
@@ -48,10 +53,19 @@ export function current() {
   return live[0];
 }
 
+/** Returns the report of a member that sees a working quorum, if possible the leader's. */
+export function bestReport() {
+  const live = reachable().flatMap((endpoint) => healthReports.get(endpoint.memberId) ?? []);
+  const working = live.filter((report) => report.toleratedFailures >= 0);
+  const best = working.length ? working : live;
+  return best.find((report) => report.isOfLeader) ?? best.at(0);
+}
+
 /** Returns the members, by name. */
 export function members() {
   const { members: peers, leader } = current();
   const isOnline = reachable().length > 0;
+  const report = bestReport();
   return peers
     .map((peer) => {
       const overview = liveOverview(peer.id);
@@ -59,34 +73,15 @@ export function members() {
       const isLost = endpoints.some(
         (it) => it.memberId === peer.id && peer.clientUrls.includes(it.url),
       );
-      const isUp = Boolean(overview) || (isOnline && peer.isConnected && !isLost);
+      const verdict = report?.verdicts.find(({ id }) => id === peer.id);
+      const isJudged = verdict && !verdict.isUnreported;
+      const isSilent = verdict?.ailment === "unreachable" || (isLost && !isJudged);
+      const isUp = Boolean(overview) || (isOnline && peer.isConnected && !isSilent);
       const name = peer.name || hexId(peer.id);
-      return { ...peer, name, overview, isUp, isLeader: isUp && peer.id === leader };
+      return { ...peer, name, overview, verdict, isUp, isLeader: isUp && peer.id === leader };
     })
     .sort((a, b) => a.name.localeCompare(b.name, "en", { numeric: true }));
 }
 
 /** @param {string} id */
 export const memberName = (id) => members().find((member) => member.id === id)?.name ?? hexId(id);
-
-/**
- * Sums up the cluster's state.
- * @returns {{ tone: "good" | "warn" | "bad", label: string, advice?: string }}
- */
-export function health() {
-  if (identity.isLost) return { tone: "bad", label: "Another cluster", advice: LOST_ADVICE };
-  const all = members();
-  const down = all.filter((member) => !member.isUp).length;
-  if (reachable().length === 0) {
-    const advice = "No member responds to this browser. The data shown is stale. Retrying…";
-    return { tone: "bad", label: "Disconnected", advice };
-  }
-  if (!all.some((member) => member.isLeader)) {
-    const advice = "The cluster has no leader. Reads and writes wait until a majority elects one.";
-    return { tone: "bad", label: "No leader", advice };
-  }
-  const [alarm] = current().alarms;
-  if (alarm) return { tone: "bad", label: `Alarm ${alarm.type}` };
-  if (down) return { tone: "warn", label: `${down} of ${all.length} down` };
-  return { tone: "good", label: "Healthy" };
-}

@@ -2,11 +2,12 @@
 
 import { credentials } from "../api/credentials.js";
 import { Endpoint, endpoints } from "../api/endpoints.js";
+import { healthReport } from "../api/health.js";
 import { Code, hasCode, needsLogin } from "../api/http.js";
 import { identity } from "../api/identity.js";
 import { overview } from "../api/monitor.js";
 import { poll } from "../lib/poll.js";
-import { current, notifyClusterChange, overviews } from "./state.js";
+import { current, healthReports, notifyClusterChange, overviews } from "./state.js";
 
 /** Short enough to show the death of a member within a second. */
 const INTERVAL_MILLISECONDS = 300;
@@ -22,7 +23,7 @@ export async function contactOwnMember() {
     hasCode(error, Code.OTHER_CLUSTER) ? overview(own) : Promise.reject(error),
   );
   identity.clusterId = first.clusterId;
-  record(own, first);
+  await record(own, first);
 }
 
 /** Starts polling all members that the page's policy lets it contact. */
@@ -74,15 +75,20 @@ async function refresh(endpoint) {
   try {
     // Behind a port forward, an advertised URL such as `localhost:2379` may lead to any server.
     if (!endpoint.memberId && credentials.token) await endpoint.verify(signal);
-    record(endpoint, await overview(endpoint, signal));
+    await record(endpoint, await overview(endpoint, signal), signal);
   } catch (error) {
     if (!needsLogin(error)) endpoint.markDown();
   }
   notifyClusterChange();
 }
 
-/** @param {Endpoint} endpoint @param {import("../api/monitor.js").Overview} fresh */
-function record(endpoint, fresh) {
+/**
+ * Stores an overview together with the member's health, so that no member is shown unjudged.
+ * @param {Endpoint} endpoint @param {import("../api/monitor.js").Overview} fresh
+ * @param {AbortSignal} [signal]
+ */
+async function record(endpoint, fresh, signal) {
+  healthReports.set(fresh.memberId, await healthReport(endpoint, signal));
   overviews.set(fresh.memberId, fresh);
   Object.assign(endpoint, {
     memberId: fresh.memberId,

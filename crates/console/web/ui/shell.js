@@ -4,7 +4,8 @@ import { credentials, storeCredentials } from "../api/credentials.js";
 import { preferred } from "../api/endpoints.js";
 import { identity } from "../api/identity.js";
 import { access } from "../cluster/access.js";
-import { health, memberName, onClusterChange } from "../cluster/state.js";
+import { health } from "../cluster/health.js";
+import { memberName, onClusterChange } from "../cluster/state.js";
 import { h, update } from "../lib/dom.js";
 import { superseding } from "../lib/poll.js";
 import { icon } from "./icons.js";
@@ -48,7 +49,7 @@ export function startShell(pages) {
     const { advice } = health();
     update(status, statusLines());
     const reload = identity.isLost && button("Reload", "", () => location.reload());
-    update(outage, advice && notice("bad", advice, reload));
+    update(outage, advice && notice("bad", nameText(advice), reload));
   });
   rebuild();
   return rebuild;

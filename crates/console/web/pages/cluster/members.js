@@ -1,5 +1,6 @@
 // The table of members.
 
+import { causeOf } from "../../cluster/health.js";
 import { members, reachable } from "../../cluster/state.js";
 import { h } from "../../lib/dom.js";
 import { capitalize, hexId, plural, size, span } from "../../lib/format.js";
@@ -39,7 +40,7 @@ export function membersTable() {
   const rows = table(all, (member) => member.id, [
     ["Member", nameCell],
     ["Role", roleBadge],
-    ["Replication", replication, "wide"],
+    ["State", stateCell, "wide"],
     ["Version", (member) => nameText(member.version || "–"), "optional"],
     ["Uptime", own((it) => span(it.nowMilliseconds / 1000 - it.startSecond)), "number optional"],
     ["Memory", own((it) => (it.residentBytes ? size(it.residentBytes) : "–")), "number optional"],
@@ -54,10 +55,12 @@ export function membersTable() {
 }
 
 /** @param {Member} member */
-function nameCell({ id, name, isUp, clientUrls }) {
+function nameCell(member) {
+  const { id, name, isUp, clientUrls } = member;
+  const tone = !isUp ? "bad" : causeOf(member) ? "warn" : "good";
   const address = h("small", "optional", nameText(clientUrls[0] ?? "no client URL yet"));
   const label = h("strong", { title: `ID ${hexId(id)}` }, nameText(name));
-  return h("div", "member", h("i", `dot ${isUp ? "good" : "bad"}`), label, address);
+  return h("div", "member", h("i", `dot ${tone}`), label, address);
 }
 
 /** @param {Member} member */
@@ -70,9 +73,23 @@ function roleBadge({ id, isUp, isLeader, isVoter }) {
 }
 
 /** @param {Member} member */
-function replication({ id, isUp }) {
+function stateCell(member) {
+  const [cause, status] = [capitalize(causeOf(member)), statuses.get(member.id)];
+  if (!member.isUp) return muted(nameText(cause || "Does not respond"));
+  if (cause)
+    return [
+      h("p", "cause", nameText(cause)),
+      status && isCatchingUp(status) && replication(member),
+    ];
+  return [
+    replication(member),
+    member.verdict?.isUnreported && muted(" (its release reports no health)"),
+  ];
+}
+
+/** @param {Member} member */
+function replication({ id }) {
   const status = statuses.get(id);
-  if (!isUp) return muted("Does not respond");
   if (!status?.responds) return muted("–");
   const { lagEntries, lagBytes, peakEntries, peakBytes, milliseconds } = status;
   const behind = `${plural(lagEntries, "entry", "entries")} behind`;

@@ -1,5 +1,6 @@
 // The figures at the top of the cluster's page, and the problems that need an operator.
 
+import { tolerance } from "../../cluster/health.js";
 import { current, memberName, members } from "../../cluster/state.js";
 import { h } from "../../lib/dom.js";
 import { dateTime, hexId, integer, percent, plural, size, span } from "../../lib/format.js";
@@ -24,6 +25,7 @@ export function summary() {
   return h(
     "div",
     "stats",
+    toleranceStat(),
     stat("Keys", integer(keys), `at revision ${integer(revision)}`),
     storeStat(),
     stat("Watchers", integer(allWatchers), plural(leases, "lease")),
@@ -36,7 +38,24 @@ export function problems() {
   const alarms = current().alarms.map(({ type, memberId, advice }) =>
     problem("bad", `${type} at ${memberName(memberId)}.`, advice),
   );
-  return [alarms, backupProblems()];
+  const { failures = 0, failuresMax = 0, summary = "" } = tolerance() ?? {};
+  // Every page reports a lost quorum.
+  const isDegraded = failures >= 0 && failures < failuresMax;
+  return [isDegraded && problem("warn", "Degraded.", summary), alarms, backupProblems()];
+}
+
+function toleranceStat() {
+  const known = tolerance();
+  if (!known) return stat("Tolerates", "Unknown", "not reported");
+  const { failures, failuresMax, voters } = known;
+  if (failures < 0) return stat("Tolerates", "No failure", "no working quorum", "bad");
+  const value = failures ? plural(failures, "failure") : "No failure";
+  return stat(
+    "Tolerates",
+    value,
+    `with ${plural(voters, "voter")}`,
+    failures < failuresMax ? "warn" : "",
+  );
 }
 
 function storeStat() {
