@@ -93,6 +93,11 @@ impl Checkpoints {
         self.sizes.next_bytes(store_bytes, !self.writing.is_idle())
     }
 
+    /// Returns the same, and includes all of a checkpoint that is being written.
+    pub(crate) fn unwritten_bytes(&self, store_bytes: u64) -> u64 {
+        self.sizes.next_bytes(store_bytes, false)
+    }
+
     /// Has this leader request a checkpoint, if none was due for this many election timeouts.
     pub(crate) fn request_after(&mut self, elections: u64, context: &Context) {
         let pause = elections * context.limits.election_ticks_max;

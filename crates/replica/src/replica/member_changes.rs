@@ -231,8 +231,18 @@ impl Replica {
         self.context.state.authorize_admin(actor).map_err(|_| MemberRefusal::Denied)?;
         let before = self.context.state.member_list();
         let after = before.after(change)?;
-        let ((voters_before, _), (mut voters, _)) = (roles(&before.all), roles(&after.all));
         let keeps_up = |id| self.context.node.keeps_up(id) && self.is_fit_to_vote(id);
+        // A failed joiner has no vote. One that has never started counts all the same, as in etcd.
+        let counts = |member: &&Member| {
+            member.id == NodeId(change.member_id)
+                || member.name.is_empty()
+                || self.membership().is_voter(member.id)
+                || keeps_up(member.id)
+        };
+        let voters_of = |list: &Members| -> BTreeSet<NodeId> {
+            list.all.iter().filter(|it| !it.is_learner).filter(counts).map(|it| it.id).collect()
+        };
+        let (voters_before, mut voters) = (voters_of(before), voters_of(&after));
         // One member could never become two otherwise.
         let is_second = voters_before.len() == 1 && voters.len() == 2;
         let is_strict = change.is_strict && voters != voters_before && !is_second;

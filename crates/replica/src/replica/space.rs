@@ -153,11 +153,12 @@ impl Replica {
         let needed =
             Quota::new(Some(quota_bytes)).needed_beside(store_bytes.saturating_add(for_tombstones));
         let quota_bytes = (quota.bytes() < needed).then_some(needed);
-        let disk_bytes = (disk.level() >= DiskLevel::Short).then(|| {
-            // The rest of the store is written to the log, and then to a checkpoint.
-            let rest = store_bytes.saturating_sub(own_bytes).saturating_mul(2);
-            disk.lacking_for(rest.saturating_add(self.checkpoints.next_bytes(state.store_bytes())))
-        });
+        // A checkpoint in flight counts in full. The level does not, and so looks ample meanwhile.
+        let unwritten = self.checkpoints.unwritten_bytes(state.store_bytes());
+        let is_short = disk.level() >= DiskLevel::Short || disk.lacking_for(unwritten) > 0;
+        // The rest of the store is written to the log, and then to a checkpoint.
+        let rest = store_bytes.saturating_sub(own_bytes).saturating_mul(2);
+        let disk_bytes = is_short.then(|| disk.lacking_for(rest.saturating_add(unwritten)).max(1));
         quota_bytes.or(disk_bytes).map(|_| Shortage { store_bytes, quota_bytes, disk_bytes })
     }
 

@@ -11,7 +11,9 @@ use replica::{
 use store::LeaseId;
 use wal::MemoryDisk;
 use wire::log::member_change::Change;
-use wire::log::{AddMember, MemberChange, PromoteMember, RemoveMember, UpdateMember};
+use wire::log::{
+    AddMember, MemberAttributes, MemberChange, PromoteMember, RemoveMember, UpdateMember,
+};
 
 use crate::cluster::{CLUSTER, Cluster, Slot, id, put_at};
 
@@ -559,6 +561,36 @@ fn removal_waits_for_the_writes_of_the_removed_member() {
     let held = cluster.take(|sent| matches!(sent.message, PeerMessage::Forward { .. }));
     cluster.tick(8);
     assert_eq!((held.len(), cluster.reply(removal)), (1, None));
+}
+
+#[test]
+fn failed_joiner_does_not_block_a_strict_addition() {
+    let mut cluster = changeable(2, 21);
+    for member in cluster.alive() {
+        let name = format!("m{member}");
+        let attributes = MemberAttributes { member_id: member.0, name, client_urls: Vec::new() };
+        cluster.propose(member, Proposal::new(RequestKind::MemberAttributes, &attributes));
+    }
+    let mut join = add(id(3), false);
+    let Some(Change::Add(joiner)) = &mut join.change else { unreachable!() };
+    joiner.name = "m3".to_owned();
+    assert_eq!(cluster.changed(&join), Ok(()));
+    assert_eq!(cluster.changed(&MemberChange { is_strict: true, ..add(id(4), false) }), Ok(()));
+}
+
+#[test]
+fn joiner_needs_the_margin_with_which_a_full_disk_recovers() {
+    let mut cluster = changeable(1, 21);
+    assert_eq!(cluster.changed(&add(id(2), false)), Ok(()));
+    cluster.space.reserve_bytes = 64 << 10;
+    let space = wal::Space { free_bytes: 48 << 10, spare_bytes: 0, reserved_bytes: 64 << 10 };
+    cluster.reported_space.insert(id(2), space);
+    cluster.slots.insert(id(2), Slot { disk: MemoryDisk::new(2), life: None });
+    cluster.start(id(2));
+    cluster.connect(id(1), id(2));
+    cluster.tick(60);
+    assert!(!cluster.is_voter(id(2)));
+    assert!(cluster.life(id(2)).published.shortage.unwrap().disk_bytes >= Some(16 << 10));
 }
 
 #[test]

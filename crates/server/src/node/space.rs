@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use tracing::{error, info, warn};
 
 const SHORTAGE_WARNING_INTERVAL: Duration = Duration::from_secs(60);
+const DISK_SHORTAGE_TIME_MIN: Duration = Duration::from_secs(3);
 
 /// Logs the memory limit, and all that derives from it.
 pub fn note_limits(config: &Config) {
@@ -64,9 +65,17 @@ pub fn check_memory(
 /// Warns while this member stays a learner for lack of space, and names the space that it needs.
 pub async fn warn_of_shortage(member: Arc<Shared>) {
     let memory = &member.config.memory;
+    let mut fit_at = Instant::now();
     loop {
         tokio::time::sleep(SPACE_INTERVAL).await;
-        let Some(shortage) = member.published.load().shortage else { continue };
+        let Some(shortage) = member.published.load().shortage else {
+            fit_at = Instant::now();
+            continue;
+        };
+        // A disk may be short only while a checkpoint is written.
+        if shortage.quota_bytes.is_none() && fit_at.elapsed() < DISK_SHORTAGE_TIME_MIN {
+            continue;
+        }
         let mut needs = Vec::new();
         // With a margin, because the store grows until the member is restarted.
         if let Some(quota) = shortage.quota_bytes.map(|it| it.saturating_add(it / 8)) {
@@ -85,7 +94,8 @@ pub async fn warn_of_shortage(member: Arc<Shared>) {
         );
         warn!(
             "this member stays a learner, because the cluster's store of {} does not fit. To vote it \
-             needs at least {}; size it like the other members. It can be stopped safely",
+             needs at least {}; size it like the other members. It votes as soon as it fits, so run \
+             `raft-kv member can-stop` before you stop it",
             mebibytes(shortage.store_bytes),
             needs.join(" and ")
         );
