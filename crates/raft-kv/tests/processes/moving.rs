@@ -143,6 +143,29 @@ fn forced_new_cluster_is_refused_beside_a_member_that_only_the_flags_locate() {
 }
 
 #[test]
+fn forced_new_cluster_is_refused_beside_a_replacement_that_its_copy_does_not_know() {
+    block_on(async {
+        let mut cluster = with_key(3).await;
+        cluster.members[1..].iter_mut().for_each(Member::kill);
+        let (data, copy) = (cluster.members[2].data_dir(), cluster.members[2].folder.join("copy"));
+        let copied = std::process::Command::new("cp").arg("-a").args([&data, &copy]).status();
+        assert!(copied.unwrap().success());
+        cluster.members[2].start();
+        std::fs::remove_dir_all(cluster.members[1].data_dir()).unwrap();
+        let join = format!("--join={}", cluster.members[0].peer_url());
+        cluster.members[1].flags.push(join);
+        cluster.members[1].start();
+        votes(&mut cluster, 1).await;
+        [0, 2].into_iter().for_each(|n| cluster.members[n].kill());
+        let forced = &mut cluster.members[2];
+        forced
+            .flags
+            .extend([format!("--data-dir={}", copy.display()), "--force-new-cluster".into()]);
+        is_refused(forced, "is still running; nothing was changed").await;
+    });
+}
+
+#[test]
 fn founders_exchange_addresses() {
     block_on(async {
         let mut cluster = with_key(3).await;

@@ -1,11 +1,13 @@
 //! A new cluster of one member, out of its data directory: `--force-new-cluster`, and `raft-kv recover`.
 
-use crate::base::cluster::{Cluster, label};
+use crate::base::cluster::{Cluster, Join, label};
+use crate::base::identity::Id;
 use crate::base::os::random::random_u64;
 use crate::base::urls::Url;
 use crate::datadir::exclusion;
 use crate::datadir::text_files::{self, FORCED};
 use crate::member::cancel::unless_cancelled;
+use crate::member::join;
 use crate::member::start_error::StartError;
 use crate::net::addresses::PeerAddresses;
 use crate::node::peers::probes::{Found, Probe, probe_all};
@@ -124,10 +126,20 @@ pub fn check_all_stopped(
     let cannot_check = |id, why: &str| {
         Some(format!("cannot check that member {} has stopped ({why})", label(members, id)))
     };
-    for Probe { member, found, .. } in probes {
+    for Probe { member, url, found } in probes {
         match found {
             // Members may have exchanged addresses.
             Found::Member(id) if members.get(id).is_some() => return still_runs(id),
+            // The list of an old copy lacks the members that have replaced its own.
+            Found::Member(id) => {
+                let mut request = Join::request("", std::slice::from_ref(&url));
+                request.member_id = id.0;
+                let told =
+                    unless_cancelled(join::ask(&addresses.dialer, &url, &request), cancelled)?;
+                if !told.is_ok_and(|told| told.id != cluster.id) {
+                    return Err(StartError::StillRuns(format!("{} at {url}", Id::from(id))));
+                }
+            }
             // A copy would accept this member's certificate, so a proxy holds its own port.
             Found::Refusing if member == cluster.own.into() && addresses.dialer.tls.is_some() => {}
             Found::Refusing | Found::Silent => return still_runs(member),
@@ -135,7 +147,7 @@ pub fn check_all_stopped(
             Found::NoName if lacks_own_name && member != cluster.own.into() => {
                 unchecked = cannot_check(member, "neither its name nor this member's resolves");
             }
-            Found::Member(_) | Found::Nothing | Found::NoName => {}
+            Found::Nothing | Found::NoName => {}
         }
     }
     Ok(unchecked)
