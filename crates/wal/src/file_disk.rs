@@ -15,7 +15,7 @@ use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{self, Read};
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
@@ -55,6 +55,8 @@ struct Directory {
     path: PathBuf,
     /// The open directory, to sync its entries.
     handle: File,
+    /// The inode of the file whose lock this process took last; 0 if there is none.
+    locked_inode: AtomicU64,
     read_only: bool,
     calls: Calls,
     /// Held by the thread that frees a removed file: one at a time does.
@@ -130,7 +132,9 @@ impl FileDisk {
         }
         let calls = calls(&path, read_only);
         let (freeing, job_threads_max) = (Mutex::new(()), AtomicUsize::new(JOB_THREADS_MAX));
-        let directory = Directory { path, handle, read_only, calls, freeing, job_threads_max };
+        let locked_inode = AtomicU64::new(0);
+        let directory =
+            Directory { path, handle, locked_inode, read_only, calls, freeing, job_threads_max };
         Ok(FileDisk { directory: Arc::new(directory) })
     }
 
@@ -148,11 +152,18 @@ impl FileDisk {
         Ok(DiskFileHandle { file, calls })
     }
 
-    /// Returns the directory's path, unless that now names another directory. A restored directory
-    /// that was moved into place must not be taken for a corrupt one, and repaired.
+    /// Returns the directory's path, unless that now names another directory, or holds the files of
+    /// one. Restored files must not be taken for corrupt ones, and repaired.
     pub fn own_path(&self) -> io::Result<&Path> {
         let (named, open) = (self.path().metadata()?, self.directory.handle.metadata()?);
-        if (named.dev(), named.ino()) != (open.dev(), open.ino()) {
+        let locked = self.directory.locked_inode.load(Ordering::Relaxed);
+        let has_other_lock = locked != 0
+            && self
+                .path()
+                .join(LOCK_NAME)
+                .metadata()
+                .is_ok_and(|it| it.is_file() && it.ino() != locked);
+        if (named.dev(), named.ino()) != (open.dev(), open.ino()) || has_other_lock {
             let path = self.path().display();
             return Err(io::Error::other(format!("{path} was replaced while it was in use")));
         }
@@ -199,7 +210,10 @@ impl Disk for FileDisk {
             file => file?,
         };
         match file.try_lock() {
-            Ok(()) => Ok(file),
+            Ok(()) => {
+                self.directory.locked_inode.store(file.metadata()?.ino(), Ordering::Relaxed);
+                Ok(file)
+            }
             Err(TryLockError::WouldBlock) => Err(io::Error::from(io::ErrorKind::WouldBlock)),
             Err(TryLockError::Error(error)) => Err(error),
         }

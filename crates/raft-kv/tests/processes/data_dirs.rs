@@ -62,7 +62,11 @@ fn runbooks_wipe_and_restore_through_the_member_folder() {
 #[test]
 fn running_member_leaves_a_directory_alone_that_replaces_its_own() {
     block_on(async {
-        for script in ["mv data/member old; mv new/member data/", "mv data old; mv new data"] {
+        for script in [
+            "mv data/member old; mv new/member data/",
+            "mv data old; mv new data",
+            "rm -r data/member/*; cp -r new/member/* data/member",
+        ] {
             let mut cluster = backed_up().await;
             cluster.members[0].start();
             cluster.wait_until_serving().await;
@@ -70,6 +74,18 @@ fn running_member_leaves_a_directory_alone_that_replaces_its_own() {
             cluster.members[0].terminate();
             assert_eq!(value(&mut cluster).await, "saved", "{script}");
         }
+    });
+}
+
+#[test]
+fn restore_one_level_too_deep_is_refused() {
+    block_on(async {
+        let mut cluster = backed_up().await;
+        shell(
+            &cluster.members[0],
+            "rm -r data/member/*; restore new; cp -r new/member data/member",
+        );
+        is_refused(&mut cluster.members[0], "one level too deep").await;
     });
 }
 

@@ -2,7 +2,7 @@
 //! deserve a warning.
 
 use crate::base::logging::LogOutput;
-use crate::datadir::layout::{DataDir, FOLDER};
+use crate::datadir::layout::{DataDir, FOLDER, has_log};
 use crate::datadir::text_files::{FORCED, TEXT_FILES, is_own_text};
 use crate::settings::Config;
 use std::fs::{self, File, Metadata};
@@ -45,6 +45,8 @@ pub enum Foreign {
     Database { database: &'static str, file: &'static str },
     /// A file with this name, which a member would read, replace or remove.
     Reserved(String),
+    /// A member's log in `member/member`, as after `cp -r` onto an existing folder.
+    TooDeep,
 }
 
 /// Looks for such files in a data directory that has no log, and in its folder `member`.
@@ -54,6 +56,9 @@ pub enum Foreign {
 pub fn find(dir: &DataDir) -> io::Result<Option<Foreign>> {
     if dir.files.is_file() && !is_own_text(&dir.files) {
         return Ok(Some(Foreign::Reserved(FOLDER.to_owned())));
+    }
+    if dir.files.join(FOLDER).is_dir() && has_log(&dir.files.join(FOLDER))? {
+        return Ok(Some(Foreign::TooDeep));
     }
     let within = |found| match found {
         Foreign::Reserved(name) => Foreign::Reserved(format!("{FOLDER}/{name}")),

@@ -172,6 +172,12 @@ impl fmt::Display for StartError {
                  because Raft-KV uses its name",
                 path.display()
             ),
+            StartError::NotOurs { path, found: Foreign::TooDeep } => write!(
+                f,
+                "data directory {} has its data one level too deep: move the files of \
+                 member/member into member",
+                path.display()
+            ),
             StartError::NotOurs { path, found: Foreign::Etcd } => write!(
                 f,
                 "data directory {} belongs to an etcd member: use a different --data-dir. To move \
