@@ -123,11 +123,13 @@ impl Served {
     ) -> Result<pb::AuthenticateResponse, Status> {
         // An operator needs the status most when there is no leader. If this member has missed a
         // password change, the token ends wherever that change is known.
+        tokio::select! {
+            biased;
+            () = self.service.quorum_lost(|state| !state.has_quorum) => {}
+            read = self.read(None) => return self.login_with(&read?.1, request).await,
+        }
         let auth = Arc::clone(&self.service.published.load().cluster.auth);
-        let has_quorum = |state: &replica::ReadState| state.has_quorum && state.may_reach_quorum();
-        if !has_quorum(&self.service.published.load())
-            && let Ok(response) = self.login_with(&auth, request.clone()).await
-        {
+        if let Ok(response) = self.login_with(&auth, request.clone()).await {
             return Ok(response);
         }
         self.login_with(&self.read(None).await?.1, request).await

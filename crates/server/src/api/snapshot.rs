@@ -63,14 +63,9 @@ impl Shared {
 
     /// Waits for a read barrier, unless this member can tell that no quorum will confirm it.
     async fn confirm_state(&self) -> bool {
-        let quorum_lost = async {
-            while self.published.load().may_reach_quorum() {
-                tokio::time::sleep(self.config.heartbeat).await;
-            }
-        };
         tokio::select! {
             confirmed = self.read_barrier() => confirmed.is_ok(),
-            () = quorum_lost => false,
+            () = self.quorum_lost(|_| false) => false,
         }
     }
 

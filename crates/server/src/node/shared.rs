@@ -133,6 +133,14 @@ impl Shared {
         Proposal::new(RequestKind::MemberAttributes, &attributes)
     }
 
+    /// Waits until this member can tell that no quorum would confirm a read, or `gives_up` holds.
+    pub async fn quorum_lost(&self, gives_up: fn(&ReadState) -> bool) {
+        let waits = |state: &ReadState| state.may_reach_quorum() && !gives_up(state);
+        while waits(&self.published.load()) {
+            tokio::time::sleep(self.config.heartbeat).await;
+        }
+    }
+
     /// Waits until the published state holds every write that was acknowledged before the call.
     ///
     /// # Errors
