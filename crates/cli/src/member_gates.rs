@@ -8,7 +8,7 @@ use raft_kv_client::{Code, Error};
 
 use crate::failure::Failure;
 use crate::member_status::{Row, has_caught_up, problem_of};
-use crate::observers::{Observers, has_quorum};
+use crate::observers::{Observers, has_quorum, sees_all};
 use crate::session::Session;
 use crate::stdio::print_error;
 
@@ -94,7 +94,7 @@ enum Look {
 
 /// Takes at least a quarter of a second.
 async fn look(observers: &Observers, name: &str, was_gone: &mut bool) -> Result<Look, Error> {
-    let (client, mut report) = observers.ask(false, has_quorum).await?;
+    let (client, mut report) = observers.ask(false, sees_all).await?;
     if report.is_none() {
         // An older release measures the lag against its own commit index, so that must be current.
         // Its peer port lacks this call.

@@ -6,13 +6,13 @@ use raft_kv_client::Client;
 use crate::answer::Format;
 use crate::failure::Failure;
 use crate::json::{self, Object};
-use crate::observers::{Observers, has_quorum, report_of};
+use crate::observers::{Observers, report_of, sees_all};
 use crate::session::Session;
 use crate::stdio::print_error;
 use crate::table::{Table, size};
 
 pub(crate) async fn show(session: &Session) -> Result<(), Failure> {
-    let (client, _) = Observers::new(session)?.ask(false, has_quorum).await?;
+    let (client, _) = Observers::new(session)?.ask(false, sees_all).await?;
     let status = client.member_status().await?;
     let report = report_of(&client, false).await?;
     let rows = status.members.iter().map(|status| Row { status, report: report.as_ref() });

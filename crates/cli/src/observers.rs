@@ -64,6 +64,12 @@ pub(crate) async fn report_of(
     }
 }
 
+/// Returns whether the reporting member has a quorum, and reaches every member that is up.
+pub(crate) fn sees_all(report: &HealthReport) -> bool {
+    let mut own = report.members.iter().filter(|member| member.id == report.member_id);
+    has_quorum(report) && own.all(|member| member.cut_off_from.is_empty())
+}
+
 pub(crate) fn has_quorum(report: &HealthReport) -> bool {
     report.tolerated_failures >= 0
 }

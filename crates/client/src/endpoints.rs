@@ -133,7 +133,10 @@ impl Endpoints {
             let token = self.token_by(deadlines).await?;
             let rpc = |channel, request| rpc(channel, token.attach(request));
             let result = match repeat {
-                Repeat::Safe => self.read(deadlines, &request, &rpc).await,
+                Repeat::Safe => {
+                    let answer = self.read(deadlines, &request, &rpc).await;
+                    answer.inspect(|(at, _)| self.record_answer(*at))
+                }
                 Repeat::Unsafe => self.write(deadlines, &request, &rpc).await,
             };
             let Err(Error::Refused { message, .. }) = &result else { return result };
@@ -158,7 +161,8 @@ impl Endpoints {
             let rpc = |channel, request| async move {
                 AuthClient::new(channel).authenticate(request).await
             };
-            // Boxed, so that the future of every request does not grow by that of a login.
+            // Boxed, so that the future of every request does not grow by that of a login. Its
+            // answer is not recorded, because a member without a leader gives one too.
             let (_, response) = Box::pin(self.read(deadlines, &request, &rpc)).await?;
             Ok(response.token)
         };
@@ -211,10 +215,7 @@ impl Endpoints {
                 return Err(Error::deadline(true, &self.describe(&failures)));
             };
             let status = match answer {
-                Ok(answer) => {
-                    self.record_answer(at);
-                    return Ok((at, answer.into_inner()));
-                }
+                Ok(answer) => return Ok((at, answer.into_inner())),
                 Err(status) => status,
             };
             if !may_succeed_elsewhere(&status) {
@@ -321,7 +322,8 @@ impl Endpoints {
         };
         let answer = self.read(deadlines, &HealthCheckRequest::default(), &rpc).await;
         // Whatever it was, the request itself has not been sent.
-        answer.map(|(at, ())| at).map_err(|error| match error {
+        answer.map(|(at, ())| at).inspect(|at| self.record_answer(*at)).map_err(|error| match error
+        {
             Error::Unavailable { message, .. } => Error::Unreachable { message },
             error => error,
         })

@@ -137,6 +137,20 @@ fn last_survivor_passes_no_gate_and_gets_no_write_while_another_endpoint_serves(
 }
 
 #[test]
+fn login_at_a_member_without_a_leader_does_not_attract_the_write() {
+    block_on(async {
+        let (mut cluster, other) = (with_key(3).await, with_key(1).await);
+        for words in ["user add root:secret", "user grant-role root root", "auth enable"] {
+            [&cluster, &other].into_iter().for_each(|it| _ = succeeds(it, words));
+        }
+        cluster.members[1..].iter_mut().for_each(Member::kill);
+        tolerates(&cluster.members[0], -1.0).await;
+        let endpoints = [cluster.members[0].endpoint(), other.members[0].endpoint()];
+        Running::start(&endpoints, "put key value --user=root:secret").prints("OK").await;
+    });
+}
+
+#[test]
 fn leadership_returns_to_the_highest_priority_without_a_failed_write() {
     run_alone(async {
         let mut cluster = Cluster::new(Kind::RaftKv, 3, &[]);

@@ -34,7 +34,7 @@ pub struct MemberHealth {
     /// Whether the member runs a release that sends no vitals. It counts as healthy while it is
     /// connected, except for `can_stop`.
     pub is_unreported: bool,
-    /// For a healthy member, the healthy members to which it has no working link.
+    /// The members to which it has no working link, although both are up.
     pub cut_off_from: BTreeSet<NodeId>,
     /// Whether the others can elect a leader and commit without this member.
     pub can_stop: bool,
@@ -71,6 +71,12 @@ pub fn judge_cluster(
     for (&id, member) in members.iter_mut().filter(|(id, _)| reporting.contains(id)) {
         let is_cut = |other: &NodeId| !hears(id, *other) || !hears(*other, id);
         member.cut_off_from = reporting.iter().copied().filter(is_cut).collect();
+    }
+    // A member that only the others hear is alive, so its link to the observer is at fault.
+    let is_heard = |id| reporting.iter().any(|other| *other != id && hears(*other, id));
+    let unheard = ids(&members, |id, it| !it.is_unreported && !hears(observer, id) && is_heard(id));
+    for (one, other) in unheard.into_iter().flat_map(|id| [(id, observer), (observer, id)]) {
+        members.entry(one).and_modify(|member| _ = member.cut_off_from.insert(other));
     }
     let works = !seen.own.lacks_quorum;
     let stoppable = ids(&members, |id, _| works && can_stop(id, &members, seen, list));

@@ -109,9 +109,10 @@ impl Laggard {
         let gained = reached.0.saturating_sub(reached_before.0);
         let written = commit.0.saturating_sub(commit_before.0);
         // A much slower member would not catch up with half the load, and a much faster one needs no help.
-        let is_near = (written / 2..=written.saturating_add(written / 2)).contains(&gained);
+        let (can_catch_up, needs_help) = (gained > written / 2, gained / 3 <= written / 2);
         let has_credit = self.used <= credit - credit / CREDIT_PART_MIN;
-        self.is_helped = gained > 0 && (self.is_helped || is_near && has_credit);
+        self.is_helped =
+            can_catch_up && (self.is_helped || written > 0 && needs_help && has_credit);
     }
 }
 

@@ -22,18 +22,25 @@ pub(crate) struct Priorities {
 impl Priorities {
     /// Returns the member that should get the leadership now. `fit` has the priorities of those
     /// that outrank this member and could take over, and is empty unless this member leads.
+    /// `is_ready` must hold only at the transfer, because under load it lapses for a distant member.
     pub(crate) fn tick(
         &mut self,
         now: u64,
         times: Times,
         fit: &BTreeMap<NodeId, u32>,
+        is_ready: impl Fn(NodeId) -> bool,
     ) -> Option<NodeId> {
         self.transfers.retain(|_, (at, _)| now < *at + times.ticks(MEMORY));
         self.fit_since.retain(|id, _| fit.contains_key(id));
         fit.keys().for_each(|id| _ = self.fit_since.entry(*id).or_insert(now));
         let recent = |id: &NodeId| self.transfers.get(id).map_or(0, |(_, count)| *count);
         let has_settled = |id: &NodeId| now >= self.fit_since[id] + (times.patience << recent(id));
-        let to = fit.keys().copied().filter(has_settled).max_by_key(|id| fit[id])?;
+        let to = fit
+            .keys()
+            .copied()
+            .filter(has_settled)
+            .max_by_key(|id| fit[id])
+            .filter(|id| is_ready(*id))?;
         self.transfers.insert(to, (now, (recent(&to) + 1).min(DOUBLINGS_MAX)));
         self.fit_since.clear();
         Some(to)

@@ -13,7 +13,7 @@ use crate::peer::message::PeerMessage;
 use crate::read_state::LeaderContact;
 use crate::reply::AlarmKind;
 use crate::space::disk::DiskLevel;
-use crate::state::cluster::alarms::AlarmCause;
+use crate::state::cluster::alarms::{Alarm, AlarmCause};
 use crate::state::feature_level::FeatureLevel;
 use raft::{Index, NodeId, Ticket};
 use std::collections::BTreeMap;
@@ -137,11 +137,12 @@ impl Replica {
         let behind = peers.filter(|(_, (_, vitals))| vitals.ailment == Some(Ailment::Behind));
         let behind = behind.map(|(id, (_, vitals))| (*id, vitals.reached)).collect();
         self.health.pacing.tick(now, times, status, &behind);
-        let mut fit = self.fit_to_lead();
+        let is_outranked =
+            self.health.peers.values().any(|(_, it)| it.priority > self.health.priority);
+        let mut fit = if is_outranked { self.fit_to_lead() } else { BTreeMap::new() };
         fit.retain(|_, priority| *priority > self.health.priority);
-        if let Some(to) = self.health.priorities.tick(now, times, &fit)
-            && self.transfer.is_none()
-        {
+        let is_ready = |id| self.transfer.is_none() && self.context.node.keeps_up(id);
+        if let Some(to) = self.health.priorities.tick(now, times, &fit, is_ready) {
             // It fails only for a member that is no voter, and those are not fit.
             let _ = self.context.node.transfer(Some(to));
         }
@@ -149,29 +150,32 @@ impl Replica {
 
     /// Returns the member that should follow this leader, unless priorities make no difference.
     pub(super) fn preferred_successor(&self) -> Option<NodeId> {
-        let fit = self.fit_to_lead();
+        let mut fit = self.fit_to_lead();
+        fit.retain(|id, _| self.context.node.keeps_up(*id));
         let (best, highest) = fit.iter().max_by_key(|(_, priority)| **priority)?;
         self.health.peers.values().any(|(_, it)| it.priority < *highest).then_some(*best)
     }
 
-    /// Returns the priority of each peer that could take over from this leader at once, and would
-    /// reach every member that this one reaches.
+    /// Returns the priority of each peer that could take over from this leader, and would reach
+    /// every member that this one reaches.
     fn fit_to_lead(&self) -> BTreeMap<NodeId, u32> {
         let (node, peers) = (&self.context.node, &self.health.peers);
+        let leads = node.status().leader == Some(self.context.id);
         let hears = |one: &Vitals, other: NodeId| one.heard.contains_key(&other);
         let reaches_all = |id: NodeId, vitals: &Vitals| {
             let mut others = peers.iter().filter(|(other, _)| **other != id);
             others.all(|(other, (_, theirs))| hears(vitals, *other) && hears(theirs, id))
         };
+        let is_of_disk = |id, alarm: Alarm| alarm.member == id && alarm.cause == AlarmCause::Disk;
         let is_fit = |id: NodeId, vitals: &Vitals| {
-            node.keeps_up(id)
-                && vitals.ailment.is_none()
+            vitals.ailment.is_none()
+                && self.context.state.cluster().alarms.iter().all(|alarm| !is_of_disk(id, alarm))
                 && node.membership().is_voter(id)
                 && !node.is_changing_members()
                 && !self.known_members().removed.contains(&id)
                 && reaches_all(id, vitals)
         };
-        let fit = peers.iter().filter(|(id, (_, vitals))| is_fit(**id, vitals));
+        let fit = peers.iter().filter(|(id, (_, vitals))| leads && is_fit(**id, vitals));
         fit.map(|(id, (_, vitals))| (*id, vitals.priority)).collect()
     }
 

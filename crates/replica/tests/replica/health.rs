@@ -110,6 +110,9 @@ fn broken_link_between_followers_costs_the_margin() {
     cluster.tick(DETECTION);
     let health = verdict(&cluster, leader);
     assert_eq!(health.members[&followers[0]].cut_off_from, [followers[1]].into());
+    // The member that hears nothing must not take the other for dead, and itself for well.
+    let deaf = verdict(&cluster, followers[1]);
+    assert_eq!(deaf.members[&followers[1]].cut_off_from, [followers[0]].into());
     assert_eq!((health.tolerated_failures, stoppable(&health)), (Some(0), followers));
 }
 
@@ -172,10 +175,12 @@ fn stopping_member_is_not_counted_on() {
 fn member_of_an_older_release_counts_as_healthy_but_permits_no_stop() {
     let mut cluster = Cluster::new(3, 1);
     cluster.supports.insert(id(3), FeatureLevel::TIMES);
+    // The member runs this release all the same, so its vitals are marked, and withheld.
+    cluster.priorities.insert(id(3), 7);
+    cluster.loses = |message| matches!(message, PeerMessage::Vitals(it) if it.priority == 7);
+    cluster.crash(id(3), || true);
+    cluster.start(id(3));
     settled(&mut cluster);
-    // The member runs this release all the same, so its vitals are withheld.
-    cluster.round(id(1), vec![Input::Disconnected(id(3))]);
-    cluster.round(id(1), vec![Input::Supports(id(3), FeatureLevel::TIMES), Input::Tick]);
     let health = verdict(&cluster, id(1));
     assert!(health.members[&id(3)].is_unreported);
     assert_eq!((health.tolerated_failures, stoppable(&health)), (Some(1), vec![id(3)]));
@@ -214,18 +219,35 @@ fn leadership_follows_priorities_without_a_failed_write() {
 }
 
 #[test]
+fn distant_member_gets_the_leadership_under_load() {
+    let mut cluster = with_priorities([100, 100, 200], 1);
+    cluster.tick(2 * DETECTION);
+    let request = cluster.request();
+    cluster.round(id(3), vec![Input::Transfer { request, to: Some(id(1)) }]);
+    cluster.settle();
+    for tick in 0..4 * DETECTION {
+        cluster.put(id(1), "key", "value");
+        // Its acknowledgements come in batches, later than those of the quorum.
+        cluster.frozen = if tick % 3 == 0 { vec![] } else { vec![id(3)] };
+        cluster.tick(1);
+    }
+    cluster.frozen.clear();
+    cluster.tick(2);
+    assert_eq!(cluster.leader(), Some(id(3)));
+}
+
+#[test]
 fn unfit_member_gets_no_leadership_whatever_its_priority() {
     let faults: [fn(&mut Cluster); 2] =
         [|cluster| cluster.frozen.push(id(2)), |cluster| cluster.cut.push((id(2), id(3)))];
     for fault in faults {
         let mut cluster = with_priorities([100, 200, 0], 1);
         cluster.tick(2 * DETECTION);
+        fault(&mut cluster);
+        cluster.tick(DETECTION);
         let request = cluster.request();
         cluster.round(id(2), vec![Input::Transfer { request, to: Some(id(1)) }]);
-        cluster.settle();
-        cluster.frozen.clear();
-        fault(&mut cluster);
-        cluster.tick(2 * DETECTION);
+        cluster.tick(2);
         let status = cluster.status(id(1));
         cluster.tick(300);
         assert_eq!((status.leader, status.term), (Some(id(1)), cluster.status(id(1)).term));

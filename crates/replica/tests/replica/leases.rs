@@ -158,23 +158,24 @@ fn a_new_leader_knows_when_a_lease_was_renewed() {
 
 #[test]
 fn members_that_were_restarted_one_after_another_know_it_too() {
-    let (mut cluster, leader) = with_lease(3, 3);
-    assert_eq!(leader, id(1), "each leads when its turn comes");
-    cluster.tick(10);
-    renew(&mut cluster, id(1));
-    let mut lived = 0;
-    for member in [1, 2, 3] {
-        cluster.crash(id(member), || true);
-        cluster.start(id(member));
-        cluster.connect_all();
-        while cluster.leader().is_none() {
-            cluster.tick(1);
+    let restart_leaders = |seed| {
+        let (mut cluster, _) = with_lease(3, seed);
+        cluster.tick(10);
+        renew(&mut cluster, id(1));
+        for member in [1, 2, 3] {
+            // Only a seed counts with which each leads when its turn comes.
+            cluster.leader().filter(|leader| *leader == id(member))?;
+            cluster.crash(id(member), || true);
+            cluster.start(id(member));
+            cluster.connect_all();
+            cluster.elect();
+            cluster.tick(2);
         }
-        cluster.tick(2);
-        lived += 2;
-    }
+        Some(cluster)
+    };
+    let mut cluster = (1..1000).find_map(restart_leaders).unwrap();
     let leader = cluster.leader().unwrap();
-    assert_lived(lived + ticks_until_gone(&mut cluster, leader), TTL_TICKS);
+    assert_lived(3 * 2 + ticks_until_gone(&mut cluster, leader), TTL_TICKS);
 }
 
 #[test]
@@ -276,7 +277,7 @@ fn an_expiry_spares_a_lease_that_is_granted_anew() {
 /// The same of a member that is elected while its client's requests wait for a leader.
 #[test]
 fn a_new_leaders_expiry_spares_a_lease_that_is_granted_anew() {
-    let (mut cluster, old) = with_lease(3, 1);
+    let (mut cluster, old) = with_lease(3, 2);
     cluster.tick(TTL_TICKS - 2);
     cluster.crash(old, || true);
     let next = id(2);

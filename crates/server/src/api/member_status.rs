@@ -10,7 +10,7 @@ use proto::members::{
     StatusResponse,
 };
 use raft::{Index, NodeId};
-use replica::{Member, ReadState};
+use replica::{Member, Members, ReadState};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -43,7 +43,7 @@ impl Shared {
             return Ok(status.clone());
         }
         let (asked, known) = (Instant::now(), self.published.load().known_members.clone());
-        let looks = join_all(known.present().map(|member| self.look_twice(member))).await;
+        let looks = self.look_twice(&known).await;
         let state = self.published.load();
         let health = state.cluster_health(Index(0));
         // A member that is behind receives the commit index late too, so all are held to the highest.
@@ -86,11 +86,17 @@ impl Shared {
         }
     }
 
-    /// Returns two samples of a member, and the time between them.
-    async fn look_twice(&self, member: &Member) -> Option<(Sample, Sample, Duration)> {
-        let (before, since) = (self.sample(member).await?, Instant::now());
+    /// Returns two samples of each member, and the time between them. All first samples precede all
+    /// second ones, because each member is measured against the others' commit indexes.
+    async fn look_twice(&self, members: &Members) -> Vec<Option<(Sample, Sample, Duration)>> {
+        let first = |member| async move { Some((self.sample(member).await?, Instant::now())) };
+        let firsts = join_all(members.present().map(first)).await;
         tokio::time::sleep(LAG_SAMPLE_TIME).await;
-        Some((before, self.sample(member).await?, since.elapsed()))
+        let second = |(member, first): (_, Option<(Sample, Instant)>)| async move {
+            let (before, since) = first?;
+            Some((before, self.sample(member).await?, since.elapsed()))
+        };
+        join_all(members.present().zip(firsts).map(second)).await
     }
 
     async fn sample(&self, member: &Member) -> Option<Sample> {

@@ -6,7 +6,6 @@ use crate::node::shared::Shared;
 use crate::node::space::alarm_type;
 use raft::{Index, NodeId};
 use replica::{Ailment, ClusterHealth, ReadState};
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use tracing::{info, warn};
 
@@ -78,8 +77,9 @@ pub fn summary(state: &ReadState, health: &ClusterHealth) -> String {
         Some(1) => "the cluster tolerates 1 more failure".to_owned(),
         Some(failures) => format!("the cluster tolerates {failures} more failures"),
     };
-    let alarms: BTreeSet<_> = state.cluster.alarms.iter().map(|it| alarm_type(&it)).collect();
-    let alarms = alarms.into_iter().map(|it| format!("the alarm {} is active", it.as_str_name()));
+    let alarms = state.cluster.alarms.iter().map(|it| {
+        format!("{} has the alarm {}", name_of(state, it.member), alarm_type(&it).as_str_name())
+    });
     let parts = [verdict].into_iter().chain(problems(state, health)).chain(alarms);
     parts.collect::<Vec<_>>().join("; ")
 }

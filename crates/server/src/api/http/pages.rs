@@ -233,13 +233,13 @@ async fn health(service: &Shared, query: &Query<'_>) -> Response<Bytes> {
     let name = |alarm: &Alarm| alarm_type(alarm).as_str_name();
     let reason = if let Some(alarm) = find_alarm(service, |it| !query.exclude.contains(&name(it))) {
         Some(format!("ALARM {}", name(&alarm)))
-    } else if !query.serializable && service.published.load().status.leader.is_none() {
-        Some(NO_LEADER.to_owned())
     } else if let Some(ailment) = service.ailment().filter(|_| !query.serializable) {
         Some(match ailment {
             Ailment::NoLeader => NO_LEADER.to_owned(),
             ailment => format!("UNHEALTHY: {}", describe(ailment).cause),
         })
+    } else if !query.serializable && service.published.load().status.leader.is_none() {
+        Some(NO_LEADER.to_owned())
     } else {
         let check =
             if query.serializable { Check::SerializableRead } else { Check::LinearizableRead };
