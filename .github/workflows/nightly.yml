@@ -15,9 +15,9 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [sim, consensus, models, faults, planted, fuzz, upgrade, snapshots, backup, clients,
-          patroni, kubernetes, chart, packages, console, monitoring, etcd-common, etcd-e2e, space,
-          release, bench, deps]
+        part: [sim, consensus, models, faults, drills, planted, fuzz, upgrade, snapshots, backup,
+          clients, patroni, kubernetes, chart, packages, console, monitoring, etcd-common, etcd-e2e,
+          space, release, bench, deps]
     steps:
       - uses: actions/checkout@v4
         with:

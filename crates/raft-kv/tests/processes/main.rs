@@ -29,6 +29,7 @@ mod console;
 mod data_dirs;
 mod discovery;
 mod draining;
+mod drills;
 mod etcd_names;
 mod etcdctl;
 mod export_import;

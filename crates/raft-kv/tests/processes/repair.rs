@@ -41,10 +41,11 @@ async fn hash(endpoint: &str, revision: i64) -> u32 {
 }
 
 /// Changes a sector that was written. Returns what it did.
-fn damage(dir: &Path, rng: &mut SplitMix64) -> String {
+pub fn damage(dir: &Path, rng: &mut SplitMix64) -> String {
     loop {
         let entries = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
-        let mut files: Vec<_> = entries.filter(|path| !path.ends_with("LOCK")).collect();
+        let mut files: Vec<_> =
+            entries.filter(|path| path.is_file() && !path.ends_with("LOCK")).collect();
         files.sort();
         let path = rng.pick(&files);
         let file: File = OpenOptions::new().read(true).write(true).open(path).unwrap();

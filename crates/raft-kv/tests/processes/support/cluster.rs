@@ -143,6 +143,16 @@ impl Member {
         flags.filter(|flag| names.iter().any(|name| flag.starts_with(name))).collect()
     }
 
+    /// Gives the flag `--name` this value, instead of any that it has.
+    pub fn set_flag(&mut self, name: &str, value: &str) {
+        self.remove_flag(name);
+        self.flags.push(format!("--{name}={value}"));
+    }
+
+    pub fn remove_flag(&mut self, name: &str) {
+        self.flags.retain(|flag| !flag.starts_with(&format!("--{name}=")));
+    }
+
     pub fn log(&self) -> String {
         std::fs::read_to_string(self.folder.join("log")).unwrap_or_default()
     }
@@ -292,6 +302,11 @@ impl Cluster {
         for member in &mut self.members {
             wait_until_member_serves(member).await;
         }
+    }
+
+    /// Returns the folder that holds the members' folders.
+    pub fn folder(&self) -> &Path {
+        self.folder.as_ref().unwrap().path()
     }
 
     pub fn endpoints(&self) -> Vec<String> {

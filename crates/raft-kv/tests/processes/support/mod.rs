@@ -4,6 +4,7 @@ pub mod answers;
 pub mod archive;
 pub mod cluster;
 pub mod comparison;
+pub mod disk;
 pub mod http1;
 pub mod http2;
 pub mod kv;
@@ -19,6 +20,7 @@ pub mod s3;
 pub mod sides;
 pub mod store;
 pub mod terminal;
+pub mod wall_clock;
 pub mod watches;
 
 use std::io::Write;

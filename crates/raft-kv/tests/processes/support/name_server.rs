@@ -1,9 +1,10 @@
-//! A name server for A and SRV records, on the loopback of a test's own network namespace.
+//! A name server for A and SRV records, in a test's own network namespace.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 const A: u8 = 1;
 const SRV: u8 = 33;
@@ -17,6 +18,8 @@ pub struct Zone {
     pub truncates: bool,
     /// Whether queries get no response.
     pub is_silent: bool,
+    /// Delay of each response over UDP.
+    pub delay: Duration,
     /// The number of SRV queries so far.
     pub srv_queries: usize,
 }
@@ -66,23 +69,34 @@ impl Zone {
     }
 }
 
-/// Serves port 53 of 127.0.0.1 over UDP and TCP until the process ends.
+/// Serves port 53 over UDP and TCP until the process ends.
 pub struct NameServer(Arc<Mutex<Zone>>);
 
 impl NameServer {
-    /// Starts the server with an empty zone. The thread must have entered its own network.
+    /// Starts the server on loopback, with an empty zone. The thread must have entered its own
+    /// network.
     pub fn start() -> NameServer {
+        NameServer::start_at("127.0.0.1")
+    }
+
+    /// Starts the server at another address of the thread's network.
+    pub fn start_at(host: &str) -> NameServer {
         let zone = Arc::new(Mutex::new(Zone::default()));
-        let (socket, shared) = (UdpSocket::bind("127.0.0.1:53").unwrap(), zone.clone());
+        let (socket, shared) = (UdpSocket::bind((host, 53)).unwrap(), zone.clone());
         std::thread::spawn(move || {
             let mut query = [0; 512];
             while let Ok((len, from)) = socket.recv_from(&mut query) {
-                if let Some(response) = shared.lock().unwrap().respond(&query[..len], true) {
-                    let _ = socket.send_to(&response, from);
+                let mut zone = shared.lock().unwrap();
+                if let Some(response) = zone.respond(&query[..len], true) {
+                    let (socket, delay) = (socket.try_clone().unwrap(), zone.delay);
+                    std::thread::spawn(move || {
+                        std::thread::sleep(delay);
+                        let _ = socket.send_to(&response, from);
+                    });
                 }
             }
         });
-        let (listener, shared) = (TcpListener::bind("127.0.0.1:53").unwrap(), zone.clone());
+        let (listener, shared) = (TcpListener::bind((host, 53)).unwrap(), zone.clone());
         std::thread::spawn(move || {
             for mut stream in listener.incoming().flatten() {
                 let mut len = [0; 2];

@@ -1,6 +1,6 @@
-//! Links between members with a limited speed: every member runs in a network namespace of its own,
-//! joined to each other and to the test by pairs of virtual interfaces. Needs Linux, root, `ip` and
-//! `tc`.
+//! Links between members that can be slow or lose packets. Every member runs in a network namespace
+//! of its own, joined to the others and to the test by pairs of virtual interfaces. Needs Linux,
+//! root, `ip` and `tc`.
 
 use std::fs::File;
 use std::os::fd::AsFd;
@@ -94,13 +94,51 @@ impl Network {
     pub fn limit(&self, bytes_per_second: u64) -> Result<(), String> {
         for a in 0..self.size {
             for b in (0..self.size).filter(|b| *b != a) {
-                let rate = format!("{}bit", 8 * bytes_per_second);
-                let filter = ["tbf", "rate", &rate, "burst", "32kb", "limit", "64kb"];
-                let place = ["-n", &self.name(a), "qdisc", "replace", "dev", &interface(b), "root"];
-                run("tc", &[&place[..], &filter[..]].concat())?;
+                self.limit_link((a, b), bytes_per_second)?;
             }
         }
         Ok(())
+    }
+
+    /// Limits the bytes per second from one member to another.
+    ///
+    /// # Errors
+    /// When `tc` fails.
+    pub fn limit_link(
+        &self,
+        (from, to): (usize, usize),
+        bytes_per_second: u64,
+    ) -> Result<(), String> {
+        let rate = format!("{}bit", 8 * bytes_per_second);
+        let filter = ["tbf", "rate", &rate, "burst", "32kb", "limit", "64kb"];
+        let place = ["-n", &self.name(from), "qdisc", "replace", "dev", &interface(to), "root"];
+        run("tc", &[&place[..], &filter[..]].concat())
+    }
+
+    /// Ends the limit of [`Network::limit_link`].
+    ///
+    /// # Errors
+    /// When `tc` fails.
+    pub fn unlimit_link(&self, (from, to): (usize, usize)) -> Result<(), String> {
+        run("tc", &["-n", &self.name(from), "qdisc", "delete", "dev", &interface(to), "root"])
+    }
+
+    /// Silently drops the packets from one member to another, by sending them to a hardware address
+    /// that no interface has. The other direction is not affected.
+    ///
+    /// # Errors
+    /// When `ip` fails.
+    pub fn drop_packets(&self, (from, to): (usize, usize)) -> Result<(), String> {
+        let entry = ["-n", &self.name(from), "neigh", "replace", &host(to), "dev", &interface(to)];
+        ip(&[&entry[..], &["lladdr", "02:00:00:00:00:ff", "nud", "permanent"]].concat())
+    }
+
+    /// Ends the loss of [`Network::drop_packets`].
+    ///
+    /// # Errors
+    /// When `ip` fails.
+    pub fn pass_packets(&self, (from, to): (usize, usize)) -> Result<(), String> {
+        ip(&["-n", &self.name(from), "neigh", "delete", &host(to), "dev", &interface(to)])
     }
 
     /// Cuts a member off from the other members. The test still reaches it.
