@@ -51,7 +51,7 @@ pub async fn check_closed(drill: &Drill) {
 pub async fn check_open(drill: &Drill) {
     let (truth, shell, limit) = (&drill.truth, drill.shell(), drill.settings.detection_limit());
     for &n in &truth.voters {
-        if truth.can_stop(n) {
+        if truth.must_allow_stop(n, drill.leader().await) {
             shell.succeeds_within(&format!("member can-stop {}", name(n)), limit).await;
         }
         if truth.is_healthy(n, None) == Some(true) {

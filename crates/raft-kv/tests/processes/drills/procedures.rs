@@ -23,7 +23,8 @@ pub async fn restart_all(drill: &mut Drill, random: &mut SplitMix64) {
     order.sort_by_key(|n| drill.truth.has(*n, Fault::disables));
     for machine in order {
         let (truth, words) = (&drill.truth, format!("member can-stop {}", name(machine)));
-        if !truth.can_stop(machine) || truth.has(machine, Fault::disables) {
+        let is_open = truth.must_allow_stop(machine, drill.leader().await);
+        if !is_open || truth.has(machine, Fault::disables) {
             gates::check_closed(drill).await;
             faults::end_all(drill, |fault| !fault.is_harmless());
             gates::wait(drill, machine).await;

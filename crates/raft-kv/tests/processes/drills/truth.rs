@@ -150,6 +150,14 @@ impl Truth {
         self.with(Injection { machine, fault: Fault::Stopped }).has_quorum()
     }
 
+    /// Whether `member can-stop` must succeed. It counts only healthy voters, so it may refuse to
+    /// stop a leader although the voter that is cut off from that leader would complete a quorum.
+    pub fn must_allow_stop(&self, machine: usize, leader: Option<usize>) -> bool {
+        let may_cut_off = self.broken_link().is_some_and(|ends| ends.contains(&machine))
+            && leader.is_none_or(|leader| leader == machine);
+        if may_cut_off { self.connected().len() >= self.quorum() } else { self.can_stop(machine) }
+    }
+
     /// Whether the alarm NOSPACE is active. That is unknown if it needs a quorum that is missing,
     /// or the word of a member that may not reach the leader.
     pub fn has_space_alarm(&self) -> Option<bool> {
