@@ -7,7 +7,7 @@ use crate::node::shared::Shared;
 use crate::node::threads::pending_requests;
 use proto::members::{HealthReport, HealthRequest, MemberHealth};
 use raft::Index;
-use replica::{Input, ReadState, Reply};
+use replica::{Ailment, Input, ReadState, Reply};
 use std::sync::Arc;
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
@@ -30,6 +30,10 @@ impl Shared {
     /// Commits a test entry, and waits until the members have reported it to each other. Returns an
     /// index that is not below the entry's, or one that no member reaches if it was not committed.
     async fn test_cluster(&self) -> Index {
+        // The last space of a full disk is kept for elections.
+        if self.ailment() == Some(Ailment::DiskFull) {
+            return Index(u64::MAX);
+        }
         let deadline = Instant::now() + VERIFY_TIMEOUT;
         // Publishing the same attributes again changes nothing, and no alarm refuses it.
         let proposal = self.own_attributes();
