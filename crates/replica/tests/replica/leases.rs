@@ -168,7 +168,11 @@ fn members_that_were_restarted_one_after_another_know_it_too() {
             cluster.crash(id(member), || true);
             cluster.start(id(member));
             cluster.connect_all();
+            // Its own campaign would count as a sign of its leadership, and shorten the lease's grace.
+            let others = cluster.alive().into_iter().filter(|other| *other != id(member));
+            cluster.cut = others.map(|other| (id(member), other)).collect();
             cluster.elect();
+            cluster.cut.clear();
             cluster.tick(2);
         }
         Some(cluster)
