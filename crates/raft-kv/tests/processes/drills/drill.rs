@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use super::commands::Shell;
 use super::journal::Journal;
 use super::load::{Load, PASSWORD, PREFIX};
-use super::observation::Metrics;
+use super::observation::{Metrics, RESPONSE_LIMIT};
 use super::settings::Settings;
 use super::site::{Site, name};
 use super::truth::{Fault, Truth};
@@ -73,7 +73,7 @@ impl Drill {
     pub async fn leader(&self) -> Option<usize> {
         let mut leaders = Vec::new();
         for n in self.truth.able() {
-            if Metrics::fetch(&self.site.metrics_address(n)).await.is_leader() {
+            if Metrics::fetch(&self.site.metrics_address(n), RESPONSE_LIMIT).await.is_leader() {
                 leaders.push(n);
             }
         }

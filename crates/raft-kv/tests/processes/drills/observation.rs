@@ -9,8 +9,8 @@ use tokio::task::JoinSet;
 use super::commands::{Finished, Shell};
 use super::drill::Drill;
 
-/// Timeout of a page or a command. A member may wait 7 s for a linearizable read.
-const RESPONSE_LIMIT: Duration = Duration::from_secs(15);
+/// Longest wait for a page or a command.
+pub const RESPONSE_LIMIT: Duration = Duration::from_secs(10);
 const UNHEALTHY: &str = "this member is unhealthy";
 const HEALTHY: &str = "this member is healthy again";
 
@@ -34,16 +34,18 @@ pub struct MemberSignals {
 }
 
 impl Observation {
-    pub async fn take(drill: &Drill) -> Observation {
+    /// Reads all signals concurrently. A signal that takes longer than `limit` has no response.
+    pub async fn take(drill: &Drill, limit: Duration) -> Observation {
         let (site, truth) = (&drill.site, &drill.truth);
         let mut members = JoinSet::new();
         for n in truth.responsive() {
-            members.spawn_local(read(n, site.metrics_address(n), site.shell(&[n]), site.log(n)));
+            let (address, shell) = (site.metrics_address(n), site.shell(&[n]));
+            members.spawn_local(read(n, address, shell, site.log(n), limit));
         }
         // A member that is cut off reports the others as unreachable, which is true from there.
         let witnesses = [truth.connected(), truth.responsive()].concat();
         let status = match witnesses.first() {
-            Some(n) => Some(site.shell(&[*n]).run("member status -w json", RESPONSE_LIMIT).await),
+            Some(n) => Some(site.shell(&[*n]).run("member status -w json", limit).await),
             None => None,
         };
         let mut members = members.join_all().await;
@@ -60,14 +62,20 @@ impl Observation {
     }
 }
 
-async fn read(machine: usize, address: String, shell: Shell, log: String) -> MemberSignals {
+async fn read(
+    machine: usize,
+    address: String,
+    shell: Shell,
+    log: String,
+    limit: Duration,
+) -> MemberSignals {
     let (livez, readyz, health, health_without_space, metrics, endpoint_health) = tokio::join!(
-        Page::fetch(&address, "/livez"),
-        Page::fetch(&address, "/readyz"),
-        Page::fetch(&address, "/health"),
-        Page::fetch(&address, "/health?exclude=NOSPACE"),
-        Metrics::fetch(&address),
-        shell.run("endpoint health", RESPONSE_LIMIT),
+        Page::fetch(&address, "/livez", limit),
+        Page::fetch(&address, "/readyz", limit),
+        Page::fetch(&address, "/health", limit),
+        Page::fetch(&address, "/health?exclude=NOSPACE", limit),
+        Metrics::fetch(&address, limit),
+        shell.run("endpoint health", limit),
     );
     let last = log.lines().rfind(|line| line.contains(UNHEALTHY) || line.contains(HEALTHY));
     let warning = last.filter(|line| line.contains(UNHEALTHY) && line.contains("WARN"));
@@ -91,7 +99,7 @@ pub struct Page {
 }
 
 impl Page {
-    async fn fetch(address: &str, path: &str) -> Page {
+    async fn fetch(address: &str, path: &str, limit: Duration) -> Page {
         let exchange = async {
             let mut socket = TcpStream::connect(address).await.ok()?;
             let request =
@@ -102,7 +110,7 @@ impl Page {
             let (head, body) = response.split_once("\r\n\r\n")?;
             Some(Page { status: head.get(9..12)?.parse().ok()?, body: body.to_owned() })
         };
-        tokio::time::timeout(RESPONSE_LIMIT, exchange).await.ok().flatten().unwrap_or_default()
+        tokio::time::timeout(limit, exchange).await.ok().flatten().unwrap_or_default()
     }
 }
 
@@ -110,8 +118,8 @@ impl Page {
 pub struct Metrics(String);
 
 impl Metrics {
-    pub async fn fetch(address: &str) -> Metrics {
-        Metrics(Page::fetch(address, "/metrics").await.body)
+    pub async fn fetch(address: &str, limit: Duration) -> Metrics {
+        Metrics(Page::fetch(address, "/metrics", limit).await.body)
     }
 
     pub fn is_leader(&self) -> bool {

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::commands::Finished;
 use super::drill::Drill;
-use super::observation::{MemberSignals, Observation};
+use super::observation::{MemberSignals, Observation, RESPONSE_LIMIT};
 use super::site::name;
 use super::truth::{Fault, Truth};
 
@@ -26,9 +26,13 @@ pub async fn check(drill: &mut Drill, hold: Duration) {
     loop {
         drill.check_processes();
         let now = Instant::now();
-        let observation = Observation::take(drill).await;
+        // A probe that begins before its member has noticed the fault may wait for a read to time
+        // out. That must not delay the observation at the detection limit.
+        let remaining = (since + drill.settings.detection_limit()).checked_duration_since(now);
+        let limit = remaining.filter(|_| matched.is_none()).unwrap_or(RESPONSE_LIMIT);
+        let observation = Observation::take(drill, limit.min(RESPONSE_LIMIT)).await;
         let previous = std::mem::replace(&mut leader, observation.leader(&drill.truth.able()));
-        if drill.truth.broken_link().is_some() && leader != previous {
+        if drill.truth.broken_link().is_some() && leader.is_some() && leader != previous {
             // The leader decides which end of the link is cut off. Flapping must still fail.
             since = Instant::now().min(drill.changed + drill.recovery_limit());
         }
@@ -124,8 +128,8 @@ impl Differences {
         pages.push(("/health?exclude=NOSPACE", is_healthy, health_without_space));
         if let Some(is_green) = if is_healthy { has_alarm.map(|it| !it) } else { Some(false) } {
             pages.push(("/health", is_green, health));
-            let has_passed = endpoint_health.has_succeeded();
-            self.expect(&signal("endpoint health"), is_green, has_passed, endpoint_health.text());
+            let seems_green = endpoint_health.code.map_or(!is_green, |code| code == 0);
+            self.expect(&signal("endpoint health"), is_green, seems_green, endpoint_health.text());
         }
         for (path, is_green, page) in pages {
             // A page without a response is wrong in both cases.
