@@ -44,7 +44,7 @@ pub struct MemberHealth {
     /// The member runs a release that reports no health.
     #[prost(bool, tag = "5")]
     pub is_unreported: bool,
-    /// The healthy members to which this healthy member has no working link.
+    /// The members to which this one has no working link, although both are up.
     #[prost(uint64, repeated, tag = "6")]
     pub cut_off_from: ::prost::alloc::vec::Vec<u64>,
     /// The others can elect a leader and commit without this member. Only set in

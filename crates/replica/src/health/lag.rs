@@ -32,7 +32,7 @@ impl Lag {
     pub(crate) fn on_asked(&mut self, now: u64, times: Times) {
         (self.asked_at, self.due_at) = (Some(now), now + times.interval);
         // Reaching these would no longer make the member current.
-        self.confirmed.retain(|(at, _)| at + times.patience >= now);
+        self.confirmed.retain(|(at, _)| at + times.timeout >= now);
     }
 
     pub(crate) fn on_confirmed(&mut self, index: Index) {
@@ -55,7 +55,7 @@ impl Lag {
     /// Returns whether the member is behind. It stays so until its lag has halved, so that a lag
     /// near the limit does not make probes flap.
     pub(crate) fn is_behind(&mut self, now: u64, times: Times) -> bool {
-        let lag_max = if self.was_current { times.patience } else { times.patience / 2 };
+        let lag_max = if self.was_current { times.timeout } else { times.timeout / 2 };
         self.was_current = self.current_at.is_some_and(|at| now - at <= lag_max);
         !self.was_current
     }

@@ -11,7 +11,7 @@ pub(crate) mod vitals;
 use std::time::Duration;
 
 /// A fault counts once it has lasted this long, or an election timeout if that is longer.
-const PATIENCE_MIN: Duration = Duration::from_secs(3);
+const TIMEOUT_MIN: Duration = Duration::from_secs(3);
 
 /// The interval at which a member measures its lag and sends its vitals.
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -20,15 +20,16 @@ const INTERVAL: Duration = Duration::from_millis(250);
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Times {
     tick: Duration,
-    pub(crate) patience: u64,
+    /// The time after which a fault counts.
+    pub(crate) timeout: u64,
     pub(crate) interval: u64,
 }
 
 impl Times {
     pub(crate) fn new(tick: Duration, election_ticks: u64) -> Times {
-        let times = Times { tick, patience: 0, interval: 0 };
-        let patience = times.ticks(PATIENCE_MIN).max(election_ticks);
-        Times { patience, interval: times.ticks(INTERVAL), ..times }
+        let times = Times { tick, timeout: 0, interval: 0 };
+        let timeout = times.ticks(TIMEOUT_MIN).max(election_ticks);
+        Times { timeout, interval: times.ticks(INTERVAL), ..times }
     }
 
     /// Converts a duration to at least one tick.

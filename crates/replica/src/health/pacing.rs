@@ -98,7 +98,7 @@ impl Laggard {
         let credit = times.ticks(CREDIT_MAX) * CREDIT_PERIOD;
         self.used = (self.used + u64::from(self.is_helped) * CREDIT_PERIOD).saturating_sub(1);
         self.is_helped &= self.used < credit;
-        if self.measured.is_some_and(|(since, ..)| now < since + times.patience) {
+        if self.measured.is_some_and(|(since, ..)| now < since + times.timeout) {
             return;
         }
         let before = std::mem::replace(&mut self.measured, reached.map(|it| (now, it, commit)));

@@ -34,7 +34,7 @@ impl Priorities {
         self.fit_since.retain(|id, _| fit.contains_key(id));
         fit.keys().for_each(|id| _ = self.fit_since.entry(*id).or_insert(now));
         let recent = |id: &NodeId| self.transfers.get(id).map_or(0, |(_, count)| *count);
-        let has_settled = |id: &NodeId| now >= self.fit_since[id] + (times.patience << recent(id));
+        let has_settled = |id: &NodeId| now >= self.fit_since[id] + (times.timeout << recent(id));
         let to = fit
             .keys()
             .copied()

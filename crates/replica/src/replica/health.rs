@@ -89,7 +89,7 @@ impl Health {
 
     fn is_disk_stalled(&self, now: u64) -> bool {
         let since = self.writing.map_or(now, |(_, since)| since).min(self.disk_heard_at);
-        now - since > self.times.patience
+        now - since > self.times.timeout
     }
 }
 
@@ -131,7 +131,7 @@ impl Replica {
         if !is_committing || status.commit != self.health.committing.0 {
             self.health.committing = (status.commit, now);
         }
-        self.health.peers.retain(|_, (at, _)| now - *at <= times.patience);
+        self.health.peers.retain(|_, (at, _)| now - *at <= times.timeout);
         self.observe(outbox);
         let peers = self.health.peers.iter().filter(|_| leads);
         let behind = peers.filter(|(_, (_, vitals))| vitals.ailment == Some(Ailment::Behind));
@@ -247,7 +247,7 @@ impl Replica {
             None if id == own => !health.is_disk_stalled(now),
             None => self.older_peers().any(|peer| peer == id),
         };
-        now - health.committing.1 > health.times.patience
+        now - health.committing.1 > health.times.timeout
             || !self.membership().is_quorum(acknowledges)
     }
 

@@ -188,11 +188,14 @@ fn members_in_one_process_have_their_own_metrics() {
 }
 
 #[test]
-fn health_list_has_the_server_as_a_whole() {
+fn health_list_has_the_server_as_a_whole_and_its_readiness() {
     with_member(async |member| {
         let mut client = member.open_path(Caller::default(), "/grpc.health.v1.Health/List");
         client.send(&());
         let list: proto::health::HealthListResponse = client.next().await.unwrap();
-        assert_eq!((list.statuses.len(), list.statuses[""].status().as_str_name()), (1, "SERVING"));
+        assert_eq!(list.statuses.len(), 2);
+        for service in ["", "readiness"] {
+            assert_eq!(list.statuses[service].status().as_str_name(), "SERVING");
+        }
     });
 }

@@ -164,9 +164,9 @@ fn lies_are_refused_without_keeping_their_bytes() {
 #[test]
 fn messages_of_a_newer_release_are_named_and_the_others_come() {
     let known = refused(vec![3]).encode_to_vec();
-    // Field 15 of a message; field 40 of one of consensus, after its sender.
-    let (newer, consensus) = (b"\x7a\x01x", b"\x0a\x05\x08\x01\xc2\x02\x00");
-    for (unknown, kind) in [(&newer[..], "15"), (consensus, "40, of consensus"), (b"", "none")] {
+    // Field 31 of a message; field 40 of one of consensus, after its sender.
+    let (newer, consensus) = (b"\xfa\x01\x01x", b"\x0a\x05\x08\x01\xc2\x02\x00");
+    for (unknown, kind) in [(&newer[..], "31"), (consensus, "40, of consensus"), (b"", "none")] {
         let mut batch = Vec::new();
         for message in [&known[..], unknown, &known] {
             batch.extend([0x0a, message.len() as u8]);
