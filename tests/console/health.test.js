@@ -32,11 +32,13 @@ test("row names the member's own cause, and the summary follows the working quor
     const json = { tolerated_failures: failures || undefined, summary: "the summary", members };
     for (const index of from) {
       await page.route(`${cluster.members[index].url}/**/members/health*`, (route) =>
-        route.fulfill({ json: { ...json, member_id: ids[index] } }),
+        route.fulfill({ json: { ...json, member_id: ids[index], leader: ids[0] } }),
       );
     }
   };
   const silent = { ailment: "unreachable", cause: "it is silent" };
+  // The real report of m3 would take precedence if m3 happened to lead.
+  await report([2], 1, []);
   await report([0, 1], 0, [{}, {}, silent]);
   await see(memberRow(page, "m3"), "td", "It is silent");
   await report([2], -1, [silent, silent, { ailment: "no_leader", cause: "it lost its leader" }]);
