@@ -18,6 +18,7 @@ mod options;
 #[doc(hidden)]
 pub mod pem;
 mod request;
+mod sharing;
 mod snapshot;
 #[cfg(feature = "tls")]
 mod tls;
@@ -52,5 +53,5 @@ pub use bytes::Bytes;
 pub use proto::{
     authpb::Permission, authpb::permission::Type as PermissionType, backup as backup_api,
     etcdserverpb as api, keys as keys_api, members as members_api, monitor as monitor_api,
-    mvccpb::KeyValue,
+    mvccpb::KeyValue, sharing as sharing_api,
 };
