@@ -9,7 +9,7 @@ mod report;
 mod requests;
 mod statistics;
 
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::io::{IsTerminal, Write};
 use std::pin::pin;
@@ -75,7 +75,9 @@ pub(crate) async fn run(session: &Session, bench: Bench) -> Result<(), Failure> 
         // A shell ends its loop only if the signal has ended this process.
         let _ = signal_hook::low_level::emulate_default_handler(signal.as_raw());
     }
-    if statistics.latencies.is_empty() {
+    if let Some(error) = run.quota_error.get() {
+        Err(Failure::error(format!("aborted by {error}")))
+    } else if statistics.latencies.is_empty() {
         Err(Failure::error("no request succeeded; see the errors in the report"))
     } else if run.is_aborted.get() {
         let seconds = load::OUTAGE_MAX.as_secs();
@@ -136,6 +138,7 @@ async fn drive(
         recorded: 0.into(),
         failing_since: None.into(),
         is_aborted: false.into(),
+        quota_error: OnceCell::new(),
         bench,
     });
     let clients: Vec<_> = (0..run.bench.clients)

@@ -1,6 +1,6 @@
 //! Runs the clients of a load.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
@@ -23,6 +23,9 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// end in time, and failing a million requests one by one would take hours.
 pub(super) const OUTAGE_MAX: Duration = Duration::from_secs(10);
 
+/// The beginning of the error of a write beyond the quota of a prefix.
+const QUOTA_EXCEEDED: &str = "ResourceExhausted: raft-kv: quota exceeded";
+
 /// State that all clients of a run share. One thread runs them.
 pub(super) struct Run {
     pub(super) bench: Bench,
@@ -42,6 +45,9 @@ pub(super) struct Run {
     pub(super) failing_since: Cell<Option<Instant>>,
     /// Whether the run was aborted after [`OUTAGE_MAX`].
     pub(super) is_aborted: Cell<bool>,
+    /// The error of the first write that a quota refused. It ends the run, which would otherwise
+    /// measure refusals.
+    pub(super) quota_error: OnceCell<String>,
 }
 
 /// When the nth request of a fixed rate is due.
@@ -99,6 +105,7 @@ impl Run {
     /// Whether requests due at this time are no longer sent.
     fn is_over(&self, due: Instant) -> bool {
         self.is_aborted.get()
+            || self.quota_error.get().is_some()
             || self.end.get().is_some_and(|end| due >= end)
             || self.bench.total.is_some_and(|total| self.recorded.get() >= total)
     }
@@ -120,6 +127,11 @@ pub(super) async fn client(run: Rc<Run>, connection: Rc<Connection>, number: u64
             }
         };
         run.track_outage(answer.is_err());
+        if let Err(error) = &answer
+            && error.starts_with(QUOTA_EXCEEDED)
+        {
+            run.quota_error.get_or_init(|| error.clone());
+        }
         if timing.due >= run.measured {
             run.statistics.borrow_mut().record(&timing, Instant::now(), answer);
         }
