@@ -7,6 +7,7 @@ mod member;
 mod mirror;
 mod rare;
 mod security;
+pub(crate) mod sharing;
 mod users;
 
 pub use check::{CheckCommand, CheckOptions};
@@ -154,7 +155,7 @@ pub enum Command {
     /// Enable or disable authentication, or show its status
     #[command(subcommand)]
     Auth(AuthCommand),
-    /// Add, show and delete users, and change their passwords and roles
+    /// Add, show and delete users, and change their passwords, roles and rate limits
     #[command(subcommand)]
     User(UserCommand),
     /// Add, show and delete roles, and change their permissions

@@ -2,6 +2,7 @@
 //!
 //! With `-w json` each prints one object a line, with keys and values in base64.
 
+mod budgets;
 mod keys;
 mod top;
 mod usage;
@@ -22,7 +23,7 @@ use crate::session::Session;
 /// Runs one command to its end.
 pub fn browse(command: BrowseCommand, global: &Global) -> ExitCode {
     let result = crate::in_session(global, async |session| {
-        let out = &Output { session, is_json: is_json(session.format)? };
+        let out = &Output::new(session)?;
         match command {
             BrowseCommand::Ls(options) => keys::ls(out, options).await,
             BrowseCommand::Du(options) => usage::du(out, options).await,
@@ -36,14 +37,24 @@ pub fn browse(command: BrowseCommand, global: &Global) -> ExitCode {
 }
 
 /// A session whose format is either JSON or the simple one.
-struct Output<'a> {
-    session: &'a Session,
+pub(crate) struct Output<'a> {
+    pub(crate) session: &'a Session,
     is_json: bool,
 }
 
-impl Output<'_> {
+impl<'a> Output<'a> {
+    /// Fails if the session has another format.
+    pub(crate) fn new(session: &'a Session) -> Result<Output<'a>, Failure> {
+        Ok(Output { session, is_json: is_json(session.format)? })
+    }
+
+    /// Prints the names of the columns, unless the format is JSON.
+    pub(crate) fn heading(&self, line: &str) -> Result<(), Failure> {
+        if self.is_json { Ok(()) } else { self.session.print(format!("{line}\n")) }
+    }
+
     /// Prints a line for each row.
-    fn rows<T>(
+    pub(crate) fn rows<T>(
         &self,
         rows: &[T],
         as_text: impl Fn(&T) -> String,
@@ -55,7 +66,7 @@ impl Output<'_> {
     }
 
     /// Returns a key or a value for one line: unchanged if it is printable, and otherwise quoted.
-    fn text(&self, bytes: &[u8]) -> String {
+    pub(crate) fn text(&self, bytes: &[u8]) -> String {
         if self.session.hex {
             return bytes.iter().map(|byte| format!("\\x{byte:02x}")).collect();
         }
@@ -71,12 +82,17 @@ impl Output<'_> {
     }
 }
 
-fn base64(bytes: &[u8]) -> String {
+pub(crate) fn base64(bytes: &[u8]) -> String {
     BASE64_STANDARD.encode(bytes)
 }
 
-fn size(bytes: u64) -> String {
+pub(crate) fn size(bytes: u64) -> String {
     crate::table::size(i64::try_from(bytes).unwrap_or(i64::MAX))
+}
+
+/// Returns a percentage, rounded down so that 100 means full; `None` if `limit` is 0.
+pub(crate) fn percent(used: u64, limit: u64) -> Option<u64> {
+    used.saturating_mul(100).checked_div(limit)
 }
 
 /// Explains the error of one of Raft-KV's own calls.

@@ -117,6 +117,8 @@ fn rewrite_lock(
 /// Finds the subcommand with this name, or the only one whose name begins with it.
 fn subcommand<'a>(parent: &'a Command, word: &OsStr) -> Option<&'a Command> {
     let word = word.to_str().filter(|word| !word.is_empty())?;
+    // In etcdctl, `user l` and `user li` stand for `user list`. `user limit` must not change that.
+    let word = if parent.get_name() == "user" && "list".starts_with(word) { "list" } else { word };
     let mut found = parent.get_subcommands().filter(|command| command.get_name().starts_with(word));
     parent.find_subcommand(word).or(found.next().filter(|_| found.next().is_none()))
 }
@@ -173,6 +175,14 @@ mod tests {
         assert_eq!(normalized("lea"), "lease");
         assert_eq!(normalized("p g g"), "put g g");
         assert_eq!(normalized("s save f"), "snapshot save f");
+    }
+
+    #[test]
+    fn user_limit_leaves_the_abbreviations_of_user_list() {
+        for word in ["l", "li", "lis"] {
+            assert_eq!(normalized(&format!("user {word}")), "user list");
+        }
+        assert_eq!(normalized("user --requests 5 lim a"), "user limit --requests 5 a");
     }
 
     #[test]

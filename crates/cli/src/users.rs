@@ -10,6 +10,7 @@ use crate::failure::Failure;
 use crate::keys::bytes;
 use crate::password::new_password;
 use crate::session::Session;
+use crate::sharing::user_limit;
 use output::Output;
 
 const ROOT: &str = "root";
@@ -50,6 +51,7 @@ pub(crate) async fn user(session: &Session, command: UserCommand) -> Result<(), 
     Output::check_format(session)?;
     let client = session.client()?;
     let (header, text) = match command {
+        UserCommand::Limit(options) => return user_limit(session, options).await,
         UserCommand::List => return Output::users(&client.user_list().await?).print(session),
         UserCommand::Get { name, detail: false } => {
             return Output::user(&name, &client.user_get(&name).await?).print(session);

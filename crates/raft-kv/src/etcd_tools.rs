@@ -26,6 +26,7 @@ const NOT_IN_ETCDCTL: &[&str] = &[
     "history",
     "top",
     "log-level",
+    "quota",
     "bench",
     "man",
 ];

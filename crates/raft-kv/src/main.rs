@@ -72,6 +72,9 @@ enum Command {
     Export(cli::Export),
     /// Write the keys of an exported file, after a preview
     Import(cli::Import),
+    /// Limit the keys and bytes below a prefix, and show their usage
+    #[command(subcommand)]
+    Quota(cli::QuotaCommand),
     /// Write the man pages of all commands into a directory
     Man(man::Options),
     #[command(flatten)]
@@ -148,6 +151,7 @@ impl Program {
             Command::Undelete(options) => cli::undelete(&options, &global, backup::read_archive),
             Command::Export(options) => cli::export(&options, &global),
             Command::Import(options) => cli::import(&options, &global),
+            Command::Quota(command) => cli::quota(command, &global),
             Command::Browse(command) => cli::browse(command, &global),
             Command::Man(options) => man::run(&options, grammar),
             Command::Client(command) => cli::run(command, &global, grammar),

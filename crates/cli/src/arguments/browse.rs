@@ -112,7 +112,10 @@ pub struct History {
 #[command(after_help = "Example:
   raft-kv top --cluster
 
-Each member counts only the requests of its own clients, and only while this command runs.")]
+Each member counts only the requests of its own clients, and only while this command runs.
+
+A fourth list appears while a member uses at least half of a memory budget, or has jobs waiting in a
+queue. It names the user and the connection that hold the most.")]
 pub struct Top {
     #[command(flatten)]
     pub(crate) endpoints: Endpoints,

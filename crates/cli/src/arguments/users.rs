@@ -4,6 +4,7 @@ use std::ffi::OsString;
 
 use clap::{ArgAction, Args, Subcommand};
 
+use super::sharing::UserLimit;
 use super::{Secret, with_go_syntax};
 use crate::environment::parse_bool;
 
@@ -58,6 +59,8 @@ pub enum UserCommand {
         /// Role name
         role: String,
     },
+    /// Show or change the requests and written bytes that a user may send per second
+    Limit(UserLimit),
 }
 
 #[derive(Args, Clone, Debug)]

@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use proto::monitor::{Load, TopRequest, TopResponse};
-use raft_kv_client::{Client, Error};
+use proto::sharing::Budget;
+use raft_kv_client::{Client, Code, Error};
 
-use super::{Output, base64, explained, size};
+use super::{Output, base64, budgets, explained, size};
 use crate::arguments::browse::Top;
 use crate::endpoint::endpoints;
 use crate::failure::Failure;
@@ -27,6 +28,17 @@ type Rates = [f64; 4];
 /// A name with its rates. The sum of the others has no name.
 type Row = (Option<Bytes>, Rates);
 
+/// The results of all members for one interval.
+#[derive(Default)]
+struct Round<'a> {
+    responses: Vec<TopResponse>,
+    /// The endpoints that did not report their requests.
+    errors: Vec<(&'a str, Error)>,
+    busy: Vec<budgets::Row<'a>>,
+    /// The endpoints that reported their requests, but not their budgets.
+    budget_errors: Vec<(&'a str, Error)>,
+}
+
 pub(super) async fn top(out: &Output<'_>, options: &Top) -> Result<(), Failure> {
     let (mut members, timeout) = (Vec::new(), options.interval + RESPONSE_TIMEOUT);
     for endpoint in endpoints(out.session, &options.endpoints).await? {
@@ -37,38 +49,63 @@ pub(super) async fn top(out: &Output<'_>, options: &Top) -> Result<(), Failure> 
     let request = TopRequest { milliseconds, depth: options.depth, limit: MEMBER_ROWS };
     let mut is_complete = true;
     for _ in 0..options.count.unwrap_or(if is_live { u64::MAX } else { 1 }) {
-        let (responses, mut errors) = call_all(&members, request).await?;
+        let Round { responses, mut errors, busy, budget_errors } =
+            call_all(&members, request).await?;
         let fatal = errors.iter().position(|(_, it)| !is_transient(it) || responses.is_empty());
         if let Some(at) = fatal {
             return Err(explained(errors.swap_remove(at).1));
         }
         let list = |of: fn(&TopResponse) -> &Vec<Load>| merged(&responses, of, options.limit);
         let lists = [list(|it| &it.clients), list(|it| &it.users), list(|it| &it.prefixes)];
-        let text = if out.is_json { as_json(&lists) } else { as_text(out, &lists) };
+        let text = if out.is_json {
+            as_json(&lists, &busy)
+        } else {
+            as_text(out, &lists) + &budgets::as_text(out, &busy)
+        };
         out.session.print(if is_live { format!("{CLEAR_SCREEN}{text}") } else { text })?;
         for (endpoint, error) in errors {
             print_error(format_args!("The requests to {endpoint} are missing ({error})"));
+            is_complete = false;
+        }
+        for (endpoint, error) in budget_errors {
+            print_error(format_args!("The budgets of {endpoint} are missing ({error})"));
             is_complete = false;
         }
     }
     if is_complete { Ok(()) } else { Err(Failure::error("")) }
 }
 
-/// Calls all members at once. Returns the responses, and the endpoints that failed.
-async fn call_all(
-    members: &[(Client, String)],
-    request: TopRequest,
-) -> Result<(Vec<TopResponse>, Vec<(&str, Error)>), Failure> {
-    let call = |client: Client| tokio::spawn(async move { client.top(request).await });
+/// Calls all members at once.
+async fn call_all(members: &[(Client, String)], request: TopRequest) -> Result<Round<'_>, Failure> {
+    let call = |client: Client| {
+        tokio::spawn(async move {
+            let response = client.top(request).await?;
+            Ok((response, busy_budgets(&client).await))
+        })
+    };
     let calls: Vec<_> = members.iter().map(|(client, name)| (call(client.clone()), name)).collect();
-    let (mut responses, mut errors) = (Vec::new(), Vec::new());
+    let mut round = Round::default();
     for (call, endpoint) in calls {
         match call.await.map_err(|error| Failure::error(error.to_string()))? {
-            Ok(response) => responses.push(response),
-            Err(error) => errors.push((endpoint.as_str(), error)),
+            Ok((response, busy)) => {
+                round.responses.push(response);
+                match busy {
+                    Ok(busy) => round.busy.extend(busy.into_iter().map(|it| (&**endpoint, it))),
+                    Err(error) => round.budget_errors.push((endpoint, error)),
+                }
+            }
+            Err(error) => round.errors.push((endpoint, error)),
         }
     }
-    Ok((responses, errors))
+    Ok(round)
+}
+
+/// Returns the busy budgets of a member; none if its release cannot report them.
+async fn busy_budgets(client: &Client) -> Result<Vec<Budget>, Error> {
+    match client.holders().await {
+        Err(error) if error.code() == Code::Unimplemented => Ok(Vec::new()),
+        result => Ok(result?.into_iter().filter(budgets::is_busy).collect()),
+    }
 }
 
 /// Adds up one list of all members. Returns the `limit` largest rows, and then the others.
@@ -112,7 +149,7 @@ fn as_text(out: &Output<'_>, lists: &[Vec<Row>; 3]) -> String {
     text
 }
 
-fn as_json(lists: &[Vec<Row>; 3]) -> String {
+fn as_json(lists: &[Vec<Row>; 3], busy: &[budgets::Row<'_>]) -> String {
     let row = |list: &str, (name, [requests, received, sent, watchers]): &Row| {
         let text = |name| {
             if list == "prefixes" { base64(name) } else { String::from_utf8_lossy(name).into() }
@@ -126,7 +163,8 @@ fn as_json(lists: &[Vec<Row>; 3]) -> String {
             .decimal("watchers", *watchers, 0)
     };
     let named = ["clients", "users", "prefixes"].into_iter().zip(lists);
-    json::to_line(&named.fold(Object::default(), |object, (name, rows)| {
+    let object = named.fold(Object::default(), |object, (name, rows)| {
         object.field(name, rows.iter().map(|it| row(name, it)).collect::<Vec<_>>())
-    }))
+    });
+    json::to_line(&object.field("budgets", busy.iter().map(budgets::as_json).collect::<Vec<_>>()))
 }

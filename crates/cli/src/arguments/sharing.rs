@@ -1,0 +1,100 @@
+//! The arguments of the commands `quota` and `user limit`. etcdctl has neither.
+
+use std::ffi::OsString;
+
+use clap::{Args, Subcommand};
+
+/// The subcommands of `quota`.
+#[derive(Clone, Debug, Subcommand)]
+pub enum QuotaCommand {
+    /// Add the quota of a prefix, or replace both of its limits
+    Set(QuotaSet),
+    /// List the quotas with their usage
+    #[command(after_help = "USED is the usage of the limit that is closer to being reached.")]
+    List,
+    /// Remove the quota of a prefix; its keys stay
+    Remove {
+        /// The exact prefix of the quota
+        prefix: OsString,
+    },
+}
+
+#[derive(Args, Clone, Debug)]
+#[command(after_help = "Examples:
+  raft-kv quota set team-a/ --bytes 100MiB --keys 10000
+  raft-kv quota set team-a/ --bytes 1GB        also removes the limit on keys
+  raft-kv quota set '' --keys 1000000          all keys
+
+A quota counts the keys that exist and the bytes of their names and values, not their history.")]
+pub struct QuotaSet {
+    /// Prefix of the keys; an empty one covers all keys
+    pub(crate) prefix: OsString,
+    /// Maximum size of the keys and values, such as 100MiB or 2GB [default: no limit]
+    #[arg(long, value_parser = parse_size, value_name = "SIZE")]
+    pub(crate) bytes: Option<u64>,
+    /// Maximum number of keys [default: no limit]
+    #[arg(long, value_name = "NUMBER")]
+    pub(crate) keys: Option<u64>,
+}
+
+#[derive(Args, Clone, Debug)]
+#[command(after_help = "Examples:
+  raft-kv user limit alice --requests 500 --write-bytes 1MiB
+  raft-kv user limit alice --requests 0        remove this limit, and keep the other
+  raft-kv user limit alice                     show the limits of one user
+  raft-kv user limit                           list the users that have limits
+
+Each member enforces the limits by itself.")]
+pub struct UserLimit {
+    /// User name [default: list all users that have limits]
+    pub(crate) name: Option<String>,
+    /// Requests per second and member; 0 for no limit [default: unchanged]
+    #[arg(long, requires = "name", value_name = "NUMBER")]
+    pub(crate) requests: Option<u64>,
+    /// Bytes of writes per second and member, such as 1MiB; 0 for no limit [default: unchanged]
+    #[arg(long, requires = "name", value_parser = parse_size, value_name = "SIZE")]
+    pub(crate) write_bytes: Option<u64>,
+}
+
+/// Parses a number of bytes with the units of `--memory-limit`: `Mi` is binary and `M` decimal.
+fn parse_size(text: &str) -> Result<u64, String> {
+    let wrong = || format!("{text:?} is not a size such as 100MiB, 2GB or 65536");
+    let text = text.trim().to_ascii_lowercase();
+    let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
+    let factor: u64 = match unit.strip_suffix('b').unwrap_or(unit) {
+        "" => 1,
+        "k" => 1_000,
+        "m" => 1_000_000,
+        "g" => 1_000_000_000,
+        "t" => 1_000_000_000_000,
+        "ki" => 1 << 10,
+        "mi" => 1 << 20,
+        "gi" => 1 << 30,
+        "ti" => 1 << 40,
+        _ => return Err(wrong()),
+    };
+    let bytes = number.trim().parse::<f64>().map_err(|_| wrong())? * factor as f64;
+    (0.0..u64::MAX as f64).contains(&bytes).then(|| bytes.ceil() as u64).ok_or_else(wrong)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sizes_are_read_with_binary_and_decimal_units() {
+        for text in ["536870912", "536870912B", "512MiB", "512Mi", "0.5 gib", "524288KiB"] {
+            assert_eq!(parse_size(text), Ok(512 << 20), "{text}");
+        }
+        assert_eq!(parse_size("2G"), Ok(2_000_000_000));
+        assert_eq!(parse_size("2000MB"), Ok(2_000_000_000));
+        assert_eq!(parse_size("0"), Ok(0));
+    }
+
+    #[test]
+    fn malformed_sizes_are_refused() {
+        for text in ["", "MiB", "-1", "-0.1", "5X", "5i", "1e9", "inf", "50%", "99999999TiB"] {
+            assert!(parse_size(text).is_err(), "{text}");
+        }
+    }
+}
