@@ -166,8 +166,9 @@ def lose_archive(cluster: Cluster) -> None:
 
 
 def exhaust_resources(cluster: Cluster) -> None:
+    run(*cluster.client("put team/b 1"))
     cluster.renew_certificate(1, days=5)
-    wait_for_alerts("RaftKvCertificateExpiring")
+    wait_for_alerts("RaftKvCertificateExpiring", "RaftKvPrefixQuotaNearlyFull")
 
     # A file in the place of the archive's directory refuses even root.
     cluster.archive.rename(FOLDER / "moved-archive")
@@ -216,6 +217,8 @@ def main() -> None:
         cluster.start(number)
     wait_until("the members are healthy", lambda: cluster.succeeds("endpoint health"))
     wait_until("the backup runs", lambda: cluster.succeeds("backup status"))
+    wait_until("a quota is set", lambda: cluster.succeeds("quota set team/ --keys=2"))
+    run(*cluster.client("put team/a 1"))
     clients = [cluster.start_client(it) for it in (LOAD, "watch --prefix bench/", "lock name")]
     prometheus.start(
         cluster, FOLDER, {"raft-kv.rules": RULES.read_text(), "etcd.rules": etcd_rules}

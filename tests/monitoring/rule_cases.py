@@ -60,7 +60,9 @@ def election(selector: str, minute: int, before: int, after: str) -> Series:
 
 
 SIZE = ("etcd_mvcc_db_total_size_in_bytes", "etcd_server_quota_backend_bytes")
-BUDGET = ('raftkv_budget_used_bytes{budget="writes"}', 'raftkv_budget_limit_bytes{budget="writes"}')
+PREFIX = 'raftkv_prefix_quota_usage_ratio{prefix="a/"}'
+CONTENDED = 'raftkv_budget_contended_total{budget="writes"}'
+DROPPED = "raftkv_audit_dropped_total"
 FILES = ("process_open_fds", "process_max_fds")
 REPAIRS = ("raftkv_repairs_total", "process_start_time_seconds")
 SCRUB = ("raftkv_scrub_success_timestamp_seconds", "process_start_time_seconds")
@@ -113,11 +115,21 @@ CASES: dict[str, tuple[int, list[Series], list[Series]]] = {
     "DiskSlow": (15, [histogram(SYNCS, 98)], [histogram(SYNCS, 99.5)]),
     "PeerLinkSlow": (15, [histogram(PINGS, 80)], [histogram(PINGS, 95)]),
     "QuotaNearlyFull": (11, [pair(*SIZE, 81, 100)], [pair(*SIZE, 79, 100), pair(*SIZE, 81)]),
+    "PrefixQuotaNearlyFull": (
+        11,
+        [{PREFIX: "0.91x11"}, pair(PREFIX, PREFIX + "@b", 1, 1)],
+        [pair(PREFIX, PREFIX + "@b", "0.89x11", "0.89x11"), {PREFIX: "1x8 0.5 1 1"}],
+    ),
     "DiskLow": (6, [{"raftkv_disk_low": 1}], [{"raftkv_disk_low": 0}]),
     "Alarm": (3, [{ALARM: 1}], [{ALARM: "1 1 stale"}]),
-    "BudgetNearlyFull": (11, [pair(*BUDGET, 95, 100)], [pair(*BUDGET, "100x8 10 100 100", 100)]),
+    "BudgetNearlyFull": (
+        12,
+        [{CONTENDED: "0+1x12"}],
+        [{CONTENDED: 7}, {CONTENDED: "0+5x5 25x6"}, {CONTENDED: "0+5x4 20x3 25+5x3"}],
+    ),
     "OpenFilesNearLimit": (11, [pair(*FILES, 900, 1024)], [pair(*FILES, 700, 1024)]),
     "CertificateExpiring": (11, [{EXPIRY: 13 * DAY}, {EXPIRY: 1}], [{EXPIRY: 15 * DAY}]),
+    "AuditRecordsDropped": (30, [{DROPPED: "0x24 1x5"}], [{DROPPED: 0}, {DROPPED: "0x4 1x25"}]),
     "CorruptionFound": (
         90,
         [pair(*REPAIRS, "0x79 1x10", 0), pair(*REPAIRS, "_x80 1x10", 80 * 60)],

@@ -183,6 +183,15 @@ groups:
           summary: 'The store of {{ $labels.instance }} of {{ $labels.job }} takes {{ $value | humanizePercentage }} of its quota.'
           runbook: docs/monitoring.md#alerts
 
+      # Every member reports the same quotas. The prefix is quoted, because it may be empty.
+      - alert: RaftKvPrefixQuotaNearlyFull
+        expr: max by (job, prefix) (raftkv_prefix_quota_usage_ratio{job=~".*raft-kv.*"}) > 0.9
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The prefix {{ $labels.prefix | printf "%q" }} of {{ $labels.job }} takes {{ $value | humanizePercentage }} of its quota.'
+          runbook: docs/monitoring.md#alerts
+
       - alert: RaftKvDiskLow
         expr: raftkv_disk_low{job=~".*raft-kv.*"} == 1
         for: 5m
@@ -199,14 +208,13 @@ groups:
           summary: '{{ $labels.job }} has the alarm {{ $labels.alarm_type }} for member {{ $labels.server_id }}.'
           runbook: docs/monitoring.md#alerts
 
+      # The used share is no signal, because one client is stopped well before a budget is full.
       - alert: RaftKvBudgetNearlyFull
-        expr: |
-          raftkv_budget_used_bytes{job=~".*raft-kv.*"}
-          / raftkv_budget_limit_bytes{job=~".*raft-kv.*"} > 0.9
+        expr: increase(raftkv_budget_contended_total{job=~".*raft-kv.*"}[2m]) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.instance }} of {{ $labels.job }} uses {{ $value | humanizePercentage }} of its memory budget for {{ $labels.budget }}.'
+          summary: '{{ $labels.instance }} of {{ $labels.job }} keeps delaying or refusing clients at its budget for {{ $labels.budget }}.'
           runbook: docs/monitoring.md#alerts
 
       - alert: RaftKvOpenFilesNearLimit
@@ -224,6 +232,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'A certificate in --{{ $labels.flag }} of {{ $labels.instance }} of {{ $labels.job }} has {{ $value | printf "%.1f" }} days left.'
+          runbook: docs/monitoring.md#alerts
+
+      - alert: RaftKvAuditRecordsDropped
+        expr: increase(raftkv_audit_dropped_total{job=~".*raft-kv.*"}[15m]) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} of {{ $labels.job }} dropped records of its audit log.'
           runbook: docs/monitoring.md#alerts
 
   - name: raft-kv-durability
