@@ -124,7 +124,8 @@ test("restore of a folder keeps newer keys and live leases, and skips expired on
   const page = await openConsole(t, cluster.members[0].url, `keys?prefix=app/&rev=${revision}`);
   await press(page, "Restore");
   await press(page, "Review");
-  await see(page, "dialog", /200 missing keys.*Overwrite 1 key.*1 key that had a lease/);
+  await see(page, "dialog", /199 missing keys.*Overwrite 1 key.*1 key that had a lease/);
+  await page.getByLabel("1 key with a lease that still exists").check();
   await confirm(page, "Restore");
   const keys = ["app/000199", "app/000000", "app/new", "app/ended", "app0"];
   const values = await Promise.all(keys.map((key) => cluster.get(key)));
@@ -155,4 +156,21 @@ test("compaction discards only the confirmed history, and the page measures agai
   await confirm(page, "Compact");
   await see(page, ".stat", /History0 B/);
   assert.equal(await cluster.get("hot"), "v8");
+});
+
+test("restore of a folder brings back a released lock only on request", async (t) => {
+  const cluster = await Cluster.start(t);
+  const lease = await cluster.lease(600);
+  await cluster.put("app/config", "old");
+  const { key, header } = await cluster.call("lock/lock", { name: btoa("app/lock"), lease });
+  await cluster.call("lock/unlock", { key });
+  await cluster.delete("app/config");
+  const route = `keys?prefix=app/&rev=${header.revision}`;
+  const page = await openConsole(t, cluster.members[0].url, route);
+  await press(page, "Restore");
+  await press(page, "Review");
+  await see(page, "dialog", "Review the changes");
+  await confirm(page, "Restore");
+  assert.equal(await cluster.get("app/config"), "old");
+  assert.equal(await cluster.get(atob(key)), undefined);
 });

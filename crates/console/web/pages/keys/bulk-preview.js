@@ -28,10 +28,17 @@ export const BULK_BYTES_MAX = 64 << 20;
  */
 export async function preview(job, wanted, introduction, progress, signal) {
   const groups = await compare(wanted, progress, signal);
-  const { missing = [], differing = [], leased = [], same = [] } = groups;
+  const { missing = [], differing = [], leased = [], attached = [], same = [] } = groups;
   const choices = [
     choice(missing, true, `Create ${plural(missing.length, "missing key")}`),
     choice(differing, false, `Overwrite ${plural(differing.length, "key")} with a different value`),
+    choice(
+      attached,
+      false,
+      `Create ${plural(attached.length, "key")} with a lease that still exists`,
+      "Such a key is deleted when its lease ends. If it is a released claim to a lock or an " +
+        "election, it blocks the other clients until then.",
+    ),
     choice(
       leased,
       false,
@@ -80,7 +87,8 @@ async function compare(wanted, progress, signal) {
   update(progress);
   return Object.groupBy(compared, ({ value, seen, lease, hadLease }) => {
     if (seen) return seen.value === value ? "same" : "differing";
-    return hadLease && !lease ? "leased" : "missing";
+    if (lease) return "attached";
+    return hadLease ? "leased" : "missing";
   });
 }
 
