@@ -174,3 +174,12 @@ test("restore of a folder brings back a released lock only on request", async (t
   assert.equal(await cluster.get("app/config"), "old");
   assert.equal(await cluster.get(atob(key)), undefined);
 });
+
+test("preview says that an overwritten key still expires with its lease", async (t) => {
+  const cluster = await Cluster.start(t);
+  await cluster.put("a", "now", await cluster.lease(600));
+  await cluster.put("b", "now");
+  const page = await openConsole(t, cluster.members[0].url, "keys");
+  await review(page, fileOf(["a", "b"]));
+  await see(page, ".choice", /Overwrite 2 keys.*1 key will still expire/);
+});

@@ -29,9 +29,17 @@ export const BULK_BYTES_MAX = 64 << 20;
 export async function preview(job, wanted, introduction, progress, signal) {
   const groups = await compare(wanted, progress, signal);
   const { missing = [], differing = [], leased = [], attached = [], same = [] } = groups;
+  const expiring = differing.filter(({ lease }) => lease).length;
   const choices = [
     choice(missing, true, `Create ${plural(missing.length, "missing key")}`),
-    choice(differing, false, `Overwrite ${plural(differing.length, "key")} with a different value`),
+    choice(
+      differing,
+      false,
+      `Overwrite ${plural(differing.length, "key")} with a different value`,
+      expiring
+        ? `${plural(expiring, "key")} will still expire, because the current lease is kept.`
+        : "",
+    ),
     choice(
       attached,
       false,
