@@ -183,3 +183,14 @@ test("preview says that an overwritten key still expires with its lease", async 
   await review(page, fileOf(["a", "b"]));
   await see(page, ".choice", /Overwrite 2 keys.*1 key will still expire/);
 });
+
+test("import names a key that is too large, and writes the keys after it", async (t) => {
+  const cluster = await Cluster.start(t, 1, ["--max-request-bytes=10000"]);
+  const values = { a: "x", big: "x".repeat(20_000), huge: "x".repeat(5e6), z: "x" };
+  const kvs = Object.entries(values).map(([key, it]) => ({ key: btoa(key), value: btoa(it) }));
+  const page = await openConsole(t, cluster.members[0].url, "keys");
+  await review(page, JSON.stringify({ kvs }));
+  await press(page.locator("dialog"), "Import");
+  await see(page, "dialog", /Imported 2 of 4 keys.*--max-request-bytes.*big.*huge/);
+  assert.equal(await cluster.get("z"), "x");
+});

@@ -10,12 +10,16 @@ import { isUnchanged, toKeyValue } from "./keys.js";
  * A put, which applies only while the key is as `seen`.
  * @typedef {{ key: Bytes, value: Bytes, lease?: string, seen?: KeyValue }} Put
  */
+/** @typedef {{ key: Bytes, outcome: "written" | "changed" | "tooBig" }} PutResult */
 
 /** The default `--max-txn-ops` is 128, and the operations of a nested transaction count too. */
 const BATCH_KEYS_MAX = 127;
 /** In base64, this still fits the 1 MiB that proxies often allow. */
 const BATCH_BYTES_MAX = 512 << 10;
-const TOO_BIG = /too many operations|request is too large|larger than max/;
+const TOO_BIG = /too many operations|request is too large|JSON: too large|larger than max/;
+
+/** @param {unknown} error */
+const isTooBig = (error) => error instanceof ApiError && TOO_BIG.test(error.message);
 
 /**
  * Yields batches of the puts, each with the current state of its key.
@@ -35,6 +39,7 @@ export function withCurrent(puts, signal) {
 /**
  * Writes the puts, and yields the results of each batch. `signal` stops it between two batches.
  * @param {Put[]} puts @param {AbortSignal} signal
+ * @returns {AsyncGenerator<PutResult[]>}
  */
 export function putEachIfUnchanged(puts, signal) {
   return inBatches(puts, signal, async (batch) => {
@@ -44,9 +49,15 @@ export function putEachIfUnchanged(puts, signal) {
     }));
     const isNested = txns.length > 1;
     const request = isNested ? { success: txns.map((txn) => ({ request_txn: txn })) } : txns[0];
-    const response = await write("kv/txn", request);
+    const response = await write("kv/txn", request).catch((error) => {
+      if (isNested || !isTooBig(error)) throw error;
+    });
+    if (!response) return [{ key: batch[0].key, outcome: "tooBig" }];
     const results = isNested ? repeated(response.responses, (it) => it.response_txn) : [response];
-    return batch.map(({ key }, index) => ({ key, isWritten: Boolean(results[index].succeeded) }));
+    return batch.map(({ key }, index) => ({
+      key,
+      outcome: results[index].succeeded ? "written" : "changed",
+    }));
   });
 }
 
@@ -67,8 +78,7 @@ async function* inBatches(puts, signal, send) {
       yield await send(batch);
       done += batch.length;
     } catch (error) {
-      if (batch.length === 1 || !(error instanceof ApiError && TOO_BIG.test(error.message)))
-        throw error;
+      if (batch.length === 1 || !isTooBig(error)) throw error;
       keysMax = batch.length >> 1;
     }
   }

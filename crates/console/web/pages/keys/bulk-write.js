@@ -9,7 +9,7 @@ import { openDialog } from "../../ui/dialog.js";
 import { keyText, sampleList } from "../../ui/text.js";
 import { errorNotice, meter, notice } from "../../ui/widgets.js";
 
-/** @import { Put } from "../../api/batches.js" */
+/** @import { Put, PutResult } from "../../api/batches.js" */
 /**
  * The texts of an import or a restore.
  * @typedef {{ verb: string, done: string, spaceAdvice: string }} Job
@@ -18,13 +18,16 @@ import { errorNotice, meter, notice } from "../../ui/widgets.js";
 /** The bytes of the store that a new key takes beside its name and value. */
 const KEY_OVERHEAD_BYTES = 36;
 
+const CHANGED = "another client wrote or deleted them";
+const TOO_BIG = "they exceed the members' --max-request-bytes";
+
 /**
  * Returns a confirmation, or a report if some keys were not written.
  * @param {Job} job @param {Put[]} puts @param {HTMLElement} progress @param {AbortSignal} signal
  */
 export async function writeAll(job, puts, progress, signal) {
   checkSpace(job, puts);
-  /** @type {string[]} */
+  /** @type {PutResult[]} */
   const skipped = [];
   let sent = 0;
   const tally = () =>
@@ -36,7 +39,7 @@ export async function writeAll(job, puts, progress, signal) {
   try {
     for await (const results of putEachIfUnchanged(puts, signal)) {
       sent += results.length;
-      skipped.push(...results.filter((it) => !it.isWritten).map((it) => it.key));
+      skipped.push(...results.filter(({ outcome }) => outcome !== "written"));
       update(progress, h("small", "", tally()), meter(["accent", sent / puts.length]));
       progress.scrollIntoView({ block: "nearest" });
     }
@@ -53,10 +56,13 @@ export async function writeAll(job, puts, progress, signal) {
         failure,
         h("p", "", `The written keys stay. ${job.verb} again to write the others.`),
       ],
-      skipped.length > 0 && [
-        notice("warn", "These keys were skipped, because another client wrote or deleted them:"),
-        sampleList(skipped, keyText),
-      ],
+      [...Map.groupBy(skipped, ({ outcome }) => outcome)].map(([outcome, results]) => [
+        notice(
+          "warn",
+          `These keys were skipped, because ${outcome === "tooBig" ? TOO_BIG : CHANGED}:`,
+        ),
+        sampleList(results, ({ key }) => keyText(key)),
+      ]),
     ],
   };
   // Cancelling has closed the dialog that would show the report.
