@@ -68,3 +68,13 @@ test("members of an older release are judged by their connections and their lead
   for (const member of others) await member.kill();
   await see(memberRow(page, "m1"), "td", "It has no leader");
 });
+
+test("member without a leader does not speak for a quorum that the browser cannot reach", async (t) => {
+  const cluster = await Cluster.start(t, 3);
+  const [own, ...others] = cluster.members;
+  const page = await openConsole(t, own.url);
+  await see(page, ".health", "Healthy");
+  // For m1 and the browser, this looks like a partition in which the others continue.
+  for (const member of others) member.process?.kill("SIGSTOP");
+  await see(page, ".outage", /^m1 sees no leader.*may still form a quorum/);
+});

@@ -1,7 +1,6 @@
 // Chooses among the members' verdicts, and sums them up.
 
 import { identity, LOST_ADVICE } from "../api/identity.js";
-import { capitalize } from "../lib/format.js";
 import { bestReport, current, healthReports, memberName, members, reachable } from "./state.js";
 
 /**
@@ -45,11 +44,10 @@ export function health() {
   }
   const all = members();
   if (!all.some((member) => member.isLeader)) {
-    const advice = "The cluster has no leader. Reads and writes wait until a majority elects one.";
-    return { tone: "bad", label: "No leader", advice };
+    return { tone: "bad", label: "No leader", advice: leaderlessAdvice(all) };
   }
   const { failures = 0, failuresMax = 0, summary = "" } = tolerance() ?? {};
-  if (failures < 0) return { tone: "bad", label: "No quorum", advice: capitalize(summary) };
+  if (failures < 0) return { tone: "bad", label: "No quorum", advice: summary };
   const [alarm] = current().alarms;
   if (alarm) return { tone: "bad", label: `Alarm ${alarm.type}` };
   const ailing = all.filter((member) => !member.isUp || causeOf(member));
@@ -57,4 +55,20 @@ export function health() {
   if (ailing.length) return { tone: "warn", label: `${ailing.length} of ${all.length} ${state}` };
   if (failures < failuresMax) return { tone: "warn", label: "Degraded" };
   return { tone: "good", label: "Healthy" };
+}
+
+/**
+ * The browser may reach only the minority of a partition, as with client certificates or a proxy.
+ * @param {import("./state.js").Member[]} all
+ */
+function leaderlessAdvice(all) {
+  const voters = all.filter((member) => member.isVoter);
+  const unreached = voters.filter((member) => !member.overview);
+  if (2 * unreached.length <= voters.length)
+    return "The cluster has no leader. Reads and writes wait until a majority elects one.";
+  return (
+    `${memberName(current().memberId)} sees no leader. This browser does not reach ` +
+    `${unreached.map(({ name }) => name).join(", ")}, which may still form a quorum. Check them ` +
+    "before you recover the cluster."
+  );
 }
