@@ -78,3 +78,17 @@ test("member without a leader does not speak for a quorum that the browser canno
   for (const member of others) member.process?.kill("SIGSTOP");
   await see(page, ".outage", /^m1 sees no leader.*may still form a quorum/);
 });
+
+test("last report of a member that rejects the token does not hide a failure", async (t) => {
+  const cluster = await Cluster.start(t, 3);
+  const leader = await cluster.leader();
+  const [own, other] = cluster.members.filter((member) => member !== leader);
+  const page = await openConsole(t, own.url);
+  await see(page, ".health", "Healthy");
+  await page.waitForResponse(`${leader.url}/**/members/health*`);
+  const headers = { "access-control-allow-origin": "*" };
+  const json = { code: 16, message: "etcdserver: invalid auth token" };
+  await page.route(`${leader.url}/**`, (route) => route.fulfill({ status: 401, headers, json }));
+  await other.kill();
+  await see(page, ".stat.warn", /ToleratesNo failure/);
+});

@@ -1,7 +1,7 @@
 // Polls each member for its overview, and discovers the members' endpoints.
 
 import { credentials } from "../api/credentials.js";
-import { Endpoint, endpoints } from "../api/endpoints.js";
+import { Endpoint, endpoints, preferred } from "../api/endpoints.js";
 import { healthReport } from "../api/health.js";
 import { Code, hasCode, needsLogin } from "../api/http.js";
 import { identity } from "../api/identity.js";
@@ -77,7 +77,8 @@ async function refresh(endpoint) {
     if (!endpoint.memberId && credentials.token) await endpoint.verify(signal);
     await record(endpoint, await overview(endpoint, signal), signal);
   } catch (error) {
-    if (!needsLogin(error)) endpoint.markDown();
+    // Only the preferred member opens the login. The last report of another one would go stale.
+    if (!needsLogin(error) || endpoint !== preferred()[0]) endpoint.markDown();
   }
   notifyClusterChange();
 }
