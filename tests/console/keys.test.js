@@ -282,3 +282,19 @@ test("Escape asks before it discards an edit, however often it is pressed", asyn
   await press(page, "Discard");
   await seeNo(page, "dialog", "New key");
 });
+
+test("failure of a deletion is shown after its dialog was closed", async (t) => {
+  const cluster = await Cluster.start(t);
+  await cluster.put("app/a", "x");
+  const page = await openConsole(t, cluster.members[0].url, "keys?prefix=app/");
+  await page.route("**/kv/txn*", async (route) => {
+    await route.fetch();
+    await page.keyboard.press("Escape");
+    await page.locator("dialog").waitFor({ state: "detached" });
+    await route.abort();
+  });
+  await press(page, "Delete");
+  await press(page, "Delete 1 key");
+  await see(page, "dialog .notice", "may have been applied");
+  assert.equal(await cluster.get("app/a"), undefined);
+});

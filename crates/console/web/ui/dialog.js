@@ -89,6 +89,9 @@ function show(dialog, step, signal) {
     } catch (error) {
       update(problem, errorNotice(error));
       submit.disabled = false;
+      // Leaving the step does not stop a write, so its outcome must still be shown.
+      if (!form.isConnected && error !== signal.reason)
+        openDialog({ title, body: errorNotice(error) });
     }
   };
   form.onkeydown = (event) => {
