@@ -1,7 +1,8 @@
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
+import { renameSync, writeFileSync } from "node:fs";
 import { test } from "node:test";
-import { confirm, openConsole, press, see, seeNo } from "./support/browser.js";
+import { confirm, go, openConsole, press, see, seeNo } from "./support/browser.js";
 import { BINARY, Cluster } from "./support/cluster.js";
 
 const ARCHIVE = "--backup-url=file://DIRECTORY/archive";
@@ -89,4 +90,15 @@ test("ambiguous time shows its candidates, and one can be chosen", async (t) => 
   await page.getByLabel("Or a revision").fill("2");
   await confirm(page, "Show keys");
   await see(page, ".notice", "the past: revision 2");
+});
+
+test("failing backup replaces Healthy on every page", async (t) => {
+  const cluster = await Cluster.start(t, 1, [ARCHIVE]);
+  const page = await openConsole(t, cluster.members[0].url);
+  await see(page, ".stat", /Backup\s*Up to date/);
+  renameSync(`${cluster.directory}/archive`, `${cluster.directory}/moved`);
+  writeFileSync(`${cluster.directory}/archive`, "");
+  await cluster.put("first", "x");
+  await go(page, "keys");
+  await see(page, ".health", "Backup fails");
 });

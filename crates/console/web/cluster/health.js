@@ -54,6 +54,8 @@ export function health() {
   const state = ailing.some((member) => member.isUp) ? "unhealthy" : "down";
   if (ailing.length) return { tone: "warn", label: `${ailing.length} of ${all.length} ${state}` };
   if (failures < failuresMax) return { tone: "warn", label: "Degraded" };
+  if (all.some(({ isLeader, overview }) => isLeader && overview?.backup.state === "FAILING"))
+    return { tone: "warn", label: "Backup fails" };
   return { tone: "good", label: "Healthy" };
 }
 
