@@ -88,12 +88,13 @@ fn log_level_changes_while_running_and_a_long_read_is_logged_as_apply() {
         assert_prints(&client(&cluster, "log-level").await, true, &[", error\n"]);
         assert_prints(&client(&cluster, "log-level loud").await, false, &["possible values"]);
         assert_prints(&client(&cluster, "log-level warn --cluster").await, true, &[", warn\n"]);
-        Client::new(cluster.endpoints())
-            .unwrap()
-            .get(Get::key("a\nb").serializable())
-            .await
-            .unwrap();
-        cluster.members[0].says("cause=\"apply\" method=\"Range\"", 0).await;
+        let store = Client::new(cluster.endpoints()).unwrap();
+        // Every request is slow, and only one line per cause is logged in a second.
+        until("the read is logged", async || {
+            store.get(Get::key("a\nb").serializable()).await.unwrap();
+            cluster.members[0].log().contains("cause=\"apply\" method=\"Range\"")
+        })
+        .await;
         let log = cluster.members[0].log();
         assert!(log.contains("key=\"a\\nb\"") && !log.contains("INFO"), "{log}");
     });
