@@ -61,6 +61,13 @@ pub fn import(options: &Import, global: &Global) -> ExitCode {
         }
         let file = options.read()?;
         file.warnings().for_each(|warning| print_error(format_args!("Warning: {warning}.")));
+        if file.lacks_values() && options.overwrite && options.yes && !options.dry_run {
+            return Err(Failure::error(
+                "--overwrite would empty the current values; export the keys with their values, \
+                 or omit --yes to confirm. Nothing was changed"
+                    .to_owned(),
+            ));
+        }
         let Some(first) = file.entries.first() else {
             return session.print("The file has no keys. Nothing was changed.\n");
         };
@@ -115,8 +122,8 @@ async fn write(session: &Session, client: &Client, writes: &[Write]) -> Result<(
     session.print(writer.describe("Imported"))?;
     if result.is_err() {
         print_error(format_args!(
-            "The import of {} is incomplete. The keys of the last transaction may have been \
-             written too. To import the remaining keys, run the command again.",
+            "The import of {} is incomplete. Unless the server refused it, the last transaction \
+             may have been applied too. To import the remaining keys, run the command again.",
             bulk::count(writes.len())
         ));
     }

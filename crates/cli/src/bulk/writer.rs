@@ -51,6 +51,8 @@ enum Refusal {
     LeaseExpired,
     /// Attaching a key to a lease needs write permission for all keys of that lease.
     LeaseDenied,
+    /// The user may not write a key of the batch.
+    Denied,
 }
 
 impl<'a> Writer<'a> {
@@ -122,6 +124,7 @@ impl<'a> Writer<'a> {
             }
             (Refusal::LeaseExpired, [_]) => "run the command again",
             (Refusal::LeaseDenied, [_]) => "use a user who may write all keys of their leases",
+            (Refusal::Denied, [_]) => "use a user who may write these keys",
             (Refusal::TooLarge, [_]) => "raise the members' --max-request-bytes by a few KiB",
             (Refusal::TooManyOps, [_]) => "raise the members' --max-txn-ops",
             (Refusal::TooLarge, _) => {
@@ -132,7 +135,7 @@ impl<'a> Writer<'a> {
                 self.keys_max = batch.len() / 2;
                 return false;
             }
-            (Refusal::LeaseExpired | Refusal::LeaseDenied, _) => return false,
+            (Refusal::LeaseExpired | Refusal::LeaseDenied | Refusal::Denied, _) => return false,
         };
         self.refused.add(&batch[0].key);
         self.refusal.get_or_insert_with(|| format!("{error}; {advice}"));
@@ -203,6 +206,7 @@ impl Refusal {
             (None, Code::PermissionDenied) if batch.iter().any(|write| write.lease != 0) => {
                 Some(Refusal::LeaseDenied)
             }
+            (None, Code::PermissionDenied) => Some(Refusal::Denied),
             _ => None,
         }
     }

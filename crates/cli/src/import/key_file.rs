@@ -52,10 +52,14 @@ impl KeyFile {
         Ok(KeyFile { entries, is_partial: fields.get("more").is_some_and(|it| it.get() == "true") })
     }
 
+    /// Tells whether the file has keys, and all their values are empty.
+    pub(super) fn lacks_values(&self) -> bool {
+        !self.entries.is_empty() && self.entries.iter().all(|entry| entry.value.is_empty())
+    }
+
     /// Returns the signs that the file lacks data which the user may expect.
     pub(super) fn warnings(&self) -> impl Iterator<Item = &'static str> {
-        let lacks_values =
-            !self.entries.is_empty() && self.entries.iter().all(|entry| entry.value.is_empty());
+        let lacks_values = self.lacks_values();
         let partial = "the file has only the first keys of its range, as after `get --limit`";
         let empty = "all values in the file are empty, as after `get --keys-only`";
         self.is_partial.then_some(partial).into_iter().chain(lacks_values.then_some(empty))

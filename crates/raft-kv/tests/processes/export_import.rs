@@ -49,6 +49,20 @@ fn import_of_either_format_overwrites_and_detaches_only_on_request() {
 }
 
 #[test]
+fn import_of_a_file_without_values_empties_no_key() {
+    block_on(async {
+        let cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
+        put(&cluster, "key old").await;
+        let (_file, words) =
+            save_and_delete(&cluster, "get --prefix key --keys-only -w json").await;
+        put(&cluster, "key new").await;
+        let import = client(&cluster, &format!("{words} -y --overwrite")).await;
+        assert_prints(&import, false, &["would empty"]);
+        assert_prints(&client(&cluster, "get key").await, true, &["new"]);
+    });
+}
+
+#[test]
 fn export_has_one_revision_and_a_failure_keeps_the_old_file() {
     block_on(async {
         let cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
