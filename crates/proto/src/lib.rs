@@ -16,6 +16,7 @@
 //! | [`backup`] | `raftkv.backup.v1` | the state of continuous backup, and revisions by time |
 //! | [`monitor`] | `raftkv.monitor.v1` | observing a member |
 //! | [`keys`] | `raftkv.keys.v1` | browsing keys: folders, sizes, search and history |
+//! | [`sharing`] | `raftkv.sharing.v1` | quotas of prefixes, rates of users, and holders of budgets |
 //!
 //! [`peer`], [`log`] and [`checkpoint`] are internal formats, and these modules
 //! are frozen so that programs that use them keep compiling. They lack the
@@ -114,4 +115,9 @@ package!(
     /// Browsing keys (package `raftkv.keys.v1`).
     keys,
     "generated/raftkv.keys.v1"
+);
+package!(
+    /// Sharing a cluster among teams (package `raftkv.sharing.v1`).
+    sharing,
+    "generated/raftkv.sharing.v1"
 );

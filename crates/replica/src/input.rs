@@ -76,6 +76,8 @@ pub enum Input {
     Stopping,
     /// A measurement of the disk's space. A disk that reports none for seconds counts as stalled.
     DiskSpace(wal::Space),
+    /// The member's memory limit has changed, and with it these limits.
+    Resized(crate::SpaceLimits),
     /// The files of checkpoints have changed.
     Checkpoints(CheckpointEvent),
     /// Something on this member's disk is damaged, as this line says. What is there is in memory, too, and is written

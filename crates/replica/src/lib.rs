@@ -123,7 +123,7 @@ pub use space::disk::DiskLevel;
 pub use space::shortage::Shortage;
 pub use state::auth::{
     AUTH_ITEMS_MAX, Action, Actor, Auth, AuthRefusal, EtcdAuth, InvalidAuth, LeaseChecks,
-    NAME_BYTES_MAX, Permission, ROOT, User,
+    NAME_BYTES_MAX, Permission, ROOT, Rates, User,
 };
 pub use state::cluster::ClusterState;
 pub use state::cluster::alarms::{ALARMS_MAX, Alarm, AlarmCause, Alarms};

@@ -41,6 +41,7 @@ pub struct Cluster {
     pub(crate) watching: WatchingClients,
     pub(crate) leasing: LeasingClients,
     pub(crate) auth: AuthClients,
+    pub(crate) quota_rng: Rng,
     pub(crate) faults: FaultInjector,
     pub(crate) oracle: Oracle,
     pub(crate) activity: Activity,
@@ -104,6 +105,8 @@ pub(crate) enum Event {
     Lease(usize),
     /// The administrator changes users or roles.
     Administer,
+    /// The administrator changes a quota.
+    SetQuota,
     /// A client that watches keys does something.
     Watch(usize),
     /// A network thread has something to do for the watchers that it serves.
@@ -145,6 +148,7 @@ impl Cluster {
             watching: WatchingClients::new(&scenario.load, rng(RngStream::Watching)),
             leasing: LeasingClients::new(&scenario.load, rng(RngStream::Leasing)),
             auth: AuthClients::new(rng(RngStream::Auth)),
+            quota_rng: rng(RngStream::Auth).fork(2),
             faults: FaultInjector::new(rng(RngStream::Faults)),
             oracle: Oracle::new(&scenario),
             activity: Activity::default(),
@@ -237,6 +241,7 @@ impl Cluster {
             Event::GiveUp(operation) => self.on_give_up(operation),
             Event::Lease(client) => self.on_lease(client),
             Event::Administer => self.on_administer(),
+            Event::SetQuota => self.on_set_quota(),
             Event::Watch(client) => self.on_watch(client),
             Event::ServeWatchers(id, boot) => self.on_serve_watchers(id, boot),
             Event::Inject(fault) => self.inject(fault),

@@ -253,11 +253,13 @@ pub enum Mark {
     AuthRestored,
     /// A member receives a peer's checkpoint in which authentication is enabled.
     AuthReceived,
+    /// A write is refused by the quota of a prefix.
+    QuotaExceeded,
 }
 
 impl Mark {
     /// All marks. Every one of them is required of a set of runs.
-    pub const ALL: [Mark; 125] = [
+    pub const ALL: [Mark; 126] = [
         Mark::OldTail,
         Mark::Conflict,
         Mark::LongConflict,
@@ -383,6 +385,7 @@ impl Mark {
         Mark::MembersChangeWithAuth,
         Mark::AuthRestored,
         Mark::AuthReceived,
+        Mark::QuotaExceeded,
     ];
 }
 

@@ -89,6 +89,8 @@ pub struct Load {
     pub leasing: u32,
     /// Whether an administrator changes users and roles, and clients write as users.
     pub has_auth: bool,
+    /// Whether an administrator sets quotas.
+    pub has_quotas: bool,
     /// The number of keys.
     pub keys: u64,
     /// The longest value.
@@ -168,6 +170,7 @@ impl Scenario {
         let leasing = Rng::new(seed, RngStream::Leasing).fork(0).pick(&[0, 0, 1, 4]);
         scenario.load.leasing = overrides.clients.unwrap_or(u32::MAX).min(leasing);
         scenario.load.has_auth = Rng::new(seed, RngStream::Auth).fork(0).one_in(4);
+        scenario.load.has_quotas = Rng::new(seed, RngStream::Auth).fork(1).one_in(5);
         scenario.load.clients = overrides.clients.unwrap_or(u32::MAX).min(scenario.load.clients);
         scenario.fault_time = overrides.fault_time.unwrap_or(u64::MAX).min(scenario.fault_time);
         scenario
@@ -260,6 +263,7 @@ impl Load {
             watching: 0,
             leasing: 0,
             has_auth: false,
+            has_quotas: false,
             keys: rng.pick(&[1, 3, 6, 12]),
             value_bytes_max: rng.pick(&[16, 100, 900, 6000]),
             mix,
@@ -275,7 +279,8 @@ impl fmt::Display for Scenario {
         let churn = if self.churn.is_some() { " that come and go" } else { "" };
         write!(f, "{size} members{churn}, {clients} clients, {watching} that watch, ")?;
         let auth = if self.load.has_auth { "users and roles, " } else { "" };
-        write!(f, "{leasing} with leases, {auth}{seconds:.1} s of ")?;
+        let quotas = if self.load.has_quotas { "quotas, " } else { "" };
+        write!(f, "{leasing} with leases, {auth}{quotas}{seconds:.1} s of ")?;
         let faults: Vec<String> = self.faults().map(|fault| fault.to_string()).collect();
         let faults = if faults.is_empty() { "no faults".to_owned() } else { faults.join(", ") };
         write!(f, "{faults}")

@@ -29,7 +29,10 @@ impl Command {
             Command::DeleteRange(delete) => delete.check(),
             Command::Txn(txn) => txn.check(limits),
             Command::LeaseGrant(grant) => grant.check(),
-            Command::Compact(_) | Command::LeaseRevoke(_) => Ok(()),
+            Command::SetQuota(quota) if quota.prefix.len() > crate::QUOTA_PREFIX_BYTES_MAX => {
+                Err(Refusal::QuotaTooLarge)
+            }
+            Command::Compact(_) | Command::LeaseRevoke(_) | Command::SetQuota(_) => Ok(()),
         }
     }
 }

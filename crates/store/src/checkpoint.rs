@@ -19,6 +19,7 @@ use crate::cost_limits::CostLimits;
 use crate::history::History;
 use crate::jobs::{RunJobs, run_in_order};
 use crate::leases::Leases;
+use crate::prefix_quotas::{Amount, Quota, Quotas};
 use crate::record::{Address, KeyPointer, Record};
 use crate::store::Store;
 use crate::tree::Tree;
@@ -70,6 +71,8 @@ pub struct Remainder {
     pub reachable: u64,
     /// All leases, ascending by id, with the time-to-live of each in seconds.
     pub leases: Vec<(LeaseId, i64)>,
+    /// All quotas, ascending by prefix, with the usage of each.
+    pub quotas: Vec<(Quota, Amount)>,
 }
 
 /// Returns the smallest and the largest key in encoded blocks, one after the other, if there are any that can be
@@ -92,6 +95,7 @@ pub struct Restore {
     /// The history of a store that is in memory already.
     beside: History,
     leases: Leases,
+    quotas: Quotas,
     revision: i64,
     compacted: i64,
     versions: Versions,
@@ -176,6 +180,7 @@ impl Checkpoint {
             record_ends: ends.iter().map(|&end| end as u32).collect(),
             reachable: tail.reachable(),
             leases: self.0.leases().map(|lease| (lease.id, lease.ttl)).collect(),
+            quotas: self.0.quotas().map(|(quota, used)| (quota.clone(), used)).collect(),
         }
     }
 
@@ -208,6 +213,9 @@ impl Checkpoint {
         }
         for lease in leases.iter() {
             hasher.word(lease.id.0 as u64).word(lease.ttl as u64);
+        }
+        for (Quota { prefix, max }, used) in self.0.quotas() {
+            hasher.bytes(prefix).word(max.keys).word(max.bytes).word(used.keys).word(used.bytes);
         }
         hasher.finish()
     }
@@ -277,7 +285,11 @@ impl Restore {
             }
         }
         let history = History::with_tail(first, deletions, next_block, tail);
-        Ok(Restore { history, beside: History::default(), leases, revision, compacted, versions })
+        if !remainder.quotas.is_sorted_by(|a, b| a.0.prefix < b.0.prefix) {
+            return Err(Malformed);
+        }
+        let (beside, quotas) = (History::default(), Quotas::new(&remainder.quotas));
+        Ok(Restore { history, beside, leases, quotas, revision, compacted, versions })
     }
 
     /// Lets the new store share with this one the blocks that both have: it takes memory for the others only.
@@ -347,7 +359,7 @@ impl Restore {
     /// # Errors
     /// Those of [`Restore::finish`].
     pub fn finish_with(self, run: RunJobs<'_>) -> Result<Store, Malformed> {
-        let Restore { mut history, revision, compacted, .. } = self;
+        let Restore { mut history, quotas, revision, compacted, .. } = self;
         let Versions { all: mut versions, mut superseded, leased, bytes, key_bytes } =
             self.versions;
         history.count_reachable(versions.len() as u64, (bytes, key_bytes));
@@ -371,7 +383,7 @@ impl Restore {
         }
         let cost_limits = CostLimits::default();
         let tally = crate::Tally::default();
-        let view = View { tree, history, leases, revision, compacted, cost_limits, tally };
+        let view = View { tree, history, leases, quotas, revision, compacted, cost_limits, tally };
         Ok(Store::restored(view))
     }
 }

@@ -1,6 +1,8 @@
 //! Commands of the store and their answers: etcd's requests as types.
 
 use bytes::Bytes;
+
+use crate::prefix_quotas::{QUOTA_PREFIX_BYTES_MAX, QUOTAS_MAX, Quota};
 use std::fmt;
 
 /// The store's counter: one more with each command that changes something. An empty store is at
@@ -271,10 +273,12 @@ pub enum Command {
     LeaseGrant(LeaseGrant),
     /// Removes a lease and its keys.
     LeaseRevoke(LeaseRevoke),
+    /// Adds, replaces or removes the quota of a prefix.
+    SetQuota(Quota),
 }
 
 /// Reason why a request was refused; nothing has changed. `Display` is etcd's text.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refusal {
     /// No key is given.
     KeyNotProvided,
@@ -320,6 +324,17 @@ pub enum Refusal {
         /// The limit.
         max: u64,
     },
+    /// The command would raise the usage of a prefix beyond its quota.
+    QuotaExceeded {
+        /// The quota; the outermost one, if there are several.
+        quota: Box<Quota>,
+        /// Whether its limit of keys would be exceeded, and not only that of bytes.
+        is_of_keys: bool,
+    },
+    /// The quota that is to be removed does not exist.
+    QuotaNotFound,
+    /// The quota exceeds [`QUOTAS_MAX`] or [`QUOTA_PREFIX_BYTES_MAX`].
+    QuotaTooLarge,
 }
 
 /// Limits of a request that each member may have configured otherwise.
@@ -346,6 +361,25 @@ impl fmt::Display for Refusal {
             Refusal::LeaseNotFound => "etcdserver: requested lease not found",
             Refusal::LeaseExists => "etcdserver: lease already exists",
             Refusal::LeaseTtlTooLarge => "etcdserver: too large lease TTL",
+            Refusal::QuotaNotFound => "raft-kv: no quota has exactly this prefix",
+            Refusal::QuotaTooLarge => {
+                return write!(
+                    f,
+                    "raft-kv: there are at most {QUOTAS_MAX} quotas, each with a prefix of at most \
+                     {QUOTA_PREFIX_BYTES_MAX} bytes"
+                );
+            }
+            Refusal::QuotaExceeded { quota, is_of_keys } => {
+                let Quota { prefix, max } = &**quota;
+                let (max, unit) =
+                    if *is_of_keys { (max.keys, "keys") } else { (max.bytes, "bytes") };
+                return write!(
+                    f,
+                    "raft-kv: quota exceeded: the prefix {:?} may hold {max} {unit}; delete keys, \
+                     or have an administrator raise the quota",
+                    String::from_utf8_lossy(prefix)
+                );
+            }
             Refusal::TooManyLeases { max } => {
                 return write!(f, "etcdserver: there would be more than {max} leases");
             }

@@ -3,7 +3,7 @@
 //! A large result would occupy the writer for long, and take as much memory as a client likes.
 //! A view costs neither, and any thread can read it page by page.
 
-use crate::command::{Limits, Op, Range, Refusal, Revision, Txn};
+use crate::command::{KeyValue, Limits, Op, Range, Refusal, Revision, Txn};
 use crate::outcome::{OpOutcome, Outcome, RangeResult, TxnOutcome};
 use crate::view::View;
 
@@ -64,6 +64,74 @@ impl LazyOutcome {
             LazyOutcome::Txn(succeeded, responses) => {
                 let responses = responses.into_iter().map(LazyOutcome::evaluate_op).collect();
                 OpOutcome::Txn(TxnOutcome { succeeded, responses })
+            }
+        }
+    }
+}
+
+impl Outcome {
+    /// Returns the bytes of the keys and values in the outcome.
+    pub fn payload_bytes(&self) -> usize {
+        match self {
+            Outcome::Put { prev } => payload_bytes(prev.as_slice()),
+            Outcome::DeleteRange { prevs, .. } => payload_bytes(prevs),
+            Outcome::Txn(txn) => txn.payload_bytes(),
+            _ => 0,
+        }
+    }
+
+    /// Returns the same outcome in the form that can be sent in pieces, if it is one that has keys.
+    pub fn into_lazy(self, revision: Revision) -> Option<LazyOutcome> {
+        Some(LazyOutcome::from(match self {
+            Outcome::Put { prev } => OpOutcome::Put { revision, prev },
+            Outcome::DeleteRange { deleted, prevs } => {
+                OpOutcome::DeleteRange { revision, deleted, prevs }
+            }
+            Outcome::Txn(txn) => OpOutcome::Txn(txn),
+            _ => return None,
+        }))
+    }
+}
+
+impl TxnOutcome {
+    /// Returns the bytes of the keys and values in the outcome.
+    pub fn payload_bytes(&self) -> usize {
+        let of_op = |op: &OpOutcome| match op {
+            OpOutcome::Range { result, .. } => result.payload_bytes(),
+            OpOutcome::Put { prev, .. } => payload_bytes(prev.as_slice()),
+            OpOutcome::DeleteRange { prevs, .. } => payload_bytes(prevs),
+            OpOutcome::Txn(txn) => txn.payload_bytes(),
+        };
+        self.responses.iter().map(of_op).sum()
+    }
+}
+
+impl RangeResult {
+    /// Returns the bytes of the keys and values in the result.
+    pub fn payload_bytes(&self) -> usize {
+        payload_bytes(&self.kvs)
+    }
+}
+
+fn payload_bytes(kvs: &[KeyValue]) -> usize {
+    kvs.iter().map(|kv| kv.key.len() + kv.value.len()).sum()
+}
+
+impl From<OpOutcome> for LazyOutcome {
+    fn from(outcome: OpOutcome) -> LazyOutcome {
+        let read = |kvs| LazyKeys::Read(RangeResult { kvs, ..RangeResult::default() });
+        match outcome {
+            OpOutcome::Range { revision, result } => {
+                LazyOutcome::Range(revision, LazyKeys::Read(result))
+            }
+            OpOutcome::Put { revision, prev } => {
+                LazyOutcome::Put(revision, read(Vec::from_iter(prev)))
+            }
+            OpOutcome::DeleteRange { revision, deleted, prevs } => {
+                LazyOutcome::DeleteRange(revision, deleted, read(prevs))
+            }
+            OpOutcome::Txn(TxnOutcome { succeeded, responses }) => {
+                LazyOutcome::Txn(succeeded, responses.into_iter().map(LazyOutcome::from).collect())
             }
         }
     }

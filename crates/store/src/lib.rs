@@ -40,6 +40,9 @@
 //!
 //! A *lease* has an id and any number of keys, which are deleted when it is revoked. The store has no clock: when a lease
 //! has expired somebody else knows, and has it revoked.
+//!
+//! A [`Quota`] limits the live keys below a prefix. A command is refused if its net effect raises
+//! their number or size beyond that limit.
 
 mod block;
 mod browsing;
@@ -59,9 +62,11 @@ mod leases;
 mod long_command;
 mod model;
 mod outcome;
+mod prefix_quotas;
 mod preflight;
 mod quota;
 mod record;
+mod selection;
 mod sorted_map;
 mod span;
 mod store;
@@ -93,7 +98,9 @@ pub use leases::Lease;
 pub use long_command::LongOutcome;
 pub use model::{Model, Savepoint};
 pub use outcome::{Change, OpOutcome, Outcome, RangeResult, TxnOutcome};
+pub use prefix_quotas::{Amount, QUOTA_PREFIX_BYTES_MAX, QUOTAS_MAX, Quota};
 pub use record::Address;
+pub use selection::{SORTED_KEY_BYTES, Selection};
 pub use span::Span;
 pub use view::{Tally, View};
 

@@ -13,6 +13,7 @@ use crate::command::{Command, DeleteRange, Op, Range, Refusal, Revision, SortOrd
 use crate::cost_limits::{BYTES_PER_KEY, CostLimits};
 use crate::lazy::{LazyKeys, LazyOutcome};
 use crate::outcome::{Outcome, RangeResult};
+use crate::prefix_quotas::{Amount, Quota};
 use crate::preflight::compared;
 use crate::span::Span;
 use crate::view::{View, has_filters, holds_for};
@@ -51,10 +52,12 @@ enum Step {
     /// End a transaction that has succeeded, or not.
     End(bool),
     Revoke(Revocation),
+    /// Continue to count the keys of a new quota, from this key on.
+    Count(Quota, Bytes, Amount),
 }
 
 impl LongCommand {
-    /// Prepares a well-formed delete, transaction or revocation.
+    /// Prepares a well-formed delete, transaction, revocation or quota.
     ///
     /// # Errors
     /// [`Refusal::TooManyKeys`] if it would scan the store more than `scans_max` times.
@@ -62,6 +65,9 @@ impl LongCommand {
         let step = match command {
             Command::DeleteRange(delete) => Step::Op(Op::DeleteRange(delete.clone())),
             Command::LeaseRevoke(revoke) => Step::Revoke(Revocation::new(revoke.id)),
+            Command::SetQuota(quota) => {
+                Step::Count(quota.clone(), quota.prefix.clone(), Amount::default())
+            }
             Command::Txn(txn) => {
                 let max = view.cost_limits.scanned_keys_max(scans_max, view.keys());
                 if scanned_keys(view, txn) > max {
@@ -97,11 +103,20 @@ impl LongCommand {
                     0
                 }
                 Step::Revoke(revocation) => self.revoke(revocation, work),
+                Step::Count(quota, from, used) => match self.count((quota, from, used), work) {
+                    Ok(()) => work,
+                    Err(refusal) => return Some(Err(refusal)),
+                },
             };
             work = work.saturating_sub(done);
         }
         let outcome = self.outcome.take()?;
-        Some(Ok((outcome, self.current())))
+        let allowed = match outcome {
+            LongOutcome::Lazy(_) => before.quotas.check(&self.changed.quotas),
+            // Revocations and quotas add no key.
+            LongOutcome::Whole(_) => Ok(()),
+        };
+        Some(allowed.map(|()| (outcome, self.current())))
     }
 
     /// Starts an operation. Like the other steps, returns the work that it has done, in keys.
@@ -202,6 +217,29 @@ impl LongCommand {
             }
         }
         work
+    }
+
+    fn count(&mut self, step: (Quota, Bytes, Amount), keys_max: u64) -> Result<(), Refusal> {
+        let (quota, from, mut used) = step;
+        let (end, until, mut next) = (quota.end(), used.keys.saturating_add(keys_max), None);
+        if !quota.is_removal() {
+            self.changed.scan_live(&Span::From(&from, end.as_deref()), &mut |record| {
+                if used.keys == until {
+                    next = Some(record.share_key());
+                    return ControlFlow::Break(());
+                }
+                used = Amount { keys: used.keys + 1, bytes: used.bytes + record.payload_len() };
+                ControlFlow::Continue(())
+            });
+        }
+        match next {
+            Some(next) => self.steps.push(Step::Count(quota, next, used)),
+            None => {
+                self.changed.quotas = self.changed.quotas.with(&quota, used)?;
+                self.outcome = Some(LongOutcome::Whole(Outcome::SetQuota(used)));
+            }
+        }
+        Ok(())
     }
 
     fn write<T>(&mut self, change: impl FnOnce(&mut WriteTxn<'_>) -> T) -> T {

@@ -15,6 +15,7 @@ use crate::command::{
 use crate::cost_limits::CostLimits;
 use crate::leases::Lease;
 use crate::outcome::{Change, OpOutcome, Outcome, RangeResult, TxnOutcome};
+use crate::prefix_quotas::{Amount, QUOTA_PREFIX_BYTES_MAX, QUOTAS_MAX, Quota};
 use map::{Map, holds, read, within};
 use well_formed::{provided, well_formed_put, well_formed_range, well_formed_txn};
 
@@ -32,6 +33,8 @@ pub struct Model {
     leases: BTreeMap<LeaseId, i64>,
     /// The leases that were granted or revoked, with what there was before: nothing, or a time-to-live.
     lease_changes: Vec<(LeaseId, Option<i64>)>,
+    /// The quotas after each of their changes, ascending by prefix.
+    quotas: Vec<Vec<Quota>>,
     cost_limits: CostLimits,
 }
 
@@ -49,6 +52,7 @@ pub struct Savepoint {
     states: usize,
     compacted: i64,
     lease_changes: usize,
+    quotas: usize,
 }
 
 impl Default for Model {
@@ -66,8 +70,8 @@ impl Model {
     /// Returns an empty store with other cost limits than the default ones.
     pub fn with_cost_limits(cost_limits: CostLimits) -> Model {
         let (states, compacted) = (vec![Arc::default()], -1);
-        let (leases, lease_changes) = Default::default();
-        Model { states, compacted, leases, lease_changes, cost_limits }
+        let (leases, lease_changes, quotas) = Default::default();
+        Model { states, compacted, leases, lease_changes, quotas, cost_limits }
     }
 
     /// Sets the cost limits of later commands.
@@ -219,8 +223,10 @@ impl Model {
                     deleted: writes.delete_if(|kv| kv.lease == *id).len() as i64,
                 }
             }
+            Command::SetQuota(quota) => Outcome::SetQuota(self.set_quota(quota)?),
         };
         if !writes.changes.is_empty() {
+            self.quotas().try_for_each(|(it, used)| it.check(used, usage(&writes.map, it)))?;
             self.states.push(Arc::new(State { map: writes.map, changes: writes.changes }));
         }
         Ok(outcome)
@@ -229,7 +235,7 @@ impl Model {
     /// Returns the state, for [`Model::roll_back`].
     pub fn savepoint(&self) -> Savepoint {
         let (states, lease_changes) = (self.states.len(), self.lease_changes.len());
-        Savepoint { states, compacted: self.compacted, lease_changes }
+        Savepoint { states, compacted: self.compacted, lease_changes, quotas: self.quotas.len() }
     }
 
     /// Goes back to the state of a savepoint, which is valid until the model goes back to before it.
@@ -237,6 +243,7 @@ impl Model {
     pub fn roll_back(&mut self, savepoint: Savepoint) {
         self.states.truncate(savepoint.states.max(1));
         self.compacted = savepoint.compacted;
+        self.quotas.truncate(savepoint.quotas);
         for (lease, before) in self.lease_changes.drain(savepoint.lease_changes..).rev() {
             match before {
                 Some(ttl) => self.leases.insert(lease, ttl),
@@ -248,6 +255,26 @@ impl Model {
     /// Returns the leases that exist, ascending by id, with the time-to-live of each.
     pub fn leases(&self) -> impl Iterator<Item = (LeaseId, i64)> {
         self.leases.iter().map(|(id, ttl)| (*id, *ttl))
+    }
+
+    /// Returns the quotas with their usage, ascending by prefix.
+    pub fn quotas(&self) -> impl Iterator<Item = (&Quota, Amount)> {
+        self.quotas.last().into_iter().flatten().map(|quota| (quota, usage(self.now(), quota)))
+    }
+
+    fn set_quota(&mut self, quota: &Quota) -> Result<Amount, Refusal> {
+        let mut quotas = self.quotas.last().cloned().unwrap_or_default();
+        let existed = quotas.extract_if(.., |it| it.prefix == quota.prefix).count() > 0;
+        quotas.extend(Some(quota.clone()).filter(|it| !it.is_removal()));
+        if quota.prefix.len() > QUOTA_PREFIX_BYTES_MAX || quotas.len() > QUOTAS_MAX {
+            return Err(Refusal::QuotaTooLarge);
+        }
+        if quota.is_removal() && !existed {
+            return Err(Refusal::QuotaNotFound);
+        }
+        quotas.sort_by(|a, b| a.prefix.cmp(&b.prefix));
+        self.quotas.push(quotas);
+        Ok(if quota.is_removal() { Amount::default() } else { usage(self.now(), quota) })
     }
 
     fn state(&self, revision: i64) -> Option<&State> {
@@ -360,6 +387,12 @@ impl Model {
         }
         TxnOutcome { succeeded, responses }
     }
+}
+
+fn usage(map: &Map, quota: &Quota) -> Amount {
+    let below = || map.values().filter(|kv| kv.key.starts_with(&quota.prefix));
+    let bytes = below().map(|kv| (kv.key.len() + kv.value.len()) as u64).sum();
+    Amount { keys: below().count() as u64, bytes }
 }
 
 /// The state within a command.

@@ -42,6 +42,8 @@ pub enum Outcome {
         /// Number of keys deleted.
         deleted: i64,
     },
+    /// The quota is set or removed. This is the usage of its prefix; nothing after a removal.
+    SetQuota(crate::Amount),
 }
 
 /// Answer to a [`crate::Txn`].

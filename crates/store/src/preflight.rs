@@ -58,7 +58,7 @@ impl View {
                 let lease = self.leases.get(revoke.id).ok_or(Refusal::LeaseNotFound)?;
                 meter.charge_keys(lease.keys.saturating_mul(CostLimits::REVOKED_KEYS))?;
             }
-            Command::Compact(_) | Command::LeaseGrant(_) => {}
+            Command::Compact(_) | Command::LeaseGrant(_) | Command::SetQuota(_) => {}
         }
         Ok(path)
     }

@@ -14,7 +14,10 @@ impl Command {
             Command::Put(put) => of_put(put),
             Command::Txn(txn) => of_txn(txn),
             Command::LeaseGrant(_) => LEASE_QUOTA_BYTES,
-            Command::DeleteRange(_) | Command::Compact(_) | Command::LeaseRevoke(_) => 0,
+            Command::DeleteRange(_)
+            | Command::Compact(_)
+            | Command::LeaseRevoke(_)
+            | Command::SetQuota(_) => 0,
         }
     }
 }

@@ -8,6 +8,8 @@ use crate::invariants::Invariants;
 use crate::leases::{Lease, Leases};
 use crate::long_command::{LongCommand, LongOutcome};
 use crate::outcome::Outcome;
+use crate::prefix_quotas::Quotas;
+use crate::preflight::Path;
 use crate::record::{Address, KeyPointer};
 use crate::tree::Tree;
 use crate::view::{Tally, VERSION_OVERHEAD, View};
@@ -46,8 +48,9 @@ impl Store {
     /// Returns an empty store with other cost limits than the default ones.
     pub fn with_cost_limits(cost_limits: CostLimits) -> Store {
         let (tree, history) = (Tree::default(), History::default());
-        let (leases, tally) = (Leases::default(), Tally::default());
-        let view = View { tree, history, leases, revision: 1, compacted: -1, cost_limits, tally };
+        let (leases, quotas, tally) = (Leases::default(), Quotas::default(), Tally::default());
+        let view =
+            View { tree, history, leases, quotas, revision: 1, compacted: -1, cost_limits, tally };
         Store::restored(view)
     }
 
@@ -172,6 +175,12 @@ impl Store {
     ) -> Result<Option<Outcome>, Refusal> {
         assert!(self.long.is_none(), "commands are applied one after the other");
         self.count(command);
+        if let Command::SetQuota(_) = command {
+            // The keys below its prefix are counted in slices.
+            command.check(&Limits { txn_ops_max: usize::MAX })?;
+            self.long = Some(Box::new(LongCommand::new(&self.view, command, 0)?));
+            return Ok(None);
+        }
         let outcome = self.execute(command, wants_result);
         self.invariants.check(&self.view, outcome.is_err());
         match outcome {
@@ -243,20 +252,14 @@ impl Store {
         let path = self.view.preflight(command, &mut meter);
         self.total_cost += meter.cost_in_keys();
         let path = path?;
-        let mut write = WriteTxn::begin(&mut self.view, wants_result);
-        let outcome = match command {
-            Command::Put(put) => Outcome::Put { prev: write.put(put) },
-            Command::DeleteRange(delete) => {
-                let (deleted, prevs) = write.delete(delete);
-                Outcome::DeleteRange { deleted, prevs }
-            }
-            Command::Txn(txn) => Outcome::Txn(write.txn(txn, &mut path.into_iter())),
-            Command::LeaseRevoke(revoke) => {
-                Outcome::LeaseRevoke { deleted: write.revoke(revoke.id) }
-            }
-            Command::Compact(_) | Command::LeaseGrant(_) => unreachable!("carried out above"),
-        };
-        write.commit();
+        if !self.view.quotas.may_be_exceeded(command) {
+            return Ok(write(&mut self.view, command, path, wants_result));
+        }
+        // Only the net effect counts, so the command is tried on a copy.
+        let mut changed = self.view.clone();
+        let outcome = write(&mut changed, command, path, wants_result);
+        self.view.quotas.check(&changed.quotas)?;
+        self.view = changed;
         Ok(outcome)
     }
 
@@ -355,6 +358,26 @@ impl Store {
     }
 }
 
+/// Makes the changes of a command that has passed its preflight.
+#[inline]
+fn write(view: &mut View, command: &Command, path: Path, wants_result: bool) -> Outcome {
+    let mut write = WriteTxn::begin(view, wants_result);
+    let outcome = match command {
+        Command::Put(put) => Outcome::Put { prev: write.put(put) },
+        Command::DeleteRange(delete) => {
+            let (deleted, prevs) = write.delete(delete);
+            Outcome::DeleteRange { deleted, prevs }
+        }
+        Command::Txn(txn) => Outcome::Txn(write.txn(txn, &mut path.into_iter())),
+        Command::LeaseRevoke(revoke) => Outcome::LeaseRevoke { deleted: write.revoke(revoke.id) },
+        Command::Compact(_) | Command::LeaseGrant(_) | Command::SetQuota(_) => {
+            unreachable!("these change no key")
+        }
+    };
+    write.commit();
+    outcome
+}
+
 #[cfg(test)]
 pub(crate) mod tests {
     use proptest::prelude::*;
@@ -392,7 +415,13 @@ pub(crate) mod tests {
         let lease = (1i64..3).prop_map(LeaseId);
         let grant = lease.clone().prop_map(|id| Command::LeaseGrant(LeaseGrant { id, ttl: 7 }));
         let revoke = lease.prop_map(|id| Command::LeaseRevoke(LeaseRevoke { id }));
+        let prefix = prop::sample::select(vec!["", "key", "key of many 2", "z"]);
+        let quota = (prefix, 0u64..5, 0u64..3).prop_map(|(prefix, keys, bytes)| {
+            let max = crate::Amount { keys, bytes: 100 * bytes };
+            Command::SetQuota(crate::Quota { prefix: prefix.into(), max })
+        });
         prop_oneof![
+            1 => quota,
             2 => grant,
             1 => revoke,
             8 => put.prop_map(Command::Put),
@@ -411,6 +440,7 @@ pub(crate) mod tests {
 
     /// Checks that a store answers as the model does, at all revisions.
     pub(crate) fn same(view: &View, model: &Model) {
+        assert!(view.quotas().eq(model.quotas()));
         for revision in view.compacted.max(0)..=model.revision().0 {
             for (key, range_end) in
                 [("a", "\0"), ("key of many 2", "key of many 4"), ("key of many 1", "")]

@@ -1,19 +1,21 @@
 //! Reads: the store as it was when the view was taken, and all that history still holds.
 
-use std::cmp::{Ordering, Reverse};
+use std::cmp::Ordering;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
 use crate::command::{
     Compare, CompareResult, CompareTarget, KeyValue, LeaseId, Limits, Op, Operand, Range, Refusal,
-    Revision, SortOrder, SortTarget, Txn,
+    Revision, SortTarget, Txn,
 };
 use crate::cost_limits::CostLimits;
 use crate::history::{History, PREFETCH};
 use crate::leases::{Lease, Leases};
 use crate::outcome::{Change, OpOutcome, RangeResult, TxnOutcome};
+use crate::prefix_quotas::{Amount, Quota, Quotas};
 use crate::record::{Address, KeyPointer, Record};
+use crate::selection::Selection;
 use crate::span::Span;
 use crate::tree::Tree;
 
@@ -25,6 +27,7 @@ pub struct View {
     pub(crate) tree: Tree,
     pub(crate) history: History,
     pub(crate) leases: Leases,
+    pub(crate) quotas: Quotas,
     pub(crate) revision: i64,
     /// The oldest readable revision; -1 before the first compaction.
     pub(crate) compacted: i64,
@@ -54,8 +57,8 @@ const KEY_OVERHEAD: u64 = 20;
 /// Bytes of memory that a version takes beyond its key and value.
 pub(crate) const VERSION_OVERHEAD: u64 = 16;
 
-/// Bytes of memory that a lease with one key takes.
-const LEASE_OVERHEAD: u64 = 50;
+/// Bytes of memory that a lease with one key takes in a member: here, and for its expiry.
+const LEASE_OVERHEAD: u64 = 200;
 
 /// Bytes of memory that an empty store takes: the block that is being filled.
 const EMPTY_STORE_BYTES: u64 = 16 << 10;
@@ -169,6 +172,11 @@ impl View {
     /// Returns all leases, ascending by id.
     pub fn leases(&self) -> impl Iterator<Item = Lease> {
         self.leases.iter()
+    }
+
+    /// Yields all quotas with their usage, ascending by prefix.
+    pub fn quotas(&self) -> impl Iterator<Item = (&Quota, Amount)> {
+        self.quotas.iter()
     }
 
     /// Returns the keys of a lease, in order. Looks at no other key.
@@ -348,12 +356,15 @@ impl View {
 
     /// Returns the answer to a well-formed range at a readable revision.
     pub(crate) fn read(&self, range: &Range) -> RangeResult {
+        if range.is_selective() {
+            let Selection { versions, more, count } = self.select_readable(range);
+            let kvs = versions.into_iter().map(|at| self.selected(at, range)).collect();
+            return RangeResult { kvs, more, count };
+        }
         let span = Span::new(&range.key, &range.range_end);
         let past = (range.revision > 0 && range.revision < self.revision).then_some(range.revision);
         let limit = usize::try_from(range.limit).ok().filter(|&limit| limit > 0);
-        // Without an order and filters the cut is made in key order, and only then sorted.
-        let fetch_all = range.sort_order != SortOrder::None || has_filters(range);
-        let mut fetch = if fetch_all { None } else { limit.map(|limit| limit.saturating_add(1)) };
+        let mut fetch = limit.map(|limit| limit.saturating_add(1));
         if range.count_only {
             fetch = Some(0);
         }
@@ -361,10 +372,6 @@ impl View {
             None => self.fetch_current(&span, fetch),
             Some(revision) => self.fetch_past(&span, revision, fetch),
         };
-        if has_filters(range) {
-            found.retain(|record| passes(range, record));
-        }
-        sort(&mut found, range);
         let more = !range.count_only && limit.is_some_and(|limit| found.len() > limit);
         if let Some(limit) = limit {
             found.truncate(limit);
@@ -450,32 +457,7 @@ pub(crate) fn has_filters(range: &Range) -> bool {
         || range.max_create_revision != 0
 }
 
-fn passes(range: &Range, record: &Record<'_>) -> bool {
-    let within = |at: i64, min: i64, max: i64| (min == 0 || at >= min) && (max == 0 || at <= max);
-    within(record.mod_revision, range.min_mod_revision, range.max_mod_revision)
-        && within(record.create_revision, range.min_create_revision, range.max_create_revision)
-}
-
-/// Sorts records that are in the order of keys. Those that are equal stay in that order.
-fn sort(found: &mut [Record<'_>], range: &Range) {
-    let descends = range.sort_order == SortOrder::Descend;
-    let ordered = |order: Ordering| if descends { order.reverse() } else { order };
-    match range.sort_target {
-        SortTarget::Key | SortTarget::Unknown(_) if descends => found.reverse(),
-        SortTarget::Key | SortTarget::Unknown(_) => {}
-        SortTarget::Version => found.sort_by(|a, b| ordered(a.version.cmp(&b.version))),
-        SortTarget::Create => {
-            found.sort_by(|a, b| ordered(a.create_revision.cmp(&b.create_revision)));
-        }
-        SortTarget::Mod => found.sort_by(|a, b| ordered(a.mod_revision.cmp(&b.mod_revision))),
-        SortTarget::Value if descends => {
-            found.sort_by_cached_key(|record| Reverse(record.value().read()));
-        }
-        SortTarget::Value => found.sort_by_cached_key(|record| record.value().read()),
-    }
-}
-
-fn answer(record: &Record<'_>, range: &Range) -> KeyValue {
+pub(crate) fn answer(record: &Record<'_>, range: &Range) -> KeyValue {
     if !range.keys_only {
         return record.key_value();
     }

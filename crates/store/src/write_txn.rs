@@ -52,7 +52,7 @@ impl<'a> WriteTxn<'a> {
         let sub_revision = self.changes;
         self.changes += 1;
         self.view.tally.puts += 1;
-        let View { tree, history, compacted, leases, .. } = &mut *self.view;
+        let View { tree, history, compacted, leases, quotas, .. } = &mut *self.view;
         let at = history.end();
         let before = tree.put(history, &put.key, KeyPointer::new(at, true));
         let before = before.and_then(|newest| history.get(newest.at()));
@@ -82,6 +82,7 @@ impl<'a> WriteTxn<'a> {
             lease,
             link: linked.map(|before| history.link(&before, *compacted)),
         };
+        quotas.note(new.key, prev.map(|prev| prev.value().len()), Some(new.value.len()));
         history.push(&new);
         answer
     }
@@ -124,7 +125,7 @@ impl<'a> WriteTxn<'a> {
         &mut self,
         delete: impl FnOnce(&mut Tree, &mut History, MakeTombstone<'_>) -> u64,
     ) -> u64 {
-        let View { tree, history, compacted, leases, .. } = &mut *self.view;
+        let View { tree, history, compacted, leases, quotas, .. } = &mut *self.view;
         let (revision, compacted) = (self.revision, *compacted);
         let (mut key, mut sub_revision) = (Vec::new(), self.changes);
         let deleted = delete(tree, history, &mut |history, newest| {
@@ -133,6 +134,7 @@ impl<'a> WriteTxn<'a> {
             let link = history.get(newest.at()).map(|before| {
                 key.extend_from_slice(before.key);
                 leases.detach(&before);
+                quotas.note(before.key, Some(before.value().len()), None);
                 history.link(&before, compacted)
             });
             history.push(&NewRecord::tombstone(&key, revision, sub_revision, link));

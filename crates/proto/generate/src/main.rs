@@ -27,13 +27,14 @@ const PUBLIC_FILES: &[&str] = &[
     "backup.proto",
     "monitor.proto",
     "keys.proto",
+    "sharing.proto",
 ];
 
 /// The files that become the crate `wire`.
 const INTERNAL_FILES: &[&str] = &["log.proto", "checkpoint.proto", "peer.proto", "archive.proto"];
 
 /// The files whose services the JSON gateway serves, and the file that receives their descriptors.
-const GATEWAY_FILES: &[&str] = &["rpc.proto", "lock.proto", "election.proto", "members.proto", "monitor.proto", "keys.proto"];
+const GATEWAY_FILES: &[&str] = &["rpc.proto", "lock.proto", "election.proto", "members.proto", "monitor.proto", "keys.proto", "sharing.proto"];
 const DESCRIPTORS: &str = "../proto-json/src/descriptors.bin";
 
 /// Names that the conversion of etcd's field names to Rust's makes unreadable, and paths that assume
@@ -58,6 +59,7 @@ const EXTENSIBLE: &[&str] = &[
     ".raftkv.members.v1.HealthRequest",
     ".raftkv.members.v1.HealthReport",
     ".raftkv.members.v1.MemberHealth",
+    ".raftkv.sharing.v1",
 ];
 
 /// Configures the generator for one crate, and names its files.

@@ -122,7 +122,8 @@ pub fn changes_dataset(entry: &Entry) -> bool {
     let kind = entry.payload.get(1).copied().and_then(RequestKind::of_number);
     entry.kind == EntryKind::Command
         && kind.is_none_or(|kind| {
-            matches!(kind.part(), Part::Store) || kind == RequestKind::AuthChange
+            kind.part() == Part::Store
+                || matches!(kind, RequestKind::AuthChange | RequestKind::SetRates)
         })
 }
 

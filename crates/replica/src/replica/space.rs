@@ -70,6 +70,14 @@ impl Space {
 }
 
 impl Replica {
+    /// Takes the quota of another memory limit. The alarm follows at the next tick.
+    pub(super) fn resize(&mut self, limits: SpaceLimits) {
+        self.space.quota = Quota::new(limits.quota_bytes);
+        self.space.tombstone_bytes_max = limits.tombstone_bytes_max;
+        self.space.alarmed_bytes = 0;
+        self.published = None;
+    }
+
     /// Queues a client's write, unless there is no space for it.
     pub(super) fn admit(&mut self, request: RequestId, proposal: Proposal, outbox: &mut Outbox) {
         let bytes = proposal.request_bytes() as u64 + PUT_QUOTA_BYTES;

@@ -7,8 +7,8 @@ use proto::etcdserverpb as pb;
 use proto::etcdserverpb::compare::TargetUnion;
 use proto::etcdserverpb::request_op::Request;
 use store::{
-    Compact, Compare, CompareResult, CompareTarget, DeleteRange, LeaseGrant, LeaseId, LeaseRevoke,
-    Op, Operand, Put, Range, SortOrder, SortTarget, Txn,
+    Amount, Compact, Compare, CompareResult, CompareTarget, DeleteRange, LeaseGrant, LeaseId,
+    LeaseRevoke, Op, Operand, Put, Quota, Range, SortOrder, SortTarget, Txn,
 };
 
 /// A request that is no protobuf message of its kind.
@@ -88,6 +88,10 @@ pub fn lease_grant(request: &pb::LeaseGrantRequest) -> LeaseGrant {
 /// A revocation of a lease.
 pub fn lease_revoke(request: &pb::LeaseRevokeRequest) -> LeaseRevoke {
     LeaseRevoke { id: LeaseId(request.id) }
+}
+
+pub(crate) fn quota(wire::log::SetQuota { prefix, keys, bytes }: wire::log::SetQuota) -> Quota {
+    Quota { prefix, max: Amount { keys, bytes } }
 }
 
 fn op(op: pb::RequestOp) -> Op {

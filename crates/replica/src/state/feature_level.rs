@@ -21,6 +21,7 @@
 //! | 10 | users and roles |
 //! | 11 | records of the time |
 //! | 12 | the same; writes without a time are noted, and the backup archive is compressed and merged |
+//! | 13 | quotas of prefixes, and rates of users |
 
 use store::CostLimits;
 
@@ -32,7 +33,7 @@ impl FeatureLevel {
     /// The level at which every log starts.
     pub const FIRST: FeatureLevel = FeatureLevel(1);
     /// The highest level that this release supports.
-    pub const LATEST: FeatureLevel = FeatureLevel(12);
+    pub const LATEST: FeatureLevel = FeatureLevel(13);
     /// Since this level entries may have layout 2.
     pub(crate) const CALLERS: FeatureLevel = FeatureLevel(2);
     /// Since this level all members can take a checkpoint of another one, so logs may be cut.
@@ -67,6 +68,8 @@ impl FeatureLevel {
     pub(crate) const READINESS: FeatureLevel = FeatureLevel(12);
     /// A release that supports this level exchanges vitals with its peers.
     pub(crate) const VITALS: FeatureLevel = FeatureLevel(12);
+    /// Since this level there may be quotas of prefixes, and rates of users.
+    pub const SHARING: FeatureLevel = FeatureLevel(13);
 
     /// Returns the limits of a command's cost at this level, given those of one step.
     pub fn cost_limits(self, one_step: CostLimits) -> CostLimits {

@@ -3,7 +3,7 @@
 
 use crate::state::cluster::ClusterCommand;
 use crate::state::command::{
-    Malformed, compact, delete_range, lease_grant, lease_revoke, parse, put, txn,
+    Malformed, compact, delete_range, lease_grant, lease_revoke, parse, put, quota, txn,
 };
 use crate::state::feature_level::FeatureLevel;
 use bytes::Bytes;
@@ -124,6 +124,10 @@ request_kinds! {
     AuthChange = 12, AUTH, Any, Cluster, ClusterCommand::ChangeAuth;
     /// `raftkv.log.v1.TimeRecord`: the revision at a second, and the end of the backup archive.
     TimeRecord = 13, TIMES, Leader, Cluster, ClusterCommand::RecordTime;
+    /// `raftkv.log.v1.SetQuota`: adds, replaces or removes the quota of a prefix.
+    SetQuota = 14, SHARING, Any, Store, |request| Command::SetQuota(quota(request));
+    /// `raftkv.log.v1.SetRates`: replaces the rates of a user.
+    SetRates = 15, SHARING, Any, Cluster, ClusterCommand::SetRates;
 }
 
 /// The members that may propose a kind.

@@ -316,9 +316,9 @@ impl StateMachine {
 
     fn apply_to_cluster(&mut self, actor: &Actor, command: ClusterCommand) -> Effect {
         let allowed = match command {
-            ClusterCommand::ChangeAlarm(_) | ClusterCommand::ChangeAuth(_) => {
-                self.authorize_admin(actor)
-            }
+            ClusterCommand::ChangeAlarm(_)
+            | ClusterCommand::ChangeAuth(_)
+            | ClusterCommand::SetRates(_) => self.authorize_admin(actor),
             // Only members propose these.
             ClusterCommand::SetAttributes(_)
             | ClusterCommand::RaiseLevel(_)

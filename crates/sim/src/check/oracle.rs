@@ -52,7 +52,7 @@ use raft::{
 };
 use replica::{Actor, Header, Origin, RequestKind, StateDigest};
 use std::collections::{BTreeMap, BTreeSet};
-use store::{Command, LeaseId, Model, Revision};
+use store::{Amount, Command, LeaseId, Model, Quota, Revision};
 use wire::log::member_change::Change;
 use wire::log::{MemberAttributes, MemberChange};
 
@@ -99,6 +99,7 @@ pub struct Oracle {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct State {
     pub(crate) leases: Digest,
+    pub(crate) quotas: Digest,
     pub(crate) revision: Revision,
     pub(crate) compacted: i64,
     pub(crate) names: Digest,
@@ -493,6 +494,7 @@ impl Oracle {
             compacted: self.model.compacted(),
             names: digest(names),
             leases: lease_digest(self.model.leases()),
+            quotas: quota_digest(self.model.quotas()),
         }
     }
 
@@ -628,6 +630,13 @@ fn is_expiry(entry: &Entry) -> bool {
 pub(crate) fn lease_digest(leases: impl Iterator<Item = (LeaseId, i64)>) -> Digest {
     leases.fold(Digest::default(), |digest, (id, ttl)| {
         digest.word(id.0.cast_unsigned()).word(ttl.cast_unsigned())
+    })
+}
+
+/// Returns the digest of quotas and their usage.
+pub(crate) fn quota_digest<'a>(quotas: impl Iterator<Item = (&'a Quota, Amount)>) -> Digest {
+    quotas.fold(Digest::default(), |digest, (Quota { prefix, max }, used)| {
+        digest.bytes(prefix).word(max.keys).word(max.bytes).word(used.keys).word(used.bytes)
     })
 }
 

@@ -1,7 +1,7 @@
 //! The state that readers at a member see, compared with the model.
 
 use crate::check::linearizability::Answer;
-use crate::check::oracle::{Oracle, State, digest, lease_digest};
+use crate::check::oracle::{Oracle, State, digest, lease_digest, quota_digest};
 use crate::node::machine::Machine;
 use bytes::Bytes;
 use raft::{NodeId, Status};
@@ -25,6 +25,7 @@ impl Oracle {
             compacted: view.compacted(),
             names: digest(names),
             leases: lease_digest(view.leases().map(|lease| (lease.id, lease.ttl))),
+            quotas: quota_digest(view.quotas()),
         };
         let expected = self.states[applied.0 as usize];
         assert!(

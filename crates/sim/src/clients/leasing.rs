@@ -200,7 +200,10 @@ impl Cluster {
                     self.leasing.lock.on_answer(lease, step, &done, revision);
                     self.marks.sometimes(Mark::LockOwnerFenced, !done.succeeded);
                 }
-                Reply::Applied { outcome: Err(Refusal::TooManyLeases { .. }), .. } => {}
+                Reply::Applied {
+                    outcome: Err(Refusal::TooManyLeases { .. } | Refusal::QuotaExceeded { .. }),
+                    ..
+                } => {}
                 Reply::Applied { outcome: Err(refusal), .. } => {
                     panic!("{what:?} of {lease:?} is refused: {refusal}")
                 }

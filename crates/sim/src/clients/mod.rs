@@ -5,6 +5,7 @@ pub(crate) mod deadlines;
 pub(crate) mod leasing;
 pub(crate) mod locking;
 pub(crate) mod pending;
+pub(crate) mod quotas;
 pub(crate) mod requests;
 pub(crate) mod watching;
 pub(crate) mod workload;

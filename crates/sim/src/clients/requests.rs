@@ -153,6 +153,11 @@ impl Cluster {
             Reply::Applied { revision, .. } if !self.is_readable(id, revision) => {
                 panic!("n{id} answers {request:?} before readers see revision {revision}")
             }
+            // The oracle checks these refusals, because quotas are not in the clients' history.
+            Reply::Applied { outcome: Err(store::Refusal::QuotaExceeded { .. }), .. } => {
+                self.marks.sometimes(Mark::QuotaExceeded, true);
+                ClientOutcome::Nothing
+            }
             Reply::Applied { outcome, revision } => ClientOutcome::Answered(match outcome {
                 Ok(outcome) => Answer::Done(outcome, revision),
                 Err(refusal) => Answer::Refused(refusal),

@@ -165,6 +165,8 @@ impl Clients {
     pub fn probe(&mut self, member: NodeId, probe: Probe, now: Micros) -> ClientRequest {
         let client = self.prober();
         let (key, revision) = (self.key(), self.clients[client as usize].revision);
+        // A quota may refuse the workload's keys.
+        let key = if self.load.has_quotas { "probe".into() } else { key };
         let range = pb::RangeRequest { key: key.clone(), ..Default::default() };
         let put =
             |value| pb::PutRequest { key: key.clone(), value, prev_kv: true, ..Default::default() };

@@ -36,6 +36,9 @@ impl Cluster {
         if self.scenario.load.has_auth {
             self.events.add(1, Event::Administer);
         }
+        if self.scenario.load.has_quotas {
+            self.events.add(1, Event::SetQuota);
+        }
         self.start_faults();
         match self.scenario.churn {
             Some(voters_min) => self.churn(voters_min),

@@ -7,7 +7,7 @@ use crate::checkpoint::Restore;
 use crate::command::{LeaseRevoke, Revision};
 use crate::model::Model;
 use crate::outcome::Change;
-use crate::store::tests::{command, same};
+use crate::store::tests::same;
 
 /// Exports the versions and leases of a view, and imports them with this compacted revision.
 fn copy(view: &View, compacted: i64) -> Store {
@@ -53,6 +53,11 @@ fn assert_equal(copy: &View, original: &View, model: &Model) {
         view.leases().map(|lease| (lease, view.lease_keys(lease.id))).collect()
     };
     assert_eq!(leases(copy), leases(original));
+}
+
+/// Draws a command of those whose effect an export holds.
+fn command() -> impl Strategy<Value = Command> {
+    crate::store::tests::command().prop_filter("no quota", |it| !matches!(it, Command::SetQuota(_)))
 }
 
 proptest! {

@@ -54,8 +54,8 @@ fn then(success: Vec<Op>) -> Command {
 /// Checks that a command is refused, also by the check before it is proposed, and changes nothing.
 fn refused(store: &mut Store, command: &Command, why: Refusal) {
     let before = store.revision();
-    assert_eq!(store.view().check_cost(command), Err(why));
-    assert_eq!(store.apply(command), Err(why));
+    assert_eq!(store.view().check_cost(command), Err(why.clone()));
+    assert_eq!(store.apply(command), Err(why.clone()));
     assert_eq!(store.apply_unanswered(command), Err(why));
     assert_eq!(store.revision(), before);
 }
@@ -257,16 +257,16 @@ fn requests_that_stopped_clusters_are_refused() {
         (Refusal::TooManyKeys { max: 50_000 }, Refusal::TooManyBytes { max: 32 << 20 });
     let ranges = (0..127).map(|_| Op::Range(first(9999)));
     let ranges = then(ranges.chain([Op::Put(put(0, 0))]).collect());
-    refused(&mut store, &ranges, too_many_bytes);
+    refused(&mut store, &ranges, too_many_bytes.clone());
     let keys_only = Range { keys_only: true, ..first(9999) };
-    refused(&mut store, &then(vec![Op::Range(keys_only); 127]), too_many_keys);
+    refused(&mut store, &then(vec![Op::Range(keys_only); 127]), too_many_keys.clone());
     let past = Range { revision: 3000, count_only: true, ..first(9999) };
-    refused(&mut store, &then(vec![Op::Range(past); 127]), too_many_keys);
+    refused(&mut store, &then(vec![Op::Range(past); 127]), too_many_keys.clone());
     let compares = |success| Txn { compare: vec![holds(9999); 64], success, failure: vec![] };
-    refused(&mut store, &Command::Txn(compares(vec![])), too_many_keys);
+    refused(&mut store, &Command::Txn(compares(vec![])), too_many_keys.clone());
     let few = |success| Txn { compare: vec![holds(50); 64], success, failure: vec![] };
     let nested = (0..29).map(|_| Op::Txn(few(vec![]))).collect();
-    refused(&mut store, &Command::Txn(few(nested)), too_many_keys);
+    refused(&mut store, &Command::Txn(few(nested)), too_many_keys.clone());
     let keep = |n| Op::Put(Put { ignore_value: true, ..put(n, 0) });
-    refused(&mut store, &then((0..2000).map(keep).collect()), too_many_bytes);
+    refused(&mut store, &then((0..2000).map(keep).collect()), too_many_bytes.clone());
 }

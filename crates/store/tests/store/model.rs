@@ -142,6 +142,10 @@ fn step() -> impl Strategy<Value = Step> {
         3 => (lease(), 0..=LeaseGrant::TTL_MAX + 1)
             .prop_map(|(id, ttl)| Command::LeaseGrant(LeaseGrant { id, ttl })),
         1 => lease().prop_map(|id| Command::LeaseRevoke(LeaseRevoke { id })),
+        1 => (key(), 0usize..3, 0u64..6, 0u64..4).prop_map(|(key, len, keys, bytes)| {
+            let max = store::Amount { keys, bytes: 15 * bytes };
+            Command::SetQuota(store::Quota { prefix: key.slice(..len.min(key.len())), max })
+        }),
     ];
     let read = range().prop_map(Op::Range);
     let read = read.prop_recursive(2, 6, 3, |inner| txn_of(inner.boxed()).prop_map(Op::Txn));

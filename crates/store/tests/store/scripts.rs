@@ -69,6 +69,7 @@ impl Runner {
             Ok(Outcome::DeleteRange { deleted, prevs }) => show_delete(deleted, &prevs, ""),
             Ok(Outcome::Txn(outcome)) => show_txn(&outcome, ""),
             Ok(Outcome::Compact) => "compacted\n".into(),
+            Ok(Outcome::SetQuota(used)) => format!("set, {used:?}\n"),
             Ok(Outcome::LeaseGrant(_)) => "granted\n".into(),
             Ok(Outcome::LeaseRevoke { deleted }) => format!("revoked, deleted {deleted}\n"),
         };

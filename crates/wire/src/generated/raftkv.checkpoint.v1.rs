@@ -103,6 +103,11 @@ pub struct User {
     pub password_revision: u64,
     #[prost(uint64, tag = "6")]
     pub rights_revision: u64,
+    /// The limits per second and member, where 0 stands for none. Feature level 13.
+    #[prost(uint64, tag = "7")]
+    pub requests_max: u64,
+    #[prost(uint64, tag = "8")]
+    pub write_bytes_max: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Role {
@@ -157,7 +162,7 @@ pub struct AdmittedLog {
     pub id: u64,
 }
 /// All of the store that is not in full blocks.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Store {
     #[prost(int64, tag = "1")]
     pub revision: i64,
@@ -192,6 +197,23 @@ pub struct Store {
     /// write none.
     #[prost(uint64, tag = "12")]
     pub memory_bytes: u64,
+    /// Ascending by prefix. Feature level 13.
+    #[prost(message, repeated, tag = "13")]
+    pub quotas: ::prost::alloc::vec::Vec<Quota>,
+}
+/// The limits of the live keys below a prefix, where 0 stands for none, and their usage.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Quota {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub prefix: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "2")]
+    pub keys_max: u64,
+    #[prost(uint64, tag = "3")]
+    pub bytes_max: u64,
+    #[prost(uint64, tag = "4")]
+    pub keys: u64,
+    #[prost(uint64, tag = "5")]
+    pub bytes: u64,
 }
 /// A file with blocks of the store. Its name is its digest.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -209,3 +209,25 @@ pub struct TimeRecord {
     #[prost(uint64, tag = "4")]
     pub archived: u64,
 }
+/// Adds or replaces the quota of a prefix, or removes it if both limits are 0.
+/// Feature level 13.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetQuota {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub prefix: ::prost::bytes::Bytes,
+    /// The limits, where 0 stands for none.
+    #[prost(uint64, tag = "2")]
+    pub keys: u64,
+    #[prost(uint64, tag = "3")]
+    pub bytes: u64,
+}
+/// Replaces the rates of a user, where 0 stands for no limit. Feature level 13.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetRates {
+    #[prost(string, tag = "1")]
+    pub user: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub requests: u64,
+    #[prost(uint64, tag = "3")]
+    pub write_bytes: u64,
+}

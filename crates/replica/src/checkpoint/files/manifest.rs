@@ -13,7 +13,7 @@ use raft::{
     encode_membership,
 };
 use std::io;
-use store::{Checkpoint, LeaseId, Remainder};
+use store::{Amount, Checkpoint, LeaseId, Quota, Remainder};
 use wire::checkpoint as pb;
 
 const SUFFIX: &str = ".checkpoint";
@@ -64,7 +64,20 @@ pub(super) fn encode_store(store: &Checkpoint, digest: u64) -> pb::Store {
         memory_bytes: store.memory(),
         leases: remainder.leases.iter().map(|(id, _)| id.0).collect(),
         lease_ttls: remainder.leases.iter().map(|(_, ttl)| *ttl).collect(),
+        quotas: remainder.quotas.iter().map(encode_quota).collect(),
     }
+}
+
+fn encode_quota((Quota { prefix, max }, Amount { keys, bytes }): &(Quota, Amount)) -> pb::Quota {
+    let (prefix, keys_max, bytes_max) = (prefix.clone(), max.keys, max.bytes);
+    pb::Quota { prefix, keys_max, bytes_max, keys: *keys, bytes: *bytes }
+}
+
+fn decode_quota(stored: &pb::Quota) -> (Quota, Amount) {
+    // A copy, because it shares the buffer of the whole manifest.
+    let prefix = stored.prefix.to_vec().into();
+    let max = Amount { keys: stored.keys_max, bytes: stored.bytes_max };
+    (Quota { prefix, max }, Amount { keys: stored.keys, bytes: stored.bytes })
 }
 
 /// Returns the name of the manifest of the checkpoint after this entry.
@@ -139,5 +152,6 @@ pub(super) fn remainder(store: &pb::Store) -> Remainder {
         record_ends: store.record_ends.clone(),
         reachable: store.reachable,
         leases: store.leases.iter().map(|id| LeaseId(*id)).zip(store.lease_ttls.clone()).collect(),
+        quotas: store.quotas.iter().map(decode_quota).collect(),
     }
 }

@@ -104,7 +104,7 @@ impl Auth {
             Action::Administer
             | Action::ReadUser(_)
             | Action::ReadRole(_)
-            | Action::Command(Command::Compact(_)) => {
+            | Action::Command(Command::Compact(_) | Command::SetQuota(_)) => {
                 return Err(user.map_or(AuthRefusal::UserNotFound, |_| AuthRefusal::Denied));
             }
         };

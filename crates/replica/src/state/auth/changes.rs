@@ -1,11 +1,13 @@
 //! Changes of users and roles.
 
-use super::{AUTH_ITEMS_MAX, Auth, AuthRefusal, Cached, NAME_BYTES_MAX, Permission, ROOT, User};
+use super::{
+    AUTH_ITEMS_MAX, Auth, AuthRefusal, Cached, NAME_BYTES_MAX, Permission, ROOT, Rates, User,
+};
 use bytes::Bytes;
 use std::sync::Arc;
 use store::Span;
-use wire::log::AuthChange;
 use wire::log::auth_change::Action;
+use wire::log::{AuthChange, SetRates};
 
 impl Auth {
     /// Applies a change that an administrator has asked for.
@@ -61,6 +63,14 @@ impl Auth {
             Action::Unknown => return Err(AuthRefusal::InvalidChange),
         }
         self.revision += 1;
+        Ok(())
+    }
+
+    /// Replaces the rates of a user. This changes no right, and so keeps the revision.
+    pub(crate) fn set_rates(&mut self, rates: &SetRates) -> Result<(), AuthRefusal> {
+        let user = self.users.get_mut(rates.user.as_bytes()).ok_or(AuthRefusal::UserNotFound)?;
+        Arc::make_mut(user).rates =
+            Rates { requests: rates.requests, write_bytes: rates.write_bytes };
         Ok(())
     }
 

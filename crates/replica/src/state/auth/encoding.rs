@@ -1,6 +1,6 @@
 //! Users and roles in a checkpoint's manifest.
 
-use super::{Auth, Cached, Permission, Role, User};
+use super::{Auth, Cached, Permission, Rates, Role, User};
 use bytes::Bytes;
 use std::sync::Arc;
 use wire::checkpoint as pb;
@@ -11,7 +11,7 @@ impl Auth {
     pub(crate) fn encode(&self) -> Option<pb::Auth> {
         let Auth { revision, enabled_at, token_key, users, roles } = self;
         let user = |(name, user): (String, &Arc<User>)| {
-            let User { password_hash, roles, password_revision, rights_revision, rights: _ } =
+            let User { password_hash, roles, password_revision, rights_revision, rates, rights: _ } =
                 &**user;
             pb::User {
                 name,
@@ -20,6 +20,8 @@ impl Auth {
                 roles: roles.iter().cloned().collect(),
                 password_revision: *password_revision,
                 rights_revision: *rights_revision,
+                requests_max: rates.requests,
+                write_bytes_max: rates.write_bytes,
             }
         };
         let role = |(name, role): (&String, &Arc<Role>)| pb::Role {
@@ -44,6 +46,7 @@ impl Auth {
                 roles: stored.roles.iter().cloned().collect(),
                 password_revision: stored.password_revision,
                 rights_revision: stored.rights_revision,
+                rates: Rates { requests: stored.requests_max, write_bytes: stored.write_bytes_max },
                 rights: Cached::default(),
             };
             (copy(stored.name.as_bytes()), Arc::new(user))
@@ -95,6 +98,8 @@ mod tests {
                 key,
                 range_end,
             });
+            let (requests, write_bytes) = (random.below(2), random.below(3));
+            _ = auth.set_rates(&wire::log::SetRates { user: "a".into(), requests, write_bytes });
             let Some(stored) = auth.encode() else { continue };
             let stored = pb::Auth::decode(&stored.encode_to_vec()[..]).unwrap();
             assert_eq!(Auth::decode(&stored), auth);

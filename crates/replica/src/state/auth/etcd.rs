@@ -81,6 +81,7 @@ impl Auth {
             let has_password = !user.options.is_some_and(|options| options.no_password);
             let exists = |role: &String| role == ROOT || auth.roles.contains_key(role);
             let imported = User {
+                rates: Default::default(),
                 password_hash: has_password.then_some(user.password),
                 roles: user.roles.into_iter().filter(exists).collect(),
                 password_revision: revision,

@@ -101,7 +101,18 @@ pub struct User {
     pub password_revision: u64,
     /// The auth revision at which that, its roles or their permissions last changed.
     pub rights_revision: u64,
+    /// Its rates, which each member enforces by itself.
+    pub rates: Rates,
     rights: Cached<Rights>,
+}
+
+/// The limits of a user per second, where 0 stands for none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Rates {
+    /// Requests.
+    pub requests: u64,
+    /// Bytes of requests that write keys.
+    pub write_bytes: u64,
 }
 
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -186,6 +197,12 @@ impl Auth {
     /// Yields the names of all users, ascending.
     pub fn user_names(&self) -> impl Iterator<Item = String> {
         self.users.keys().map(|name| String::from_utf8_lossy(name).into_owned())
+    }
+
+    /// Yields the users that have rates, ascending.
+    pub fn rates(&self) -> impl Iterator<Item = (String, Rates)> {
+        let limited = self.users.iter().filter(|(_, user)| user.rates != Rates::default());
+        limited.map(|(name, user)| (String::from_utf8_lossy(name).into_owned(), user.rates))
     }
 
     /// Returns the permissions that were granted to a role, ascending by key.

@@ -21,7 +21,8 @@ use store::Revision;
 use times::{TimeSample, Times};
 use wire::checkpoint::Manifest;
 use wire::log::{
-    AlarmChange, AuthChange, MemberAttributes, MemberChange, RaiseFeatureLevel, TimeRecord,
+    AlarmChange, AuthChange, MemberAttributes, MemberChange, RaiseFeatureLevel, SetRates,
+    TimeRecord,
 };
 
 /// The replicated state outside the key-value store: equal on all members at the same index.
@@ -49,6 +50,7 @@ pub(crate) enum ClusterCommand {
     RaiseLevel(RaiseFeatureLevel),
     ChangeAlarm(AlarmChange),
     ChangeAuth(AuthChange),
+    SetRates(SetRates),
     RecordTime(TimeRecord),
 }
 
@@ -77,6 +79,11 @@ impl ClusterState {
             ClusterCommand::ChangeAlarm(change) => return self.alarms.apply(change, &self.members),
             ClusterCommand::ChangeAuth(change) => {
                 if let Err(refusal) = Arc::make_mut(&mut self.auth).apply(&change) {
+                    return Reply::Denied(refusal);
+                }
+            }
+            ClusterCommand::SetRates(rates) => {
+                if let Err(refusal) = Arc::make_mut(&mut self.auth).set_rates(&rates) {
                     return Reply::Denied(refusal);
                 }
             }

@@ -48,7 +48,10 @@ impl<'a> Evidence<'a> {
             Outcome::Put { prev } => self.see_all(prev.as_slice(), before),
             Outcome::DeleteRange { prevs, .. } => self.see_all(prevs, before),
             Outcome::Txn(txn) => self.see_txn(txn),
-            Outcome::Compact | Outcome::LeaseGrant(_) | Outcome::LeaseRevoke { .. } => {}
+            Outcome::Compact
+            | Outcome::LeaseGrant(_)
+            | Outcome::LeaseRevoke { .. }
+            | Outcome::SetQuota(_) => {}
         }
     }
 

@@ -53,6 +53,7 @@ impl Display for Request {
             Request::Command(Command::LeaseRevoke(revoke)) => {
                 write!(f, "revoke lease {}", revoke.id.0)
             }
+            Request::Command(Command::SetQuota(quota)) => write!(f, "set {quota:?}"),
         }
     }
 }
@@ -82,6 +83,7 @@ fn outcome_to(f: &mut Formatter<'_>, outcome: &Outcome) -> fmt::Result {
         Outcome::Compact => f.write_str("compacted"),
         Outcome::LeaseGrant(lease) => write!(f, "granted for {} s", lease.ttl),
         Outcome::LeaseRevoke { deleted } => write!(f, "revoked, deleted {deleted}"),
+        Outcome::SetQuota(used) => write!(f, "set, {used:?}"),
     }
 }
 

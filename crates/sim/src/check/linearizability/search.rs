@@ -183,7 +183,8 @@ impl<'a> Search<'a> {
             Command::DeleteRange(_)
             | Command::Compact(_)
             | Command::LeaseGrant(_)
-            | Command::LeaseRevoke(_) => {}
+            | Command::LeaseRevoke(_)
+            | Command::SetQuota(_) => {}
         }
         puts.iter().flat_map(|put| self.evidence.made(&put.key, &put.value)).collect()
     }
@@ -515,7 +516,7 @@ pub(crate) fn changes(outcome: &Outcome) -> bool {
         Outcome::Put { .. } => true,
         Outcome::DeleteRange { deleted, .. } | Outcome::LeaseRevoke { deleted } => *deleted > 0,
         Outcome::Txn(txn) => txn_changes(txn),
-        Outcome::Compact | Outcome::LeaseGrant(_) => false,
+        Outcome::Compact | Outcome::LeaseGrant(_) | Outcome::SetQuota(_) => false,
     }
 }
 

@@ -172,12 +172,12 @@ impl Tampering {
             return false;
         }
         *answer = match (&operation.request, self) {
-            (_, T::Refused) => Answer::Refused(*random.pick(&[
+            (_, T::Refused) => Answer::Refused(Refusal::clone(random.pick(&[
                 Refusal::KeyNotFound,
                 Refusal::Compacted,
                 Refusal::FutureRevision,
                 Refusal::DuplicateKey,
-            ])),
+            ]))),
             (Request::Range(_), _) => Answer::Range(RangeResult::default(), Revision(5)),
             _ => Answer::Done(Outcome::Put { prev: None }, Revision(5)),
         };
@@ -225,7 +225,10 @@ fn in_outcome<'a>(outcome: &'a mut Outcome, kvs: &mut Vec<&'a mut KeyValue>) {
                 }
             }
         }
-        Outcome::Compact | Outcome::LeaseGrant(_) | Outcome::LeaseRevoke { .. } => {}
+        Outcome::Compact
+        | Outcome::SetQuota(_)
+        | Outcome::LeaseGrant(_)
+        | Outcome::LeaseRevoke { .. } => {}
     }
 }
 
