@@ -8,9 +8,10 @@
 //! may not, so nothing is held back once the peer's first bytes announce that.
 
 use std::io::{self, IoSlice};
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
@@ -18,21 +19,38 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 /// The first bytes of every HTTP/2 connection.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
+/// The capacity that the buffer keeps while it is empty.
+const IDLE_BYTES: usize = 1 << 10;
+
+/// The state of a socket, for the owner of a connection that has taken the socket itself.
+#[derive(Debug, Default)]
+pub struct Gauge {
+    /// Bytes that the socket has accepted.
+    pub taken: AtomicU64,
+    /// Bytes that were read.
+    pub received: AtomicU64,
+    /// The memory of bytes that the system has not taken, unless they are few.
+    pub buffered_bytes: AtomicUsize,
+    /// More bytes than this are sent at once. The owner may change it.
+    pub held_bytes_max: AtomicUsize,
+}
+
 /// Wraps a socket, and holds back what is written until the next read.
 #[derive(Debug)]
 pub struct Coalescing<S> {
     socket: S,
     held: Vec<u8>,
-    /// More bytes than this are sent at once.
-    held_bytes_max: usize,
     /// Number of bytes of `held` that are sent.
     sent: usize,
     /// Whether anything is held back at all.
     holds: bool,
     /// First bytes of the peer, which the connection reads again.
     early: Vec<u8>,
-    /// Number of bytes that the socket has accepted.
-    taken: Arc<AtomicU64>,
+    /// Bytes of the last write, until the socket was flushed. With TLS it may still have them.
+    unflushed: usize,
+    /// Bytes that were written since the task last yielded, and the number at which the task yields.
+    turn_bytes: (usize, usize),
+    gauge: Arc<Gauge>,
 }
 
 impl<S> Coalescing<S> {
@@ -41,21 +59,48 @@ impl<S> Coalescing<S> {
         Coalescing {
             socket,
             held: Vec::new(),
-            held_bytes_max,
             sent: 0,
             holds: true,
             early: Vec::new(),
-            taken: Arc::default(),
+            unflushed: 0,
+            turn_bytes: (0, usize::MAX),
+            gauge: Arc::new(Gauge { held_bytes_max: held_bytes_max.into(), ..Gauge::default() }),
         }
     }
 
-    /// Returns the counter of bytes that the socket has accepted.
-    pub fn taken(&self) -> Arc<AtomicU64> {
-        Arc::clone(&self.taken)
+    /// Lets the other sockets of the thread be served whenever this one has written so many bytes.
+    pub fn yielding_after(self, bytes: usize) -> Coalescing<S> {
+        Coalescing { turn_bytes: (0, bytes), ..self }
     }
 
-    fn note_taken(&self, bytes: usize) {
-        self.taken.fetch_add(bytes as u64, Ordering::Relaxed);
+    /// Returns the state of the socket.
+    pub fn gauge(&self) -> Arc<Gauge> {
+        Arc::clone(&self.gauge)
+    }
+
+    fn note_taken(&mut self, bytes: usize) {
+        self.gauge.taken.store(self.gauge.taken.load(Relaxed) + bytes as u64, Relaxed);
+        self.turn_bytes.0 = self.turn_bytes.0.saturating_add(bytes);
+        self.unflushed = bytes;
+        self.note_buffered();
+    }
+
+    fn note_buffered(&self) {
+        let large = |bytes| if bytes > IDLE_BYTES { bytes } else { 0 };
+        self.gauge
+            .buffered_bytes
+            .store(large(self.held.capacity()) + large(self.unflushed), Relaxed);
+    }
+
+    fn hold(&mut self, bytes: &[u8]) {
+        if self.held.len() + bytes.len() > self.held.capacity() {
+            // In few steps, because each copies the buffer.
+            let wanted =
+                (4 * (self.held.len() + bytes.len())).min(self.gauge.held_bytes_max.load(Relaxed));
+            self.held.reserve_exact(wanted.saturating_sub(self.held.len()).max(bytes.len()));
+            self.note_buffered();
+        }
+        self.held.extend_from_slice(bytes);
     }
 }
 
@@ -108,19 +153,38 @@ impl<S: AsyncWrite + Unpin> Coalescing<S> {
         self.held.clear();
         self.sent = 0;
         // A burst does not hold its memory for the connection's life.
-        if self.held.capacity() > self.held_bytes_max {
-            self.held.shrink_to(self.held_bytes_max);
+        if self.held.capacity() > IDLE_BYTES {
+            self.held = Vec::new();
+            self.note_buffered();
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    /// Sends the bytes that are held back, and those that the socket itself holds.
+    fn poll_send_all(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.poll_drain(context))?;
+        if self.unflushed > 0 {
+            ready!(Pin::new(&mut self.socket).poll_flush(context))?;
+            self.unflushed = 0;
+            self.note_buffered();
         }
         Poll::Ready(Ok(()))
     }
 
     /// Makes room for `bytes` more; returns whether they can be held back at all.
     fn poll_room(&mut self, context: &mut Context<'_>, bytes: usize) -> Poll<io::Result<bool>> {
-        if self.holds && self.held.len() + bytes <= self.held_bytes_max {
+        let held_bytes_max = self.gauge.held_bytes_max.load(Relaxed);
+        if self.holds && self.held.len() + bytes <= held_bytes_max {
             return Poll::Ready(Ok(true));
         }
         ready!(self.poll_drain(context))?;
-        Poll::Ready(Ok(self.holds && bytes <= self.held_bytes_max))
+        if self.turn_bytes.0 >= self.turn_bytes.1 {
+            self.turn_bytes.0 = 0;
+            // Unlike a task that wakes itself, this one runs only after the runtime has polled the
+            // other sockets.
+            ready!(pin!(tokio::task::yield_now()).poll(context));
+        }
+        Poll::Ready(Ok(self.holds && bytes <= held_bytes_max))
     }
 }
 
@@ -131,7 +195,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Coalescing<S> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         // If the socket takes no more now, it wakes us; meanwhile reading goes on.
-        if let Poll::Ready(Err(error)) = self.poll_drain(context) {
+        if let Poll::Ready(Err(error)) = self.poll_send_all(context) {
             return Poll::Ready(Err(error));
         }
         if !self.early.is_empty() {
@@ -140,7 +204,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Coalescing<S> {
             self.early.drain(..n);
             return Poll::Ready(Ok(()));
         }
-        Pin::new(&mut self.socket).poll_read(context, buffer)
+        let before = buffer.filled().len();
+        ready!(Pin::new(&mut self.socket).poll_read(context, buffer))?;
+        let received = self.gauge.received.load(Relaxed) + (buffer.filled().len() - before) as u64;
+        self.gauge.received.store(received, Relaxed);
+        Poll::Ready(Ok(()))
     }
 }
 
@@ -151,7 +219,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Coalescing<S> {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         if ready!(self.poll_room(context, bytes.len()))? {
-            self.held.extend_from_slice(bytes);
+            self.hold(bytes);
             return Poll::Ready(Ok(bytes.len()));
         }
         let n = ready!(Pin::new(&mut self.socket).poll_write(context, bytes))?;
@@ -167,7 +235,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Coalescing<S> {
         let bytes = slices.iter().map(|slice| slice.len()).sum();
         if ready!(self.poll_room(context, bytes))? {
             for slice in slices {
-                self.held.extend_from_slice(slice);
+                self.hold(slice);
             }
             return Poll::Ready(Ok(bytes));
         }
@@ -187,8 +255,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Coalescing<S> {
             }
             return Poll::Ready(Ok(()));
         }
-        ready!(self.poll_drain(context))?;
-        Pin::new(&mut self.socket).poll_flush(context)
+        self.poll_send_all(context)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {

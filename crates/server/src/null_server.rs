@@ -51,7 +51,7 @@ pub fn serve(listener: TcpListener) -> io::Result<()> {
                 service: Arc::clone(&service),
                 route,
                 message_bytes_max: RECEIVE_BYTES_MAX,
-                budget: ConnectionBudget::new(Arc::clone(&shared)),
+                budget: ConnectionBudget::new(Arc::clone(&shared), None),
             };
             let (client, stop) = (Client::of(&socket), std::future::pending());
             tokio::spawn(async move {

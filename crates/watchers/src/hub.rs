@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 use store::{Address, Revision, Span, View};
 
 /// Bytes of memory that a watcher takes beside its keys, about.
-const WATCHER_BYTES: usize = 256;
+pub const WATCHER_BYTES: usize = 256;
 /// The id in responses that are about no watcher: etcd's.
 const NO_WATCHER: i64 = -1;
 /// The reason why a watcher is cancelled whose events of one revision make no message.
@@ -66,8 +66,6 @@ pub struct Limits {
     /// Bytes of one revision's events beyond which they are sent as a [`LongResponse`]. So are the
     /// events of a revision with more than `work_max` changes.
     pub long_bytes: usize,
-    /// Bytes of all watchers.
-    pub watchers_bytes_max: usize,
 }
 
 /// The store now, and the header of a response that is read from it.
@@ -116,6 +114,11 @@ impl Hub {
             caught_up: -1,
             caches: Caches::default(),
         }
+    }
+
+    /// Changes the lengths of the responses that follow; see the fields of [`Limits`].
+    pub fn set_response_bytes(&mut self, response_bytes: usize, long_bytes: usize) {
+        self.limits = Limits { response_bytes, long_bytes, ..self.limits };
     }
 
     /// Returns whether there are no watchers. New changes concern nobody then.
@@ -215,9 +218,6 @@ impl Hub {
         }
         let range = KeyRange::new(&request.key, &request.range_end);
         let range = range.ok_or("mvcc: watcher range is empty")?;
-        if self.bytes + WATCHER_BYTES + range.len() > self.limits.watchers_bytes_max {
-            return Err("etcdserver: too many requests");
-        }
         if self.is_empty() {
             self.skip_to_end(view);
         }

@@ -45,7 +45,7 @@ mod stream;
 mod watcher;
 
 pub use encoded_events::key_value;
-pub use hub::{Hub, Limits, Next, Now, StreamId};
+pub use hub::{Hub, Limits, Next, Now, StreamId, WATCHER_BYTES};
 pub use long_response::{LongResponse, Step};
 pub use pieces::{Piece, Pieces};
 pub use response::Response;

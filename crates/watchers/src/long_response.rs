@@ -63,7 +63,14 @@ impl LongResponse {
         limits: Limits,
     ) -> LongResponse {
         let phase = Phase::Measuring(watcher.next, 0);
-        LongResponse { head, changes, watcher, limits, phase, pieces: Pieces::default() }
+        LongResponse {
+            head,
+            changes,
+            watcher,
+            limits,
+            phase,
+            pieces: Pieces::new(limits.long_bytes),
+        }
     }
 
     /// Returns all messages, as a client decodes them.

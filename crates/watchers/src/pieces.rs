@@ -6,7 +6,7 @@ use prost::encoding::{WireType, encode_key, encode_varint};
 use proto::mvccpb::KeyValue;
 use std::collections::VecDeque;
 
-/// Length at which a piece is complete, and from which a key or value is a piece of its own.
+/// The largest length at which a piece is complete.
 const PIECE_BYTES: usize = 32 << 10;
 /// The numbers of the fields `KeyValue.key` and `KeyValue.value`.
 const KEY: u32 = 1;
@@ -30,13 +30,21 @@ impl Piece {
 }
 
 /// The encoded bytes of a message that have not been sent yet.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Pieces {
+    /// Length at which a piece is complete, and from which a key or value is a piece of its own.
+    piece_bytes: usize,
     complete: VecDeque<Piece>,
     last: BytesMut,
 }
 
 impl Pieces {
+    /// Creates an empty message, whose pieces hold about `bytes_max` of memory at most.
+    pub fn new(bytes_max: usize) -> Pieces {
+        let (complete, last) = Default::default();
+        Pieces { piece_bytes: (bytes_max / 2).clamp(1, PIECE_BYTES), complete, last }
+    }
+
     /// Appends the fields of a message.
     pub fn put_fields(&mut self, message: &impl Message) {
         message.encode(&mut self.last).expect("a buffer grows");
@@ -52,7 +60,7 @@ impl Pieces {
     /// so that the bytes equal those of a message that is encoded whole.
     pub fn put_key_value(&mut self, field: u32, kv: KeyValue) {
         self.put_start(field, kv.encoded_len());
-        if kv.key.len().max(kv.value.len()) < PIECE_BYTES {
+        if kv.key.len().max(kv.value.len()) < self.piece_bytes {
             return self.put_fields(&kv);
         }
         let KeyValue { key, value, lease, .. } = kv;
@@ -66,7 +74,7 @@ impl Pieces {
         if !bytes.is_empty() {
             self.put_start(field, bytes.len());
         }
-        if bytes.len() < PIECE_BYTES {
+        if bytes.len() < self.piece_bytes {
             return self.last.extend_from_slice(&bytes);
         }
         self.flush();
@@ -82,7 +90,7 @@ impl Pieces {
 
     /// Removes the next complete piece.
     pub fn pop(&mut self) -> Option<Piece> {
-        if self.last.len() >= PIECE_BYTES {
+        if self.last.len() >= self.piece_bytes {
             self.flush();
         }
         self.complete.pop_front()
@@ -104,7 +112,7 @@ mod tests {
             ..KeyValue::default()
         };
         let kvs = [(1, 0), (1, 5), (1, PIECE_BYTES), (PIECE_BYTES, 0), (1, 1)].map(kv).to_vec();
-        let mut pieces = Pieces::default();
+        let mut pieces = Pieces::new(usize::MAX);
         kvs.iter().for_each(|kv| pieces.put_key_value(2, kv.clone()));
         pieces.flush();
         let pieces: Vec<Bytes> = std::iter::from_fn(|| pieces.pop()).map(Piece::bytes).collect();

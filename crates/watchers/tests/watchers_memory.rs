@@ -23,7 +23,6 @@ fn an_idle_watcher_takes_some_two_hundred_bytes() {
         response_bytes_max: 1 << 20,
         fragment_bytes: 1 << 20,
         long_bytes: 1 << 20,
-        watchers_bytes_max: usize::MAX,
     };
     let (view, mut hub) = (Store::new().view(), Hub::new(limits));
     let now = Now { view: &view, header: pb::ResponseHeader::default() };

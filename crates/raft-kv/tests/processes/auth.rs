@@ -141,8 +141,8 @@ fn every_rpc_is_refused_without_a_user_and_administration_without_root() {
         assert_eq!(
             for_users.join(" "),
             "Alarm AuthStatus Authenticate Coverage DeleteRange LeaseGrant LeaseKeepAlive \
-             LeaseLeases LeaseRevoke LeaseTimeToLive MemberList Overview Proclaim Progress Put Range \
-             RangeStream Resign RevisionAt Status Status Txn"
+             LeaseLeases LeaseRevoke LeaseTimeToLive MemberList Overview Proclaim Progress Put QuotaList Range \
+             RangeStream RatesList Resign RevisionAt Status Status Txn"
         );
     });
 }

@@ -7,6 +7,8 @@
 //! | `RAFT_KV_BINARY` | the release build |
 //! | `RAFT_KV_SMALL_DISK` | an empty, mounted file system of a few hundred MiB |
 
+mod mixes;
+
 use std::fs::File;
 use std::io::Write as _;
 use std::os::unix::fs::MetadataExt as _;

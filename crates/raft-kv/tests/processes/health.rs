@@ -88,8 +88,8 @@ fn stalled_disks_of_an_idle_cluster_show_in_every_signal() {
         tolerates(leader, -1.0).await;
         assert!(page(leader, "/health").1.contains("no quorum"));
         // etcdctl's `endpoint health` relies on this call.
-        let alarms = Http::new(&leader.endpoint()).post("/v3/maintenance/alarm", "{}");
-        assert_eq!(alarms.0, 503, "{alarms:?}");
+        let probe = Http::new(&leader.endpoint()).post("/v3/kv/range", r#"{"key":"aGVhbHRo"}"#);
+        assert_eq!(probe.0, 503, "{probe:?}");
         assert!(wait.child.try_wait().unwrap().is_none());
 
         [second, third].into_iter().for_each(thaw);

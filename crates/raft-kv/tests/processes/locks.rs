@@ -7,11 +7,9 @@ use std::time::Duration;
 use proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use proto::etcdserverpb::lease_client::LeaseClient;
 use proto::etcdserverpb::request_op::Request as Op;
-use proto::etcdserverpb::watch_client::WatchClient;
-use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{
     Compare, LeaseGrantRequest, LeaseRevokeRequest, PutRequest, RangeRequest, RequestOp,
-    ResponseHeader, TxnRequest, WatchCreateRequest, WatchRequest,
+    ResponseHeader, TxnRequest,
 };
 use proto::v3electionpb::election_client::ElectionClient;
 use proto::v3electionpb::{
@@ -20,7 +18,6 @@ use proto::v3electionpb::{
 use proto::v3lockpb::lock_client::LockClient;
 use proto::v3lockpb::{LockRequest, UnlockRequest};
 use tokio::time::{Instant, sleep, timeout};
-use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Response, Status};
 
@@ -56,7 +53,6 @@ impl Transcript {
 }
 
 struct Clients {
-    channel: Channel,
     lock: LockClient<Channel>,
     election: ElectionClient<Channel>,
     lease: LeaseClient<Channel>,
@@ -69,9 +65,8 @@ impl Clients {
         Clients {
             lock: LockClient::new(channel.clone()),
             election: ElectionClient::new(channel.clone()),
-            lease: LeaseClient::new(channel.clone()),
+            lease: LeaseClient::new(channel),
             keys: Connection::new(endpoint, LIMIT),
-            channel,
         }
     }
 
@@ -412,34 +407,5 @@ fn who_asks_for_the_owner_of_a_name_with_many_keys_holds_up_nobody_else() {
             answered += 1;
         }
         assert!(answered < ASKED / 2, "the other client waited for {answered} of them");
-    });
-}
-
-/// A call that waits for a lock watches the key of its owner.
-#[test]
-fn nobody_waits_for_a_lock_at_a_member_that_takes_no_more_watchers() {
-    run_alone(async {
-        // Each thread has its part of the memory for watchers, and serves this one connection.
-        let flags = ["--network-threads=255"];
-        let cluster = Cluster::start(Kind::under_test(), 1, &flags).await;
-        let clients = Clients::new(&cluster.endpoints()[0]);
-        let (requests, sent) = tokio::sync::mpsc::unbounded_channel();
-        let mut watch = WatchClient::new(clients.channel.clone());
-        for bytes in [1_000_000, 10_000, 1000, 1].into_iter().flat_map(|bytes| [bytes; 100]) {
-            let create = WatchCreateRequest { key: vec![b'k'; bytes].into(), ..Default::default() };
-            let request_union = Some(RequestUnion::CreateRequest(create));
-            requests.send(WatchRequest { request_union }).unwrap();
-        }
-        let mut watching =
-            watch.watch(UnboundedReceiverStream::new(sent)).await.unwrap().into_inner();
-        let mut is_full = false;
-        for _ in 0..400 {
-            is_full = watching.message().await.unwrap().unwrap().canceled;
-        }
-        assert!(is_full);
-        let mut lock = clients.lock.clone();
-        lock.lock(request("a", 0)).await.unwrap();
-        let refused = timeout(LIMIT, lock.lock(request("a", 0))).await.expect("it never wakes");
-        assert_eq!(refused.unwrap_err().message(), "etcdserver: too many requests");
     });
 }

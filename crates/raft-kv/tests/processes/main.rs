@@ -5,6 +5,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
+mod audit;
 mod auth;
 mod backup;
 mod backup_health;
@@ -54,6 +55,7 @@ mod names;
 mod pieces;
 mod playground;
 mod protobuf_output;
+mod quotas;
 mod registry;
 mod released;
 mod repair;
@@ -61,6 +63,7 @@ mod restored;
 mod secure_client;
 mod secure_commands;
 mod service_manager;
+mod sharing;
 mod slow_link;
 mod snapshots;
 mod space;

@@ -4,8 +4,9 @@
 //! refusal counts only if it is repeated after a read barrier.
 
 use super::row::Rule;
+use crate::base::fair_queue::Holder;
 use crate::base::limits::SHORT_READ_KEYS_MAX;
-use crate::base::readers::Length;
+use crate::base::workers::Length;
 use crate::node::shared::Shared;
 use crate::rpc::auth::ClientCredentials;
 use crate::rpc::call::{Caller, Method, status};
@@ -52,6 +53,9 @@ impl Shared {
         let actor = self.identifier.identify((&caller.client, caller.token()), &state.cluster.auth);
         // Such a stream uses this actor only to attribute its load.
         caller.actor = if rule == Rule::EachRequest { actor.unwrap_or_default() } else { actor? };
+        if let Actor::User { name, .. } = &caller.actor {
+            caller.rate = self.rates.of(name, &state.cluster.auth);
+        }
         if rule == Rule::Admin {
             authorize(&state, &caller.actor, Action::Administer)
         } else {
@@ -114,14 +118,14 @@ impl Shared {
         if keys <= SHORT_READ_KEYS_MAX as u64 {
             return authorize(&state, actor, Action::ControlLease(lease));
         }
-        let (actor, mut moved) = (actor.clone(), std::mem::take(checks));
+        let (holder, actor, mut moved) = (Holder::of(actor), actor.clone(), std::mem::take(checks));
         let check = move |_: &dyn Fn() -> bool| {
             let action = Action::ControlLease(lease);
             (state.cluster.auth.authorize(&actor, action, &state.view, &mut moved), moved)
         };
         let decision;
         // Never behind long reads, which could outlast the lease.
-        (decision, *checks) = self.resources.readers.run(Length::Medium, check).await;
+        (decision, *checks) = self.resources.readers.run(holder, Length::Medium, check).await;
         decision.map_err(status::denied)
     }
 }

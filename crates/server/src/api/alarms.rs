@@ -1,7 +1,6 @@
 //! The Alarm method of `etcdserverpb.Maintenance`.
 
 use super::access::authorize;
-use crate::node::health::describe;
 use crate::node::shared::Shared;
 use crate::node::space::alarm_type;
 use crate::node::threads::pending_requests;
@@ -10,7 +9,7 @@ use prost::Message as _;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{self as pb, AlarmType};
 use raft::NodeId;
-use replica::{Action, Actor, Ailment, Alarm, AlarmCause, AlarmKind, Input, Reply, RequestKind};
+use replica::{Action, Actor, Alarm, AlarmCause, AlarmKind, Input, Reply, RequestKind};
 use std::sync::Arc;
 use tonic::Status;
 use wire::log::AlarmChange;
@@ -60,13 +59,6 @@ impl Shared {
             self.read_barrier().await?;
         }
         let published = self.published.load();
-        // `etcdctl endpoint health` takes an empty list for a committed proposal, as it is in etcd.
-        if let Some(ailment @ (Ailment::DiskStalled | Ailment::CannotCommit)) = self.ailment()
-            && published.cluster.alarms.iter().next().is_none()
-        {
-            let cause = describe(ailment).cause;
-            return Err(Status::unavailable(format!("the member is unhealthy: {cause}")));
-        }
         let is_wanted = |alarm: &Alarm| kind.is_none_or(|kind| alarm.cause.kind() == kind);
         Ok(published.cluster.alarms.iter().filter(is_wanted).collect())
     }

@@ -2,10 +2,14 @@
 
 use super::access::authorize;
 use super::row::{Rpc, Rule};
-use crate::base::limits::MEMBER_CHANGE_PAUSE;
+use super::subjects;
+use crate::base::fair_queue::Holder;
+use crate::base::limits::{FAILED_LOGIN_LINES_MAX, RECORDED_KEY_BYTES};
+use crate::base::logging::SECURITY;
 use crate::node::shared::Shared;
 use crate::node::threads::pending_requests::submit_and_wait;
 use crate::rpc::auth::simple_token::SimpleToken;
+use crate::rpc::call::audit::Kind;
 use crate::rpc::call::{Call, Caller, Client, status};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -17,6 +21,7 @@ use replica::{Action, Actor, Auth, AuthRefusal, Input, Permission, ROOT, Reply, 
 use std::sync::Arc;
 use std::time::Instant;
 use tonic::Status;
+use tracing::{info, warn};
 use wire::log::AuthChange;
 use wire::log::auth_change::Action as Change;
 
@@ -27,7 +32,8 @@ type Changed = pb::AuthEnableResponse;
 pub(super) const RPCS: &[Rpc] = &[
     Rpc::unary("Authenticate", Rule::Open, &["auth/authenticate"], |it, by, message, call| {
         serve(it, by, message, call, Served::login);
-    }),
+    })
+    .about(Kind::Administration, subjects::user),
     Rpc::unary("AuthStatus", Rule::Open, &["auth/status"], |it, by, message, call| {
         serve(it, by, message, call, Served::status);
     }),
@@ -39,7 +45,8 @@ pub(super) const RPCS: &[Rpc] = &[
     }),
     Rpc::unary("UserAdd", Rule::Admin, &["auth/user/add"], |it, by, message, call| {
         serve(it, by, message, call, Served::add_user);
-    }),
+    })
+    .about(Kind::Administration, subjects::user),
     Rpc::unary("UserGet", Rule::User, &["auth/user/get"], |it, by, message, call| {
         serve(it, by, message, call, Served::get_user);
     }),
@@ -48,7 +55,8 @@ pub(super) const RPCS: &[Rpc] = &[
     }),
     Rpc::unary("UserDelete", Rule::Admin, &["auth/user/delete"], |it, by, message, call| {
         serve(it, by, message, call, Served::delete_user);
-    }),
+    })
+    .about(Kind::Administration, subjects::user),
     Rpc::unary(
         "UserChangePassword",
         Rule::Admin,
@@ -56,16 +64,20 @@ pub(super) const RPCS: &[Rpc] = &[
         |it, by, message, call| {
             serve(it, by, message, call, Served::change_password);
         },
-    ),
+    )
+    .about(Kind::Administration, subjects::user),
     Rpc::unary("UserGrantRole", Rule::Admin, &["auth/user/grant"], |it, by, message, call| {
         serve(it, by, message, call, Served::grant_role);
-    }),
+    })
+    .about(Kind::Administration, subjects::user_and_role),
     Rpc::unary("UserRevokeRole", Rule::Admin, &["auth/user/revoke"], |it, by, message, call| {
         serve(it, by, message, call, Served::revoke_role);
-    }),
+    })
+    .about(Kind::Administration, subjects::user_and_role),
     Rpc::unary("RoleAdd", Rule::Admin, &["auth/role/add"], |it, by, message, call| {
         serve(it, by, message, call, Served::add_role);
-    }),
+    })
+    .about(Kind::Administration, subjects::role),
     Rpc::unary("RoleGet", Rule::User, &["auth/role/get"], |it, by, message, call| {
         serve(it, by, message, call, Served::get_role);
     }),
@@ -74,7 +86,8 @@ pub(super) const RPCS: &[Rpc] = &[
     }),
     Rpc::unary("RoleDelete", Rule::Admin, &["auth/role/delete"], |it, by, message, call| {
         serve(it, by, message, call, Served::delete_role);
-    }),
+    })
+    .about(Kind::Administration, subjects::role),
     Rpc::unary(
         "RoleGrantPermission",
         Rule::Admin,
@@ -82,7 +95,8 @@ pub(super) const RPCS: &[Rpc] = &[
         |it, by, message, call| {
             serve(it, by, message, call, Served::grant);
         },
-    ),
+    )
+    .about(Kind::Administration, subjects::granted),
     Rpc::unary(
         "RoleRevokePermission",
         Rule::Admin,
@@ -90,7 +104,8 @@ pub(super) const RPCS: &[Rpc] = &[
         |it, by, message, call| {
             serve(it, by, message, call, Served::revoke);
         },
-    ),
+    )
+    .about(Kind::Administration, subjects::revoked),
 ];
 
 fn serve<Q, A, F>(
@@ -121,6 +136,24 @@ impl Served {
         self,
         request: pb::AuthenticateRequest,
     ) -> Result<pb::AuthenticateResponse, Status> {
+        let name = request.name[..request.name.floor_char_boundary(RECORDED_KEY_BYTES)].to_owned();
+        let result = self.try_login(request).await;
+        let wrong = [status::authentication_failed(), no_password_user()];
+        if result
+            .as_ref()
+            .is_err_and(|error| wrong.iter().any(|it| it.message() == error.message()))
+            && let Some(not_logged) =
+                self.service.failed_logins.count(Instant::now(), FAILED_LOGIN_LINES_MAX)
+        {
+            warn!(target: SECURITY, name, client = %self.client, not_logged, "login failed: wrong name or password");
+        }
+        result
+    }
+
+    async fn try_login(
+        &self,
+        request: pb::AuthenticateRequest,
+    ) -> Result<pb::AuthenticateResponse, Status> {
         // An operator needs the status most when there is no leader. If this member has missed a
         // password change, the token ends wherever that change is known.
         tokio::select! {
@@ -147,7 +180,10 @@ impl Served {
         let user = auth.user(name.as_bytes()).ok_or_else(status::authentication_failed)?;
         let hash = user.password_hash.clone().ok_or_else(no_password_user)?;
         let _turn = self.client.login_turn.lock().await;
-        if !self.service.passwords.verify(password, hash.clone()).await? {
+        // The name is only claimed, so wrong passwords for it must not delay its own hosts.
+        let host = self.client.address.map(|it| format!("@{}", it.ip())).unwrap_or_default();
+        let holder = Holder { user: format!("{name}{host}").into(), client: self.client.address };
+        if !self.service.passwords.verify(holder, password, hash.clone()).await? {
             return Err(status::authentication_failed());
         }
         // The newest revision, so that a JWT is not old on arrival after a long wait for bcrypt.
@@ -297,22 +333,49 @@ impl Served {
     }
 
     async fn change(&self, action: Change, change: AuthChange) -> Result<Changed, Status> {
-        let (Served { service, actor, .. }, began) = (self, Instant::now());
-        // A new cluster needs a moment to find out what all of its members support.
-        while service.check_level(RequestKind::AuthChange).is_err()
-            && began.elapsed() < service.config.election
-        {
-            tokio::time::sleep(MEMBER_CHANGE_PAUSE).await;
-        }
-        let change = AuthChange { action: action.into(), ..change }.encode_to_vec();
-        let proposal = service.proposal(actor, RequestKind::AuthChange, &change)?;
-        match submit_and_wait(|request| Input::Propose { request, proposal }).await {
+        let Served { service, actor, client } = self;
+        service.until_level_allows(RequestKind::AuthChange).await;
+        let change = AuthChange { action: action.into(), ..change };
+        let proposal = service.proposal(actor, RequestKind::AuthChange, &change.encode_to_vec())?;
+        let (by, client) = (Holder::of(actor).user, Arc::clone(client));
+        // In a task of its own, so that a client cannot avoid the line by cancelling its call.
+        let changed = tokio::spawn(async move {
+            let reply = submit_and_wait(|request| Input::Propose { request, proposal }).await;
+            log_change(&change, (&by, &client), &reply);
+            reply
+        });
+        match changed.await.map_err(|_| status::dropped())? {
             Reply::Recorded => {
                 Ok(Changed { header: Some(service.header_of(&service.published.load())) })
             }
             reply => Err(status::failed(&reply, status::Access::Write)),
         }
     }
+}
+
+fn log_change(change: &AuthChange, (by, client): (&[u8], &Client), reply: &Reply) {
+    let message = match reply {
+        Reply::Recorded => "changed users, roles or authentication",
+        Reply::OutcomeUnknown | Reply::TimedOut => {
+            "may have changed users, roles or authentication"
+        }
+        _ => return,
+    };
+    let text =
+        |bytes: &[u8]| (!bytes.is_empty()).then(|| String::from_utf8_lossy(bytes).into_owned());
+    let permission = permission::Type::try_from(change.permission_type).ok();
+    info!(
+        target: SECURITY,
+        action = change.action().as_str_name().to_lowercase(),
+        name = text(change.user.as_bytes()),
+        role = text(change.role.as_bytes()),
+        permission = permission.filter(|_| change.action() == Change::GrantPermission).map(|it| it.as_str_name()),
+        key = text(&change.key),
+        range_end = text(&change.range_end),
+        by = text(by),
+        %client,
+        "{message}"
+    );
 }
 
 fn of_user(user: String) -> AuthChange {

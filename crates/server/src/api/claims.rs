@@ -6,8 +6,9 @@
 use super::access::authorize;
 use super::reads::{self, Read};
 use super::writes::unexpected;
-use crate::base::limits::WATCH_WORK_MAX;
-use crate::base::readers::Length;
+use crate::base::fair_queue::Holder;
+use crate::base::limits::{ANSWER_PIECE_BYTES, WATCH_WORK_MAX};
+use crate::base::workers::Length;
 use crate::node::shared::Shared;
 use crate::node::threads::watching::WatchStream;
 use crate::rpc::call::status;
@@ -154,11 +155,15 @@ impl Shared {
             poll_fn(|context| stream.poll_ready(context)).await;
             let published = self.published.load_full();
             let now = Now { view: &published.view, header: self.header_of(&published) };
+            stream.set_piece_bytes(ANSWER_PIECE_BYTES);
             let messages = match stream.next(&now, &mut WATCH_WORK_MAX.clone()) {
                 Next::Response(response) => response.decode(),
                 // Any keys may be below a name, a million too.
                 Next::Long(response) => {
-                    self.resources.readers.run(Length::Long, |_| response.decode()).await
+                    self.resources
+                        .readers
+                        .run(Holder::default(), Length::Long, |_| response.decode())
+                        .await
                 }
                 Next::Working => {
                     tokio::task::yield_now().await;
@@ -186,7 +191,7 @@ impl Shared {
                 let (length, _) = reads::estimate(view, &Read::Range(range.clone()));
                 let view = view.clone();
                 let work = move |_: &dyn Fn() -> bool| view.range(&range);
-                self.resources.readers.run(length, work).await
+                self.resources.readers.run(Holder::default(), length, work).await
             }
         };
         let found = found.map_err(|refusal| status::refused(&refusal))?;
@@ -196,7 +201,7 @@ impl Shared {
     /// Watches a key, or the keys below a name, from a revision on.
     ///
     /// # Errors
-    /// When this thread has too many watchers.
+    /// When the watcher is invalid.
     pub(super) fn watch_claims(
         &self,
         create: pb::WatchCreateRequest,
@@ -207,7 +212,7 @@ impl Shared {
         let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
         // Nothing would ever come on a stream without a watcher.
         let is_refused = stream.handle(request, &now).is_none_or(|answer| answer.canceled);
-        if is_refused { Err(status::busy()) } else { Ok(stream) }
+        if is_refused { Err(unexpected(&())) } else { Ok(stream) }
     }
 
     async fn grant_lease(&self, actor: &Actor, ttl: i64) -> Result<i64, Status> {

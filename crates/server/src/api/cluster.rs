@@ -1,11 +1,13 @@
 //! The service `etcdserverpb.Cluster`: the members of the cluster.
 
 use super::row::{Rpc, Rule};
+use super::subjects;
 use crate::base::limits::{MEMBER_CHANGE_PAUSE, PEER_URLS_BYTES_MAX};
 use crate::base::os::random::random_u64;
 use crate::base::urls::Url;
 use crate::node::shared::Shared;
 use crate::node::threads::pending_requests;
+use crate::rpc::call::audit::Kind;
 use crate::rpc::call::status;
 use prost::Message as _;
 use proto::etcdserverpb as pb;
@@ -30,7 +32,8 @@ pub(super) const RPCS: &[Rpc] = &[
             let (service, actor) = (Arc::clone(service), caller.actor.clone());
             call.answer_in_task(message, |request| service.member_add(actor, request));
         },
-    ),
+    )
+    .about(Kind::Administration, subjects::new_member),
     Rpc::unary(
         "MemberRemove",
         Rule::Admin,
@@ -39,7 +42,8 @@ pub(super) const RPCS: &[Rpc] = &[
             let (service, actor) = (Arc::clone(service), caller.actor.clone());
             call.answer_in_task(message, |request| service.member_remove(actor, request));
         },
-    ),
+    )
+    .about(Kind::Administration, subjects::member),
     Rpc::unary(
         "MemberUpdate",
         Rule::Admin,
@@ -48,7 +52,8 @@ pub(super) const RPCS: &[Rpc] = &[
             let (service, actor) = (Arc::clone(service), caller.actor.clone());
             call.answer_in_task(message, |request| service.member_update(actor, request));
         },
-    ),
+    )
+    .about(Kind::Administration, subjects::member),
     Rpc::unary(
         "MemberPromote",
         Rule::Admin,
@@ -57,7 +62,8 @@ pub(super) const RPCS: &[Rpc] = &[
             let (service, actor) = (Arc::clone(service), caller.actor.clone());
             call.answer_in_task(message, |request| service.member_promote(actor, request));
         },
-    ),
+    )
+    .about(Kind::Administration, subjects::member),
 ];
 
 impl Shared {

@@ -4,13 +4,16 @@
 use crate::api;
 use crate::api::http::{http1, serve_stream};
 use crate::base::limits::{
-    CLIENT_HANDSHAKE_TIMEOUT, CLIENT_HELD_BYTES_MAX, CLIENT_UNSENT_BYTES_MAX, PEER_URLS_BYTES_MAX,
-    REQUEST_SLACK_BYTES,
+    CLIENT_HANDSHAKE_TIMEOUT, CLIENT_HELD_BYTES_MAX, CLIENT_UNSENT_BYTES_MAX, CONNECTION_BYTES,
+    PEER_URLS_BYTES_MAX, REQUEST_SLACK_BYTES,
 };
-use crate::net::connections::accept::{AcceptedSocket, LimitedListener};
-use crate::net::connections::budget::ConnectionBudget;
-use crate::net::connections::security::Incoming;
-use crate::net::connections::socket::Socket;
+use crate::base::os::open_files::ConnectionPermit;
+use crate::net::connections::accept::LimitedListener;
+use crate::net::connections::budget::{ConnectionBudget, SharedResources};
+use crate::net::connections::charge::Charge;
+use crate::net::connections::security::{Incoming, Security};
+use crate::net::connections::shares::Resource;
+use crate::net::connections::socket::{DetachedSocket, Socket};
 use crate::net::tls::Protocols;
 use crate::node::peers::OtherCalls;
 use crate::node::peers::pieces::{FETCH_PIECES, PieceServer};
@@ -18,7 +21,6 @@ use crate::node::shared::Shared;
 use crate::rpc::call::Client;
 use crate::rpc::grpc;
 use crate::rpc::http2::{self, ConnectionLimits};
-use crate::settings::Config;
 use bytes::Bytes;
 use coalescing_socket::Coalescing;
 use h2::RecvStream;
@@ -29,12 +31,29 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 use tokio::sync::watch;
 use tracing::debug;
 
+/// A connection on its way to its network thread, with its file and its memory.
+pub type AcceptedSocket =
+    (DetachedSocket, Security, Arc<ConnectionBudget>, (ConnectionPermit, Charge));
+
 /// Accepts connections for ever, and hands them to the network threads in turn.
-pub async fn accept(listener: LimitedListener, threads: Vec<UnboundedSender<AcceptedSocket>>) {
+pub async fn accept(
+    listener: LimitedListener,
+    shared: Arc<SharedResources>,
+    threads: Vec<UnboundedSender<AcceptedSocket>>,
+) {
+    let has_memory = || {
+        let fits = shared.shares.level(Resource::Connections).free >= CONNECTION_BYTES;
+        if !fits {
+            shared.shares.note_contention(Resource::Connections);
+        }
+        fits
+    };
     for thread in threads.iter().cycle() {
-        let (Incoming { socket, security }, _, permit) = listener.next().await;
+        let (Incoming { socket, security }, from, permit) = listener.next_if(has_memory).await;
+        let budget = ConnectionBudget::new(Arc::clone(&shared), from.0);
+        let charge = Charge::new(&budget, Resource::Connections, CONNECTION_BYTES);
         if let Ok(socket) = socket.detach() {
-            let _ = thread.send((socket, security, permit));
+            let _ = thread.send((socket, security, budget, (permit, charge)));
         }
     }
 }
@@ -45,13 +64,13 @@ pub async fn serve(
     accepted: UnboundedReceiver<AcceptedSocket>,
     stop: watch::Receiver<bool>,
 ) {
-    for_each_until_stop(accepted, stop.clone(), |(socket, security, permit)| {
+    for_each_until_stop(accepted, stop.clone(), |(socket, security, budget, permit)| {
         if let Ok(socket) = socket.attach() {
             let (service, stop) = (Arc::clone(&service), stop.clone());
             tokio::spawn(async move {
                 let protocols = security.protocols;
                 if let Some(socket) = security.open(socket).await {
-                    connection(service, (socket, protocols), stop).await;
+                    connection(service, (socket, protocols), budget, stop).await;
                 }
                 drop(permit);
             });
@@ -81,7 +100,7 @@ pub fn peer_port_calls(service: &Arc<Shared>) -> OtherCalls {
         service: Arc::clone(service),
         route: api::route_on_peer_port,
         message_bytes_max: 2 * PEER_URLS_BYTES_MAX,
-        budget: ConnectionBudget::new(Arc::clone(&service.resources)),
+        budget: ConnectionBudget::new(Arc::clone(&service.resources), None),
     };
     let setup = &service.setup;
     let pieces = PieceServer::new(setup.dir.files.clone(), setup.cluster.identity());
@@ -97,12 +116,14 @@ pub fn peer_port_calls(service: &Arc<Shared>) -> OtherCalls {
 async fn connection(
     service: Arc<Shared>,
     (socket, protocols): (Socket, Protocols),
+    budget: Arc<ConnectionBudget>,
     mut stop: watch::Receiver<bool>,
 ) {
     let (client, distrusted) = (Client::of(&socket), socket.distrusted());
     // Not every socket and system has this option.
     let _ = crate::base::os::tcp::limit_unsent_bytes(&socket, CLIENT_UNSENT_BYTES_MAX);
-    let mut socket = Coalescing::new(socket, CLIENT_HELD_BYTES_MAX);
+    let mut socket =
+        Coalescing::new(socket, CLIENT_HELD_BYTES_MAX).yielding_after(CLIENT_HELD_BYTES_MAX);
     let detected = tokio::time::timeout(CLIENT_HANDSHAKE_TIMEOUT, socket.announces_http2());
     let is_http2 = match detected.await {
         Ok(Ok(true)) if protocols == Protocols::Http1 => {
@@ -117,17 +138,18 @@ async fn connection(
     if is_http2 && !is_to_be_answered(&service, &mut socket, stop.clone()).await {
         return;
     }
-    let limits = connection_limits(&service.config);
+    let limits = connection_limits(&service);
     let server = Arc::new(grpc::Server {
         route: api::route,
         message_bytes_max: service.config.request_bytes_max + REQUEST_SLACK_BYTES,
-        budget: ConnectionBudget::new(Arc::clone(&service.resources)),
+        budget,
         service,
     });
     let stop = async {
         tokio::select! {
             _ = stop.wait_for(|stop| *stop) => {}
             () = distrusted => {}
+            () = server.budget.account.closing.notified() => {}
         }
     };
     if is_http2 {
@@ -155,9 +177,9 @@ async fn is_to_be_answered(
     }
 }
 
-fn connection_limits(config: &Config) -> ConnectionLimits {
+fn connection_limits(Shared { config, setup, .. }: &Shared) -> ConnectionLimits {
     ConnectionLimits {
-        streams_max: config.streams_max.min(config.memory.streams_max()),
+        streams_max: config.streams_max.min(setup.memory().streams_max()),
         keepalive_interval: config.keepalive_interval,
         keepalive_timeout: config.keepalive_timeout,
     }

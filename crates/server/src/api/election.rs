@@ -2,7 +2,10 @@
 
 use super::claims::{as_unknown, authorize_name, delete, end_of, prefix_of};
 use super::row::{Rpc, Rule};
+use super::subjects;
+use crate::net::connections::account::Priority;
 use crate::node::shared::Shared;
+use crate::rpc::call::audit::Kind;
 use crate::rpc::call::{Requests, Responses, decode};
 use bytes::Bytes;
 use futures_util::TryFutureExt;
@@ -20,39 +23,50 @@ use tonic::Status;
 pub(super) const RPCS: &[Rpc] = &[
     Rpc::unary("Campaign", Rule::User, &["election/campaign"], |service, caller, message, call| {
         let (service, actor) = (Arc::clone(service), caller.actor.clone());
+        let share = (Arc::clone(&call.budget), Priority::Normal);
         call.answer_in_task(message, |request| async {
             let campaign = Arc::clone(&service).campaign(actor, request);
-            service.serve_lasting(false, campaign).await.map_err(as_unknown)
+            service.serve_lasting(share, false, campaign).await.map_err(as_unknown)
         });
-    }),
+    })
+    .about(Kind::Write, subjects::name),
     Rpc::unary("Proclaim", Rule::User, &["election/proclaim"], |service, caller, message, call| {
         let (service, actor) = (Arc::clone(service), caller.actor.clone());
         call.answer_in_task(message, |request| async move {
             service.proclaim(actor, request).await.map_err(as_unknown)
         });
-    }),
+    })
+    .about(Kind::Write, subjects::leader_key),
     Rpc::unary("Resign", Rule::User, &["election/resign"], |service, caller, message, call| {
         let (service, actor) = (Arc::clone(service), caller.actor.clone());
         call.answer_in_task(message, |request| async move {
             service.resign(actor, request).await.map_err(as_unknown)
         });
-    }),
+    })
+    .about(Kind::Write, subjects::leader_key),
     Rpc::unary("Leader", Rule::User, &["election/leader"], |service, caller, message, call| {
         let (service, actor) = (Arc::clone(service), caller.actor.clone());
         call.answer_in_task(message, |request| async move {
             service.leader(actor, request).await.map_err(as_unknown)
         });
-    }),
+    })
+    .about(Kind::Read, subjects::name),
     Rpc::streaming(
         "Observe",
         Rule::User,
         &["election/observe"],
         |service, caller, requests, responses| {
+            let share = (Arc::clone(&responses.budget), Priority::Normal);
             let observe =
                 Arc::clone(&service).observe(caller.actor.clone(), requests, responses.lasting());
-            Box::pin(service.serve_lasting(caller.requires_leader(), observe.map_err(as_unknown)))
+            Box::pin(service.serve_lasting(
+                share,
+                caller.requires_leader(),
+                observe.map_err(as_unknown),
+            ))
         },
-    ),
+    )
+    .about(Kind::Read, subjects::name),
 ];
 
 impl Shared {

@@ -17,7 +17,8 @@ const READINESS: &str = "readiness";
 pub(super) const RPCS: &[Rpc] = &[
     Rpc::unary("Check", Rule::Open, &[], |service, _, message, call| {
         call.answer_in_task(message, |request| Arc::clone(service).health_check(request));
-    }),
+    })
+    .reserved(),
     Rpc::unary("List", Rule::Open, &[], |service, _, message, call| {
         let mut response = pb::HealthListResponse::default();
         let status = |name: &str| Some((name.to_owned(), service.serving(name)?));

@@ -2,8 +2,10 @@
 
 use super::access::authorize;
 use super::row::{Rpc, Rule};
-use crate::base::readers::Length;
+use super::subjects;
+use crate::base::workers::Length;
 use crate::node::shared::Shared;
+use crate::rpc::call::audit::Kind;
 use crate::rpc::call::{Call, Caller, Stage, decode, status};
 use browse::{Error, IsWanted, prefix_end};
 use bytes::Bytes;
@@ -18,10 +20,14 @@ use tonic::Status;
 
 /// The RPCs of `raftkv.keys.v1.Keys`.
 pub(super) const RPCS: &[Rpc] = &[
-    Rpc::unary("List", Rule::User, &["raftkv/keys/list"], serve::<pb::ListRequest>),
-    Rpc::unary("Usage", Rule::User, &["raftkv/keys/usage"], serve::<pb::UsageRequest>),
-    Rpc::unary("Find", Rule::User, &["raftkv/keys/find"], serve::<pb::FindRequest>),
-    Rpc::unary("History", Rule::User, &["raftkv/keys/history"], serve::<pb::HistoryRequest>),
+    Rpc::unary("List", Rule::User, &["raftkv/keys/list"], serve::<pb::ListRequest>)
+        .about(Kind::Read, subjects::prefix),
+    Rpc::unary("Usage", Rule::User, &["raftkv/keys/usage"], serve::<pb::UsageRequest>)
+        .about(Kind::Read, subjects::prefix),
+    Rpc::unary("Find", Rule::User, &["raftkv/keys/find"], serve::<pb::FindRequest>)
+        .about(Kind::Read, subjects::prefix),
+    Rpc::unary("History", Rule::User, &["raftkv/keys/history"], serve::<pb::HistoryRequest>)
+        .about(Kind::Read, subjects::history),
 ];
 
 /// The keys that a request reads, and how.

@@ -2,44 +2,65 @@
 
 use super::access::authorize;
 use super::outcome;
-use super::range_pages::RangePages;
+use super::range_pages::{RangePages, page_keys};
 use super::reads::{self, Read};
 use super::row::{Rpc, Rule};
+use super::subjects;
 use super::writes::{Answer, unexpected};
 use crate::base::limits::{
-    RANGE_PAGE_KEYS, RANGE_STREAM_FIRST_KEYS, RANGE_STREAM_PART_BYTES, TXN_STEPS_DECODED_MAX,
+    ANSWER_PIECE_BYTES, RANGE_STREAM_FIRST_KEYS, RANGE_STREAM_PART_BYTES, TXN_STEPS_DECODED_MAX,
 };
+use crate::node::health::describe;
 use crate::node::shared::Shared;
 use crate::node::threads::pending_requests::{self, DeadlinePassed};
+use crate::rpc::call::audit::Kind;
 use crate::rpc::call::{Call, Caller, Requests, Responses, Stage, decode, decode_sound, status};
 use bytes::Bytes;
 use proto::etcdserverpb as pb;
-use replica::{Action, Actor, Input, Reply, RequestKind};
+use replica::{Action, Actor, Ailment, Input, Reply, RequestKind};
 use std::sync::Arc;
 use store::{Command, Outcome, Range, Refusal, Span, Txn};
-use tokio::sync::SemaphorePermit;
 use tonic::Status;
 
 /// The RPCs of `etcdserverpb.KV`.
 pub(super) const RPCS: &[Rpc] = &[
-    Rpc::unary("Put", Rule::User, &["kv/put"], Shared::put),
-    Rpc::unary("Range", Rule::User, &["kv/range"], Shared::range),
-    Rpc::unary("Txn", Rule::User, &["kv/txn"], Shared::txn),
-    Rpc::unary("DeleteRange", Rule::User, &["kv/deleterange"], Shared::delete_range),
-    Rpc::unary("Compact", Rule::Admin, &["kv/compaction"], Shared::compact),
+    Rpc::unary("Put", Rule::User, &["kv/put"], Shared::put).about(Kind::Write, subjects::put),
+    Rpc::unary("Range", Rule::User, &["kv/range"], Shared::range)
+        .about(Kind::Read, subjects::range),
+    Rpc::unary("Txn", Rule::User, &["kv/txn"], Shared::txn).about(Kind::Write, subjects::txn),
+    Rpc::unary("DeleteRange", Rule::User, &["kv/deleterange"], Shared::delete_range)
+        .about(Kind::Write, subjects::delete),
+    Rpc::unary("Compact", Rule::Admin, &["kv/compaction"], Shared::compact)
+        .about(Kind::Administration, subjects::compact),
     Rpc::streaming("RangeStream", Rule::User, &[], |service, caller, requests, responses| {
         Box::pin(service.range_stream(caller.actor.clone(), requests, responses))
-    }),
+    })
+    .about(Kind::Read, subjects::range),
 ];
 
 impl Shared {
     fn range(self: &Arc<Self>, caller: &Caller, message: Bytes, call: Call) {
         match checked_range(message) {
+            Ok((range, Consistency::Linearizable))
+                if let Some(status) = self.failed_probe(&range) =>
+            {
+                call.refuse(&status);
+            }
             Ok((range, consistency)) => {
                 self.start_read(call, caller, Read::Range(range), consistency)
             }
             Err(status) => call.refuse(&status),
         }
+    }
+
+    /// Fails the read with which `etcdctl endpoint health` tests that a member can commit writes. In
+    /// etcd all linearizable reads fail then, but here they need no disk.
+    fn failed_probe(&self, range: &Range) -> Option<Status> {
+        let is_probe = range.key == "health" && range.range_end.is_empty();
+        let ailment = is_probe.then(|| self.ailment())??;
+        matches!(ailment, Ailment::DiskStalled | Ailment::CannotCommit).then(|| {
+            Status::unavailable(format!("the member is unhealthy: {}", describe(ailment).cause))
+        })
     }
 
     fn put(self: &Arc<Self>, caller: &Caller, mut message: Bytes, mut call: Call) {
@@ -135,26 +156,30 @@ impl Shared {
         mut responses: Responses,
     ) -> Result<(), Status> {
         let message = requests.only().await?;
-        let (mut pages, swept, _permit) = self.streamed_range(&actor, message).await?;
+        let (mut pages, swept, piece_bytes) =
+            self.streamed_range(&actor, message, &mut responses).await?;
         let mut keys_max = RANGE_STREAM_FIRST_KEYS;
-        let bytes_max = self.config.request_bytes_max.min(RANGE_STREAM_PART_BYTES);
+        let part_bytes = RANGE_STREAM_PART_BYTES / ANSWER_PIECE_BYTES * piece_bytes;
+        let bytes_max = self.config.request_bytes_max.min(part_bytes);
         let sent = async {
             loop {
                 // A part is read only when there is room for it.
                 responses.room().await?;
                 let Some(part) = pages.next(keys_max, bytes_max) else { return Ok(()) };
                 responses.send(&pb::RangeStreamResponse { range_response: Some(part) }).await?;
-                keys_max = RANGE_PAGE_KEYS;
+                keys_max = page_keys(2 * piece_bytes);
             }
         };
         self.while_affordable(swept, sent).await
     }
 
+    /// Returns the pages of a range, the swept bytes of their view, and the size of their pieces.
     async fn streamed_range(
         &self,
         actor: &Actor,
         message: Bytes,
-    ) -> Result<(RangePages, u64, Option<SemaphorePermit<'_>>), Status> {
+        responses: &mut Responses,
+    ) -> Result<(RangePages, u64, usize), Status> {
         let request: pb::RangeRequest = decode(message.clone())?;
         let ascending = matches!((request.sort_order, request.sort_target), (0, _) | (1, 0));
         let filtered = request.min_mod_revision != 0
@@ -174,14 +199,15 @@ impl Shared {
         if consistency == Consistency::Linearizable {
             self.read_barrier().await?;
         }
-        let permit = self.permit_if(RangePages::is_held_whole(&range)).await;
+        let sorted_bytes = self.published.load().view.selection_bytes(&range);
+        let piece_bytes = responses.hold_result(sorted_bytes).await;
         let published = self.published.load_full();
         authorize(&published, actor, Action::Read(Span::new(&range.key, &range.range_end)))?;
         let (header, swept) = (self.header_of(&published), published.view.swept_bytes());
         let (length, _) = reads::estimate(&published.view, &Read::Range(range.clone()));
         let pages =
             move |_: &dyn Fn() -> bool| RangePages::new(header, published.view.clone(), range);
-        Ok((self.resources.readers.run(length, pages).await?, swept, permit))
+        Ok((responses.budget.on_reader(length, pages).await?, swept, piece_bytes))
     }
 
     /// Reads at once, or after the published state holds every write that was acknowledged before
@@ -240,7 +266,7 @@ fn checked_range(message: Bytes) -> Result<(Range, Consistency), Status> {
 
 /// Counts the conditions, operations and nested transactions in the bytes of a transaction, without decoding
 /// them. Stops soon after [`TXN_STEPS_DECODED_MAX`], and at bytes that cannot be read.
-fn steps(txn: &[u8]) -> usize {
+pub(super) fn steps(txn: &[u8]) -> usize {
     /// Numbers of the fields of `TxnRequest` and `RequestOp` that hold steps.
     const COMPARE: u32 = 1;
     const TXN: u32 = 4;

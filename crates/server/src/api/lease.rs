@@ -2,12 +2,18 @@
 
 use super::access::authorize;
 use super::row::{Rpc, Rule};
+use super::subjects;
 use super::writes::unexpected;
-use crate::base::limits::{MEDIUM_READ_KEYS_MAX, SHORT_READ_KEYS_MAX};
-use crate::base::readers::Length;
+use crate::base::limits::{MEDIUM_READ_KEYS_MAX, RESULT_KEY_BYTES, SHORT_READ_KEYS_MAX};
+use crate::base::workers::Length;
+use crate::net::connections::account::Priority;
+use crate::net::connections::budget::ConnectionBudget;
+use crate::net::connections::charge::Charge;
+use crate::net::connections::shares::Resource;
 use crate::node::shared::Shared;
 use crate::node::threads::pending_requests::submit_and_wait;
 use crate::rpc::auth::ClientCredentials;
+use crate::rpc::call::audit::Kind;
 use crate::rpc::call::{Call, Caller, LongMessage, decode, decode_sound, status};
 use bytes::Bytes;
 use prost::Message;
@@ -24,33 +30,39 @@ const LIST_PART: usize = 4096;
 
 /// The RPCs of `etcdserverpb.Lease`.
 pub(super) const RPCS: &[Rpc] = &[
-    Rpc::unary("LeaseGrant", Rule::User, &["lease/grant"], Shared::lease_grant),
+    Rpc::unary("LeaseGrant", Rule::User, &["lease/grant"], Shared::lease_grant)
+        .about(Kind::Write, subjects::grant),
     Rpc::unary(
         "LeaseRevoke",
         Rule::User,
         &["lease/revoke", "kv/lease/revoke"],
         Shared::lease_revoke,
-    ),
+    )
+    .about(Kind::Write, subjects::lease),
     Rpc::streaming(
         "LeaseKeepAlive",
         Rule::EachRequest,
         &["lease/keepalive"],
         |service, caller, requests, responses| {
             let credentials = ClientCredentials::of(caller);
+            let share = (Arc::clone(&responses.budget), Priority::Reserved);
             let keep_alive =
                 Arc::clone(&service).keep_alive(credentials, requests, responses.lasting());
-            Box::pin(service.serve_lasting(caller.requires_leader(), keep_alive))
+            Box::pin(service.serve_lasting(share, caller.requires_leader(), keep_alive))
         },
-    ),
+    )
+    .reserved(),
     Rpc::unary(
         "LeaseTimeToLive",
         Rule::User,
         &["lease/timetolive", "kv/lease/timetolive"],
         |service, caller, message, call| {
             let (service, actor) = (Arc::clone(service), caller.actor.clone());
-            call.answer_in_task(message, |request| service.time_to_live(actor, request));
+            let budget = Arc::clone(&call.budget);
+            call.answer_in_task(message, |request| service.time_to_live((actor, budget), request));
         },
-    ),
+    )
+    .about(Kind::Read, subjects::lease),
     Rpc::unary("LeaseLeases", Rule::User, &["lease/leases", "kv/lease/leases"], Shared::leases),
 ];
 
@@ -114,7 +126,7 @@ impl Shared {
 
     async fn time_to_live(
         self: Arc<Self>,
-        actor: Actor,
+        (actor, budget): (Actor, Arc<ConnectionBudget>),
         request: pb::LeaseTimeToLiveRequest,
     ) -> Result<pb::LeaseTimeToLiveResponse, Status> {
         self.check_leases()?;
@@ -122,6 +134,9 @@ impl Shared {
         let lease = LeaseId(request.id);
         let reply = self.ask_of_lease(lease, LeaseQuery::TimeToLive).await?;
         let Reply::LeaseTimeToLive { remaining } = reply else { return Err(unexpected(&reply)) };
+        let listed = self.published.load().view.lease(lease).filter(|_| request.keys);
+        let bytes = listed.map_or(0, |lease| lease.keys as usize * RESULT_KEY_BYTES);
+        let _charge = Arc::clone(&budget).acquire(Resource::Results, bytes).await;
         let published = self.published.load_full();
         let header = Some(self.header_of(&published));
         let (Some(remaining), Some(found)) = (remaining, published.view.lease(lease)) else {
@@ -142,7 +157,7 @@ impl Shared {
             count => {
                 let length =
                     if count <= MEDIUM_READ_KEYS_MAX { Length::Medium } else { Length::Long };
-                self.resources.readers.run(length, list).await?
+                budget.on_reader(length, list).await?
             }
         };
         let (ttl, granted_ttl) = (remaining / 1000, found.ttl);
@@ -167,9 +182,14 @@ impl Shared {
         if let Err(status) = decode::<pb::LeaseLeasesRequest>(message) {
             return call.refuse(&status);
         }
-        let (published, actor) = (self.published.load_full(), caller.actor.clone());
+        let (service, actor) = (Arc::clone(self), caller.actor.clone());
+        let bytes = LISTED_BYTES * self.published.load().view.lease_count();
+        call.when_charged(bytes, move |call, charge| service.list_leases(actor, call, charge));
+    }
+
+    fn list_leases(&self, actor: Actor, call: Call, charge: Charge) {
+        let published = self.published.load_full();
         let header = self.header_of(&published);
-        let charge = call.charge(LISTED_BYTES * published.view.lease_count());
         // Only an administrator's list is authorized without a look at each leased key.
         let is_admin = authorize(&published, &actor, Action::Administer).is_ok();
         let encode = move |_: &dyn Fn() -> bool| {

@@ -2,8 +2,11 @@
 
 use super::claims::as_unknown;
 use super::row::{Rpc, Rule};
+use super::subjects;
 use super::writes::unexpected;
+use crate::net::connections::account::Priority;
 use crate::node::shared::Shared;
+use crate::rpc::call::audit::Kind;
 use bytes::Bytes;
 use proto::etcdserverpb::DeleteRangeRequest;
 use proto::v3lockpb as pb;
@@ -16,17 +19,20 @@ use tonic::Status;
 pub(super) const RPCS: &[Rpc] = &[
     Rpc::unary("Lock", Rule::User, &["lock/lock"], |service, caller, message, call| {
         let (service, actor) = (Arc::clone(service), caller.actor.clone());
+        let share = (Arc::clone(&call.budget), Priority::Normal);
         call.answer_in_task(message, |request| async {
             let lock = Arc::clone(&service).lock(actor, request);
-            service.serve_lasting(false, lock).await.map_err(as_unknown)
+            service.serve_lasting(share, false, lock).await.map_err(as_unknown)
         });
-    }),
+    })
+    .about(Kind::Write, subjects::name),
     Rpc::unary("Unlock", Rule::User, &["lock/unlock"], |service, caller, message, call| {
         let (service, actor) = (Arc::clone(service), caller.actor.clone());
         call.answer_in_task(message, |request| async move {
             service.unlock(actor, request).await.map_err(as_unknown)
         });
-    }),
+    })
+    .about(Kind::Write, subjects::unlock),
 ];
 
 impl Shared {

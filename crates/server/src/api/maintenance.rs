@@ -2,11 +2,14 @@
 
 use super::reads::check_wanted;
 use super::row::{Rpc, Rule};
-use crate::base::readers::Length;
+use super::subjects;
+use crate::base::fair_queue::Holder;
 use crate::base::version::{API_VERSION, CLUSTER_VERSION};
+use crate::base::workers::Length;
 use crate::node::shared::Shared;
 use crate::node::space::alarm_type;
 use crate::node::threads::pending_requests;
+use crate::rpc::call::audit::Kind;
 use crate::rpc::call::status;
 use proto::etcdserverpb as pb;
 use raft::NodeId;
@@ -23,7 +26,8 @@ pub(super) const RPCS: &[Rpc] = &[
     Rpc::unary("Alarm", Rule::User, &["maintenance/alarm"], |service, caller, message, call| {
         let (service, actor) = (Arc::clone(service), caller.actor.clone());
         call.answer_in_task(message, |request| service.alarm(actor, request));
-    }),
+    })
+    .about(Kind::Administration, subjects::alarm),
     Rpc::unary(
         "MoveLeader",
         Rule::Admin,
@@ -31,7 +35,8 @@ pub(super) const RPCS: &[Rpc] = &[
         |service, _, message, call| {
             call.answer_in_task(message, |request| Arc::clone(service).move_leader(request));
         },
-    ),
+    )
+    .about(Kind::Administration, subjects::member),
     Rpc::unary(
         "Downgrade",
         Rule::Admin,
@@ -84,7 +89,7 @@ impl Shared {
             db_size_in_use: bytes,
             is_learner: !published.membership.is_voter(status.id),
             storage_version: CLUSTER_VERSION.to_owned(),
-            db_size_quota: self.config.space.quota_bytes.map_or(-1, |bytes| bytes as i64),
+            db_size_quota: self.setup.quota_bytes().map_or(-1, |bytes| bytes as i64),
             downgrade_info: Some(pb::DowngradeInfo::default()),
         })
     }
@@ -124,7 +129,7 @@ impl Shared {
             });
         }
         let hash = move |is_wanted: &dyn Fn() -> bool| hash_of(header, &view, revision, is_wanted);
-        self.resources.readers.run(Length::Long, hash).await
+        self.resources.readers.run(Holder::default(), Length::Long, hash).await
     }
 
     /// Answers with the hash of all that `HashKV` covers: there is no database file to hash.

@@ -31,7 +31,9 @@ mod range_pages;
 mod reads;
 mod router;
 mod row;
+mod sharing;
 mod snapshot;
+mod subjects;
 #[cfg(test)]
 mod tests;
 mod watch;

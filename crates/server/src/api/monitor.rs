@@ -1,9 +1,10 @@
 //! The service `raftkv.monitor.v1.Monitor`: observing this member.
 
 use super::row::{Rpc, Rule};
+use crate::base::fair_queue::Holder;
 use crate::base::limits::{TOP_DEPTH, TOP_ROWS, TOP_TIME, TOP_TIME_MAX};
 use crate::base::logging;
-use crate::base::readers::Length;
+use crate::base::workers::Length;
 use crate::node::shared::Shared;
 use crate::rpc::call::{Caller, decode};
 use proto::monitor as pb;
@@ -73,6 +74,6 @@ impl Shared {
         let (table, time) = window.close();
         let table = self.watching.count_watchers(table).await;
         let rank = move |_: &dyn Fn() -> bool| table.ranked(or(request.limit, TOP_ROWS), time);
-        Ok(self.resources.readers.run(Length::Medium, rank).await)
+        Ok(self.resources.readers.run(Holder::default(), Length::Medium, rank).await)
     }
 }

@@ -52,7 +52,15 @@ impl Part {
     }
 }
 
-/// Returns the length and the parts of the response for an outcome.
+/// A response that is ready to be encoded.
+pub(super) struct Measured {
+    pub(super) len: usize,
+    pub(super) parts: Vec<Part>,
+    /// The memory of the parts.
+    pub(super) held_bytes: usize,
+}
+
+/// Lays out the response for an outcome.
 ///
 /// # Errors
 /// When a range cannot be read, the response is too large, or its client is gone.
@@ -60,11 +68,12 @@ pub(super) fn measure(
     header: pb::ResponseHeader,
     outcome: LazyOutcome,
     is_wanted: &dyn Fn() -> bool,
-) -> Result<(usize, Vec<Part>), Status> {
-    let mut layout = Layout { parts: Vec::new(), len: 0, held_keys: 0, is_wanted };
+) -> Result<Measured, Status> {
+    let mut layout = Layout { parts: Vec::new(), len: 0, held_keys: 0, held_bytes: 0, is_wanted };
     layout.add(header, outcome)?;
     layout.grow(0)?;
-    Ok((layout.len, layout.parts))
+    let Layout { len, parts, held_bytes, .. } = layout;
+    Ok(Measured { len, held_bytes: held_bytes + parts.len() * size_of::<Part>(), parts })
 }
 
 struct Layout<'a> {
@@ -72,6 +81,7 @@ struct Layout<'a> {
     len: usize,
     /// Keys of the ranges that cannot be read page by page.
     held_keys: u64,
+    held_bytes: usize,
     is_wanted: &'a dyn Fn() -> bool,
 }
 
@@ -125,7 +135,7 @@ impl Layout<'_> {
         };
         let (is_first, max) = (self.held_keys == 0, HELD_KEYS_MIN.max(2 * view.keys()));
         let pages = RangePages::new(header, view, range)?;
-        self.held_keys += pages.held_keys() as u64;
+        self.held_keys += pages.held().0 as u64;
         if !is_first && self.held_keys > max {
             return Err(status::too_many_sorted_keys(max));
         }
@@ -137,6 +147,7 @@ impl Layout<'_> {
             pb::DeleteRangeResponse { header: pages.take_header(), deleted, prev_kvs: vec![] };
         self.len += head.encoded_len();
         self.parts.push(Part::Head(head));
+        self.held_bytes += size_of::<RangePages>() + pages.held().1;
         let mut measured = pages.clone();
         // The tags of all three fields have one byte, so a page's length holds for each.
         while let Some(page) = measured.next(RANGE_PAGE_KEYS, usize::MAX) {
@@ -197,8 +208,8 @@ mod tests {
         let result = std::iter::repeat_with(|| store.resume()).flatten().next();
         let Some(Ok(LongOutcome::Lazy(lazy))) = result else { panic!("{result:?}") };
         let header = pb::ResponseHeader { revision: 7, member_id: 3, ..Default::default() };
-        let (len, parts) = measure(header, lazy.clone(), &|| true).unwrap();
-        let mut pieces = Pieces::default();
+        let Measured { len, parts, .. } = measure(header, lazy.clone(), &|| true).unwrap();
+        let mut pieces = Pieces::new(usize::MAX);
         for mut part in parts {
             while part.encode_next(&mut pieces, 100, 5000) {}
         }

@@ -4,18 +4,17 @@
 //! measure them, and the network thread a second time to send them. Both read the same view.
 
 use super::access::authorize;
-use super::parts::{self, Part};
-use super::range_pages::RangePages;
+use super::parts::{self, Measured};
+use super::range_pages::page_keys;
 use super::reads::Read;
-use crate::base::limits::{ANSWER_PIECE_BYTES, RANGE_PAGE_KEYS};
-use crate::base::readers::Length;
+use crate::base::limits::HELD_KEYS_MIN;
+use crate::base::workers::Length;
 use crate::node::shared::Shared;
 use crate::rpc::call::{Call, Responses, status};
 use proto::etcdserverpb as pb;
 use replica::Actor;
 use std::sync::Arc;
-use store::{LazyKeys, LazyOutcome, Op, Revision, Txn};
-use tokio::sync::SemaphorePermit;
+use store::{LazyKeys, LazyOutcome, Op, Revision, Txn, View};
 use tonic::Status;
 use watchers::{Piece, Pieces};
 
@@ -28,9 +27,10 @@ impl Shared {
         read: Read,
         length: Length,
     ) {
-        let is_held = match &read {
-            Read::Range(range) => RangePages::is_held_whole(range),
-            Read::Txn(txn) => txn_holds_keys(txn),
+        let view = &self.published.load().view;
+        let sorted_bytes = match &read {
+            Read::Range(range) => view.selection_bytes(range),
+            Read::Txn(txn) => txn_selection_bytes(view, txn),
         };
         // The view is taken only when a thread is free, so that a queued read retains no memory.
         let outcome = move |service: &Shared| {
@@ -46,7 +46,9 @@ impl Shared {
             };
             Ok((service.header_of(&published), outcome))
         };
-        call.answer_piecewise(|it| Arc::clone(self).send_outcome(outcome, (length, is_held), it));
+        call.answer_piecewise(|it| {
+            Arc::clone(self).send_outcome(outcome, (length, sorted_bytes), it)
+        });
     }
 
     /// Answers a write that was applied in slices.
@@ -56,35 +58,37 @@ impl Shared {
         outcome: LazyOutcome,
         revision: Revision,
     ) {
-        let is_held = has_unread(&outcome, &RangePages::is_held_whole);
-        let length = if has_unread(&outcome, &|_| true) { Length::Long } else { Length::Medium };
+        let sorted_bytes = unread_selection_bytes(&outcome);
+        let length = if sorted_bytes.is_some() { Length::Long } else { Length::Medium };
+        let sorted_bytes = sorted_bytes.unwrap_or(0);
         let outcome = move |service: &Shared| Ok((service.header(revision), outcome));
-        call.answer_piecewise(|it| Arc::clone(self).send_outcome(outcome, (length, is_held), it));
+        call.answer_piecewise(|it| {
+            Arc::clone(self).send_outcome(outcome, (length, sorted_bytes), it)
+        });
     }
 
-    /// Sends an outcome as one message. `is_held` tells whether it needs a large range in memory.
+    /// Sends an outcome as one message. Sorting its ranges takes `sorted_bytes` of memory.
     async fn send_outcome(
         self: Arc<Self>,
         outcome: impl FnOnce(&Shared) -> Result<(pb::ResponseHeader, LazyOutcome), Status>
         + Send
         + 'static,
-        (length, is_held): (Length, bool),
+        (length, sorted_bytes): (Length, usize),
         mut responses: Responses,
     ) -> Result<(), Status> {
-        let _permit = self.permit_if(is_held).await;
+        // A transaction whose ranges would hold more is refused when it gets there.
+        let keys_max = HELD_KEYS_MIN.max(3 * self.published.load().view.keys()) as usize;
+        let piece_bytes =
+            responses.hold_result(sorted_bytes.min(keys_max * store::SORTED_KEY_BYTES)).await;
         let service = Arc::clone(&self);
         let measure = move |is_wanted: &dyn Fn() -> bool| {
             let swept = service.published.load().view.swept_bytes();
             let (header, outcome) = outcome(&service)?;
             Ok::<_, Status>((swept, parts::measure(header, outcome, is_wanted)?))
         };
-        let (swept, (len, parts)) = self.resources.readers.run(length, measure).await?;
-        self.while_affordable(swept, send(parts, len, &mut responses)).await
-    }
-
-    /// Waits until the member has memory for a range that is held as a whole, if there is one.
-    pub(super) async fn permit_if(&self, is_held: bool) -> Option<SemaphorePermit<'_>> {
-        if is_held { self.resources.unpaged_streams.acquire().await.ok() } else { None }
+        let (swept, measured) = responses.budget.on_reader(length, measure).await?;
+        responses.set_result(measured.held_bytes, piece_bytes);
+        self.while_affordable(swept, send(measured, piece_bytes, &mut responses)).await
     }
 
     /// Runs a call that holds a view with so many [swept bytes](store::View::swept_bytes), until
@@ -96,7 +100,7 @@ impl Shared {
         call: impl Future<Output = Result<(), Status>>,
     ) -> Result<(), Status> {
         let is_too_expensive =
-            || !self.config.memory.affords_view(swept, &self.published.load().view);
+            || !self.setup.memory().affords_view(swept, &self.published.load().view);
         let exceeded = async {
             loop {
                 let changed = self.memory_changed.notified();
@@ -114,30 +118,39 @@ impl Shared {
     }
 }
 
-fn txn_holds_keys(txn: &Txn) -> bool {
-    txn.success.iter().chain(&txn.failure).any(|op| match op {
-        Op::Range(range) => RangePages::is_held_whole(range),
-        Op::Txn(txn) => txn_holds_keys(txn),
-        Op::Put(_) | Op::DeleteRange(_) | Op::Empty => false,
-    })
+fn txn_selection_bytes(view: &View, txn: &Txn) -> usize {
+    let of_op = |op: &Op| match op {
+        Op::Range(range) => view.selection_bytes(range),
+        Op::Txn(txn) => txn_selection_bytes(view, txn),
+        Op::Put(_) | Op::DeleteRange(_) | Op::Empty => 0,
+    };
+    txn.success.iter().map(of_op).sum::<usize>().max(txn.failure.iter().map(of_op).sum())
 }
 
-fn has_unread(outcome: &LazyOutcome, is_meant: &dyn Fn(&store::Range) -> bool) -> bool {
+/// Returns the memory for sorting the unread ranges of an outcome; `None` if all were read.
+fn unread_selection_bytes(outcome: &LazyOutcome) -> Option<usize> {
     match outcome {
-        LazyOutcome::Txn(_, outcomes) => outcomes.iter().any(|it| has_unread(it, is_meant)),
+        LazyOutcome::Txn(_, all) => {
+            all.iter().filter_map(unread_selection_bytes).reduce(|a, b| a + b)
+        }
         LazyOutcome::Range(_, keys)
         | LazyOutcome::Put(_, keys)
-        | LazyOutcome::DeleteRange(_, _, keys) => {
-            matches!(keys, LazyKeys::Unread(unread) if is_meant(&unread.1))
-        }
+        | LazyOutcome::DeleteRange(_, _, keys) => match keys {
+            LazyKeys::Unread(unread) => Some(unread.0.selection_bytes(&unread.1)),
+            LazyKeys::Read(_) => None,
+        },
     }
 }
 
-async fn send(parts: Vec<Part>, len: usize, responses: &mut Responses) -> Result<(), Status> {
-    responses.start_message(len).await?;
-    let mut pieces = Pieces::default();
-    for mut part in parts {
-        while part.encode_next(&mut pieces, RANGE_PAGE_KEYS, ANSWER_PIECE_BYTES) {
+async fn send(
+    measured: Measured,
+    piece_bytes: usize,
+    responses: &mut Responses,
+) -> Result<(), Status> {
+    responses.start_message(measured.len).await?;
+    let mut pieces = Pieces::new(piece_bytes);
+    for mut part in measured.parts {
+        while part.encode_next(&mut pieces, page_keys(piece_bytes), piece_bytes) {
             send_complete(&mut pieces, responses).await?;
         }
     }

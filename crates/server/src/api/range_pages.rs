@@ -1,10 +1,11 @@
 //! Ranges that are read page by page from one view, so that only a part of them is in memory.
 
-use crate::base::limits::RANGE_PAGE_KEYS;
+use crate::base::limits::{RANGE_PAGE_KEYS, RESULT_KEY_BYTES};
 use crate::rpc::call::status;
 use bytes::{BufMut, Bytes, BytesMut};
 use proto::etcdserverpb as pb;
-use store::{KeyValue, Range, RangeResult, SortOrder, SortTarget, View};
+use std::sync::Arc;
+use store::{Address, KeyValue, Range, RangeResult, Selection, SortOrder, SortTarget, View};
 use tonic::Status;
 
 /// The parts of one range. Merged, they are the whole response; the last one has header and count.
@@ -12,9 +13,16 @@ use tonic::Status;
 pub(super) struct RangePages {
     /// The range that is still to be read, with its number of keys as the limit; none once all is read.
     rest: Option<(View, Range)>,
+    /// All keys of a sorted or filtered range, of which the last ones are the rest.
+    selected: Option<Arc<Vec<Address>>>,
     found: std::vec::IntoIter<KeyValue>,
     /// Header and count, for the last part; none once that was returned.
     last: Option<pb::RangeResponse>,
+}
+
+/// Returns the number of keys in the pages of a response that is made in pieces of so many bytes.
+pub(super) fn page_keys(piece_bytes: usize) -> usize {
+    (piece_bytes / RESULT_KEY_BYTES).clamp(1, RANGE_PAGE_KEYS)
 }
 
 /// Returns whether a range reads the newest versions in the order of keys, without filters.
@@ -33,15 +41,7 @@ fn has_filters(range: &Range) -> bool {
 }
 
 impl RangePages {
-    /// Returns whether a range can be read page by page: ascending by key, and without filters.
-    fn is_paged(range: &Range) -> bool {
-        range.sort_order != SortOrder::Descend
-            && range.sort_target == SortTarget::Key
-            && !has_filters(range)
-    }
-
-    /// Begins to read. A range that cannot be read page by page is found as a whole here, without copying
-    /// keys or values.
+    /// Begins to read. The keys of a sorted or filtered range are selected here.
     ///
     /// # Errors
     /// When the range cannot be read.
@@ -50,35 +50,36 @@ impl RangePages {
         view: View,
         range: Range,
     ) -> Result<RangePages, Status> {
-        let read = |range: &Range| view.range(range).map_err(|refusal| status::refused(&refusal));
-        if !RangePages::is_paged(&range) || range.count_only {
-            return Ok(RangePages::of_result(header, read(&range)?));
-        }
-        let count = read(&Range { count_only: true, ..range.clone() })?.count;
-        let limit = if range.limit > 0 { range.limit.min(count) } else { count };
-        let totals = RangeResult { kvs: Vec::new(), more: limit < count, count };
+        let (limit, more, count, selected) = if range.is_selective() {
+            let selection = view.select(&range).map_err(|refusal| status::refused(&refusal))?;
+            let Selection { versions, more, count } = selection;
+            (versions.len() as i64, more, count, Some(Arc::new(versions)))
+        } else {
+            let counted = view.range(&Range { count_only: true, ..range.clone() });
+            let count = counted.map_err(|refusal| status::refused(&refusal))?.count;
+            let limit = if range.limit > 0 { range.limit.min(count) } else { count };
+            if range.count_only {
+                (0, false, count, None)
+            } else {
+                (limit, limit < count, count, None)
+            }
+        };
+        let totals = RangeResult { kvs: Vec::new(), more, count };
         let rest = (limit > 0).then_some((view, Range { limit, ..range }));
-        Ok(RangePages { rest, ..RangePages::of_result(header, totals) })
+        Ok(RangePages { rest, selected, ..RangePages::of_result(header, totals) })
     }
 
     /// Returns the pages of a range that has been read.
     pub(super) fn of_result(header: pb::ResponseHeader, result: RangeResult) -> RangePages {
         let RangeResult { kvs, more, count } = result;
         let last = pb::RangeResponse { header: Some(header), kvs: Vec::new(), more, count };
-        RangePages { rest: None, found: kvs.into_iter(), last: Some(last) }
+        RangePages { rest: None, selected: None, found: kvs.into_iter(), last: Some(last) }
     }
 
-    /// Returns whether more than a page of a range may have to be held in memory.
-    pub(super) fn is_held_whole(range: &Range) -> bool {
-        let is_short = range.count_only
-            || range.range_end.is_empty()
-            || (1..=RANGE_PAGE_KEYS as i64).contains(&range.limit);
-        !is_short && !RangePages::is_paged(range)
-    }
-
-    /// Returns the number of keys that are in memory.
-    pub(super) fn held_keys(&self) -> usize {
-        self.found.len()
+    /// Returns the number of keys that are held in memory, and their bytes.
+    pub(super) fn held(&self) -> (usize, usize) {
+        let (selected, found) = (self.selected.as_ref().map_or(0, |it| it.len()), self.found.len());
+        (selected + found, selected * size_of::<Address>() + found * RESULT_KEY_BYTES)
     }
 
     /// Leaves `more` and `count` out of the last part.
@@ -93,9 +94,16 @@ impl RangePages {
     }
 
     /// Reads the next page.
-    fn read_page(&mut self) {
+    fn read_page(&mut self, keys_max: usize) {
         let Some((view, range)) = self.rest.take() else { return };
-        let kvs = view.first_keys(&range, RANGE_PAGE_KEYS.min(range.limit as usize));
+        let keys = keys_max.min(RANGE_PAGE_KEYS).min(range.limit as usize);
+        let kvs = match &self.selected {
+            Some(all) => {
+                let rest = &all[all.len() - range.limit as usize..];
+                rest[..keys].iter().map(|version| view.selected(*version, &range)).collect()
+            }
+            None => view.first_keys(&range, keys),
+        };
         let limit = range.limit - kvs.len() as i64;
         let key = kvs.last().filter(|_| limit > 0).map(|last| after(&last.key));
         self.rest = key.map(|key| (view, Range { key, limit, ..range }));
@@ -108,22 +116,22 @@ impl RangePages {
         self.last.as_ref()?;
         let mut kvs = Vec::new();
         let mut bytes = 0;
-        while kvs.len() < keys_max && bytes < bytes_max && self.fill() {
+        while kvs.len() < keys_max && bytes < bytes_max && self.fill(keys_max) {
             kvs.extend(self.found.next().map(|kv| {
                 bytes += kv.key.len() + kv.value.len() + 32;
                 watchers::key_value(kv)
             }));
         }
-        if self.fill() {
+        if self.fill(keys_max) {
             return Some(pb::RangeResponse { kvs, ..pb::RangeResponse::default() });
         }
         self.last.take().map(|last| pb::RangeResponse { kvs, ..last })
     }
 
     /// Reads the next page if it is needed. Returns whether there is one more key.
-    fn fill(&mut self) -> bool {
+    fn fill(&mut self, keys_max: usize) -> bool {
         if self.found.len() == 0 {
-            self.read_page();
+            self.read_page(keys_max);
         }
         self.found.len() > 0
     }

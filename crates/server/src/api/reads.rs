@@ -8,16 +8,17 @@ use crate::base::limits::{
     INLINE_ANSWER_BYTES_MAX, MEDIUM_ANSWER_BYTES_MAX, MEDIUM_READ_KEYS_MAX, NESTED_READ_KEYS_MAX,
     NESTED_READ_OPS_MAX, RANGE_PAGE_KEYS, SHORT_READ_KEYS_MAX,
 };
-use crate::base::readers::Length;
-use crate::net::connections::budget::Charge;
+use crate::base::workers::Length;
+use crate::net::connections::charge::Charge;
+use crate::net::connections::shares::Resource;
 use crate::node::shared::Shared;
 use crate::rpc::call::{Call, Encoded, LongMessage, status};
 use proto::etcdserverpb::RangeResponse;
 use replica::{Action, Actor};
 use std::sync::Arc;
 use store::{
-    Compare, CompareTarget, Cost, Op, OpOutcome, Range, RangeResult, Refusal, SortTarget, Span,
-    Txn, TxnOutcome, View,
+    Compare, CompareTarget, Cost, Op, Range, RangeResult, Refusal, SortTarget, Span, Txn,
+    TxnOutcome, View,
 };
 use tonic::Status;
 
@@ -82,7 +83,10 @@ impl Shared {
             Some(Ok(Found::Txn(found))) => call.answer(Ok(outcome::txn(header, found))),
             Some(Err(refusal)) => call.refuse(&status::refused(&refusal)),
             None => match (estimate(view, &read), read) {
-                ((length, bytes), Read::Range(range)) if !call.prefers_pieces(bytes) => {
+                ((length, bytes), Read::Range(range))
+                    if !call.prefers_pieces(bytes)
+                        && view.selection_bytes(&range) <= INLINE_ANSWER_BYTES_MAX =>
+                {
                     self.read_whole(call, actor, range, (length, bytes));
                 }
                 ((length, _), read) => self.read_piecewise(call, actor, read, length),
@@ -99,14 +103,14 @@ impl Shared {
         (length, bytes): (Length, usize),
     ) {
         let (service, charge, again) = (Arc::clone(self), call.charge(bytes), range.clone());
-        let reader = actor.clone();
+        let (reader, budget) = (actor.clone(), Arc::clone(&call.budget));
         let encode = move |is_wanted: &dyn Fn() -> bool| {
             // Taken only now, so that a queued read retains no compacted data.
             let published = service.published.load_full();
             authorize(&published, &reader, Action::Read(Span::new(&range.key, &range.range_end)))?;
             let pages =
                 RangePages::new(service.header_of(&published), published.view.clone(), range)?;
-            let fits = |len| len <= MEDIUM_ANSWER_BYTES_MAX && service.resources.has_room_for(0);
+            let fits = |len| len <= MEDIUM_ANSWER_BYTES_MAX && budget.fits(Resource::Responses, 0);
             encode_whole(pages, charge, &fits, is_wanted)
         };
         let service = Arc::clone(self);
@@ -125,20 +129,9 @@ enum Found {
 
 impl Found {
     fn payload_bytes(&self) -> usize {
-        fn of_range(found: &RangeResult) -> usize {
-            found.kvs.iter().map(|kv| kv.key.len() + kv.value.len()).sum()
-        }
-        fn of_txn(found: &TxnOutcome) -> usize {
-            let of_op = |op: &OpOutcome| match op {
-                OpOutcome::Range { result, .. } => of_range(result),
-                OpOutcome::Txn(txn) => of_txn(txn),
-                OpOutcome::Put { .. } | OpOutcome::DeleteRange { .. } => 0,
-            };
-            found.responses.iter().map(of_op).sum()
-        }
         match self {
-            Found::Range(found) => of_range(found),
-            Found::Txn(found) => of_txn(found),
+            Found::Range(found) => found.payload_bytes(),
+            Found::Txn(found) => found.payload_bytes(),
         }
     }
 }
@@ -251,7 +244,6 @@ pub(super) fn check_wanted(is_wanted: &dyn Fn() -> bool) -> Result<(), Status> {
 mod tests {
     use super::*;
     use crate::net::connections::budget::ConnectionBudget;
-    use crate::net::connections::budget::SharedResources;
     use bytes::Bytes;
     use prost::Message;
     use proto::etcdserverpb as pb;
@@ -267,10 +259,7 @@ mod tests {
     }
 
     fn charge() -> Charge {
-        ConnectionBudget::new(
-            SharedResources::start(&crate::settings::memory::MemoryBudgets::largest()).unwrap(),
-        )
-        .charge(0)
+        ConnectionBudget::alone().charge(0)
     }
 
     fn ranges() -> Vec<Range> {

@@ -1,9 +1,9 @@
 //! Finds the handler of each call.
 
-use super::row::Rpc;
+use super::row::{Rpc, Rule};
 use super::{
     auth, backup, cluster, cluster_health, election, health, keys, kv, lease, lock, maintenance,
-    members, monitor, watch,
+    members, monitor, sharing, watch,
 };
 use crate::node::shared::Shared;
 use crate::rpc::call::{CallRecorder, Caller, Method, RpcRecorder, status};
@@ -28,6 +28,7 @@ const SERVICES: &[(&str, &[Rpc])] = &[
     ("raftkv.backup.v1.Archive", backup::ARCHIVE_RPCS),
     ("raftkv.monitor.v1.Monitor", monitor::RPCS),
     ("raftkv.keys.v1.Keys", keys::RPCS),
+    ("raftkv.sharing.v1.Sharing", sharing::RPCS),
     ("grpc.health.v1.Health", health::RPCS),
 ];
 
@@ -38,7 +39,7 @@ pub(super) fn rpcs() -> impl Iterator<Item = (&'static str, &'static Rpc)> {
 
 /// Creates the recorder of each RPC, so that its metrics exist before the first call.
 pub fn recorders(calls: &Arc<CallRecorder>) -> Vec<Arc<RpcRecorder>> {
-    rpcs().map(|(service, rpc)| calls.of_rpc(service, rpc.name, rpc.kind())).collect()
+    rpcs().map(|(service, rpc)| calls.of_rpc(service, rpc.name, rpc.kind(), rpc.traits)).collect()
 }
 
 /// Finds the RPC of `/package.Service/Method`, and its place among [`rpcs`].
@@ -83,6 +84,9 @@ pub fn route_on_peer_port(
         }
     };
     let found = find(path).filter(|_| path.starts_with("/raftkv.members.v1."));
+    // A join belongs in the audit log. The other calls are those of members among themselves.
+    let recorded = found.filter(|(_, rpc)| rpc.rule == Rule::Admin);
+    caller.rpc = recorded.map(|(place, _)| Arc::clone(&service.rpcs[place]));
     found.map(|(_, rpc)| rpc.method()).ok_or_else(|| {
         Status::unimplemented("the peer port does not serve this method; use a client URL")
     })

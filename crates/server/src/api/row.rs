@@ -1,8 +1,11 @@
 //! The row that defines an RPC. Each service's file has a table of them.
 
 use crate::base::metrics::RpcType;
+use crate::net::connections::account::Priority;
 use crate::node::shared::Shared;
-use crate::rpc::call::{Method, StreamingHandler, UnaryHandler};
+use crate::rpc::call::audit::{Kind, Subject};
+use crate::rpc::call::{Method, RpcTraits, StreamingHandler, UnaryHandler};
+use bytes::Bytes;
 
 /// Everything about one RPC. Its routes and metrics derive from this.
 pub(super) struct Rpc {
@@ -10,6 +13,7 @@ pub(super) struct Rpc {
     pub(super) rule: Rule,
     /// The paths below `/v3/` at which the JSON gateway serves it.
     pub(super) gateway: &'static [&'static str],
+    pub(super) traits: RpcTraits,
     handler: Handler,
 }
 
@@ -27,6 +31,13 @@ pub(super) enum Rule {
     Admin,
 }
 
+impl Rule {
+    const fn traits(self) -> RpcTraits {
+        let kind = if matches!(self, Rule::Admin) { Kind::Administration } else { Kind::Other };
+        RpcTraits { kind, ..RpcTraits::PLAIN }
+    }
+}
+
 enum Handler {
     Unary(UnaryHandler<Shared>),
     Streaming(StreamingHandler<Shared>),
@@ -39,7 +50,7 @@ impl Rpc {
         gateway: &'static [&'static str],
         handler: UnaryHandler<Shared>,
     ) -> Rpc {
-        Rpc { name, rule, gateway, handler: Handler::Unary(handler) }
+        Rpc { name, rule, gateway, traits: rule.traits(), handler: Handler::Unary(handler) }
     }
 
     pub(super) const fn streaming(
@@ -48,7 +59,17 @@ impl Rpc {
         gateway: &'static [&'static str],
         handler: StreamingHandler<Shared>,
     ) -> Rpc {
-        Rpc { name, rule, gateway, handler: Handler::Streaming(handler) }
+        Rpc { name, rule, gateway, traits: rule.traits(), handler: Handler::Streaming(handler) }
+    }
+
+    /// Sets the kind of the calls, and the function that finds what a request names.
+    pub(super) const fn about(self, kind: Kind, describe: fn(Bytes, &mut Subject)) -> Rpc {
+        Rpc { traits: RpcTraits { kind, describe, ..self.traits }, ..self }
+    }
+
+    /// Lets the calls use the reserves of the budgets, and exempts them from rates.
+    pub(super) const fn reserved(self) -> Rpc {
+        Rpc { traits: RpcTraits { priority: Priority::Reserved, ..self.traits }, ..self }
     }
 
     pub(super) fn method(&self) -> Method<Shared> {

@@ -4,8 +4,9 @@
 //! a call holds two chunks and never blocks a thread on its client.
 
 use super::access::authorize;
-use crate::base::readers::Length;
 use crate::base::version::CLUSTER_VERSION;
+use crate::base::workers::Length;
+use crate::net::connections::account::Priority;
 use crate::node::shared::Shared;
 use crate::rpc::call::{Requests, Responses, decode};
 use bytes::Bytes;
@@ -31,8 +32,9 @@ impl Shared {
         mut responses: Responses,
     ) -> Result<(), Status> {
         let pb::SnapshotRequest {} = decode(requests.only().await?)?;
+        let share = (Arc::clone(&responses.budget), Priority::Normal);
         let sent = self.send_snapshot(actor, &mut responses);
-        Arc::clone(&self).serve_lasting(false, sent).await
+        Arc::clone(&self).serve_lasting(share, false, sent).await
     }
 
     async fn send_snapshot(
@@ -54,7 +56,7 @@ impl Shared {
             let encoder = Box::new(Encoder::new(view, &published.cluster.auth));
             Ok::<_, Status>((encoder, view.revision().0, view.swept_bytes()))
         };
-        let (encoder, revision, swept) = self.resources.readers.run(Length::Long, measure).await?;
+        let (encoder, revision, swept) = responses.budget.on_reader(Length::Long, measure).await?;
         let bytes = encoder.database_bytes();
         self.while_affordable(swept, self.send_chunks(encoder, responses)).await?;
         info!(revision, bytes, took = ?start.elapsed(), "snapshot sent");
@@ -74,9 +76,10 @@ impl Shared {
         encoder: Box<Encoder>,
         responses: &mut Responses,
     ) -> Result<(), Status> {
+        let budget = Arc::clone(&responses.budget);
         let encode = |mut encoder: Box<Encoder>| {
             let step = move |_: &dyn Fn() -> bool| (encoder.next_chunk(CHUNK_BYTES), encoder);
-            self.resources.readers.run(Length::Medium, step)
+            budget.on_reader(Length::Medium, step)
         };
         let mut remaining = encoder.database_bytes();
         let mut next = encode(encoder);
@@ -84,7 +87,7 @@ impl Shared {
             let (chunk, encoder) = next.await;
             if chunk.is_empty() {
                 // Dropping the encoder may free compacted history, which takes time.
-                let hash = self.resources.readers.run(Length::Medium, |_| encoder.finish()).await;
+                let hash = budget.on_reader(Length::Medium, |_| encoder.finish()).await;
                 return responses.send(&message(hash.into(), 0)).await;
             }
             next = encode(encoder);

@@ -26,7 +26,7 @@ impl Member {
 
     fn open_path(&self, mut caller: Caller, path: &str) -> MemoryClient {
         let method = route(&self.0, &mut caller, path).unwrap();
-        let budget = ConnectionBudget::new(Arc::clone(&self.0.resources));
+        let budget = ConnectionBudget::new(Arc::clone(&self.0.resources), None);
         MemoryClient::start(method, &self.0, caller, &budget)
     }
 

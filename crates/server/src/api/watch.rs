@@ -5,12 +5,15 @@
 
 use super::piecewise::send_piece;
 use super::row::{Rpc, Rule};
-use super::watch_access::{WatchAccess, refusal};
+use super::watch_access::{WatchAccess, denial_reason, refusal};
 use crate::base::limits::{WATCH_BURST, WATCH_REQUESTS_MAX, WATCH_WORK_MAX};
+use crate::net::connections::account::Priority;
+use crate::net::connections::charge::Charge;
+use crate::net::connections::shares::Resource;
 use crate::node::shared::Shared;
 use crate::node::threads::watching::WatchStream;
 use crate::rpc::auth::ClientCredentials;
-use crate::rpc::call::{MessageBatch, Requests, Responses, decode};
+use crate::rpc::call::{MessageBatch, Requests, Responses, decode, status};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use proto::etcdserverpb as pb;
@@ -21,7 +24,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::time::Sleep;
 use tonic::Status;
-use watchers::{LongResponse, Next, Now, Step};
+use watchers::{LongResponse, Next, Now, Step, WATCHER_BYTES};
 
 /// The RPCs of `etcdserverpb.Watch`.
 pub(super) const RPCS: &[Rpc] = &[Rpc::streaming(
@@ -30,8 +33,9 @@ pub(super) const RPCS: &[Rpc] = &[Rpc::streaming(
     &["watch"],
     |service, caller, requests, responses| {
         let access = WatchAccess::new(ClientCredentials::of(caller));
+        let share = (Arc::clone(&responses.budget), Priority::Normal);
         let watch = Arc::clone(&service).watch(access, requests, responses);
-        Box::pin(service.serve_lasting(caller.requires_leader(), watch))
+        Box::pin(service.serve_lasting(share, caller.requires_leader(), watch))
     },
 )];
 
@@ -40,6 +44,8 @@ struct WatchCall {
     service: Arc<Shared>,
     access: WatchAccess,
     stream: WatchStream,
+    /// The memory of its watchers.
+    charge: Charge,
     requests: Requests,
     /// Whether the client may send more requests.
     has_requests: bool,
@@ -58,17 +64,23 @@ impl Shared {
         requests: Requests,
         responses: Responses,
     ) -> Result<(), Status> {
+        let revoked = responses.budget.account.revocation(Resource::Watchers, Priority::Normal);
         let call = WatchCall {
             service: self,
             access,
             stream: WatchStream::open(responses.origin()),
+            charge: Charge::new(&responses.budget, Resource::Watchers, 0),
             requests,
             has_requests: true,
             responses: responses.lasting(),
             worked: Duration::ZERO,
             notify_at: None,
         };
-        call.serve().await
+        tokio::select! {
+            biased;
+            () = revoked => Err(status::revoked()),
+            result = call.serve() => result,
+        }
     }
 }
 
@@ -85,6 +97,7 @@ impl WatchCall {
             }
             let begun = Instant::now();
             let (next, swept) = self.read(&mut batch)?;
+            self.charge.set(self.stream.bytes());
             let is_idle = matches!(next, Next::Idle);
             self.worked = if is_idle { Duration::ZERO } else { self.worked + begun.elapsed() };
             self.responses.send_batch(batch).await?;
@@ -163,13 +176,7 @@ impl WatchCall {
     ) -> Result<(), Status> {
         let (mut request, mut taken, mut has_caught_up) = (first, 0, false);
         loop {
-            let mut answer = self.handle(decode(request.clone())?);
-            if answer.is_err() && !std::mem::replace(&mut has_caught_up, true) {
-                self.service.catch_up().await;
-                answer = self.handle(decode(request)?);
-            }
-            let header = || self.service.header_of(&self.service.published.load());
-            if let Some(answer) = answer.unwrap_or_else(|status| Some(refusal(header(), &status))) {
+            if let Some(answer) = self.answer(decode(request)?, &mut has_caught_up).await {
                 batch.push(&answer, &[]);
             }
             taken += 1;
@@ -184,17 +191,45 @@ impl WatchCall {
         }
     }
 
-    /// Handles a request. Fails if it creates a watcher that the client may not have.
-    fn handle(&mut self, request: pb::WatchRequest) -> Result<Option<pb::WatchResponse>, Status> {
-        let published = self.service.published.load();
-        if let Some(RequestUnion::CreateRequest(create)) = &request.request_union {
-            self.access.allow(&self.service, &published, create)?;
-            if create.progress_notify && self.notify_at.is_none() {
-                self.notify_at = Some(Box::pin(tokio::time::sleep(self.notify_interval())));
-            }
+    /// Returns the answer to a request, if it has one now. A denial counts only after catching up.
+    async fn answer(
+        &mut self,
+        request: pb::WatchRequest,
+        has_caught_up: &mut bool,
+    ) -> Option<pb::WatchResponse> {
+        let Some(RequestUnion::CreateRequest(create)) = request.request_union.clone() else {
+            return self.handle(request);
+        };
+        let mut allowed = self.access.allow(&self.service, &self.service.published.load(), &create);
+        if allowed.is_err() && !std::mem::replace(has_caught_up, true) {
+            self.service.catch_up().await;
+            allowed = self.access.allow(&self.service, &self.service.published.load(), &create);
         }
+        let span = [&create.key, &create.range_end];
+        self.responses
+            .origin()
+            .inspect(|it| it.audit_read("watch", span, allowed.as_ref().copied()));
+        let bytes = WATCHER_BYTES + create.key.len() + create.range_end.len();
+        let account = &self.responses.budget.account;
+        let cancel_reason = match allowed {
+            Err(status) => denial_reason(&status),
+            Ok(()) if account.make_room(Resource::Watchers, bytes, Priority::Normal).await => {
+                if create.progress_notify && self.notify_at.is_none() {
+                    self.notify_at = Some(Box::pin(tokio::time::sleep(self.notify_interval())));
+                }
+                return self.handle(request);
+            }
+            Ok(()) => status::busy().message().to_owned(),
+        };
+        Some(refusal(self.service.header_of(&self.service.published.load()), cancel_reason))
+    }
+
+    fn handle(&mut self, request: pb::WatchRequest) -> Option<pb::WatchResponse> {
+        let published = self.service.published.load();
         let header = self.service.header_of(&published);
-        Ok(self.stream.handle(request, &Now { view: &published.view, header }))
+        let answer = self.stream.handle(request, &Now { view: &published.view, header });
+        self.charge.set(self.stream.bytes());
+        answer
     }
 
     /// Returns the configured interval and up to a tenth of it, so that not all streams are told at the same time.
@@ -212,6 +247,7 @@ impl WatchCall {
         let header = self.service.header_of(&published);
         let now = Now { view: &published.view, header };
         let (mut work, swept) = (WATCH_WORK_MAX, published.view.swept_bytes());
+        self.stream.set_piece_bytes(batch.bytes_max);
         while !batch.is_full() {
             match self.stream.next(&now, &mut work) {
                 Next::Response(response) => {

@@ -63,14 +63,19 @@ impl WatchAccess {
     }
 }
 
-/// Returns the response to a watcher that is refused. Clients match the reason, in Go's words.
-pub(super) fn refusal(header: pb::ResponseHeader, status: &Status) -> pb::WatchResponse {
+/// Returns the reason for a watcher that is denied. Clients match it, in Go's words.
+pub(super) fn denial_reason(status: &Status) -> String {
+    format!("rpc error: code = {:?} desc = {}", status.code(), status.message())
+}
+
+/// Returns the response to a watcher that is refused.
+pub(super) fn refusal(header: pb::ResponseHeader, cancel_reason: String) -> pb::WatchResponse {
     pb::WatchResponse {
         header: Some(header),
         watch_id: -1,
         created: true,
         canceled: true,
-        cancel_reason: format!("rpc error: code = {:?} desc = {}", status.code(), status.message()),
+        cancel_reason,
         ..pb::WatchResponse::default()
     }
 }

@@ -1,13 +1,16 @@
 //! Writes: each is replicated and applied before its call is answered.
 
-use crate::base::limits::{COSTLY_WRITE_KEYS_MAX, COSTLY_WRITE_KEYS_MIN, REQUEST_ENVELOPE_BYTES};
+use crate::base::limits::{
+    COSTLY_WRITE_KEYS_MAX, COSTLY_WRITE_KEYS_MIN, MEMBER_CHANGE_PAUSE, REQUEST_ENVELOPE_BYTES,
+    RESULT_KEY_BYTES,
+};
 use crate::node::shared::Shared;
 use crate::node::threads::pending_requests::{self, DeadlinePassed};
 use crate::rpc::call::{Call, status, within};
 use prost::Message;
 use replica::{Actor, FeatureLevel, Input, Proposal, Reply, RequestKind};
 use std::sync::Arc;
-use store::{Command, Cost, Limits, Outcome, Revision};
+use store::{Command, Cost, Limits, Outcome, Refusal, Revision};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tonic::Status;
 
@@ -28,6 +31,15 @@ impl Shared {
             return Err(Status::failed_precondition("etcdserver: not capable"));
         }
         Ok(())
+    }
+
+    /// Waits briefly for the feature level of a kind. A new cluster needs a moment to find out what
+    /// all of its members support.
+    pub(super) async fn until_level_allows(&self, kind: RequestKind) {
+        let began = std::time::Instant::now();
+        while self.check_level(kind).is_err() && began.elapsed() < self.config.election {
+            tokio::time::sleep(MEMBER_CHANGE_PAUSE).await;
+        }
     }
 
     /// Makes a log entry of the bytes of a request, as they came.
@@ -92,8 +104,10 @@ impl Shared {
         tokio::spawn(async move {
             let Ok(proposal) = proposal else { return };
             let keys = keys.min(u64::from(COSTLY_WRITE_KEYS_MAX)) as u32;
+            // A larger result stays in the store until it is sent.
+            let result_keys = if cost.bytes > 0 { cost.keys.min(keys.into()) as usize } else { 0 };
             let turn = tokio::select! {
-                turn = call.acquire(&service.resources.costly_write_keys, keys) => turn,
+                turn = call.acquire(&service.resources.costly_write_keys, keys, result_keys * RESULT_KEY_BYTES) => turn,
                 () = service.time_out_without_leader() => Some(Err(status::no_leader())),
             };
             match turn {
@@ -160,6 +174,15 @@ impl Shared {
         if let Err(_) | Ok(Reply::NoLeader | Reply::TimedOut | Reply::OutcomeUnknown) = reply {
             self.setup.metrics.clients.failed_writes.inc();
         }
+        if let Ok(
+            Reply::Applied { outcome: Ok(_), revision } | Reply::AppliedLazily { revision, .. },
+        ) = &reply
+        {
+            call.origin().inspect(|origin| origin.note_revision(|| Some(revision.0)));
+        }
+        if let Ok(Reply::Applied { outcome: Err(Refusal::QuotaExceeded { .. }), .. }) = reply {
+            self.setup.metrics.clients.over_quota.inc();
+        }
         let result = match reply {
             Ok(Reply::Applied { outcome, revision }) => outcome
                 .map_err(|refusal| status::refused(&refusal))
@@ -175,8 +198,13 @@ impl Shared {
             Err(DeadlinePassed) => Err(status::deadline()),
         };
         let service = Arc::clone(self);
-        call.when_room(move |call| {
-            call.answer(result.and_then(|(outcome, revision)| answer(&service, outcome, revision)));
+        call.when_room(move |call| match result {
+            Ok((outcome, revision)) if call.prefers_pieces(outcome.payload_bytes()) => {
+                let outcome = outcome.into_lazy(revision).expect("it has keys");
+                service.write_piecewise(call, outcome, revision);
+            }
+            result => call
+                .answer(result.and_then(|(outcome, revision)| answer(&service, outcome, revision))),
         });
     }
 }

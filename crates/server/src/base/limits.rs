@@ -141,6 +141,14 @@ pub const LOG_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// Bytes of log lines that wait for one output; as many again are being written. A member at its default
 /// level logs less in a day.
 pub const LOG_QUEUE_BYTES_MAX: usize = 4 << 20;
+/// Time for which audit records are collected, so that they share a system call.
+pub const AUDIT_PAUSE: Duration = Duration::from_millis(5);
+/// Bytes of a key or name in an audit record. The rest is cut.
+pub const AUDIT_TEXT_BYTES_MAX: usize = 1024;
+/// Length of an audit record from which further keys are only counted.
+pub const AUDIT_RECORD_BYTES: usize = 256 << 10;
+/// Failed logins that are logged in one second. Further ones are counted in the next line.
+pub const FAILED_LOGIN_LINES_MAX: u64 = 20;
 /// Interval between two log lines about the same frequent event.
 pub const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 /// Interval between two equal log lines about a peer.
@@ -169,6 +177,33 @@ pub const TCP_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 /// Unanswered questions after which TCP gives the connection up.
 pub const TCP_KEEPALIVE_RETRIES: u32 = 3;
 
+// Shares of the budgets.
+
+/// Memory of an idle connection with TLS.
+pub const CONNECTION_BYTES: usize = 40 << 10;
+/// Bytes of each budget for requests and responses that a connection may always have.
+pub const SHARE_BYTES_MIN: usize = 8 << 10;
+/// The part of the memory limit that the budgets leave free, as a divisor. It covers the growth of
+/// the process between two measurements, and the minimum shares.
+pub const MEMORY_MARGIN_PART: u64 = 16;
+/// The part of a budget that can be used however little memory is free, as a divisor.
+pub const BUDGET_KEPT_PART: usize = 8;
+/// Renewals and probes must leave only this part of the usual reserve to others, as a divisor.
+pub const RESERVED_CALLS_PART: usize = 4;
+/// The first and the longest pause before a call asks a budget again.
+pub const SHARE_PAUSES: RangeInclusive<Duration> =
+    Duration::from_millis(1)..=Duration::from_millis(100);
+/// Interval at which calls of one connection are ended to make room for others.
+pub const REVOCATION_INTERVAL: Duration = Duration::from_millis(5);
+/// The part of its calls that is ended each time, as a divisor.
+pub const REVOKED_PART: usize = 64;
+/// Interval at which the cgroup's memory limit is read.
+pub const RESIZE_INTERVAL: Duration = Duration::from_secs(2);
+/// Time for which a user's unused rate is saved up.
+pub const RATE_BURST: Duration = Duration::from_secs(1);
+/// Number of quotas whose usage the metrics show: the fullest ones.
+pub const QUOTA_SERIES_MAX: usize = 20;
+
 // A client's connection.
 
 /// Time for each step of a client's handshake: the first bytes, HTTP/2's settings, the head of a request on a
@@ -178,7 +213,7 @@ pub const CLIENT_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
 /// connection races with a pool's next POST, which clients do not retry.
 pub const HTTP1_IDLE_TIMEOUT: Duration = Duration::from_secs(100 * 60);
 /// Bytes that a client's socket holds back to send them with one system call.
-pub const CLIENT_HELD_BYTES_MAX: usize = 64 << 10;
+pub const CLIENT_HELD_BYTES_MAX: usize = ANSWER_PIECE_BYTES;
 /// Bytes that the kernel takes for a client without having sent them. A lease renewal's response
 /// cannot pass these.
 pub const CLIENT_UNSENT_BYTES_MAX: u32 = 256 << 10;
@@ -200,8 +235,6 @@ pub const LOCAL_RESETS_MAX: usize = 100_000;
 /// Bytes that a client may send on one stream before they are read: the memory of a large request
 /// that waits for its turn, and what it transfers in each round trip afterwards.
 pub const STREAM_WINDOW_BYTES: u32 = 256 << 10;
-/// Time after which a large request that is still arriving leaves its turn to other connections.
-pub const SLOW_TURN: Duration = Duration::from_millis(250);
 /// Bytes that a client may send on all streams of a connection before they are read.
 pub const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
 /// Bytes that HTTP/2 may spend on short frames that wait for a stream that does not read them now.
@@ -220,11 +253,7 @@ pub const HEADER_FRAMES_MAX: usize = 1024;
 /// Bytes of answers that one connection has not taken, one further answer not counted; beyond, its calls
 /// wait. Some round trips' worth of a fast network.
 pub const CONNECTION_UNSENT_BYTES_MAX: usize = 16 << 20;
-/// The bound on these bytes while all connections together are at [`ALL_UNSENT_BYTES_MAX`]: enough to go on
-/// with small answers.
-pub const CONNECTION_UNSENT_BYTES_MIN: usize = 256 << 10;
-/// Bytes of answers that all connections have not taken: two of the largest. Beyond, each connection has
-/// the smaller budget.
+/// Bytes of answers that all connections have not taken: two of the largest.
 pub const ALL_UNSENT_BYTES_MAX: usize = 2 * ANSWER_BYTES_MAX;
 /// Bytes that an answer costs beside its message: its stream, head and trailers.
 pub const ANSWER_OVERHEAD_BYTES: usize = 1 << 10;
@@ -234,8 +263,6 @@ pub const CONNECTION_WHOLE_BYTES_MAX: usize = CONNECTION_UNSENT_BYTES_MAX / 4 * 
 
 /// Memory of all connections' requests, from their first byte until their response.
 pub const ALL_REQUEST_BYTES_MAX: usize = 2 << 30;
-/// Bytes of requests that a connection may have even when that memory is exhausted.
-pub const CONNECTION_REQUEST_BYTES_MIN: usize = 64 << 10;
 /// Memory of a call beside its message.
 pub const CALL_BYTES: usize = 1 << 10;
 /// The longest message that is charged together with its call.
@@ -280,8 +307,10 @@ pub const REPAIRED_FIELDS_MAX: usize = 1000;
 
 /// The longest answer that is sent piece by piece: the most that gRPC clients take.
 pub const PIECEWISE_ANSWER_BYTES_MAX: usize = i32::MAX as usize;
-/// Memory that such an answer holds while it is sent: a page of keys, and a piece.
-pub const PIECEWISE_ANSWER_HELD_BYTES: usize = 192 << 10;
+/// Memory that such an answer holds while it is sent, in pieces: a page of keys, and their encoding.
+pub const PIECES_HELD: usize = 3;
+/// Memory of a key in a page or a result, whose bytes stay in the store.
+pub const RESULT_KEY_BYTES: usize = 128;
 /// The longest answer that is encoded as a whole.
 pub const ANSWER_BYTES_MAX: usize = 512 << 20;
 /// The longest answer that a network thread encodes itself: half a millisecond's work.
@@ -290,16 +319,14 @@ pub const INLINE_ANSWER_BYTES_MAX: usize = 1 << 20;
 pub const MEDIUM_ANSWER_BYTES_MAX: usize = CONNECTION_UNSENT_BYTES_MAX;
 /// Bytes of a streamed message that are handed to HTTP/2 at once.
 pub const ANSWER_PIECE_BYTES: usize = 64 << 10;
-/// Bytes of short messages after which a batch of them is sent.
-pub const BATCH_BYTES: usize = ANSWER_PIECE_BYTES;
+/// The same for a client whose share of a budget has no room for such a piece.
+pub const SMALL_PIECE_BYTES: usize = 2 << 10;
 /// Encoded fields of so many bytes are shared by the messages that have them: to copy less costs less than that.
 pub const SHARED_FIELDS_BYTES_MIN: usize = 4 << 10;
 /// Time after a call's deadline in which a message that is sent in part may be completed.
 pub const DEADLINE_GRACE: Duration = Duration::from_secs(1);
 /// Time in which a client must take a piece of a streamed message.
 pub const STREAM_STALL_TIMEOUT: Duration = Duration::from_secs(60);
-/// Interval in which a stream that may last looks for room, while the answers to all clients take it all.
-pub const ROOM_INTERVAL: Duration = Duration::from_millis(100);
 /// How often a call that holds an old view checks its cost, at least, while the store grows or is swept
 /// by the size of the memory limit.
 pub const RETENTION_CHECKS: u64 = 128;
@@ -335,9 +362,6 @@ pub const NESTED_READ_KEYS_MAX: u64 = 100_000;
 pub const RANGE_STREAM_FIRST_KEYS: usize = 10;
 /// Bytes after which a part of a streamed range is complete: a stream with a slow client holds no more.
 pub const RANGE_STREAM_PART_BYTES: usize = 256 << 10;
-/// Streamed ranges at once that cannot be read page by page: all their keys are found before the first is
-/// sent, some hundred bytes each.
-pub const UNPAGED_STREAMS_MAX: usize = 8;
 /// Maximum number of snapshots that a member sends at the same time. Further calls wait.
 pub const SNAPSHOTS_MAX: usize = 4;
 /// Keys that the sorted or filtered ranges of one transaction may hold, if that is more than twice the
@@ -364,7 +388,7 @@ pub const WATCH_WORK_MAX: usize = 1000;
 /// it takes a processor for itself, and puts wait.
 pub const WATCH_BURST: Duration = Duration::from_millis(1);
 /// Bytes of events of several revisions after which a response is complete.
-pub const WATCH_RESPONSE_BYTES: usize = BATCH_BYTES;
+pub const WATCH_RESPONSE_BYTES: usize = ANSWER_PIECE_BYTES;
 /// Bytes of one revision's events beyond which they are sent piece by piece, instead of being collected.
 pub const WATCH_LONG_BYTES: usize = 128 << 10;
 /// Interval at which a thread checks whether its watchers have read the changes that are to be swept.

@@ -1,12 +1,13 @@
 //! The lowest layer: limits, the operating system, logging, metrics, and the names of members.
 
 pub mod cluster;
+pub mod fair_queue;
 pub mod identity;
 pub mod key_files;
 pub mod limits;
 pub mod logging;
 pub mod metrics;
 pub mod os;
-pub mod readers;
 pub mod urls;
 pub mod version;
+pub mod workers;

@@ -33,7 +33,7 @@ pub(super) fn open_data(
     let draw = random_u64()?;
     let _huge_pages = prepare_memory(setup, &files).map_err(at)?;
     let options =
-        wal::Options { reserve_bytes: config.space.reserve_bytes, ..wal::Options::default() };
+        wal::Options { reserve_bytes: config.sizes.space.reserve_bytes, ..wal::Options::default() };
     let start = || {
         Storage::start_with_progress(
             disk.clone(),
@@ -73,7 +73,7 @@ pub(super) fn open_data(
         warn!("{warning}");
     }
     note_start(setup, &started.restored.log, started.is_new);
-    space::note_limits(config);
+    space::note_limits(&config.sizes);
     let loss = Loss { held: started.restored.log.lost.index, damage };
     Ok((started, loss))
 }
@@ -95,11 +95,11 @@ fn prepare_memory(
     files: &FileDisk,
 ) -> io::Result<Option<HugePages>> {
     let store_bytes = replica::memory_of_newest(files, cluster.identity().cluster)?;
-    if store_bytes > config.memory.store_max {
-        return Err(io::Error::other(config.memory.too_large(store_bytes)));
+    if store_bytes > config.sizes.memory.store_max {
+        return Err(io::Error::other(config.sizes.memory.too_large(store_bytes)));
     }
-    files.limit_job_threads(config.memory.load_threads());
-    Ok(HugePages::for_loading(store_bytes, config.memory.limit))
+    files.limit_job_threads(config.sizes.memory.load_threads());
+    Ok(HugePages::for_loading(store_bytes, config.sizes.memory.limit))
 }
 
 /// Writes the member list, with the space of the reserve if the disk is full.

@@ -2,6 +2,7 @@
 
 use crate::base::key_files::start_reloader;
 use crate::base::logging;
+use crate::base::logging::{LogFiles, LogOutput};
 use crate::base::os::{open_files, service_manager};
 use crate::base::version::Build;
 use crate::member::cancel::Cancelled;
@@ -14,6 +15,7 @@ use crate::settings::flags::{self, Invocation};
 use std::io::Write as _;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, ExitCode};
+use std::sync::Arc;
 use tokio::signal::unix::{SignalKind, signal};
 
 /// The exit code for a wrong command line.
@@ -77,7 +79,13 @@ pub fn run(
 fn serve(planned: Planned, build: Build) -> Result<(), StartError> {
     let (stop, mut stopped) = tokio::sync::watch::channel(false);
     watch_signals(stop)?;
-    start_reloader(planned.keys.watched())?;
+    let (config, mut watched) = (&planned.config, planned.keys.watched());
+    if config.audit.is_some()
+        || config.log.outputs.iter().any(|it| matches!(it, LogOutput::File(_)))
+    {
+        watched.push(Arc::new(LogFiles));
+    }
+    start_reloader(watched)?;
     let is_stopping = stopped.clone();
     let halt = Halt::new(move |exit| end(&exit, &|| *is_stopping.borrow()));
     let running = planned.start(build, halt.clone(), &|| *stopped.borrow());

@@ -241,7 +241,10 @@ impl Running {
         self.control.block_on(async {
             for listener in clients {
                 let listener = LimitedListener::new(listener, ConnectionKind::Clients, files)?;
-                tasks.push(accept_later(service, dispatch::accept(listener, senders.clone())));
+                tasks.push(accept_later(
+                    service,
+                    dispatch::accept(listener, Arc::clone(&service.resources), senders.clone()),
+                ));
             }
             Ok::<_, io::Error>(())
         })?;

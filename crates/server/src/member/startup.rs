@@ -16,7 +16,9 @@ use crate::net::addresses::PeerAddresses;
 use crate::net::key_material::KeyMaterial;
 use crate::node::exit::{Exit, Halt};
 use crate::node::setup::Setup;
+use crate::rpc::call::audit::AuditLog;
 use crate::settings::{Config, ConfigError};
+use arc_swap::ArcSwap;
 use std::sync::Arc;
 use wal::{FileDisk, LockedDisk};
 
@@ -79,6 +81,7 @@ impl Planned {
         if locked.is_none() {
             foreign_files::warn_of_others(&config);
         }
+        let audit = config.audit.as_ref().map(AuditLog::open).transpose()?;
         let mut addresses = PeerAddresses::default();
         addresses.dialer.tls.clone_from(&keys.peer_tls);
         plan.hints.into_iter().for_each(|(member, url)| addresses.hint(member, [url]));
@@ -89,8 +92,19 @@ impl Planned {
         // From here on the log holds the lock, and releases it when the member stops.
         let Execution { addresses, .. } = { execution };
         let (disk, metrics) = (locked.disk().clone(), Arc::new(Metrics::new()));
-        let setup =
-            Arc::new(Setup { config, dir, disk, cluster, addresses, keys, build, metrics, halt });
+        let setup = Arc::new(Setup {
+            sizes: ArcSwap::from_pointee(config.sizes),
+            config,
+            dir,
+            disk,
+            cluster,
+            addresses,
+            keys,
+            build,
+            metrics,
+            audit,
+            halt,
+        });
         let (started, loss) = open_data(&setup, locked, &sockets, cancelled)?;
         let new_urls = moving::changed_urls(&setup, started.is_new);
         let running = threads::start(setup, started, sockets)?;

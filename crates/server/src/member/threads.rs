@@ -75,6 +75,7 @@ pub(super) fn start(
     let node = node.start(listeners.peers, &files)?;
     let accept_tasks =
         serve_early(&control, control_handle, listeners.early_pages, &files, &service)?;
+    control.spawn(crate::node::resources::follow(Arc::clone(&service), inbox.clone()));
     let running = Running {
         service,
         outgoing,
@@ -100,18 +101,20 @@ fn new_service(
     stopped: watch::Receiver<bool>,
 ) -> io::Result<Arc<Shared>> {
     let config = Arc::clone(&setup.config);
-    let calls = CallRecorder::new(&setup.metrics, config.monitoring);
+    let calls = CallRecorder::new(&setup.metrics, config.monitoring, setup.audit.clone());
     let published = Arc::new(ArcSwap::from_pointee(replica.read_state()));
-    let compaction_hashes = CompactionHashes::start(Arc::clone(&published), config.memory)?;
+    let compaction_hashes = CompactionHashes::start(Arc::clone(&published), Arc::clone(setup))?;
     Ok(Arc::new(Shared {
         setup: Arc::clone(setup),
         rpcs: api::recorders(&calls),
         calls,
         releases: Releases::default(),
-        resources: SharedResources::start(&config.memory)?,
+        resources: SharedResources::start(&config.sizes.memory)?,
         compaction_hashes,
         identifier: Identifier::new(config.auth.clone(), setup.keys.tokens.clone()),
         passwords: Passwords::default(),
+        failed_logins: Default::default(),
+        rates: Default::default(),
         watching: WatchingThreads::new(config.network_threads),
         started: std::time::SystemTime::now(),
         config,
@@ -177,7 +180,7 @@ fn replica_config(Setup { config, cluster, .. }: &Setup) -> Result<replica::Conf
             pre_vote: config.pre_vote,
             check_quorum: true,
             append_bytes_max: APPEND_BYTES_MAX,
-            inflight_bytes_max: config.memory.inflight,
+            inflight_bytes_max: config.sizes.memory.inflight,
             tail_bytes_max: TAIL_BYTES_MAX,
         },
         boot_id: random_u64()?,
@@ -185,12 +188,12 @@ fn replica_config(Setup { config, cluster, .. }: &Setup) -> Result<replica::Conf
         known_members: cluster.known.clone(),
         tick,
         request_ticks_max: ticks(config.request_timeout()),
-        admitted_bytes_max: config.memory.admitted,
+        admitted_bytes_max: config.sizes.memory.admitted,
         leader_priority: config.leader_priority,
         budget: replica::RoundBudget::default(),
         cost_limits: store::CostLimits::default(),
         checkpoint_bytes: CHECKPOINT_BYTES,
-        space: config.space,
+        space: config.sizes.space,
         feature_level: FeatureLevel::LATEST,
     })
 }

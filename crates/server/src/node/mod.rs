@@ -4,6 +4,7 @@ pub mod exit;
 pub mod health;
 pub mod lease_ids;
 pub mod peers;
+pub mod resources;
 pub mod setup;
 pub mod shared;
 pub mod space;

@@ -9,7 +9,11 @@ use crate::datadir::layout::DataDir;
 use crate::net::addresses::PeerAddresses;
 use crate::net::key_material::KeyMaterial;
 use crate::node::exit::{Exit, Halt};
+use crate::rpc::call::audit::AuditLog;
 use crate::settings::Config;
+use crate::settings::memory::MemoryBudgets;
+use crate::settings::space::Sizes;
+use arc_swap::ArcSwap;
 use replica::{Exclusion, ReadState};
 use std::sync::Arc;
 
@@ -26,10 +30,23 @@ pub struct Setup {
     pub keys: KeyMaterial,
     pub build: Build,
     pub metrics: Arc<Metrics>,
+    pub audit: Option<AuditLog>,
     pub halt: Halt,
+    /// The only part that changes later: it follows the limit of a cgroup.
+    pub sizes: ArcSwap<Sizes>,
 }
 
 impl Setup {
+    /// Returns the current memory limit and its shares.
+    pub fn memory(&self) -> MemoryBudgets {
+        self.sizes.load().memory
+    }
+
+    /// Returns the current quota of the store.
+    pub fn quota_bytes(&self) -> Option<u64> {
+        self.sizes.load().space.quota_bytes
+    }
+
     /// Halts a member whose log no longer belongs to its cluster. `via` is a member of that cluster.
     pub fn exclude(&self, state: &ReadState, reason: Exclusion, via: Option<Url>) {
         self.halt.report(match self.disk.own_path() {

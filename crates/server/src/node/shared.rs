@@ -1,8 +1,13 @@
 //! The state that the threads of a running member share.
 
 use crate::base::identity::Id;
+use crate::base::limits::LASTING_CALL_BYTES;
+use crate::base::logging::warnings::LinesPerSecond;
 use crate::base::urls::Url;
-use crate::net::connections::budget::SharedResources;
+use crate::net::connections::account::Priority;
+use crate::net::connections::budget::{ConnectionBudget, SharedResources};
+use crate::net::connections::charge::Charge;
+use crate::net::connections::shares::Resource;
 use crate::node::lease_ids::LeaseIds;
 use crate::node::peers::releases::Releases;
 use crate::node::setup::Setup;
@@ -10,7 +15,7 @@ use crate::node::threads::compaction_hashes::CompactionHashes;
 use crate::node::threads::pending_requests;
 use crate::node::threads::watching::WatchingThreads;
 use crate::rpc::auth::{Identifier, Passwords};
-use crate::rpc::call::{CallRecorder, RpcRecorder, status};
+use crate::rpc::call::{CallRecorder, RateLimits, RpcRecorder, status};
 use crate::settings::Config;
 use arc_swap::ArcSwap;
 use proto::etcdserverpb::ResponseHeader;
@@ -67,6 +72,10 @@ pub struct Shared {
     pub identifier: Identifier,
     /// Hashes and checks passwords.
     pub passwords: Passwords,
+    /// The log lines about failed logins.
+    pub failed_logins: LinesPerSecond,
+    /// The spent rates of users.
+    pub rates: RateLimits,
     /// Ids of leases whose clients choose none.
     pub lease_ids: LeaseIds,
     /// The published state's contact with a leader, for calls that wait until it changes.
@@ -105,20 +114,27 @@ impl Shared {
         ResponseHeader { raft_term, ..self.ids() }
     }
 
-    /// Serves a call that would never end by itself until this member stops, or there is no leader for long and the client
-    /// needs one.
+    /// Serves a call that would never end by itself until this member stops, another client needs
+    /// its memory, or there is no leader for long and the client needs one.
     pub async fn serve_lasting<T>(
         self: Arc<Self>,
+        (budget, priority): (Arc<ConnectionBudget>, Priority),
         needs_leader: bool,
         call: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Status> {
-        let _permit = self.resources.lasting_calls.try_acquire().map_err(|_| status::busy())?;
+        let (account, resource) = (&budget.account, Resource::LastingCalls);
+        // Boxed, so that an idle stream does not carry the state of this future.
+        if !Box::pin(account.make_room(resource, LASTING_CALL_BYTES, priority)).await {
+            return Err(status::busy());
+        }
+        let _charge = Charge::new(&budget, resource, LASTING_CALL_BYTES);
         let (mut stopped, mut contact) = (self.stopped.clone(), self.leader_contact.subscribe());
         let is_leaderless = |contact: &LeaderContact| *contact == LeaderContact::LongAbsent;
         tokio::select! {
             biased;
             _ = stopped.wait_for(|stopped| *stopped) => Err(status::stopped()),
             _ = contact.wait_for(is_leaderless), if needs_leader => Err(status::no_leader()),
+            () = account.revocation(resource, priority) => Err(status::revoked()),
             result = call => result,
         }
     }

@@ -1,12 +1,16 @@
 //! Log lines about space: the limits at the start, a store or disk that fills, and alarms.
 
 use crate::base::cluster::label;
-use crate::base::limits::{QUOTA_WARNING_INTERVAL, QUOTA_WARNING_PERCENT, SPACE_INTERVAL};
-use crate::base::readers::Length;
+use crate::base::fair_queue::Holder;
+use crate::base::limits::{
+    CONNECTION_BYTES, LASTING_CALL_BYTES, QUOTA_WARNING_INTERVAL, QUOTA_WARNING_PERCENT,
+    SPACE_INTERVAL,
+};
+use crate::base::workers::Length;
 use crate::node::exit::Exit;
 use crate::node::shared::Shared;
-use crate::settings::Config;
-use crate::settings::memory::{limit_for_quota, mebibytes};
+use crate::settings::memory::{MemoryBudgets, limit_for_quota, mebibytes};
+use crate::settings::space::Sizes;
 use proto::etcdserverpb::AlarmType;
 use replica::{Alarm, AlarmCause, AlarmKind, Alarms, DiskLevel, ReadState};
 use std::sync::Arc;
@@ -17,15 +21,16 @@ const SHORTAGE_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 const DISK_SHORTAGE_TIME_MIN: Duration = Duration::from_secs(3);
 
 /// Logs the memory limit, and all that derives from it.
-pub fn note_limits(config: &Config) {
-    let (memory, size) = (&config.memory, |bytes: usize| mebibytes(bytes as u64));
+pub fn note_limits(Sizes { memory, space, .. }: &Sizes) {
+    let size = |bytes: usize| mebibytes(bytes as u64);
     info!(
         limit = mebibytes(memory.limit),
         source = memory.source,
-        quota = config.space.quota_bytes.map_or("off".to_owned(), mebibytes),
-        responses = size(memory.unsent),
+        quota = space.quota_bytes.map_or("off".to_owned(), mebibytes),
+        responses = size(memory.responses),
         requests = size(memory.requests),
-        lasting_calls = memory.lasting_calls,
+        connections = memory.connections / CONNECTION_BYTES,
+        lasting_calls = memory.lasting_calls / LASTING_CALL_BYTES,
         writes = size(memory.admitted),
         watchers = size(memory.watchers),
         per_peer = size(memory.inflight),
@@ -39,14 +44,14 @@ pub fn note_limits(config: &Config) {
 /// # Errors
 /// The exit, with the memory that the store needs. A learner names the size of the leader's store.
 pub fn check_memory(
-    config: &Config,
+    memory: &MemoryBudgets,
     before: &ReadState,
     now: &ReadState,
     is_serving: bool,
 ) -> Result<(), Exit> {
-    let (bytes, bytes_max) = (now.view.memory(), config.memory.store_max);
+    let (bytes, bytes_max) = (now.view.memory(), memory.store_max);
     let too_large = |action: &str, bytes| {
-        Err(Exit::OutOfMemory(format!("cannot {action}: {}", config.memory.too_large(bytes))))
+        Err(Exit::OutOfMemory(format!("cannot {action}: {}", memory.too_large(bytes))))
     };
     if let Some(shortage) = now.shortage.filter(|it| it.store_bytes > bytes_max) {
         return too_large("catch up", shortage.store_bytes);
@@ -64,7 +69,6 @@ pub fn check_memory(
 
 /// Warns while this member stays a learner for lack of space, and names the space that it needs.
 pub async fn warn_of_shortage(member: Arc<Shared>) {
-    let memory = &member.config.memory;
     let mut fit_at = Instant::now();
     loop {
         tokio::time::sleep(SPACE_INTERVAL).await;
@@ -76,7 +80,7 @@ pub async fn warn_of_shortage(member: Arc<Shared>) {
         if shortage.quota_bytes.is_none() && fit_at.elapsed() < DISK_SHORTAGE_TIME_MIN {
             continue;
         }
-        let mut needs = Vec::new();
+        let (memory, mut needs) = (member.setup.memory(), Vec::new());
         // With a margin, because the store grows until the member is restarted.
         if let Some(quota) = shortage.quota_bytes.map(|it| it.saturating_add(it / 8)) {
             if quota > memory.store {
@@ -85,7 +89,7 @@ pub async fn warn_of_shortage(member: Arc<Shared>) {
                     limit_for_quota(quota).div_ceil(1 << 20)
                 ));
             }
-            if member.config.space.quota_bytes != Some(memory.store) {
+            if member.setup.quota_bytes() != Some(memory.store) {
                 needs.push(format!("a --quota-backend-bytes of {quota}"));
             }
         }
@@ -141,11 +145,11 @@ pub fn note_disk(before: DiskLevel, now: DiskLevel) {
 
 /// Warns when the store nears its quota or the disk is low, and again each hour while that lasts.
 pub async fn warn_early(member: Arc<Shared>) {
-    let quota = member.config.space.quota_bytes.unwrap_or(u64::MAX);
     let (mut store_warned, mut disk_warned) = (None, None);
     let is_due =
         |warned: Option<Instant>| warned.is_none_or(|at| at.elapsed() >= QUOTA_WARNING_INTERVAL);
     loop {
+        let quota = member.setup.quota_bytes().unwrap_or(u64::MAX);
         let published = member.published.load_full();
         if matches!(published.disk, DiskLevel::Low | DiskLevel::Short) && is_due(disk_warned) {
             disk_warned = Some(Instant::now());
@@ -155,9 +159,9 @@ pub async fn warn_early(member: Arc<Shared>) {
         if percent >= QUOTA_WARNING_PERCENT && published.shortage.is_none() && is_due(store_warned)
         {
             store_warned = Some(Instant::now());
-            let config = Arc::clone(&member.config);
-            let note = move |_: &dyn Fn() -> bool| note_store(&config, &published, quota);
-            member.resources.readers.run(Length::Long, note).await;
+            let sizes = member.setup.sizes.load_full();
+            let note = move |_: &dyn Fn() -> bool| note_store(&sizes, &published, quota);
+            member.resources.readers.run(Holder::default(), Length::Long, note).await;
         } else {
             drop(published);
             store_warned = store_warned.filter(|_| percent >= QUOTA_WARNING_PERCENT / 2);
@@ -166,12 +170,12 @@ pub async fn warn_early(member: Arc<Shared>) {
     }
 }
 
-fn note_store(config: &Config, state: &ReadState, quota: u64) {
+fn note_store(sizes: &Sizes, state: &ReadState, quota: u64) {
     let (size, history) = (state.view.memory(), state.view.history_memory());
-    let advice = match config.space.retention {
+    let advice = match sizes.space.retention {
         None if 4 * history > size => "Compact, or set --auto-compaction-retention",
         Some(_) if 4 * history > size => "Compact, or lower --auto-compaction-retention",
-        _ if quota < config.memory.store => {
+        _ if quota < sizes.memory.store => {
             "Delete keys and compact, or raise --quota-backend-bytes"
         }
         _ => "Delete keys and compact, or add memory and raise --memory-limit",

@@ -13,11 +13,10 @@ use crate::settings::error::ConfigError;
 use crate::settings::flags::Flags;
 use crate::settings::http::HttpConfig;
 use crate::settings::memory::MemoryBudgets;
-use crate::settings::monitoring::MonitoringConfig;
-use crate::settings::space::space_limits;
+use crate::settings::monitoring::{AuditConfig, MonitoringConfig};
+use crate::settings::space::{Sizes, sizes};
 use crate::settings::tls::{Side, TlsSettings};
 use crate::settings::typed_values::{duration, invalid, number, urls};
-use replica::SpaceLimits;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -73,10 +72,8 @@ pub struct Config {
     pub keepalive_interval: Duration,
     /// Time in which a client must answer a ping.
     pub keepalive_timeout: Duration,
-    /// The memory limit and its shares.
-    pub memory: MemoryBudgets,
-    /// The quota, and the history that automatic compaction keeps.
-    pub space: SpaceLimits,
+    /// The memory limit at the start, and the budgets and the quota that derive from it.
+    pub(crate) sizes: Sizes,
     /// Continuous backup, if it is on.
     pub(crate) backup: Option<BackupConfig>,
     /// Time in which the member reads everything on its disk once, to find damage.
@@ -89,6 +86,7 @@ pub struct Config {
     pub log: LogConfig,
     /// The detail of metrics, and the thresholds of slow requests.
     pub(crate) monitoring: MonitoringConfig,
+    pub(crate) audit: Option<AuditConfig>,
 }
 
 impl Config {
@@ -114,7 +112,7 @@ impl Config {
         let request_bytes_max = request_bytes_max(given, &mut warnings)?;
         let network_threads = network_threads(given)?;
         let memory = MemoryBudgets::of_flags(given, request_bytes_max)?;
-        let space = space_limits(given, &memory, &mut warnings)?;
+        let sizes = sizes(given, memory, &mut warnings)?;
         let advertise_client_urls = advertise_client_urls(given)?;
         Ok(Config {
             data_dir,
@@ -146,13 +144,13 @@ impl Config {
             keepalive_interval: duration(given, "grpc-keepalive-interval")
                 .max(CLIENT_PING_INTERVAL_MIN),
             keepalive_timeout: duration(given, "grpc-keepalive-timeout"),
-            memory,
-            space,
+            sizes,
             scrub_interval: scrub_interval(given),
             progress_interval: duration(given, "watch-progress-notify-interval")
                 .max(PROGRESS_INTERVAL_MIN),
             network_threads,
             log: log_config(given)?,
+            audit: AuditConfig::of_flags(given)?,
             monitoring: MonitoringConfig::of_flags(given),
             name,
         })
@@ -322,8 +320,8 @@ mod tests {
         assert_eq!(cluster.id.to_string(), "cdf818194e3a8c32", "what etcd has by default");
         assert_eq!(config.request_timeout(), Duration::from_secs(7));
         assert_eq!(config.keepalive_interval, Duration::from_secs(7200));
-        assert_eq!(config.space.quota_bytes, Some(config.memory.store));
-        assert_eq!(config.space.retention, None);
+        assert_eq!(config.sizes.space.quota_bytes, Some(config.sizes.memory.store));
+        assert_eq!(config.sizes.space.retention, None);
         assert_eq!(config.streams_max, u32::MAX);
         assert_eq!(config.request_bytes_max, 1_572_864);
     }
@@ -399,7 +397,7 @@ mod tests {
             let config =
                 config(&["--memory-limit=512MiB", &format!("--quota-backend-bytes={value}")])
                     .unwrap();
-            (config.space.quota_bytes.map(|bytes| bytes >> 20), config.warnings.len())
+            (config.sizes.space.quota_bytes.map(|bytes| bytes >> 20), config.warnings.len())
         };
         let expected = [(Some(211), 0), (Some(1), 0), (Some(211), 1), (Some(211), 1)];
         assert_eq!(["0", "1048576", "2147483648", "-1"].map(quota), expected);
@@ -420,7 +418,7 @@ mod tests {
             let mode = format!("--auto-compaction-mode={mode}");
             let config =
                 config(&[&mode, &format!("--auto-compaction-retention={retention}")]).unwrap();
-            assert_eq!((config.space.retention, config.warnings.len()), (expected, warnings));
+            assert_eq!((config.sizes.space.retention, config.warnings.len()), (expected, warnings));
         }
     }
 

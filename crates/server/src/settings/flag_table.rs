@@ -445,6 +445,14 @@ pub static FLAGS: &[Flag] = &[
         "duration of applying or reading from which a request is logged as slow",
     )
     .of(ValueType::Duration),
+    served(
+        "audit-log",
+        "",
+        "file that gets a line of JSON for each write, administrative call and denial; reopened at \
+         SIGHUP",
+    )
+    .own(),
+    served("audit-log-reads", "false", "record reads of keys in the audit log too").of(ValueType::Switch).own(),
     served("metrics", "basic", "basic, or extensive for a histogram of each RPC's duration"),
     served(
         "network-threads",

@@ -4,16 +4,16 @@ use crate::base::limits::{
     ADMITTED_BYTES_MAX, ALL_LASTING_BYTES_MAX, ALL_REQUEST_BYTES_MAX, ALL_UNSENT_BYTES_MAX,
     ALL_WATCHERS_BYTES_MAX, INFLIGHT_BYTES_MAX, LASTING_CALL_BYTES, MEMORY_BASE_BYTES,
     MEMORY_LIMIT_MIN, QUOTA_PERCENT, REQUEST_SLACK_BYTES, SHORT_CALLS_MIN, STORE_PERCENT_MAX,
-    UNPAGED_STREAMS_MAX,
 };
 use crate::settings::error::ConfigError;
 use crate::settings::flags::Flags;
 use crate::settings::typed_values::invalid;
 
-/// Memory of the limit for each concurrent range that is held as a whole.
-const BYTES_PER_UNPAGED_STREAM: u64 = 512 << 20;
 /// Memory of the limit for each further thread that loads a checkpoint, and so holds a whole file.
 const BYTES_PER_LOAD_THREAD: u64 = 512 << 20;
+
+/// The source of a limit that does not follow the system's.
+pub const FLAG_SOURCE: &str = "--memory-limit";
 
 /// A member's memory limit, and the share of each use. Sizes are in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,11 +26,13 @@ pub struct MemoryBudgets {
     pub store: u64,
     /// The size of the largest store that is loaded at all.
     pub store_max: u64,
-    /// Responses that clients have not taken.
-    pub unsent: usize,
-    /// Requests, from their first byte until their response.
+    /// Connections of clients.
+    pub connections: usize,
+    /// Responses that clients have not taken. Events and results each get half as much.
+    pub responses: usize,
+    /// Requests, from their first byte until their response. Large ones get as much again.
     pub requests: usize,
-    /// The number of calls that last until their clients end them.
+    /// Calls that last until their clients end them.
     pub lasting_calls: usize,
     /// Writes that are not yet applied and on the disk.
     pub admitted: usize,
@@ -38,8 +40,6 @@ pub struct MemoryBudgets {
     pub inflight: usize,
     /// Watchers.
     pub watchers: usize,
-    /// The number of concurrent ranges that cannot be read page by page.
-    pub unpaged_streams: usize,
 }
 
 impl MemoryBudgets {
@@ -57,7 +57,7 @@ impl MemoryBudgets {
     pub fn of_flags(given: &Flags, request_bytes_max: usize) -> Result<MemoryBudgets, ConfigError> {
         let (limit, source) = match parse_bytes(given.value("memory-limit")) {
             Some(0) => crate::base::os::memory::limit(),
-            Some(bytes) if bytes >= MEMORY_LIMIT_MIN => (bytes, "--memory-limit"),
+            Some(bytes) if bytes >= MEMORY_LIMIT_MIN => (bytes, FLAG_SOURCE),
             _ => {
                 let expected =
                     "expected a size of at least 64MiB, such as 512MiB, 2GiB or 536870912";
@@ -74,7 +74,7 @@ impl MemoryBudgets {
 
     /// Returns the number of concurrent calls that a connection may have.
     pub fn streams_max(&self) -> u32 {
-        self.lasting_calls as u32 + SHORT_CALLS_MIN
+        (self.lasting_calls / LASTING_CALL_BYTES) as u32 + SHORT_CALLS_MIN
     }
 
     /// Returns the number of threads that may load a checkpoint.
@@ -100,7 +100,8 @@ impl MemoryBudgets {
         )
     }
 
-    fn new(limit: u64, request_bytes_max: usize) -> MemoryBudgets {
+    /// Divides a limit.
+    pub fn new(limit: u64, request_bytes_max: usize) -> MemoryBudgets {
         let part = |of: usize, max: usize| {
             usize::try_from(limit / of as u64).map_or(max, |it| it.min(max))
         };
@@ -112,14 +113,13 @@ impl MemoryBudgets {
             source: "",
             store: percent * QUOTA_PERCENT,
             store_max: percent * STORE_PERCENT_MAX,
-            unsent: part(8, ALL_UNSENT_BYTES_MAX).max(request),
+            connections: part(4, isize::MAX as usize / 2),
+            responses: part(8, ALL_UNSENT_BYTES_MAX).max(request),
             requests: part(8, ALL_REQUEST_BYTES_MAX).max(2 * request),
-            lasting_calls: part(16, ALL_LASTING_BYTES_MAX) / LASTING_CALL_BYTES,
+            lasting_calls: part(16, ALL_LASTING_BYTES_MAX),
             admitted: part(16, ADMITTED_BYTES_MAX),
             inflight: part(64, INFLIGHT_BYTES_MAX),
             watchers: part(16, ALL_WATCHERS_BYTES_MAX),
-            unpaged_streams: (limit / BYTES_PER_UNPAGED_STREAM).clamp(1, UNPAGED_STREAMS_MAX as u64)
-                as usize,
         }
     }
 }
@@ -162,12 +162,14 @@ mod tests {
     }
 
     #[test]
-    fn budgets_and_store_fit_into_the_limit() {
+    fn smallest_budgets_and_store_fit_into_the_limit() {
         for limit in [256 << 20, 512 << 20, 4 << 30, 64 << 30] {
             let it = MemoryBudgets::new(limit, 1 << 20);
-            let requests = it.requests + it.admitted + it.lasting_calls * LASTING_CALL_BYTES;
-            let budgets = (requests + it.unsent + it.watchers + 2 * it.inflight) as u64;
-            assert!(MEMORY_BASE_BYTES + it.store + budgets < limit, "{it:?}");
+            let shared =
+                it.connections + it.lasting_calls + it.watchers + 2 * (it.requests + it.responses);
+            let kept =
+                shared / crate::base::limits::BUDGET_KEPT_PART + it.admitted + 2 * it.inflight;
+            assert!(MEMORY_BASE_BYTES + it.store * 3 / 2 + (kept as u64) < limit, "{it:?}");
             assert!(3 * it.store > limit - MEMORY_BASE_BYTES, "{it:?}");
         }
     }

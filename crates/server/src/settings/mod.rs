@@ -15,7 +15,7 @@ mod local_member;
 pub mod memory;
 pub(crate) mod monitoring;
 mod registry;
-mod space;
+pub(crate) mod space;
 pub(crate) mod tls;
 mod typed_values;
 

@@ -1,7 +1,9 @@
-//! The flags for metrics and slow requests.
+//! The flags for metrics, slow requests and the audit log.
 
+use crate::settings::error::ConfigError;
 use crate::settings::flags::Flags;
 use crate::settings::typed_values::duration;
+use std::path::PathBuf;
 use std::time::Duration;
 
 /// The detail of metrics, and the durations from which a request is slow.
@@ -32,6 +34,30 @@ impl MonitoringConfig {
             is_extensive: given.value("metrics") == "extensive",
             slow_request: or("warning-unary-request-duration", Self::DEFAULT.slow_request),
             slow_apply: or("warning-apply-duration", Self::DEFAULT.slow_apply),
+        }
+    }
+}
+
+/// The settings of the audit log.
+#[derive(Clone, Debug)]
+pub struct AuditConfig {
+    pub path: PathBuf,
+    /// Whether reads of keys are recorded too.
+    pub has_reads: bool,
+}
+
+impl AuditConfig {
+    /// Reads the flags; `None` if they name no file.
+    ///
+    /// # Errors
+    /// When reads are to be recorded without a file.
+    pub fn of_flags(given: &Flags) -> Result<Option<AuditConfig>, ConfigError> {
+        match (given.value("audit-log"), given.is_on("audit-log-reads")) {
+            ("", false) => Ok(None),
+            ("", true) => {
+                Err(ConfigError::Conflict("--audit-log-reads needs --audit-log".to_owned()))
+            }
+            (path, has_reads) => Ok(Some(AuditConfig { path: path.into(), has_reads })),
         }
     }
 }

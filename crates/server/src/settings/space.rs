@@ -8,22 +8,43 @@ use crate::settings::typed_values::invalid;
 use replica::{HistoryRetention, SpaceLimits};
 use std::time::Duration;
 
+/// A memory limit with everything that derives from it.
+#[derive(Clone, Copy, Debug)]
+pub struct Sizes {
+    pub memory: MemoryBudgets,
+    pub space: SpaceLimits,
+    /// The value of `--quota-backend-bytes`, or the maximum without one.
+    quota_bytes_max: u64,
+}
+
+impl Sizes {
+    /// Returns the sizes for another memory limit.
+    pub fn with_memory(&self, memory: MemoryBudgets) -> Sizes {
+        let quota_bytes = self.quota_bytes_max.min(memory.store);
+        // Half the default quota again is the most that is safe.
+        let tombstone_bytes_max = Some(memory.store - quota_bytes + memory.store / 2);
+        let space =
+            SpaceLimits { quota_bytes: Some(quota_bytes), tombstone_bytes_max, ..self.space };
+        Sizes { memory, space, ..*self }
+    }
+}
+
 /// Reads the flags, and lowers a quota that the memory limit cannot hold. A member could otherwise
 /// accept a store that it cannot load again.
 ///
 /// # Errors
 /// The first value that cannot be used.
-pub fn space_limits(
+pub fn sizes(
     given: &Flags,
-    memory: &MemoryBudgets,
+    memory: MemoryBudgets,
     warnings: &mut Vec<String>,
-) -> Result<SpaceLimits, ConfigError> {
+) -> Result<Sizes, ConfigError> {
     let quota_bytes = match go_values::parse_integer(given.value("quota-backend-bytes")) {
-        Some(0) => memory.store,
-        Some(bytes) => u64::try_from(bytes).unwrap_or(u64::MAX),
+        Some(0) => None,
+        Some(bytes) => Some(u64::try_from(bytes).unwrap_or(u64::MAX)),
         None => return Err(invalid(given, "quota-backend-bytes", "expected a number of bytes")),
     };
-    if quota_bytes > memory.store {
+    if quota_bytes > Some(memory.store) {
         warnings.push(format!(
             "--quota-backend-bytes exceeds the {} that fit into the memory limit of {}, so the \
              quota is that size. For a larger store, add memory or raise --memory-limit",
@@ -31,7 +52,6 @@ pub fn space_limits(
             mebibytes(memory.limit)
         ));
     }
-    let quota_bytes = quota_bytes.min(memory.store);
     let retention = retention(given)?;
     let text = given.value("auto-compaction-retention");
     if matches!(retention, Some(HistoryRetention::Revisions(_))) && text.parse::<i64>().is_err() {
@@ -40,15 +60,15 @@ pub fn space_limits(
              practically never compacts. Set the mode to periodic, or give a number of revisions"
         ));
     }
-    // Half the default quota again is the most that is safe.
-    let tombstone_bytes_max = Some(memory.store - quota_bytes + memory.store / 2);
-    Ok(SpaceLimits {
-        quota_bytes: Some(quota_bytes),
-        tombstone_bytes_max,
+    let space = SpaceLimits {
+        quota_bytes: None,
+        tombstone_bytes_max: None,
         reserve_bytes: DISK_RESERVE_BYTES,
         retention,
         is_archived: !given.value("backup-url").is_empty(),
-    })
+    };
+    Ok(Sizes { memory, space, quota_bytes_max: quota_bytes.unwrap_or(u64::MAX) }
+        .with_memory(memory))
 }
 
 /// Reads the retention as etcd does: a plain number counts hours or revisions, depending on the mode.

@@ -12,9 +12,6 @@ use replica::{ReadState, Watched};
 use store::{Model, Revision, View};
 use watchers::{Hub, Limits, Next};
 
-/// Bytes of watchers for which a member has room: more than clients have at a time, and less than they have in a run.
-const WATCHERS_BYTES_MAX: usize = 40 * 300;
-
 /// The thread that serves a member's watchers.
 pub struct WatchingThread {
     /// The watchers.
@@ -41,7 +38,6 @@ impl WatchingThread {
             response_bytes_max: usize::MAX,
             fragment_bytes: rng.pick(&[60, 300, 1 << 20]),
             long_bytes,
-            watchers_bytes_max: WATCHERS_BYTES_MAX,
         };
         WatchingThread {
             hub: Hub::new(limits),

@@ -11,7 +11,6 @@ const LIMITS: Limits = Limits {
     response_bytes_max: 1 << 20,
     fragment_bytes: 1 << 19,
     long_bytes: 1 << 16,
-    watchers_bytes_max: usize::MAX,
 };
 
 struct World {

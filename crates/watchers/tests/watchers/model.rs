@@ -62,7 +62,6 @@ impl World {
             response_bytes_max: usize::MAX,
             fragment_bytes: 50 + random.below(300) as usize,
             long_bytes: random.below(300) as usize,
-            watchers_bytes_max: usize::MAX,
         };
         let mut hub = Hub::new(limits);
         let client =

@@ -19,6 +19,7 @@ pub mod running;
 pub mod s3;
 pub mod sides;
 pub mod store;
+pub mod teams;
 pub mod terminal;
 pub mod wall_clock;
 pub mod watches;

@@ -141,4 +141,9 @@ impl Watch {
     pub async fn next(&mut self) -> pb::WatchResponse {
         pb::WatchResponse::decode(self.responses.message().await.unwrap().unwrap()).unwrap()
     }
+
+    /// Returns the error that ends the stream, before any further response.
+    pub async fn end(mut self) -> Status {
+        self.responses.message().await.unwrap_err()
+    }
 }

@@ -58,17 +58,26 @@ pub async fn serve(
     response.into_response().await
 }
 
-/// Refuses a request whose query has the `cluster_id` of another cluster. A client cannot check
-/// this by itself, because a port forward or a proxy may change its target between two requests.
+/// Refuses a request whose query has the `cluster_id` or the `history` of another cluster. A client
+/// cannot check this by itself, because a port forward or a proxy may change its target between two
+/// requests. Clusters that were founded with equal flags differ only in their history.
 fn check_cluster(service: &Shared, head: &Parts) -> Result<(), Status> {
     let mut parameters = head.uri.query().unwrap_or_default().split('&');
-    match parameters.find_map(|parameter| parameter.strip_prefix("cluster_id=")) {
-        Some(id) if id.parse() != Ok(service.setup.cluster.id.0) => {
-            // The console matches this text.
-            Err(Status::failed_precondition("raft-kv: the request is for another cluster"))
-        }
-        _ => Ok(()),
+    let is_other = |parameter: &str| match parameter.split_once('=') {
+        Some(("cluster_id", id)) => id.parse() != Ok(service.setup.cluster.id.0),
+        Some(("history", id)) => history(service).is_some_and(|own| id.parse() != Ok(own)),
+        _ => false,
+    };
+    if parameters.any(is_other) {
+        // The console matches this text.
+        return Err(Status::failed_precondition("raft-kv: the request is for another cluster"));
     }
+    Ok(())
+}
+
+/// Returns the number that names the log of this cluster, once the member knows it.
+pub fn history(service: &Shared) -> Option<u64> {
+    Some(service.published.load().logs.history).filter(|history| *history != 0)
 }
 
 /// Returns a request's route and deadline, or the error with which etcd rejects it.

@@ -56,7 +56,7 @@ pub async fn serve_client(
     socket: Coalescing<Socket>,
     stop: impl Future<Output = ()>,
 ) {
-    let (budget, mut stall) = (&server.budget, Stall::new(socket.taken()));
+    let (budget, mut stall) = (&server.budget, Stall::new(socket.gauge(), &server.budget));
     let ([socket, input], is_call) = (ReadAhead::pair(socket), AtomicBool::new(false));
     let answer = |request: Request<Incoming>| {
         is_call.store(request.method() == Method::POST, Ordering::Relaxed);
@@ -74,6 +74,7 @@ pub async fn serve_client(
         {
             return Poll::Ready(());
         }
+        stall.charge_buffers(budget);
         stall.poll_stalled(budget, context)
     })
     .await;

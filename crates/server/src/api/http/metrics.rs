@@ -1,12 +1,13 @@
 //! The page `/metrics`: the counted metrics, and those that are read from the member's state.
 
-use crate::base::limits::LASTING_CALL_BYTES;
+use crate::base::limits::QUOTA_SERIES_MAX;
 use crate::base::os::process_stats::ProcessStats;
 use crate::base::version::{API_VERSION, VERSION};
+use crate::net::connections::shares::Resource;
 use crate::node::health::{describe, tolerated_failures};
 use crate::node::shared::Shared;
 use crate::node::space::alarm_type;
-use prometheus::{Counter, Gauge, Opts, Registry, TextEncoder};
+use prometheus::{Counter, Gauge, IntCounterVec, Opts, Registry, TextEncoder};
 use proto::backup::{ArchivedState, State};
 use replica::{Ailment, DiskLevel, ReadState};
 use std::collections::BTreeMap;
@@ -24,6 +25,7 @@ pub fn render(service: &Shared) -> String {
     page.add_peers(&state);
     page.add_store(service, &state);
     page.add_memory(service);
+    page.add_sharing(service, &state);
     page.add_backup(service);
     page.add_certificates(service);
     page.add_process();
@@ -96,7 +98,7 @@ impl Page {
         let (view, tally) = (&state.view, state.view.tally());
         self.gauge("etcd_mvcc_db_total_size_in_bytes", "Memory of the store, as the quota counts it.", view.memory());
         self.gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "The same, because nothing needs defragmenting.", view.memory());
-        if let Some(quota) = service.config.space.quota_bytes {
+        if let Some(quota) = service.setup.quota_bytes() {
             self.gauge("etcd_server_quota_backend_bytes", "The size of the store at which puts are refused.", quota);
         }
         self.gauge("etcd_debugging_mvcc_current_revision", "The store's revision.", view.revision().0 as u64);
@@ -112,19 +114,31 @@ impl Page {
     }
 
     fn add_memory(&self, service: &Shared) {
-        let (memory, shared) = (&service.config.memory, &service.resources);
+        let (memory, shares) = (service.setup.memory(), &service.resources.shares);
         self.gauge("raftkv_memory_limit_bytes", "The memory limit from which the quota and the budgets derive.", memory.limit);
-        let lasting = memory.lasting_calls - shared.lasting_calls.available_permits();
-        for (budget, used, max) in [
-            ("responses", shared.unsent_bytes(), memory.unsent),
-            ("requests", shared.request_bytes(), memory.requests),
-            ("writes", service.setup.metrics.node.admitted_bytes.load(Ordering::Relaxed), memory.admitted),
-            ("watchers", service.setup.metrics.clients.watcher_bytes.load(Ordering::Relaxed), memory.watchers),
-            ("lasting_calls", lasting * LASTING_CALL_BYTES, memory.lasting_calls * LASTING_CALL_BYTES),
-        ] {
+        let contended = Opts::new("raftkv_budget_contended_total", "Times that a budget delayed or refused a client.");
+        let contended = IntCounterVec::new(contended, &["budget"]).expect("its names are valid");
+        Resource::ALL.into_iter().for_each(|it| contended.with_label_values(&[it.name()]).inc_by(shares.contended(it)));
+        let _ = self.0.register(Box::new(contended));
+        let writes = ("writes", service.setup.metrics.node.admitted_bytes.load(Ordering::Relaxed), service.config.sizes.memory.admitted);
+        let shared = Resource::ALL.map(|it| (it.name(), shares.level(it).used, shares.level(it).size()));
+        for (budget, used, max) in shared.into_iter().chain([writes]) {
             self.labelled("raftkv_budget_used_bytes", "Memory in use of a budget.", &[("budget", budget)], used as f64);
             self.labelled("raftkv_budget_limit_bytes", "The size of a budget.", &[("budget", budget)], max as f64);
         }
+    }
+
+    fn add_sharing(&self, service: &Shared, state: &ReadState) {
+        let ratio = |used: u64, max: u64| if max == 0 { 0.0 } else { used as f64 / max as f64 };
+        let usage = state.view.quotas().map(|(it, used)| (ratio(used.keys, it.max.keys).max(ratio(used.bytes, it.max.bytes)), &it.prefix));
+        let mut quotas: Vec<_> = usage.collect();
+        quotas.sort_by(|a, b| b.0.total_cmp(&a.0));
+        self.gauge("raftkv_prefix_quotas", "Prefixes that have a quota.", quotas.len() as u64);
+        for (ratio, prefix) in quotas.into_iter().take(QUOTA_SERIES_MAX) {
+            self.labelled("raftkv_prefix_quota_usage_ratio", "The used part of a prefix's quota, for the fullest ones.", &[("prefix", &String::from_utf8_lossy(prefix))], ratio);
+        }
+        let dropped = service.setup.audit.as_ref().map_or(0, |log| log.dropped());
+        self.counter("raftkv_audit_dropped_total", "Audit records that were dropped, because the file was blocked or failed.", dropped as f64);
     }
 
     fn add_backup(&self, service: &Shared) {

@@ -1,8 +1,9 @@
 //! The pages over plain HTTP: health, version, status and metrics.
 
 use super::metrics;
-use crate::base::readers::Length;
+use crate::base::fair_queue::Holder;
 use crate::base::version::{API_VERSION, Build, CLUSTER_VERSION, VERSION};
+use crate::base::workers::Length;
 use crate::node::health::describe;
 use crate::node::shared::Shared;
 use crate::node::space::alarm_type;
@@ -153,7 +154,10 @@ pub async fn answer<B>(service: &Arc<Shared>, request: &Request<B>) -> Response<
         None if path == "/metrics" => {
             let member = Arc::clone(service);
             let page =
-                service.resources.readers.run(Length::Medium, move |_| metrics::render(&member));
+                service
+                    .resources
+                    .readers
+                    .run(Holder::default(), Length::Medium, move |_| metrics::render(&member));
             response(StatusCode::OK, metrics::CONTENT_TYPE, page.await)
         }
         None => health(service, &query).await,

@@ -13,6 +13,10 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 /// The bytes that are read in one step, and after which reading ahead pauses.
 const AHEAD_BYTES: usize = 4 << 10;
 
+/// The most bytes that the HTTP library gets at once. It doubles its buffer whenever a read fills
+/// it, and an idle connection keeps that buffer.
+const READ_BYTES_MAX: usize = (16 << 10) - 1;
+
 /// A socket that the HTTP library reads, and that its connection's task can read ahead.
 /// Only that task locks it.
 pub struct ReadAhead<S>(Arc<Mutex<Input<S>>>);
@@ -61,7 +65,12 @@ impl<S: AsyncRead + Unpin> AsyncRead for ReadAhead<S> {
     ) -> Poll<io::Result<()>> {
         let Input { socket, ahead } = &mut *self.lock();
         if ahead.is_empty() {
-            return Pin::new(socket).poll_read(context, buffer);
+            let mut part =
+                ReadBuf::new(buffer.initialize_unfilled_to(buffer.remaining().min(READ_BYTES_MAX)));
+            ready!(Pin::new(socket).poll_read(context, &mut part))?;
+            let len = part.filled().len();
+            buffer.advance(len);
+            return Poll::Ready(Ok(()));
         }
         buffer.put_slice(ahead.drain(..ahead.len().min(buffer.remaining())).as_slice());
         Poll::Ready(Ok(()))

@@ -25,6 +25,7 @@ pub async fn serve(
     let config = &server.service.config.http;
     let is_call = config.has_gateway && gateway::route_name(request.uri().path()).is_some();
     let origin = access::allowed_origin(&server.service, request.headers());
+    let has_query = is_call && request.uri().query().is_some();
     let is_checked = is_call && origin.is_none();
     let mut response = match access::refusal(config, client.is_tls, is_checked, &request) {
         Some(refusal) => whole(refusal),
@@ -35,6 +36,10 @@ pub async fn serve(
             None => whole(pages::answer(&server.service, &request.map(drop)).await),
         },
     };
+    // Without a query, the gateway's responses are exactly etcd's.
+    if let Some(history) = has_query.then(|| gateway::history(&server.service)).flatten() {
+        response.headers_mut().insert("raft-kv-history", history.into());
+    }
     if let Some(origin) = origin {
         access::add_cors_headers(response.headers_mut(), origin);
     }

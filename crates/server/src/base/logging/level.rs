@@ -6,6 +6,9 @@ use tracing_subscriber::Registry;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::reload::{Handle, Layer};
 
+/// The target of the lines about users and logins, which are logged at every level.
+pub const SECURITY: &str = "security";
+
 /// The current level. Held while the filter is replaced.
 static LEVEL: Mutex<Level> = Mutex::new(Level::INFO);
 static FILTER: OnceLock<Handle<Targets, Registry>> = OnceLock::new();
@@ -47,6 +50,6 @@ pub fn set_level(level: Level) {
 
 /// Libraries log only warnings and errors: below that, they describe each frame and each retry.
 pub(super) fn targets(level: Level) -> Targets {
-    let own = [("server", level), ("archive", level)];
+    let own = [("server", level), ("archive", level), (SECURITY, level.max(Level::INFO))];
     Targets::new().with_default(level.min(Level::WARN)).with_targets(own)
 }

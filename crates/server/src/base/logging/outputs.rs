@@ -2,9 +2,8 @@
 
 use crate::base::limits::LOG_FLUSH_TIMEOUT;
 use crate::base::logging::level::filter;
-use crate::base::logging::queue::LogQueue;
+use crate::base::logging::queue::{LogQueue, files};
 use crate::base::logging::{LogConfig, LogOutput};
-use std::fs::OpenOptions;
 use std::io::{self, IsTerminal, Write};
 use std::sync::mpsc::channel;
 use std::sync::{Arc, OnceLock};
@@ -51,13 +50,9 @@ pub fn start(config: &LogConfig) -> Result<(), String> {
         let queue = match output {
             LogOutput::Stderr => LogQueue::start("stderr".to_owned(), io::stderr()),
             LogOutput::Stdout => LogQueue::start("stdout".to_owned(), io::stdout()),
-            LogOutput::File(path) => {
-                let file = OpenOptions::new().create(true).append(true).open(path);
-                let file = file.map_err(|error| {
-                    format!("--log-outputs: cannot open {}: {error}", path.display())
-                })?;
-                LogQueue::start(path.display().to_string(), file)
-            }
+            LogOutput::File(path) => Ok(LogQueue::for_file(path).map_err(|error| {
+                format!("--log-outputs: cannot open {}: {error}", path.display())
+            })?),
         };
         queues.push(queue.map_err(|error| format!("cannot start the logging thread: {error}"))?);
     }
@@ -80,7 +75,7 @@ pub fn start(config: &LogConfig) -> Result<(), String> {
 /// Waits until all lines are written, at most [`LOG_FLUSH_TIMEOUT`].
 pub fn flush() {
     let deadline = Instant::now() + LOG_FLUSH_TIMEOUT;
-    for queue in OUTPUTS.get().into_iter().flat_map(|outputs| outputs.0.iter()) {
+    for queue in OUTPUTS.get().into_iter().flat_map(|outputs| outputs.0.iter()).chain(&files()) {
         queue.flush(deadline);
     }
 }

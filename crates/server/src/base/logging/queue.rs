@@ -4,11 +4,19 @@
 //! stopped. Then lines are dropped and counted, and no thread that logs waits. The count is logged when the
 //! output takes lines again.
 
-use crate::base::limits::LOG_QUEUE_BYTES_MAX;
+use crate::base::key_files::Watched;
+use crate::base::limits::{AUDIT_PAUSE, LOG_QUEUE_BYTES_MAX};
+use crate::base::logging::warnings::warn_rate_limited;
+use std::fs::OpenOptions;
 use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::Path;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tracing::warn;
+
+/// The queues of this process that write to files.
+static FILES: Mutex<Vec<LogQueue>> = Mutex::new(Vec::new());
 
 /// The queue to one output. A clone is another handle to it.
 #[derive(Clone)]
@@ -16,6 +24,7 @@ pub struct LogQueue {
     inner: Arc<Inner>,
 }
 
+#[derive(Default)]
 struct Inner {
     /// Taken by threads that log, to copy one line; never held while something is written.
     state: Mutex<State>,
@@ -28,7 +37,38 @@ struct State {
     /// Whole lines.
     waiting: Vec<u8>,
     is_writing: bool,
+    is_to_reopen: bool,
+    /// Lines that were dropped since that was last reported, and in all.
     dropped: u64,
+    lost: u64,
+}
+
+/// The thread's end of a queue.
+struct Output {
+    name: String,
+    sink: Box<dyn Write + Send>,
+    /// Opens a file again.
+    open: Option<Box<dyn Fn() -> io::Result<std::fs::File> + Send>>,
+    /// For a log of records: makes the line that counts the lost ones.
+    loss: Option<fn(u64) -> String>,
+    /// Whether a failed write has left a part of a line.
+    is_torn: bool,
+}
+
+/// Reopens all log files at SIGHUP, so that they can be rotated.
+pub struct LogFiles;
+
+impl Watched for LogFiles {
+    fn check(&self, is_requested: bool) {
+        for queue in files().iter().filter(|_| is_requested) {
+            queue.inner.lock().is_to_reopen = true;
+            queue.inner.changed.notify_all();
+        }
+    }
+}
+
+pub(super) fn files() -> Vec<LogQueue> {
+    FILES.lock().unwrap_or_else(PoisonError::into_inner).clone()
 }
 
 impl LogQueue {
@@ -37,11 +77,58 @@ impl LogQueue {
     /// # Errors
     /// When the system gives no thread.
     pub fn start(name: String, output: impl Write + Send + 'static) -> io::Result<LogQueue> {
-        let inner = Arc::new(Inner { state: Mutex::default(), changed: Condvar::new() });
+        LogQueue::spawn(Output {
+            name,
+            sink: Box::new(output),
+            open: None,
+            loss: None,
+            is_torn: false,
+        })
+    }
+
+    /// Does the same for a file, to which lines are appended.
+    ///
+    /// # Errors
+    /// Also when the file cannot be opened.
+    pub fn for_file(path: &Path) -> io::Result<LogQueue> {
+        LogQueue::open(path, 0o666, None)
+    }
+
+    /// Does the same for a private file that counts its own losses, in the line that `loss` makes.
+    ///
+    /// # Errors
+    /// Those of [`LogQueue::for_file`].
+    pub fn for_records(path: &Path, loss: fn(u64) -> String) -> io::Result<LogQueue> {
+        LogQueue::open(path, 0o600, Some(loss))
+    }
+
+    fn open(path: &Path, mode: u32, loss: Option<fn(u64) -> String>) -> io::Result<LogQueue> {
+        let (name, path) = (path.display().to_string(), path.to_owned());
+        let open = move || OpenOptions::new().create(true).append(true).mode(mode).open(&path);
+        let sink = Box::new(open()?);
+        let queue = LogQueue::spawn(Output {
+            name,
+            sink,
+            open: Some(Box::new(open)),
+            loss,
+            is_torn: false,
+        })?;
+        FILES.lock().unwrap_or_else(PoisonError::into_inner).push(queue.clone());
+        Ok(queue)
+    }
+
+    fn spawn(output: Output) -> io::Result<LogQueue> {
+        let inner = Arc::<Inner>::default();
         let writer = Arc::clone(&inner);
-        let thread = std::thread::Builder::new().name("log".to_owned());
-        thread.spawn(move || writer.write_all_to(&name, output))?;
+        std::thread::Builder::new()
+            .name("log".to_owned())
+            .spawn(move || writer.write_all_to(output))?;
         Ok(LogQueue { inner })
+    }
+
+    /// Returns the number of lines that were dropped so far.
+    pub fn lost(&self) -> u64 {
+        self.inner.lock().lost
     }
 
     /// Adds a line, or counts it as dropped if too much waits. Never waits for the output.
@@ -49,6 +136,7 @@ impl LogQueue {
         let mut state = self.inner.lock();
         if state.waiting.len() + line.len() > LOG_QUEUE_BYTES_MAX {
             state.dropped += 1;
+            state.lost += 1;
             return;
         }
         let was_empty = state.waiting.is_empty();
@@ -79,7 +167,7 @@ impl Inner {
     }
 
     /// Writes lines to the output, for ever.
-    fn write_all_to(&self, name: &str, mut output: impl Write) {
+    fn write_all_to(&self, mut output: Output) {
         let mut lines = Vec::new();
         loop {
             let mut state = self.lock();
@@ -87,25 +175,81 @@ impl Inner {
             if state.waiting.is_empty() {
                 self.changed.notify_all();
             }
-            while state.waiting.is_empty() {
+            while state.waiting.is_empty() && !state.is_to_reopen {
                 state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
             }
+            if output.loss.is_some() {
+                drop(state);
+                std::thread::sleep(AUDIT_PAUSE);
+                state = self.lock();
+            }
             std::mem::swap(&mut lines, &mut state.waiting);
+            let is_to_reopen = std::mem::take(&mut state.is_to_reopen);
             state.is_writing = true;
             drop(state);
+            if is_to_reopen {
+                output.reopen();
+            }
             // A log that cannot be written must not end a member: a pipe that was closed, say.
-            let _ = output.write_all(&lines);
+            let failed = output.write(&lines);
             lines.clear();
-            let dropped = std::mem::take(&mut self.lock().dropped);
-            if dropped > 0 {
-                warn!(
-                    output = name,
-                    lines = dropped,
-                    "log lines were dropped because the output is blocked; check the process or \
-                     disk that receives them"
-                );
+            self.report_losses(&mut output, failed);
+        }
+    }
+
+    /// Reports the lines that were dropped, and those whose write has just `failed`.
+    fn report_losses(&self, output: &mut Output, failed: u64) {
+        let mut state = self.lock();
+        state.lost += failed;
+        let dropped = std::mem::take(&mut state.dropped);
+        drop(state);
+        match output.loss {
+            Some(loss) if dropped + failed > 0 => {
+                warn_rate_limited(format!(
+                    "audit records were dropped, because {} is blocked or cannot be written; check \
+                     its disk or its reader",
+                    output.name
+                ));
+                if failed > 0 || output.write(loss(dropped).as_bytes()) > 0 {
+                    self.lock().dropped += dropped + failed;
+                }
+            }
+            None if dropped > 0 => warn!(
+                output = output.name,
+                lines = dropped,
+                "log lines were dropped because the output is blocked; check the process or disk \
+                 that receives them"
+            ),
+            _ => {}
+        }
+    }
+}
+
+impl Output {
+    fn reopen(&mut self) {
+        match self.open.as_ref().map(|open| open()) {
+            Some(Ok(file)) => self.sink = Box::new(file),
+            Some(Err(error)) => {
+                warn!(%error, "cannot reopen {}; writing to the old file", self.name)
+            }
+            None => {}
+        }
+    }
+
+    /// Writes lines. Returns the number of those that were not written in full.
+    fn write(&mut self, lines: &[u8]) -> u64 {
+        self.is_torn = self.is_torn && self.sink.write_all(b"\n").is_err();
+        let mut rest = lines;
+        while !rest.is_empty() && !self.is_torn {
+            match self.sink.write(rest) {
+                Ok(len @ 1..) => rest = &rest[len..],
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                _ => break,
             }
         }
+        let written = &lines[..lines.len() - rest.len()];
+        self.is_torn |= !rest.is_empty() && written.last().is_some_and(|last| *last != b'\n');
+        rest.iter().filter(|byte| **byte == b'\n').count() as u64
     }
 }
 
@@ -170,6 +314,36 @@ mod tests {
         let text: Vec<u8> = seen.try_iter().flatten().collect();
         let expected: String = (0..100).map(|n| format!("{n}\n")).collect();
         assert_eq!(String::from_utf8(text).unwrap(), expected);
+    }
+
+    #[test]
+    fn records_that_a_full_disk_loses_are_counted_in_a_line_of_their_own() {
+        /// Takes so many bytes, and sends them on.
+        struct Disk(Arc<Mutex<usize>>, Sender<Vec<u8>>);
+        impl Write for Disk {
+            fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+                let mut free = self.0.lock().unwrap();
+                let len = bytes.len().min(*free);
+                *free -= len;
+                self.1.send(bytes[..len].to_vec()).unwrap();
+                if len == 0 { Err(io::ErrorKind::StorageFull.into()) } else { Ok(len) }
+            }
+            fn flush(&mut self) -> io::Result<()> {
+                Ok(())
+            }
+        }
+        let (free, (written, seen)) = (Arc::new(Mutex::new(6)), channel());
+        let (name, sink) = (String::new(), Box::new(Disk(Arc::clone(&free), written)));
+        let loss = Some((|count| format!("lost {count}\n")) as fn(u64) -> String);
+        let queue =
+            LogQueue::spawn(Output { name, sink, open: None, loss, is_torn: false }).unwrap();
+        for line in ["one\n", "two\n", "three\n", "four\n"] {
+            *free.lock().unwrap() += if line == "four\n" { 100 } else { 0 };
+            queue.push(line.as_bytes());
+            queue.flush(soon());
+        }
+        let text = String::from_utf8(seen.try_iter().flatten().collect()).unwrap();
+        assert_eq!((&text[..], queue.lost()), ("one\ntw\nfour\nlost 2\n", 2));
     }
 
     #[test]

@@ -37,6 +37,27 @@ impl WarnInterval {
     }
 }
 
+/// Counts an event that gets a line each time, unless there are too many in one second.
+#[derive(Default)]
+pub struct LinesPerSecond {
+    /// The beginning of the current second, its lines, and the events without a line since the last.
+    state: Mutex<(Option<Instant>, u64, u64)>,
+}
+
+impl LinesPerSecond {
+    /// Counts one event. If it may be logged, returns the number of earlier ones that were not.
+    pub fn count(&self, now: Instant, lines_max: u64) -> Option<u64> {
+        let (began, lines, skipped) =
+            &mut *self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        if began.is_none_or(|began| now.duration_since(began) >= Duration::from_secs(1)) {
+            (*began, *lines) = (Some(now), 0);
+        }
+        *lines += 1;
+        *skipped += u64::from(*lines > lines_max);
+        (*lines <= lines_max).then(|| std::mem::take(skipped))
+    }
+}
+
 /// The warnings of one source that were logged a moment ago.
 pub struct RecentWarnings {
     /// The time at which each was last logged. Taken for a look-up and an insertion.

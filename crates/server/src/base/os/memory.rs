@@ -5,6 +5,8 @@ use std::path::Path;
 
 /// The limit where the system reports none, in bytes.
 const ASSUMED_BYTES: u64 = 4 << 30;
+/// The source of that limit.
+pub const ASSUMED: &str = "assumed";
 
 /// Returns the limit in bytes, and the name of its source: the cgroup, or else the machine.
 pub fn limit() -> (u64, &'static str) {
@@ -14,7 +16,7 @@ pub fn limit() -> (u64, &'static str) {
             (bytes, "cgroup")
         }
         (_, Some(bytes)) => (bytes, "machine"),
-        (_, None) => (ASSUMED_BYTES, "assumed"),
+        (_, None) => (ASSUMED_BYTES, ASSUMED),
     }
 }
 

@@ -5,7 +5,7 @@ use crate::base::logging::warnings::WarnInterval;
 use crate::base::os::open_files::{ConnectionKind, ConnectionPermit, FileBudget};
 use crate::net::connections::listeners::{Bound, Port, SocketFile};
 use crate::net::connections::security::{Incoming, Security};
-use crate::net::connections::socket::{DetachedSocket, Socket, canonical};
+use crate::net::connections::socket::{Socket, canonical};
 use coalescing_socket::Coalescing;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -21,12 +21,12 @@ const GOAWAY: &[u8] = b"\0\0\x1c\x07\0\0\0\0\0\0\0\0\0\0\0\0\x0btoo many connect
 const UNAVAILABLE: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\ncontent-type: text/plain\r\n\
     content-length: 21\r\nconnection: close\r\n\r\ntoo many connections\n";
 
-/// A connection on its way to its network thread.
-pub type AcceptedSocket = (DetachedSocket, Security, ConnectionPermit);
+const NO_MEMORY: &str = "refused connections: the memory limit allows no more clients; find the \
+    largest one with `raft-kv top`, or raise the limit";
 
 /// The other end of an accepted connection, for the log.
 #[derive(Clone, Copy, Debug)]
-pub struct Source(Option<SocketAddr>);
+pub struct Source(pub Option<SocketAddr>);
 
 impl fmt::Display for Source {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -118,25 +118,33 @@ impl LimitedListener {
     /// Accepts the next connection that is within the limit. Returns it with its remote address and its
     /// permit.
     pub async fn next(&self) -> (Incoming, Source, ConnectionPermit) {
+        self.next_if(|| true).await
+    }
+
+    /// Does as [`LimitedListener::next`], and also refuses connections unless there is memory.
+    pub async fn next_if(
+        &self,
+        has_memory: impl Fn() -> bool,
+    ) -> (Incoming, Source, ConnectionPermit) {
         loop {
             let (socket, from) = self.listener.accept().await;
             match self.files.limit(self.kind).acquire() {
+                Some(_) if !has_memory() => self.refuse(socket, from, NO_MEMORY),
                 Some(permit) => {
                     return (Incoming { socket, security: self.security.clone() }, from, permit);
                 }
-                None => self.refuse(socket, from),
+                None => self.refuse(socket, from, refusal(self.kind)),
             }
         }
     }
 
-    fn refuse(&self, socket: Socket, from: Source) {
+    fn refuse(&self, socket: Socket, from: Source, why: &str) {
         if let Some(times) = self.refusals.count(Instant::now()) {
             warn!(
                 listener = ?self.kind,
                 max = self.files.limit(self.kind).max,
                 %from, count = times,
-                "{}",
-                refusal(self.kind)
+                "{why}"
             );
         }
         // The reason is not worth a TLS handshake.

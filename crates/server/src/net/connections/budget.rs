@@ -1,24 +1,24 @@
-//! The budget of a client's connection for answers that its socket has not taken.
+//! The budget of a client's connection: its share of the [budgets](super::shares), and the calls that
+//! wait until the client has taken its earlier responses.
 //!
-//! A client that does not read keeps its answers in the member's memory. So answers count from their
-//! encoding until the socket has taken them, for each connection and for all. Beyond its budget a
-//! connection's calls wait; they go on as the client takes its answers. A client that takes nothing at all
-//! for a while loses its connection.
-//!
-//! Watch events and lease renewals are counted apart, as *streamed* bytes. They never wait for other
-//! answers, and a stream that is not read keeps no call waiting.
+//! A client that does not read keeps its responses in the member's memory. So they count from their
+//! encoding until the socket has taken them. A client that takes nothing at all for a while loses
+//! its connection.
 
 use crate::base::limits::{
-    ANSWER_OVERHEAD_BYTES, CONNECTION_UNSENT_BYTES_MAX, CONNECTION_UNSENT_BYTES_MIN,
-    COSTLY_WRITE_KEYS_MAX, SNAPSHOTS_MAX, UNANSWERED_RENEWALS_MAX,
+    ANSWER_OVERHEAD_BYTES, ANSWER_PIECE_BYTES, CONNECTION_UNSENT_BYTES_MAX, COSTLY_WRITE_KEYS_MAX,
+    SHARE_PAUSES, SMALL_PIECE_BYTES, SNAPSHOTS_MAX, UNANSWERED_RENEWALS_MAX,
 };
-use crate::base::readers::Readers;
-use crate::net::connections::request_budget::{ConnectionRequests, RequestBudget};
+use crate::base::workers::{Length, Workers};
+use crate::net::connections::account::{Account, Priority};
+use crate::net::connections::charge::Charge;
+use crate::net::connections::request_budget::ConnectionRequests;
+use crate::net::connections::shares::{Resource, Shares};
 use crate::settings::memory::MemoryBudgets;
-use bytes::Bytes;
 use futures_util::task::AtomicWaker;
 use std::collections::VecDeque;
 use std::io;
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
@@ -26,19 +26,13 @@ use tokio::sync::Semaphore;
 
 /// Threads and budgets that the connections of all clients share.
 pub struct SharedResources {
+    pub shares: Arc<Shares>,
     /// Threads for long reads and long answers.
-    pub readers: Readers,
-    /// Permits for streamed ranges that cannot be read page by page.
-    pub unpaged_streams: Semaphore,
+    pub readers: Workers,
     /// A permit for each snapshot that is being sent.
     pub snapshots: Semaphore,
     /// Permits for the keys that costly writes visit: [`COSTLY_WRITE_KEYS_MAX`].
     pub costly_write_keys: Arc<Semaphore>,
-    /// Permits for calls that last until their clients end them.
-    pub lasting_calls: Semaphore,
-    pub(super) requests: RequestBudget,
-    unsent: AtomicUsize,
-    unsent_max: usize,
 }
 
 impl SharedResources {
@@ -48,35 +42,11 @@ impl SharedResources {
     /// When the system gives no thread.
     pub fn start(memory: &MemoryBudgets) -> io::Result<Arc<SharedResources>> {
         Ok(Arc::new(SharedResources {
-            readers: Readers::start()?,
-            unpaged_streams: Semaphore::new(memory.unpaged_streams),
+            shares: Shares::new(memory),
+            readers: Workers::for_reads()?,
             snapshots: Semaphore::new(SNAPSHOTS_MAX),
             costly_write_keys: Arc::new(Semaphore::new(COSTLY_WRITE_KEYS_MAX as usize)),
-            unsent: AtomicUsize::new(0),
-            unsent_max: memory.unsent,
-            lasting_calls: Semaphore::new(memory.lasting_calls),
-            requests: RequestBudget::shared(memory.requests),
         }))
-    }
-
-    /// Returns the bytes of all responses that sockets have not taken.
-    pub fn unsent_bytes(&self) -> usize {
-        self.unsent.load(Ordering::Relaxed)
-    }
-
-    /// Returns the bytes of all requests that have no response yet.
-    pub fn request_bytes(&self) -> usize {
-        self.requests.bytes.load(Ordering::Relaxed)
-    }
-
-    /// Returns whether an answer of so many bytes leaves half of the bound of all connections free.
-    pub fn has_ample_room_for(&self, bytes: usize) -> bool {
-        self.has_room_for(bytes.saturating_add(self.unsent_max / 2))
-    }
-
-    /// Returns whether an answer of so many bytes is within the bound of all connections.
-    pub fn has_room_for(&self, bytes: usize) -> bool {
-        self.unsent.load(Ordering::Relaxed).saturating_add(bytes) <= self.unsent_max
     }
 }
 
@@ -87,9 +57,7 @@ type Act = Box<dyn FnOnce() + Send>;
 pub struct ConnectionBudget {
     /// The budgets of all connections.
     pub shared: Arc<SharedResources>,
-    unsent: AtomicUsize,
-    /// Unsent bytes of the streams that the client need not read.
-    streamed: AtomicUsize,
+    pub account: Arc<Account>,
     pub(super) requests: ConnectionRequests,
     /// Permits for lease renewals whose responses wait.
     pub renewals: Arc<Semaphore>,
@@ -112,12 +80,11 @@ struct Waiting {
 
 impl ConnectionBudget {
     /// Creates the budget of a new connection.
-    pub fn new(shared: Arc<SharedResources>) -> Arc<ConnectionBudget> {
+    pub fn new(shared: Arc<SharedResources>, client: Option<SocketAddr>) -> Arc<ConnectionBudget> {
         Arc::new(ConnectionBudget {
-            requests: ConnectionRequests::new(&shared.requests),
+            requests: ConnectionRequests::new(&shared.shares),
+            account: Account::open(&shared.shares, client),
             shared,
-            unsent: AtomicUsize::new(0),
-            streamed: AtomicUsize::new(0),
             renewals: Arc::new(Semaphore::new(UNANSWERED_RENEWALS_MAX)),
             longest_header_bytes: AtomicUsize::new(0),
             waiting: Mutex::default(),
@@ -127,29 +94,60 @@ impl ConnectionBudget {
         })
     }
 
+    /// Returns whether the connection may take so many more bytes of a budget.
+    #[inline]
+    pub fn fits(&self, resource: Resource, bytes: usize) -> bool {
+        self.account.fits(resource, bytes, Priority::Normal)
+    }
+
+    /// Returns whether half of a budget stays free beside so many more bytes. Only then is memory
+    /// used to save time.
+    pub fn is_ample_for(&self, resource: Resource, bytes: usize) -> bool {
+        self.shared.shares.level(resource).is_ample_for(bytes)
+    }
+
+    /// Waits until so many more bytes fit. Whoever holds less passes first.
+    pub async fn until_fits(&self, resource: Resource, bytes: usize) {
+        let mut pause = *SHARE_PAUSES.start();
+        while !self.fits(resource, bytes) {
+            tokio::time::sleep(pause).await;
+            pause = (2 * pause).min(*SHARE_PAUSES.end());
+        }
+    }
+
+    /// Charges so many bytes, once they fit.
+    pub async fn acquire(self: Arc<Self>, resource: Resource, bytes: usize) -> Charge {
+        self.until_fits(resource, bytes).await;
+        Charge::new(&self, resource, bytes)
+    }
+
+    /// Returns the size of the pieces in which the connection's responses are to be made now.
+    pub fn piece_bytes(&self, resource: Resource) -> usize {
+        if self.fits(resource, ANSWER_PIECE_BYTES) { ANSWER_PIECE_BYTES } else { SMALL_PIECE_BYTES }
+    }
+
+    /// Runs `work` on a reader thread, at this connection's turn; see [`Workers::run`].
+    pub fn on_reader<T: Send + 'static, W: FnOnce(&dyn Fn() -> bool) -> T + Send + 'static>(
+        &self,
+        length: Length,
+        work: W,
+    ) -> impl Future<Output = T> + Send + Unpin + use<T, W> {
+        self.shared.readers.run(self.account.holder(), length, work)
+    }
+
     /// Returns whether the connection may have one more answer.
     pub fn has_room(&self) -> bool {
-        let unsent = self.unsent.load(Ordering::SeqCst);
-        unsent < CONNECTION_UNSENT_BYTES_MIN
-            || unsent < CONNECTION_UNSENT_BYTES_MAX
-                && self.shared.unsent.load(Ordering::Relaxed) < self.shared.unsent_max
+        self.unsent() < CONNECTION_UNSENT_BYTES_MAX && self.fits(Resource::Responses, 0)
     }
 
-    /// Returns whether a stream may produce more events. Flow control bounds each stream, so they wait
-    /// only while the memory of all connections is exhausted, and this one has its share.
-    pub fn has_room_for_streams(&self) -> bool {
-        self.streamed.load(Ordering::Relaxed) < CONNECTION_UNSENT_BYTES_MIN
-            || self.shared.has_room_for(0)
-    }
-
-    /// Returns the bytes of answers that the socket has not taken, without the streamed ones.
+    /// Returns the bytes of answers that the socket has not taken, without those of lasting calls.
     pub fn unsent(&self) -> usize {
-        self.unsent.load(Ordering::Relaxed)
+        self.account.held(Resource::Responses)
     }
 
     /// Returns the size that the connection's receive window should have now.
     pub fn window(&self) -> u32 {
-        self.requests.window(&self.shared.requests)
+        self.requests.window(&self.shared.shares)
     }
 
     /// Wakes the task that serves the connection.
@@ -209,7 +207,7 @@ impl ConnectionBudget {
         self.wants_room.store(true, Ordering::SeqCst);
     }
 
-    fn wake_if_room(&self) {
+    pub(super) fn wake_if_room(&self) {
         if self.wants_room.load(Ordering::SeqCst) && self.has_room() {
             self.wants_room.store(false, Ordering::Relaxed);
             self.task.wake();
@@ -232,75 +230,29 @@ impl ConnectionBudget {
 
     /// Charges an answer of so many bytes, whether there is room for it or not.
     pub fn charge(self: &Arc<Self>, bytes: usize) -> Charge {
-        self.charge_as(bytes, false)
+        self.charge_as(bytes, Resource::Responses)
     }
 
-    /// Charges an answer, as streamed bytes if `is_streamed`.
-    pub fn charge_as(self: &Arc<Self>, bytes: usize, is_streamed: bool) -> Charge {
-        let mut charge = Charge { connection: Arc::clone(self), bytes: 0, is_streamed };
-        charge.resize(bytes);
-        charge
-    }
-}
-
-/// Bytes of an answer, charged until this is dropped.
-pub struct Charge {
-    connection: Arc<ConnectionBudget>,
-    bytes: usize,
-    is_streamed: bool,
-}
-
-impl Charge {
-    /// Changes the charge to so many bytes.
-    pub fn resize(&mut self, bytes: usize) {
-        self.set(bytes + ANSWER_OVERHEAD_BYTES);
+    /// Does the same with another budget.
+    pub fn charge_as(self: &Arc<Self>, bytes: usize, resource: Resource) -> Charge {
+        Charge::new(self, resource, bytes + ANSWER_OVERHEAD_BYTES)
     }
 
-    fn set(&mut self, bytes: usize) {
-        let (connection, before) = (&self.connection, std::mem::replace(&mut self.bytes, bytes));
-        let own = if self.is_streamed { &connection.streamed } else { &connection.unsent };
-        own.fetch_add(bytes.wrapping_sub(before), Ordering::SeqCst);
-        connection.shared.unsent.fetch_add(bytes.wrapping_sub(before), Ordering::Relaxed);
-        if bytes < before {
-            connection.wake_if_room();
-        }
-    }
-
-    /// Ties the charge to the bytes of the answer: it ends when the last of them is dropped.
-    pub fn hold(self, bytes: impl AsRef<[u8]> + Send + 'static) -> Bytes {
-        Bytes::from_owner(Held { bytes, _charge: self })
-    }
-}
-
-impl Drop for Charge {
-    fn drop(&mut self) {
-        self.set(0);
-    }
-}
-
-struct Held<B> {
-    bytes: B,
-    _charge: Charge,
-}
-
-impl<B: AsRef<[u8]>> AsRef<[u8]> for Held<B> {
-    fn as_ref(&self) -> &[u8] {
-        self.bytes.as_ref()
+    /// Creates the budget of the only connection of a member with ample memory.
+    #[cfg(test)]
+    pub fn alone() -> Arc<ConnectionBudget> {
+        ConnectionBudget::new(SharedResources::start(&MemoryBudgets::largest()).unwrap(), None)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::limits::ALL_UNSENT_BYTES_MAX;
-
-    fn shared() -> Arc<SharedResources> {
-        SharedResources::start(&crate::settings::memory::MemoryBudgets::largest()).unwrap()
-    }
+    use crate::base::limits::{ALL_UNSENT_BYTES_MAX, SHARE_BYTES_MIN};
 
     #[test]
     fn calls_wait_in_order_until_answers_are_taken() {
-        let connection = ConnectionBudget::new(shared());
+        let connection = ConnectionBudget::alone();
         let done: Arc<Mutex<Vec<u32>>> = Arc::default();
         let note = |n: u32| {
             let done = Arc::clone(&done);
@@ -320,39 +272,26 @@ mod tests {
         connection.resume_waiting();
         assert_eq!(*done.lock().unwrap(), [1, 2, 3, 4]);
         assert!(!connection.has_waiting());
-        assert_eq!((connection.unsent(), connection.shared.unsent.load(Ordering::Relaxed)), (0, 0));
+        assert_eq!(connection.shared.shares.level(Resource::Responses).used, 0);
     }
 
     #[test]
-    fn all_connections_together_have_a_bound_and_small_answers_go_on() {
-        let shared = shared();
-        let greedy = ConnectionBudget::new(Arc::clone(&shared));
-        let other = ConnectionBudget::new(Arc::clone(&shared));
-        let mut charge = greedy.charge(0);
-        charge.resize(ALL_UNSENT_BYTES_MAX - ANSWER_OVERHEAD_BYTES);
-        assert!(!greedy.has_room());
-        assert!(other.has_room());
-        let mut small = other.charge(CONNECTION_UNSENT_BYTES_MIN);
+    fn small_answers_and_events_go_on_while_the_budget_for_responses_is_exhausted() {
+        let greedy = ConnectionBudget::alone();
+        let other = ConnectionBudget::new(Arc::clone(&greedy.shared), None);
+        let _all = greedy.charge(ALL_UNSENT_BYTES_MAX);
+        assert!(!greedy.has_room() && other.has_room());
+        let pieces = [Resource::Responses, Resource::Events].map(|it| greedy.piece_bytes(it));
+        assert_eq!(pieces, [SMALL_PIECE_BYTES, ANSWER_PIECE_BYTES]);
+        let mut small = other.charge(SHARE_BYTES_MIN);
         assert!(!other.has_room());
         small.resize(1);
         assert!(other.has_room());
-        drop((charge, small));
-        assert_eq!(shared.unsent.load(Ordering::Relaxed), 0);
-    }
-
-    #[test]
-    fn streamed_bytes_and_other_answers_do_not_wait_for_each_other() {
-        let connection = ConnectionBudget::new(shared());
-        let list = connection.charge(ALL_UNSENT_BYTES_MAX);
-        assert!(!connection.has_room() && connection.has_room_for_streams());
-        drop(list);
-        let _events = connection.charge_as(ALL_UNSENT_BYTES_MAX, true);
-        assert!(connection.has_room() && !connection.has_room_for_streams());
     }
 
     #[test]
     fn who_waits_on_a_closed_connection_is_dropped() {
-        let connection = ConnectionBudget::new(shared());
+        let connection = ConnectionBudget::alone();
         let _held = connection.charge(CONNECTION_UNSENT_BYTES_MAX);
         let held = Arc::clone(&connection);
         connection.when_room(move || drop(held));

@@ -1,27 +1,40 @@
-//! Detects a client that has stopped reading its responses.
+//! Charges the bytes that a socket holds for its client, and detects a client that has stopped
+//! reading its responses.
 
 use crate::base::limits::CONNECTION_STALL_TIMEOUT;
 use crate::net::connections::budget::ConnectionBudget;
+use crate::net::connections::charge::Charge;
+use crate::net::connections::shares::Resource;
+use coalescing_socket::Gauge;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 use tokio::time::Sleep;
 use tracing::debug;
 
 /// Notices a client that has answers to take, and takes none.
 pub struct Stall {
-    /// Bytes that the socket has taken: the counter, and its value at the last look.
-    taken: Arc<AtomicU64>,
+    socket: Arc<Gauge>,
+    /// The socket's buffers. They count as events, so that they keep no call waiting.
+    buffers: Charge,
+    /// Bytes that the socket had taken at the last look.
     before: u64,
     /// Time of the next look; none while there is nothing to take.
     due: Option<Pin<Box<Sleep>>>,
 }
 
 impl Stall {
-    /// Watches a socket by its counter of bytes taken.
-    pub fn new(taken: Arc<AtomicU64>) -> Stall {
-        Stall { taken, before: 0, due: None }
+    /// Watches a socket.
+    pub fn new(socket: Arc<Gauge>, budget: &Arc<ConnectionBudget>) -> Stall {
+        Stall { socket, buffers: Charge::new(budget, Resource::Events, 0), before: 0, due: None }
+    }
+
+    /// Charges the socket's buffers, and limits them by the client's share. To be called each time
+    /// that the connection's task has run.
+    pub fn charge_buffers(&mut self, budget: &ConnectionBudget) {
+        self.buffers.set(self.socket.buffered_bytes.load(Ordering::Relaxed));
+        self.socket.held_bytes_max.store(budget.piece_bytes(Resource::Events), Ordering::Relaxed);
     }
 
     /// Ready when the client has stalled.
@@ -35,13 +48,13 @@ impl Stall {
                 if budget.unsent() == 0 {
                     return Poll::Pending;
                 }
-                self.before = self.taken.load(Ordering::Relaxed);
+                self.before = self.socket.taken.load(Ordering::Relaxed);
                 self.due = Some(Box::pin(tokio::time::sleep(CONNECTION_STALL_TIMEOUT)));
                 continue;
             };
             ready!(due.as_mut().poll(context));
             self.due = None;
-            if budget.unsent() > 0 && self.taken.load(Ordering::Relaxed) == self.before {
+            if budget.unsent() > 0 && self.socket.taken.load(Ordering::Relaxed) == self.before {
                 debug!("closing a client connection that reads no responses");
                 return Poll::Ready(());
             }

@@ -10,7 +10,7 @@ use crate::net::last_answers::LastAnswers;
 use crate::net::tls::certificate::Certificate;
 use crate::net::tls::failures::{describe, describe_io};
 use crate::net::tls::material::Material;
-use crate::net::tls::socket::{Carrier, Records, TlsSocket};
+use crate::net::tls::socket::{Records, TlsSocket};
 use crate::net::tls::source_address;
 use crate::net::tls::trust::{Presenter, Trust};
 use crate::settings::tls::{Side, TlsSettings};
@@ -121,8 +121,7 @@ impl Credentials {
             Protocols::Both => &material.accepting,
             Protocols::Http1 => &material.accepting_http1,
         };
-        let stream =
-            TlsAcceptor::from(Arc::clone(config)).accept(Carrier::buffered(socket)).await?;
+        let stream = TlsAcceptor::from(Arc::clone(config)).accept(Records::new(socket)).await?;
         let socket = self.finish(stream.into(), &material.trust, Presenter::Client);
         if let (Some(certificate), Some(source)) = (&socket.certificate, source)
             && self.files.settings.checks_source
@@ -145,7 +144,7 @@ impl Credentials {
             .map_err(|_| format!("{host:?} is not a name that a certificate can have"))?;
         let material = self.files.current();
         let connector = TlsConnector::from(Arc::clone(&material.dialling));
-        let handshake = connector.connect(name, Carrier::buffered(socket));
+        let handshake = connector.connect(name, Records::new(socket));
         let handshake = tokio::time::timeout(PEER_HANDSHAKE_TIMEOUT, handshake).await;
         let stream = handshake.map_err(|_| "timed out waiting for a response")?;
         let stream = stream.map_err(|error| format!("TLS handshake: {}", describe_io(&error)))?;

@@ -3,31 +3,33 @@
 use crate::net::connections::socket::{DetachedSocket, Socket};
 use crate::net::tls::certificate::Certificate;
 use crate::net::tls::failures::describe_io;
+use bytes::Bytes;
 use std::fmt;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite, BufReader, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::watch;
 use tokio_rustls::TlsStream;
 
 /// Bytes that one system call reads. The TLS library would read 4 KiB at a time.
 const READ_BYTES: usize = 32 << 10;
 
-/// The carrier of the records.
-pub(super) type Records = BufReader<Carrier>;
+/// The carrier of the records: a socket that can be taken out, to move it to another runtime.
+pub(super) struct Records {
+    socket: Option<Socket>,
+    /// Bytes that were read ahead. An idle connection has no buffer.
+    ahead: Bytes,
+}
 
-/// A socket that can be taken out, to move it to another runtime.
-pub(super) struct Carrier(Option<Socket>);
-
-impl Carrier {
-    pub(super) fn buffered(socket: Socket) -> Records {
-        BufReader::with_capacity(READ_BYTES, Carrier(Some(socket)))
+impl Records {
+    pub(super) fn new(socket: Socket) -> Records {
+        Records { socket: Some(socket), ahead: Bytes::new() }
     }
 
     fn socket(self: Pin<&mut Self>) -> Pin<&mut Socket> {
-        Pin::new(self.get_mut().0.as_mut().expect("a detached socket is not polled"))
+        Pin::new(self.get_mut().socket.as_mut().expect("a detached socket is not polled"))
     }
 }
 
@@ -68,9 +70,18 @@ impl TlsSocket {
         }
     }
 
+    /// Sends the records that a write has left behind. The next write waits for that, so that the
+    /// library holds no more than one write for a client that does not read.
+    fn poll_earlier_records(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self.stream.get_ref().1.wants_write() {
+            true => Pin::new(&mut self.stream).poll_flush(context),
+            false => Poll::Ready(Ok(())),
+        }
+    }
+
     /// Returns the socket that carries the records.
     pub fn carrier(&self) -> &Socket {
-        self.stream.get_ref().0.get_ref().0.as_ref().expect("a detached socket is not used")
+        self.stream.get_ref().0.socket.as_ref().expect("a detached socket is not used")
     }
 
     /// Takes the carrier from its runtime. Nothing else may be called until it is attached again.
@@ -78,7 +89,7 @@ impl TlsSocket {
     /// # Errors
     /// When the system refuses.
     pub fn detach(&mut self) -> io::Result<DetachedSocket> {
-        self.stream.get_mut().0.get_mut().0.take().expect("it is detached once").detach()
+        self.stream.get_mut().0.socket.take().expect("it is detached once").detach()
     }
 
     /// Gives the carrier to the current runtime.
@@ -86,7 +97,7 @@ impl TlsSocket {
     /// # Errors
     /// When the system refuses.
     pub fn attach(&mut self, carrier: DetachedSocket) -> io::Result<()> {
-        self.stream.get_mut().0.get_mut().0 = Some(carrier.attach()?);
+        self.stream.get_mut().0.socket = Some(carrier.attach()?);
         Ok(())
     }
 }
@@ -108,9 +119,7 @@ impl AsyncRead for TlsSocket {
             return Poll::Ready(Err(io::Error::other("its certificate is no longer accepted")));
         }
         // A write may leave records behind, and a coalescing connection reads instead of flushing.
-        if self.stream.get_ref().1.wants_write()
-            && let Poll::Ready(Err(error)) = Pin::new(&mut self.stream).poll_flush(context)
-        {
+        if let Poll::Ready(Err(error)) = self.poll_earlier_records(context) {
             return Poll::Ready(Err(error));
         }
         Poll::Ready(match ready!(Pin::new(&mut self.stream).poll_read(context, buffer)) {
@@ -127,6 +136,7 @@ impl AsyncWrite for TlsSocket {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
+        ready!(self.poll_earlier_records(context))?;
         Pin::new(&mut self.stream).poll_write(context, bytes)
     }
 
@@ -135,6 +145,7 @@ impl AsyncWrite for TlsSocket {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        ready!(self.poll_earlier_records(context))?;
         Pin::new(&mut self.stream).poll_write_vectored(context, slices)
     }
 
@@ -147,17 +158,29 @@ impl AsyncWrite for TlsSocket {
     }
 }
 
-impl AsyncRead for Carrier {
+impl AsyncRead for Records {
     fn poll_read(
-        self: Pin<&mut Self>,
+        mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        self.socket().poll_read(context, buffer)
+        if self.ahead.is_empty() {
+            let mut space = [std::mem::MaybeUninit::uninit(); READ_BYTES];
+            let mut read = ReadBuf::uninit(&mut space);
+            ready!(self.as_mut().socket().poll_read(context, &mut read))?;
+            let (now, later) = read.filled().split_at(read.filled().len().min(buffer.remaining()));
+            buffer.put_slice(now);
+            self.ahead = Bytes::copy_from_slice(later);
+        } else if self.ahead.len() <= buffer.remaining() {
+            buffer.put_slice(&std::mem::take(&mut self.ahead));
+        } else {
+            buffer.put_slice(&self.ahead.split_to(buffer.remaining()));
+        }
+        Poll::Ready(Ok(()))
     }
 }
 
-impl AsyncWrite for Carrier {
+impl AsyncWrite for Records {
     fn poll_write(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,

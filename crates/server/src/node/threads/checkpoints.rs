@@ -32,11 +32,10 @@ impl CheckpointThread {
     /// # Errors
     /// When the system gives no thread.
     pub fn start<D: Disk>(
-        mut files: CheckpointFiles<D>,
+        files: CheckpointFiles<D>,
         service: &Arc<Shared>,
         inbox: &NodeInbox,
     ) -> io::Result<(Sender<CheckpointWork>, CheckpointThread)> {
-        files.limit_memory(service.config.memory.store_max);
         let service = Arc::clone(service);
         let (sender, work) = channel();
         let is_stopping = Arc::new(AtomicBool::new(false));
@@ -87,6 +86,7 @@ fn run<D: Disk>(
     // A full disk is logged once, although the work is retried every few seconds.
     let (mut last_receive, mut is_full) = (None, false);
     while let Some(work) = pacer.next_work() {
+        files.limit_memory(setup.memory().store_max);
         match &work {
             CheckpointWork::Receive(checkpoint, _) if !is_full => {
                 // While no peer can send it, the same one is offered several times a second.
@@ -109,7 +109,7 @@ fn run<D: Disk>(
         let (began, is_received) = (Instant::now(), matches!(work, CheckpointWork::Take(_)));
         // The last chunk begins the loading.
         let arriving_bytes = if is_received { files.arriving_bytes() } else { 0 };
-        let huge_pages = HugePages::for_loading(arriving_bytes, setup.config.memory.limit);
+        let huge_pages = HugePages::for_loading(arriving_bytes, setup.memory().limit);
         let done = files.carry_out(work, &mut |bytes| pacer.step(bytes));
         drop(huge_pages);
         if is_stopping.load(Ordering::Relaxed) {
@@ -181,7 +181,7 @@ fn on_misfit(misfit: Misfit, setup: &Setup, is_reported: &mut bool) {
         ),
         Misfit::Disk { .. } | Misfit::DiskBeforeCut => {}
         Misfit::Memory { store_bytes } => {
-            let sizes = setup.config.memory.too_large(store_bytes);
+            let sizes = setup.memory().too_large(store_bytes);
             setup.halt.report(Exit::OutOfMemory(format!("cannot catch up: {sizes}")));
         }
         Misfit::MemoryForBoth => setup.halt.report(Exit::ObsoleteStore),

@@ -5,7 +5,7 @@
 
 use crate::base::limits::{COMPACTION_HASH_CHECK_VERSIONS, COMPACTION_HASHES_MAX};
 use crate::base::os::priority;
-use crate::settings::memory::MemoryBudgets;
+use crate::node::setup::Setup;
 use arc_swap::ArcSwap;
 use replica::{Compaction, KvHash, ReadState};
 use std::collections::VecDeque;
@@ -35,13 +35,13 @@ pub struct CompactionHashes {
 }
 
 impl CompactionHashes {
-    /// Starts the thread. It abandons a hash whose old view no longer fits into `memory`.
+    /// Starts the thread. It abandons a hash whose old view no longer fits into memory.
     ///
     /// # Errors
     /// When the system gives no thread.
     pub fn start(
         published: Arc<ArcSwap<ReadState>>,
-        memory: MemoryBudgets,
+        setup: Arc<Setup>,
     ) -> io::Result<CompactionHashes> {
         let (work, queue) = channel();
         let hashes = CompactionHashes { recent: Mutex::default(), work };
@@ -49,8 +49,10 @@ impl CompactionHashes {
             priority::lower_for_this_thread();
             for (Compaction { before, revision }, result) in queue {
                 let swept = before.swept_bytes();
-                let is_wanted =
-                    || !result.is_closed() && memory.affords_view(swept, &published.load().view);
+                let is_wanted = || {
+                    !result.is_closed()
+                        && setup.memory().affords_view(swept, &published.load().view)
+                };
                 result.send_replace(hash_of(&before, revision, is_wanted));
             }
         })?;

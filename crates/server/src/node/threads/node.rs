@@ -259,15 +259,13 @@ impl Ports for NodePorts {
         }
         let had_caught_up = self.has_caught_up;
         self.has_caught_up |= published.has_quorum;
-        let published = Arc::new(published);
+        let (published, memory) = (Arc::new(published), self.service.setup.memory());
         let before = self.service.published.swap(Arc::clone(&published));
-        if let Err(exit) =
-            space::check_memory(&self.service.config, &before, &published, had_caught_up)
-        {
+        if let Err(exit) = space::check_memory(&memory, &before, &published, had_caught_up) {
             return self.service.setup.halt.report(exit);
         }
         self.note_cluster(&before, &published);
-        let step = (self.service.config.memory.limit / RETENTION_CHECKS).max(1).ilog2();
+        let step = (memory.limit / RETENTION_CHECKS).max(1).ilog2();
         let steps = |view: &View| (view.memory() >> step, view.swept_bytes() >> step);
         if steps(&before.view) != steps(&published.view) {
             self.service.memory_changed.notify_waiters();

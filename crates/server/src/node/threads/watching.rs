@@ -18,7 +18,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Waker};
 use store::Span;
@@ -92,8 +92,8 @@ struct Watching {
     task: Option<Waker>,
     /// All threads, and the number of this one.
     threads: (Arc<WatchingThreads>, usize),
-    /// The hub's size as the metrics have it.
-    counted: (usize, usize),
+    /// The number of watchers as the metrics have it.
+    counted: usize,
     metrics: Arc<Metrics>,
 }
 
@@ -124,7 +124,6 @@ pub fn install(
         response_bytes_max: PIECEWISE_ANSWER_BYTES_MAX,
         fragment_bytes: config.request_bytes_max + REQUEST_SLACK_BYTES,
         long_bytes: WATCH_LONG_BYTES,
-        watchers_bytes_max: config.memory.watchers / threads.0.len(),
     });
     let _ = threads.0[number].runtime.set(Handle::current());
     WATCHING.set(Some(Watching {
@@ -133,7 +132,7 @@ pub fn install(
         origins: BTreeMap::new(),
         task: None,
         threads: (threads, number),
-        counted: (0, 0),
+        counted: 0,
         metrics: Arc::clone(metrics),
     }));
     tokio::spawn(async move {
@@ -201,12 +200,10 @@ impl Watching {
     /// Wakes the streams that have something to do, and updates the metrics. Follows each change of
     /// the hub.
     fn wake_ready(&mut self) {
-        let (count, bytes) = self.hub.size();
-        if (count, bytes) != self.counted {
-            let clients = &self.metrics.clients;
-            clients.watchers.add(count as i64 - self.counted.0 as i64);
-            clients.watcher_bytes.fetch_add(bytes.wrapping_sub(self.counted.1), Ordering::Relaxed);
-            self.counted = (count, bytes);
+        let (count, _) = self.hub.size();
+        if count != self.counted {
+            self.metrics.clients.watchers.add(count as i64 - self.counted as i64);
+            self.counted = count;
         }
         while let Some(StreamId(stream)) = self.hub.pop_ready() {
             if let Some(task) = self.streams.get_mut(stream as usize).and_then(Option::take) {
@@ -238,8 +235,8 @@ impl Watching {
     }
 }
 
-/// A stream of watchers on this thread. Dropped, it is closed.
-pub struct WatchStream(StreamId);
+/// A stream of watchers on this thread. Dropped, it is closed. It counts its watchers' bytes.
+pub struct WatchStream(StreamId, AtomicUsize);
 
 impl WatchStream {
     /// Opens a stream, for a client or for the member itself.
@@ -256,13 +253,35 @@ impl WatchStream {
             watching.metrics.clients.watch_streams.inc();
             let stream = watching.hub.open();
             watching.origins.extend(origin.map(|origin| (stream.0, origin)));
-            WatchStream(stream)
+            WatchStream(stream, AtomicUsize::new(0))
         })
+    }
+
+    /// Returns the memory of the stream's watchers.
+    pub fn bytes(&self) -> usize {
+        self.1.load(Ordering::Relaxed)
+    }
+
+    /// Runs an action that may add or remove watchers of this stream.
+    fn change<T>(&self, act: impl FnOnce(&mut Watching) -> T) -> T {
+        with(|watching| {
+            let (_, before) = watching.hub.size();
+            let result = act(watching);
+            let bytes = (self.bytes() + watching.hub.size().1).saturating_sub(before);
+            self.1.store(bytes, Ordering::Relaxed);
+            result
+        })
+    }
+
+    /// Sizes the responses that follow on this thread for pieces of so many bytes.
+    pub fn set_piece_bytes(&self, bytes: usize) {
+        let long_bytes = WATCH_LONG_BYTES / WATCH_RESPONSE_BYTES * bytes;
+        with(|watching| watching.hub.set_response_bytes(bytes, long_bytes));
     }
 
     /// Takes a request, as [`Hub::handle`].
     pub fn handle(&self, request: WatchRequest, now: &Now<'_>) -> Option<WatchResponse> {
-        with(|watching| {
+        self.change(|watching| {
             let was_empty = watching.hub.is_empty();
             let answer = watching.hub.handle(self.0, request, now);
             watching.wake_ready();
@@ -275,7 +294,7 @@ impl WatchStream {
 
     /// Returns what there is to send, as [`Hub::next`].
     pub fn next(&self, now: &Now<'_>, work: &mut usize) -> Next {
-        with(|watching| {
+        self.change(|watching| {
             let next = watching.hub.next(self.0, now, work);
             watching.wake_ready();
             next
@@ -284,7 +303,7 @@ impl WatchStream {
 
     /// Cancels a watcher, as [`Hub::cancel_too_large`].
     pub fn cancel_too_large(&self, watch_id: i64, header: ResponseHeader) -> Option<WatchResponse> {
-        with(|watching| watching.hub.cancel_too_large(self.0, watch_id, header))
+        self.change(|watching| watching.hub.cancel_too_large(self.0, watch_id, header))
     }
 
     /// Checks the keys of all watchers, as [`Hub::all_spans`].

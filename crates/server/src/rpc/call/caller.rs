@@ -2,7 +2,7 @@
 
 use crate::net::connections::socket::Socket;
 use crate::rpc::auth::LastSession;
-use crate::rpc::call::RpcRecorder;
+use crate::rpc::call::{RateLimit, RpcRecorder};
 use bytes::Bytes;
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, HeaderName, HeaderValue};
@@ -49,12 +49,20 @@ pub struct Caller {
     pub actor: Actor,
     /// The records of the called method, on their way from the router to the call.
     pub rpc: Option<Arc<RpcRecorder>>,
+    /// The rates of the user, until the call has passed them.
+    pub rate: Option<Arc<RateLimit>>,
 }
 
 impl Caller {
     /// Creates a caller that is not identified yet.
     pub fn new(client: &Arc<Client>, metadata: HeaderMap) -> Caller {
-        Caller { client: Arc::clone(client), metadata, actor: Actor::Anonymous, rpc: None }
+        Caller {
+            client: Arc::clone(client),
+            metadata,
+            actor: Actor::Anonymous,
+            rpc: None,
+            rate: None,
+        }
     }
 
     /// Returns whether the client wants the call to fail when the member has no leader.

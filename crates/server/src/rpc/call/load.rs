@@ -214,15 +214,19 @@ mod tests {
 
     #[test]
     fn full_table_keeps_its_totals_and_still_tells_clients_apart() {
-        let calls =
-            crate::rpc::call::CallRecorder::new(&Metrics::new().into(), MonitoringConfig::DEFAULT);
-        let rpc = calls.of_rpc("test", "Test", RpcType::Unary);
+        let calls = crate::rpc::call::CallRecorder::new(
+            &Metrics::new().into(),
+            MonitoringConfig::DEFAULT,
+            None,
+        );
+        let rpc = calls.of_rpc("test", "Test", RpcType::Unary, crate::rpc::call::RpcTraits::PLAIN);
         let origin = |client: u32| {
             let address = Some((client.to_be_bytes(), 1).into());
             Origin {
                 rpc: rpc.clone(),
                 client: Arc::new(Client { address, ..Client::default() }),
                 user: "u".into(),
+                audited: None,
             }
         };
         let mut table = LoadTable { depth: 1, ..LoadTable::default() };

@@ -1,6 +1,6 @@
 //! Encoding and decoding of protobuf messages.
 
-use crate::net::connections::budget::Charge;
+use crate::net::connections::charge::Charge;
 use crate::rpc::call::sink::Converter;
 use crate::rpc::call::wire_types;
 use bytes::{BufMut, Bytes, BytesMut};
@@ -32,6 +32,14 @@ impl Encoded {
     /// Returns the message without its prefix.
     pub fn protobuf(&self) -> &[u8] {
         &self.0[PREFIX_BYTES..]
+    }
+
+    /// Returns the revision in the message's header, which is the first field of etcd's responses.
+    pub(super) fn revision(&self) -> Option<i64> {
+        let (_, header) =
+            proto::fields(self.protobuf()).next().filter(|(number, _)| *number == 1)?;
+        let header = proto::etcdserverpb::ResponseHeader::decode(header).ok()?;
+        (header.cluster_id != 0 && header.revision > 0).then_some(header.revision)
     }
 
     /// Converts the message to a transport's format, and resizes `charge` for the result.

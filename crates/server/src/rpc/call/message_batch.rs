@@ -1,7 +1,8 @@
 //! Messages of a streaming call that leave together.
 
-use crate::base::limits::{BATCH_BYTES, SHARED_FIELDS_BYTES_MIN};
+use crate::base::limits::SHARED_FIELDS_BYTES_MIN;
 use crate::net::connections::budget::ConnectionBudget;
+use crate::net::connections::shares::Resource;
 use crate::rpc::call::message::{PREFIX_BYTES, put_prefix};
 use bytes::{Bytes, BytesMut};
 use prost::Message;
@@ -17,11 +18,20 @@ pub struct MessageBatch {
     pub(super) count: u64,
     /// Whether each message is a chunk of its own, and the batch full with one.
     is_for_one: bool,
+    /// The length at which it is full.
+    pub bytes_max: usize,
 }
 
 impl MessageBatch {
-    pub(super) fn new(is_for_one: bool) -> MessageBatch {
-        MessageBatch { chunks: Vec::new(), last: BytesMut::new(), len: 0, count: 0, is_for_one }
+    pub(super) fn new(is_for_one: bool, bytes_max: usize) -> MessageBatch {
+        MessageBatch {
+            chunks: Vec::new(),
+            last: BytesMut::new(),
+            len: 0,
+            count: 0,
+            is_for_one,
+            bytes_max,
+        }
     }
 
     /// Adds the message that consists of the fields of `head` and of these encoded ones.
@@ -45,13 +55,13 @@ impl MessageBatch {
 
     /// Returns whether the batch should be sent before more is added.
     pub fn is_full(&self) -> bool {
-        self.len >= if self.is_for_one { 1 } else { BATCH_BYTES }
+        self.len >= if self.is_for_one { 1 } else { self.bytes_max }
     }
 
-    /// Returns the bytes to be sent, charged to the connection as streamed bytes.
+    /// Returns the bytes to be sent, charged to the connection as events.
     pub(super) fn into_chunks(mut self, budget: &Arc<ConnectionBudget>) -> Vec<Bytes> {
         self.chunks.push(self.last.freeze());
         let chunks = self.chunks.into_iter().filter(|chunk| !chunk.is_empty());
-        chunks.map(|chunk| budget.charge_as(chunk.len(), true).hold(chunk)).collect()
+        chunks.map(|chunk| budget.charge_as(chunk.len(), Resource::Events).hold(chunk)).collect()
     }
 }

@@ -1,14 +1,18 @@
 //! Handlers, and how a call is passed to one.
 
+use crate::net::connections::account::Priority;
 use crate::net::connections::request_budget::RequestCharge;
+use crate::rpc::call::audit::Kind;
 use crate::rpc::call::caller::Caller;
 use crate::rpc::call::deadline::expiry;
+use crate::rpc::call::rates::RateLimit;
 use crate::rpc::call::requests::{RequestSource, Requests, only_message};
 use crate::rpc::call::responses::{Responses, SharedResponse};
 use crate::rpc::call::slow::Stage;
 use crate::rpc::call::status;
 use crate::rpc::call::unary::Call;
 use bytes::Bytes;
+use replica::Actor;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -51,6 +55,10 @@ impl<S: Send + Sync + 'static> Method<S> {
         source: impl RequestSource,
         mut call: Call,
     ) {
+        if let Some(record) = &call.response.record {
+            call.request.priority = record.origin.rpc.traits.priority;
+        }
+        note_actor(&mut call, &caller);
         if !call.request.add_call() {
             return call.refuse(&status::busy());
         }
@@ -60,15 +68,21 @@ impl<S: Send + Sync + 'static> Method<S> {
     fn start_charged(
         self,
         service: &Arc<S>,
-        caller: Caller,
+        mut caller: Caller,
         source: impl RequestSource,
         mut call: Call,
     ) {
-        call.with_record(|record| record.note_actor(&caller.actor));
+        caller.rate.take_if(|_| call.request.priority == Priority::Reserved);
         match self {
             Method::Unary(handler) => start_unary(handler, service, caller, source, call),
             Method::Streaming(handler) => {
-                let Call { response, budget, request, deadline } = call;
+                if let Some(rate) = caller.rate.take() {
+                    let service = Arc::clone(service);
+                    return after_rate(call, (rate, 0), caller, move |caller, call| {
+                        Method::Streaming(handler).start_charged(&service, caller, source, call);
+                    });
+                }
+                let Call { response, budget, request, deadline, .. } = call;
                 let responses = Responses::new(response, Arc::clone(&budget));
                 let requests = Requests::new(source, &budget, responses.origin());
                 let response = responses.response();
@@ -84,6 +98,7 @@ impl<S: Send + Sync + 'static> Method<S> {
                 tokio::spawn(async move {
                     match call.unless_cancelled(decision).await {
                         Some(Ok((method, caller))) => {
+                            note_actor(&mut call, &caller);
                             method.start_charged(&service, caller, source, call);
                         }
                         Some(Err(status)) => call.refuse(&status),
@@ -102,19 +117,31 @@ fn start_unary<S: Send + Sync + 'static>(
     mut source: impl RequestSource,
     mut call: Call,
 ) {
-    let handle =
-        move |service: &Arc<S>, caller: &Caller, message: Result<Bytes, _>, mut call: Call| {
-            match message {
-                Ok(message) => {
-                    call.with_record(|record| record.received_bytes = message.len());
-                    call.request.start_progress(message.len());
-                    handler(service, caller, message, call);
-                }
-                Err(status) => call.refuse(&status),
-            }
+    let handle = move |service: &Arc<S>, mut caller: Caller, message, mut call: Call| {
+        let message: Bytes = match message {
+            Ok(message) => message,
+            Err(status) => return call.refuse(&status),
         };
+        call.with_record(|record| {
+            record.received_bytes = message.len();
+            record.origin.note_request(&message);
+        });
+        // Only now, because the unread messages of waiting calls would block their connection.
+        if let Some(rate) = caller.rate.take() {
+            let traits = call.origin().map(|it| it.rpc.traits).filter(|_| rate.limits_writes());
+            let writes = traits.is_some_and(|it| {
+                it.kind == Kind::Write && it.subject(Some(&message)).kind == Kind::Write
+            });
+            let (service, bytes) = (Arc::clone(service), if writes { message.len() } else { 0 });
+            return after_rate(call, (rate, bytes), caller, move |caller, call| {
+                handler(&service, &caller, message, call);
+            });
+        }
+        call.request.start_progress(message.len());
+        handler(service, &caller, message, call);
+    };
     match source.poll_only(&mut call.request, &mut Context::from_waker(Waker::noop())) {
-        Poll::Ready(message) => handle(service, &caller, message, call),
+        Poll::Ready(message) => handle(service, caller, message, call),
         // The message is large, or the client is slow.
         Poll::Pending if call.request.add(caller.memory_bytes()) => {
             let service = Arc::clone(service);
@@ -123,11 +150,45 @@ fn start_unary<S: Send + Sync + 'static>(
                 let message = only_message(&mut source, &mut call.request, call.deadline).await;
                 call.enter(Stage::Write);
                 drop(source);
-                handle(&service, &caller, message, call);
+                handle(&service, caller, message, call);
             });
         }
         Poll::Pending => call.refuse(&status::busy()),
     }
+}
+
+fn note_actor(call: &mut Call, caller: &Caller) {
+    if let Actor::User { name, .. } = &caller.actor {
+        call.budget.account.identify(name);
+        call.with_record(|record| record.origin.user = name.clone());
+    }
+}
+
+/// Continues a call that writes so many bytes, once its user's rates allow it.
+fn after_rate(
+    mut call: Call,
+    (rate, write_bytes): (Arc<RateLimit>, usize),
+    caller: Caller,
+    next: impl FnOnce(Caller, Call) + Send + 'static,
+) {
+    call.request.end_progress();
+    if !call.request.add(caller.memory_bytes()) {
+        return call.refuse(&status::busy());
+    }
+    tokio::spawn(async move {
+        call.enter(Stage::Queue);
+        match call.unless_cancelled(async { Ok(rate.pass(write_bytes).await) }).await {
+            Some(Ok(was_delayed)) => {
+                call.with_record(|it| {
+                    it.origin.rpc.calls.metrics.clients.delayed.inc_by(was_delayed.into())
+                });
+                call.enter(Stage::Write);
+                next(caller, call);
+            }
+            Some(Err(status)) => call.refuse(&status),
+            None => {}
+        }
+    });
 }
 
 /// Runs a streaming call until it ends, its deadline passes, or the client is gone.

@@ -9,6 +9,7 @@
 //!
 //! A short unary call is not a task, but a value that is passed on until it is answered.
 
+pub mod audit;
 mod caller;
 mod deadline;
 mod load;
@@ -17,6 +18,7 @@ pub mod memory;
 mod message;
 mod message_batch;
 mod method;
+mod rates;
 mod record;
 mod requests;
 mod responses;
@@ -32,7 +34,8 @@ pub use load::LoadTable;
 pub use message::{Encoded, LongMessage, PREFIX_BYTES, decode, decode_sound};
 pub use message_batch::MessageBatch;
 pub use method::{Method, StreamingHandler, UnaryHandler};
-pub use record::{CallRecorder, Origin, RpcRecorder};
+pub use rates::{RateLimit, RateLimits};
+pub use record::{CallRecorder, Origin, RpcRecorder, RpcTraits};
 pub use requests::{RequestSource, Requests};
 pub use responses::Responses;
 pub use sink::{Closed, Converter, ResponseSink, Transport};

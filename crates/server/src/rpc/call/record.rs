@@ -1,16 +1,18 @@
-//! The record of a call, from which its metrics and the report of a slow request are made.
+//! The record of a call, from which its metrics, its audit record and the report of a slow request
+//! are made.
 
 use crate::base::limits::RECORDED_KEY_BYTES;
 use crate::base::metrics::{Metrics, RpcMetrics, RpcType};
+use crate::net::connections::account::Priority;
+use crate::rpc::call::audit::{AuditLog, Audited, Kind, Subject};
 use crate::rpc::call::caller::{Caller, Client};
 use crate::rpc::call::load::LoadCounter;
 use crate::rpc::call::slow::{Parts, SlowRequests, Stage};
 use crate::settings::monitoring::MonitoringConfig;
 use bytes::Bytes;
-use replica::Actor;
 use std::sync::Arc;
 use std::time::Instant;
-use tonic::Code;
+use tonic::{Code, Status};
 
 /// The records of all calls at a member.
 pub struct CallRecorder {
@@ -18,19 +20,48 @@ pub struct CallRecorder {
     config: MonitoringConfig,
     pub load: LoadCounter,
     pub slow: SlowRequests,
+    audit: Option<AuditLog>,
 }
 
 /// The records of one RPC at a member.
 pub struct RpcRecorder {
+    pub(super) service: &'static str,
+    pub(super) traits: RpcTraits,
     pub(super) metrics: RpcMetrics,
     pub(super) calls: Arc<CallRecorder>,
 }
 
+/// The properties of an RPC that decide about its budgets, rates and audit records.
+#[derive(Clone, Copy)]
+pub struct RpcTraits {
+    pub priority: Priority,
+    /// The kind of its calls, unless `describe` finds another one.
+    pub kind: Kind,
+    /// Adds the things that a request names to a subject.
+    pub describe: fn(Bytes, &mut Subject),
+}
+
+impl RpcTraits {
+    /// The traits of an RPC that names nothing and changes nothing.
+    pub const PLAIN: RpcTraits =
+        RpcTraits { priority: Priority::Normal, kind: Kind::Other, describe: |_, _| () };
+
+    pub(super) fn subject(&self, request: Option<&Bytes>) -> Subject {
+        let mut subject = Subject { kind: self.kind, ..Subject::default() };
+        request.inspect(|request| (self.describe)(Bytes::clone(request), &mut subject));
+        subject
+    }
+}
+
 impl CallRecorder {
     /// Creates empty records.
-    pub fn new(metrics: &Arc<Metrics>, config: MonitoringConfig) -> Arc<CallRecorder> {
+    pub fn new(
+        metrics: &Arc<Metrics>,
+        config: MonitoringConfig,
+        audit: Option<AuditLog>,
+    ) -> Arc<CallRecorder> {
         let (load, slow) = (LoadCounter::new(), SlowRequests::new(metrics));
-        Arc::new(CallRecorder { metrics: Arc::clone(metrics), config, load, slow })
+        Arc::new(CallRecorder { metrics: Arc::clone(metrics), config, load, slow, audit })
     }
 
     /// Creates the records of an RPC.
@@ -39,9 +70,10 @@ impl CallRecorder {
         service: &'static str,
         name: &'static str,
         kind: RpcType,
+        traits: RpcTraits,
     ) -> Arc<RpcRecorder> {
         let metrics = RpcMetrics::new(&self.metrics.calls, service, name, kind);
-        Arc::new(RpcRecorder { metrics, calls: Arc::clone(self) })
+        Arc::new(RpcRecorder { service, traits, metrics, calls: Arc::clone(self) })
     }
 }
 
@@ -52,6 +84,8 @@ pub struct Origin {
     pub client: Arc<Client>,
     /// Empty unless the client was identified.
     pub user: Bytes,
+    /// `None` without an audit log.
+    pub audited: Option<Arc<Audited>>,
 }
 
 /// The record of a call in flight. The clock is read at its beginning and its end, and otherwise
@@ -74,8 +108,9 @@ impl CallRecord {
     pub(super) fn begin(caller: &mut Caller) -> Option<Box<CallRecord>> {
         let (rpc, began) = (caller.rpc.take()?, Instant::now());
         rpc.metrics.note_start();
+        let audited = rpc.calls.audit.as_ref().map(|_| Arc::default());
         Some(Box::new(CallRecord {
-            origin: Origin { rpc, client: Arc::clone(&caller.client), user: Bytes::new() },
+            origin: Origin { rpc, client: Arc::clone(&caller.client), user: Bytes::new(), audited },
             began,
             stage: Stage::Write,
             stage_began: began,
@@ -85,12 +120,6 @@ impl CallRecord {
             received_bytes: 0,
             sent_bytes: 0,
         }))
-    }
-
-    pub(super) fn note_actor(&mut self, actor: &Actor) {
-        if let Actor::User { name, .. } = actor {
-            self.origin.user = name.clone();
-        }
     }
 
     /// Copies the beginning of a key, so that the record does not retain the request.
@@ -115,7 +144,10 @@ impl CallRecord {
     }
 
     /// Counts the call, and reports it if it was slow.
-    pub(super) fn end(&mut self, code: Code) {
+    pub(super) fn end(&mut self, code: Code, result: Result<(), &Status>) {
+        if let (Some(log), Some(audited)) = (&self.origin.rpc.calls.audit, &self.origin.audited) {
+            self.origin.audit_call(log, audited, result);
+        }
         let (now, config) = (Instant::now(), &self.origin.rpc.calls.config);
         let duration = now - self.began;
         self.origin.rpc.metrics.note_end(code, duration, config.is_extensive);
@@ -138,7 +170,7 @@ impl CallRecord {
         let is_slow_apply = parts.apply >= config.slow_apply;
         calls.metrics.clients.slow_applies.inc_by(is_slow_apply.into());
         if is_slow_apply || duration >= config.slow_request {
-            let Origin { rpc, client, user } = &self.origin;
+            let Origin { rpc, client, user, .. } = &self.origin;
             calls.slow.report(
                 (rpc.metrics.method, code),
                 (client, user),
@@ -150,6 +182,42 @@ impl CallRecord {
 }
 
 impl Origin {
+    /// Keeps the only request of a call for its audit record.
+    #[inline]
+    pub(super) fn note_request(&self, request: &Bytes) {
+        self.audited.as_ref().inspect(|audited| _ = audited.request.set(request.clone()));
+    }
+
+    /// Keeps the revision of a call for its audit record. The first one counts.
+    #[inline]
+    pub fn note_revision(&self, revision: impl FnOnce() -> Option<i64>) {
+        if let Some(audited) = &self.audited
+            && let Some(revision) = audited.revision.get().copied().or_else(revision)
+        {
+            _ = audited.revision.set(revision);
+        }
+    }
+
+    fn audit_call(&self, log: &AuditLog, audited: &Audited, result: Result<(), &Status>) {
+        let traits = &self.rpc.traits;
+        // A request can only lower the kind of its RPC, so most reads are never decoded.
+        if log.covers(traits.kind, result) {
+            let subject = traits.subject(audited.request.get());
+            if log.covers(subject.kind, result) {
+                log.record(self, &subject, audited.revision.get().copied(), result);
+            }
+        }
+    }
+
+    /// Records a read of a range that one request of a stream asks for.
+    pub fn audit_read(&self, op: &'static str, span: [&Bytes; 2], result: Result<(), &Status>) {
+        if let Some(log) = self.rpc.calls.audit.as_ref().filter(|it| it.covers(Kind::Read, result))
+        {
+            let keys = vec![(op, span[0].clone(), span[1].clone())];
+            log.record(self, &Subject { keys, ..Subject::default() }, None, result);
+        }
+    }
+
     /// Counts a message that was received on a stream.
     pub(super) fn note_received(&self, bytes: usize) {
         self.rpc.metrics.note_messages(1, 0);

@@ -54,12 +54,9 @@ impl Requests {
         budget: &Arc<ConnectionBudget>,
         origin: Option<Arc<Origin>>,
     ) -> Requests {
-        Requests {
-            source: Box::new(source),
-            budget: Arc::clone(budget),
-            charge: RequestCharge::new(budget),
-            origin,
-        }
+        let mut charge = RequestCharge::new(budget);
+        charge.priority = origin.as_ref().map(|it| it.rpc.traits.priority).unwrap_or_default();
+        Requests { source: Box::new(source), budget: Arc::clone(budget), charge, origin }
     }
 
     /// Waits for the next message; `None` when the client has finished sending. Cancel-safe.
@@ -104,7 +101,10 @@ impl Requests {
     /// As for [`Requests::next`], and when there is no message.
     pub async fn only(mut self) -> Result<Bytes, Status> {
         let message = only_message(&mut *self.source, &mut self.charge, None).await?;
-        self.origin.inspect(|origin| origin.note_received(message.len()));
+        if let Some(origin) = &self.origin {
+            origin.note_received(message.len());
+            origin.note_request(&message);
+        }
         Ok(message)
     }
 }

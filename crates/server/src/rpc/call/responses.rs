@@ -2,10 +2,12 @@
 
 use crate::base::limits::{
     ANSWER_BYTES_MAX, ANSWER_PIECE_BYTES, INLINE_CONVERSION_BYTES_MAX, MEDIUM_ANSWER_BYTES_MAX,
-    ROOM_INTERVAL, STREAM_STALL_TIMEOUT,
+    PIECES_HELD, SMALL_PIECE_BYTES, STREAM_STALL_TIMEOUT,
 };
-use crate::base::readers::Length;
-use crate::net::connections::budget::{Charge, ConnectionBudget};
+use crate::base::workers::Length;
+use crate::net::connections::budget::ConnectionBudget;
+use crate::net::connections::charge::{Charge, Pacer};
+use crate::net::connections::shares::Resource;
 use crate::rpc::call::message::{Encoded, LongMessage, PREFIX_BYTES, put_prefix};
 use crate::rpc::call::message_batch::MessageBatch;
 use crate::rpc::call::record::Origin;
@@ -27,7 +29,11 @@ use tonic::Status;
 /// Only the future that serves the call may use it, and no other task: the transport wakes only one.
 pub struct Responses {
     response: SharedResponse,
-    budget: Arc<ConnectionBudget>,
+    /// The budget of the call's connection.
+    pub budget: Arc<ConnectionBudget>,
+    /// The charge for the keys that are still to be sent.
+    pub(super) result: Option<Box<Charge>>,
+    pacer: Pacer,
     converter: Option<Converter>,
     /// Whether the client may take as long as it likes, while others do not need the room.
     is_lasting: bool,
@@ -104,6 +110,8 @@ impl Responses {
         Responses {
             response,
             budget,
+            result: None,
+            pacer: Pacer::default(),
             converter,
             is_lasting: false,
             unconverted: None,
@@ -141,9 +149,7 @@ impl Responses {
     /// When the client is gone, or takes nothing for too long.
     pub async fn room(&mut self) -> Result<(), Status> {
         if self.is_lasting {
-            while !self.budget.has_room_for_streams() {
-                tokio::time::sleep(ROOM_INTERVAL).await;
-            }
+            self.budget.until_fits(Resource::Events, 0).await;
         } else {
             let (ready, has_room) = channel();
             self.budget.when_room(move || {
@@ -168,7 +174,7 @@ impl Responses {
                     return Err(status::client_gone());
                 }
                 // Half of the room is for answers that are read.
-                Err(_) if self.budget.shared.has_ample_room_for(0) => {}
+                Err(_) if self.budget.is_ample_for(Resource::Events, 0) => {}
                 // It may come back for the rest.
                 Err(_) => return Err(status::too_slow()),
             }
@@ -185,8 +191,33 @@ impl Responses {
             return Err(status::answer_too_large(ANSWER_BYTES_MAX));
         }
         self.room().await?;
+        self.budget.until_fits(self.resource(), len).await;
         self.count_messages(1);
         self.send_whole(Encoded::new(message, len, self.charge(len))).await
+    }
+
+    /// Waits for the memory of a long response: its pieces, and so many bytes of keys beside them.
+    /// Returns the size of a piece. The memory stays charged until the call ends.
+    pub async fn hold_result(&mut self, bytes: usize) -> usize {
+        let is_ample =
+            self.budget.is_ample_for(Resource::Results, PIECES_HELD * ANSWER_PIECE_BYTES);
+        let piece_bytes =
+            if is_ample { self.budget.piece_bytes(self.resource()) } else { SMALL_PIECE_BYTES };
+        let bytes = bytes + PIECES_HELD * piece_bytes;
+        // A call that holds some already must not wait for more, or such calls would block each other.
+        match &mut self.result {
+            Some(charge) => charge.set(bytes.max(charge.bytes())),
+            None => {
+                let charge = Arc::clone(&self.budget).acquire(Resource::Results, bytes).await;
+                self.result = Some(Box::new(charge));
+            }
+        }
+        piece_bytes
+    }
+
+    /// Corrects the memory of that response, once its keys are found.
+    pub fn set_result(&mut self, bytes: usize, piece_bytes: usize) {
+        self.result.iter_mut().for_each(|charge| charge.set(bytes + PIECES_HELD * piece_bytes));
     }
 
     /// Starts a message of `len` bytes, which follow by [`Responses::send_encoded`] and
@@ -196,7 +227,7 @@ impl Responses {
     /// When the client is gone, or takes nothing for too long.
     pub async fn start_message(&mut self, len: usize) -> Result<(), Status> {
         self.count_messages(1);
-        if self.converter.is_some() && self.budget.shared.has_ample_room_for(len) {
+        if self.converter.is_some() && self.budget.is_ample_for(self.resource(), len) {
             self.unconverted = Some(Box::new((LongMessage::new(self.charge(len)), len)));
             return Ok(());
         }
@@ -211,7 +242,15 @@ impl Responses {
     /// # Errors
     /// When the client is gone, or takes nothing for too long.
     pub async fn send_encoded(&mut self, bytes: Bytes) -> Result<(), Status> {
-        self.send_shared(self.charge(bytes.len()).hold(bytes)).await
+        let charge = self.charge(bytes.len());
+        if self.unconverted.is_none() {
+            let (budget, resource, pacer) = (&*self.budget, self.resource(), &mut self.pacer);
+            let turn = poll_fn(|context| pacer.poll_turn((budget, resource), context));
+            // Not for ever: the next step gives up a client that takes nothing.
+            let _ = tokio::time::timeout(self.stall_timeout, turn).await;
+        }
+        let bytes = self.pacer.hold(charge, bytes);
+        self.send_shared(bytes).await
     }
 
     /// Sends the next bytes of that message, which take no memory of their own.
@@ -228,7 +267,11 @@ impl Responses {
     }
 
     fn charge(&self, bytes: usize) -> Charge {
-        self.budget.charge_as(bytes, self.is_lasting)
+        self.budget.charge_as(bytes, self.resource())
+    }
+
+    fn resource(&self) -> Resource {
+        if self.is_lasting { Resource::Events } else { Resource::Responses }
     }
 
     async fn send_whole(&mut self, message: Encoded) -> Result<(), Status> {
@@ -239,7 +282,7 @@ impl Responses {
             convert(&|| true)
         } else {
             let length = if len <= MEDIUM_ANSWER_BYTES_MAX { Length::Medium } else { Length::Long };
-            self.budget.shared.readers.run(length, convert).await
+            self.budget.on_reader(length, convert).await
         };
         self.send_bytes(bytes).await
     }
@@ -261,7 +304,7 @@ impl Responses {
     /// Returns an empty batch of messages for this call.
     pub fn batch(&self) -> MessageBatch {
         // A converter takes one message at a time.
-        MessageBatch::new(self.converter.is_some())
+        MessageBatch::new(self.converter.is_some(), self.budget.piece_bytes(Resource::Events))
     }
 
     /// Sends a batch. Does not wait for room before, as [`Responses::send`] does. Returns when the transport has taken all of it.

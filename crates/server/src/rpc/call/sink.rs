@@ -96,22 +96,23 @@ impl Response {
 
     /// Ends the response with a status.
     pub(super) fn end(mut self, result: Result<(), &Status>) {
-        self.close(result.map_or_else(Status::code, |()| Code::Ok));
+        self.close(result);
         self.sink().end(result);
     }
 
     /// Ends the response at once; see [`ResponseSink::abort`].
     pub(super) fn abort(mut self) {
-        self.close(Code::Internal);
+        self.close(Err(&Status::internal(status::too_slow().message())));
         self.sink().abort();
     }
 
     /// Ends the record. A call whose client has left counts as cancelled, not as a failure.
-    fn close(&mut self, code: Code) {
+    fn close(&mut self, result: Result<(), &Status>) {
+        let code = result.map_or_else(Status::code, |()| Code::Ok);
         self.has_ended = true;
         let has_left = !matches!(code, Code::Ok | Code::DeadlineExceeded) && self.is_cancelled();
         if let Some(record) = &mut self.record {
-            record.end(if has_left { Code::Cancelled } else { code });
+            record.end(if has_left { Code::Cancelled } else { code }, result);
         }
     }
 }
@@ -120,7 +121,7 @@ impl Drop for Response {
     fn drop(&mut self) {
         if !self.has_ended {
             let status = status::dropped();
-            self.close(status.code());
+            self.close(Err(&status));
             self.sink().end(Err(&status));
         }
     }

@@ -16,15 +16,16 @@ pub fn refused(refusal: &Refusal) -> Status {
         | Refusal::TooManyOps
         | Refusal::DuplicateKey
         | Refusal::InvalidSortOption
+        | Refusal::QuotaTooLarge
         | Refusal::TooManyKeys { .. }
         | Refusal::TooManyBytes { .. }
         | Refusal::LeaseFull { .. } => Code::InvalidArgument,
         Refusal::Compacted | Refusal::FutureRevision | Refusal::LeaseTtlTooLarge => {
             Code::OutOfRange
         }
-        Refusal::LeaseNotFound => Code::NotFound,
+        Refusal::LeaseNotFound | Refusal::QuotaNotFound => Code::NotFound,
         Refusal::LeaseExists => Code::FailedPrecondition,
-        Refusal::TooManyLeases { .. } => Code::ResourceExhausted,
+        Refusal::TooManyLeases { .. } | Refusal::QuotaExceeded { .. } => Code::ResourceExhausted,
     };
     Status::new(code, refusal.to_string())
 }
@@ -107,6 +108,20 @@ pub fn denied(refusal: AuthRefusal) -> Status {
     Status::new(code, format!("etcdserver: {text}"))
 }
 
+/// Returns whether an error says that the client lacks an identity or a permission. Locks and
+/// elections report these with another code, so the text decides.
+pub fn is_denial(status: &Status) -> bool {
+    use AuthRefusal::{Denied, Outdated, UserEmpty, UserNotFound};
+    let refusals = [Denied, Outdated, UserEmpty, UserNotFound].map(denied);
+    status.code() == Code::Unauthenticated
+        || refusals.into_iter().chain([invalid_token()]).any(|it| it.message() == status.message())
+}
+
+/// Returns whether the text of an error is one of the API's own, which quote no value.
+pub fn is_own(text: &str) -> bool {
+    text.starts_with("etcdserver: ") || text.starts_with("raft-kv: ")
+}
+
 /// The error for a token that is malformed, forged or has ended. Clients then log in again.
 pub fn invalid_token() -> Status {
     Status::unauthenticated("etcdserver: invalid auth token")
@@ -152,6 +167,11 @@ fn members_refused(refusal: MemberRefusal) -> Status {
 /// The error beyond a limit that backpressure cannot enforce. Nothing was done.
 pub fn busy() -> Status {
     Status::resource_exhausted("etcdserver: too many requests")
+}
+
+/// The error of a lasting call that has made room for another client. Clients open it again.
+pub fn revoked() -> Status {
+    Status::unavailable("etcdserver: this client has the most streams or watchers at a full member")
 }
 
 /// The error when an answer is longer than it may be. A write has happened all the same.

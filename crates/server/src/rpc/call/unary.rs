@@ -1,17 +1,19 @@
 //! Calls with one message each way.
 
 use crate::base::limits::{
-    ANSWER_BYTES_MAX, CONNECTION_WHOLE_BYTES_MAX, INLINE_ANSWER_BYTES_MAX,
-    INLINE_CONVERSION_BYTES_MAX, MEDIUM_ANSWER_BYTES_MAX, PIECEWISE_ANSWER_HELD_BYTES,
+    ANSWER_BYTES_MAX, ANSWER_PIECE_BYTES, CONNECTION_WHOLE_BYTES_MAX, INLINE_ANSWER_BYTES_MAX,
+    INLINE_CONVERSION_BYTES_MAX, MEDIUM_ANSWER_BYTES_MAX, PIECES_HELD, SHARE_BYTES_MIN,
 };
-use crate::base::readers::Length;
-use crate::net::connections::budget::{Charge, ConnectionBudget};
+use crate::base::workers::Length;
+use crate::net::connections::budget::ConnectionBudget;
+use crate::net::connections::charge::Charge;
 use crate::net::connections::request_budget::RequestCharge;
+use crate::net::connections::shares::Resource;
 use crate::rpc::call::caller::Caller;
 use crate::rpc::call::deadline::within;
 use crate::rpc::call::message::{Encoded, decode};
 use crate::rpc::call::method::run;
-use crate::rpc::call::record::CallRecord;
+use crate::rpc::call::record::{CallRecord, Origin};
 use crate::rpc::call::responses::Responses;
 use crate::rpc::call::sink::{Converter, Response, Transport};
 use crate::rpc::call::slow::Stage;
@@ -31,7 +33,10 @@ use tonic::Status;
 /// response to a client that is gone is discarded.
 pub struct Call {
     pub(super) response: Response,
-    pub(super) budget: Arc<ConnectionBudget>,
+    /// The budget of the call's connection.
+    pub budget: Arc<ConnectionBudget>,
+    /// The charge for the keys that a costly write returns.
+    result: Option<Box<Charge>>,
     pub(super) request: RequestCharge,
     /// The client's deadline, if it has one.
     pub deadline: Option<Instant>,
@@ -45,12 +50,23 @@ impl Call {
         deadline: Option<Instant>,
     ) -> Call {
         let request = RequestCharge::new(budget);
-        Call { response: Response::new(transport), budget: Arc::clone(budget), request, deadline }
+        Call {
+            response: Response::new(transport),
+            budget: Arc::clone(budget),
+            result: None,
+            request,
+            deadline,
+        }
     }
 
     /// Begins to record the call for the metrics, if the router has found its method.
     pub fn begin_record(&mut self, caller: &mut Caller) {
         self.response.record = CallRecord::begin(caller);
+    }
+
+    /// Returns the method and the client, if the call is recorded.
+    pub fn origin(&self) -> Option<&Origin> {
+        self.response.record.as_ref().map(|record| &record.origin)
     }
 
     /// Counts a linearizable read that no leader has confirmed.
@@ -107,7 +123,29 @@ impl Call {
         if len > ANSWER_BYTES_MAX {
             return self.refuse(&status::answer_too_large(ANSWER_BYTES_MAX));
         }
-        let charge = self.charge(len);
+        self.when_charged(len, move |call, charge| call.encode(message, len, charge));
+    }
+
+    /// Calls `next` with the charge for an answer of so many bytes, once they fit.
+    pub fn when_charged(mut self, bytes: usize, next: impl FnOnce(Call, Charge) + Send + 'static) {
+        // An answer as small as this has waited for room before its work began.
+        if bytes <= SHARE_BYTES_MIN || self.budget.fits(Resource::Responses, bytes) {
+            let charge = self.charge(bytes);
+            return next(self, charge);
+        }
+        self.request.end_progress();
+        self.enter(Stage::Queue);
+        let charge = Arc::clone(&self.budget).acquire(Resource::Responses, bytes);
+        tokio::spawn(async move {
+            match self.unless_cancelled(async { Ok(charge.await) }).await {
+                Some(Ok(charge)) => next(self, charge),
+                Some(Err(status)) => self.refuse(&status),
+                None => {}
+            }
+        });
+    }
+
+    fn encode(self, message: impl Message + 'static, len: usize, charge: Charge) {
         if len <= INLINE_ANSWER_BYTES_MAX {
             return self.send(Encoded::new(&message, len, charge));
         }
@@ -129,7 +167,7 @@ impl Call {
         next: impl FnOnce(Call, T) + Send + 'static,
     ) {
         self.enter(Stage::Apply);
-        let result = self.budget.shared.readers.run(length, work);
+        let result = self.budget.on_reader(length, work);
         tokio::spawn(async move {
             match self.unless_cancelled(result).await {
                 Some(Ok(result)) => next(self, result),
@@ -147,11 +185,12 @@ impl Call {
         work: impl FnOnce(&dyn Fn() -> bool) -> Result<M, Status> + Send + 'static,
     ) {
         self.when_room(move |call| {
-            // Charged in advance, so that a client that reads nothing cannot queue many responses.
-            let charge = call.charge(INLINE_ANSWER_BYTES_MAX);
-            call.after_reader(length, work, |call, response| {
-                drop(charge);
-                call.answer(Ok(response));
+            call.when_charged(INLINE_ANSWER_BYTES_MAX, move |call, mut charge| {
+                call.after_reader(length, work, |call, response| {
+                    let len = response.encoded_len();
+                    charge.resize(len);
+                    call.encode(response, len, charge);
+                });
             });
         });
     }
@@ -159,9 +198,11 @@ impl Call {
     /// Returns whether an answer of about so many bytes should be sent piece by piece. That costs a
     /// second pass over it, but little memory.
     pub fn prefers_pieces(&self, bytes: usize) -> bool {
-        bytes > PIECEWISE_ANSWER_HELD_BYTES
-            && (bytes.saturating_add(self.budget.unsent()) > CONNECTION_WHOLE_BYTES_MAX
-                || !self.budget.shared.has_ample_room_for(bytes))
+        if bytes <= PIECES_HELD * ANSWER_PIECE_BYTES {
+            return bytes > SHARE_BYTES_MIN && !self.budget.fits(Resource::Responses, bytes);
+        }
+        bytes.saturating_add(self.budget.unsent()) > CONNECTION_WHOLE_BYTES_MAX
+            || !self.budget.is_ample_for(Resource::Responses, bytes)
     }
 
     /// Answers with one message that `send` encodes piece by piece, as fast as the client takes it.
@@ -171,14 +212,10 @@ impl Call {
     {
         self.request.end_progress();
         self.enter(Stage::Apply);
-        let charge = self.charge(PIECEWISE_ANSWER_HELD_BYTES);
-        let responses = Responses::new(self.response, self.budget);
+        let mut responses = Responses::new(self.response, self.budget);
+        responses.result = self.result;
         let response = responses.response();
-        let sent = run(send(responses), self.deadline, response, self.request);
-        tokio::spawn(async move {
-            sent.await;
-            drop(charge);
-        });
+        tokio::spawn(run(send(responses), self.deadline, response, self.request));
     }
 
     /// Waits for a result within the deadline. Returns nothing if the client gives up before.
@@ -194,24 +231,31 @@ impl Call {
         .await
     }
 
-    /// Waits until the client has taken enough earlier answers, and until `count` permits are free.
+    /// Waits until the client has taken enough earlier answers, a result of so many bytes fits, and
+    /// `count` permits are free.
     /// Returns nothing if the client gives up before.
     pub async fn acquire(
         &mut self,
         permits: &Arc<Semaphore>,
         count: u32,
+        result_bytes: usize,
     ) -> Option<Result<OwnedSemaphorePermit, Status>> {
         let (budget, permits) = (Arc::clone(&self.budget), Arc::clone(permits));
         self.request.end_progress();
         self.enter(Stage::Queue);
+        let mut result = None;
         let permit = self.unless_cancelled(async {
+            if result_bytes > 0 {
+                result = Some(Arc::clone(&budget).acquire(Resource::Results, result_bytes).await);
+            }
             loop {
                 let (ready, has_room) = channel();
                 budget.when_room(move || {
                     let _ = ready.send(());
                 });
                 has_room.await.map_err(|_| status::client_gone())?;
-                let permit = Arc::clone(&permits).acquire_many_owned(count).await;
+                let permit =
+                    budget.account.in_turn(Arc::clone(&permits).acquire_many_owned(count)).await;
                 // Other calls of this connection may have been answered meanwhile. A call that waits for
                 // room must not hold permits.
                 if budget.has_room() {
@@ -220,12 +264,14 @@ impl Call {
             }
         });
         let permit = permit.await;
+        self.result = result.map(Box::new);
         self.enter(Stage::Write);
         permit
     }
 
     /// Sends a message and success. Converts the message first, if the transport requires that.
     pub fn send(mut self, message: Encoded) {
+        self.origin().inspect(|origin| origin.note_revision(|| message.revision()));
         match self.response.sink().converter() {
             None => self.finish(message.0),
             Some(converter) => self.send_converted(message, converter),

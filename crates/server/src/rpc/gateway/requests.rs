@@ -5,7 +5,7 @@ use super::request_body::RequestBody;
 use crate::base::limits::{
     INLINE_CONVERSION_BYTES_MAX, JSON_BYTES_PER_MESSAGE_BYTE, JSON_VALUES_MAX, STREAM_WINDOW_BYTES,
 };
-use crate::base::readers::Length;
+use crate::base::workers::Length;
 use crate::net::connections::budget::ConnectionBudget;
 use crate::net::connections::request_budget::RequestCharge;
 use crate::rpc::call::{RequestSource, status};
@@ -70,11 +70,7 @@ impl JsonSource {
             let buffered = self.splitter.buffered_bytes();
             let may_grow = buffered <= STREAM_WINDOW_BYTES as usize
                 || charge.poll_turn(expected, context).is_ready();
-            let Poll::Ready(part) = self.body.poll_part(may_grow, charge, context) else {
-                charge.wait_for_client(context);
-                return Poll::Pending;
-            };
-            match part.transpose()? {
+            match ready!(self.body.poll_part(may_grow, charge, context)).transpose()? {
                 Some(part) if charge.add(part.len()) => self.splitter.push(&part),
                 Some(_) => return Poll::Ready(Err(status::busy())),
                 None if buffered == 0 => return Poll::Ready(Ok(None)),
@@ -104,8 +100,7 @@ impl RequestSource for JsonSource {
                 return Poll::Ready(convert(rpc, &object, bytes_max).map(Some));
             }
             let convert = move |_: &dyn Fn() -> bool| convert(rpc, &object, bytes_max);
-            self.conversion =
-                Some(Box::pin(self.budget.shared.readers.run(Length::Medium, convert)));
+            self.conversion = Some(Box::pin(self.budget.on_reader(Length::Medium, convert)));
         }
     }
 

@@ -4,7 +4,9 @@
 use super::errors::{error_line, error_response, stream_error_response};
 use super::sink::{JsonSink, Protobuf};
 use crate::base::limits::{INLINE_CONVERSION_BYTES_MAX, JSON_LINE_BYTES_MAX};
-use crate::net::connections::budget::{Charge, ConnectionBudget};
+use crate::net::connections::budget::ConnectionBudget;
+use crate::net::connections::charge::{Charge, Pacer};
+use crate::net::connections::shares::Resource;
 use crate::rpc::http_response::{Body, JSON, response};
 use bytes::Bytes;
 use http::{Response, StatusCode};
@@ -25,6 +27,7 @@ pub struct JsonBody {
     rpc: &'static Rpc,
     writer: Writer,
     budget: Arc<ConnectionBudget>,
+    pacer: Pacer,
     /// JSON that can be sent.
     ready: Bytes,
     /// The start of a line that follows it.
@@ -43,6 +46,7 @@ impl JsonBody {
             rpc,
             writer: Writer::new(rpc),
             budget: Arc::clone(budget),
+            pacer: Pacer::default(),
             ready: Bytes::new(),
             collected: None,
             must_yield: false,
@@ -72,10 +76,13 @@ impl JsonBody {
                 context.waker().wake_by_ref();
                 return Poll::Pending;
             }
-            let Some(piece) = ready!(self.protobuf.poll_piece(context))? else {
+            let share = (&*self.budget, self.resource());
+            let bytes_max = ready!(self.pacer.poll_turn(share, context));
+            let bytes_max = bytes_max.min(INLINE_CONVERSION_BYTES_MAX);
+            let Some(piece) = ready!(self.protobuf.poll_piece(bytes_max, context))? else {
                 return Poll::Ready(Ok(false));
             };
-            self.must_yield = piece.len() == INLINE_CONVERSION_BYTES_MAX;
+            self.must_yield = piece.len() == bytes_max;
             self.convert(&piece)?;
         }
         Poll::Ready(Ok(true))
@@ -87,11 +94,12 @@ impl JsonBody {
         self.writer.write(piece, &mut json).map_err(|error| {
             Status::internal(format!("cannot convert the response to JSON: {error}"))
         })?;
-        let charge = |json: &[u8]| self.budget.charge_as(json.len(), self.rpc.streams_requests());
+        let resource = self.resource();
+        let charge = |json: &[u8]| self.budget.charge_as(json.len(), resource);
         if self.rpc.streams_responses()
             && self.writer.is_inside_response()
             && json.len() < JSON_LINE_BYTES_MAX
-            && self.budget.shared.has_ample_room_for(json.len())
+            && self.budget.is_ample_for(resource, json.len())
         {
             let line = match json[before..].iter().rposition(|byte| *byte == b'\n') {
                 Some(end) => json.split_off(before + end + 1),
@@ -101,9 +109,13 @@ impl JsonBody {
             self.collected = Some((line, charge));
         }
         if !json.is_empty() {
-            self.ready = charge(&json).hold(json);
+            self.ready = self.pacer.hold(charge(&json), json);
         }
         Ok(())
+    }
+
+    fn resource(&self) -> Resource {
+        if self.rpc.streams_requests() { Resource::Events } else { Resource::Responses }
     }
 
     fn take_line(&mut self) -> Bytes {

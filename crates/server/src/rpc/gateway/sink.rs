@@ -1,6 +1,5 @@
 //! The queue of protobuf between the handler of a gateway call and its response body.
 
-use crate::base::limits::INLINE_CONVERSION_BYTES_MAX;
 use crate::rpc::call::{Closed, Converter, ResponseSink, status};
 use bytes::Bytes;
 use std::collections::VecDeque;
@@ -100,11 +99,12 @@ impl Protobuf {
     /// Polls for the next piece; `None` after the last one of a successful call.
     pub(super) fn poll_piece(
         &self,
+        bytes_max: usize,
         context: &mut Context<'_>,
     ) -> Poll<Result<Option<Bytes>, Status>> {
         let mut channel = self.0.lock();
         if let Some(bytes) = channel.protobuf.front_mut() {
-            let piece = bytes.split_to(bytes.len().min(INLINE_CONVERSION_BYTES_MAX));
+            let piece = bytes.split_to(bytes.len().min(bytes_max));
             if bytes.is_empty() {
                 channel.protobuf.pop_front();
                 wake(&mut channel.sink_task);

@@ -1,7 +1,7 @@
 //! The receiving half of a gRPC call: splits the request body into messages and decompresses them.
 
 use crate::base::limits::{INLINE_CONVERSION_BYTES_MAX, STREAM_WINDOW_BYTES};
-use crate::base::readers::Length;
+use crate::base::workers::Length;
 use crate::net::connections::budget::ConnectionBudget;
 use crate::net::connections::request_budget::RequestCharge;
 use crate::rpc::call::{PREFIX_BYTES, RequestSource, status};
@@ -95,11 +95,9 @@ impl GrpcSource {
         if self.withheld > 0 {
             self.reopen_windows(charge, context);
         }
-        let Poll::Ready(part) = self.body.poll_data(context) else {
-            charge.wait_for_client(context);
-            return Poll::Pending;
+        let Some(part) = ready!(self.body.poll_data(context)) else {
+            return Poll::Ready(Ok(false));
         };
-        let Some(part) = part else { return Poll::Ready(Ok(false)) };
         let part = part.map_err(|_| status::client_gone())?;
         self.withheld += part.len();
         // Only a unary call reads beyond a complete message, and it ignores those bytes.
@@ -164,7 +162,7 @@ impl GrpcSource {
                 Some(LongCompressed::Waiting(compressed)) => {
                     ready!(charge.poll_turn(bytes_max, context));
                     let compressed = std::mem::take(compressed);
-                    let message = self.budget.shared.readers.run(Length::Medium, move |_| {
+                    let message = self.budget.on_reader(Length::Medium, move |_| {
                         gzip::decompress(&compressed, bytes_max)
                             .unwrap_or_else(|TooLong| gzip::too_large(bytes_max))
                     });

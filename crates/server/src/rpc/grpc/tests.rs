@@ -1,10 +1,10 @@
 //! gRPC over real HTTP/2 connections, against a small test service.
 
 use crate::base::limits::{
-    ALL_REQUEST_BYTES_MAX, ANSWER_PIECE_BYTES, CALL_BYTES, CLIENT_HELD_BYTES_MAX,
-    PING_INTERVAL_MAX, SMALL_REQUEST_BYTES, STREAM_WINDOW_BYTES,
+    ANSWER_PIECE_BYTES, CALL_BYTES, CLIENT_HELD_BYTES_MAX, PING_INTERVAL_MAX, SMALL_REQUEST_BYTES,
+    STREAM_WINDOW_BYTES,
 };
-use crate::net::connections::budget::{ConnectionBudget, SharedResources};
+use crate::net::connections::budget::ConnectionBudget;
 use crate::net::connections::request_budget::RequestCharge;
 use crate::net::connections::socket::Socket;
 use crate::rpc::call::{Call, Caller, Method, PREFIX_BYTES, Requests, Responses, decode, status};
@@ -92,9 +92,7 @@ fn route(_: &Echo, _: &mut Caller, path: &str) -> Result<Method<Echo>, Status> {
         }),
         "/Drop/Shutdown" => Method::Unary(|_, _, _, call| drop_with_runtime(call)),
         "/Drop/Queue" => Method::Unary(|_, _, _, call| {
-            let budget = ConnectionBudget::new(
-                SharedResources::start(&crate::settings::memory::MemoryBudgets::largest()).unwrap(),
-            );
+            let budget = ConnectionBudget::alone();
             let _full = budget.charge(1 << 30);
             budget.when_room(move || call.answer(Ok(Text::default())));
             budget.close();
@@ -139,9 +137,7 @@ async fn start() -> Server {
     let address = listener.local_addr().unwrap();
     let (sender, ended) = unbounded_channel();
     let echo = Arc::new(Echo { taken: AtomicUsize::new(0), ended: sender });
-    let budget = ConnectionBudget::new(
-        SharedResources::start(&crate::settings::memory::MemoryBudgets::largest()).unwrap(),
-    );
+    let budget = ConnectionBudget::alone();
     let (service, account) = (Arc::clone(&echo), Arc::clone(&budget));
     tokio::spawn(async move {
         let socket = Socket::Tcp(listener.accept().await.unwrap().0);
@@ -455,7 +451,12 @@ fn metadata_of_incomplete_request_is_charged_to_the_connection() {
     run(async {
         let server = start().await;
         let mut others = RequestCharge::new(&server.budget);
-        assert!(others.add(ALL_REQUEST_BYTES_MAX / 4 * 3 - CALL_BYTES - SMALL_REQUEST_BYTES));
+        let mut call = RequestCharge::new(&server.budget);
+        assert!(call.add(CALL_BYTES + SMALL_REQUEST_BYTES + 100));
+        for step in (0..30).rev() {
+            while others.add(1 << step) {}
+        }
+        drop(call);
         let socket = TcpStream::connect(server.address).await.unwrap();
         let (mut requests, connection) = h2::client::handshake(socket).await.unwrap();
         tokio::spawn(connection);

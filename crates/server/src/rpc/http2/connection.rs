@@ -4,36 +4,28 @@
 use crate::base::limits::{
     ADVERTISED_METADATA_BYTES, CLIENT_HANDSHAKE_TIMEOUT, CONNECTION_WINDOW_BYTES, LOCAL_RESETS_MAX,
     METADATA_BYTES_MAX, PING_INTERVAL_MAX, STREAM_WINDOW_BYTES, UNACCEPTED_RESETS_MAX,
-    UNREAD_FRAMES_BYTES_MAX, WAITING_CALLS_MIN, WAITING_METADATA_BYTES_MAX,
+    UNREAD_FRAMES_BYTES_MAX,
 };
 use crate::net::connections::budget::ConnectionBudget;
 use crate::net::connections::socket::Socket;
 use crate::net::connections::stall::Stall;
 use crate::rpc::call::{metadata_bytes, status};
-use crate::rpc::grpc;
 use crate::rpc::http2::header_filter::HeaderFilter;
+use crate::rpc::http2::waiting::{ReceivedRequest, Waiting, refuse};
 use bytes::Bytes;
 use coalescing_socket::Coalescing;
 use h2::server::{Builder, Connection, SendResponse};
 use h2::{Ping, PingPong, RecvStream};
-use http::{Request, StatusCode};
-use std::collections::VecDeque;
+use http::Request;
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
+use std::sync::atomic::Ordering;
+use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::time::{Instant, Sleep};
 use tonic::Status;
 use tracing::debug;
-
-/// Calls that never wait for room, because their responses are counted apart.
-const STREAMED_PATHS: [&str; 4] = [
-    "/etcdserverpb.Lease/LeaseKeepAlive",
-    "/etcdserverpb.Watch/Watch",
-    "/v3/lease/keepalive",
-    "/v3/watch",
-];
 
 /// Settings of a client's connection.
 #[derive(Clone, Copy)]
@@ -46,8 +38,6 @@ pub struct ConnectionLimits {
     pub keepalive_timeout: Duration,
 }
 
-type ReceivedRequest = (Request<RecvStream>, SendResponse<Bytes>);
-
 /// Serves a connection until it ends, or until `stop` is ready: then requests under way are finished and
 /// no others accepted. Each request is given to `take`, which must not wait, once `budget` has room for its
 /// answer.
@@ -58,7 +48,7 @@ pub async fn serve(
     budget: &Arc<ConnectionBudget>,
     serve_request: impl Fn(Request<RecvStream>, SendResponse<Bytes>),
 ) {
-    let taken = socket.taken();
+    let gauge = socket.gauge();
     let handshake = builder(&limits).handshake(HeaderFilter::new(socket, budget));
     let mut connection = match tokio::time::timeout(CLIENT_HANDSHAKE_TIMEOUT, handshake).await {
         Ok(Ok(connection)) => connection,
@@ -73,11 +63,9 @@ pub async fn serve(
         Some(status) => refuse(&request, &mut respond, &status),
         None => serve_request(request, respond),
     };
-    let mut stall = Stall::new(taken);
-    let (mut waiting, mut purge_at) = (VecDeque::new(), WAITING_CALLS_MIN);
+    let (mut stall, mut waiting) = (Stall::new(Arc::clone(&gauge), budget), Waiting::new());
     let (mut more, mut window) = (true, CONNECTION_WINDOW_BYTES);
     while more {
-        let waited = waiting.len();
         more = poll_fn(|context| {
             budget.register_task(context.waker());
             if !is_shutting_down && stopping.as_mut().poll(context).is_ready() {
@@ -87,7 +75,10 @@ pub async fn serve(
             if std::mem::replace(&mut window, budget.window()) != window {
                 connection.set_target_window_size(window);
             }
-            match poll_all(&mut connection, &mut waiting, budget, context) {
+            let polled = poll_all(&mut connection, &mut waiting, budget, context);
+            stall.charge_buffers(budget);
+            waiting.charge_bodies(gauge.received.load(Ordering::Relaxed));
+            match polled {
                 Poll::Ready(more) => Poll::Ready(more),
                 Poll::Pending if stall.poll_stalled(budget, context).is_ready() => {
                     Poll::Ready(false)
@@ -96,13 +87,11 @@ pub async fn serve(
             }
         })
         .await;
-        let arrived = waiting.len() - waited;
-        if arrived > 0 {
+        if !waiting.arrived.is_empty() {
             keep_alive.note_activity();
         }
         budget.resume_waiting();
-        take_waiting(&mut waiting, arrived, budget, take);
-        drop_cancelled(&mut waiting, &mut purge_at);
+        waiting.take(budget, take);
     }
     budget.close();
 }
@@ -130,62 +119,23 @@ fn refusal(request: &Request<RecvStream>, budget: &ConnectionBudget) -> Option<S
         .then(|| status::metadata_too_large(METADATA_BYTES_MAX))
 }
 
-/// Refuses a request. gRPC's status 200 would tell any other client that it has succeeded.
-fn refuse(request: &Request<RecvStream>, respond: &mut SendResponse<Bytes>, status: &Status) {
-    let is_call = grpc::is_call(request.headers());
-    let http_status = if is_call { StatusCode::OK } else { StatusCode::TOO_MANY_REQUESTS };
-    grpc::reject(respond, http_status, status);
-}
-
-/// Takes requests while there is room, so that the answers to those that arrived together leave
-/// together. Of the last `arrived` ones, also takes those that need no room, and refuses those with too
-/// much metadata to wait.
-fn take_waiting(
-    waiting: &mut VecDeque<ReceivedRequest>,
-    arrived: usize,
-    budget: &ConnectionBudget,
-    take: impl Fn(ReceivedRequest),
-) {
-    while let Some(request) = waiting.pop_front_if(|_| budget.has_room() && !budget.has_waiting()) {
-        take(request);
-    }
-    let new: Vec<_> = waiting.drain(waiting.len().saturating_sub(arrived)..).collect();
-    for (request, mut respond) in new {
-        if STREAMED_PATHS.contains(&request.uri().path()) {
-            take((request, respond));
-        } else if metadata_bytes(request.headers()) > WAITING_METADATA_BYTES_MAX {
-            refuse(&request, &mut respond, &status::busy());
-        } else {
-            waiting.push_back((request, respond));
-        }
-    }
-}
-
-/// Drops the cancelled requests, which HTTP/2 does not bound, whenever the queue has doubled.
-fn drop_cancelled(waiting: &mut VecDeque<ReceivedRequest>, purge_at: &mut usize) {
-    if waiting.len() > *purge_at {
-        let mut context = Context::from_waker(Waker::noop());
-        waiting.retain_mut(|(_, respond)| respond.poll_reset(&mut context).is_pending());
-        *purge_at = WAITING_CALLS_MIN.max(2 * waiting.len());
-    }
-}
-
 /// Takes every request that has arrived. Ready with true when there is a request, or room for one that
 /// waits; with false when the connection has ended.
 fn poll_all(
     connection: &mut Connection<HeaderFilter<Coalescing<Socket>>, Bytes>,
-    waiting: &mut VecDeque<ReceivedRequest>,
+    waiting: &mut Waiting,
     budget: &ConnectionBudget,
     context: &mut Context<'_>,
 ) -> Poll<bool> {
     loop {
         match connection.poll_accept(context) {
-            Poll::Ready(Some(Ok(request))) => waiting.push_back(request),
+            Poll::Ready(Some(Ok(request))) => waiting.arrived.push(request),
             Poll::Ready(Some(Err(error))) => {
                 debug!(%error, "client connection failed");
                 return Poll::Ready(false);
             }
             Poll::Ready(None) => return Poll::Ready(false),
+            Poll::Pending if !waiting.arrived.is_empty() => return Poll::Ready(true),
             Poll::Pending if waiting.is_empty() && !budget.has_waiting() => return Poll::Pending,
             Poll::Pending => {
                 budget.wake_task_when_room();
@@ -253,10 +203,10 @@ impl KeepAlive {
 mod tests {
     use super::*;
     use crate::base::limits::CLIENT_HELD_BYTES_MAX;
-    use crate::net::connections::budget::SharedResources;
     use crate::rpc::call::Call;
     use crate::rpc::call::Caller;
     use crate::rpc::call::Method;
+    use crate::rpc::grpc;
     use tokio::net::TcpStream;
     use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
@@ -275,9 +225,7 @@ mod tests {
             let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
             let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
             let (socket, _) = listener.accept().await.unwrap();
-            let budget = ConnectionBudget::new(
-                SharedResources::start(&crate::settings::memory::MemoryBudgets::largest()).unwrap(),
-            );
+            let budget = ConnectionBudget::alone();
             let (taken, mut calls) = unbounded_channel();
             let stopped = std::future::pending();
             let served = Arc::clone(&budget);

@@ -343,7 +343,6 @@ fn frame_header(len: usize, kind: u8, flags: u8, stream: [u8; 4]) -> [u8; FRAME_
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::net::connections::budget::SharedResources;
     use http::{HeaderMap, HeaderValue, Request};
 
     /// The fields of request `n`: some stay, some change, some are too long for the table.
@@ -370,9 +369,7 @@ mod tests {
     async fn requests_arrive(pipe_bytes: usize) {
         const REQUESTS: usize = 400;
         let (near, far) = tokio::io::duplex(pipe_bytes);
-        let budget = ConnectionBudget::new(
-            SharedResources::start(&crate::settings::memory::MemoryBudgets::largest()).unwrap(),
-        );
+        let budget = ConnectionBudget::alone();
         let server = tokio::spawn(async move {
             let socket = HeaderFilter::new(far, &budget);
             let mut connection = h2::server::handshake(socket).await.unwrap();

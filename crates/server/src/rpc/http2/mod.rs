@@ -6,6 +6,7 @@ mod header_filter;
 mod hpack;
 mod huffman;
 pub mod send;
+mod waiting;
 
 pub use connection::{ConnectionLimits, KeepAlive, serve};
 pub use first_request::begins_request;

@@ -1,0 +1,109 @@
+//! The audit log, and the lines about users and logins that every log has.
+
+use std::fs;
+use std::io::{BufRead as _, BufReader};
+use std::path::Path;
+
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::{Value, json};
+
+use crate::support::archive::{assert_prints, client, connect};
+use crate::support::block_on;
+use crate::support::cluster::{Cluster, Kind};
+use crate::support::http1::{Http, base64};
+use crate::support::store::{Watch, all_keys, put, puts, until};
+use crate::support::teams::{self, PASSWORD, as_root, login, metric, run_as};
+
+/// Waits for a record with this text, and returns all records.
+async fn records_until(path: &Path, text: &str) -> Vec<Value> {
+    let read = || fs::read_to_string(path).unwrap_or_default();
+    until(text, async || read().rsplit_once('\n').is_some_and(|it| it.0.contains(text))).await;
+    read().lines().map(|line| line.parse().unwrap()).collect()
+}
+
+#[test]
+fn writes_administration_and_denials_are_recorded_without_secrets() {
+    block_on(async {
+        let folder = tempfile::tempdir().unwrap();
+        let (path, rotated) = (folder.path().join("audit"), folder.path().join("audit.1"));
+        let cluster =
+            teams::start(&[&format!("--audit-log={}", path.display()), "--log-level=error"]).await;
+        let member = &cluster.members[0];
+        let (team, token) =
+            (login(member, "a").await, connect(member).login("a", PASSWORD).await.unwrap());
+        put(&team, "k\"}\n{", 1).await.unwrap();
+        team.range(all_keys()).await.unwrap();
+        as_root(&cluster, "put key secret-value").await;
+        let mut http = Http::new(&member.endpoint()).with(&format!("Authorization: {token}"));
+        assert_eq!(
+            http.post("/v3/kv/put", json!({"key": base64("k"), "value": "secret-?"})).0,
+            400
+        );
+        assert_prints(&client(&cluster, "--user=b:secret-guess get key").await, false, &[]);
+        as_root(&cluster, "user revoke-role b team").await;
+        for words in ["get key", "watch key", "lock key", "auth disable"] {
+            assert_prints(&run_as(&cluster, "b", words).await, false, &["permission denied"]);
+        }
+        let records = records_until(&path, "AuthDisable").await;
+        let find = |method: &str, user: &str| {
+            let is_it = |it: &&Value| {
+                it["method"].as_str().unwrap().ends_with(method) && it["user"] == user
+            };
+            records.iter().find(is_it).cloned().unwrap_or_default()
+        };
+        let written = find("KV/Put", "a");
+        assert_eq!(written["keys"], json!([{"op": "put", "key": "k\"}\n{"}]));
+        assert_eq!((&written["revision"], &written["result"]), (&json!(2), &json!("OK")));
+        assert!(
+            written["address"].as_str().unwrap().starts_with("127.") && written["time"].is_string()
+        );
+        assert_eq!(find("UserRevokeRole", "root")["role"], "team");
+        assert!(find("Range", "a").is_null());
+        for method in ["Range", "Watch", "Txn", "AuthDisable"] {
+            assert_eq!(find(method, "b")["result"], "PermissionDenied", "{method}");
+        }
+        assert!(records.iter().any(|it| it["name"] == "b" && it["result"] == "InvalidArgument"));
+        member.says("action=\"revoke_role\" name=\"b\" role=\"team\" by=\"root\"", 0).await;
+        member.says("login failed: wrong name or password name=\"b\"", 0).await;
+        let all = fs::read_to_string(&path).unwrap() + &member.log();
+        assert!(["secret-", PASSWORD, &token, "$2a$"].iter().all(|it| !all.contains(it)), "{all}");
+
+        fs::rename(&path, &rotated).unwrap();
+        kill_process(Pid::from_raw(member.process_id().cast_signed()).unwrap(), Signal::HUP)
+            .unwrap();
+        until("the file is reopened", async || path.exists()).await;
+        put(&team, "after", 1).await.unwrap();
+        records_until(&path, "after").await;
+        assert!(!fs::read_to_string(&rotated).unwrap().contains("after"));
+    });
+}
+
+#[test]
+fn stuck_file_stalls_no_request_and_its_losses_are_counted() {
+    block_on(async {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("pipe");
+        assert!(std::process::Command::new("mkfifo").arg(&path).status().unwrap().success());
+        let pipe = fs::File::options().read(true).write(true).open(&path).unwrap();
+        let flags = [&format!("--audit-log={}", path.display()), "--audit-log-reads"];
+        let cluster = Cluster::start(Kind::RaftKv, 1, &flags).await;
+        let (member, connection) = (&cluster.members[0], connect(&cluster.members[0]));
+        drop(Watch::open(&connection).await.unwrap());
+        let mut txn = puts(0..1, 0, 0);
+        let key = vec![b'k'; 1000].into();
+        txn.compare = vec![proto::etcdserverpb::Compare { key, ..Default::default() }; 128];
+        for _ in 0..100 {
+            connection.txn(txn.clone()).await.unwrap();
+        }
+        let dropped = metric(member, "raftkv_audit_dropped_total").unwrap() as u64;
+        let (mut written, mut counted, mut has_watch) = (0, 0, false);
+        let mut lines = BufReader::new(pipe).lines();
+        while written + counted < 100 {
+            let record: Value = lines.next().unwrap().unwrap().parse().unwrap();
+            written += u64::from(record["method"] == "etcdserverpb.KV/Txn");
+            counted += record["dropped"].as_u64().unwrap_or(0);
+            has_watch |= record["keys"][0]["op"] == "watch";
+        }
+        assert!(dropped > 0 && counted == dropped && has_watch, "{counted} of {dropped}");
+    });
+}

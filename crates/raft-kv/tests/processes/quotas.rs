@@ -1,0 +1,98 @@
+//! Quotas of prefixes and rates of users, through the commands that set them.
+
+use tonic::Code;
+
+use crate::sharing::renew;
+use crate::support::archive::{Archive, assert_prints, connect, until_archived};
+use crate::support::block_on;
+use crate::support::cluster::Member;
+use crate::support::store::{alarms, all_keys, grant, put, until};
+use crate::support::teams::{self, PASSWORD, as_root, login, metric, run_as};
+
+#[test]
+fn quota_refuses_growth_of_its_prefix_only_and_survives_a_restore() {
+    block_on(async {
+        let folder = tempfile::tempdir().unwrap();
+        let archive = Archive::in_directory(folder.path());
+        let mut cluster = archive.start_cluster(3).await;
+        teams::add(&cluster).await;
+        let team = login(&cluster.members[1], "a").await;
+        put(&team, "/a/1", 996).await.unwrap();
+        assert_prints(
+            &run_as(&cluster, "a", "quota set /a/ --keys=9").await,
+            false,
+            &["permission denied"],
+        );
+        assert_prints(&run_as(&cluster, "root", "quota remove /a/").await, false, &["no quota"]);
+        as_root(&cluster, "quota set /a/ --keys=2 --bytes=4kB").await;
+        as_root(&cluster, "user limit b --requests=500").await;
+        put(&team, "/a/2", 996).await.unwrap();
+        for (key, bytes, limit) in [("/a/3", 1, "2 keys"), ("/a/2", 2997, "4000 bytes")] {
+            let refusal = put(&team, key, bytes).await.unwrap_err();
+            assert_eq!(refusal.code(), Code::ResourceExhausted);
+            assert!(refusal.message().contains(&format!("\"/a/\" may hold {limit}")), "{refusal}");
+        }
+        put(&team, "/a/2", 2996).await.unwrap();
+        put(&team, "/b/1", 9000).await.unwrap();
+        assert_eq!(alarms(&team).await, []);
+        assert_eq!(
+            metric(&cluster.members[1], "raftkv_prefix_quota_usage_ratio{prefix=\"/a/\"}"),
+            Some(1.0)
+        );
+        assert_eq!(metric(&cluster.members[1], "raftkv_prefix_quota_refusals_total"), Some(2.0));
+        let lists = async |cluster: &_| {
+            as_root(cluster, "quota list -w json").await
+                + &as_root(cluster, "user limit -w json").await
+        };
+        let before = lists(&cluster).await;
+        assert!(before.contains("\"bytes\":4000") && before.contains(":500"), "{before}");
+
+        until_archived(&cluster, 5, &format!("--user=root:{PASSWORD}")).await;
+        cluster.members.iter_mut().for_each(Member::kill);
+        for member in &cluster.members {
+            assert_prints(&archive.restore(member, "").await, true, &[]);
+        }
+        cluster.members.iter_mut().for_each(Member::start);
+        for member in &cluster.members {
+            until("a logs in", async || connect(member).login("a", PASSWORD).await.is_ok()).await;
+        }
+        assert_eq!(lists(&cluster).await, before);
+        assert_prints(&run_as(&cluster, "a", "put /a/3 v").await, false, &["quota exceeded"]);
+        as_root(&cluster, "quota remove /a/").await;
+        assert_prints(&run_as(&cluster, "a", "put /a/3 v").await, true, &["OK"]);
+    });
+}
+
+#[test]
+fn requests_beyond_a_rate_wait_and_renewals_and_other_users_do_not() {
+    block_on(async {
+        let cluster = teams::start(&[]).await;
+        let member = &cluster.members[0];
+        let (limited, other) = (login(member, "a").await, login(member, "b").await);
+        grant(&limited, 1).await;
+        assert_prints(
+            &run_as(&cluster, "a", "user limit b --requests=1").await,
+            false,
+            &["denied"],
+        );
+        as_root(&cluster, "user limit a --write-bytes=1").await;
+        // This spends the bytes of a day.
+        put(&limited, "key", 86_400).await.unwrap();
+        let writer = limited.clone();
+        let waiting = tokio::spawn(async move { put(&writer, "key", 1).await });
+        renew(&limited).await;
+        put(&other, "other", 100_000).await.unwrap();
+        assert_eq!(limited.range(all_keys()).await.unwrap().kvs[0].value.len(), 86_400);
+        assert!(!waiting.is_finished());
+        as_root(&cluster, "user limit a --write-bytes=0 --requests=5").await;
+        waiting.await.unwrap().unwrap();
+
+        let began = std::time::Instant::now();
+        for _ in 0..12 {
+            limited.range(all_keys()).await.unwrap();
+        }
+        // A slow machine only makes this longer. Six pass at once.
+        assert!(began.elapsed().as_millis() >= 1000, "{:?}", began.elapsed());
+        assert!(metric(member, "raftkv_rate_delayed_requests_total") >= Some(1.0));
+    });
+}

@@ -1,0 +1,211 @@
+//! One client cannot take another one's share of a member, or exceed its memory.
+
+use std::cell::Cell;
+
+use bytes::Bytes;
+use prost::Message;
+use proto::etcdserverpb as pb;
+use proto::etcdserverpb::watch_request::RequestUnion;
+use serde_json::json;
+use tokio::sync::mpsc::unbounded_channel;
+use tokio::task::JoinSet;
+use tonic::Code;
+
+use crate::support::archive::{assert_prints, client, connect};
+use crate::support::cluster::{Cluster, Kind};
+use crate::support::http1::{Http, base64};
+use crate::support::kv::Connection;
+use crate::support::store::{Watch, all_keys, grant, load, put, until};
+use crate::support::teams::{self, as_root, login, metric};
+use crate::support::{block_on, raise_open_file_limit, run_alone};
+
+const MIB: usize = 1 << 20;
+const TOO_MANY: &str = "etcdserver: too many requests";
+
+/// Renews the lease 1 on a new stream.
+pub async fn renew(connection: &Connection) {
+    let (requests, sent) = unbounded_channel();
+    requests.send(pb::LeaseKeepAliveRequest { id: 1 }.encode_to_vec().into()).unwrap();
+    let mut renewals = connection.stream("/etcdserverpb.Lease/LeaseKeepAlive", sent).await.unwrap();
+    let renewed = pb::LeaseKeepAliveResponse::decode(renewals.message().await.unwrap().unwrap());
+    assert!(renewed.unwrap().ttl > 0);
+}
+
+#[test]
+fn leaked_streams_end_for_another_user_and_keep_no_renewal_from_their_own() {
+    run_alone(async {
+        let cluster = teams::start(&["--memory-limit=192MiB"]).await;
+        let member = &cluster.members[0];
+        let (leaking, other) = (login(member, "a").await, login(member, "b").await);
+        grant(&other, 1).await;
+        let mut leaked = Vec::new();
+        while let Ok(stream) = Watch::open(&leaking).await {
+            leaked.push(stream);
+        }
+        assert!(leaked.len() > 2800, "{} of 3,072", leaked.len());
+        member.says("budget=\"lasting_calls\"", 0).await;
+        let top = as_root(&cluster, "top --interval=100ms").await;
+        let row = top.lines().find(|line| line.contains("lasting_calls")).unwrap();
+        assert!(row.contains(" a (") && member.log().contains("user=\"a\""), "{top}");
+        renew(&leaking).await;
+        renew(&other).await;
+        let mut streams = Vec::new();
+        for _ in 0..600 {
+            streams.push(Watch::open(&other).await.unwrap());
+        }
+        assert_eq!(Watch::open(&leaking).await.err().unwrap().message(), TOO_MANY);
+        put(&other, "key", 1).await.unwrap();
+        for stream in [&mut leaked[0], &mut streams[599]] {
+            assert_eq!(stream.next().await.events.len(), 1);
+        }
+        assert_eq!(leaked.pop().unwrap().end().await.code(), Code::Unavailable);
+    });
+}
+
+#[test]
+fn watchers_of_one_connection_make_room_for_those_of_another() {
+    block_on(async {
+        let cluster = Cluster::start(Kind::RaftKv, 1, &["--memory-limit=256MiB"]).await;
+        let create = |count: usize| {
+            let (connection, (requests, sent)) =
+                (connect(&cluster.members[0]), unbounded_channel());
+            let create =
+                pb::WatchCreateRequest { key: vec![b'k'; 100_000].into(), ..Default::default() };
+            let request_union = Some(RequestUnion::CreateRequest(create));
+            let request = Bytes::from(pb::WatchRequest { request_union }.encode_to_vec());
+            async move {
+                requests.send(request.clone()).unwrap();
+                let mut stream =
+                    connection.stream("/etcdserverpb.Watch/Watch", sent).await.unwrap();
+                for created in 0..count {
+                    let response = stream.message().await.unwrap().unwrap();
+                    if pb::WatchResponse::decode(response).unwrap().cancel_reason == TOO_MANY {
+                        return (created, stream, requests);
+                    }
+                    requests.send(request.clone()).unwrap();
+                }
+                (count, stream, requests)
+            }
+        };
+        let (created, mut greedy, _requests) = create(200).await;
+        assert!((150..167).contains(&created), "{created} of 167");
+        assert_eq!(create(40).await.0, 40);
+        assert_eq!(greedy.message().await.unwrap_err().code(), Code::Unavailable);
+    });
+}
+
+#[test]
+fn burst_of_large_puts_fails_no_put_of_another_user() {
+    run_alone(async {
+        let cluster = teams::start(&["--memory-limit=256MiB"]).await;
+        let member = &cluster.members[0];
+        let (other, is_done, mut burst) =
+            (login(member, "b").await, Cell::new(false), JoinSet::new());
+        for connection in [login(member, "a").await, login(member, "a").await] {
+            for _ in 0..300 {
+                // The put is logged, and then fails because its lease does not exist.
+                let (connection, value) = (connection.clone(), Bytes::from_static(&[0; 300_000]));
+                let put = pb::PutRequest { key: "k".into(), value, lease: 2, ..Default::default() };
+                burst.spawn(async move { connection.put(put).await.unwrap_err() });
+            }
+        }
+        let beside = async {
+            while !is_done.get() {
+                put(&other, "b", 100_000).await.unwrap();
+            }
+        };
+        let burst = async { (burst.join_all().await, is_done.set(true)) };
+        let ((errors, ()), ()) = tokio::join!(burst, beside);
+        assert!(errors.iter().any(|error| error.message() == TOO_MANY));
+    });
+}
+
+/// Sends a request of the gateway on a new connection, and reads only the head of its response.
+fn unread(cluster: &Cluster, path: &str, request: &serde_json::Value) -> Http {
+    let mut http = Http::new(&cluster.members[0].endpoint());
+    http.send(&format!("POST /v3/kv/{path}"), request);
+    assert_eq!(http.status(), 200);
+    http
+}
+
+#[test]
+fn unread_results_of_writes_and_sorts_take_little_memory_and_block_nobody() {
+    run_alone(async {
+        let cluster = Cluster::start(Kind::RaftKv, 1, &["--memory-limit=256MiB"]).await;
+        let connection = connect(&cluster.members[0]);
+        load(&connection, 2000, 5000, 0).await;
+        let sorted =
+            json!({"key": base64("key"), "range_end": base64("kez"), "sort_order": "DESCEND"});
+        let txn =
+            json!({"success": [{"request_put": {"key": base64("a")}}, {"request_range": sorted}]});
+        let mut clients = Vec::from_iter((0..22).map(|_| unread(&cluster, "txn", &txn)));
+        clients.extend((0..10).map(|_| unread(&cluster, "range", &sorted)));
+        let sort_order = pb::range_request::SortOrder::Descend.into();
+        let kvs =
+            connection.range(pb::RangeRequest { sort_order, ..all_keys() }).await.unwrap().kvs;
+        assert!(kvs.len() == 2000 && kvs.is_sorted_by(|a, b| a.key > b.key));
+        let peak = cluster.members[0].peak_memory() / MIB;
+        assert!(peak < 192, "the member grew to {peak} MiB");
+        let last: serde_json::Value = clients[21].body().parse().unwrap();
+        assert_eq!(last["responses"][1]["response_range"]["kvs"].as_array().unwrap().len(), 2000);
+    });
+}
+
+#[test]
+fn connections_beyond_their_memory_are_refused_with_the_reason() {
+    block_on(async {
+        raise_open_file_limit();
+        let cluster = Cluster::start(Kind::RaftKv, 1, &["--memory-limit=128MiB"]).await;
+        let member = &cluster.members[0];
+        let mut clients = Vec::new();
+        let refusal = loop {
+            let mut http = Http::new(&member.endpoint());
+            match http.get("/version") {
+                (200, _) if clients.len() < 2000 => clients.push(http),
+                refusal => break refusal,
+            }
+        };
+        assert_eq!(refusal, (503, "too many connections\n".to_owned()));
+        assert!(clients.len() > 700, "{}", clients.len());
+        member.says("the memory limit allows no more clients", 0).await;
+        clients.clear();
+        until("it serves again", async || put(&connect(member), "key", 1).await.is_ok()).await;
+    });
+}
+
+#[test]
+#[ignore = "needs root, to mount a file system"]
+fn limit_and_quota_follow_a_cgroup_that_is_resized() {
+    block_on(async {
+        let mut cluster = Cluster::new(Kind::RaftKv, 1, &[]);
+        let cgroup = cluster.folder().join("cgroup");
+        std::fs::create_dir_all(cgroup.join("memory")).unwrap();
+        let resize = |mib: usize| {
+            for file in ["memory.max", "memory/memory.limit_in_bytes"] {
+                std::fs::write(cgroup.join("new"), format!("{}\n", mib * MIB)).unwrap();
+                std::fs::rename(cgroup.join("new"), cgroup.join(file)).unwrap();
+            }
+        };
+        resize(512);
+        let script = format!("mount --bind {} /sys/fs/cgroup && exec \"$@\"", cgroup.display());
+        cluster.members[0].wrapper =
+            ["unshare", "--mount", "sh", "-c", &script, "sh"].map(String::from).into();
+        cluster.members[0].start();
+        cluster.wait_until_serving().await;
+        let (member, connection) = (&cluster.members[0], connect(&cluster.members[0]));
+        load(&connection, 20, 1_000_000, 0).await;
+        for (mib, has_space) in [(64, false), (1024, true)] {
+            resize(mib);
+            let limit = Some((mib * MIB) as f64);
+            until("it is read", async || metric(member, "raftkv_memory_limit_bytes") == limit)
+                .await;
+            until("the quota follows", async || {
+                put(&connection, "k", 1).await.is_ok() == has_space
+            })
+            .await;
+        }
+        let requests = metric(member, "raftkv_budget_limit_bytes{budget=\"requests\"}");
+        assert_eq!(requests, Some((128 * MIB) as f64));
+        assert_prints(&client(&cluster, "endpoint health").await, true, &["is healthy"]);
+    });
+}

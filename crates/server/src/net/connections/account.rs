@@ -1,0 +1,330 @@
+//! The holdings of one connection and of its user, and the calls that it may lose to smaller holders.
+
+use crate::base::fair_queue::Holder;
+use crate::base::limits::{
+    RESERVED_CALLS_PART, REVOCATION_INTERVAL, REVOKED_PART, SHARE_BYTES_MIN,
+};
+use crate::net::connections::shares::{Amounts, Resource, Shares};
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Instant;
+use tokio::sync::{Notify, oneshot};
+
+/// The part of the reserves that a call may use.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Priority {
+    /// Lease renewals and probes, which may use most of them.
+    Reserved,
+    #[default]
+    Normal,
+}
+
+/// The holdings of all connections of one user. Clients without a login are one user.
+#[derive(Default)]
+pub(super) struct User {
+    name: Bytes,
+    held: Amounts,
+    turn: tokio::sync::Mutex<()>,
+}
+
+/// The holdings of a connection. They count for the user who was last identified on it.
+pub struct Account {
+    pub shares: Arc<Shares>,
+    id: u64,
+    client: Option<SocketAddr>,
+    /// Changed under the lock of `state`, so that the user's sums stay right.
+    held: Amounts,
+    /// Taken for a few instructions.
+    state: Mutex<State>,
+    turn: tokio::sync::Mutex<()>,
+    /// Notified when the connection is to close, because its user has too many.
+    pub closing: Notify,
+}
+
+/// The order in which calls are revoked, from the last: by resource, priority and age.
+type Rank = (usize, Priority, u64);
+
+struct State {
+    user: Arc<User>,
+    revocable: BTreeMap<Rank, oneshot::Sender<()>>,
+    next_call: u64,
+    revoked_at: Option<Instant>,
+}
+
+impl Account {
+    /// Opens the account of a connection that has no user yet.
+    pub fn open(shares: &Arc<Shares>, client: Option<SocketAddr>) -> Arc<Account> {
+        let user = find_user(shares, b"");
+        let state = State { user, revocable: BTreeMap::new(), next_call: 0, revoked_at: None };
+        let (held, turn, closing) = Default::default();
+        let mut holders = shares.holders();
+        holders.next_id += 1;
+        let (shares, id, state) = (Arc::clone(shares), holders.next_id, Mutex::new(state));
+        let account = Arc::new(Account { shares, id, client, held, state, turn, closing });
+        holders.accounts.insert(id, Arc::downgrade(&account));
+        account
+    }
+
+    /// Moves all holdings to the user of a call.
+    #[inline]
+    pub fn identify(&self, name: &[u8]) {
+        if self.state().user.name != name {
+            self.change_user(name);
+        }
+    }
+
+    #[cold]
+    fn change_user(&self, name: &[u8]) {
+        let user = find_user(&self.shares, name);
+        let mut state = self.state();
+        for (place, held) in self.held.iter().enumerate() {
+            state.user.held[place].fetch_sub(held.load(Relaxed), Relaxed);
+            user.held[place].fetch_add(held.load(Relaxed), Relaxed);
+        }
+        let before = std::mem::replace(&mut state.user, user);
+        drop(state);
+        forget_if_last(&self.shares, &before);
+        if !self.fits(Resource::Connections, 0, Priority::Normal) {
+            self.closing.notify_one();
+        }
+    }
+
+    /// Returns the user and the address of the connection.
+    pub fn holder(&self) -> Holder {
+        Holder { user: self.state().user.name.clone(), client: self.client }
+    }
+
+    /// Returns the bytes that the connection holds.
+    #[inline]
+    pub fn held(&self, resource: Resource) -> usize {
+        self.held[resource as usize].load(SeqCst)
+    }
+
+    /// Returns the bytes that the user holds, and those that the connection does.
+    pub(super) fn holdings(&self, resource: Resource) -> (usize, usize) {
+        (self.state().user.held[resource as usize].load(Relaxed), self.held(resource))
+    }
+
+    /// Changes a holding, whether the budget has room or not.
+    #[inline]
+    pub(super) fn change(&self, resource: Resource, before: usize, after: usize) {
+        let (place, more, state) = (resource as usize, after.wrapping_sub(before), self.state());
+        self.held[place].fetch_add(more, SeqCst);
+        state.user.held[place].fetch_add(more, Relaxed);
+        self.shares.used[place].fetch_add(more, Relaxed);
+    }
+
+    /// Returns whether the connection may take so many more bytes. More than half of the budget
+    /// count as half, so that any item fits some time.
+    pub fn fits(&self, resource: Resource, bytes: usize, priority: Priority) -> bool {
+        use Resource::{Events, Requests, Responses, Results};
+        let has_minimum = matches!(resource, Requests | Responses | Events | Results);
+        if has_minimum && self.held(resource).saturating_add(bytes) <= SHARE_BYTES_MIN {
+            return true;
+        }
+        let level = self.shares.level(resource);
+        if level.is_ample_for(bytes) {
+            return true;
+        }
+        let (bytes, (user, own)) = (bytes.min(level.size() / 2), self.holdings(resource));
+        let reserves = level.reserve(user + bytes) + level.reserve(own + bytes);
+        let part = if priority == Priority::Reserved { RESERVED_CALLS_PART } else { 1 };
+        let fits = bytes + reserves / part < level.free;
+        if !fits {
+            self.shares.note_contention(resource);
+        }
+        fits
+    }
+
+    /// Waits until so many bytes fit, for which calls of much larger holders are revoked. Returns
+    /// false if there is no such holder. This is for memory that is not released by itself.
+    pub async fn make_room(&self, resource: Resource, bytes: usize, priority: Priority) -> bool {
+        while !self.fits(resource, bytes, priority) {
+            let (user, own) = self.holdings(resource);
+            let among_users = self.shares.largest(resource, None);
+            let larger =
+                among_users.filter(|(it, _)| it.user_amount > 2 * (user + bytes)).or_else(|| {
+                    let of_user = self.shares.largest(resource, Some(&self.holder().user));
+                    of_user.filter(|(it, _)| it.client_amount > 2 * (own + bytes))
+                });
+            if !larger.is_some_and(|(_, account)| account.revoke_some(resource)) {
+                return false;
+            }
+            tokio::time::sleep(REVOCATION_INTERVAL).await;
+        }
+        true
+    }
+
+    /// Revokes the newest calls, unless that has just been done. Returns false if there are none.
+    fn revoke_some(&self, resource: Resource) -> bool {
+        let mut state = self.state();
+        if state.revoked_at.is_some_and(|at| at.elapsed() < REVOCATION_INTERVAL) {
+            return true;
+        }
+        let place = resource as usize;
+        let calls = state
+            .revocable
+            .range((place, Priority::Reserved, 0)..(place + 1, Priority::Reserved, 0));
+        let count = calls.clone().count().div_ceil(REVOKED_PART);
+        let newest: Vec<Rank> = calls.rev().take(count).map(|(rank, _)| *rank).collect();
+        newest.iter().for_each(|rank| drop(state.revocable.remove(rank)));
+        state.revoked_at = (count > 0).then(Instant::now);
+        count > 0
+    }
+
+    /// Registers a call that holds some of a resource. The future is ready when the call must end.
+    pub fn revocation(
+        self: &Arc<Self>,
+        resource: Resource,
+        priority: Priority,
+    ) -> impl Future<Output = ()> + Send + use<> {
+        let ((sender, revoked), mut state) = (oneshot::channel(), self.state());
+        state.next_call += 1;
+        let rank = (resource as usize, priority, state.next_call);
+        state.revocable.insert(rank, sender);
+        let registration = Registration(Arc::clone(self), rank);
+        async move {
+            let _ = revoked.await;
+            drop(registration);
+        }
+    }
+
+    /// Waits in a queue that serves in the order of arrival. Each user has only one place in it,
+    /// which its connections take in turn.
+    pub async fn in_turn<T>(&self, wait: impl Future<Output = T>) -> T {
+        let (_own, user) = (self.turn.lock().await, Arc::clone(&self.state().user));
+        let _user = user.turn.lock().await;
+        wait.await
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Account {
+    fn drop(&mut self) {
+        self.shares.holders().accounts.remove(&self.id);
+        forget_if_last(&self.shares, &self.state().user);
+    }
+}
+
+struct Registration(Arc<Account>, Rank);
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        self.0.state().revocable.remove(&self.1);
+    }
+}
+
+fn find_user(shares: &Shares, name: &[u8]) -> Arc<User> {
+    let users = &mut shares.holders().users;
+    users.get(name).and_then(Weak::upgrade).unwrap_or_else(|| {
+        let user = Arc::new(User { name: Bytes::copy_from_slice(name), ..User::default() });
+        users.insert(user.name.clone(), Arc::downgrade(&user));
+        user
+    })
+}
+
+fn forget_if_last(shares: &Shares, user: &Arc<User>) {
+    let users = &mut shares.holders().users;
+    if Arc::strong_count(user) == 1 {
+        users.remove(&user.name);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::settings::memory::MemoryBudgets;
+    use futures_util::FutureExt;
+
+    const MIB: usize = 1 << 20;
+    const STEP: usize = 16 << 10;
+
+    fn accounts<const N: usize>(users: [&str; N]) -> [Arc<Account>; N] {
+        let shares = Shares::new(&MemoryBudgets::new(512 << 20, MIB));
+        users.map(|user| {
+            let account = Account::open(&shares, None);
+            account.identify(user.as_bytes());
+            account
+        })
+    }
+
+    /// Lets the accounts take steps in turn, until none fits. Returns the percent that each holds.
+    fn fill<const N: usize>(accounts: [&Arc<Account>; N], resource: Resource) -> [usize; N] {
+        let take = |it: &&&Arc<Account>| {
+            it.fits(resource, STEP, Priority::Normal)
+                .then(|| it.change(resource, 0, STEP))
+                .is_some()
+        };
+        while accounts.iter().filter(take).count() > 0 {}
+        accounts.map(|it| 100 * it.held(resource) / it.shares.max(resource))
+    }
+
+    #[test]
+    fn lone_client_gets_most_and_leaves_room_for_its_renewals_and_for_others() {
+        for resource in Resource::ALL {
+            let [lone, same_user, other] = accounts(["a", "a", "b"]);
+            let [percent] = fill([&lone], resource);
+            assert!((60..95).contains(&percent), "{resource:?}: {percent}");
+            assert!(lone.fits(resource, STEP, Priority::Reserved));
+            assert!(same_user.fits(resource, 512 << 10, Priority::Normal), "{resource:?}");
+            fill([&same_user], resource);
+            assert!(other.fits(resource, 512 << 10, Priority::Normal), "{resource:?}");
+        }
+    }
+
+    #[test]
+    fn more_connections_give_a_user_no_more_than_it_leaves_to_others() {
+        let [other, many @ ..] =
+            accounts::<41>(std::array::from_fn(|n| if n == 0 { "b" } else { "a" }));
+        fill(many.each_ref(), Resource::Requests);
+        assert!(other.fits(Resource::Requests, MIB, Priority::Normal));
+        let (largest, _) = other.shares.largest(Resource::Requests, None).unwrap();
+        assert_eq!(largest.holder.user, "a");
+    }
+
+    #[test]
+    fn all_budgets_together_stop_at_the_free_memory() {
+        let [account] = accounts([""]);
+        account.shares.set_free_memory(32 << 20);
+        let percents = [Resource::Requests, Resource::Responses].map(|it| fill([&account], it));
+        assert_eq!(percents, [[44], [11]]);
+    }
+
+    #[test]
+    fn holdings_follow_a_login_and_holders_are_forgotten() {
+        let [account] = accounts([""]);
+        account.change(Resource::Watchers, 0, 7);
+        account.identify(b"a");
+        assert_eq!(account.holdings(Resource::Watchers), (7, 7));
+        account.change(Resource::Watchers, 7, 0);
+        let shares = Arc::clone(&account.shares);
+        drop(account);
+        let holders = shares.holders();
+        assert!(holders.users.is_empty() && holders.accounts.is_empty());
+    }
+
+    #[test]
+    fn only_a_much_larger_holder_loses_calls_and_its_renewals_last() {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let (resource, [large, small]) = (Resource::LastingCalls, accounts(["a", "b"]));
+        let [older, newer, renewal] = [Priority::Normal, Priority::Normal, Priority::Reserved]
+            .map(|priority| Box::pin(large.revocation(resource, priority)));
+        fill([&large], resource);
+        fill([&small], resource);
+        assert!(!runtime.block_on(large.make_room(resource, STEP, Priority::Normal)));
+        let (has_room, kept) = runtime.block_on(async {
+            tokio::join!(small.make_room(resource, STEP, Priority::Normal), async {
+                newer.await;
+                large.change(resource, MIB, 0);
+                [older, renewal].map(|call| call.now_or_never().is_none())
+            })
+        });
+        assert!(has_room && kept == [true; 2]);
+    }
+}

@@ -1,0 +1,205 @@
+//! The budgets that all clients of a member share, and the one rule that divides them.
+//!
+//! A connection may take more of a budget as long as it leaves a *reserve* free for itself, and
+//! another one for its user. A reserve grows with the square root of the holding. So a lone client
+//! gets nearly all, the largest holder is the first to be stopped, and smaller ones still find room.
+//! See `docs/decisions/0021-holders-leave-a-reserve.md`.
+
+use crate::base::fair_queue::Largest;
+use crate::base::limits::BUDGET_KEPT_PART;
+use crate::base::logging::warnings::WarnInterval;
+use crate::net::connections::account::{Account, User};
+use crate::settings::memory::{MemoryBudgets, mebibytes};
+use bytes::Bytes;
+use std::collections::HashMap;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Instant;
+use tracing::warn;
+
+/// A use of memory that has a budget.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Resource {
+    /// The buffers of connections.
+    Connections,
+    /// Calls that last until their clients end them.
+    LastingCalls,
+    Watchers,
+    /// Requests, from their first byte until their response.
+    Requests,
+    /// Requests beyond one stream window, which are charged in full before the rest may be sent.
+    LargeRequests,
+    /// Responses that sockets have not taken.
+    Responses,
+    /// The same of lasting calls. A stream that is not read thus keeps no other call waiting.
+    Events,
+    /// The keys that a response is still to be encoded from.
+    Results,
+}
+
+/// A number for each resource.
+pub(super) type Amounts = [AtomicUsize; Resource::ALL.len()];
+
+impl Resource {
+    pub const ALL: [Resource; 8] = {
+        use Resource::*;
+        [Connections, LastingCalls, Watchers, Requests, LargeRequests, Responses, Events, Results]
+    };
+
+    /// Returns the name in metrics, responses and logs.
+    pub fn name(self) -> &'static str {
+        self.row().0
+    }
+
+    /// Returns the name, the size among a member's budgets, and the divisor of the reserves. A budget
+    /// of large items needs a large reserve.
+    fn row(self) -> (&'static str, fn(&MemoryBudgets) -> usize, usize) {
+        match self {
+            Resource::Connections => ("connections", |it| it.connections, 32),
+            Resource::LastingCalls => ("lasting_calls", |it| it.lasting_calls, 32),
+            Resource::Watchers => ("watchers", |it| it.watchers, 32),
+            Resource::Requests => ("requests", |it| it.requests, 16),
+            Resource::LargeRequests => ("large_requests", |it| it.requests, 4),
+            Resource::Responses => ("responses", |it| it.responses, 16),
+            Resource::Events => ("events", |it| it.responses / 2, 16),
+            Resource::Results => ("results", |it| it.responses / 2, 4),
+        }
+    }
+}
+
+/// The used and the free bytes of a budget at one moment.
+#[derive(Clone, Copy, Debug)]
+pub struct Level {
+    resource: Resource,
+    pub used: usize,
+    pub free: usize,
+}
+
+impl Level {
+    /// Returns the size of the budget, as far as the member has memory for it.
+    pub fn size(self) -> usize {
+        self.used + self.free
+    }
+
+    /// Returns whether half of the budget stays free beside so many more bytes. Anyone may take them.
+    pub fn is_ample_for(self, bytes: usize) -> bool {
+        self.used.saturating_add(bytes) <= self.size() / 2
+    }
+
+    /// Returns the bytes that the holder of so many must leave free.
+    pub(super) fn reserve(self, held: usize) -> usize {
+        (held as f64 * self.size() as f64).sqrt() as usize / self.resource.row().2
+    }
+}
+
+/// The budgets of a member, and their holders.
+pub struct Shares {
+    pub(super) used: Amounts,
+    max: Amounts,
+    /// The sum of all uses at which the member's memory is exhausted.
+    used_max: AtomicUsize,
+    /// How often each budget has stopped a client, and the log lines about that.
+    contention: [(AtomicU64, WarnInterval); Resource::ALL.len()],
+    /// Taken when a connection begins, ends or changes its user, and to list the accounts.
+    holders: Mutex<Holders>,
+}
+
+#[derive(Default)]
+pub(super) struct Holders {
+    pub(super) users: HashMap<Bytes, Weak<User>>,
+    pub(super) accounts: HashMap<u64, Weak<Account>>,
+    pub(super) next_id: u64,
+}
+
+impl Shares {
+    /// Creates the budgets of a member without clients.
+    pub fn new(memory: &MemoryBudgets) -> Arc<Shares> {
+        let (used, max, holders) = Default::default();
+        let contention = Resource::ALL.map(|_| (AtomicU64::new(0), WarnInterval::new()));
+        let shares = Shares { used, max, used_max: usize::MAX.into(), contention, holders };
+        shares.resize(memory);
+        Arc::new(shares)
+    }
+
+    /// Sets the sizes of the budgets.
+    pub fn resize(&self, memory: &MemoryBudgets) {
+        Resource::ALL
+            .iter()
+            .for_each(|it| self.max[*it as usize].store(it.row().1(memory), Relaxed));
+    }
+
+    /// Notes the memory that the process may still take; negative if it has too much. All budgets
+    /// together then grow by no more.
+    pub fn set_free_memory(&self, bytes: isize) {
+        self.used_max.store(self.all_used().saturating_add_signed(bytes), Relaxed);
+    }
+
+    /// Returns the size of a budget while the member has ample memory.
+    pub fn max(&self, resource: Resource) -> usize {
+        self.max[resource as usize].load(Relaxed)
+    }
+
+    /// Returns the state of a budget.
+    pub fn level(&self, resource: Resource) -> Level {
+        let (used, max) = (self.used[resource as usize].load(Relaxed), self.max(resource));
+        let free_memory = self.used_max.load(Relaxed).saturating_sub(self.all_used());
+        let kept = (max / BUDGET_KEPT_PART).saturating_sub(used);
+        Level { resource, used, free: max.saturating_sub(used).min(free_memory.max(kept)) }
+    }
+
+    /// Returns the bytes that all budgets use.
+    pub fn all_used(&self) -> usize {
+        self.used.iter().map(|used| used.load(Relaxed)).sum()
+    }
+
+    /// Returns how often a budget has delayed or refused a client.
+    pub fn contended(&self, resource: Resource) -> u64 {
+        self.contention[resource as usize].0.load(Relaxed)
+    }
+
+    /// Counts that a budget has stopped a client, and now and then logs its largest holder.
+    #[cold]
+    pub fn note_contention(&self, resource: Resource) {
+        let (count, lines) = &self.contention[resource as usize];
+        count.fetch_add(1, Relaxed);
+        if lines.count(Instant::now()).is_some()
+            && let Some((largest, _)) = self.largest(resource, None)
+        {
+            let (level, size) = (self.level(resource), |bytes| mebibytes(bytes as u64));
+            warn!(
+                budget = resource.name(),
+                used = size(level.used),
+                limit = size(level.size()),
+                user = &*String::from_utf8_lossy(&largest.holder.user),
+                user_holds = size(largest.user_amount),
+                client = largest.holder.client_name(),
+                client_holds = size(largest.client_amount),
+                "a memory budget is nearly full, so its largest holder waits or is refused. Check \
+                 this client, or raise the memory limit"
+            );
+        }
+    }
+
+    /// Finds the largest holder of a budget, among all users or among the connections of one.
+    pub fn largest(
+        &self,
+        resource: Resource,
+        of: Option<&[u8]>,
+    ) -> Option<(Largest, Arc<Account>)> {
+        // Collected first, because the last handle of an account takes the lock when it is dropped.
+        let accounts: Vec<_> = self.holders().accounts.values().filter_map(Weak::upgrade).collect();
+        let rank = |account: Arc<Account>| {
+            let (user_amount, client_amount) = account.holdings(resource);
+            (Largest { holder: account.holder(), user_amount, client_amount }, account)
+        };
+        let holding = accounts.into_iter().filter(|it| it.held(resource) > 0).map(rank);
+        holding
+            .filter(|(it, _)| of.is_none_or(|user| it.holder.user == user))
+            .max_by_key(|(it, _)| (it.user_amount, it.client_amount))
+    }
+
+    pub(super) fn holders(&self) -> MutexGuard<'_, Holders> {
+        self.holders.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

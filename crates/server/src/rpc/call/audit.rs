@@ -1,0 +1,210 @@
+//! The audit log: one line of JSON for each call that it covers, written when the call ends.
+//!
+//! A record holds only the [`Subject`] of a request, which has no place for a value or a secret.
+
+use crate::base::limits::{AUDIT_RECORD_BYTES, AUDIT_TEXT_BYTES_MAX};
+use crate::base::logging::LogQueue;
+use crate::base::metrics::code_name;
+use crate::rpc::call::record::Origin;
+use crate::rpc::call::status;
+use crate::settings::monitoring::AuditConfig;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use bytes::Bytes;
+use std::fmt::Write as _;
+use std::io;
+use std::sync::OnceLock;
+use tonic::{Code, Status};
+
+/// The kind of a call, which decides whether it is recorded.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Kind {
+    /// Recorded only if it is denied.
+    #[default]
+    Other,
+    /// A read of keys, which is recorded on request.
+    Read,
+    /// A write of keys or leases.
+    Write,
+    /// A login, or a call of an administrator.
+    Administration,
+}
+
+/// The things that a request names.
+#[derive(Default)]
+pub struct Subject {
+    pub kind: Kind,
+    /// Operations on keys: the name of each, its key, and the end of its range.
+    pub keys: Vec<(&'static str, Bytes, Bytes)>,
+    /// Other names and numbers, as text.
+    pub details: Vec<(&'static str, Bytes)>,
+}
+
+/// The parts of a call's record that become known while it runs.
+#[derive(Default)]
+pub struct Audited {
+    pub(super) request: OnceLock<Bytes>,
+    pub(super) revision: OnceLock<i64>,
+}
+
+/// The audit log of a member.
+#[derive(Clone)]
+pub struct AuditLog {
+    queue: LogQueue,
+    has_reads: bool,
+}
+
+impl AuditLog {
+    /// Opens the file.
+    ///
+    /// # Errors
+    /// When it cannot be opened for appending.
+    pub fn open(AuditConfig { path, has_reads }: &AuditConfig) -> io::Result<AuditLog> {
+        let loss = |records| format!("{},\"dropped\":{records}}}\n", begin_record());
+        let queue = LogQueue::for_records(path, loss).map_err(|error| {
+            io::Error::other(format!("--audit-log: cannot open {}: {error}", path.display()))
+        })?;
+        Ok(AuditLog { queue, has_reads: *has_reads })
+    }
+
+    /// Returns the number of records that were dropped.
+    pub fn dropped(&self) -> u64 {
+        self.queue.lost()
+    }
+
+    /// Returns whether a call of this kind with this result is recorded.
+    pub(super) fn covers(&self, kind: Kind, result: Result<(), &Status>) -> bool {
+        match kind {
+            Kind::Write | Kind::Administration => true,
+            Kind::Read if self.has_reads => true,
+            Kind::Read | Kind::Other => result.is_err_and(status::is_denial),
+        }
+    }
+
+    /// Queues a record. Never waits for the file.
+    pub(super) fn record(
+        &self,
+        origin: &Origin,
+        subject: &Subject,
+        revision: Option<i64>,
+        result: Result<(), &Status>,
+    ) {
+        let mut line = begin_record();
+        put_text(&mut line, ",", "user", &origin.user);
+        let rpc = &origin.rpc;
+        _ = write!(line, ",\"address\":\"{}\"", origin.client);
+        line.extend([",\"method\":\"", rpc.service, "/", rpc.metrics.method, "\""]);
+        put_subject(&mut line, subject);
+        if let Some(revision) = revision {
+            _ = write!(line, ",\"revision\":{revision}");
+        }
+        line.extend([
+            ",\"result\":\"",
+            code_name(result.map_or_else(Status::code, |()| Code::Ok)),
+            "\"",
+        ]);
+        // Other errors may quote the request, as those of a parser do.
+        if let Some(error) = result.err().map(Status::message).filter(|it| status::is_own(it)) {
+            put_text(&mut line, ",", "error", error.as_bytes());
+        }
+        line.push_str("}\n");
+        self.queue.push(line.as_bytes());
+    }
+}
+
+/// Returns the beginning of a record, up to its time.
+fn begin_record() -> String {
+    let (now, mut line) = (time::OffsetDateTime::now_utc(), String::with_capacity(256));
+    let ((year, month, day), (hour, minute, second, micros)) =
+        (now.to_calendar_date(), now.to_hms_micro());
+    let month = u8::from(month);
+    _ = write!(
+        line,
+        "{{\"time\":\"{year}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{micros:06}Z\""
+    );
+    line
+}
+
+fn put_subject(line: &mut String, Subject { keys, details, .. }: &Subject) {
+    line.push_str(",\"keys\":[");
+    let mut listed = 0;
+    while let Some((op, key, range_end)) =
+        keys.get(listed).filter(|_| line.len() < AUDIT_RECORD_BYTES)
+    {
+        put_text(line, if listed == 0 { "{" } else { ",{" }, "op", op.as_bytes());
+        put_text(line, ",", "key", key);
+        if !range_end.is_empty() {
+            put_text(line, ",", "range_end", range_end);
+        }
+        line.push('}');
+        listed += 1;
+    }
+    line.push(']');
+    if listed < keys.len() {
+        _ = write!(line, ",\"more_keys\":{}", keys.len() - listed);
+    }
+    details.iter().for_each(|(name, text)| put_text(line, ",", name, text));
+}
+
+/// Appends a field after a separator. Bytes that are not UTF-8 go into `NAME_base64`, and the length
+/// of a text that is cut into `NAME_bytes`.
+fn put_text(line: &mut String, separator: &str, name: &str, bytes: &[u8]) {
+    line.extend([separator, "\"", name]);
+    match str::from_utf8(bytes) {
+        Ok(text) => {
+            line.push_str("\":\"");
+            for char in text[..text.floor_char_boundary(AUDIT_TEXT_BYTES_MAX)].chars() {
+                match char {
+                    '"' | '\\' => line.extend(['\\', char]),
+                    // Some readers end a line at these.
+                    '\0'..='\x1f' | '\x7f'..='\u{9f}' | '\u{2028}' | '\u{2029}' => {
+                        _ = write!(line, "\\u{:04x}", char as u32);
+                    }
+                    _ => line.push(char),
+                }
+            }
+        }
+        Err(_) => {
+            line.push_str("_base64\":\"");
+            BASE64.encode_string(&bytes[..bytes.len().min(AUDIT_TEXT_BYTES_MAX)], line);
+        }
+    }
+    line.push('"');
+    if bytes.len() > AUDIT_TEXT_BYTES_MAX {
+        _ = write!(line, ",\"{name}_bytes\":{}", bytes.len());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::{Value, json};
+
+    fn record(keys: impl Iterator<Item = Bytes>) -> Value {
+        let keys = keys.map(|key| ("put", key, Bytes::new())).collect();
+        let mut line = begin_record();
+        put_subject(&mut line, &Subject { keys, ..Subject::default() });
+        assert!(!line.contains(['\n', '\r', '\u{85}', '\u{2028}', '\x1b']), "{line}");
+        serde_json::from_str(&(line + "}")).unwrap()
+    }
+
+    #[test]
+    fn keys_cannot_forge_a_line_or_a_field() {
+        let forged = "\"}]}\n{\"user\":\"root\\\r\u{85}\u{2028}\x1b[2J é";
+        let long = "€".repeat(400);
+        let keys = [forged.into(), Bytes::from_static(b"\xff\n"), long.into()];
+        let expected = json!([
+            {"op": "put", "key": forged},
+            {"op": "put", "key_base64": "/wo="},
+            {"op": "put", "key": "€".repeat(341), "key_bytes": 1200},
+        ]);
+        assert_eq!(record(keys.into_iter())["keys"], expected);
+    }
+
+    #[test]
+    fn keys_beyond_the_length_of_a_record_are_counted() {
+        let record = record(std::iter::repeat_n(vec![b'k'; 1000].into(), 1000));
+        let listed = record["keys"].as_array().unwrap().len();
+        assert!(listed > 200 && record["more_keys"] == 1000 - listed);
+    }
+}

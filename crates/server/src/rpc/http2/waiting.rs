@@ -1,0 +1,120 @@
+//! The requests of a connection that wait until its client has taken earlier responses.
+
+use crate::base::limits::{
+    CALL_BYTES, STREAM_WINDOW_BYTES, WAITING_CALLS_MIN, WAITING_METADATA_BYTES_MAX,
+};
+use crate::net::connections::budget::ConnectionBudget;
+use crate::net::connections::request_budget::RequestCharge;
+use crate::rpc::call::{metadata_bytes, status};
+use crate::rpc::grpc;
+use bytes::Bytes;
+use h2::RecvStream;
+use h2::server::SendResponse;
+use http::{Request, StatusCode};
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::task::{Context, Waker};
+use tonic::Status;
+
+/// Calls that never wait for room: their responses are counted apart, or they are probes.
+const UNQUEUED_PATHS: [&str; 8] = [
+    "/etcdserverpb.Lease/LeaseKeepAlive",
+    "/etcdserverpb.Watch/Watch",
+    "/grpc.health.v1.Health/Check",
+    "/v3/lease/keepalive",
+    "/v3/watch",
+    "/health",
+    "/livez",
+    "/readyz",
+];
+
+pub(super) type ReceivedRequest = (Request<RecvStream>, SendResponse<Bytes>);
+
+/// The requests that no handler has taken.
+pub(super) struct Waiting {
+    /// Those that arrived in this turn of the connection's task.
+    pub(super) arrived: Vec<ReceivedRequest>,
+    queue: VecDeque<(ReceivedRequest, RequestCharge)>,
+    /// The length at which cancelled requests are dropped, which HTTP/2 does not bound.
+    purge_at: usize,
+    /// The bytes that the socket had received when the bodies were last charged.
+    charged_at: u64,
+}
+
+impl Waiting {
+    pub(super) fn new() -> Waiting {
+        let (arrived, queue) = Default::default();
+        Waiting { arrived, queue, purge_at: WAITING_CALLS_MIN, charged_at: 0 }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.queue.is_empty()
+    }
+
+    /// Takes requests while there is room, so that the responses to those that arrived together
+    /// leave together. Queues the others, unless they exceed the client's share.
+    pub(super) fn take(&mut self, budget: &Arc<ConnectionBudget>, take: impl Fn(ReceivedRequest)) {
+        let has_room = || budget.has_room() && !budget.has_waiting();
+        while let Some((request, charge)) = self.queue.pop_front_if(|_| has_room()) {
+            drop(charge);
+            take(request);
+        }
+        for mut request in self.arrived.drain(..) {
+            if self.queue.is_empty() && has_room()
+                || UNQUEUED_PATHS.contains(&request.0.uri().path())
+            {
+                take(request);
+                continue;
+            }
+            let mut charge = RequestCharge::new(budget);
+            if charge_or_refuse(&mut request, &mut charge) {
+                self.queue.push_back((request, charge));
+            }
+        }
+        if self.queue.len() > self.purge_at {
+            let mut context = Context::from_waker(Waker::noop());
+            self.queue
+                .retain_mut(|((_, respond), _)| respond.poll_reset(&mut context).is_pending());
+            self.purge_at = WAITING_CALLS_MIN.max(2 * self.queue.len());
+        }
+        // A burst does not hold its memory for the connection's life.
+        self.arrived.shrink_to(KEPT_REQUESTS);
+        if self.queue.is_empty() {
+            self.queue.shrink_to(0);
+        }
+    }
+
+    /// Charges the bodies that have arrived for queued requests, once per window of `received` bytes.
+    pub(super) fn charge_bodies(&mut self, received: u64) {
+        if !self.queue.is_empty() && received >= self.charged_at + u64::from(STREAM_WINDOW_BYTES) {
+            self.charged_at = received;
+            self.queue.retain_mut(|(request, charge)| charge_or_refuse(request, charge));
+        }
+    }
+}
+
+/// The requests of one turn for which an idle connection keeps space.
+const KEPT_REQUESTS: usize = 8;
+
+/// Charges the memory of a queued request. Refuses the request and returns false if it is too much.
+fn charge_or_refuse((request, respond): &mut ReceivedRequest, charge: &mut RequestCharge) -> bool {
+    let metadata = metadata_bytes(request.headers());
+    let body = request.body_mut().flow_control().used_capacity();
+    let fits =
+        metadata <= WAITING_METADATA_BYTES_MAX && charge.raise_to(CALL_BYTES + metadata + body);
+    if !fits {
+        refuse(request, respond, &status::busy());
+    }
+    fits
+}
+
+/// Refuses a request. gRPC's status 200 would tell any other client that it has succeeded.
+pub(super) fn refuse(
+    request: &Request<RecvStream>,
+    respond: &mut SendResponse<Bytes>,
+    status: &Status,
+) {
+    let is_call = grpc::is_call(request.headers());
+    let http_status = if is_call { StatusCode::OK } else { StatusCode::TOO_MANY_REQUESTS };
+    grpc::reject(respond, http_status, status);
+}
