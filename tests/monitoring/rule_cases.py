@@ -61,6 +61,8 @@ def election(selector: str, minute: int, before: int, after: str) -> Series:
 
 SIZE = ("etcd_mvcc_db_total_size_in_bytes", "etcd_server_quota_backend_bytes")
 PREFIX = 'raftkv_prefix_quota_usage_ratio{prefix="a/"}'
+EXHAUSTED = (PUTS % "OK", PUTS % "ResourceExhausted")
+REFUSALS = "raftkv_prefix_quota_refusals_total"
 CONTENDED = 'raftkv_budget_contended_total{budget="writes"}'
 DROPPED = "raftkv_audit_dropped_total"
 FILES = ("process_open_fds", "process_max_fds")
@@ -104,8 +106,15 @@ CASES: dict[str, tuple[int, list[Series], list[Series]]] = {
     "RepeatedCatchUp": (60, [{INSTALLS: "0x9 1x9 2x9 3x30"}], [{INSTALLS: "0x9 1x9 2x40"}]),
     "RequestsFailing": (
         15,
-        [pair(PUTS % "OK", PUTS % "Unavailable", "0+98x15", "0+2x15")],
         [
+            pair(PUTS % "OK", PUTS % "Unavailable", "0+98x15", "0+2x15"),
+            pair(*EXHAUSTED, "0+98x15", "0+2x15"),
+            {**pair(*EXHAUSTED, "0+50x15", "0+50x15"), REFUSALS: "0+48x15"},
+            {**pair(*EXHAUSTED, "0+98x15", "0+2x15"), REFUSALS: 0, REFUSALS + "@b": "0+2x15"},
+            {**pair(*EXHAUSTED, "0+98x15", 0), PUTS % "Unavailable": "0+2x15", REFUSALS: "0+9x15"},
+        ],
+        [
+            {**pair(*EXHAUSTED, "0+50x15", "0+50x15"), REFUSALS: "0+50x15"},
             pair(PUTS % "OK", PUTS % "Unavailable", "0+999x15", "0+1x15"),
             pair(PUTS % "OK", PUTS % "OutOfRange", "0+50x15", "0+50x15"),
             pair(PUTS % "OK", LOCKS % "DeadlineExceeded", "0+50x15", "0+50x15"),
