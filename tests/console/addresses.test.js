@@ -83,6 +83,64 @@ test("token does not follow a forward to another cluster, after an outage or a r
   assert.ok(!withToken.has(a.url));
 });
 
+/**
+ * Starts two clusters with equal ids, which derive from the advertised peer URL.
+ * @param {import("node:test").TestContext} t
+ */
+async function twins(t) {
+  const a = await named(t, "first");
+  const { peerUrl } = a.members[0];
+  const founding = [`--initial-advertise-peer-urls=${peerUrl}`, `--initial-cluster=m1=${peerUrl}`];
+  const b = await named(t, "second", founding);
+  /** @param {Cluster} cluster */
+  const id = async (cluster) => (await cluster.call("maintenance/status", {})).header.cluster_id;
+  assert.equal(await id(a), await id(b));
+  return [a, b];
+}
+
+test("forward that changes to a cluster with the same id deletes nothing", async (t) => {
+  const [a, b] = await twins(t);
+  let target = a;
+  const url = await startProxy(t, (path) => {
+    if (path.includes("/kv/txn")) target = b;
+    return target.url + path;
+  });
+  const page = await openConsole(t, url, "keys?prefix=app/");
+  await press(page, "Delete");
+  await press(page, "Delete 1 key");
+  await see(page, ".outage", "now serves another cluster");
+  assert.deepEqual([await a.get("app/who"), await b.get("app/who")], ["first", "second"]);
+});
+
+test("token and password do not reach a cluster with the same id", async (t) => {
+  const [a, b] = await twins(t);
+  for (const cluster of [a, b]) await cluster.enableAuth();
+  let target = a;
+  const withSecret = new Set();
+  const url = await startProxy(t, (path, headers) => {
+    if (headers.authorization || path.includes("/authenticate")) withSecret.add(target);
+    return target.url + path;
+  });
+  const page = await openConsole(t, url, "keys?key=app/who");
+  await logIn(page, "root");
+  await see(page, "pre", "first");
+  await page.goto("about:blank");
+  target = b;
+  await page.goto(`${url}/ui/#/keys?key=app/who`);
+  await see(page, ".login", "Log in");
+  assert.ok(!withSecret.has(b));
+
+  // The demand for a login is the only response so far, and has bound the tab to its cluster.
+  withSecret.clear();
+  target = a;
+  await logIn(page, "root");
+  await see(page, ".login .notice", "serves another cluster");
+  assert.equal(withSecret.size, 0);
+  await page.reload();
+  await logIn(page, "root");
+  await see(page, "pre", "first");
+});
+
 test("path prefix selects its own cluster, and has its own login", async (t) => {
   const [main, staging] = [await named(t, "main"), await named(t, "staging")];
   await staging.enableAuth();

@@ -5,6 +5,7 @@ import { isSingleKey, NO_END, rangeFields, singleKey } from "../lib/ranges.js";
 import { storeCredentials } from "./credentials.js";
 import { read, write } from "./endpoints.js";
 import { repeated } from "./http.js";
+import { identity } from "./identity.js";
 
 /** @import { KeyRange } from "../lib/ranges.js" */
 /** @import { Json } from "./http.js" */
@@ -26,7 +27,7 @@ function toPermission({ key, range_end, permType = "READ" }) {
 /** Gets a token, and uses it from then on. @param {string} name @param {string} password */
 export async function logIn(name, password) {
   const { token, header } = await read("auth/authenticate", { name, password });
-  storeCredentials(name, token, header.cluster_id);
+  storeCredentials(name, token, header.cluster_id, identity.history);
 }
 
 /** @param {AbortSignal} [signal] */

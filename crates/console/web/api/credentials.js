@@ -5,21 +5,25 @@ import { OWN_URL } from "./identity.js";
 /** A proxy may serve several clusters at one origin, which has only one session storage. */
 const ITEM = `raft-kv-login ${OWN_URL}`;
 
-/** @type {{ user: string, token: string, clusterId: string }} */
+/** @type {{ user: string, token: string, clusterId: string, history: string }} */
 export const credentials = {
   user: "",
   token: "",
   clusterId: "",
+  history: "",
   ...JSON.parse(sessionStorage.getItem(ITEM) ?? "{}"),
 };
 
 /** Dispatches `rejected` when a member requires a new login. */
 export const loginEvents = new EventTarget();
 
-/** @param {string} user @param {string} token @param {string} [clusterId] its issuer */
-export function storeCredentials(user, token, clusterId = "") {
+/**
+ * `clusterId` and `history` name the token's issuer.
+ * @param {string} user @param {string} token @param {string} [clusterId] @param {string} [history]
+ */
+export function storeCredentials(user, token, clusterId = "", history = "") {
   sessionStorage.setItem(
     ITEM,
-    JSON.stringify(Object.assign(credentials, { user, token, clusterId })),
+    JSON.stringify(Object.assign(credentials, { user, token, clusterId, history })),
   );
 }

@@ -63,8 +63,8 @@ export class Endpoint {
   }
 
   /**
-   * Checks the cluster without the token and without a leader. A member checks `cluster_id` before
-   * it asks for a login.
+   * Checks the cluster without the token and without a leader. A member checks the query before it
+   * asks for a login.
    * @param {AbortSignal} signal
    */
   async #probe(signal) {
@@ -79,10 +79,16 @@ export class Endpoint {
    */
   async #post(path, request, token, signal) {
     if (identity.isLost) throw new ApiError(Code.OTHER_CLUSTER, LOST_ADVICE);
-    const wanted = identity.clusterId || credentials.clusterId;
+    const wanted = wantedClusterId();
     try {
-      const query = wanted && `?cluster_id=${wanted}`;
-      const response = await post(this.url, path + query, request, token, signal);
+      const response = await post(
+        this.url,
+        path + clusterQuery(),
+        request,
+        token,
+        signal,
+        (history) => this.#checkHistory(history),
+      );
       if (wanted && (response.header?.cluster_id ?? wanted) !== wanted)
         throw otherCluster(this.url);
       this.#trustedUntil = Date.now() + TRUST_MILLISECONDS;
@@ -92,11 +98,33 @@ export class Endpoint {
       if (hasCode(error, Code.OTHER_CLUSTER) && this.url === OWN_URL) {
         storeCredentials("", "");
         // Calls to the other members end too: the user may take this page for the new cluster.
-        identity.isLost = Boolean(identity.clusterId);
+        identity.isLost = Boolean(identity.clusterId || identity.history);
       }
       throw error;
     }
   }
+
+  /**
+   * Binds the tab to the first history that its own address reports, even before a login. Throws
+   * for another history, which a request that was sent before the binding may receive.
+   * @param {string} history
+   */
+  #checkHistory(history) {
+    if (history !== (wantedHistory() || history)) throw otherCluster(this.url);
+    if (this.url === OWN_URL) identity.history = history;
+  }
+}
+
+/** Until the first response, the issuer of a stored token is the tab's cluster. */
+const wantedClusterId = () => identity.clusterId || credentials.clusterId;
+const wantedHistory = () => identity.history || credentials.history;
+
+/** Names the tab's cluster. Never empty, because a member sends its history only for a query. */
+function clusterQuery() {
+  const query = new URLSearchParams();
+  if (wantedClusterId()) query.set("cluster_id", wantedClusterId());
+  if (wantedHistory()) query.set("history", wantedHistory());
+  return `?${query.toString() || "console"}`;
 }
 
 /** Tells whether another member may serve a failed call. @param {unknown} error */

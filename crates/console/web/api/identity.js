@@ -6,6 +6,11 @@ export const OWN_URL = new URL("..", location.href).href.slice(0, -1);
 export const identity = {
   /** The cluster whose data the tab shows; empty until a member has responded. */
   clusterId: "",
+  /**
+   * Tells apart clusters with equal ids, as those founded with equal flags. It is empty until
+   * `OWN_URL` has sent it, because a browser hides that header in the responses of other origins.
+   */
+  history: "",
   /** `OWN_URL` has led to another cluster. The tab then makes no call until it is reloaded. */
   isLost: false,
 };
