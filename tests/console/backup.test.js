@@ -36,6 +36,22 @@ test("restorable times come from the leader, and followers that cannot back up a
   await see(page, ".stat", /Backup\s*Unknown/);
 });
 
+test("follower's page says why the backup is unknown if it cannot reach the leader", async (t) => {
+  const cluster = await Cluster.start(t, 3, [ARCHIVE]);
+  const leader = await cluster.leader();
+  const [follower] = cluster.members.filter((member) => member !== leader);
+  const page = await openConsole(t, follower.url);
+  // As with client certificates, only the page's own member serves the browser.
+  await page.route(
+    (url) => url.origin !== follower.url,
+    (route) => route.abort(),
+  );
+  await page.reload();
+  await see(page, ".health", "Healthy");
+  await see(page, ".stat", /Backup\s*Unknown\s*browser cannot reach the leader/);
+  await see(page, ".card footer", new RegExp(`leader, ${leader.name},.*client certificates`));
+});
+
 test("encryption key and lost history are shown", async (t) => {
   const cluster = await Cluster.start(t, 1, [ARCHIVE]);
   const [member] = cluster.members;

@@ -17,8 +17,12 @@ export function backupStat() {
   const { state, lagMilliseconds, archivedRevision } = backup;
   if (!isConfigured() || (state === "OFF" && leader === memberId))
     return stat("Backup", "Off", "set --backup-url");
-  if (state === "STANDBY" || leader !== memberId)
-    return stat("Backup", "Unknown", "only the leader reports it");
+  if (state === "STANDBY" || leader !== memberId) {
+    const reason = unreachedLeader()
+      ? "browser cannot reach the leader"
+      : "only the leader reports it";
+    return stat("Backup", "Unknown", reason);
+  }
   if (state === "STARTING")
     return stat("Backup", "Starting", "new writes are not safe yet", "warn");
   const age = lagMilliseconds < 1000 ? "Up to date" : `${span(lagMilliseconds / 1000)} old`;
@@ -31,6 +35,21 @@ export function backupStat() {
     );
   const tone = lagMilliseconds > BACKUP_WARNING_MILLISECONDS ? "warn" : "";
   return stat("Backup", age, `to revision ${integer(archivedRevision)}`, tone);
+}
+
+/** Returns the leader if it works, but does not respond to this browser. */
+const unreachedLeader = () => members().find((member) => member.isLeader && !member.overview);
+
+/** Explains why the page has no report from the leader. */
+function unknownReason() {
+  const leader = unreachedLeader();
+  if (!leader)
+    return "Only the leader knows the restorable times, and this browser reaches no leader.";
+  return (
+    `Only the leader, ${leader.name}, knows whether the backup works, and this browser does not ` +
+    "reach it, as with client certificates or a proxy. The cluster's health on this page " +
+    `therefore excludes the backup. Open the console of ${leader.name}, or run raft-kv backup status.`
+  );
 }
 
 /** Tells whether any member that this browser reaches has `--backup-url`. */
@@ -89,13 +108,11 @@ export function backupCard(signal) {
 async function loadCoverage(signal) {
   const { leader, backup } = current();
   const endpoint = reachable().find((it) => it.memberId === leader);
-  const unreached =
-    "Only the leader knows the restorable times, and this browser reaches no leader.";
-  if (!endpoint) return unreached;
+  if (!endpoint) return unknownReason();
   if (backup.state === "OFF") return "The leader has no --backup-url.";
   return backupCoverage(endpoint, signal).then(
     // Behind a load balancer, another member may respond.
-    (coverage) => (coverage.memberId === leader ? coverage : unreached),
+    (coverage) => (coverage.memberId === leader ? coverage : unknownReason()),
     (error) =>
       `Cannot read the restorable times: ${error.message}. The leader may run an older release.`,
   );
