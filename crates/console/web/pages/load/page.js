@@ -17,6 +17,7 @@ import {
   pageHeader,
   segmented,
 } from "../../ui/widgets.js";
+import { budgetsCard, busyBudgets } from "./budgets.js";
 import { slowRequestsCard } from "./slow.js";
 import { topCards } from "./top.js";
 
@@ -31,6 +32,8 @@ export function loadPage(root, signal) {
   }
   /** @type {Awaited<ReturnType<typeof top>>[] | undefined} */
   let counts;
+  /** @type {import("../../api/sharing.js").Budget[]} */
+  let busy = [];
   /** @type {unknown} */
   let error;
   let isPaused = false;
@@ -51,7 +54,7 @@ export function loadPage(root, signal) {
       root,
       header,
       errorNotice(error, "count requests"),
-      h("div", "stack", lists),
+      h("div", "stack", busy.length > 0 && budgetsCard(busy), lists),
       slowRequestsCard(pager),
     );
   };
@@ -67,6 +70,13 @@ export function loadPage(root, signal) {
       ? undefined
       : results.find((result) => result.status === "rejected")?.reason;
     if (fresh.length && !isPaused) counts = fresh;
+    render();
+  });
+  poll(signal, 2000, async () => {
+    if (isPaused) return;
+    const fresh = await busyBudgets(signal);
+    if (isPaused || signal.aborted) return;
+    busy = fresh;
     render();
   });
   return render;

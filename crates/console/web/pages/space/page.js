@@ -25,6 +25,7 @@ import {
 import { compactHistory } from "./compaction.js";
 import { measure, totalBytes } from "./measure.js";
 import { picture } from "./picture.js";
+import { followQuotas } from "./quotas.js";
 
 /** @import { Size } from "../../api/keys.js" */
 /** @import { Bytes } from "../../lib/bytes.js" */
@@ -46,10 +47,13 @@ export function spacePage(root, signal) {
     const nothing = isRunning
       ? loadingState()
       : emptyState("space", "No keys", "Nothing that you may read takes space here.");
+    const quotas = h("div", { class: "quotas", "data-id": "quotas" }, renderQuotas());
+    const problem = errorNotice(error, "measure the keys");
     const content =
-      errorNotice(error, "measure the keys") ?? (sizes.length ? report(prefix, sizes) : nothing);
+      !problem && sizes.length ? report(prefix, sizes, quotas) : [quotas, problem ?? nothing];
     update(root, pageHeader("Space", progress, refresh, compact), content);
   };
+  const renderQuotas = followQuotas(prefix, spaceLink, render, signal);
   const run = async () => {
     [isRunning, error] = [true, undefined];
     render();
@@ -65,8 +69,8 @@ export function spacePage(root, signal) {
   run();
 }
 
-/** @param {Bytes} prefix @param {Size[]} sizes */
-function report(prefix, sizes) {
+/** @param {Bytes} prefix @param {Size[]} sizes @param {Node} quotas */
+function report(prefix, sizes, quotas) {
   const [live, past] = [sum(sizes, (it) => it.liveBytes), sum(sizes, (it) => it.historyBytes)];
   const { storeBytes, quotaBytes } = current();
   /** @param {Size} entry */
@@ -112,6 +116,7 @@ function report(prefix, sizes) {
         quotaBytes ? `with its index, of ${size(quotaBytes)}` : "with its index",
       ),
     ),
+    quotas,
     h(
       "section",
       "card",

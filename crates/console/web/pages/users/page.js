@@ -1,6 +1,7 @@
 // Users and roles. An administrator sees and changes all; any other user sees its own.
 
 import { isAuthEnabled, permissionsOf, roleNames, rolesOf, userNames } from "../../api/auth.js";
+import { ratesByUser } from "../../api/sharing.js";
 import { access } from "../../cluster/access.js";
 import { h, update } from "../../lib/dom.js";
 import { mapLimited } from "../../lib/lists.js";
@@ -37,10 +38,11 @@ export function usersPage(root, signal) {
  * @param {AbortSignal} signal
  */
 async function load(userPager, rolePager, onChange, signal) {
-  const [isEnabled, allUsers, allRoles] = await Promise.all([
+  const [isEnabled, allUsers, allRoles, rates] = await Promise.all([
     isAuthEnabled(signal),
     access.isAdmin ? userNames(signal) : [access.user],
     access.isAdmin ? roleNames(signal) : rolesOf(access.user, signal),
+    ratesByUser(signal),
   ]);
   /** @param {string[]} names */
   const matching = (names) => names.filter((name) => name.includes(param("q")));
@@ -48,6 +50,7 @@ async function load(userPager, rolePager, onChange, signal) {
   const users = await mapLimited(userPager.slice(userList), async (name) => ({
     name,
     roles: await rolesOf(name, signal),
+    rates: rates.get(name),
   }));
   const roles = await mapLimited(rolePager.slice(roleList), async (name) => ({
     name,

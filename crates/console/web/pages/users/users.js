@@ -4,6 +4,7 @@ import { addUser, changePassword, deleteUser, grantRole, revokeRole } from "../.
 import { access } from "../../cluster/access.js";
 import { escapeKey, fromText } from "../../lib/bytes.js";
 import { h } from "../../lib/dom.js";
+import { plural, size } from "../../lib/format.js";
 import { nameText } from "../../ui/text.js";
 import {
   badge,
@@ -18,7 +19,8 @@ import {
 } from "../../ui/widgets.js";
 import { askFor, confirmRemoval } from "./changes.js";
 
-/** @typedef {{ name: string, roles: string[] }} User */
+/** @import { Rates } from "../../api/sharing.js" */
+/** @typedef {{ name: string, roles: string[], rates?: Rates }} User */
 
 /**
  * @param {User[]} users @param {string[]} allRoles @param {import("../../lib/dom.js").Child} paging
@@ -47,11 +49,19 @@ export function usersCard(users, allRoles, paging, onChange) {
   const rows = table(users, (user) => user.name, [
     ["User", (user) => h("strong", "", nameText(user.name)), "name"],
     ["Roles", roles, "wide"],
+    [users.some((user) => user.rates) ? "Rates per member" : "", (user) => ratesCell(user.rates)],
     ["", (user) => access.isAdmin && actions(user), "actions"],
   ]);
   const tools = [paging, access.isAdmin && button("Add user", "plus", () => add().then(onChange))];
   return card("Users", tools, users.length ? rows : emptyState("users", "No users"));
 }
+
+/** @param {Rates} [rates] */
+const ratesCell = (rates) =>
+  rates && [
+    rates.requests > 0 && h("div", "", `${plural(rates.requests, "request")}/s`),
+    rates.writeBytes > 0 && h("div", "", `${size(rates.writeBytes)}/s of writes`),
+  ];
 
 /**
  * Asks for a password twice, because a typing error in a masked field would lock the user out.
