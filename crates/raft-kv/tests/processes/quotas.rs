@@ -32,6 +32,9 @@ fn quota_refuses_growth_of_its_prefix_only_and_survives_a_restore() {
             assert_eq!(refusal.code(), Code::ResourceExhausted);
             assert!(refusal.message().contains(&format!("\"/a/\" may hold {limit}")), "{refusal}");
         }
+        let lock = proto::v3lockpb::LockRequest { name: "/a/lock".into(), lease: 0 };
+        let refusal = team.typed::<()>("/v3lockpb.Lock/Lock", &lock).await.unwrap_err();
+        assert_eq!(refusal.code(), Code::ResourceExhausted);
         put(&team, "/a/2", 2996).await.unwrap();
         put(&team, "/b/1", 9000).await.unwrap();
         assert_eq!(alarms(&team).await, []);

@@ -174,6 +174,49 @@ fn connections_beyond_their_memory_are_refused_with_the_reason() {
 }
 
 #[test]
+fn leaked_connections_lock_out_no_other_user() {
+    run_alone(async {
+        raise_open_file_limit();
+        let cluster = teams::start(&["--memory-limit=128MiB"]).await;
+        let member = &cluster.members[0];
+        let token = connect(member).login("a", teams::PASSWORD).await.unwrap();
+        let (mut leaked, mut others) = (Vec::new(), Vec::new());
+        while let Ok(watch) = Watch::open(&connect(member).with_token(&token)).await {
+            leaked.push(watch);
+        }
+        assert!(leaked.len() > 700, "{}", leaked.len());
+        let _without_login = [(); 100].map(|()| Http::new(&member.endpoint()));
+        for _ in 0..100 {
+            others.push(login(member, "b").await);
+            put(others.last().unwrap(), "other", 1).await.unwrap();
+        }
+        assert_eq!(Http::new(&member.endpoint()).get("/livez").0, 200);
+    });
+}
+
+#[test]
+fn unread_watch_stream_delays_no_other_of_its_connection_while_events_are_short() {
+    run_alone(async {
+        let cluster = Cluster::start(Kind::RaftKv, 1, &["--memory-limit=256MiB"]).await;
+        let [writer, own, others @ ..] = [(); 12].map(|()| connect(&cluster.members[0]));
+        let mut unread = vec![Watch::open(&own).await.unwrap()];
+        for connection in others.iter().flat_map(|connection| [connection; 50]) {
+            unread.push(Watch::open(connection).await.unwrap());
+        }
+        let mut read = Watch::open(&own).await.unwrap();
+        for number in 0..60 {
+            put(&writer, &format!("key{number}"), 50_000).await.unwrap();
+            let next = tokio::time::timeout(std::time::Duration::from_secs(30), read.next());
+            assert_eq!(next.await.unwrap().events.len(), 1);
+        }
+        assert!(
+            metric(&cluster.members[0], "raftkv_budget_contended_total{budget=\"events\"}")
+                > Some(0.0)
+        );
+    });
+}
+
+#[test]
 #[ignore = "needs root, to mount a file system"]
 fn limit_and_quota_follow_a_cgroup_that_is_resized() {
     block_on(async {

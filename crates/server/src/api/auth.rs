@@ -5,7 +5,7 @@ use super::row::{Rpc, Rule};
 use super::subjects;
 use crate::base::fair_queue::Holder;
 use crate::base::limits::{FAILED_LOGIN_LINES_MAX, RECORDED_KEY_BYTES};
-use crate::base::logging::SECURITY;
+use crate::base::logging::{SECURITY, key_text};
 use crate::node::shared::Shared;
 use crate::node::threads::pending_requests::submit_and_wait;
 use crate::rpc::auth::simple_token::SimpleToken;
@@ -361,8 +361,7 @@ fn log_change(change: &AuthChange, (by, client): (&[u8], &Client), reply: &Reply
         }
         _ => return,
     };
-    let text =
-        |bytes: &[u8]| (!bytes.is_empty()).then(|| String::from_utf8_lossy(bytes).into_owned());
+    let text = |bytes: &[u8]| (!bytes.is_empty()).then(|| key_text(bytes));
     let permission = permission::Type::try_from(change.permission_type).ok();
     info!(
         target: SECURITY,

@@ -344,5 +344,10 @@ fn op(request: Request) -> pb::RequestOp {
 
 /// Converts an error as etcd does, whose members ask themselves like any client: the text stays, the code does not.
 pub(super) fn as_unknown(status: Status) -> Status {
-    Status::unknown(status.message())
+    // Errors that etcd does not have keep their code.
+    if status.message().starts_with("raft-kv: ") {
+        status
+    } else {
+        Status::unknown(status.message())
+    }
 }

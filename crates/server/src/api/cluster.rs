@@ -53,7 +53,7 @@ pub(super) const RPCS: &[Rpc] = &[
             call.answer_in_task(message, |request| service.member_update(actor, request));
         },
     )
-    .about(Kind::Administration, subjects::member),
+    .about(Kind::Administration, subjects::moved_member),
     Rpc::unary(
         "MemberPromote",
         Rule::Admin,

@@ -9,7 +9,8 @@ use crate::base::limits::{
 };
 use crate::base::os::open_files::ConnectionPermit;
 use crate::net::connections::accept::LimitedListener;
-use crate::net::connections::budget::{ConnectionBudget, SharedResources};
+use crate::net::connections::account::Priority;
+use crate::net::connections::budget::ConnectionBudget;
 use crate::net::connections::charge::Charge;
 use crate::net::connections::security::{Incoming, Security};
 use crate::net::connections::shares::Resource;
@@ -38,24 +39,32 @@ pub type AcceptedSocket =
 /// Accepts connections for ever, and hands them to the network threads in turn.
 pub async fn accept(
     listener: LimitedListener,
-    shared: Arc<SharedResources>,
+    service: Arc<Shared>,
     threads: Vec<UnboundedSender<AcceptedSocket>>,
 ) {
-    let has_memory = || {
-        let fits = shared.shares.level(Resource::Connections).free >= CONNECTION_BYTES;
-        if !fits {
-            shared.shares.note_contention(Resource::Connections);
-        }
-        fits
-    };
+    let (shared, has_memory) = (&service.resources, || make_room(&service));
     for thread in threads.iter().cycle() {
         let (Incoming { socket, security }, from, permit) = listener.next_if(has_memory).await;
-        let budget = ConnectionBudget::new(Arc::clone(&shared), from.0);
+        let budget = ConnectionBudget::new(Arc::clone(shared), from.0);
         let charge = Charge::new(&budget, Resource::Connections, CONNECTION_BYTES);
         if let Ok(socket) = socket.detach() {
             let _ = thread.send((socket, security, budget, (permit, charge)));
         }
     }
+}
+
+/// Returns whether there is memory for one more connection. While logins are required, the oldest
+/// connection without one makes room, so that such connections cannot lock the users out.
+fn make_room(service: &Shared) -> bool {
+    let (shares, resource) = (&service.resources.shares, Resource::Connections);
+    if shares.level(resource).free >= CONNECTION_BYTES {
+        return true;
+    }
+    shares.note_contention(resource);
+    service.published.load().cluster.auth.is_enabled()
+        && shares
+            .largest(resource, Some(b""))
+            .is_some_and(|(_, oldest)| oldest.revoke_some(resource))
 }
 
 /// Serves the connections that this thread is handed, until `stop` turns true.
@@ -69,9 +78,16 @@ pub async fn serve(
             let (service, stop) = (Arc::clone(&service), stop.clone());
             tokio::spawn(async move {
                 let protocols = security.protocols;
-                if let Some(socket) = security.open(socket).await {
-                    connection(service, (socket, protocols), budget, stop).await;
+                let served = async {
+                    if let Some(socket) = security.open(socket).await {
+                        connection(service, (socket, protocols), Arc::clone(&budget), stop).await;
+                    }
+                };
+                tokio::select! {
+                    () = budget.account.revocation(Resource::Connections, Priority::Normal) => {}
+                    () = served => {}
                 }
+                budget.close();
                 drop(permit);
             });
         }

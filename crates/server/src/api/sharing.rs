@@ -4,8 +4,8 @@ use super::access::authorize;
 use super::row::{Rpc, Rule};
 use super::subjects;
 use super::writes::unexpected;
-use crate::base::fair_queue::Largest;
-use crate::base::logging::SECURITY;
+use crate::base::fair_queue::{Holder, Largest};
+use crate::base::logging::{SECURITY, key_text};
 use crate::net::connections::shares::Resource;
 use crate::node::shared::Shared;
 use crate::node::threads::pending_requests::submit_and_wait;
@@ -102,8 +102,8 @@ impl Shared {
         match self.write(actor, RequestKind::SetQuota, &request).await? {
             (Outcome::SetQuota(used), _) => {
                 let SetQuota { prefix, keys, bytes } = request;
-                let prefix = &*String::from_utf8_lossy(&prefix);
-                info!(target: SECURITY, prefix, keys, bytes, "changed the quota of a prefix");
+                let (prefix, by) = (key_text(&prefix), key_text(&Holder::of(actor).user));
+                info!(target: SECURITY, prefix, keys, bytes, by, "changed the quota of a prefix");
                 Ok(used)
             }
             other => Err(unexpected(&other)),
@@ -137,7 +137,8 @@ impl Shared {
         let proposal = self.proposal(&actor, RequestKind::SetRates, &rates.encode_to_vec())?;
         match submit_and_wait(|request| Input::Propose { request, proposal }).await {
             Reply::Recorded => {
-                info!(target: SECURITY, name = rates.user, requests, write_bytes, "changed the rates of a user");
+                let by = key_text(&Holder::of(&actor).user);
+                info!(target: SECURITY, name = rates.user, requests, write_bytes, by, "changed the rates of a user");
                 Ok(pb::RatesSetResponse::default())
             }
             reply => Err(status::failed(&reply, status::Access::Write)),

@@ -143,6 +143,12 @@ pub(super) fn member(request: Bytes, subject: &mut Subject) {
     add_id(subject, "member", read::<pb::MemberRemoveRequest>(request).id);
 }
 
+pub(super) fn moved_member(request: Bytes, subject: &mut Subject) {
+    let pb::MemberUpdateRequest { id, peer_urls } = read(request);
+    add_id(subject, "member", id);
+    subject.details.push(("peer_urls", peer_urls.join(",").into()));
+}
+
 /// Names a change of an alarm. Probes list the alarms, which is not recorded.
 pub(super) fn alarm(request: Bytes, subject: &mut Subject) {
     let request: pb::AlarmRequest = read(request);

@@ -145,8 +145,10 @@ pub const LOG_QUEUE_BYTES_MAX: usize = 4 << 20;
 pub const AUDIT_PAUSE: Duration = Duration::from_millis(5);
 /// Bytes of a key or name in an audit record. The rest is cut.
 pub const AUDIT_TEXT_BYTES_MAX: usize = 1024;
+/// The same in a record that would otherwise be too long for all of its keys.
+pub const AUDIT_SHORT_TEXT_BYTES_MAX: usize = 64;
 /// Length of an audit record from which further keys are only counted.
-pub const AUDIT_RECORD_BYTES: usize = 256 << 10;
+pub const AUDIT_RECORD_BYTES: usize = 512 << 10;
 /// Failed logins that are logged in one second. Further ones are counted in the next line.
 pub const FAILED_LOGIN_LINES_MAX: u64 = 20;
 /// Interval between two log lines about the same frequent event.
@@ -186,13 +188,14 @@ pub const SHARE_BYTES_MIN: usize = 8 << 10;
 /// The part of the memory limit that the budgets leave free, as a divisor. It covers the growth of
 /// the process between two measurements, and the minimum shares.
 pub const MEMORY_MARGIN_PART: u64 = 16;
-/// The part of a budget that can be used however little memory is free, as a divisor.
-pub const BUDGET_KEPT_PART: usize = 8;
+/// The part by which a budget may still grow once memory is short, as a divisor. All of them
+/// together fit into that margin.
+pub const BUDGET_KEPT_PART: usize = 16;
 /// Renewals and probes must leave only this part of the usual reserve to others, as a divisor.
 pub const RESERVED_CALLS_PART: usize = 4;
 /// The first and the longest pause before a call asks a budget again.
 pub const SHARE_PAUSES: RangeInclusive<Duration> =
-    Duration::from_millis(1)..=Duration::from_millis(100);
+    Duration::from_millis(1)..=Duration::from_millis(50);
 /// Interval at which calls of one connection are ended to make room for others.
 pub const REVOCATION_INTERVAL: Duration = Duration::from_millis(5);
 /// The part of its calls that is ended each time, as a divisor.
@@ -235,6 +238,8 @@ pub const LOCAL_RESETS_MAX: usize = 100_000;
 /// Bytes that a client may send on one stream before they are read: the memory of a large request
 /// that waits for its turn, and what it transfers in each round trip afterwards.
 pub const STREAM_WINDOW_BYTES: u32 = 256 << 10;
+/// Time without further bytes after which a large request leaves its turn to others.
+pub const STALLED_TURN: Duration = Duration::from_millis(250);
 /// Bytes that a client may send on all streams of a connection before they are read.
 pub const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
 /// Bytes that HTTP/2 may spend on short frames that wait for a stream that does not read them now.

@@ -243,7 +243,7 @@ impl Running {
                 let listener = LimitedListener::new(listener, ConnectionKind::Clients, files)?;
                 tasks.push(accept_later(
                     service,
-                    dispatch::accept(listener, Arc::clone(&service.resources), senders.clone()),
+                    dispatch::accept(listener, Arc::clone(service), senders.clone()),
                 ));
             }
             Ok::<_, io::Error>(())

@@ -75,10 +75,10 @@ pub async fn serve_client(
             return Poll::Ready(());
         }
         stall.charge_buffers(budget);
+        stall.recheck_if(budget.has_waiting(), context);
         stall.poll_stalled(budget, context)
     })
     .await;
-    budget.close();
 }
 
 /// Serves a connection until it ends, or sends no complete request head for `idle_max`. Once `stop`

@@ -33,7 +33,7 @@ pub(super) struct User {
 /// The holdings of a connection. They count for the user who was last identified on it.
 pub struct Account {
     pub shares: Arc<Shares>,
-    id: u64,
+    pub(super) id: u64,
     client: Option<SocketAddr>,
     /// Changed under the lock of `state`, so that the user's sums stay right.
     held: Amounts,
@@ -68,15 +68,25 @@ impl Account {
         account
     }
 
-    /// Moves all holdings to the user of a call.
+    /// Moves all holdings to the user of a call. Returns false, and has the connection closed, if
+    /// that user has its share of the connections already.
     #[inline]
-    pub fn identify(&self, name: &[u8]) {
-        if self.state().user.name != name {
-            self.change_user(name);
-        }
+    pub fn identify(&self, name: &[u8]) -> bool {
+        self.state().user.name == name || self.admit_user(name)
     }
 
     #[cold]
+    fn admit_user(&self, name: &[u8]) -> bool {
+        self.change_user(name);
+        let resource = Resource::Connections;
+        let fits = self.fits(resource, 0, Priority::Normal) || self.revoke_from_larger(resource, 0);
+        if !fits {
+            self.change_user(b"");
+            self.closing.notify_one();
+        }
+        fits
+    }
+
     fn change_user(&self, name: &[u8]) {
         let user = find_user(&self.shares, name);
         let mut state = self.state();
@@ -87,9 +97,6 @@ impl Account {
         let before = std::mem::replace(&mut state.user, user);
         drop(state);
         forget_if_last(&self.shares, &before);
-        if !self.fits(Resource::Connections, 0, Priority::Normal) {
-            self.closing.notify_one();
-        }
     }
 
     /// Returns the user and the address of the connection.
@@ -143,14 +150,7 @@ impl Account {
     /// false if there is no such holder. This is for memory that is not released by itself.
     pub async fn make_room(&self, resource: Resource, bytes: usize, priority: Priority) -> bool {
         while !self.fits(resource, bytes, priority) {
-            let (user, own) = self.holdings(resource);
-            let among_users = self.shares.largest(resource, None);
-            let larger =
-                among_users.filter(|(it, _)| it.user_amount > 2 * (user + bytes)).or_else(|| {
-                    let of_user = self.shares.largest(resource, Some(&self.holder().user));
-                    of_user.filter(|(it, _)| it.client_amount > 2 * (own + bytes))
-                });
-            if !larger.is_some_and(|(_, account)| account.revoke_some(resource)) {
+            if !self.revoke_from_larger(resource, bytes) {
                 return false;
             }
             tokio::time::sleep(REVOCATION_INTERVAL).await;
@@ -158,8 +158,20 @@ impl Account {
         true
     }
 
+    /// Revokes calls of a holder that has twice as much as this one would with so many more bytes.
+    fn revoke_from_larger(&self, resource: Resource, bytes: usize) -> bool {
+        let (user, own) = self.holdings(resource);
+        let among_users = self.shares.largest(resource, None);
+        let larger =
+            among_users.filter(|(it, _)| it.user_amount > 2 * (user + bytes)).or_else(|| {
+                let of_user = self.shares.largest(resource, Some(&self.holder().user));
+                of_user.filter(|(it, _)| it.client_amount > 2 * (own + bytes))
+            });
+        larger.is_some_and(|(_, account)| account.revoke_some(resource))
+    }
+
     /// Revokes the newest calls, unless that has just been done. Returns false if there are none.
-    fn revoke_some(&self, resource: Resource) -> bool {
+    pub fn revoke_some(&self, resource: Resource) -> bool {
         let mut state = self.state();
         if state.revoked_at.is_some_and(|at| at.elapsed() < REVOCATION_INTERVAL) {
             return true;
@@ -293,7 +305,16 @@ mod tests {
         let [account] = accounts([""]);
         account.shares.set_free_memory(32 << 20);
         let percents = [Resource::Requests, Resource::Responses].map(|it| fill([&account], it));
-        assert_eq!(percents, [[44], [11]]);
+        assert_eq!(percents, [[44], [5]]);
+    }
+
+    #[test]
+    fn small_holder_still_fits_when_memory_becomes_short_beside_a_large_one() {
+        let [large, small] = accounts(["a", "b"]);
+        large.change(Resource::Requests, 0, 20 * MIB);
+        [1, -1, -1].into_iter().for_each(|bytes| large.shares.set_free_memory(bytes));
+        assert!(fill([&large], Resource::Requests) < [37]);
+        assert!(small.fits(Resource::Requests, MIB, Priority::Normal));
     }
 
     #[test]

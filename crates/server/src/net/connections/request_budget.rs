@@ -6,14 +6,15 @@
 //!
 //! - A message that exceeds the stream window needs a *turn*. Until it has one, its window is not
 //!   reopened. The connection's window grows by the bytes withheld, or they would block the messages
-//!   that have a turn. With its turn it is charged in full, to a budget of its own.
+//!   that have a turn. With its turn it is charged in full, to a budget of its own, until it
+//!   stalls.
 //! - The connection's window closes while many complete requests are in progress. That cannot
 //!   deadlock, because those requests need no more input.
 //! - A request is refused only if its client's share is used up in spite of both.
 
 use crate::base::limits::{
     CALL_BYTES, CONNECTION_IN_PROGRESS_BYTES_MAX, CONNECTION_IN_PROGRESS_BYTES_MIN,
-    CONNECTION_WINDOW_BYTES, SMALL_REQUEST_BYTES,
+    CONNECTION_WINDOW_BYTES, SMALL_REQUEST_BYTES, STALLED_TURN,
 };
 use crate::net::connections::account::Priority;
 use crate::net::connections::budget::ConnectionBudget;
@@ -25,6 +26,7 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, ready};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Sleep, sleep};
 
 /// The requests of one connection.
 pub(super) struct ConnectionRequests {
@@ -78,7 +80,9 @@ enum Turn {
     /// The charge lasts as long as the message, and the permit only while the message makes progress.
     Held {
         permit: Option<OwnedSemaphorePermit>,
-        _charge: Charge,
+        charge: Charge,
+        /// Runs while the client sends nothing.
+        stall: Option<Pin<Box<Sleep>>>,
     },
 }
 
@@ -106,6 +110,9 @@ impl RequestCharge {
 
     /// Charges more bytes. Returns false if they exceed the client's share.
     pub fn add(&mut self, bytes: usize) -> bool {
+        if let Some(Turn::Held { stall, .. }) = self.turn.as_deref_mut() {
+            *stall = None;
+        }
         let more = bytes.saturating_sub(self.unused);
         self.unused -= bytes - more;
         if more == 0 {
@@ -133,8 +140,8 @@ impl RequestCharge {
                 // One that exceeds all permits has its turn alone.
                 let ConnectionRequests { turns, turns_max, .. } = &connection.requests;
                 let permit = Arc::clone(turns).acquire_many_owned(len.min(*turns_max) as u32).await;
-                let _charge = connection.acquire(Resource::LargeRequests, len).await;
-                Turn::Held { permit: permit.ok(), _charge }
+                let charge = connection.acquire(Resource::LargeRequests, len).await;
+                Turn::Held { permit: permit.ok(), charge, stall: None }
             })))
         });
         if let Turn::Awaited(held) = &mut **turn {
@@ -142,6 +149,20 @@ impl RequestCharge {
             self.unused += len;
         }
         Poll::Ready(())
+    }
+
+    /// Notes that the request waits for its client. After [`STALLED_TURN`] it gives up its turn, if
+    /// the bytes that have arrived fit into the budget for requests.
+    pub fn wait_for_client(&mut self, context: &mut Context<'_>) {
+        let Some(Turn::Held { charge, stall, .. }) = self.turn.as_deref_mut() else { return };
+        let arrived = charge.bytes().saturating_sub(self.unused);
+        let timer = stall.get_or_insert_with(|| Box::pin(sleep(STALLED_TURN)));
+        if timer.as_mut().poll(context).is_ready()
+            && self.connection.fits(Resource::Requests, arrived)
+        {
+            self.connection.account.change(Resource::Requests, 0, arrived);
+            (self.turn, self.unused, self.bytes) = (None, 0, self.bytes + arrived);
+        }
     }
 
     /// Sets the bytes of this request that were read without reopening the windows.
@@ -217,6 +238,20 @@ mod tests {
         assert_eq!([&mut first, &mut second, &mut third].map(has_turn), [true, false, true]);
         first.end_progress();
         assert!(has_turn(&mut second));
+    }
+
+    #[test]
+    fn stalled_messages_leave_their_turns_to_other_connections() {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let _context = runtime.enter();
+        let mut charges = connections::<20>().each_ref().map(RequestCharge::new);
+        let with_turn = charges.iter_mut().map(has_turn).take_while(|has| *has).count();
+        let (stalled, [next, ..]) = charges.split_at_mut(with_turn) else { panic!("all fit") };
+        assert!(stalled.iter_mut().all(|charge| charge.add(1000)));
+        runtime.block_on(std::future::poll_fn(|context| {
+            stalled.iter_mut().for_each(|charge| charge.wait_for_client(context));
+            next.poll_turn(3 * MIB, context)
+        }));
     }
 
     #[test]

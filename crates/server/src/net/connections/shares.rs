@@ -11,6 +11,7 @@ use crate::base::logging::warnings::WarnInterval;
 use crate::net::connections::account::{Account, User};
 use crate::settings::memory::{MemoryBudgets, mebibytes};
 use bytes::Bytes;
+use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
@@ -99,6 +100,8 @@ pub struct Shares {
     max: Amounts,
     /// The sum of all uses at which the member's memory is exhausted.
     used_max: AtomicUsize,
+    /// The uses when memory was last found free, or their lowest values since.
+    used_before_shortage: Amounts,
     /// How often each budget has stopped a client, and the log lines about that.
     contention: [(AtomicU64, WarnInterval); Resource::ALL.len()],
     /// Taken when a connection begins, ends or changes its user, and to list the accounts.
@@ -115,9 +118,16 @@ pub(super) struct Holders {
 impl Shares {
     /// Creates the budgets of a member without clients.
     pub fn new(memory: &MemoryBudgets) -> Arc<Shares> {
-        let (used, max, holders) = Default::default();
+        let (used, max, used_before_shortage, holders) = Default::default();
         let contention = Resource::ALL.map(|_| (AtomicU64::new(0), WarnInterval::new()));
-        let shares = Shares { used, max, used_max: usize::MAX.into(), contention, holders };
+        let shares = Shares {
+            used,
+            max,
+            used_max: usize::MAX.into(),
+            used_before_shortage,
+            contention,
+            holders,
+        };
         shares.resize(memory);
         Arc::new(shares)
     }
@@ -130,9 +140,13 @@ impl Shares {
     }
 
     /// Notes the memory that the process may still take; negative if it has too much. All budgets
-    /// together then grow by no more.
+    /// together then grow by no more, except for a small part that lets new clients in.
     pub fn set_free_memory(&self, bytes: isize) {
         self.used_max.store(self.all_used().saturating_add_signed(bytes), Relaxed);
+        for (before, used) in self.used_before_shortage.iter().zip(&self.used) {
+            let max = if bytes > 0 { usize::MAX } else { before.load(Relaxed) };
+            before.store(used.load(Relaxed).min(max), Relaxed);
+        }
     }
 
     /// Returns the size of a budget while the member has ample memory.
@@ -144,7 +158,8 @@ impl Shares {
     pub fn level(&self, resource: Resource) -> Level {
         let (used, max) = (self.used[resource as usize].load(Relaxed), self.max(resource));
         let free_memory = self.used_max.load(Relaxed).saturating_sub(self.all_used());
-        let kept = (max / BUDGET_KEPT_PART).saturating_sub(used);
+        let before = self.used_before_shortage[resource as usize].load(Relaxed);
+        let kept = (before + max / BUDGET_KEPT_PART).saturating_sub(used);
         Level { resource, used, free: max.saturating_sub(used).min(free_memory.max(kept)) }
     }
 
@@ -182,6 +197,7 @@ impl Shares {
     }
 
     /// Finds the largest holder of a budget, among all users or among the connections of one.
+    /// Of equal connections it is the oldest.
     pub fn largest(
         &self,
         resource: Resource,
@@ -196,7 +212,7 @@ impl Shares {
         let holding = accounts.into_iter().filter(|it| it.held(resource) > 0).map(rank);
         holding
             .filter(|(it, _)| of.is_none_or(|user| it.holder.user == user))
-            .max_by_key(|(it, _)| (it.user_amount, it.client_amount))
+            .max_by_key(|(it, account)| (it.user_amount, it.client_amount, Reverse(account.id)))
     }
 
     pub(super) fn holders(&self) -> MutexGuard<'_, Holders> {

@@ -1,7 +1,7 @@
 //! Charges the bytes that a socket holds for its client, and detects a client that has stopped
 //! reading its responses.
 
-use crate::base::limits::CONNECTION_STALL_TIMEOUT;
+use crate::base::limits::{CONNECTION_STALL_TIMEOUT, SHARE_PAUSES};
 use crate::net::connections::budget::ConnectionBudget;
 use crate::net::connections::charge::Charge;
 use crate::net::connections::shares::Resource;
@@ -22,12 +22,20 @@ pub struct Stall {
     before: u64,
     /// Time of the next look; none while there is nothing to take.
     due: Option<Pin<Box<Sleep>>>,
+    /// Runs while calls wait for room.
+    recheck: Option<Pin<Box<Sleep>>>,
 }
 
 impl Stall {
     /// Watches a socket.
     pub fn new(socket: Arc<Gauge>, budget: &Arc<ConnectionBudget>) -> Stall {
-        Stall { socket, buffers: Charge::new(budget, Resource::Events, 0), before: 0, due: None }
+        Stall {
+            socket,
+            buffers: Charge::new(budget, Resource::Events, 0),
+            before: 0,
+            due: None,
+            recheck: None,
+        }
     }
 
     /// Charges the socket's buffers, and limits them by the client's share. To be called each time
@@ -35,6 +43,17 @@ impl Stall {
     pub fn charge_buffers(&mut self, budget: &ConnectionBudget) {
         self.buffers.set(self.socket.buffered_bytes.load(Ordering::Relaxed));
         self.socket.held_bytes_max.store(budget.piece_bytes(Resource::Events), Ordering::Relaxed);
+    }
+
+    /// Wakes the task now and then while calls wait for room, because other clients may release it.
+    pub fn recheck_if(&mut self, has_waiting: bool, context: &mut Context<'_>) {
+        self.recheck.take_if(|timer| !has_waiting || timer.as_mut().poll(context).is_ready());
+        if has_waiting && self.recheck.is_none() {
+            let timer = self.recheck.insert(Box::pin(tokio::time::sleep(*SHARE_PAUSES.end())));
+            if timer.as_mut().poll(context).is_ready() {
+                context.waker().wake_by_ref();
+            }
+        }
     }
 
     /// Ready when the client has stalled.

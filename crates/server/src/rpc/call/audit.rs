@@ -2,7 +2,7 @@
 //!
 //! A record holds only the [`Subject`] of a request, which has no place for a value or a secret.
 
-use crate::base::limits::{AUDIT_RECORD_BYTES, AUDIT_TEXT_BYTES_MAX};
+use crate::base::limits::{AUDIT_RECORD_BYTES, AUDIT_SHORT_TEXT_BYTES_MAX, AUDIT_TEXT_BYTES_MAX};
 use crate::base::logging::LogQueue;
 use crate::base::metrics::code_name;
 use crate::rpc::call::record::Origin;
@@ -90,7 +90,7 @@ impl AuditLog {
         result: Result<(), &Status>,
     ) {
         let mut line = begin_record();
-        put_text(&mut line, ",", "user", &origin.user);
+        put_text(&mut line, "user", &origin.user);
         let rpc = &origin.rpc;
         _ = write!(line, ",\"address\":\"{}\"", origin.client);
         line.extend([",\"method\":\"", rpc.service, "/", rpc.metrics.method, "\""]);
@@ -105,7 +105,7 @@ impl AuditLog {
         ]);
         // Other errors may quote the request, as those of a parser do.
         if let Some(error) = result.err().map(Status::message).filter(|it| status::is_own(it)) {
-            put_text(&mut line, ",", "error", error.as_bytes());
+            put_text(&mut line, "error", error.as_bytes());
         }
         line.push_str("}\n");
         self.queue.push(line.as_bytes());
@@ -126,34 +126,47 @@ fn begin_record() -> String {
 }
 
 fn put_subject(line: &mut String, Subject { keys, details, .. }: &Subject) {
+    let start = line.len();
+    // Long keys must not push others out of the record.
+    if put_keys(line, keys, AUDIT_TEXT_BYTES_MAX) < keys.len() {
+        line.truncate(start);
+        let more = keys.len() - put_keys(line, keys, AUDIT_SHORT_TEXT_BYTES_MAX);
+        line.extend((more > 0).then(|| format!(",\"more_keys\":{more}")));
+    }
+    details.iter().for_each(|(name, text)| put_text(line, name, text));
+}
+
+/// Appends the list of keys, until the record is full. Returns how many it has.
+fn put_keys(line: &mut String, keys: &[(&'static str, Bytes, Bytes)], bytes_max: usize) -> usize {
     line.push_str(",\"keys\":[");
     let mut listed = 0;
     while let Some((op, key, range_end)) =
         keys.get(listed).filter(|_| line.len() < AUDIT_RECORD_BYTES)
     {
-        put_text(line, if listed == 0 { "{" } else { ",{" }, "op", op.as_bytes());
-        put_text(line, ",", "key", key);
+        line.extend([if listed == 0 { "{" } else { ",{" }, "\"op\":\"", op, "\""]);
+        put_cut(line, "key", key, bytes_max);
         if !range_end.is_empty() {
-            put_text(line, ",", "range_end", range_end);
+            put_cut(line, "range_end", range_end, bytes_max);
         }
         line.push('}');
         listed += 1;
     }
     line.push(']');
-    if listed < keys.len() {
-        _ = write!(line, ",\"more_keys\":{}", keys.len() - listed);
-    }
-    details.iter().for_each(|(name, text)| put_text(line, ",", name, text));
+    listed
 }
 
-/// Appends a field after a separator. Bytes that are not UTF-8 go into `NAME_base64`, and the length
+fn put_text(line: &mut String, name: &str, bytes: &[u8]) {
+    put_cut(line, name, bytes, AUDIT_TEXT_BYTES_MAX);
+}
+
+/// Appends a field. Bytes that are not UTF-8 go into `NAME_base64`, and the length
 /// of a text that is cut into `NAME_bytes`.
-fn put_text(line: &mut String, separator: &str, name: &str, bytes: &[u8]) {
-    line.extend([separator, "\"", name]);
+fn put_cut(line: &mut String, name: &str, bytes: &[u8], bytes_max: usize) {
+    line.extend([",\"", name]);
     match str::from_utf8(bytes) {
         Ok(text) => {
             line.push_str("\":\"");
-            for char in text[..text.floor_char_boundary(AUDIT_TEXT_BYTES_MAX)].chars() {
+            for char in text[..text.floor_char_boundary(bytes_max)].chars() {
                 match char {
                     '"' | '\\' => line.extend(['\\', char]),
                     // Some readers end a line at these.
@@ -166,11 +179,11 @@ fn put_text(line: &mut String, separator: &str, name: &str, bytes: &[u8]) {
         }
         Err(_) => {
             line.push_str("_base64\":\"");
-            BASE64.encode_string(&bytes[..bytes.len().min(AUDIT_TEXT_BYTES_MAX)], line);
+            BASE64.encode_string(&bytes[..bytes.len().min(bytes_max)], line);
         }
     }
     line.push('"');
-    if bytes.len() > AUDIT_TEXT_BYTES_MAX {
+    if bytes.len() > bytes_max {
         _ = write!(line, ",\"{name}_bytes\":{}", bytes.len());
     }
 }
@@ -202,9 +215,13 @@ mod tests {
     }
 
     #[test]
-    fn keys_beyond_the_length_of_a_record_are_counted() {
-        let record = record(std::iter::repeat_n(vec![b'k'; 1000].into(), 1000));
-        let listed = record["keys"].as_array().unwrap().len();
-        assert!(listed > 200 && record["more_keys"] == 1000 - listed);
+    fn long_keys_are_cut_before_any_is_only_counted() {
+        let of = |count| record(std::iter::repeat_n(vec![0; 1000].into(), count));
+        assert_eq!(
+            of(1000)["keys"][999],
+            json!({"op": "put", "key": "\0".repeat(64), "key_bytes": 1000})
+        );
+        let record = of(2000);
+        assert_eq!(record["more_keys"], 2000 - record["keys"].as_array().unwrap().len());
     }
 }

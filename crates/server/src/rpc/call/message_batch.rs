@@ -1,12 +1,9 @@
 //! Messages of a streaming call that leave together.
 
 use crate::base::limits::SHARED_FIELDS_BYTES_MIN;
-use crate::net::connections::budget::ConnectionBudget;
-use crate::net::connections::shares::Resource;
 use crate::rpc::call::message::{PREFIX_BYTES, put_prefix};
 use bytes::{Bytes, BytesMut};
 use prost::Message;
-use std::sync::Arc;
 
 /// Encoded messages, one after the other. Short ones are copied into one buffer; long parts are shared with whoever has
 /// them, too.
@@ -58,10 +55,9 @@ impl MessageBatch {
         self.len >= if self.is_for_one { 1 } else { self.bytes_max }
     }
 
-    /// Returns the bytes to be sent, charged to the connection as events.
-    pub(super) fn into_chunks(mut self, budget: &Arc<ConnectionBudget>) -> Vec<Bytes> {
+    /// Returns the bytes to be sent.
+    pub(super) fn into_chunks(mut self) -> impl Iterator<Item = Bytes> {
         self.chunks.push(self.last.freeze());
-        let chunks = self.chunks.into_iter().filter(|chunk| !chunk.is_empty());
-        chunks.map(|chunk| budget.charge_as(chunk.len(), Resource::Events).hold(chunk)).collect()
+        self.chunks.into_iter().filter(|chunk| !chunk.is_empty())
     }
 }

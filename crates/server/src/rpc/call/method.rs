@@ -1,7 +1,6 @@
 //! Handlers, and how a call is passed to one.
 
 use crate::net::connections::account::Priority;
-use crate::net::connections::request_budget::RequestCharge;
 use crate::rpc::call::audit::Kind;
 use crate::rpc::call::caller::Caller;
 use crate::rpc::call::deadline::expiry;
@@ -58,8 +57,7 @@ impl<S: Send + Sync + 'static> Method<S> {
         if let Some(record) = &call.response.record {
             call.request.priority = record.origin.rpc.traits.priority;
         }
-        note_actor(&mut call, &caller);
-        if !call.request.add_call() {
+        if !admit_actor(&mut call, &caller) || !call.request.add_call() {
             return call.refuse(&status::busy());
         }
         self.start_charged(service, caller, source, call);
@@ -83,11 +81,11 @@ impl<S: Send + Sync + 'static> Method<S> {
                     });
                 }
                 let Call { response, budget, request, deadline, .. } = call;
-                let responses = Responses::new(response, Arc::clone(&budget));
+                let responses = Responses::new(response, request, Arc::clone(&budget));
                 let requests = Requests::new(source, &budget, responses.origin());
                 let response = responses.response();
                 let served = handler(Arc::clone(service), &caller, requests, responses);
-                tokio::spawn(run(served, deadline, response, request));
+                tokio::spawn(run(served, deadline, response));
             }
             Method::Later(_) if !call.request.add(caller.memory_bytes()) => {
                 call.refuse(&status::busy());
@@ -97,11 +95,13 @@ impl<S: Send + Sync + 'static> Method<S> {
                     (decide(Arc::clone(service), caller), Arc::clone(service));
                 tokio::spawn(async move {
                     match call.unless_cancelled(decision).await {
+                        Some(Ok((_, caller))) if !admit_actor(&mut call, &caller) => {
+                            call.refuse(&status::busy())
+                        }
                         Some(Ok((method, caller))) => {
-                            note_actor(&mut call, &caller);
                             method.start_charged(&service, caller, source, call);
                         }
-                        Some(Err(status)) => call.refuse(&status),
+                        Some(Err(status)) => refuse_unread(source, call, &status),
                         None => {}
                     }
                 });
@@ -157,11 +157,22 @@ fn start_unary<S: Send + Sync + 'static>(
     }
 }
 
-fn note_actor(call: &mut Call, caller: &Caller) {
-    if let Actor::User { name, .. } = &caller.actor {
-        call.budget.account.identify(name);
-        call.with_record(|record| record.origin.user = name.clone());
+/// Notes the user of a call. Returns false if it may have no further connection.
+fn admit_actor(call: &mut Call, caller: &Caller) -> bool {
+    let Actor::User { name, .. } = &caller.actor else { return true };
+    call.with_record(|record| record.origin.user = name.clone());
+    call.budget.account.identify(name)
+}
+
+/// Refuses a call before its handler. Its audit record names the request, if that has arrived.
+fn refuse_unread(mut source: impl RequestSource, mut call: Call, status: &Status) {
+    if call.origin().is_some_and(|origin| origin.audited.is_some())
+        && let Poll::Ready(Ok(message)) =
+            source.poll_only(&mut call.request, &mut Context::from_waker(Waker::noop()))
+    {
+        call.with_record(|record| record.origin.note_request(&message));
     }
+    call.refuse(status);
 }
 
 /// Continues a call that writes so many bytes, once its user's rates allow it.
@@ -196,7 +207,6 @@ pub(super) async fn run(
     served: impl Future<Output = Result<(), Status>>,
     deadline: Option<Instant>,
     response: SharedResponse,
-    _request: RequestCharge,
 ) {
     let (mut served, mut expiry) = (pin!(served), pin!(expiry(deadline, &response)));
     let result = poll_fn(|context| match response.poll_cancelled(context) {

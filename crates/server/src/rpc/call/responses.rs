@@ -7,6 +7,7 @@ use crate::base::limits::{
 use crate::base::workers::Length;
 use crate::net::connections::budget::ConnectionBudget;
 use crate::net::connections::charge::{Charge, Pacer};
+use crate::net::connections::request_budget::RequestCharge;
 use crate::net::connections::shares::Resource;
 use crate::rpc::call::message::{Encoded, LongMessage, PREFIX_BYTES, put_prefix};
 use crate::rpc::call::message_batch::MessageBatch;
@@ -33,6 +34,7 @@ pub struct Responses {
     pub budget: Arc<ConnectionBudget>,
     /// The charge for the keys that are still to be sent.
     pub(super) result: Option<Box<Charge>>,
+    request: RequestCharge,
     pacer: Pacer,
     converter: Option<Converter>,
     /// Whether the client may take as long as it likes, while others do not need the room.
@@ -103,7 +105,11 @@ impl SharedResponse {
 
 impl Responses {
     /// Creates the sender of a call's messages.
-    pub(super) fn new(mut response: Response, budget: Arc<ConnectionBudget>) -> Responses {
+    pub(super) fn new(
+        mut response: Response,
+        request: RequestCharge,
+        budget: Arc<ConnectionBudget>,
+    ) -> Responses {
         let converter = response.sink().converter();
         let origin = response.record.as_ref().map(|record| Arc::new(record.origin.clone()));
         let response = SharedResponse { response: Arc::new(Mutex::new(Some(response))) };
@@ -111,6 +117,7 @@ impl Responses {
             response,
             budget,
             result: None,
+            request,
             pacer: Pacer::default(),
             converter,
             is_lasting: false,
@@ -132,7 +139,9 @@ impl Responses {
     }
 
     /// Lets the client take as long as it likes for what it is sent, as long as there is room for answers to others.
-    pub fn lasting(self) -> Responses {
+    pub fn lasting(mut self) -> Responses {
+        // The call is charged as a lasting one instead.
+        self.request.release();
         Responses { is_lasting: true, ..self }
     }
 
@@ -149,7 +158,7 @@ impl Responses {
     /// When the client is gone, or takes nothing for too long.
     pub async fn room(&mut self) -> Result<(), Status> {
         if self.is_lasting {
-            self.budget.until_fits(Resource::Events, 0).await;
+            self.pace().await;
         } else {
             let (ready, has_room) = channel();
             self.budget.when_room(move || {
@@ -158,6 +167,14 @@ impl Responses {
             has_room.await.map_err(|_| status::client_gone())?;
         }
         self.act(|sink, context| sink.poll_room(context)).await
+    }
+
+    /// Waits for this call's last piece to be taken, if the client's share is used up.
+    async fn pace(&mut self) {
+        let (share, pacer) = ((&*self.budget, self.resource()), &mut self.pacer);
+        let turn = poll_fn(|context| pacer.poll_turn(share, context));
+        // Not for ever: the next step gives up a client that takes nothing.
+        let _ = tokio::time::timeout(self.stall_timeout, turn).await;
     }
 
     /// Waits for an action on the response. A client that takes nothing for too long is given up.
@@ -244,10 +261,7 @@ impl Responses {
     pub async fn send_encoded(&mut self, bytes: Bytes) -> Result<(), Status> {
         let charge = self.charge(bytes.len());
         if self.unconverted.is_none() {
-            let (budget, resource, pacer) = (&*self.budget, self.resource(), &mut self.pacer);
-            let turn = poll_fn(|context| pacer.poll_turn((budget, resource), context));
-            // Not for ever: the next step gives up a client that takes nothing.
-            let _ = tokio::time::timeout(self.stall_timeout, turn).await;
+            self.pace().await;
         }
         let bytes = self.pacer.hold(charge, bytes);
         self.send_shared(bytes).await
@@ -313,7 +327,9 @@ impl Responses {
     /// When the client is gone, or takes nothing for too long.
     pub async fn send_batch(&mut self, batch: MessageBatch) -> Result<(), Status> {
         self.count_messages(batch.count);
-        for chunk in batch.into_chunks(&self.budget) {
+        let charged = batch.into_chunks().map(|chunk| (self.charge(chunk.len()), chunk));
+        for (charge, chunk) in charged.collect::<Vec<_>>() {
+            let chunk = self.pacer.hold(charge, chunk);
             // Without a converter, the boundaries of chunks do not matter.
             self.send_whole(Encoded(chunk)).await?;
         }

@@ -212,10 +212,10 @@ impl Call {
     {
         self.request.end_progress();
         self.enter(Stage::Apply);
-        let mut responses = Responses::new(self.response, self.budget);
+        let mut responses = Responses::new(self.response, self.request, self.budget);
         responses.result = self.result;
         let response = responses.response();
-        tokio::spawn(run(send(responses), self.deadline, response, self.request));
+        tokio::spawn(run(send(responses), self.deadline, response));
     }
 
     /// Waits for a result within the deadline. Returns nothing if the client gives up before.

@@ -70,7 +70,11 @@ impl JsonSource {
             let buffered = self.splitter.buffered_bytes();
             let may_grow = buffered <= STREAM_WINDOW_BYTES as usize
                 || charge.poll_turn(expected, context).is_ready();
-            match ready!(self.body.poll_part(may_grow, charge, context)).transpose()? {
+            let Poll::Ready(part) = self.body.poll_part(may_grow, charge, context) else {
+                charge.wait_for_client(context);
+                return Poll::Pending;
+            };
+            match part.transpose()? {
                 Some(part) if charge.add(part.len()) => self.splitter.push(&part),
                 Some(_) => return Poll::Ready(Err(status::busy())),
                 None if buffered == 0 => return Poll::Ready(Ok(None)),

@@ -95,7 +95,11 @@ impl GrpcSource {
         if self.withheld > 0 {
             self.reopen_windows(charge, context);
         }
-        let Some(part) = ready!(self.body.poll_data(context)) else {
+        let Poll::Ready(part) = self.body.poll_data(context) else {
+            charge.wait_for_client(context);
+            return Poll::Pending;
+        };
+        let Some(part) = part else {
             return Poll::Ready(Ok(false));
         };
         let part = part.map_err(|_| status::client_gone())?;

@@ -77,6 +77,7 @@ pub async fn serve(
             }
             let polled = poll_all(&mut connection, &mut waiting, budget, context);
             stall.charge_buffers(budget);
+            stall.recheck_if(!waiting.is_empty() || budget.has_waiting(), context);
             waiting.charge_bodies(gauge.received.load(Ordering::Relaxed));
             match polled {
                 Poll::Ready(more) => Poll::Ready(more),
