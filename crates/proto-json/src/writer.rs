@@ -4,12 +4,15 @@
 //! message is converted field by field, and this module writes only the punctuation in between.
 
 use crate::rpc::Rpc;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
 use prost::encoding::{WireType, decode_key, decode_varint};
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, SerializeOptions};
 use std::io;
 
-/// The longest message that is converted as a whole, in bytes.
-const WHOLE_BYTES_MAX: usize = 16 << 10;
+/// The longest message or field of bytes that is converted as a whole. Each response may hold that
+/// much while its client does not read.
+const WHOLE_BYTES_MAX: usize = 4 << 10;
 
 /// Converts the responses of one call. Its input is gRPC's framing: each message follows a zero byte
 /// and its length as a big-endian `u32`.
@@ -25,6 +28,8 @@ pub struct Writer {
     pending: Vec<u8>,
     /// The long messages around the current position, outermost first.
     open: Vec<OpenMessage>,
+    /// The bytes that are still to come of a long field of bytes.
+    unwritten: usize,
 }
 
 #[derive(Debug)]
@@ -43,7 +48,13 @@ impl Writer {
     pub fn new(rpc: &Rpc) -> Writer {
         let wrapping: (&[u8], &[u8]) =
             if rpc.streams_responses() { (b"{\"result\":", b"}\n") } else { (b"", b"") };
-        Writer { response: rpc.response(), wrapping, pending: Vec::new(), open: Vec::new() }
+        Writer {
+            response: rpc.response(),
+            wrapping,
+            pending: Vec::new(),
+            open: Vec::new(),
+            unwritten: 0,
+        }
     }
 
     /// Returns whether the output so far ends inside a response.
@@ -71,6 +82,9 @@ impl Writer {
     /// Converts the next response or field, or opens it if it is a long message. Returns the number
     /// of bytes used; `None` if more must arrive first.
     fn write_next(&mut self, input: &[u8], json: &mut Vec<u8>) -> io::Result<Option<usize>> {
+        if self.unwritten > 0 {
+            return Ok(self.write_bytes(input, json));
+        }
         let Some(message) = self.open.last_mut() else { return self.write_response(input, json) };
         let Some((number, head, len)) = field_head(input) else { return Ok(None) };
         let field = message.kind.get_field(number).ok_or_else(malformed)?;
@@ -80,6 +94,12 @@ impl Writer {
             message.remaining = remaining;
             message.begin(field, json)?;
             self.open_message(kind, len, json);
+            return Ok(Some(head));
+        }
+        if field.kind() == Kind::Bytes && len > WHOLE_BYTES_MAX {
+            (message.remaining, self.unwritten) = (remaining, len);
+            message.begin(field, json)?;
+            json.push(b'"');
             return Ok(Some(head));
         }
         let Some(encoded) = input.get(..head + len) else { return Ok(None) };
@@ -93,6 +113,15 @@ impl Writer {
             json.extend_from_slice(&alone[colon + 1 + brackets..alone.len() - 1 - brackets]);
         }
         Ok(Some(encoded.len()))
+    }
+
+    /// Continues a long field of bytes. Base64 needs three at a time, except at the end.
+    fn write_bytes(&mut self, input: &[u8], json: &mut Vec<u8>) -> Option<usize> {
+        let used = if input.len() >= self.unwritten { self.unwritten } else { input.len() / 3 * 3 };
+        json.extend_from_slice(BASE64.encode(&input[..used]).as_bytes());
+        self.unwritten -= used;
+        json.extend((self.unwritten == 0).then_some(b'"'));
+        (used > 0).then_some(used)
     }
 
     fn write_response(&mut self, input: &[u8], json: &mut Vec<u8>) -> io::Result<Option<usize>> {
@@ -118,7 +147,9 @@ impl Writer {
     }
 
     fn close_complete(&mut self, json: &mut Vec<u8>) {
-        while let Some(message) = self.open.pop_if(|message| message.remaining == 0) {
+        while let Some(message) =
+            self.open.pop_if(|message| message.remaining + self.unwritten == 0)
+        {
             json.extend(message.end_of_field());
             json.push(b'}');
             if self.open.is_empty() {
@@ -200,7 +231,7 @@ mod tests {
             let (mut writer, mut json) = (Writer::new(&rpc), Vec::new());
             for piece in input.chunks(piece_bytes) {
                 writer.write(piece, &mut json).unwrap();
-                assert!(writer.pending.len() <= 20_010, "it holds one short message or one value");
+                assert!(writer.pending.len() <= WHOLE_BYTES_MAX + 10, "it holds one short field");
             }
             assert!(json == expected, "{path} in pieces of {piece_bytes} bytes");
             assert!(!writer.is_inside_response());

@@ -161,9 +161,19 @@ async fn send(
 async fn send_complete(pieces: &mut Pieces, responses: &mut Responses) -> Result<(), Status> {
     while let Some(piece) = pieces.pop() {
         send_piece(piece, responses).await?;
-        tokio::task::yield_now().await;
+        next_turn().await;
     }
     Ok(())
+}
+
+/// Lets the thread poll its sockets between any two pieces, whichever responses they belong to. A
+/// short request then waits for one piece, and not for one of each long response.
+async fn next_turn() {
+    thread_local! {
+        static TURN: Arc<tokio::sync::Mutex<()>> = Arc::default();
+    }
+    let _turn = TURN.with(Arc::clone).lock_owned().await;
+    tokio::task::yield_now().await;
 }
 
 /// Sends a piece of a long message.
