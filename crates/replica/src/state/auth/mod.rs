@@ -101,7 +101,7 @@ pub struct User {
     pub password_revision: u64,
     /// The auth revision at which that, its roles or their permissions last changed.
     pub rights_revision: u64,
-    /// Its rates, which each member enforces by itself.
+    /// The rates, which each member enforces by itself.
     pub rates: Rates,
     rights: Cached<Rights>,
 }

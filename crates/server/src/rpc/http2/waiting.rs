@@ -32,7 +32,7 @@ pub(super) type ReceivedRequest = (Request<RecvStream>, SendResponse<Bytes>);
 
 /// The requests that no handler has taken.
 pub(super) struct Waiting {
-    /// Those that arrived in this turn of the connection's task.
+    /// The requests that arrived in this turn of the connection's task.
     pub(super) arrived: Vec<ReceivedRequest>,
     queue: VecDeque<(ReceivedRequest, RequestCharge)>,
     /// The length at which cancelled requests are dropped, which HTTP/2 does not bound.
