@@ -115,6 +115,10 @@ impl Shared {
             };
             return self.propose_costly(call, proposal, cost, answer);
         }
+        // A read keeps its decoded form while it waits, which is far larger than its message.
+        if !call.add_request_bytes(txn.steps() * size_of::<store::Op>()) {
+            return call.refuse(&status::busy());
+        }
         self.start_read(call, caller, Read::Txn(txn), consistency);
     }
 

@@ -47,6 +47,7 @@ fn calls(random: &mut SplitMix64) -> Vec<Call> {
         ("etcdserverpb.KV/DeleteRange", "kv/deleterange", json!({"key": base64("seen"), "prev_kv": true})),
         ("etcdserverpb.KV/Txn", "kv/txn", json!({"success": [{"request_put": {"key": base64("seen")}}, {"request_range": span(json!({}))}]})),
         ("etcdserverpb.KV/Txn", "kv/txn", json!({"success": [{"request_range": sorted}, {"request_range": sorted}]})),
+        ("etcdserverpb.KV/Txn", "kv/txn", json!({"success": vec![json!({"request_range": span(json!({"limit": 1}))}); 128]})),
         ("etcdserverpb.KV/Compact", "kv/compaction", json!({"revision": 1})),
         ("etcdserverpb.Watch/Watch", "watch", json!({"create_request": span(json!({"start_revision": 1, "prev_kv": true}))})),
         ("etcdserverpb.Lease/LeaseGrant", "lease/grant", json!({"TTL": 5})),

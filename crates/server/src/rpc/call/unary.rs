@@ -69,6 +69,11 @@ impl Call {
         self.response.record.as_ref().map(|record| &record.origin)
     }
 
+    /// Charges more memory of the request. Returns false if it exceeds the client's share.
+    pub fn add_request_bytes(&mut self, bytes: usize) -> bool {
+        self.request.add(bytes)
+    }
+
     /// Counts a linearizable read that no leader has confirmed.
     pub fn note_failed_read(&self) {
         if let Some(record) = &self.response.record {
