@@ -135,7 +135,10 @@ fn start_group(
         "POST /v3/{route} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Length: {}",
         json.len()
     );
-    let (text, framed) = (Bytes::from(format!("{head}\r\n\r\n{json}")), http2::framed(0, &message));
+    let text = Bytes::from(format!("{head}\r\n\r\n{json}"));
+    // A stream of renewals fills the windows of both directions.
+    let copies = if route.ends_with("keepalive") { 100_000 } else { 1 };
+    let framed = Bytes::from(http2::framed(0, &message).repeat(copies));
     for _ in 0..connections {
         match is_http {
             true => clients.spawn(over_http(endpoint.to_owned(), text.clone(), pause)),

@@ -89,6 +89,10 @@ impl RequestSource for MemorySource {
         self.0.poll_recv(context).map(|message| message.ok_or_else(|| Status::unknown("EOF")))
     }
 
+    fn take_arrived(&mut self, _: &mut RequestCharge, _: &mut Context<'_>) -> usize {
+        0
+    }
+
     fn buffered_bytes(&self) -> usize {
         0
     }

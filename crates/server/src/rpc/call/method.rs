@@ -84,7 +84,8 @@ impl<S: Send + Sync + 'static> Method<S> {
                 let responses = Responses::new(response, request, Arc::clone(&budget));
                 let requests = Requests::new(source, &budget, responses.origin());
                 let response = responses.response();
-                let served = handler(Arc::clone(service), &caller, requests, responses);
+                let served =
+                    requests.serve(|it| handler(Arc::clone(service), &caller, it, responses));
                 tokio::spawn(run(served, deadline, response));
             }
             Method::Later(_) if !call.request.add(caller.memory_bytes()) => {

@@ -5,11 +5,12 @@ use crate::base::limits::REQUEST_ARRIVAL_TIMEOUT;
 use crate::net::connections::budget::ConnectionBudget;
 use crate::net::connections::request_budget::RequestCharge;
 use crate::rpc::call::deadline::within;
+use crate::rpc::call::method::StreamingCall;
 use crate::rpc::call::record::Origin;
 use crate::rpc::call::status;
 use bytes::Bytes;
 use std::future::poll_fn;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep};
@@ -17,7 +18,7 @@ use tonic::Status;
 
 /// A transport's side of one request: yields the client's messages as protobuf bytes.
 ///
-/// A source reads only when it is polled, so unread messages wait at the client. It adds the bytes
+/// A source reads only when it is polled, so unread messages wait at the client. A poll adds the bytes
 /// that it reads to `charge`, and fails with [`status::busy`] if they exceed the budget. It lets the
 /// client send the rest of a large message only when that has [its turn](RequestCharge::poll_turn).
 pub trait RequestSource: Send + 'static {
@@ -35,17 +36,30 @@ pub trait RequestSource: Send + 'static {
         context: &mut Context<'_>,
     ) -> Poll<Result<Bytes, Status>>;
 
+    /// Buffers the next bytes that the transport holds, without letting the client send more.
+    /// Returns their number; 0 if there are none now.
+    fn take_arrived(&mut self, charge: &mut RequestCharge, context: &mut Context<'_>) -> usize;
+
     /// Returns the number of bytes that were read but not yet returned as a message.
     fn buffered_bytes(&self) -> usize;
 }
 
 /// The client's messages in a streaming call.
 pub struct Requests {
-    source: Box<dyn RequestSource>,
+    /// Locked only by the call's task.
+    input: Arc<Mutex<Input>>,
     budget: Arc<ConnectionBudget>,
-    /// Covers the source's buffer while a message is incomplete, even if the wait is interrupted.
-    charge: RequestCharge,
     origin: Option<Arc<Origin>>,
+}
+
+struct Input {
+    source: Box<dyn RequestSource>,
+    /// Covers the source's buffer, even if the wait for a message is interrupted.
+    charge: RequestCharge,
+}
+
+fn lock(input: &Mutex<Input>) -> MutexGuard<'_, Input> {
+    input.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Requests {
@@ -56,7 +70,33 @@ impl Requests {
     ) -> Requests {
         let mut charge = RequestCharge::new(budget);
         charge.priority = origin.as_ref().map(|it| it.rpc.traits.priority).unwrap_or_default();
-        Requests { source: Box::new(source), budget: Arc::clone(budget), charge, origin }
+        let input = Arc::new(Mutex::new(Input { source: Box::new(source), charge }));
+        Requests { input, budget: Arc::clone(budget), origin }
+    }
+
+    /// Gives the requests to a handler. While that reads none, the bytes that arrive are charged,
+    /// and the call ends if they exceed the client's share.
+    pub(super) fn serve(
+        self,
+        handler: impl FnOnce(Requests) -> StreamingCall,
+    ) -> impl Future<Output = Result<(), Status>> + Send + Unpin + 'static {
+        let input = Arc::downgrade(&self.input);
+        let mut served = handler(self);
+        poll_fn(move |context| {
+            let result = served.as_mut().poll(context);
+            let Some(input) = input.upgrade().filter(|_| result.is_pending()) else {
+                return result;
+            };
+            let Input { source, charge } = &mut *lock(&input);
+            while let bytes @ 1.. = source.take_arrived(charge, context) {
+                if !charge.add(bytes) {
+                    return Poll::Ready(Err(status::busy()));
+                }
+                // The handler may wait for these bytes.
+                context.waker().wake_by_ref();
+            }
+            Poll::Pending
+        })
     }
 
     /// Waits for the next message; `None` when the client has finished sending. Cancel-safe.
@@ -64,23 +104,26 @@ impl Requests {
     /// # Errors
     /// When the message is malformed, too large or too slow. The call should end with that status.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Status> {
-        let (source, charge) = (&mut *self.source, &mut self.charge);
         // An idle stream costs no timer.
         let mut timeout = None;
-        let next = poll_fn(|context| match source.poll_next(charge, context) {
-            Poll::Pending if source.buffered_bytes() > 0 => {
-                let timeout =
-                    timeout.get_or_insert_with(|| Box::pin(sleep(REQUEST_ARRIVAL_TIMEOUT)));
-                timeout.as_mut().poll(context).map(|()| Err(status::deadline()))
+        let next = poll_fn(|context| {
+            let Input { source, charge } = &mut *lock(&self.input);
+            match source.poll_next(charge, context) {
+                Poll::Pending if source.buffered_bytes() > 0 => {
+                    let timeout =
+                        timeout.get_or_insert_with(|| Box::pin(sleep(REQUEST_ARRIVAL_TIMEOUT)));
+                    timeout.as_mut().poll(context).map(|()| Err(status::deadline()))
+                }
+                next => next,
             }
-            next => next,
         });
         let next = next.await;
         if let (Ok(Some(message)), Some(origin)) = (&next, &self.origin) {
             origin.note_received(message.len());
         }
-        self.charge.release();
-        if !self.charge.add(self.source.buffered_bytes()) {
+        let Input { source, charge } = &mut *lock(&self.input);
+        charge.release();
+        if !charge.add(source.buffered_bytes()) {
             return Err(status::busy());
         }
         next
@@ -99,8 +142,12 @@ impl Requests {
     ///
     /// # Errors
     /// As for [`Requests::next`], and when there is no message.
-    pub async fn only(mut self) -> Result<Bytes, Status> {
-        let message = only_message(&mut *self.source, &mut self.charge, None).await?;
+    pub async fn only(self) -> Result<Bytes, Status> {
+        let message = poll_fn(|context| {
+            let Input { source, charge } = &mut *lock(&self.input);
+            source.poll_only(charge, context)
+        });
+        let message = within(Some(Instant::now() + REQUEST_ARRIVAL_TIMEOUT), message).await?;
         if let Some(origin) = &self.origin {
             origin.note_received(message.len());
             origin.note_request(&message);

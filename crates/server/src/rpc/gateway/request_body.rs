@@ -62,7 +62,7 @@ impl Unfinished {
             }
             Unfinished::Http2(body) => {
                 let part = body.poll_data(context).map_err(|_| status::client_gone());
-                if may_grow {
+                if may_grow || matches!(part, Poll::Ready(None)) {
                     let windows = body.flow_control();
                     let _ = windows.release_capacity(windows.used_capacity());
                 }

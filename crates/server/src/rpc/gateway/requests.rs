@@ -119,6 +119,16 @@ impl RequestSource for JsonSource {
         Poll::Ready(message.map(Option::unwrap_or_default))
     }
 
+    fn take_arrived(&mut self, charge: &mut RequestCharge, context: &mut Context<'_>) -> usize {
+        while let Poll::Ready(Some(Ok(part))) = self.body.poll_part(false, charge, context) {
+            if !part.is_empty() {
+                self.splitter.push(&part);
+                return part.len();
+            }
+        }
+        0
+    }
+
     fn buffered_bytes(&self) -> usize {
         self.splitter.buffered_bytes()
     }

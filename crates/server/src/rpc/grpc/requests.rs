@@ -66,6 +66,17 @@ impl RequestSource for GrpcSource {
         Poll::Ready(message.ok_or_else(|| Status::unknown(error)))
     }
 
+    fn take_arrived(&mut self, _: &mut RequestCharge, context: &mut Context<'_>) -> usize {
+        while let Poll::Ready(Some(Ok(part))) = self.body.poll_data(context) {
+            if let bytes @ 1.. = part.len() {
+                self.withheld += bytes;
+                self.buffer.push(part);
+                return bytes;
+            }
+        }
+        0
+    }
+
     fn buffered_bytes(&self) -> usize {
         self.buffer.len()
     }
@@ -230,6 +241,9 @@ impl Buffer {
     fn take(&mut self, len: usize) -> Bytes {
         if self.joined.is_empty() {
             self.first.split_to(len)
+        } else if len == self.joined.len() {
+            // An idle stream must not keep the memory of its longest request.
+            std::mem::take(&mut self.joined).freeze()
         } else {
             self.joined.split_to(len).freeze()
         }

@@ -6,6 +6,7 @@ use crate::base::limits::{
 };
 use crate::net::connections::budget::ConnectionBudget;
 use crate::net::connections::request_budget::RequestCharge;
+use crate::net::connections::shares::Resource;
 use crate::net::connections::socket::Socket;
 use crate::rpc::call::{Call, Caller, Method, PREFIX_BYTES, Requests, Responses, decode, status};
 use crate::rpc::grpc;
@@ -282,6 +283,8 @@ fn a_client_that_reads_nothing_is_bounded_in_bytes_and_served_when_it_reads() {
         assert!(taken * frame.len() + STREAM_WINDOW_BYTES as usize <= sent_max);
         let held_max = ANSWER_PIECE_BYTES + 2 * frame.len() + (400 << 10);
         assert!(server.budget.unsent() <= held_max, "{}", server.budget.unsent());
+        let unread = server.budget.account.held(Resource::Requests);
+        assert!(unread > 2 * frame.len(), "{unread} bytes of the window are charged");
         // The rest of the message that is under way, while the answers are read.
         let finish = async {
             poll_fn(|context| poll_send(&mut out, &mut rest, context)).await.unwrap();
