@@ -41,6 +41,18 @@ impl Quota {
         Some([&self.prefix[..last], &[self.prefix[last] + 1]].concat())
     }
 
+    /// Lowers `headroom` to what this quota has left.
+    fn bound(&self, headroom: Amount, used: Amount) -> Amount {
+        let left = |headroom: u64, used: u64, max: u64| match max {
+            0 => headroom,
+            _ => headroom.min(max.saturating_sub(used)),
+        };
+        Amount {
+            keys: left(headroom.keys, used.keys, self.max.keys),
+            bytes: left(headroom.bytes, used.bytes, self.max.bytes),
+        }
+    }
+
     /// Refuses a change of usage that raises it beyond a limit.
     pub(crate) fn check(&self, before: Amount, after: Amount) -> Result<(), Refusal> {
         let exceeds = |before: u64, after: u64, max: u64| max > 0 && after > max.max(before);
@@ -61,6 +73,8 @@ struct Table {
     /// Ascending by prefix, each with the place of the nearest quota that encloses it.
     quotas: Arc<[(Quota, Option<usize>)]>,
     used: Arc<[Amount]>,
+    /// At most what any quota has left. A write that adds no more needs no search for its quotas.
+    headroom: Amount,
 }
 
 impl Quotas {
@@ -74,7 +88,9 @@ impl Quotas {
             (quota.clone(), parent)
         });
         let used = rows.iter().map(|(_, used)| *used).collect();
-        Quotas((!rows.is_empty()).then(|| Table { quotas: quotas.collect(), used }))
+        let unlimited = Amount { keys: u64::MAX, bytes: u64::MAX };
+        let headroom = rows.iter().fold(unlimited, |left, (quota, used)| quota.bound(left, *used));
+        Quotas((!rows.is_empty()).then(|| Table { quotas: quotas.collect(), used, headroom }))
     }
 
     /// Yields all quotas with their usage, ascending by prefix.
@@ -101,7 +117,8 @@ impl Quotas {
     /// Counts the change of a key. Each length is that of its value, or `None` without the key.
     #[inline]
     pub(crate) fn note(&mut self, key: &[u8], before: Option<usize>, after: Option<usize>) {
-        let Some(Table { quotas, used }) = self.0.as_mut().filter(|_| before != after) else {
+        let Some(Table { quotas, used, headroom }) = self.0.as_mut().filter(|_| before != after)
+        else {
             return;
         };
         let bytes = |value: Option<usize>| value.map_or(0, |len| (key.len() + len) as u64);
@@ -111,6 +128,7 @@ impl Quotas {
             used.keys = used.keys.saturating_add(after.is_some().into());
             used.keys = used.keys.saturating_sub(before.is_some().into());
             used.bytes = used.bytes.saturating_add(bytes(after)).saturating_sub(bytes(before));
+            *headroom = quotas[place].0.bound(*headroom, *used);
         }
     }
 
@@ -123,6 +141,9 @@ impl Quotas {
         let mut add = |key: &[u8], value: &[u8]| {
             growth.keys += 1;
             growth.bytes += (key.len() + value.len()) as u64;
+            if growth.keys <= table.headroom.keys && growth.bytes <= table.headroom.bytes {
+                return;
+            }
             may_exceed |= covering(&table.quotas, key).any(|place| {
                 let ((quota, _), used) = (&table.quotas[place], table.used[place]);
                 let exceeds = |used: u64, more, max| max > 0 && used.saturating_add(more) > max;
