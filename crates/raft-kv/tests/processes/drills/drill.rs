@@ -43,6 +43,8 @@ impl Drill {
             "role add app",
             &format!("role grant-permission app readwrite {PREFIX} --prefix"),
             "user grant-role app app",
+            &format!("quota set {PREFIX} --bytes 1TB"),
+            "user limit app --requests 1000000",
             "auth enable",
         ] {
             shell.succeeds(words).await;

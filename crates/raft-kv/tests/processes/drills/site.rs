@@ -184,6 +184,7 @@ impl Site {
     fn set_flags(&mut self, machine: usize, settings: &Settings) {
         let mut more = [settings.flags(machine), self.certificates.flags(&name(machine))].concat();
         more.push(format!("--listen-metrics-urls=http://{}", self.metrics_address(machine)));
+        more.push(format!("--audit-log={}/audit.log", self.member(machine).folder.display()));
         more.push(format!("--backup-url={}", self.backup_url()));
         more.extend(
             self.backup_key.iter().map(|key| format!("--backup-key-file={}", key.display())),
