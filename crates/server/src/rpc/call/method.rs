@@ -67,7 +67,7 @@ impl<S: Send + Sync + 'static> Method<S> {
         self,
         service: &Arc<S>,
         mut caller: Caller,
-        source: impl RequestSource,
+        mut source: impl RequestSource,
         mut call: Call,
     ) {
         caller.rate.take_if(|_| call.request.priority == Priority::Reserved);
@@ -76,9 +76,11 @@ impl<S: Send + Sync + 'static> Method<S> {
             Method::Streaming(handler) => {
                 if let Some(rate) = caller.rate.take() {
                     let service = Arc::clone(service);
-                    return after_rate(call, (rate, 0), caller, move |caller, call| {
+                    return drop(tokio::spawn(async move {
+                        let passed = after_rate(call, (rate, 0), &caller, Some(&mut source)).await;
+                        let Some(call) = passed else { return };
                         Method::Streaming(handler).start_charged(&service, caller, source, call);
-                    });
+                    }));
                 }
                 let Call { response, budget, request, deadline, .. } = call;
                 let responses = Responses::new(response, request, Arc::clone(&budget));
@@ -95,7 +97,7 @@ impl<S: Send + Sync + 'static> Method<S> {
                 let (decision, service) =
                     (decide(Arc::clone(service), caller), Arc::clone(service));
                 tokio::spawn(async move {
-                    match call.unless_cancelled(decision).await {
+                    match call.before_reading(Some(&mut source), decision).await {
                         Some(Ok((_, caller))) if !admit_actor(&mut call, &caller) => {
                             call.refuse(&status::busy())
                         }
@@ -134,9 +136,12 @@ fn start_unary<S: Send + Sync + 'static>(
                 it.kind == Kind::Write && it.subject(Some(&message)).kind == Kind::Write
             });
             let (service, bytes) = (Arc::clone(service), if writes { message.len() } else { 0 });
-            return after_rate(call, (rate, bytes), caller, move |caller, call| {
+            return drop(tokio::spawn(async move {
+                let Some(call) = after_rate(call, (rate, bytes), &caller, None).await else {
+                    return;
+                };
                 handler(&service, &caller, message, call);
-            });
+            }));
         }
         call.request.start_progress(message.len());
         handler(service, &caller, message, call);
@@ -176,31 +181,30 @@ fn refuse_unread(mut source: impl RequestSource, mut call: Call, status: &Status
     call.refuse(status);
 }
 
-/// Continues a call that writes so many bytes, once its user's rates allow it.
-fn after_rate(
+/// Returns a call that writes so many bytes once its user's rates allow it, unless it ends before.
+async fn after_rate(
     mut call: Call,
     (rate, write_bytes): (Arc<RateLimit>, usize),
-    caller: Caller,
-    next: impl FnOnce(Caller, Call) + Send + 'static,
-) {
+    caller: &Caller,
+    unread: Option<&mut dyn RequestSource>,
+) -> Option<Call> {
     call.request.end_progress();
-    if !call.request.add(caller.memory_bytes()) {
-        return call.refuse(&status::busy());
-    }
-    tokio::spawn(async move {
+    let passed = if call.request.add(caller.memory_bytes()) {
         call.enter(Stage::Queue);
-        match call.unless_cancelled(async { Ok(rate.pass(write_bytes).await) }).await {
-            Some(Ok(was_delayed)) => {
-                call.with_record(|it| {
-                    it.origin.rpc.calls.metrics.clients.delayed.inc_by(was_delayed.into())
-                });
-                call.enter(Stage::Write);
-                next(caller, call);
-            }
-            Some(Err(status)) => call.refuse(&status),
-            None => {}
+        call.before_reading(unread, async { Ok(rate.pass(write_bytes).await) }).await?
+    } else {
+        Err(status::busy())
+    };
+    let was_delayed = match passed {
+        Ok(was_delayed) => was_delayed,
+        Err(status) => {
+            call.refuse(&status);
+            return None;
         }
-    });
+    };
+    call.with_record(|it| it.origin.rpc.calls.metrics.clients.delayed.inc_by(was_delayed.into()));
+    call.enter(Stage::Write);
+    Some(call)
 }
 
 /// Runs a streaming call until it ends, its deadline passes, or the client is gone.

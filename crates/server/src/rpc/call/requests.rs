@@ -88,14 +88,7 @@ impl Requests {
                 return result;
             };
             let Input { source, charge } = &mut *lock(&input);
-            while let bytes @ 1.. = source.take_arrived(charge, context) {
-                if !charge.add(bytes) {
-                    return Poll::Ready(Err(status::busy()));
-                }
-                // The handler may wait for these bytes.
-                context.waker().wake_by_ref();
-            }
-            Poll::Pending
+            poll_excess(&mut **source, charge, context).map(Err)
         })
     }
 
@@ -165,4 +158,20 @@ pub(super) async fn only_message(
     let latest = Instant::now() + REQUEST_ARRIVAL_TIMEOUT;
     let deadline = deadline.map_or(latest, |deadline| deadline.min(latest));
     within(Some(deadline), poll_fn(|context| source.poll_only(charge, context))).await
+}
+
+/// Charges the bytes that arrive for a call that does not read now. Ready if they exceed its share.
+pub(super) fn poll_excess(
+    source: &mut dyn RequestSource,
+    charge: &mut RequestCharge,
+    context: &mut Context<'_>,
+) -> Poll<Status> {
+    while let bytes @ 1.. = source.take_arrived(charge, context) {
+        if !charge.add(bytes) {
+            return Poll::Ready(status::busy());
+        }
+        // The call may wait for these bytes.
+        context.waker().wake_by_ref();
+    }
+    Poll::Pending
 }

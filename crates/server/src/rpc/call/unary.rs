@@ -14,6 +14,7 @@ use crate::rpc::call::deadline::within;
 use crate::rpc::call::message::{Encoded, decode};
 use crate::rpc::call::method::run;
 use crate::rpc::call::record::{CallRecord, Origin};
+use crate::rpc::call::requests::{RequestSource, poll_excess};
 use crate::rpc::call::responses::Responses;
 use crate::rpc::call::sink::{Converter, Response, Transport};
 use crate::rpc::call::slow::Stage;
@@ -228,10 +229,26 @@ impl Call {
         &mut self,
         result: impl Future<Output = Result<T, Status>>,
     ) -> Option<Result<T, Status>> {
+        self.before_reading(None, result).await
+    }
+
+    /// Does the same, and meanwhile charges the bytes that arrive for a request that is `unread`.
+    pub(super) async fn before_reading<T>(
+        &mut self,
+        mut unread: Option<&mut dyn RequestSource>,
+        result: impl Future<Output = Result<T, Status>>,
+    ) -> Option<Result<T, Status>> {
         let mut result = pin!(within(self.deadline, result));
-        poll_fn(|context| match self.response.sink().poll_cancelled(context) {
-            Poll::Ready(()) => Poll::Ready(None),
-            Poll::Pending => result.as_mut().poll(context).map(Some),
+        poll_fn(|context| {
+            if self.response.sink().poll_cancelled(context).is_ready() {
+                return Poll::Ready(None);
+            }
+            match (result.as_mut().poll(context), &mut unread) {
+                (Poll::Pending, Some(source)) => {
+                    poll_excess(*source, &mut self.request, context).map(|status| Some(Err(status)))
+                }
+                (result, _) => result.map(Some),
+            }
         })
         .await
     }

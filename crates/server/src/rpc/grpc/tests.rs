@@ -82,6 +82,7 @@ fn route(_: &Echo, _: &mut Caller, path: &str) -> Result<Method<Echo>, Status> {
             Box::pin(echo.echo(requests, responses))
         }),
         "/Echo/Wait" => Method::Streaming(|echo, _, _, _| Box::pin(echo.wait())),
+        "/Echo/Undecided" => Method::Later(Box::new(|_, _| Box::pin(std::future::pending()))),
         "/Echo/Once" => Method::Unary(|_, _, message, call| call.answer(decode::<Text>(message))),
         "/Echo/Caller" => Method::Unary(|_, caller, _, call| {
             let key = format!("{caller} {:?}", caller.metadata["grpc-timeout"]);
@@ -257,6 +258,18 @@ async fn open(server: &Server, path: &str, timeout: &str) -> (ResponseFuture, Se
     let url = format!("http://{}{path}", server.address);
     let request = Request::post(url).header("grpc-timeout", timeout).body(()).unwrap();
     requests.ready().await.unwrap().send_request(request, false).unwrap()
+}
+
+#[test]
+fn body_of_a_call_that_waits_for_its_handler_is_charged() {
+    run(async {
+        let server = start().await;
+        let (_answer, mut out) = open(&server, "/Echo/Undecided", "1H").await;
+        out.send_data(framed(&text("k", 200_000)), true).unwrap();
+        while server.budget.account.held(Resource::Requests) < 200_000 {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    });
 }
 
 #[test]
