@@ -9,54 +9,30 @@ import os
 import signal
 import subprocess
 import sys
-import time
-from collections.abc import Callable
 from pathlib import Path
 
+from members import Members, output_of, spawn, wait_until
+
 BINARY, FOLDER = sys.argv[1], Path(sys.argv[2])
-MEMBERS = (1, 2, 3)
-ENDPOINTS = [f"127.0.0.1:{number}2379" for number in MEMBERS]
+MEMBERS = ("m1", "m2", "m3")
+CLUSTER = Members(BINARY, FOLDER)
+ENDPOINTS = [CLUSTER.endpoint(name) for name in MEMBERS]
 # Patroni's shortest lease, in seconds.
 TTL = 20
 # Patroni logs this in each cycle in which it has renewed its lease.
 RENEWED = "the leader with the lock"
 
 
-def wait_until(what: str, condition: Callable[[], object]) -> None:
-    began = time.monotonic()
-    while not condition():
-        assert time.monotonic() - began < 120, f"timed out: {what}"
-        time.sleep(0.2)
-    print(f"{what} after {time.monotonic() - began:.1f} s")
-
-
-def spawn(name: str, *command: str) -> subprocess.Popen[bytes]:
-    with open(FOLDER / f"{name}.log", "ab") as log:
-        return subprocess.Popen(command, stdout=log, stderr=log)
-
-
-def run(*command: str) -> str | None:
-    """Returns the output of a command; None if it fails."""
-    done = subprocess.run(command, capture_output=True, text=True, timeout=60)
-    return done.stdout.strip() if done.returncode == 0 else None
-
-
 def raft_kv(*arguments: str) -> str | None:
-    return run(BINARY, "--endpoints", ",".join(ENDPOINTS), *arguments)
+    return output_of(BINARY, "--endpoints", ",".join(ENDPOINTS), *arguments)
 
 
 def as_root(*arguments: str) -> str | None:
     return raft_kv("--user", "root:secret", *arguments)
 
 
-def start_member(number: int) -> subprocess.Popen[bytes]:
-    client, peer = (f"http://127.0.0.1:{number}{port}" for port in (2379, 2380))
-    return spawn(
-        f"m{number}", BINARY, "server", f"--name=m{number}", f"--data-dir={FOLDER}/m{number}",
-        f"--listen-client-urls={client}", f"--advertise-client-urls={client}",
-        f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}", "--bcrypt-cost=4",
-        "--initial-cluster=" + ",".join(f"m{n}=http://127.0.0.1:{n}2380" for n in MEMBERS),
-    )  # fmt: skip
+def start_member(name: str) -> None:
+    CLUSTER.start(name, CLUSTER.initial_cluster(*MEMBERS), "--bcrypt-cost=4")
 
 
 def enable_users() -> None:
@@ -72,10 +48,10 @@ def enable_users() -> None:
         assert raft_kv(*command.split()) is not None, command
 
 
-def make_leader(number: int) -> bool:
+def make_leader(name: str) -> bool:
     output = as_root("endpoint", "status", "-w", "json") or "[]"
     statuses = {row["Endpoint"]: row["Status"] for row in json.loads(output)}
-    if (status := statuses.get(ENDPOINTS[number - 1])) is None:
+    if (status := statuses.get(CLUSTER.endpoint(name))) is None:
         return False
     member = status["header"]["member_id"]
     if status.get("leader") != member:
@@ -104,11 +80,12 @@ def start_patroni(number: int) -> subprocess.Popen[bytes]:
     }
     path = FOLDER / f"p{number}.yml"
     path.write_text(json.dumps(settings))
-    return spawn(f"p{number}", "patroni", str(path))
+    return spawn(FOLDER / f"p{number}.log", "patroni", path)
 
 
 def sql(number: int, statement: str) -> str | None:
-    return run("psql", f"host=127.0.0.1 port=543{number} user=dba dbname=postgres", "-XAtc", statement)
+    database = f"host=127.0.0.1 port=543{number} user=dba dbname=postgres"
+    return output_of("psql", database, "-XAtc", statement)
 
 
 def log_of(name: str) -> str:
@@ -116,7 +93,8 @@ def log_of(name: str) -> str:
 
 
 def main() -> None:
-    members = {number: start_member(number) for number in MEMBERS}
+    for name in MEMBERS:
+        start_member(name)
     wait_until("the members are healthy", lambda: raft_kv("endpoint", "health") is not None)
     enable_users()
     primary = start_patroni(1)
@@ -125,15 +103,14 @@ def main() -> None:
     wait_until("p2 replicates", lambda: sql(2, "select count(*) from rows") == "0")
 
     # Patroni uses one member at a time, so that one is among the killed.
-    for number in MEMBERS:
-        wait_until(f"m{number} leads", lambda: make_leader(number))
-        members[number].kill()
-        members[number].wait()
+    for number, name in enumerate(MEMBERS, 1):
+        wait_until(f"{name} leads", lambda: make_leader(name))
+        CLUSTER.kill(name)
         # So many cycles outlast a lease that is not renewed.
         wanted = log_of("p1").count(RENEWED) + TTL // 2 + 1
-        wait_until(f"p1 has kept its lock without m{number}", lambda: log_of("p1").count(RENEWED) >= wanted)
+        wait_until(f"p1 has kept its lock without {name}", lambda: log_of("p1").count(RENEWED) >= wanted)
         assert sql(1, f"insert into rows values ({number})"), "p1 is no longer writable"
-        members[number] = start_member(number)
+        start_member(name)
     assert "demot" not in log_of("p1").lower(), "p1 was demoted"
     assert sql(2, "select pg_is_in_recovery()") == "t", "p2 was promoted"
     wait_until("p2 has all rows", lambda: sql(2, "select count(*) from rows") == "3")
