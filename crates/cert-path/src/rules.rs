@@ -1,0 +1,132 @@
+//! The checks that Go makes and AWS-LC does not, and the refusal of weak keys and hashes.
+
+use crate::refusal::Flaw;
+use crate::{Presenter, certificate, der, names};
+use rustls::pki_types::alg_id;
+use std::collections::BTreeSet;
+use x509_parser::asn1_rs::Oid;
+use x509_parser::prelude::{X509Certificate, X509Extension};
+use x509_parser::public_key::PublicKey;
+use x509_parser::signature_algorithm::RsaSsaPssParams;
+
+// Object identifiers of extensions, in DER.
+const KEY_USAGE: &[u8] = &[85, 29, 15];
+pub const ALTERNATIVE_NAMES: &[u8] = &[85, 29, 17];
+const BASIC_CONSTRAINTS: &[u8] = &[85, 29, 19];
+pub const NAME_CONSTRAINTS: &[u8] = &[85, 29, 30];
+const AUTHORITY_KEY: &[u8] = &[85, 29, 35];
+const EXTENDED_KEY_USAGE: &[u8] = &[85, 29, 37];
+const NETSCAPE_TYPE: &[u8] = &[96, 134, 72, 1, 134, 248, 66, 1, 1];
+
+/// Returns the extension with this object identifier.
+pub fn extension<'a>(
+    certificate: &'a X509Certificate<'a>,
+    id: &[u8],
+) -> Option<&'a X509Extension<'a>> {
+    certificate.extensions().iter().find(|extension| extension.oid.as_bytes() == id)
+}
+
+/// Refuses what Go's parser refuses, even in a certificate that no path needs.
+pub fn check_syntax(certificate: &X509Certificate<'_>) -> Result<(), Flaw> {
+    if certificate.raw_serial().first().is_none_or(|first| *first >= 0x80) {
+        return Err(Flaw::Malformed("serial number, which is negative"));
+    }
+    let mut seen = BTreeSet::new();
+    for extension in certificate.extensions() {
+        let id = extension.oid.as_bytes();
+        let is_read = [KEY_USAGE, BASIC_CONSTRAINTS, EXTENDED_KEY_USAGE].contains(&id);
+        if !seen.insert(id) || is_read && extension.parsed_extension().error().is_some() {
+            return Err(Flaw::Malformed("or repeated extension"));
+        }
+        if extension.critical && id == AUTHORITY_KEY {
+            return Err(Flaw::CriticalExtension);
+        }
+    }
+    names::check_syntax(certificate)
+}
+
+/// Checks the certificate at a depth of a path, where 0 is the leaf.
+pub fn check(
+    path: &[&X509Certificate<'_>],
+    depth: usize,
+    presenter: Presenter,
+    now: Option<i64>,
+) -> Result<(), Flaw> {
+    let (certificate, above) = (path[depth], &path[depth + 1..]);
+    if let Some(now) = now {
+        certificate::check_dates(certificate::dates(certificate), now)?;
+    }
+    if !has_strong_key(certificate) {
+        return Err(Flaw::Key);
+    }
+    // The signature of the anchor is never verified.
+    if !above.is_empty() && !has_strong_signature(certificate) {
+        return Err(Flaw::Signature);
+    }
+    if !allows(certificate, presenter) {
+        return Err(Flaw::Usage(presenter));
+    }
+    if extension(certificate, NETSCAPE_TYPE).is_some_and(|it| it.critical) {
+        return Err(Flaw::CriticalExtension);
+    }
+    names::check(certificate, above)
+}
+
+/// Unlike AWS-LC, Go accepts the usage "any", and ignores the key usage of a leaf.
+fn allows(certificate: &X509Certificate<'_>, presenter: Presenter) -> bool {
+    let Ok(Some(usage)) = certificate.extended_key_usage() else { return true };
+    usage.value.any
+        || match presenter {
+            Presenter::Client => usage.value.client_auth,
+            Presenter::Server => usage.value.server_auth,
+        }
+}
+
+/// Returns the contents of the algorithm identifier of a certificate's key.
+pub fn key_algorithm<'a>(certificate: &X509Certificate<'a>) -> Option<&'a [u8]> {
+    Some(der::sequence(certificate.tbs_certificate.subject_pki.raw)?.first()?.1)
+}
+
+fn has_strong_key(certificate: &X509Certificate<'_>) -> bool {
+    let (algorithm, key) = (key_algorithm(certificate), certificate.public_key());
+    let curves = [alg_id::ECDSA_P256, alg_id::ECDSA_P384, alg_id::ECDSA_P521];
+    if curves.iter().any(|curve| algorithm == Some(curve)) {
+        // Go reads no compressed point.
+        return key.subject_public_key.data.first() == Some(&4);
+    }
+    match key.parsed() {
+        Ok(PublicKey::RSA(rsa)) if algorithm == Some(&alg_id::RSA_ENCRYPTION) => {
+            let zeros = rsa.modulus.iter().take_while(|byte| **byte == 0).count();
+            (2048 / 8..=8192 / 8).contains(&(rsa.modulus.len() - zeros))
+        }
+        _ => algorithm == Some(&alg_id::ED25519),
+    }
+}
+
+fn has_strong_signature(certificate: &X509Certificate<'_>) -> bool {
+    let algorithm = &certificate.signature_algorithm;
+    match algorithm.algorithm.to_id_string().as_str() {
+        // RSA, then ECDSA, with SHA-256, SHA-384 and SHA-512; Ed25519.
+        "1.2.840.113549.1.1.11" | "1.2.840.113549.1.1.12" | "1.2.840.113549.1.1.13" => true,
+        "1.2.840.10045.4.3.2" | "1.2.840.10045.4.3.3" | "1.2.840.10045.4.3.4" => true,
+        "1.3.101.112" => true,
+        // Go reads RSA-PSS only with one hash throughout, and with a salt of that length.
+        "1.2.840.113549.1.1.10" => {
+            let parameters = algorithm.parameters.as_ref().map(RsaSsaPssParams::try_from);
+            let Some(Ok(parameters)) = parameters else { return false };
+            let hash = parameters.hash_algorithm_oid();
+            digest_bytes(hash) == Some(parameters.salt_length())
+                && parameters.mask_gen_algorithm().is_ok_and(|mask| mask.hash == *hash)
+        }
+        _ => false,
+    }
+}
+
+fn digest_bytes(hash: &Oid<'_>) -> Option<u32> {
+    match hash.to_id_string().strip_prefix("2.16.840.1.101.3.4.2.")? {
+        "1" => Some(32),
+        "2" => Some(48),
+        "3" => Some(64),
+        _ => None,
+    }
+}
