@@ -1,5 +1,8 @@
 # docs/helm.md in Raft-KV's repository explains these values and the procedures.
 
+# Has no effect in this chart. A parent chart can use it as `condition: raft-kv.enabled`.
+enabled: true
+
 image:
   # Required, because no image is published. Build one from packaging/container/Dockerfile.
   repository: ""
@@ -83,15 +86,26 @@ priorityClassName: ""
 # Existing ServiceAccount, for example one with a role for S3.
 serviceAccountName: ""
 podAnnotations: {}
+# Further labels of the members' and the Jobs' pods.
+podLabels: {}
 clusterDomain: cluster.local
 
 # Time that a member may take to load or repair its data before it is restarted.
 startupTimeoutSeconds: 1800
+# Time that a rolling update waits between two members. It must exceed the time for which cluster DNS
+# caches a pod's old address, which is commonly up to 30 s.
+minReadySeconds: 35
+# Time that a terminating pod still serves, while Services stop sending it connections. It needs
+# Kubernetes 1.30. Before 1.34 it is at least minReadySeconds, which those releases ignore.
+preStopSeconds: 5
 
 # Further server flags, each as --flag=value, such as --auto-compaction-retention=1h.
 extraArgs: []
 # Further environment variables, such as AWS_REGION. Set server flags in `extraArgs`.
 extraEnv: []
+# Further volumes of the members and the restore Job, such as JWT keys or the CA of an S3 server.
+extraVolumes: []
+extraVolumeMounts: []
 
 podSecurityContext:
   runAsNonRoot: true

@@ -25,6 +25,11 @@
     {{- fail (printf "extraArgs must not have %s, because the chart decides each member's identity and cluster; remove it" (first (splitList "=" .))) }}
   {{- end }}
 {{- end }}
+{{- range $label, $_ := .Values.podLabels }}
+  {{- if hasKey (include "raft-kv.memberLabels" $ | fromYaml) $label }}
+    {{- fail (printf "podLabels must not have %s, because the Services select pods by it; remove it" $label) }}
+  {{- end }}
+{{- end }}
 {{- range .Values.extraEnv }}
   {{- if hasPrefix "ETCD_" .name }}
     {{- fail (printf "extraEnv must not have %s; set server flags in extraArgs" .name) }}

@@ -14,6 +14,11 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 app.kubernetes.io/component: member
 {{- end }}
 
+{{/* The lines that follow the chart's own labels of a pod. */}}
+{{- define "raft-kv.podLabels" -}}
+{{- with .Values.podLabels }}{{ toYaml . | nindent 8 }}{{ end }}
+{{- end }}
+
 {{- define "raft-kv.serviceDomain" -}}
 {{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end }}

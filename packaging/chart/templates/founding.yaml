@@ -27,6 +27,7 @@ spec:
   template:
     metadata:
       labels: {{- include "raft-kv.labels" . | nindent 8 }}
+        {{- include "raft-kv.podLabels" . }}
     spec:
       {{- include "raft-kv.pod" . | nindent 6 }}
       restartPolicy: Never

@@ -10,7 +10,10 @@ metadata:
   name: data-{{ $name }}-0
   labels: {{- include "raft-kv.memberLabels" . | nindent 4 }}
   annotations:
+    # The claim must outlive `restore.enabled`. Argo CD would prune it in spite of Helm's annotation.
     helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Prune=false
+    argocd.argoproj.io/compare-options: IgnoreExtraneous
 spec: {{- include "raft-kv.claimSpec" . | nindent 2 }}
 ---
 apiVersion: batch/v1
@@ -26,6 +29,7 @@ spec:
   template:
     metadata:
       labels: {{- include "raft-kv.labels" . | nindent 8 }}
+        {{- include "raft-kv.podLabels" . }}
     spec:
       {{- include "raft-kv.pod" . | nindent 6 }}
       restartPolicy: Never
@@ -63,6 +67,9 @@ spec:
             {{- if .Values.backup.claimName }}
             - {name: backup, mountPath: /backup, readOnly: true}
             {{- end }}
+            {{- with .Values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
       volumes:
         - name: data
           persistentVolumeClaim: {claimName: data-{{ $name }}-0}
@@ -73,5 +80,8 @@ spec:
         {{- with .Values.backup.claimName }}
         - name: backup
           persistentVolumeClaim: {claimName: {{ quote . }}}
+        {{- end }}
+        {{- with .Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
         {{- end }}
 {{- end }}

@@ -2,6 +2,16 @@
 {{- include (ternary "raft-kv.checkInstall" "raft-kv.checkUpgrade" .Release.IsInstall) . }}
 {{- $name := include "raft-kv.name" . }}
 {{- $tls := .Values.tls }}
+{{- /* `helm upgrade --reuse-values` lacks the defaults that the installed chart did not have. */}}
+{{- $minReady := int (ternary .Values.minReadySeconds 35 (hasKey .Values "minReadySeconds")) }}
+{{- $preStop := int (ternary .Values.preStopSeconds 5 (hasKey .Values "preStopSeconds")) }}
+{{- if semverCompare "<1.30.0-0" .Capabilities.KubeVersion.Version }}
+  {{- /* These releases lack the sleep action, and the image has no program for it. */}}
+  {{- $preStop = 0 }}
+{{- else if semverCompare "<1.34.0-0" .Capabilities.KubeVersion.Version }}
+  {{- /* These ignore minReadySeconds with the policy Parallel, so the next member waits itself. */}}
+  {{- $preStop = max $preStop $minReady }}
+{{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -12,6 +22,9 @@ spec:
   serviceName: {{ $name }}-members
   # No member is ready without a quorum, so pods cannot wait for their predecessors.
   podManagementPolicy: Parallel
+  # Two restarted members cannot reach each other while DNS caches their old addresses, although
+  # both are ready. Stopping a third one then would cost the quorum.
+  minReadySeconds: {{ $minReady }}
   selector:
     matchLabels: {{- include "raft-kv.memberLabels" . | nindent 6 }}
   volumeClaimTemplates:
@@ -23,13 +36,14 @@ spec:
   template:
     metadata:
       labels: {{- include "raft-kv.memberLabels" . | nindent 8 }}
+        {{- include "raft-kv.podLabels" . }}
       {{- with .Values.podAnnotations }}
       annotations: {{- toYaml . | nindent 8 }}
       {{- end }}
     spec:
       {{- include "raft-kv.pod" . | nindent 6 }}
       # A stopping member may take a minute to rewrite a missing file.
-      terminationGracePeriodSeconds: 90
+      terminationGracePeriodSeconds: {{ add 90 $preStop }}
       affinity:
         podAntiAffinity:
           {{- $members := dict "matchLabels" (include "raft-kv.memberLabels" . | fromYaml) | toJson }}
@@ -100,6 +114,12 @@ spec:
             - name: POD_NAME
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
+            {{- $hasTmpDir := false }}
+            {{- range .Values.extraEnv }}{{ $hasTmpDir = or $hasTmpDir (eq .name "TMPDIR") }}{{ end }}
+            {{- if not $hasTmpDir }}
+            # For `backup verify`, because /tmp is read-only. An emptyDir would block plain drains.
+            - {name: TMPDIR, value: /var/lib/raft-kv}
+            {{- end }}
             {{- with include "raft-kv.archiveEnv" . | trim }}
             {{- nindent 12 . }}
             {{- end }}
@@ -107,6 +127,11 @@ spec:
             - {name: client, containerPort: 2379}
             - {name: peer, containerPort: 2380}
             - {name: health, containerPort: 2381}
+          {{- if $preStop }}
+          lifecycle:
+            preStop:
+              sleep: {seconds: {{ $preStop }}}
+          {{- end }}
           # /livez needs no quorum, so an outage of other members restarts no healthy one.
           startupProbe:
             httpGet: {path: /livez, port: health}
@@ -137,7 +162,10 @@ spec:
             {{- if .Values.backup.claimName }}
             - {name: backup, mountPath: /backup}
             {{- end }}
-      {{- if or $tls.client.secretName $tls.peer.secretName .Values.backup.claimName .Values.backup.keySecretName }}
+            {{- with .Values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+      {{- if or $tls.client.secretName $tls.peer.secretName .Values.backup.claimName .Values.backup.keySecretName .Values.extraVolumes }}
       volumes:
         {{- range $port := list "client" "peer" }}
         {{- with (get $tls $port).secretName }}
@@ -152,5 +180,8 @@ spec:
         {{- with .Values.backup.claimName }}
         - name: backup
           persistentVolumeClaim: {claimName: {{ quote . }}}
+        {{- end }}
+        {{- with .Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
         {{- end }}
       {{- end }}

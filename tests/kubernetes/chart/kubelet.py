@@ -62,6 +62,8 @@ class Pod(threading.Thread):
         self.report("Running", is_ready=False)
         self.probe_while_running(process)
         if process.poll() is None:
+            if hook := self.container.get("lifecycle", {}).get("preStop"):
+                time.sleep(hook["sleep"]["seconds"])
             # `unshare` ignores the signal, and waits for the container's process.
             os.killpg(process.pid, signal.SIGTERM)
         return process.wait(self.spec["terminationGracePeriodSeconds"])
@@ -146,6 +148,10 @@ class Kubelet(threading.Thread):
         # Pods with these names are not started, as if no node had capacity for them.
         self.pending: set[str] = set()
         self.numbers = itertools.count(10)
+        # The time for which the name of a pod that is gone still resolves to its address.
+        self.cache_seconds = 0
+        # The records of such names, with the monotonic time at which they expire.
+        self.cached: dict[str, tuple[str, float]] = {}
 
     def run(self) -> None:
         while True:
@@ -160,6 +166,8 @@ class Kubelet(threading.Thread):
                 pod.deleted.set()
                 if not pod.is_alive():
                     del pods[name]
+                    host = f"{name}.{pod.spec.get('subdomain')}.{DOMAIN}"
+                    self.cached[host] = (pod.address, time.monotonic() + self.cache_seconds)
         new = []
         for manifest in manifests.values():
             name = manifest["metadata"]["name"]
@@ -167,23 +175,25 @@ class Kubelet(threading.Thread):
                 pods[name] = Pod(manifest, next(self.numbers), self.image, self.folder)
                 new.append(pods[name])
         services = items("services")
-        self.image.write_hosts([line for pod in pods.values() for line in hosts(pod, services)])
+        records = [record for pod in pods.values() for record in hosts(pod, services)]
+        stale = {host: old for host, (old, end) in self.cached.items() if time.monotonic() < end}
+        self.image.write_hosts([f"{stale.get(host, address)} {host}" for address, host in records])
         for pod in new:
             pod.start()
         self.pods = pods
 
 
-def hosts(pod: Pod, services: list[Object]) -> list[str]:
+def hosts(pod: Pod, services: list[Object]) -> list[tuple[str, str]]:
     """Returns a pod's DNS records. A Service with a cluster IP resolves to its pods directly."""
-    lines = []
+    records = []
     for service in services:
         name, spec = service["metadata"]["name"], service["spec"]
         is_selected = spec["selector"].items() <= pod.metadata["labels"].items()
         if is_selected and (pod.is_serving() or spec.get("publishNotReadyAddresses")):
-            lines.append(f"{pod.address} {name}.{DOMAIN}")
+            records.append((pod.address, f"{name}.{DOMAIN}"))
             if pod.spec.get("subdomain") == name:
-                lines.append(f"{pod.address} {pod.spec['hostname']}.{name}.{DOMAIN}")
-    return lines
+                records.append((pod.address, f"{pod.spec['hostname']}.{name}.{DOMAIN}"))
+    return records
 
 
 def read_secret(name: str) -> dict[str, bytes]:

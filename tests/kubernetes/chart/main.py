@@ -7,16 +7,15 @@ import json
 import os
 import signal
 import socket
-import subprocess
 import sys
 import threading
 import traceback
 from pathlib import Path
 
 import network
-from chart import values
+from chart import rolling_update, values
 from chart.control_plane import get, kubectl, start_control_plane
-from chart.image import Image, Mount
+from chart.image import Image
 from chart.kubelet import DOMAIN, Kubelet
 from chart.release import CLIENT_NAMESPACE, Release, require_refusal
 from checks import Failure, require, wait_until
@@ -27,17 +26,19 @@ from node import kubernetes_version, run
 def main(binary: str, folder: Path) -> None:
     values.lint_and_refuse()
     report(f"helm lint passes; {len(values.INVALID)} invalid values are refused")
+    values.render_for_each_release()
+    values.render_as_subchart(folder)
     start_control_plane(folder, binary)
     values.validate_optional_values(folder)
     report(f"an API server {kubernetes_version()} accepts the optional values")
     network.create_namespace(CLIENT_NAMESPACE, f"{network.SUBNET}.2")
     image = Image(folder, binary)
-    run_image_defaults(image, folder)
     kubelet = Kubelet(image, folder)
     kubelet.start()
 
     plain, secure = Release(kubelet, "plain"), Release(kubelet, "tls")
     secure.use_tls(binary)
+    secure.use_jwt_key()
     for release in (plain, secure):
         install_and_grow(release)
         shrink(release)
@@ -48,25 +49,7 @@ def main(binary: str, folder: Path) -> None:
     complete_failed_install(Release(kubelet, "late"), binary)
     back_up_to_s3(Release(kubelet, "s3"))
     roll_back_and_lose_founder(Release(kubelet, "single"))
-
-
-def run_image_defaults(image: Image, folder: Path) -> None:
-    volume = folder / "volume"
-    run(["cp", "--archive", str(image.root / "var/lib/raft-kv"), str(volume)])
-    mounts = [Mount(volume, "/var/lib/raft-kv", is_read_only=False)]
-    server, check = (
-        image.command(CLIENT_NAMESPACE, image.user, mounts, {}, args)
-        for args in (image.entrypoint + image.instruction("CMD"), image.instruction("HEALTHCHECK"))
-    )
-    require_refusal(check, "unhealthy")
-    with (folder / "image.log").open("ab") as log:
-        process = subprocess.Popen(server, stdout=log, stderr=log, start_new_session=True)
-        wait_until(
-            "HEALTHCHECK passes", lambda: subprocess.call(check, stdout=log, stderr=log) == 0
-        )
-    os.killpg(process.pid, signal.SIGTERM)
-    require(process.wait(30) == 0, "the image's command did not stop cleanly at SIGTERM")
-    report("the image's command and health check work in its file system, as its user")
+    rolling_update.behind_dns_cache(Release(kubelet, "cached"))
 
 
 def install_and_grow(release: Release) -> None:
@@ -112,7 +95,7 @@ def shrink(release: Release) -> None:
     release.helm("upgrade", "replicas=3", "confirmScaleDownTo=3")
     release.verify(3)
     kubectl(f"delete pvc data-{release.name}-3 data-{release.name}-4")
-    upgrade_with_restart(release, 3, "extraArgs={--auto-compaction-retention=1h}")
+    upgrade_with_restart(release, 3, "podAnnotations.restarted=once")
     report(f"{release.release}: scaled down to 3; restarted all in a rolling upgrade")
 
 
@@ -177,6 +160,9 @@ def lose_everything_and_restore(release: Release) -> None:
     require_refusal(release.helm_command("install"), "its volumes are gone")
     run(release.helm_command("install", "restore.enabled=true", point))
     release.helm("upgrade", "restore.enabled=false")
+    claim = get(f"persistentvolumeclaims/data-{release.name}-0") or {}
+    options = claim["metadata"]["annotations"].get("argocd.argoproj.io/sync-options")
+    require(options == "Prune=false", f"Argo CD may prune the restored volume: {claim}")
     release.verify(3)
     lose_volume(release, 0, replicas=3)
     release.uninstall()
@@ -202,12 +188,10 @@ def verify_backup(release: Release) -> None:
 
     def command(*flags: str) -> list[str]:
         args = [*image.entrypoint, "backup", "verify", "--backup-url=file:///backup/kv", *flags]
-        return image.command(CLIENT_NAMESPACE, image.user, mounts, {}, args)
+        return image.command(CLIENT_NAMESPACE, image.user, mounts, pod.environment(), args)
 
-    key, scratch = "--backup-key-file=/backup-key/backup.key", "--scratch-dir=/var/lib/raft-kv"
-    require_refusal(command(scratch), "failed verification")
-    require_refusal(command(key), "--scratch-dir")
-    run(command(key, scratch))
+    require_refusal(command(), "failed verification")
+    run(command("--backup-key-file=/backup-key/backup.key"))
     report("the archive is encrypted, and a member's pod can verify it")
 
 

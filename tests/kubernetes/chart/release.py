@@ -1,5 +1,6 @@
 """A release of the chart, with the commands of its operator and of a client."""
 
+import secrets
 import shutil
 import subprocess
 
@@ -18,7 +19,8 @@ class Release:
     def __init__(self, kubelet: Kubelet, name: str) -> None:
         self.kubelet = kubelet
         self.release, self.name = name, f"{name}-raft-kv"
-        self.values = [IMAGE]
+        # Only rolling_update.py has a DNS cache, for which these pauses are needed.
+        self.values = [IMAGE, "minReadySeconds=0", "preStopSeconds=0"]
         self.client_flags: list[str] = []
         self.mounts: list[Mount] = []
         self.keys: list[str] = []
@@ -70,6 +72,15 @@ class Release:
         run([binary, "backup", "keygen", str(path)])
         kubectl(f"create secret generic {self.name}-backup-key --from-file=backup.key={path}")
         self.values.append(f"backup.keySecretName={self.name}-backup-key")
+
+    def use_jwt_key(self) -> None:
+        """Mounts a key as docs/helm.md does. A member does not start unless it can read the file."""
+        kubectl(f"create secret generic {self.name}-jwt --from-literal=key={secrets.token_hex(32)}")
+        self.values += [
+            f"extraVolumes[0].name=jwt,extraVolumes[0].secret.secretName={self.name}-jwt",
+            "extraVolumeMounts[0].name=jwt,extraVolumeMounts[0].mountPath=/jwt",
+            r"extraArgs[0]=--auth-token=jwt\,priv-key=/jwt/key\,sign-method=HS256",
+        ]
 
     def client_command(self, arguments: str, host: str = "", port: int = 2379) -> list[str]:
         """Returns a client command for one member, or by default for the client Service."""

@@ -1,6 +1,8 @@
 """Checks of the chart's values, and of the fields that only a scheduler or a kubelet would use."""
 
 import json
+import re
+import shutil
 from pathlib import Path
 
 from chart.control_plane import kubectl
@@ -32,13 +34,18 @@ INVALID = {
     "extraArgs={--initial-cluster-state=new}": "must not have --initial-cluster-state",
     "extraArgs={-join=}": "extraArgs",
     "extraEnv[0].name=ETCD_JOIN": "must not have ETCD_JOIN",
+    r"podLabels.app\.kubernetes\.io/component=member": "podLabels must not have",
+    "extraVolumeMounts[0].name=ca": "mountPath",
+    "minReadySeconds=-1": "minReadySeconds",
 }
 # The values that no other scenario sets.
 OPTIONAL = (
     "image.tag=v1,image.pullSecrets={registry},storage.className=fast,nodeSelector.disk=ssd,"
     "tolerations[0].operator=Exists,priorityClassName=high,serviceAccountName=store,"
     "podAnnotations.team=a,extraEnv[0].name=TZ,extraEnv[0].value=UTC,backup.retention=0,"
-    "backup.keep=3,"
+    "backup.keep=3,podLabels.team=a,extraEnv[1].name=TMPDIR,extraEnv[1].value=/scratch,"
+    "extraVolumes[0].name=scratch,extraVolumes[0].emptyDir.sizeLimit=1Gi,"
+    "extraVolumeMounts[0].name=scratch,extraVolumeMounts[0].mountPath=/scratch,"
     "topologySpreadConstraints[0].maxSkew=1,topologySpreadConstraints[0].topologyKey=rack,"
     "topologySpreadConstraints[0].whenUnsatisfiable=DoNotSchedule,"
     "tls.client.secretName=client,tls.client.requireCertificate=false"
@@ -64,6 +71,29 @@ def lint_and_refuse() -> None:
             require(name not in objects, f"{values} gave {name}, which older images lack")
 
 
+def render_for_each_release() -> None:
+    """Checks the pause before a member stops, which depends on the release of Kubernetes."""
+    # The nulls stand for `helm upgrade --reuse-values` from a chart without these values.
+    for values in (IMAGE, "minReadySeconds=null,preStopSeconds=null"):
+        for version, pause in {"1.29.0": [], "1.30.2-gke.1": ["35"], "1.34.0": ["5"]}.items():
+            objects = run([*template("kv", values), f"--kube-version={version}"])
+            found = re.findall(r"sleep: {seconds: (\d+)}", objects)
+            require(found == pause, f"{version} with {values} pauses for {found}, not {pause}")
+            require("minReadySeconds: 35" in objects, f"{values} gave no minReadySeconds")
+
+
+def render_as_subchart(folder: Path) -> None:
+    parent = folder / "parent"
+    shutil.copytree(CHART, parent / "charts/raft-kv")
+    dependency = {"name": "raft-kv", "version": "*", "condition": "raft-kv.enabled"}
+    chart = {"apiVersion": "v2", "name": "app", "version": "1.0.0", "dependencies": [dependency]}
+    (parent / "Chart.yaml").write_text(json.dumps(chart))
+    for enabled in ("true", "false"):
+        values = f"--set=raft-kv.{IMAGE},raft-kv.enabled={enabled}"
+        has_members = "kind: StatefulSet" in run(["helm", "template", "app", str(parent), values])
+        require(has_members == (enabled == "true"), f"the subchart ignores enabled={enabled}")
+
+
 def validate_optional_values(folder: Path) -> None:
     """Has the API server validate the objects, which also refuses unknown fields."""
     manifest = folder / "optional.yaml"
@@ -80,6 +110,14 @@ def validate_optional_values(folder: Path) -> None:
         args = pod["containers"][0]["args"]
         require("--client-cert-auth" not in args, f"requireCertificate=false gave {args}")
         require("--backup-keep=3" in args, f"backup.keep=3 gave {args}")
+        names = [variable["name"] for variable in pod["containers"][0]["env"]]
+        require(names.count("TMPDIR") == 1, f"extraEnv with TMPDIR gave {names}")
+        (restore,) = (item for item in objects["items"] if item["kind"] == "Job")
+        for pods in (members["spec"]["template"], restore["spec"]["template"]):
+            require(pods["metadata"]["labels"].get("team") == "a", f"no podLabels in {pods}")
+            mount = pods["spec"]["containers"][0]["volumeMounts"][-1]
+            last = [mount["name"], pods["spec"]["volumes"][-1]["name"]]
+            require(last == ["scratch"] * 2, f"the extra volume is missing in {pods}")
 
 
 def template(release: str, values: str) -> list[str]:
