@@ -5,16 +5,18 @@ FROM rust:1-bookworm AS build
 WORKDIR /source
 COPY . .
 RUN cargo build --release --locked && strip target/release/raft-kv
-RUN packaging/container/make-root target/release/raft-kv /image
+RUN cargo xtask licences >target/licences
+RUN packaging/container/make-root target/release/raft-kv target/licences /image
 
 FROM scratch
 COPY --from=build /image/ /
-# A new named volume takes the owner of this directory.
+# A new named volume takes the owner of its directory. The second one is usual for etcd.
 COPY --from=build --chown=65532:65532 /image/var/lib/raft-kv /var/lib/raft-kv
+COPY --from=build --chown=65532:65532 /image/var/lib/etcd /var/lib/etcd
 USER 65532:65532
 VOLUME /var/lib/raft-kv
 EXPOSE 2379 2380
 # With TLS or authentication, the check takes its settings from the ETCDCTL_* variables.
 HEALTHCHECK --interval=10s --timeout=10s --start-period=5m CMD ["raft-kv", "endpoint", "health"]
-ENTRYPOINT ["raft-kv"]
-CMD ["server", "--data-dir=/var/lib/raft-kv/data", "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://localhost:2379"]
+# Adds the defaults that a member's variables and arguments leave open; see docs/helm.md.
+ENTRYPOINT ["raft-kv-entrypoint"]

@@ -22,7 +22,8 @@ class Mount:
 class Image:
     def __init__(self, folder: Path, binary: str) -> None:
         self.root = folder / "image"
-        run([str(PACKAGING / "make-root"), binary, str(self.root)])
+        # `.ci/nightly image` checks the licences.
+        run([str(PACKAGING / "make-root"), binary, "LICENSE", str(self.root)])
         self.dockerfile = (PACKAGING / "Dockerfile").read_text()
         self.user = find(r"^USER (.*)", self.dockerfile)
         self.entrypoint = self.instruction("ENTRYPOINT")
