@@ -8,11 +8,18 @@ on:
 permissions:
   contents: read
 
+env:
+  # Overrides rust-toolchain.toml, because warnings are errors and each release of Rust adds lints.
+  # Raise it in both workflows, together with the fixes.
+  RUSTUP_TOOLCHAIN: 1.95.0
+
 jobs:
   run:
-    runs-on: ubuntu-latest
+    # The tests need etcdctl 3.4, which later releases of Ubuntu do not have.
+    runs-on: ubuntu-24.04
     timeout-minutes: 30
     steps:
       - uses: actions/checkout@v4
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component rustfmt,clippy
       # As root, because it installs packages and makes network namespaces.
-      - run: sudo env "PATH=$PATH" "HOME=$HOME" .ci/run
+      - run: sudo --preserve-env=RUSTUP_TOOLCHAIN env "PATH=$PATH" "HOME=$HOME" .ci/run

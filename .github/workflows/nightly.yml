@@ -8,16 +8,22 @@ on:
 permissions:
   contents: read
 
+env:
+  # Overrides rust-toolchain.toml, because warnings are errors and each release of Rust adds lints.
+  # Raise it in both workflows, together with the fixes.
+  RUSTUP_TOOLCHAIN: 1.95.0
+
 jobs:
   nightly:
-    runs-on: ubuntu-latest
+    # The tests need etcdctl 3.4, which later releases of Ubuntu do not have.
+    runs-on: ubuntu-24.04
     timeout-minutes: 30
     strategy:
       fail-fast: false
       matrix:
         part: [sim, consensus, models, faults, drills, planted, fuzz, upgrade, snapshots, backup,
-          clients, patroni, kubernetes, chart, packages, console, monitoring, etcd-common, etcd-e2e,
-          space, release, bench, deps]
+          clients, patroni, kubernetes, chart, image, packages, console, monitoring, etcd-common,
+          etcd-e2e, space, release, bench, deps]
     steps:
       - uses: actions/checkout@v4
         with:
@@ -25,7 +31,8 @@ jobs:
           fetch-depth: 0
       - if: contains(fromJSON('["kubernetes", "chart", "monitoring", "backup"]'), matrix.part)
         uses: mamba-org/setup-micromamba@v2
-      - run: sudo env "PATH=$PATH" "HOME=$HOME" .ci/nightly ${{ matrix.part }}
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component rustfmt,clippy
+      - run: sudo --preserve-env=RUSTUP_TOOLCHAIN env "PATH=$PATH" "HOME=$HOME" .ci/nightly ${{ matrix.part }}
       - if: failure()
         uses: actions/upload-artifact@v4
         with:
