@@ -5,7 +5,7 @@ import re
 from pathlib import Path
 from typing import Any
 
-from programs import run
+from members import run
 from prometheus import JOB
 
 VARIABLES = {"$job": JOB, "$cluster": JOB, "$__rate_interval": "1m"}

@@ -14,7 +14,7 @@ import dashboards
 import prometheus
 import rule_cases
 from cluster import MEMBERS, Cluster
-from programs import run, wait_until
+from members import run, wait_until
 
 BINARY, FOLDER, MIXIN = sys.argv[1], Path(sys.argv[2]), Path(sys.argv[3])
 CHART = Path("packaging/chart").resolve()
@@ -70,8 +70,8 @@ def check_chart() -> None:
 
 
 def check_names(cluster: Cluster) -> None:
-    for number in cluster.processes:
-        page = cluster.page(number, "/metrics")
+    for name in cluster.processes:
+        page = cluster.page(name, "/metrics")
         done = subprocess.run(
             ["promtool", "check", "metrics"], input=page, capture_output=True, text=True
         )
@@ -139,9 +139,9 @@ def lose_members(cluster: Cluster) -> None:
 
 
 def restart_with_small_quota(cluster: Cluster) -> None:
-    for number in MEMBERS:
+    for name in MEMBERS:
         cluster.start(
-            number,
+            name,
             "--quota-backend-bytes=4000000",
             "--metrics=extensive",
             "--corrupt-check-time=2s",
@@ -167,8 +167,13 @@ def lose_archive(cluster: Cluster) -> None:
 
 def exhaust_resources(cluster: Cluster) -> None:
     run(*cluster.client("put team/b 1"))
-    cluster.renew_certificate(1, days=5)
+    cluster.renew_certificate("m2", days=5)
+    short = 'raftkv_certificate_lifetime_seconds{flag="cert-file"} < 6 * 86400'
+    wait_until("m2 has a short-lived certificate", lambda: prometheus.query(short))
+    cluster.age_certificate("m1")
     wait_for_alerts("RaftKvCertificateExpiring", "RaftKvPrefixQuotaNearlyFull")
+    expiring = prometheus.query('ALERTS{alertname="RaftKvCertificateExpiring"}')
+    assert {labels["instance"] for labels, _ in expiring} == {cluster.endpoint("m1")}, expiring
 
     # A file in the place of the archive's directory refuses even root.
     cluster.archive.rename(FOLDER / "moved-archive")
@@ -213,8 +218,8 @@ def main() -> None:
     etcd_rules, etcd_queries = dashboards.evaluate_mixin(MIXIN, FOLDER)
 
     cluster = Cluster(BINARY, FOLDER)
-    for number in MEMBERS:
-        cluster.start(number)
+    for name in MEMBERS:
+        cluster.start(name)
     wait_until("the members are healthy", lambda: cluster.succeeds("endpoint health"))
     wait_until("the backup runs", lambda: cluster.succeeds("backup status"))
     wait_until("a quota is set", lambda: cluster.succeeds("quota set team/ --keys=2"))

@@ -8,8 +8,8 @@ import urllib.request
 from pathlib import Path
 from typing import Any
 
-from cluster import MEMBERS, Cluster, address_of
-from programs import spawn
+from cluster import MEMBERS, Cluster
+from members import spawn
 
 ADDRESS = "127.0.0.1:9090"
 # Matches the selectors of both etcd's rules and Raft-KV's.
@@ -24,7 +24,7 @@ def start(cluster: Cluster, folder: Path, rules: dict[str, str]) -> None:
         "job_name": JOB,
         "scheme": "https",
         "tls_config": cluster.tls_files,
-        "static_configs": [{"targets": [address_of(number) for number in MEMBERS]}],
+        "static_configs": [{"targets": [cluster.endpoint(name) for name in MEMBERS]}],
     }
     settings = {
         "global": {"scrape_interval": "1s", "evaluation_interval": "1s"},

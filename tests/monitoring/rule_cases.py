@@ -5,7 +5,7 @@ import re
 from pathlib import Path
 from typing import Any
 
-from programs import run
+from members import run
 
 DAY = 86400
 PUTS = 'grpc_server_handled_total{grpc_type="unary",grpc_service="etcdserverpb.KV",grpc_code="%s"}'
@@ -79,6 +79,7 @@ CLEANUP = "raftkv_backup_cleanup_failing"
 PEER = 'etcd_network_active_peers{Remote="b"}'
 ALARM = 'etcd_debugging_server_alarms{server_id="a",alarm_type="NOSPACE"}'
 EXPIRY = 'raftkv_certificate_expiry_timestamp_seconds{flag="cert-file"}'
+LIFETIME = 'raftkv_certificate_lifetime_seconds{flag="cert-file"}'
 ELECTIONS = "etcd_server_leader_changes_seen_total"
 INSTALLS = "raftkv_checkpoints_installed_total"
 
@@ -137,7 +138,17 @@ CASES: dict[str, tuple[int, list[Series], list[Series]]] = {
         [{CONTENDED: 7}, {CONTENDED: "0+5x5 25x6"}, {CONTENDED: "0+5x4 20x3 25+5x3"}],
     ),
     "OpenFilesNearLimit": (11, [pair(*FILES, 900, 1024)], [pair(*FILES, 700, 1024)]),
-    "CertificateExpiring": (11, [{EXPIRY: 13 * DAY}, {EXPIRY: 1}], [{EXPIRY: 15 * DAY}]),
+    "CertificateExpiring": (
+        11,
+        [
+            pair(EXPIRY, LIFETIME, 13 * DAY, 365 * DAY),
+            pair(EXPIRY, LIFETIME, DAY // 6, DAY),
+            pair(EXPIRY, LIFETIME, 1, DAY),
+            # Older releases export no lifetime.
+            {EXPIRY: 13 * DAY},
+        ],
+        [pair(EXPIRY, LIFETIME, 15 * DAY, 365 * DAY), pair(EXPIRY, LIFETIME, DAY // 3, DAY)],
+    ),
     "AuditRecordsDropped": (30, [{DROPPED: "0x24 1x5"}], [{DROPPED: 0}, {DROPPED: "0x4 1x25"}]),
     "CorruptionFound": (
         90,

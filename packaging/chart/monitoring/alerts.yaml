@@ -241,9 +241,13 @@ groups:
           summary: '{{ $labels.instance }} of {{ $labels.job }} uses {{ $value | humanizePercentage }} of its open file limit.'
           runbook: docs/monitoring.md#alerts
 
+      # Tools that renew short-lived certificates do so with a third of the lifetime left.
       - alert: RaftKvCertificateExpiring
         expr: |
           (raftkv_certificate_expiry_timestamp_seconds{job=~".*raft-kv.*"} - time()) / 86400 < 14
+          unless
+          raftkv_certificate_expiry_timestamp_seconds{job=~".*raft-kv.*"} - time()
+            > raftkv_certificate_lifetime_seconds{job=~".*raft-kv.*"} / 5
         for: 10m
         labels: {severity: warning}
         annotations:
