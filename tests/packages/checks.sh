@@ -7,6 +7,14 @@ trap save_journals EXIT
 
 settings=/etc/raft-kv/raft-kv.env
 
+# The command of docs/install.md. The other checks use the ID that the package chooses.
+installation_keeps_an_existing_user() {
+    on m3 'useradd --system --uid 900 --user-group --home-dir /var/lib/raft-kv raft-kv'
+    on m3 'dpkg --install /packages/old/*.deb'
+    [ "$(on m3 id --user raft-kv)" = 900 ]
+    on m3 'dpkg --purge raft-kv && userdel raft-kv'
+}
+
 installation_starts_nothing() {
     for machine in "${machines[@]}"; do
         on "$machine" 'dpkg --install /packages/old/*.deb'
@@ -42,6 +50,33 @@ plain_member_restarts_after_hangup_without_its_first_settings() {
     wait_until has m1 NRestarts 1
     wait_until has m1 ActiveState active
     on m1 'systemctl stop raft-kv && rm -r /var/lib/raft-kv'
+}
+
+# The member at m2 is the registry, and runs without the unit.
+founder_uses_a_registry() {
+    on m2 'systemd-run --unit=registry raft-kv server --data-dir=/root/registry' \
+        --listen-client-urls=http://127.0.1.2:4001 --advertise-client-urls=http://m2:4001 \
+        --listen-peer-urls=http://127.0.1.2:4002
+    wait_until on m2 raft-kv --endpoints=m2:4001 put /_etcd/registry/blue/_config/size 1
+    on m1 "printf 'ETCD_DISCOVERY_%s\n' ENDPOINTS=http://m2:4001 TOKEN=blue >$settings"
+    on m1 'systemctl start raft-kv && raft-kv put key value'
+    on m1 "systemctl stop raft-kv && rm -r /var/lib/raft-kv && : >$settings"
+    on m2 systemctl stop registry
+}
+
+member_starts_once_its_certificate_appears() {
+    on m1 "cat >$settings" <<EOF
+ETCD_INITIAL_CLUSTER=default=http://localhost:2380
+ETCD_LISTEN_CLIENT_URLS=https://localhost:2379
+ETCD_ADVERTISE_CLIENT_URLS=https://localhost:2379
+ETCD_CERT_FILE=/etc/raft-kv/pki/member-m1.crt
+ETCD_KEY_FILE=/etc/raft-kv/pki/member-m1.key
+EOF
+    on m1 systemctl start --no-block raft-kv
+    wait_until has m1 SubState auto-restart
+    on m1 'raft-kv cert --dir=/etc/raft-kv/pki --member=m1 && chown -R raft-kv /etc/raft-kv/pki'
+    wait_until has m1 ActiveState active
+    on m1 "systemctl stop raft-kv && rm -r /var/lib/raft-kv /etc/raft-kv/pki && : >$settings"
 }
 
 # configure MACHINE: turns on the features that the sandbox could break.
@@ -174,10 +209,13 @@ for machine in "${machines[@]}"; do
     boot "$machine"
 done
 checks=(
+    installation_keeps_an_existing_user
     installation_starts_nothing
     etcd_can_be_installed_beside
     missing_or_invalid_settings_fail_without_restart
     plain_member_restarts_after_hangup_without_its_first_settings
+    founder_uses_a_registry
+    member_starts_once_its_certificate_appears
     cluster_forms
     features_work_in_the_sandbox
     killed_or_hung_member_is_restarted
