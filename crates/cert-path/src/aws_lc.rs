@@ -73,13 +73,17 @@ fn verify(path: &[Owned<sys::X509>]) -> Option<(c_int, usize)> {
         | sys::X509_V_FLAG_POLICY_CHECK
         | sys::X509_V_FLAG_NO_CHECK_TIME;
     // SAFETY: all pointers are valid. The context borrows the store, the lists and the certificates,
-    // and is dropped first.
+    // and is dropped first. The policy is a static object, which is never freed.
     unsafe {
         let store = Owned::new(sys::X509_STORE_new(), sys::X509_STORE_free)?;
         let context = Owned::new(sys::X509_STORE_CTX_new(), sys::X509_STORE_CTX_free)?;
         succeeded(sys::X509_STORE_CTX_init(context.0, store.0, leaf.0, untrusted.0.cast()))?;
         sys::X509_STORE_CTX_set0_trusted_stack(context.0, trusted.0.cast());
         sys::X509_STORE_CTX_set_flags(context.0, flags.try_into().ok()?);
+        // Without a list of accepted policies, a CA that requires a policy fails with "out of memory".
+        let any_policy = sys::OBJ_nid2obj(sys::NID_any_policy);
+        let parameters = sys::X509_STORE_CTX_get0_param(context.0);
+        succeeded(sys::X509_VERIFY_PARAM_add0_policy(parameters, any_policy))?;
         if sys::X509_verify_cert(context.0) == 1 {
             return Some((sys::X509_V_OK, 0));
         }

@@ -61,7 +61,7 @@ pub fn check(
         URI => !host(name).is_empty() && !is_address(host(name)),
         _ => true,
     };
-    let is_constraining = |ca| constraints(ca).is_ok_and(|all| all.iter().any(|it| is_known(it.1)));
+    let is_constraining = |ca| extension(ca, NAME_CONSTRAINTS).is_some();
     match above.iter().copied().any(is_constraining) && !names.into_iter().all(can_match) {
         true => Err(Flaw::ForbiddenName),
         false => Ok(()),

@@ -22,6 +22,14 @@ pub fn system_bundle() -> Option<PathBuf> {
     named.map(PathBuf::from).or_else(usual)
 }
 
+/// Returns the certificates in the directories of `SSL_CERT_DIR`, which Go trusts beside that bundle.
+pub fn directory_certificates() -> Vec<CertificateDer<'static>> {
+    let directories = std::env::var_os("SSL_CERT_DIR").unwrap_or_default();
+    let entries = std::env::split_paths(&directories).flat_map(std::fs::read_dir).flatten();
+    let files = entries.flatten().map(|entry| entry.path()).filter(|path| path.is_file());
+    files.flat_map(std::fs::read).flat_map(|file| sections(&file)).flatten().collect()
+}
+
 /// Returns a file's text without byte order marks, carriage returns and indentation.
 pub fn normalized(file: &[u8]) -> String {
     // A bundle that was joined from several files has a byte order mark before each part.

@@ -1,5 +1,6 @@
 //! Certificates, revocation lists and private keys, as a file or a TLS handshake may hold them.
 
+use cert_path::{Authorities, Presenter};
 use rcgen::{
     CertificateParams, CertificateRevocationListParams, Issuer, KeyIdMethod, KeyPair,
     RevocationReason, RevokedCertParams, date_time_ymd,
@@ -12,6 +13,9 @@ use server::parsers::{Certificate, Revocations, certificates, private_key};
 /// If a parser panics, or a byte order mark and CRLF line ends change the certificates of a file.
 pub fn key_files(input: &[u8]) {
     _ = Certificate::parse(input);
+    // A trusted leaf takes every step but those between two certificates.
+    let leaf = input.to_vec().into();
+    _ = Authorities::new([input.to_vec().into()]).verify((&leaf, &[]), Presenter::Client, None);
     _ = Revocations::parse(input);
     _ = private_key(input);
     let found = certificates(input);

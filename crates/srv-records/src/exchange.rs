@@ -1,4 +1,4 @@
-//! One SRV query to one name server: over UDP, and over TCP if the response is truncated.
+//! One query to one name server: over UDP, and over TCP if the response is truncated.
 
 use simple_dns::rdata::RData;
 use simple_dns::{CLASS, Name, Packet, PacketFlag, Question, RCODE, TYPE, header_buffer};
@@ -7,7 +7,7 @@ use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, UdpSocket};
 use std::time::{Duration, Instant};
 
-/// An SRV record without its weight. The derived order is by priority.
+/// An SRV record without its weight, or the name of a PTR record. The derived order is by priority.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub struct Record {
     priority: u16,
@@ -33,8 +33,8 @@ pub struct Server {
 
 impl Server {
     /// Returns the sorted, distinct records of a name; none if the name does not exist.
-    pub fn query(&self, name: &str) -> Result<Vec<Record>, Failure> {
-        let query = encode(name).map_err(Failure::Rejected)?;
+    pub fn query(&self, name: &str, kind: TYPE) -> Result<Vec<Record>, Failure> {
+        let query = encode(name, kind).map_err(Failure::Rejected)?;
         let ip = self.address.ip();
         let response = self.exchange(&query).map_err(|error| {
             Failure::NoResponse(match error.kind() {
@@ -44,7 +44,8 @@ impl Server {
                 _ => format!("cannot reach name server {ip}: {error}"),
             })
         })?;
-        decode(&response, name).map_err(|why| Failure::Rejected(format!("name server {ip} {why}")))
+        decode(&response, name, kind)
+            .map_err(|why| Failure::Rejected(format!("name server {ip} {why}")))
     }
 
     fn exchange(&self, query: &[u8]) -> io::Result<Vec<u8>> {
@@ -90,18 +91,18 @@ impl Server {
     }
 }
 
-fn encode(name: &str) -> Result<Vec<u8>, String> {
+fn encode(name: &str, kind: TYPE) -> Result<Vec<u8>, String> {
     let invalid = |_| format!("{name:?} is not a valid DNS name");
     // The hasher's keys come from the system's random source.
     let mut query = Packet::new_query(RandomState::new().hash_one(name) as u16);
     query.set_flags(PacketFlag::RECURSION_DESIRED);
     let name = Name::new(name).map_err(invalid)?;
-    query.questions.push(Question::new(name, TYPE::SRV.into(), CLASS::IN.into(), false));
+    query.questions.push(Question::new(name, kind.into(), CLASS::IN.into(), false));
     query.build_bytes_vec().map_err(invalid)
 }
 
 /// Extracts the records. An error continues a sentence about the server.
-fn decode(response: &[u8], name: &str) -> Result<Vec<Record>, String> {
+fn decode(response: &[u8], name: &str, kind: TYPE) -> Result<Vec<Record>, String> {
     let response =
         Packet::parse(response).map_err(|error| format!("sent a malformed response ({error})"))?;
     if !matches!(response.rcode(), RCODE::NoError | RCODE::NameError) {
@@ -110,20 +111,32 @@ fn decode(response: &[u8], name: &str) -> Result<Vec<Record>, String> {
     if !response.questions.iter().any(|it| it.qname.to_string().eq_ignore_ascii_case(name)) {
         return Err("responded to another query".to_owned());
     }
+    // As in Go, the next server is then tried.
+    if response.rcode() == RCODE::NoError
+        && response.answers.is_empty()
+        && !response.has_flags(PacketFlag::AUTHORITATIVE_ANSWER)
+        && !response.has_flags(PacketFlag::RECURSION_AVAILABLE)
+    {
+        return Err("has no authority for the name, and does not recurse".to_owned());
+    }
     let mut records = Vec::new();
     // The answers begin with CNAME records if the name is an alias.
-    for answer in &response.answers {
-        let RData::SRV(record) = &answer.rdata else { continue };
+    for answer in response.answers.iter().filter(|answer| answer.rdata.type_code() == kind) {
+        let (priority, target, port) = match &answer.rdata {
+            RData::SRV(record) => (record.priority, &record.target, record.port),
+            RData::PTR(record) => (0, &record.0, 0),
+            _ => continue,
+        };
         // RFC 2782: the target "." means that the service is not offered.
-        if record.target.get_labels().is_empty() {
+        if target.get_labels().is_empty() {
             continue;
         }
-        let labels: Vec<_> = record.target.as_bytes().map(String::from_utf8_lossy).collect();
+        let labels: Vec<_> = target.as_bytes().map(String::from_utf8_lossy).collect();
         let host = labels.join(".");
         if !crate::is_name(&host) {
             return Err(format!("sent the target {host:?}, which is not a host name"));
         }
-        records.push(Record { priority: record.priority, host, port: record.port });
+        records.push(Record { priority, host, port });
     }
     records.sort();
     records.dedup();

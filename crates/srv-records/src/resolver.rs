@@ -1,6 +1,7 @@
 //! Applies `resolv.conf`: its name servers, search domains, timeout and attempts.
 
 use crate::exchange::{Failure, Record, Server};
+use simple_dns::TYPE;
 use std::io::ErrorKind;
 use std::net::ToSocketAddrs as _;
 use std::time::Duration;
@@ -25,10 +26,10 @@ impl Resolver {
     }
 
     /// Returns the records of the first candidate for `name` that has any.
-    pub fn look_up(&self, name: &str) -> Result<Vec<Record>, String> {
+    pub fn look_up(&self, name: &str, kind: TYPE) -> Result<Vec<Record>, String> {
         let mut rejection = None;
         for candidate in self.candidates(name) {
-            match self.query(&candidate) {
+            match self.query(&candidate, kind) {
                 Ok(records) if records.is_empty() => {}
                 Ok(records) => return Ok(records),
                 // A server without recursion refuses all names outside its own zones.
@@ -54,7 +55,7 @@ impl Resolver {
     }
 
     /// Queries the servers in turn until one has a result. A rejection outranks a missing response.
-    fn query(&self, name: &str) -> Result<Vec<Record>, Failure> {
+    fn query(&self, name: &str, kind: TYPE) -> Result<Vec<Record>, Failure> {
         // The bounds are those of the C library.
         let timeout = Duration::from_secs(self.0.timeout.clamp(1, 30).into());
         let attempts = self.0.attempts.clamp(1, 5) as usize;
@@ -66,7 +67,7 @@ impl Resolver {
             .collect();
         let mut failure = Failure::NoResponse(format!("{PATH} has no usable name server"));
         for server in servers.iter().cycle().take(attempts * servers.len()) {
-            match server.query(name) {
+            match server.query(name, kind) {
                 Ok(records) => return Ok(records),
                 Err(next) if matches!(failure, Failure::NoResponse(_)) => failure = next,
                 Err(_) => {}

@@ -6,7 +6,8 @@ use std::process::Command;
 fn the_client_library_can_be_packaged() {
     let target = concat!(env!("CARGO_TARGET_TMPDIR"), "/package");
     let output = Command::new(env!("CARGO"))
-        .args(["package", "--package=raft-kv-proto", "--package=raft-kv-client"])
+        .args(["package", "--package=raft-kv-proto", "--package=raft-kv-cert-path"])
+        .arg("--package=raft-kv-client")
         // The sources may be under work. What is compiled is seen by the other tests.
         .args(["--allow-dirty", "--no-verify", "--offline", "--target-dir", target])
         .current_dir(xtask::root())

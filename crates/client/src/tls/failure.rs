@@ -15,18 +15,22 @@ pub(super) fn describe(error: &io::Error, has_identity: bool) -> String {
         };
     };
     match error {
-        Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
-            "the server's certificate is not signed by a trusted CA; specify the cluster's CA file".into()
+        Error::InvalidCertificate(
+            CertificateError::UnknownIssuer | CertificateError::BadSignature,
+        ) => {
+            "the server's certificate is not signed by a trusted CA; specify the cluster's CA file"
+                .into()
         }
-        _ if is_webpki_error(error, "UnsupportedCertVersion") => {
-            "the server's certificate is X.509 v1; reissue it as v3, with its hosts as subject alternative names".into()
-        }
-        _ if is_webpki_error(error, "CaUsedAsEndEntity") => {
-            "the server presents a CA certificate that is not in the CA file".into()
+        Error::InvalidCertificate(CertificateError::Other(why)) => {
+            format!("the server's certificate is invalid: {why}")
         }
         Error::InvalidCertificate(error) => format!("the server's certificate is invalid: {error}"),
-        Error::InvalidMessage(_) => "the response is not TLS; check that the server uses TLS on this port".into(),
-        Error::AlertReceived(alert) => format!("{} (alert {alert:?})", describe_alert(*alert, has_identity)),
+        Error::InvalidMessage(_) => {
+            "the response is not TLS; check that the server uses TLS on this port".into()
+        }
+        Error::AlertReceived(alert) => {
+            format!("{} (alert {alert:?})", describe_alert(*alert, has_identity))
+        }
         _ => error.to_string(),
     }
 }
@@ -51,9 +55,4 @@ fn describe_alert(alert: Alert, has_identity: bool) -> &'static str {
         Alert::NoApplicationProtocol => "the server does not offer HTTP/2 on this port",
         _ => "the server aborted the handshake; see the server's log",
     }
-}
-
-/// Returns whether `error` wraps the webpki error with this name, for which rustls has no variant.
-pub(super) fn is_webpki_error(error: &Error, name: &str) -> bool {
-    matches!(error, Error::InvalidCertificate(CertificateError::Other(other)) if format!("{:?}", other.0) == name)
 }

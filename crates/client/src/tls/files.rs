@@ -10,7 +10,6 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, Error};
 
-use super::failure::is_webpki_error;
 use super::verifier::Verifier;
 use crate::pem;
 
@@ -31,6 +30,7 @@ pub(super) struct Files {
 pub(super) struct Contents {
     /// `None` if the server is not verified.
     ca: Option<PemFile>,
+    has_system_ca: bool,
     certificate: Option<PemFile>,
     key: Option<PemFile>,
 }
@@ -60,6 +60,7 @@ impl Files {
         let (certificate, key) = self.identity.as_ref().map(|(one, other)| (one, other)).unzip();
         Ok(Contents {
             ca: read("CA file", ca.as_ref(), last.and_then(|last| last.ca.as_ref()))?,
+            has_system_ca: self.ca.is_none(),
             certificate: read(
                 "certificate file",
                 certificate,
@@ -76,8 +77,14 @@ impl Contents {
         let provider = Arc::new(aws_lc_rs::default_provider());
         let verifier = match &self.ca {
             None => Verifier::accepting_all(&provider),
-            Some(ca) => Verifier::trusting(ca.certificates()?, &provider)
-                .ok_or_else(|| format!("{} has no valid X.509 certificate", ca.name))?,
+            Some(ca) => {
+                let mut bundle = ca.certificates()?;
+                bundle.extend(
+                    self.has_system_ca.then(pem::directory_certificates).unwrap_or_default(),
+                );
+                Verifier::trusting(bundle, &provider)
+                    .ok_or_else(|| format!("{} has no valid X.509 certificate", ca.name))?
+            }
         };
         let builder = ClientConfig::builder_with_provider(provider.clone())
             .with_safe_default_protocol_versions()
@@ -101,19 +108,15 @@ fn identity(
     key: &PemFile,
     provider: &CryptoProvider,
 ) -> Result<CertifiedKey, String> {
-    let pair = CertifiedKey::from_der(certificate.certificates()?, key.private_key()?, provider);
+    let (chain, signer) = (certificate.certificates()?, key.private_key()?);
+    let signer = provider.key_provider.load_private_key(signer);
+    let pair = signer.and_then(|signer| cert_path::handshake::certified_key(chain, signer));
     let (certificate, key) = (&certificate.name, &key.name);
     pair.map_err(|error| match error {
         Error::InconsistentKeys(_) => {
             format!("{key} does not match the first certificate in {certificate}")
         }
-        _ if is_webpki_error(&error, "UnsupportedCertVersion") => format!(
-            "{certificate} has an X.509 v1 certificate; reissue it as v3, by adding an extension \
-             such as extendedKeyUsage=clientAuth"
-        ),
-        Error::InvalidCertificate(error) => {
-            format!("{certificate} has an invalid certificate: {error}")
-        }
+        Error::InvalidCertificate(_) => format!("{certificate} has an invalid certificate"),
         _ => format!(
             "{key} has an unsupported key; use RSA with at least 2048 bits, ECDSA with P-256, \
              P-384 or P-521, or Ed25519"

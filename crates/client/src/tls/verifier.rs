@@ -1,37 +1,34 @@
 //! Decides whether a server's certificate is trusted.
 
+use std::io;
 use std::sync::Arc;
 
+use cert_path::{Authorities, Certificate, Presenter, handshake};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{WebPkiServerVerifier, verify_server_name};
-use rustls::crypto::CryptoProvider;
+use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::ParsedCertificate;
-use rustls::{DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
-
-use super::failure::is_webpki_error;
+use rustls::{CertificateError, DigitallySignedStruct, Error, OtherError, SignatureScheme};
 
 /// The verification of servers.
 #[derive(Debug)]
-pub(super) enum Verifier {
-    Trusting { webpki: Arc<WebPkiServerVerifier>, bundle: Vec<CertificateDer<'static>> },
-    AcceptingAll(Vec<SignatureScheme>),
+pub(super) struct Verifier {
+    /// `None` if every server is accepted.
+    authorities: Option<Authorities>,
+    algorithms: WebPkiSupportedAlgorithms,
 }
 
 impl Verifier {
     /// Trusts the certificates of a bundle. Returns `None` if none of them can be parsed.
     pub(super) fn trusting(
         bundle: Vec<CertificateDer<'static>>,
-        provider: &Arc<CryptoProvider>,
+        provider: &CryptoProvider,
     ) -> Option<Verifier> {
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(bundle.iter().cloned());
-        let builder = WebPkiServerVerifier::builder_with_provider(roots.into(), provider.clone());
-        Some(Verifier::Trusting { webpki: builder.build().ok()?, bundle })
+        let authorities = Some(Authorities::new(bundle)).filter(|it| it.fields().len() > 0)?;
+        Some(Verifier { authorities: Some(authorities), ..Verifier::accepting_all(provider) })
     }
 
     pub(super) fn accepting_all(provider: &CryptoProvider) -> Verifier {
-        Verifier::AcceptingAll(provider.signature_verification_algorithms.supported_schemes())
+        Verifier { authorities: None, algorithms: provider.signature_verification_algorithms }
     }
 }
 
@@ -41,24 +38,19 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         name: &ServerName<'_>,
-        ocsp: &[u8],
+        _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let Verifier::Trusting { webpki, bundle } = self else {
-            return Ok(ServerCertVerified::assertion());
-        };
-        match webpki.verify_server_cert(certificate, intermediates, name, ocsp, now) {
-            // `openssl req -x509` marks a self-signed certificate as a CA. etcd's client accepts
-            // it from a server if it is in the bundle. webpki has checked its validity period
-            // before it returns this error.
-            Err(error)
-                if is_webpki_error(&error, "CaUsedAsEndEntity") && bundle.contains(certificate) =>
-            {
-                verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?;
-                Ok(ServerCertVerified::assertion())
+        if let Some(authorities) = &self.authorities {
+            authorities.verify((certificate, intermediates), Presenter::Server, Some(now))?;
+            let (leaf, name) = (Certificate::parse(certificate)?, name.to_str());
+            if !leaf.covers(&name) {
+                let why = format!("it is not valid for name {name:?}, only for {:?}", leaf.hosts());
+                let why = OtherError(Arc::new(io::Error::other(why)));
+                return Err(CertificateError::Other(why).into());
             }
-            result => result,
         }
+        Ok(ServerCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
@@ -67,11 +59,11 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        match self {
-            Verifier::Trusting { webpki, .. } => {
-                webpki.verify_tls12_signature(message, certificate, signature)
+        match self.authorities {
+            Some(_) => {
+                handshake::verify_tls12_signature(message, certificate, signature, &self.algorithms)
             }
-            Verifier::AcceptingAll(_) => Ok(HandshakeSignatureValid::assertion()),
+            None => Ok(HandshakeSignatureValid::assertion()),
         }
     }
 
@@ -81,18 +73,15 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        match self {
-            Verifier::Trusting { webpki, .. } => {
-                webpki.verify_tls13_signature(message, certificate, signature)
+        match self.authorities {
+            Some(_) => {
+                handshake::verify_tls13_signature(message, certificate, signature, &self.algorithms)
             }
-            Verifier::AcceptingAll(_) => Ok(HandshakeSignatureValid::assertion()),
+            None => Ok(HandshakeSignatureValid::assertion()),
         }
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        match self {
-            Verifier::Trusting { webpki, .. } => webpki.supported_verify_schemes(),
-            Verifier::AcceptingAll(schemes) => schemes.clone(),
-        }
+        self.algorithms.supported_schemes()
     }
 }

@@ -15,6 +15,7 @@ mod backup_stores;
 mod bad_input;
 mod browsing;
 mod capacity;
+mod certificates;
 mod check_perf;
 mod checkpoints;
 mod client;

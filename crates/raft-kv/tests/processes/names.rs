@@ -14,6 +14,7 @@ use crate::members::is_refused;
 use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind, Member};
 use crate::support::network::Network;
+use crate::support::pki::Ca;
 
 const MEMBERS: usize = 3;
 
@@ -21,6 +22,8 @@ const MEMBERS: usize = 3;
 #[derive(Clone, Default)]
 struct Zone {
     addresses: BTreeMap<String, Vec<Ipv4Addr>>,
+    /// The names of every address, in the wire format.
+    reverse_names: Vec<&'static [u8]>,
     /// Delay of every answer.
     delay: Duration,
     /// Time from which on names are known; always, if there is none.
@@ -57,6 +60,16 @@ impl Zone {
             at += 1 + label.len();
         }
         let question = &query[12..at + 5];
+        if name.ends_with(".in-addr.arpa.") {
+            let count = self.reverse_names.len() as u8;
+            let mut answer =
+                [&query[..2], &[0x81, 0x80, 0, 1, 0, count, 0, 0, 0, 0], question].concat();
+            for name in &self.reverse_names {
+                answer.extend([0xc0, 12, 0, 12, 0, 1, 0, 0, 0, 0, 0, name.len() as u8]);
+                answer.extend(*name);
+            }
+            return answer;
+        }
         let asks_for_ipv4 = query[at + 1..at + 3] == [0, 1];
         let known = self.known_from.is_none_or(|from| Instant::now() >= from)
             && !self.is_withdrawn.load(Ordering::Relaxed);
@@ -171,5 +184,29 @@ fn all_addresses_of_a_name_are_tried() {
         addresses.values_mut().for_each(|addresses| addresses.insert(0, silent));
         let zone = Zone { addresses, ..Zone::default() };
         start(&network, zone, BOTH).await;
+    });
+}
+
+#[test]
+#[ignore = "needs root, network namespaces and `ip`"]
+fn peer_certificate_may_cover_any_reverse_name_of_its_address() {
+    run(async |network| {
+        let reverse_names = vec![&b"\x03pod\x07clients\0"[..], b"\x03pod\x04test\0"];
+        Zone { addresses: addresses(&network), reverse_names, ..Zone::default() }
+            .serve_at(&network.client());
+        let (ca, hosts) = (Ca::new(), network.hosts());
+        let mut cluster = Cluster::at(Kind::RaftKv, &hosts, &[]);
+        for (n, member) in cluster.members.iter_mut().enumerate() {
+            BOTH.iter().for_each(|flag| rename(member, flag, &hosts));
+            ca.secure(member, 1);
+            for flag in &mut member.flags {
+                *flag = flag.replace("=http://", "=https://").replace(".test.:", ".test:");
+            }
+            let folder = member.folder.clone();
+            ca.sign(&rcgen::CertificateParams::new(["*.test".into()]).unwrap())
+                .write(&folder.join("own"));
+            use_resolver(member, &network, n, &folder);
+        }
+        crate::tls::start(&mut cluster).await;
     });
 }

@@ -275,7 +275,7 @@ fn readme_example_connects_and_logs_in() {
     });
 }
 
-fn openssl(folder: &Path, script: &str) {
+pub fn openssl(folder: &Path, script: &str) {
     for line in script.lines() {
         let output =
             Command::new("openssl").args(line.split_whitespace()).current_dir(folder).output();
@@ -315,6 +315,6 @@ fn openssl_keys_chains_and_self_signed_servers_work() {
             secured.client(Options::default().tls(tls)).put("k", format).await.unwrap();
         }
         let untrusted = secured.client(secured.options("root")).get("k").await.unwrap_err();
-        assert!(untrusted.message().contains("not in the CA file"), "{untrusted}");
+        assert!(untrusted.message().contains("not signed by a trusted CA"), "{untrusted}");
     });
 }

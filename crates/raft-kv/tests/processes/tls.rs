@@ -15,7 +15,7 @@ use time::{Duration, OffsetDateTime};
 
 use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind, Member, START_LIMIT, free_port};
-use crate::support::pki::{Ca, fields};
+use crate::support::pki::{Ca, Leaf, fields};
 use crate::support::store::until;
 
 /// Prepares a cluster with mutual TLS. The serial number of member `n`, from 0, is `100 + n`.
@@ -104,9 +104,10 @@ fn ca_is_rotated_without_restart_or_failed_put() {
 fn peer_files_that_would_lock_the_member_out_are_not_used() {
     block_on(async {
         let ca = Ca::new();
-        let mut cluster = secured(&ca, 1, &[]);
+        let mut cluster = secured(&ca, 1, &["--peer-cert-allowed-cn=m1"]);
         start(&mut cluster).await;
         let member = &cluster.members[0];
+        assert!(!member.log().contains(SHARED_CA));
         let warning = ("--peer-trusted-ca-file has no CA that signs", 1);
         replace(member, &[("ca.crt", Ca::new().pem().as_bytes())], warning).await;
         let mut expired = fields("m1", 2);
@@ -114,6 +115,56 @@ fn peer_files_that_would_lock_the_member_out_are_not_used() {
         let leaf = ca.sign(&expired);
         let files = [("own.crt", leaf.certificate.as_bytes()), ("own.key", leaf.key.as_bytes())];
         replace(member, &files, ("expired at", 2)).await;
+        let (mut elsewhere, mut for_servers) = (fields("m1", 3), fields("m1", 4));
+        elsewhere.subject_alt_names = vec![rcgen::SanType::IpAddress([127, 0, 0, 9].into())];
+        for_servers.extended_key_usages = vec![rcgen::ExtendedKeyUsagePurpose::ServerAuth];
+        for (fields, cause) in [
+            (fields("other", 5), "is not among the allowed ones"),
+            (elsewhere, "not for \"127.0.0.1\""),
+            (for_servers, "lacks client authentication"),
+        ] {
+            let Leaf { certificate, key } = ca.sign(&fields);
+            let ca = ca.pem();
+            let files = [("own.crt", &certificate), ("own.key", &key), ("ca.crt", &ca)];
+            replace(member, &files.map(|(name, text)| (name, text.as_bytes())), (cause, 1)).await;
+            let is_kept =
+                |line: &str| line.contains("keeping the previous") && line.contains(cause);
+            assert!(member.log().lines().any(is_kept), "{cause}");
+        }
+    });
+}
+
+const SHARED_CA: &str = "the peer port accepts client certificates";
+
+#[test]
+fn ca_that_signs_both_peers_and_clients_gets_a_warning() {
+    block_on(async {
+        let ca = Ca::new();
+        for (of_clients, warns) in [(ca.renewed(), true), (Ca::new().pem(), false)] {
+            let mut cluster = secured(&ca, 1, &[]);
+            let member = &mut cluster.members[0];
+            fs::write(member.folder.join("clients.crt"), of_clients).unwrap();
+            member
+                .set_flag("trusted-ca-file", &member.folder.join("clients.crt").to_string_lossy());
+            start(&mut cluster).await;
+            assert_eq!(cluster.members[0].log().contains(SHARED_CA), warns);
+        }
+    });
+}
+
+#[test]
+fn renewed_ca_keeps_the_connections_that_are_older_than_it() {
+    block_on(async {
+        let ca = Ca::new();
+        let mut cluster = secured(&ca, 2, &[]);
+        start(&mut cluster).await;
+        let (member, now) = (&cluster.members[0], || OffsetDateTime::now_utc().unix_timestamp());
+        let connected_at = now();
+        until("a later second", async || now() > connected_at).await;
+        replace(member, &[("ca.crt", ca.renewed().as_bytes())], RELOADED).await;
+        // The handshake runs on the thread that checks connections, after those checks.
+        ca.sign(&fields("client", 2)).client(member, "client").put("k", "v").await.unwrap();
+        assert!(!member.log().contains("closing a TLS connection"), "{}", member.log());
     });
 }
 
@@ -301,13 +352,16 @@ fn client_and_metrics_ports_follow_versions_and_suites_beside_silent_connections
 #[test]
 fn self_signed_members_replicate_large_values_and_serve_both_schemes_on_one_port() {
     block_on(async {
-        let mut cluster = Cluster::new(Kind::RaftKv, 2, &["--auto-tls", "--peer-auto-tls"]);
+        let ignored = ["--peer-client-cert-auth", "--peer-trusted-ca-file=missing.crt"];
+        let flags = [&["--auto-tls", "--peer-auto-tls"], &ignored[..]].concat();
+        let mut cluster = Cluster::new(Kind::RaftKv, 2, &flags);
         for member in &mut cluster.members {
             let both = format!("--listen-client-urls=http://{0},https://{0}", member.endpoint());
             member.flags.iter_mut().for_each(|flag| *flag = flag.replace("=http://", "=https://"));
             member.flags.push(both);
         }
         start(&mut cluster).await;
+        cluster.members[0].says("--peer-client-cert-auth is ignored", 0).await;
         let [first, second] = &cluster.endpoints()[..] else { unreachable!() };
         let options = Options::default().request_timeout(START_LIMIT);
         let plain = Client::with_options(first, options.clone()).unwrap();
@@ -346,7 +400,6 @@ fn bad_settings_are_refused_with_their_cause_and_create_no_data() {
         ),
         (format!("{pair} --cipher-suites=AES"), "\"AES\" is not the name of a cipher suite"),
         (format!("{pair} --tls-min-version=TLS1.3 --tls-max-version=TLS1.2"), "is above"),
-        ("--peer-auto-tls --peer-trusted-ca-file=a.crt".into(), "cannot verify the self-signed"),
         ("--auth-token=jwt,priv-key=a.key".into(), "sign-method must be"),
         (
             "--auth-token=jwt,sign-method=ES384,priv-key=a.key,pub-key=b.crt".into(),
@@ -357,7 +410,14 @@ fn bad_settings_are_refused_with_their_cause_and_create_no_data() {
         let output = member.command().current_dir(&member.folder).args(flags.split(' ')).output();
         let output = output.unwrap();
         let error = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.code() == Some(2) && error.contains(cause), "{flags}: {output:?}");
+        // A file may still appear or be completed, so a service manager retries after status 1.
+        let names_file =
+            error.contains(".crt\"") || error.contains(".key\"") || error.contains("\": ");
+        let status = if names_file { 1 } else { 2 };
+        assert!(
+            output.status.code() == Some(status) && error.contains(cause),
+            "{flags}: {output:?}"
+        );
         assert!(!member.data_dir().exists(), "{flags}");
     }
 }

@@ -13,10 +13,10 @@ impl Shared {
     pub(super) fn overview(&self, actor: &Actor) -> pb::OverviewResponse {
         let (state, clients, disk) =
             (self.published.load(), &self.setup.metrics.clients, &self.setup.metrics.disk);
-        let certificate = |(flag, subject, expiry_second): (&str, String, i64)| pb::Certificate {
+        let certificate = |(flag, certificate): (&str, cert_path::Certificate)| pb::Certificate {
             flag: flag.to_owned(),
-            subject,
-            expiry_second,
+            subject: certificate.subject,
+            expiry_second: certificate.valid.1,
         };
         pb::OverviewResponse {
             header: Some(self.header_of(&state)),

@@ -12,9 +12,9 @@ use std::{fmt, io};
 /// The reason why a member cannot start. One line when displayed.
 #[derive(Debug)]
 pub enum StartError {
-    /// A flag that this start needs is wrong, or a key file is.
+    /// A flag that this start needs is wrong.
     Usage(ConfigError),
-    /// The flags prove wrong once their names are resolved.
+    /// The flags prove wrong once their names are resolved, or their key files are read.
     Config(ConfigError),
     /// The member cannot listen on a URL.
     Bind(BindError),

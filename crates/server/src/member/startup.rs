@@ -56,11 +56,14 @@ impl Planned {
             Some(locked) => DirectoryFacts::with_log(&dir, locked, from_flags),
             None => DirectoryFacts::without_log(&dir).map_err(at)?,
         };
-        let plan = plan(&config, facts);
+        let mut plan = plan(&config, facts);
         if let Err(error @ StartError::Usage(_)) = plan.action {
             return Err(error);
         }
-        let keys = KeyMaterial::load(&config).map_err(ConfigError::Conflict)?;
+        // Not a usage error: the files may appear later, and a service manager then retries.
+        let keys = KeyMaterial::load(&config)
+            .map_err(|why| StartError::Config(ConfigError::Conflict(why)))?;
+        plan.warnings.extend(keys.warning());
         Ok(Planned { config: Arc::new(config), keys, dir, locked, plan })
     }
 

@@ -2,7 +2,7 @@
 
 use crate::base::key_files::jwt_keys::JwtSettings;
 use crate::base::key_files::{Reloadable, Watched};
-use crate::net::tls::Credentials;
+use crate::net::tls::{Certificate, Credentials};
 use crate::settings::Config;
 use crate::settings::auth::TokenKind;
 use std::sync::Arc;
@@ -54,8 +54,17 @@ impl KeyMaterial {
         tls.chain(jwt).collect()
     }
 
-    /// Returns the flag, the subject and the Unix time of expiry of each certificate in use.
-    pub fn certificates(&self) -> Vec<(&'static str, String, i64)> {
-        self.client_tls.iter().chain(&self.peer_tls).flat_map(|side| side.expiries()).collect()
+    /// Returns each certificate in use, with its flag.
+    pub fn certificates(&self) -> Vec<(&'static str, Certificate)> {
+        self.client_tls.iter().chain(&self.peer_tls).flat_map(|side| side.certificates()).collect()
+    }
+
+    /// Returns a warning if a client's certificate is enough to act as a member.
+    pub fn warning(&self) -> Option<String> {
+        let (peers, clients) = self.peer_tls.as_ref().zip(self.client_tls.as_ref())?;
+        let text = "the peer port accepts client certificates, because --peer-trusted-ca-file and \
+                    --trusted-ca-file share a CA. Any client can then join as a member, and read and \
+                    change everything; set --peer-cert-allowed-cn, or use a separate CA for peers";
+        peers.accepts_any_of(clients).then(|| text.to_owned())
     }
 }

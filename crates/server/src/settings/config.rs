@@ -108,7 +108,11 @@ impl Config {
         let data_dir = Config::data_dir_of(given);
         let mut warnings = Vec::new();
         let bootstrap = Bootstrap::of_flags(given, &name)?;
+        let dialled =
+            bootstrap.advertised.iter().filter(|it| it.is_tls() && it.socket_path().is_none());
+        let advertised_hosts = dialled.map(|url| url.host().to_owned()).collect();
         let peer_tls = tls(given, Side::Peers, &mut warnings)?;
+        let peer_tls = peer_tls.map(|tls| TlsSettings { advertised_hosts, ..tls });
         let request_bytes_max = request_bytes_max(given, &mut warnings)?;
         let network_threads = network_threads(given)?;
         let memory = MemoryBudgets::of_flags(given, request_bytes_max)?;
@@ -273,7 +277,7 @@ fn log_config(given: &Flags) -> Result<LogConfig, ConfigError> {
     for output in
         given.value("log-outputs").split(',').map(str::trim).filter(|name| !name.is_empty())
     {
-        let output = match output {
+        let output = match file_of_url(output).unwrap_or(output) {
             // What systemd takes from there goes to its journal.
             "default" | "stderr" | "systemd/journal" => LogOutput::Stderr,
             "stdout" => LogOutput::Stdout,
@@ -287,6 +291,12 @@ fn log_config(given: &Flags) -> Result<LogConfig, ConfigError> {
         return Err(invalid(given, "log-outputs", "expected stderr, stdout or a file's path"));
     }
     Ok(LogConfig { level, json, outputs })
+}
+
+/// Returns the path of a `file:` URL, which etcd's logger takes too.
+fn file_of_url(url: &str) -> Option<&str> {
+    let rest = url.strip_prefix("file://")?;
+    Some(rest.strip_prefix("localhost").unwrap_or(rest)).filter(|path| path.starts_with('/'))
 }
 
 #[cfg(test)]

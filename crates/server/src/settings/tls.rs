@@ -82,6 +82,8 @@ pub struct TlsSettings {
     pub requires_certificate: bool,
     /// Whether a peer's certificate must name the address from which it dials.
     pub checks_source: bool,
+    /// The hosts at which peers dial this member with TLS.
+    pub advertised_hosts: Vec<String>,
     pub allowed: AllowedNames,
     pub versions: Vec<&'static SupportedProtocolVersion>,
     pub provider: Arc<CryptoProvider>,
@@ -110,12 +112,13 @@ impl TlsSettings {
             return Err(format!("TLS needs --{cert} and --{key}, or --{auto}"));
         }
         let allowed = allowed_names(given, side)?;
-        check_combinations(given, side, is_self_signed)?;
+        let has_no_identity = side == Side::Peers && is_self_signed;
+        check_combinations(given, side, has_no_identity, warnings)?;
         warn_of_plain_text(given, side, urls, warnings);
         let files = [cert, key, ca, flags.crl].into_iter();
         let files = files.chain(flags.dial.into_iter().flat_map(<[_; 2]>::from));
         let mut paths: Vec<(String, PathBuf)> = files
-            .filter(|flag| is_set(flag))
+            .filter(|flag| is_set(flag) && !has_no_identity)
             .map(|flag| (flag.to_owned(), given.value(flag).into()))
             .collect();
         if side == Side::Peers && !is_set(ca) && !is_self_signed {
@@ -129,8 +132,9 @@ impl TlsSettings {
             self_signed: is_self_signed.then(|| {
                 (hosts.map(|url| url.host().to_owned()).collect(), years.unwrap_or(1).clamp(1, 100))
             }),
-            requires_certificate: is_set(ca),
+            requires_certificate: is_set(ca) && !has_no_identity,
             checks_source: side == Side::Peers && !is_set("peer-skip-client-san-verification"),
+            advertised_hosts: Vec::new(),
             allowed,
             versions: versions(given)?,
             provider: Arc::new(provider(given, warnings)?),
@@ -139,7 +143,12 @@ impl TlsSettings {
 }
 
 /// Refuses flags that would silently have no effect, or that would trust more than was meant.
-fn check_combinations(given: &Flags, side: Side, is_self_signed: bool) -> Result<(), String> {
+fn check_combinations(
+    given: &Flags,
+    side: Side,
+    has_no_identity: bool,
+    warnings: &mut Vec<String>,
+) -> Result<(), String> {
     let (flags, is_set) = (side.flags(), |flag| !matches!(given.value(flag), "" | "false"));
     for (cert, key) in [(flags.cert, flags.key)].into_iter().chain(flags.dial) {
         if is_set(cert) != is_set(key) {
@@ -147,18 +156,22 @@ fn check_combinations(given: &Flags, side: Side, is_self_signed: bool) -> Result
         }
     }
     let ca = flags.ca;
-    let mut checks =
-        [flags.cert_auth, flags.crl, flags.allowed_hosts, flags.allowed_cn].into_iter();
-    if let Some(flag) = checks.find(|flag| is_set(flag)).filter(|_| !is_set(ca)) {
-        return Err(format!("--{flag} needs --{ca} with the CA that signs the certificates"));
+    let checks = [flags.cert_auth, flags.crl, flags.allowed_hosts, flags.allowed_cn].into_iter();
+    if has_no_identity {
+        let dial = flags.dial.map(|(cert, _)| cert);
+        warnings.extend(checks.chain([ca]).chain(dial).filter(|flag| is_set(flag)).map(|flag| {
+            format!(
+                "--{flag} is ignored, as in etcd, because the certificates of --{} identify no \
+                 member. Anyone who reaches the peer port can act as one; give --{} and --{} instead",
+                flags.auto, flags.cert, flags.key
+            )
+        }));
+        return Ok(());
     }
-    if side == Side::Peers && is_self_signed && is_set(ca) {
-        return Err(format!(
-            "--{ca} cannot verify the self-signed certificates of --{}; give --{} and --{} instead",
-            flags.auto, flags.cert, flags.key
-        ));
+    match checks.into_iter().find(|flag| is_set(flag)).filter(|_| !is_set(ca)) {
+        Some(flag) => Err(format!("--{flag} needs --{ca} with the CA that signs the certificates")),
+        None => Ok(()),
     }
-    Ok(())
 }
 
 fn warn_of_plain_text(given: &Flags, side: Side, urls: &[&Url], warnings: &mut Vec<String>) {

@@ -2,6 +2,8 @@
 
 pub mod answers;
 pub mod archive;
+pub mod chain_cases;
+pub mod chains;
 pub mod cluster;
 pub mod comparison;
 pub mod disk;

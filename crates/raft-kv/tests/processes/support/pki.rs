@@ -40,6 +40,14 @@ impl Ca {
         Ca(CertifiedIssuer::self_signed(fields, KeyPair::generate().unwrap()).unwrap())
     }
 
+    /// Returns a certificate with the same name and key that is valid from now on.
+    pub fn renewed(&self) -> String {
+        let mut fields = fields("etcd-ca", 2);
+        fields.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        fields.not_before = OffsetDateTime::now_utc();
+        fields.self_signed(self.0.key()).unwrap().pem()
+    }
+
     pub fn pem(&self) -> String {
         self.0.pem()
     }

@@ -120,7 +120,7 @@ impl Page {
         let contended = IntCounterVec::new(contended, &["budget"]).expect("its names are valid");
         Resource::ALL.into_iter().for_each(|it| contended.with_label_values(&[it.name()]).inc_by(shares.contended(it)));
         let _ = self.0.register(Box::new(contended));
-        let writes = ("writes", service.setup.metrics.node.admitted_bytes.load(Ordering::Relaxed), service.config.sizes.memory.admitted);
+        let writes = ("writes", service.setup.metrics.node.admitted_bytes.load(Ordering::Relaxed), memory.admitted);
         let shared = Resource::ALL.map(|it| (it.name(), shares.level(it).used, shares.level(it).size()));
         for (budget, used, max) in shared.into_iter().chain([writes]) {
             self.labelled("raftkv_budget_used_bytes", "Memory in use of a budget.", &[("budget", budget)], used as f64);
@@ -135,7 +135,8 @@ impl Page {
         quotas.sort_by(|a, b| b.0.total_cmp(&a.0));
         self.gauge("raftkv_prefix_quotas", "Prefixes that have a quota.", quotas.len() as u64);
         for (ratio, prefix) in quotas.into_iter().take(QUOTA_SERIES_MAX) {
-            self.labelled("raftkv_prefix_quota_usage_ratio", "The used part of a prefix's quota, for the fullest ones.", &[("prefix", &String::from_utf8_lossy(prefix))], ratio);
+            let prefix = str::from_utf8(prefix).map_or_else(|_| prefix.escape_ascii().to_string(), String::from);
+            self.labelled("raftkv_prefix_quota_usage_ratio", "The used part of a prefix's quota, for the fullest ones.", &[("prefix", &prefix)], ratio);
         }
         let dropped = service.setup.audit.as_ref().map_or(0, |log| log.dropped());
         self.counter("raftkv_audit_dropped_total", "Audit records that were dropped, because the file was blocked or failed.", dropped as f64);
@@ -164,10 +165,13 @@ impl Page {
 
     fn add_certificates(&self, service: &Shared) {
         let mut earliest = BTreeMap::new();
-        for (flag, _, expiry) in service.setup.keys.certificates() {
-            earliest.entry(flag).and_modify(|known| *known = expiry.min(*known)).or_insert(expiry);
+        for (flag, certificate) in service.setup.keys.certificates() {
+            let times = (certificate.valid.1, certificate.valid.1 - certificate.valid.0);
+            earliest.entry(flag).and_modify(|known| *known = times.min(*known)).or_insert(times);
         }
-        for (flag, expiry) in earliest {
+        for (flag, (expiry, lifetime)) in earliest {
+            let help = "Length of the validity period of the first certificate in a flag's file to expire.";
+            self.labelled("raftkv_certificate_lifetime_seconds", help, &[("flag", flag)], lifetime as f64);
             let help = "Unix time at which the first certificate in a flag's file expires.";
             self.labelled("raftkv_certificate_expiry_timestamp_seconds", help, &[("flag", flag)], expiry as f64);
         }

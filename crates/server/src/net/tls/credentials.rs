@@ -7,14 +7,14 @@ use crate::base::limits::{
 use crate::base::logging::warnings::RecentWarnings;
 use crate::net::connections::socket::Socket;
 use crate::net::last_answers::LastAnswers;
-use crate::net::tls::certificate::Certificate;
 use crate::net::tls::failures::{describe, describe_io};
 use crate::net::tls::material::Material;
 use crate::net::tls::socket::{Records, TlsSocket};
 use crate::net::tls::source_address;
-use crate::net::tls::trust::{Presenter, Trust};
+use crate::net::tls::trust::Trust;
 use crate::settings::tls::{Side, TlsSettings};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use cert_path::{Certificate, Presenter};
+use rustls::pki_types::{CertificateDer, ServerName};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -83,10 +83,20 @@ impl Credentials {
         Arc::clone(&self.files) as _
     }
 
-    /// Returns the flag, the subject and the Unix time of expiry of each certificate in use.
-    pub fn expiries(&self) -> Vec<(&'static str, String, i64)> {
-        let material = self.files.current();
-        material.expiring.iter().map(|(flag, it)| (*flag, it.subject.clone(), it.valid.1)).collect()
+    /// Returns each certificate in use, with its flag.
+    pub fn certificates(&self) -> Vec<(&'static str, Certificate)> {
+        self.files.current().expiring.clone()
+    }
+
+    /// Returns whether this side takes certificates that the other side's CAs sign, whatever their
+    /// names are.
+    pub fn accepts_any_of(&self, other: &Credentials) -> bool {
+        let (own, other) = (&self.files.current().trust, &other.files.current().trust);
+        let bundles = own.authorities.as_ref().zip(other.authorities.as_ref());
+        self.files.settings.requires_certificate
+            && own.allowed.common_names.is_empty()
+            && own.allowed.hosts.is_empty()
+            && bundles.is_some_and(|(own, other)| own.covers_any_of(other))
     }
 
     /// Completes the handshake of an accepted connection. Logs the reason if that fails.
@@ -187,8 +197,6 @@ async fn check_again(
     mut materials: watch::Receiver<Arc<Material>>,
     distrust: watch::Sender<bool>,
 ) {
-    // As in etcd, a connection outlives the expiry of its certificate.
-    let accepted_at = UnixTime::now();
     loop {
         trust = tokio::select! {
             () = distrust.closed() => return,
@@ -197,7 +205,9 @@ async fn check_again(
                 Err(_) => return,
             },
         };
-        if let Err(error) = trust.check((&chain[0], &chain[1..]), presenter, accepted_at) {
+        // Without dates: as in etcd, a connection outlives the expiry of its certificate, and a
+        // renewed CA may be younger than the connection.
+        if let Err(error) = trust.check((&chain[0], &chain[1..]), presenter, None) {
             let warning = format!("closing a TLS connection of {subject:?}: {}", describe(&error));
             if FAILURES.is_due(&warning) {
                 warn!("{warning}");

@@ -1,5 +1,6 @@
 //! The reasons of failed handshakes, in words that tell an operator which check failed.
 
+use cert_path::Refusal;
 use rustls::{AlertDescription, CertificateError, Error, InvalidMessage};
 use std::io;
 
@@ -12,7 +13,10 @@ pub fn describe_io(error: &io::Error) -> String {
 /// Describes an error of the TLS library.
 pub fn describe(error: &Error) -> String {
     match error {
-        Error::NoCertificatesPresented => "no client certificate was presented".to_owned(),
+        Error::NoCertificatesPresented => {
+            "no client certificate was presented; the client has none, or none from a trusted CA"
+                .to_owned()
+        }
         Error::InvalidCertificate(error) => describe_certificate(error),
         Error::InvalidMessage(InvalidMessage::InvalidContentType) => {
             "the other end does not use TLS; check for http:// instead of https://".to_owned()
@@ -36,24 +40,9 @@ pub fn describe(error: &Error) -> String {
 
 fn describe_certificate(error: &CertificateError) -> String {
     match error {
-        // A CA of the same name with another key causes all but the first.
-        CertificateError::UnknownIssuer
-        | CertificateError::BadSignature
-        | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
-            "the certificate is not signed by a trusted CA; check the CA bundle, and that the \
-             certificate file includes its intermediates"
-                .to_owned()
-        }
-        CertificateError::UnsupportedSignatureAlgorithmContext { .. } => {
-            "the certificate is signed with an unsupported algorithm, such as SHA-1".to_owned()
-        }
-        CertificateError::InvalidPurposeContext { required, .. } => {
-            format!(
-                "the certificate's extended key usage lacks {required}; issue it again with that"
-            )
-        }
-        CertificateError::Other(other) if other.to_string() == "CaUsedAsEndEntity" => {
-            "the certificate is that of a CA; issue one with CA:FALSE".to_owned()
+        CertificateError::UnknownIssuer => Refusal::Untrusted.to_string(),
+        CertificateError::BadSignature => {
+            "the other end lacks the key of its certificate".to_owned()
         }
         CertificateError::Other(other) => other.to_string(),
         other => other.to_string(),

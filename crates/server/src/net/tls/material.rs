@@ -2,11 +2,11 @@
 
 use crate::base::key_files::{Files, FromFiles, pem};
 use crate::base::limits::{CERTIFICATE_WARNING_INTERVAL, CERTIFICATE_WARNING_TIME};
-use crate::net::tls::certificate::{Certificate, VERSION_1, date};
 use crate::net::tls::failures::describe;
 use crate::net::tls::revocations::Revocations;
-use crate::net::tls::trust::{Authorities, Presenter, Trust};
+use crate::net::tls::trust::Trust;
 use crate::settings::tls::{Side, TlsSettings};
+use cert_path::{Authorities, Certificate, Presenter, Refusal, date, handshake};
 use rustls::client::Resumption;
 use rustls::pki_types::UnixTime;
 use rustls::server::NoServerSessionStorage;
@@ -30,8 +30,8 @@ pub struct Material {
     pub(super) trust: Arc<Trust>,
     trust_files: [Option<Vec<u8>>; 2],
     own: Arc<CertifiedKey>,
-    /// Whether the CA bundle verifies the member's own certificate.
-    is_own_trusted: bool,
+    /// Which of the checks of [`TlsSettings::check_as_peer`] these files pass.
+    passed: Vec<bool>,
     /// The certificates whose expiry is announced, with their flags.
     pub(super) expiring: Vec<(&'static str, Certificate)>,
     /// The reason why peers with the same files would refuse this member, until it is logged.
@@ -62,18 +62,14 @@ impl FromFiles for TlsSettings {
             Some(current) => Arc::clone(&current.trust),
             None => Arc::new(self.trust(files)?),
         };
-        let is_own_trusted = verify(&trust, &own, Presenter::Server).is_ok();
-        // Clients may have a CA of their own, but peers verify each other with this bundle.
-        if self.side == Side::Peers
-            && !is_own_trusted
-            && current.is_some_and(|it| it.is_own_trusted)
-        {
-            let why = format!("--{} has no CA that signs this certificate", flags.ca);
-            return Err(files.blame(flags.cert, &why));
+        let checks = self.check_as_peer(files, &trust, [&own, &dialling]);
+        let passed: Vec<bool> = checks.iter().map(Result::is_ok).collect();
+        // A check may fail from the start, because the members' flags need not be the same.
+        let before = current.map_or(&[][..], |current| &current.passed);
+        for (check, _) in checks.iter().zip(before).filter(|(_, has_passed)| **has_passed) {
+            check.clone().map_err(|why| format!("peers would refuse this member: {why}"))?;
         }
-        let checked = verify(&trust, &own, Presenter::Server);
-        let checked = checked.and_then(|()| verify(&trust, &dialling, Presenter::Client));
-        let flaw = checked.err().filter(|_| self.side == Side::Peers);
+        let flaw = checks.into_iter().find_map(Result::err);
         let accepting = |protocols| self.accepting(&own, &trust, protocols).map(Arc::new);
         Ok(Material {
             accepting: accepting(&["h2", "http/1.1"])?,
@@ -85,13 +81,13 @@ impl FromFiles for TlsSettings {
             trust,
             trust_files,
             own,
-            is_own_trusted,
+            passed,
         })
     }
 
     fn warn(&self, current: &Material) {
         if let Some(why) = current.flaw.lock().ok().and_then(|mut flaw| flaw.take()) {
-            warn!("peers with the same CA bundle will refuse this member: {why}");
+            warn!("peers with the same CA bundle and flags will refuse this member: {why}");
         }
         let now = UnixTime::now().as_secs().cast_signed();
         if now < current.warn_from.load(Ordering::Relaxed) {
@@ -116,14 +112,46 @@ impl FromFiles for TlsSettings {
     }
 }
 
-/// Verifies one of the member's own certificates as a peer would.
-fn verify(trust: &Trust, own: &CertifiedKey, presenter: Presenter) -> Result<(), String> {
-    let Some(authorities) = &trust.authorities else { return Ok(()) };
-    let chain = (&own.cert[0], &own.cert[1..]);
-    authorities.verify(chain, presenter, UnixTime::now()).map_err(|error| describe(&error))
-}
-
 impl TlsSettings {
+    /// Checks the certificates with which the member accepts and dials, as a peer with the same
+    /// flags would. Clients may have a CA of their own, so their side has no checks.
+    fn check_as_peer(
+        &self,
+        files: &Files,
+        trust: &Trust,
+        [own, dialling]: [&CertifiedKey; 2],
+    ) -> Vec<Result<(), String>> {
+        let (flags, mut checks) = (self.side.flags(), Vec::new());
+        let Some(authorities) = trust.authorities.as_ref().filter(|_| self.side == Side::Peers)
+        else {
+            return checks;
+        };
+        let dial_flag = flags.dial.map(|(cert, _)| cert).filter(|it| files.bytes(it).is_some());
+        for (pair, presenter, flag, hosts) in [
+            (own, Presenter::Server, flags.cert, &self.advertised_hosts[..]),
+            (dialling, Presenter::Client, dial_flag.unwrap_or(flags.cert), &[]),
+        ] {
+            let (chain, now) = ((&pair.cert[0], &pair.cert[1..]), Some(UnixTime::now()));
+            let path = authorities.verify(chain, presenter, now).map_err(|why| match why {
+                Refusal::Untrusted => {
+                    format!("--{} has no CA that signs this certificate", flags.ca)
+                }
+                why => why.to_string(),
+            });
+            let leaf = Certificate::parse(chain.0).unwrap_or_default();
+            let covers = |host: &String| match leaf.covers(host) {
+                true => Ok(()),
+                false => {
+                    Err(format!("the certificate is for {:?}, not for {host:?}", leaf.hosts()))
+                }
+            };
+            let all =
+                [path, trust.allowed.check(&leaf)].into_iter().chain(hosts.iter().map(covers));
+            checks.extend(all.map(|check| check.map_err(|why| files.blame(flag, &why))));
+        }
+        checks
+    }
+
     /// Reads a certificate chain and its key, if their flags are given.
     fn pair(
         &self,
@@ -133,13 +161,11 @@ impl TlsSettings {
     ) -> Result<Option<Arc<CertifiedKey>>, String> {
         let chain = files.parse(cert, |file| {
             let chain = pem::certificates(file)?;
-            let leaf = Certificate::parse(&chain[0])?;
-            if !leaf.is_version_3 {
-                return Err(VERSION_1.to_owned());
-            }
+            let leaf = Certificate::parse(&chain[0]).map_err(|why| why.to_string())?;
             // A member starts with an expired certificate, as in etcd, but never changes to one.
             if current.is_some_and(|current| current.own.cert != chain) {
-                leaf.check_validity(UnixTime::now().as_secs().cast_signed())?;
+                leaf.check_validity(UnixTime::now().as_secs().cast_signed())
+                    .map_err(|why| why.to_string())?;
             }
             Ok(chain)
         })?;
@@ -151,9 +177,8 @@ impl TlsSettings {
             })
         })?;
         let Some((chain, signer)) = chain.zip(signer) else { return Ok(None) };
-        let pair = CertifiedKey::new(chain, signer);
-        match pair.keys_match() {
-            Ok(()) => Ok(Some(Arc::new(pair))),
+        match handshake::certified_key(chain, signer) {
+            Ok(pair) => Ok(Some(Arc::new(pair))),
             Err(rustls::Error::InconsistentKeys(_)) => {
                 let why = format!("the key does not match the first certificate of --{cert}");
                 Err(files.blame(key, &why))
@@ -180,7 +205,18 @@ impl TlsSettings {
 
     fn trust(&self, files: &Files) -> Result<Trust, String> {
         let flags = self.side.flags();
-        let authorities = |file: &[u8]| Authorities::new(pem::certificates(file)?, &self.provider);
+        let authorities = |file: &[u8]| {
+            let mut certificates = pem::certificates(file)?;
+            match self.requires_certificate {
+                true => certificates.iter().zip(1..).try_for_each(|(der, number)| {
+                    let parsed = Certificate::parse(der);
+                    parsed.map(drop).map_err(|why| format!("certificate {number}: {why}"))
+                })?,
+                // The bundle is the system's, of which Go skips what it cannot read.
+                false => certificates.extend(pem::directory_certificates()),
+            }
+            Ok(Authorities::new(certificates))
+        };
         Ok(Trust {
             authorities: files.parse(flags.ca, authorities)?,
             revocations: files.parse(flags.crl, Revocations::parse)?.unwrap_or_default(),

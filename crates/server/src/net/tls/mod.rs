@@ -1,6 +1,5 @@
 //! TLS on the client, peer and metrics ports, and towards peers.
 
-mod certificate;
 mod credentials;
 mod failures;
 mod material;
@@ -9,7 +8,7 @@ mod socket;
 mod source_address;
 mod trust;
 
-pub use certificate::Certificate;
+pub use cert_path::Certificate;
 pub use credentials::{Credentials, Protocols};
 pub use revocations::Revocations;
 pub use socket::TlsSocket;

@@ -1,7 +1,7 @@
 //! Certificate revocation lists.
 
 use crate::base::key_files::pem;
-use crate::net::tls::certificate::Certificate;
+use cert_path::Certificate;
 use rustls::pki_types::CertificateRevocationListDer;
 use std::collections::{BTreeMap, BTreeSet};
 use x509_parser::prelude::{CertificateRevocationList, FromDer as _};

@@ -1,9 +1,9 @@
 //! An encrypted connection.
 
 use crate::net::connections::socket::{DetachedSocket, Socket};
-use crate::net::tls::certificate::Certificate;
 use crate::net::tls::failures::describe_io;
 use bytes::Bytes;
+use cert_path::Certificate;
 use std::fmt;
 use std::io::{self, IoSlice};
 use std::pin::Pin;

@@ -1,7 +1,7 @@
 //! etcd's check that a peer dials from a host which its certificate names.
 
 use crate::base::limits::LOOKUP_TIMEOUT;
-use crate::net::tls::certificate::Certificate;
+use cert_path::Certificate;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
 use std::net::IpAddr;
@@ -16,10 +16,13 @@ pub async fn check(certificate: &Certificate, source: IpAddr) -> Result<(), Stri
     if hosts.is_empty() || certificate.addresses.contains(&source) {
         return Ok(());
     }
-    let (wildcards, names): (Vec<&String>, Vec<&String>) =
-        certificate.dns_names.iter().partition(|name| name.starts_with("*."));
-    let lookups = names.into_iter().map(|name| resolves_to(name, source).boxed());
-    let reverse = (!wildcards.is_empty()).then(|| is_below(&wildcards, source).boxed());
+    let names = certificate.dns_names.iter().filter(|name| !name.starts_with("*."));
+    let lookups = names.map(|name| resolves_to(name, source).boxed());
+    // The C library also asks other sources than files and DNS, but returns only one name.
+    let of_system = |address| dns_lookup::lookup_addr(&address).into_iter().collect();
+    let reverse = [of_system, srv_records::names_of].into_iter();
+    let reverse = reverse.filter(|_| !certificate.dns_names.is_empty());
+    let reverse = reverse.map(|names_of| has_name(certificate, source, names_of).boxed());
     let lookups: FuturesUnordered<_> = lookups.chain(reverse).collect();
     if tokio::time::timeout(LOOKUP_TIMEOUT, lookups.any(std::future::ready)).await == Ok(true) {
         return Ok(());
@@ -35,10 +38,17 @@ async fn resolves_to(name: &str, source: IpAddr) -> bool {
     found.is_ok_and(|mut found| found.any(|address| address.ip().to_canonical() == source))
 }
 
-/// Returns whether the address's own name ends like one of the wildcards.
-async fn is_below(wildcards: &[&String], source: IpAddr) -> bool {
-    let name = tokio::task::spawn_blocking(move || dns_lookup::lookup_addr(&source)).await;
-    let Ok(Ok(name)) = name else { return false };
-    let name = name.trim_end_matches('.').to_lowercase();
-    wildcards.iter().any(|wildcard| name.ends_with(&wildcard[1..]))
+/// Returns whether a name of the address is one of the certificate, or ends like its wildcard.
+async fn has_name(
+    certificate: &Certificate,
+    source: IpAddr,
+    names_of: fn(IpAddr) -> Vec<String>,
+) -> bool {
+    let names = tokio::task::spawn_blocking(move || names_of(source)).await.unwrap_or_default();
+    names.iter().map(|name| name.trim_end_matches('.').to_lowercase()).any(|name| {
+        certificate.dns_names.iter().any(|own| match own.starts_with("*.") {
+            true => name.ends_with(&own[1..]),
+            false => name == *own,
+        })
+    })
 }
