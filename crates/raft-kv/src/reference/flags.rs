@@ -1,6 +1,8 @@
 //! Renders docs/reference/flags.md from the server's flag table.
 
-use server::settings::flag_table::{FLAGS, Flag, ONCE_EXPERIMENTAL, RETIRED, Use};
+use server::settings::flag_table::{
+    FLAGS, Flag, ONCE_EXPERIMENTAL, RETIRED, RETIRED_WITH_VALUE, Use,
+};
 
 use super::{code, split_default, table};
 
@@ -26,7 +28,8 @@ pub fn page() -> String {
     let renamed = names(ONCE_EXPERIMENTAL.iter().copied());
     let refused = refused();
     let ignored = names(with(Use::Ignored).map(|flag| flag.name));
-    let retired = names(RETIRED.iter().copied().chain(["experimental-*"]));
+    let retired =
+        names(RETIRED.iter().chain(RETIRED_WITH_VALUE).copied().chain(["experimental-*"]));
     format!(
         "{INTRODUCTION}
 ## Supported flags

@@ -34,7 +34,9 @@ fn own_log_file_gets_no_warning() {
         let mut cluster = Cluster::new(Kind::RaftKv, 1, &[]);
         let member = &mut cluster.members[0];
         std::fs::create_dir(member.data_dir()).unwrap();
-        member.flags.push(format!("--log-outputs=stderr,{}/own.log", member.data_dir().display()));
+        member
+            .flags
+            .push(format!("--log-outputs=stderr,file://{}/own.log", member.data_dir().display()));
         member.start();
         member.says("ready to serve client requests", 0).await;
         assert!(!member.log().contains(WARNING), "{}", member.log());

@@ -91,6 +91,8 @@ const VALUES: &[(&str, Verdict)] = &[
     ("--auto-compaction-mode=revision", Taken),
     ("--auto-compaction-mode=x", Refused),
     ("--logger=x", Refused),
+    ("--logger=capnslog", TakenHere(OLDER)),
+    ("--test.coverprofile=x", Taken),
     ("--tls-min-version=x", Refused),
     ("--discovery-fallback=proxy", Refused),
     // Logs.

@@ -150,7 +150,12 @@ fn calls_need_the_tokens_and_permissions_of_grpc() {
         let login = json!({"name": "reader", "password": "secret"});
         let token = anonymous.ok("/v3/auth/authenticate", login)["token"].take();
         assert_eq!(anonymous.post("/v3/kv/range", put("k", "")).0, 400);
-        for header in ["Authorization: ", "Authorization: Bearer ", "Grpc-Metadata-Token: "] {
+        for header in [
+            "Authorization: ",
+            "Authorization: Bearer ",
+            "Grpc-Metadata-Token: ",
+            "Grpc-Metadata-Authorization: ",
+        ] {
             let mut http =
                 Http::new(&endpoint).with(&(header.to_owned() + token.as_str().unwrap()));
             http.ok("/v3/kv/range", put("k", ""));
@@ -171,6 +176,10 @@ fn foreign_origins_and_hosts_change_nothing() {
         let mut foreign = Http::new(&endpoint).with("Origin: https://other.test");
         assert_eq!(foreign.post("/v3/kv/put", put("foreign", "")).0, 403);
         assert!(!foreign.head.contains("access-control"), "{}", foreign.head);
+        for origin in ["https://ui.test.other.test", "https://ui.test:8443", "https://ui.tes"] {
+            let mut similar = Http::new(&endpoint).with(&format!("Origin: {origin}"));
+            assert_eq!(similar.post("/v3/kv/put", put("similar", "")).0, 403, "{origin}");
+        }
         let mut rebound = Http::new(&endpoint);
         rebound.headers = "Host: rebound.test\r\n".to_owned();
         rebound.send("POST /v3/kv/put", put("rebound", ""));
@@ -182,6 +191,36 @@ fn foreign_origins_and_hosts_change_nothing() {
         assert!(listed.head.contains("access-control-allow-origin: https://ui.test\r\n"));
         listed.ok("/v3/kv/put", put("listed", ""));
         assert_eq!(keys(&mut listed), "1");
+    });
+}
+
+#[test]
+fn options_double_slashes_and_the_pages_of_the_peer_port_are_as_in_etcd() {
+    block_on(async {
+        let cluster = Cluster::start(Kind::under_test(), 1, &[]).await;
+        let member = &cluster.members[0];
+        let mut http = Http::new(&member.endpoint());
+        for path in ["/", "/health", "/readyz", "*"] {
+            http.send(&format!("OPTIONS {path}"), "");
+            assert_eq!((http.status(), http.body()), (200, String::new()), "{path}");
+        }
+        assert_eq!(http.get("//health?serializable=true").0, 307);
+        assert!(http.head.contains("location: /health?serializable=true\r\n"), "{}", http.head);
+
+        let id: u64 = http.ok("/v3/cluster/member/list", "{}")["members"][0]["ID"]
+            .as_str()
+            .unwrap()
+            .parse()
+            .unwrap();
+        let mut peer = Http::new(&format!("{}:{}", member.host, member.peer_port));
+        let (peer_url, endpoint) = (member.peer_url(), member.endpoint());
+        let expected = format!(
+            r#"[{{"id":{id},"peerURLs":["{peer_url}"],"name":"m1","clientURLs":["http://{endpoint}"]}}]"#
+        );
+        assert_eq!(peer.get("/members"), (200, expected + "\n"));
+        assert!(peer.head.contains("x-etcd-cluster-id: "), "{}", peer.head);
+        assert!(peer.get("/version").1.contains("etcdserver"));
+        assert_eq!(["/metrics", "/v3/kv/range"].map(|path| peer.get(path).0), [404; 2]);
     });
 }
 

@@ -2,7 +2,7 @@
 //! passes its requests to gRPC or to plain HTTP.
 
 use crate::api;
-use crate::api::http::{http1, serve_stream};
+use crate::api::http::{http1, pages, serve_stream};
 use crate::base::limits::{
     CLIENT_HANDSHAKE_TIMEOUT, CLIENT_HELD_BYTES_MAX, CLIENT_UNSENT_BYTES_MAX, CONNECTION_BYTES,
     PEER_URLS_BYTES_MAX, REQUEST_SLACK_BYTES,
@@ -26,7 +26,7 @@ use bytes::Bytes;
 use coalescing_socket::Coalescing;
 use h2::RecvStream;
 use h2::server::SendResponse;
-use http::Request;
+use http::{Request, Response};
 use std::sync::Arc;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 use tokio::sync::watch;
@@ -110,7 +110,7 @@ async fn for_each_until_stop<T>(
     }
 }
 
-/// Returns the server for the calls on the peer port that open no stream between members.
+/// Returns the server for the requests on the peer port that open no stream between members.
 pub fn peer_port_calls(service: &Arc<Shared>) -> OtherCalls {
     let server = grpc::Server {
         service: Arc::clone(service),
@@ -120,13 +120,25 @@ pub fn peer_port_calls(service: &Arc<Shared>) -> OtherCalls {
     };
     let setup = &service.setup;
     let pieces = PieceServer::new(setup.dir.files.clone(), setup.cluster.identity());
-    Box::new(move |client, request, respond| {
-        if request.uri().path() != FETCH_PIECES {
-            return server.serve(client, request, respond);
-        }
-        let voter = replica::voter_status(&server.service.published.load());
-        tokio::spawn(Arc::clone(&pieces).answer(voter, request, respond));
-    })
+    let service = Arc::clone(service);
+    OtherCalls {
+        http2: Box::new(move |client, request, mut respond| match request.uri().path() {
+            FETCH_PIECES => {
+                let voter = replica::voter_status(&server.service.published.load());
+                tokio::spawn(Arc::clone(&pieces).answer(voter, request, respond));
+            }
+            path if pages::is_on_peer_port(path) => {
+                let (head, body) =
+                    pages::answer_on_peer_port(&server.service, &request).into_parts();
+                let stream = respond.send_response(Response::from_parts(head, ()), false);
+                let _ = stream.and_then(|mut stream| stream.send_data(body, true));
+            }
+            _ => server.serve(client, request, respond),
+        }),
+        http1: Box::new(move |socket| {
+            Box::pin(http1::serve_peer_pages(Arc::clone(&service), socket))
+        }),
+    }
 }
 
 async fn connection(

@@ -240,6 +240,12 @@ pub const LOCAL_RESETS_MAX: usize = 100_000;
 pub const STREAM_WINDOW_BYTES: u32 = 256 << 10;
 /// Time without further bytes after which a large request leaves its turn to others.
 pub const STALLED_TURN: Duration = Duration::from_millis(250);
+/// Time for which a denied call waits for its request, which its audit record describes.
+pub const DENIED_REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
+/// Memory of an HTTP/2 frame that has not been read. Shorter frames count as this much.
+pub const UNREAD_FRAME_BYTES: usize = 256;
+/// Maximum bytes of the request line and the headers of HTTP/1. No budget counts them.
+pub const HTTP1_HEAD_BYTES_MAX: usize = 32 << 10;
 /// Bytes that a client may send on all streams of a connection before they are read.
 pub const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
 /// Bytes that HTTP/2 may spend on short frames that wait for a stream that does not read them now.

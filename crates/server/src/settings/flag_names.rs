@@ -1,6 +1,6 @@
 //! Finds flags by their current, old or misspelt names.
 
-use crate::settings::flag_table::{FLAGS, Flag, ONCE_EXPERIMENTAL, RETIRED};
+use crate::settings::flag_table::{FLAGS, Flag, ONCE_EXPERIMENTAL, RETIRED, RETIRED_WITH_VALUE};
 
 /// Returns the names of all flags.
 pub fn all() -> impl Iterator<Item = &'static str> {
@@ -20,8 +20,10 @@ pub fn current_name(name: &str) -> Option<&'static str> {
 
 /// Returns a warning, if this is a flag of an older etcd: manifests still carry them.
 pub fn retired(name: &str) -> Option<String> {
-    (name.starts_with("experimental-") || RETIRED.contains(&name))
-        .then(|| format!("--{name} is a flag of an older etcd release and is ignored"))
+    (name.starts_with("experimental-")
+        || RETIRED.contains(&name)
+        || RETIRED_WITH_VALUE.contains(&name))
+    .then(|| format!("--{name} is a flag of an older etcd release and is ignored"))
 }
 
 /// Returns the one of the `known` names that is most similar to `name`, if it is similar at all.

@@ -485,7 +485,7 @@ pub static FLAGS: &[Flag] = &[
     ignored("compaction-batch-limit", "1000").of(ValueType::Integer),
     ignored("compaction-sleep-interval", "10ms").of(ValueType::Duration),
     ignored("enable-pprof", "false").off(),
-    ignored("logger", "zap").of(ValueType::OneOf(&["zap"])),
+    ignored("logger", "zap").of(ValueType::OneOf(&["zap", "capnslog"])),
     ignored("enable-log-rotation", "false").off(),
     ignored("log-rotation-config-json", ""),
     ignored("compact-hash-check-time", "1m").of(ValueType::Duration),
@@ -518,17 +518,19 @@ pub static FLAGS: &[Flag] = &[
 pub const ONCE_EXPERIMENTAL: &[&str] = &[
     "corrupt-check-time",
     "max-learners",
+    "peer-skip-client-san-verification",
     "warning-apply-duration",
     "warning-unary-request-duration",
     "watch-progress-notify-interval",
 ];
 
-/// Flags of older releases of etcd that etcd still takes and ignores. Those without a value are switches.
+/// Flags of older releases of etcd, which are ignored. They take a value only after `=`.
 pub const RETIRED: &[&str] = &[
     "cluster-active-size",
     "cluster-remove-delay",
     "cluster-sync-interval",
     "config",
+    "debug",
     "force",
     "max-result-buffer",
     "max-retry-attempts",
@@ -539,3 +541,7 @@ pub const RETIRED: &[&str] = &[
     "v",
     "vv",
 ];
+
+/// Flags of older releases of etcd, which are ignored. Their value may be the next word.
+pub const RETIRED_WITH_VALUE: &[&str] =
+    &["log-output", "log-package-levels", "test.coverprofile", "test.outputdir"];

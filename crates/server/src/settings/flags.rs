@@ -175,7 +175,10 @@ pub fn read(
                 let nearest = nearest(name, flag_names::all());
                 return Err(FlagError::Unknown { name: name.to_owned(), nearest });
             };
+            let is_switch =
+                current_name(name).and_then(find).is_some_and(|it| it.kind == ValueType::Switch);
             let has_value = !RETIRED.contains(&name);
+            let value = value.or_else(|| is_switch.then(|| "true".to_owned()));
             let value = value.or_else(|| words.next_if(|next| has_value && !next.starts_with('-')));
             match current_name(name).zip(value) {
                 Some((current, value)) => drop(by_old_name.insert(current, value)),
@@ -462,6 +465,13 @@ mod tests {
         for name in ONCE_EXPERIMENTAL {
             let (old, value) = (format!("experimental-{name}"), "0");
             assert_eq!(find(name).unwrap().usage, Use::Served);
+            if find(name).unwrap().kind == ValueType::Switch {
+                let given = run(&[&format!("--{old}"), "--name=a"], &[]).unwrap();
+                assert!(given.is_on(name), "{old}");
+                assert!(!run(&[&format!("--{old}=false")], &[]).unwrap().is_on(name), "{old}");
+                assert!(run(&[], &[(&variable(&old), "1")]).unwrap().is_on(name), "{old}");
+                continue;
+            }
             for given in [
                 run(&[&format!("--{old}={value}")], &[]),
                 run(&[&format!("--{old}"), value], &[]),
@@ -471,6 +481,13 @@ mod tests {
             }
         }
         assert!(run(&["--experimental-max-learners=many"], &[]).is_err());
+    }
+
+    #[test]
+    fn logging_flags_of_etcd_3_4_are_accepted_with_warnings() {
+        let old = ["--debug", "--log-package-levels", "raft=DEBUG", "--log-output", "stderr"];
+        let given = run(&[&old[..], &["--logger=capnslog"]].concat(), &[]).unwrap();
+        assert_eq!(given.warnings.len(), 4, "{:?}", given.warnings);
     }
 
     #[test]

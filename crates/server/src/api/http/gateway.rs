@@ -94,9 +94,11 @@ fn checked(head: &Parts) -> Result<(&'static Route, Option<Instant>), Status> {
 
 /// Returns the metadata that handlers read. A client sets `NAME` with `Grpc-Metadata-NAME`.
 fn metadata(mut headers: HeaderMap) -> HeaderMap {
-    for (header, name) in
-        [("grpc-metadata-token", "token"), ("grpc-metadata-hasleader", "hasleader")]
-    {
+    for (header, name) in [
+        ("grpc-metadata-token", "token"),
+        ("grpc-metadata-authorization", "authorization"),
+        ("grpc-metadata-hasleader", "hasleader"),
+    ] {
         if let Some(value) = headers.remove(header) {
             headers.insert(HeaderName::from_static(name), value);
         }

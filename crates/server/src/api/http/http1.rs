@@ -2,7 +2,9 @@
 
 use super::pages;
 use super::read_ahead::ReadAhead;
-use crate::base::limits::{CLIENT_HANDSHAKE_TIMEOUT, HTTP1_IDLE_TIMEOUT};
+use crate::base::limits::{
+    CLIENT_HANDSHAKE_TIMEOUT, HTTP1_HEAD_BYTES_MAX, HTTP1_IDLE_TIMEOUT, PEER_HANDSHAKE_TIMEOUT,
+};
 use crate::net::connections::accept::LimitedListener;
 use crate::net::connections::socket::Socket;
 use crate::net::connections::stall::Stall;
@@ -47,6 +49,14 @@ pub async fn serve_port(
             drop(permit);
         });
     }
+}
+
+/// Serves the pages of the peer port on one connection, for a limited time.
+pub async fn serve_peer_pages(service: Arc<Shared>, socket: Coalescing<Socket>) {
+    let page = |request| std::future::ready(whole(pages::answer_on_peer_port(&service, &request)));
+    let served = serve(socket, PEER_HANDSHAKE_TIMEOUT, std::future::pending(), page);
+    // A stranger must not hold one of the few connections of this port.
+    let _ = tokio::time::timeout(PEER_HANDSHAKE_TIMEOUT, served).await;
 }
 
 /// Serves the pages and the gateway on a client's connection.
@@ -94,7 +104,10 @@ async fn serve<F: Future<Output = Response<Body>>>(
         async { Ok::<_, Infallible>(response.await) }
     });
     let mut builder = http1::Builder::new();
-    builder.timer(TokioTimer::new()).header_read_timeout(idle_max);
+    builder
+        .timer(TokioTimer::new())
+        .header_read_timeout(idle_max)
+        .max_buf_size(HTTP1_HEAD_BYTES_MAX);
     // A probe may close its half of the connection after its request, and is answered all the same.
     builder.half_close(true);
     let mut connection = pin!(builder.serve_connection(TokioIo::new(socket), service));

@@ -9,7 +9,7 @@ use crate::node::shared::Shared;
 use crate::node::space::alarm_type;
 use crate::rpc::http_response::{JSON, TEXT, response};
 use bytes::Bytes;
-use http::{HeaderValue, Method, Request, Response, StatusCode, header};
+use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, header};
 use replica::{Ailment, Alarm, AlarmCause, AlarmKind};
 use serde::Serializer as _;
 use serde_json::Value;
@@ -126,6 +126,9 @@ impl<'a> Query<'a> {
 /// Answers a request for a page.
 pub async fn answer<B>(service: &Arc<Shared>, request: &Request<B>) -> Response<Bytes> {
     let path = request.uri().path();
+    if let Some(redirect) = without_empty_segments(request.uri()) {
+        return redirect;
+    }
     let query = Query::of(request.uri().query().unwrap_or(""));
     let (root, checks) = match path
         .split_at_checked(path[1.min(path.len())..].find('/').map_or(path.len(), |at| at + 1))
@@ -137,14 +140,11 @@ pub async fn answer<B>(service: &Arc<Shared>, request: &Request<B>) -> Response<
     let known = checks.is_some()
         || matches!(path, "/version" | "/health" | "/status" | "/metrics" | "/debug/vars");
     if !known {
-        return response(StatusCode::NOT_FOUND, TEXT, "404 page not found\n".to_owned());
+        return not_found();
     }
     let is_head_of_metrics = request.method() == Method::HEAD && path == "/metrics";
     if request.method() != Method::GET && !is_head_of_metrics {
-        let mut refused =
-            response(StatusCode::METHOD_NOT_ALLOWED, TEXT, "Method Not Allowed\n".to_owned());
-        refused.headers_mut().insert(header::ALLOW, HeaderValue::from_static("GET"));
-        return refused;
+        return only_get();
     }
     match checks {
         Some(checks) => run_checks(service, root, &checks, &query).await,
@@ -162,6 +162,68 @@ pub async fn answer<B>(service: &Arc<Shared>, request: &Request<B>) -> Response<
         }
         None => health(service, &query).await,
     }
+}
+
+/// Returns whether a path is that of a page on the peer port.
+pub fn is_on_peer_port(path: &str) -> bool {
+    matches!(path, "/members" | "/version")
+}
+
+/// Responds to a request on the peer port. Patroni finds the client URLs of a cluster there.
+pub fn answer_on_peer_port<B>(service: &Shared, request: &Request<B>) -> Response<Bytes> {
+    match request.uri().path() {
+        path if !is_on_peer_port(path) => not_found(),
+        _ if request.method() != Method::GET => only_get(),
+        "/version" => version(service.setup.build),
+        _ => members(service),
+    }
+}
+
+fn not_found() -> Response<Bytes> {
+    response(StatusCode::NOT_FOUND, TEXT, "404 page not found\n")
+}
+
+fn only_get() -> Response<Bytes> {
+    let mut refused = response(StatusCode::METHOD_NOT_ALLOWED, TEXT, "Method Not Allowed\n");
+    refused.headers_mut().insert(header::ALLOW, HeaderValue::from_static("GET"));
+    refused
+}
+
+/// Redirects a path such as `//health`, as etcd does. A base URL that ends in a slash causes these.
+fn without_empty_segments(uri: &Uri) -> Option<Response<Bytes>> {
+    // A browser would take `/\host` for another host.
+    let path = Some(uri.path()).filter(|path| path.contains("//") && !path.contains('\\'))?;
+    let segments: Vec<&str> = path.split('/').filter(|segment| !segment.is_empty()).collect();
+    let end = if path.ends_with('/') && !segments.is_empty() { "/" } else { "" };
+    let query = uri.query().map_or_else(String::new, |query| format!("?{query}"));
+    let location = HeaderValue::try_from(format!("/{}{end}{query}", segments.join("/"))).ok()?;
+    let mut redirect = response(StatusCode::TEMPORARY_REDIRECT, TEXT, "");
+    redirect.headers_mut().insert(header::LOCATION, location);
+    Some(redirect)
+}
+
+/// Lists the members in etcd's form, which leaves out empty attributes.
+fn members(service: &Shared) -> Response<Bytes> {
+    let published = service.published.load();
+    let describe = |member: &replica::Member| {
+        let optional = [
+            ("isLearner", member.is_learner.then_some(true.into())),
+            ("name", (!member.name.is_empty()).then(|| member.name.clone().into())),
+            (
+                "clientURLs",
+                (!member.client_urls.is_empty()).then(|| member.client_urls.clone().into()),
+            ),
+        ];
+        let mut fields =
+            vec![("id", member.id.0.into()), ("peerURLs", member.peer_urls.clone().into())];
+        fields.extend(optional.into_iter().filter_map(|(name, value)| Some((name, value?))));
+        json_object(&fields)
+    };
+    let list: Vec<String> = published.cluster.members.listed().into_iter().map(describe).collect();
+    let mut page = response(StatusCode::OK, JSON, format!("[{}]\n", list.join(",")));
+    let cluster = HeaderValue::try_from(format!("{:x}", service.setup.cluster.id.0));
+    page.headers_mut().insert("x-etcd-cluster-id", cluster.expect("digits are valid"));
+    page
 }
 
 /// Describes this member's consensus and loop. This page is not one of etcd's.

@@ -29,7 +29,8 @@ pub async fn serve(
     let is_checked = is_call && origin.is_none();
     let mut response = match access::refusal(config, client.is_tls, is_checked, &request) {
         Some(refusal) => whole(refusal),
-        None if is_call && request.method() == Method::OPTIONS => whole(Response::default()),
+        // As in etcd, for any path: HAProxy checks a server with this method by default.
+        None if request.method() == Method::OPTIONS => whole(Response::default()),
         None if is_call => gateway::serve(server, client, request).await,
         None => match console_files::answer(&server.service, &request) {
             Some(file) => whole(file),

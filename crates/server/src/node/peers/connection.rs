@@ -23,9 +23,10 @@ pub const SILENT: &str = "keepalive ping timed out";
 
 /// The socket of a connection between members. It holds little back: what has left the queue of a peer cannot be
 /// passed by anything more urgent.
-type PeerSocket = Coalescing<Socket>;
+pub type PeerSocket = Coalescing<Socket>;
 
-fn peer_socket(socket: Socket) -> PeerSocket {
+/// Prepares a socket for such a connection.
+pub fn peer_socket(socket: Socket) -> PeerSocket {
     // Without it urgent messages are slower behind long ones; nothing else depends on it.
     let _ = tcp::limit_unsent_bytes(&socket, PEER_UNSENT_BYTES_MAX);
     Coalescing::new(socket, PEER_HELD_BYTES_MAX)
@@ -35,14 +36,16 @@ fn peer_socket(socket: Socket) -> PeerSocket {
 ///
 /// # Errors
 /// Why that fails.
-pub async fn accept(socket: Socket) -> Result<h2::server::Connection<PeerSocket, Bytes>, String> {
+pub async fn accept(
+    socket: PeerSocket,
+) -> Result<h2::server::Connection<PeerSocket, Bytes>, String> {
     let connection = h2::server::Builder::new()
         .max_send_buffer_size(WRITE_BYTES_MAX)
         .initial_window_size(PEER_WINDOW_BYTES)
         .initial_connection_window_size(2 * PEER_WINDOW_BYTES)
         .max_frame_size(PEER_FRAME_BYTES)
         .max_concurrent_streams(PEER_CALLS_MAX)
-        .handshake(peer_socket(socket));
+        .handshake(socket);
     within(PEER_HANDSHAKE_TIMEOUT, connection.map_err(root_cause)).await
 }
 

@@ -119,7 +119,8 @@ async fn listen(listeners: &[LimitedListener], cluster: &Cluster) -> Witness {
 
 /// Reads the handshake of a peer that has dialled.
 async fn read_hello(incoming: Incoming) -> Option<Hello> {
-    let mut connection = connection::accept(incoming.open().await?).await.ok()?;
+    let mut connection =
+        connection::accept(connection::peer_socket(incoming.open().await?)).await.ok()?;
     let (request, _respond) = connection.accept().await?.ok()?;
     let mut frames = Frames::new(request.into_body());
     tokio::select! {

@@ -173,7 +173,8 @@ mod tests {
             let url = Url::parse(&format!("http://{}", listener.local_addr().unwrap())).unwrap();
             tokio::spawn(async move {
                 let (socket, _) = accept::connection(&listener).await;
-                let mut connection = connection::accept(socket).await.unwrap();
+                let mut connection =
+                    connection::accept(connection::peer_socket(socket)).await.unwrap();
                 while let Some(Ok((request, respond))) = connection.accept().await {
                     tokio::spawn(Arc::clone(&server).answer(None, request, respond));
                 }

@@ -106,7 +106,9 @@ impl Handler {
 
     async fn serve(self, incoming: Incoming) {
         let Some(socket) = incoming.open().await else { return };
-        let Ok(mut connection) = connection::accept(socket).await else { return };
+        let Ok(mut connection) = connection::accept(connection::peer_socket(socket)).await else {
+            return;
+        };
         while let Some(Ok((request, respond))) = connection.accept().await {
             tokio::spawn(self.clone().answer(request, respond));
         }

@@ -10,7 +10,7 @@ use crate::base::urls::Url;
 use crate::net::connections::accept::LimitedListener;
 use crate::net::connections::socket::Socket;
 use crate::net::dialer::{Dialer, root_cause, within};
-use crate::node::peers::connection::{self, CLOSED, SILENT, keep_alive, poll_silent};
+use crate::node::peers::connection::{self, CLOSED, PeerSocket, SILENT, keep_alive, poll_silent};
 use crate::node::peers::frames::Frames;
 use crate::node::peers::handshake::{Handshake, PeerIdentity};
 use crate::node::peers::hello::CONNECT;
@@ -23,6 +23,8 @@ use crate::node::threads::inbox::NodeInbox;
 use crate::rpc::call::Client;
 use crate::rpc::{grpc, http2};
 use bytes::Bytes;
+use futures_util::TryFutureExt as _;
+use futures_util::future::BoxFuture;
 use h2::server::SendResponse;
 use h2::{RecvStream, SendStream};
 use http::Request;
@@ -45,9 +47,15 @@ use tracing::{debug, info, warn};
 /// The call by which a member joins. It may take as long as an election and a change of members.
 const JOIN: &str = "/raftkv.members.v1.Members/Join";
 
-/// Serves the calls on the peer port that open no stream between members.
-pub type OtherCalls =
-    Box<dyn Fn(&Arc<Client>, Request<RecvStream>, SendResponse<Bytes>) + Send + Sync>;
+/// Serves the requests on the peer port that open no stream between members.
+pub struct OtherCalls {
+    /// Serves one request.
+    pub http2: Box<ServeRequest>,
+    /// Serves a whole connection.
+    pub http1: Box<dyn Fn(PeerSocket) -> BoxFuture<'static, ()> + Send + Sync>,
+}
+
+type ServeRequest = dyn Fn(&Arc<Client>, Request<RecvStream>, SendResponse<Bytes>) + Send + Sync;
 
 /// The transport of one member. It lives on the node's thread.
 #[derive(Clone)]
@@ -128,6 +136,11 @@ impl Inner {
     /// Serves one connection to the peer port, until it ends.
     async fn serve(self: Arc<Self>, socket: Socket) -> Result<Infallible, String> {
         let client = Client::of(&socket);
+        let mut socket = connection::peer_socket(socket);
+        if !within(PEER_HANDSHAKE_TIMEOUT, socket.announces_http2().map_err(root_cause)).await? {
+            (self.other_calls.http1)(socket).await;
+            return Err("it used HTTP/1".to_owned());
+        }
         let mut connection = connection::accept(socket).await?;
         let mut keep_alive = keep_alive(connection.ping_pong());
         // Set once the other end has proved to be a peer.
@@ -157,7 +170,7 @@ impl Inner {
                     FETCH_PIECES => handshake_deadline.as_mut().reset(began + PIECE_TIMEOUT),
                     _ => {}
                 }
-                (self.other_calls)(&client, request, respond);
+                (self.other_calls.http2)(&client, request, respond);
             }
         }
     }

@@ -82,14 +82,8 @@ static SECTIONS: &[Section] = &[
 
 /// Top-level keys without an effect. Most are in the sample files of older etcd releases, and so in
 /// the files that were copied from those.
-const WITHOUT_EFFECT: &[&str] = &[
-    "config-file",
-    "debug",
-    "discovery-fallback",
-    "grpc-additional-server-options",
-    "log-output",
-    "log-package-levels",
-];
+const WITHOUT_EFFECT: &[&str] =
+    &["config-file", "discovery-fallback", "grpc-additional-server-options"];
 
 /// The meaning of a key.
 pub enum Meaning {
