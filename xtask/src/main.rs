@@ -7,21 +7,27 @@ use std::process::ExitCode;
 
 const USAGE: &str = "\
 usage: cargo xtask dist [--binary PATH] [--output DIRECTORY]
+       cargo xtask licences
 
-Writes a tarball, a .deb and SHA256SUMS.
+`dist` writes a tarball, a .deb and SHA256SUMS. `licences` prints those of the crates in the binary.
 
   --binary PATH        package this build of the checkout instead of a new release build
   --output DIRECTORY   where to write the files [default: target/dist]";
 
 fn main() -> ExitCode {
-    let Some(options) = parse(std::env::args_os().skip(1)) else {
+    let words = || std::env::args_os().skip(1);
+    let (task, result) = if words().eq(["licences"]) {
+        ("licences", dist::licences::of_dependencies().map(|text| print!("{text}")))
+    } else if let Some(options) = parse(words()) {
+        ("dist", dist::run(options))
+    } else {
         eprintln!("{USAGE}");
         return ExitCode::from(2);
     };
-    match dist::run(options) {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("cargo xtask dist: {error}");
+            eprintln!("cargo xtask {task}: {error}");
             ExitCode::FAILURE
         }
     }

@@ -3,6 +3,7 @@
 
 mod backup;
 mod cert;
+mod container;
 mod directory_state;
 mod doctor;
 mod etcd_tools;
@@ -117,6 +118,7 @@ fn main() -> ExitCode {
         Some("etcd") => return run_as_etcd(words.collect()),
         Some("etcdctl") => return Tool::Etcdctl.run(),
         Some("etcdutl") => return Tool::Etcdutl.run(),
+        Some(container::NAME) => return container::run(words.collect()),
         _ => {}
     }
     // A member's flags are etcd's, read by its own rules: `-name`, environment and all.

@@ -2,7 +2,7 @@
 
 mod contents;
 mod debian;
-mod licences;
+pub mod licences;
 mod release;
 mod system;
 
