@@ -77,7 +77,12 @@ pub enum Input {
     /// A measurement of the disk's space. A disk that reports none for seconds counts as stalled.
     DiskSpace(wal::Space),
     /// The member's memory limit has changed, and with it these limits.
-    Resized(crate::SpaceLimits),
+    Resized {
+        /// The new limits of the store.
+        space: crate::SpaceLimits,
+        /// The new [`Config::admitted_bytes_max`](crate::Config::admitted_bytes_max).
+        admitted_bytes_max: usize,
+    },
     /// The files of checkpoints have changed.
     Checkpoints(CheckpointEvent),
     /// Something on this member's disk is damaged, as this line says. What is there is in memory, too, and is written

@@ -309,7 +309,7 @@ impl Replica {
                 self.context.invariants.taken += 1;
                 self.checkpoints.reclaiming.push(request);
             }
-            Input::Resized(limits) => self.resize(limits),
+            Input::Resized { space, admitted_bytes_max } => self.resize(space, admitted_bytes_max),
             Input::DiskSpace(space) => self.on_disk_space(space),
             Input::Stopping => self.on_stopping(outbox),
             Input::Checkpoints(event) => self.on_checkpoint_event(event, outbox),

@@ -174,6 +174,19 @@ fn connections_beyond_their_memory_are_refused_with_the_reason() {
 }
 
 #[test]
+fn head_of_http1_beyond_its_limit_is_refused() {
+    block_on(async {
+        let cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
+        for (bytes, status) in [(30_000, 200), (33_000, 431)] {
+            let cookie = format!("Cookie: {}", "x".repeat(bytes));
+            let mut http = Http::new(&cluster.members[0].endpoint()).with(&cookie);
+            http.send("GET /livez", "");
+            assert_eq!(http.status(), status);
+        }
+    });
+}
+
+#[test]
 fn leaked_connections_lock_out_no_other_user() {
     run_alone(async {
         raise_open_file_limit();
@@ -249,6 +262,8 @@ fn limit_and_quota_follow_a_cgroup_that_is_resized() {
         }
         let requests = metric(member, "raftkv_budget_limit_bytes{budget=\"requests\"}");
         assert_eq!(requests, Some((128 * MIB) as f64));
+        let writes = metric(member, "raftkv_budget_limit_bytes{budget=\"writes\"}");
+        assert_eq!(writes, Some((64 * MIB) as f64));
         assert_prints(&client(&cluster, "endpoint health").await, true, &["is healthy"]);
     });
 }

@@ -71,7 +71,8 @@ impl Space {
 
 impl Replica {
     /// Takes the quota of another memory limit. The alarm follows at the next tick.
-    pub(super) fn resize(&mut self, limits: SpaceLimits) {
+    pub(super) fn resize(&mut self, limits: SpaceLimits, admitted_bytes_max: usize) {
+        self.context.limits.admitted_bytes_max = admitted_bytes_max;
         self.space.quota = Quota::new(limits.quota_bytes);
         self.space.tombstone_bytes_max = limits.tombstone_bytes_max;
         self.space.alarmed_bytes = 0;

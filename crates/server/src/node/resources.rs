@@ -19,7 +19,7 @@ pub async fn follow(member: Arc<Shared>, inbox: NodeInbox) {
             follow_limit(&member, &inbox);
         }
         note_free_memory(&member);
-        member.rates.follow(&member.published.load().cluster.auth);
+        member.rates.prune();
         tokio::time::sleep(SPACE_INTERVAL).await;
     }
 }
@@ -50,6 +50,7 @@ fn follow_limit(member: &Shared, inbox: &NodeInbox) {
     let sizes = member.setup.sizes.load().with_memory(memory);
     member.setup.sizes.store(Arc::new(sizes));
     member.resources.shares.resize(&memory);
-    let _ = inbox.send(NodeEvent::Inputs(vec![Input::Resized(sizes.space)]).into());
+    let resized = Input::Resized { space: sizes.space, admitted_bytes_max: memory.admitted };
+    let _ = inbox.send(NodeEvent::Inputs(vec![resized]).into());
     note_limits(&sizes);
 }

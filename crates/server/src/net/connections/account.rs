@@ -282,7 +282,7 @@ mod tests {
         for resource in Resource::ALL {
             let [lone, same_user, other] = accounts(["a", "a", "b"]);
             let [percent] = fill([&lone], resource);
-            assert!((60..95).contains(&percent), "{resource:?}: {percent}");
+            assert!((85..95).contains(&percent), "{resource:?}: {percent}");
             assert!(lone.fits(resource, STEP, Priority::Reserved));
             assert!(same_user.fits(resource, 512 << 10, Priority::Normal), "{resource:?}");
             fill([&same_user], resource);

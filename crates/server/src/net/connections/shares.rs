@@ -61,10 +61,10 @@ impl Resource {
             Resource::LastingCalls => ("lasting_calls", |it| it.lasting_calls, 32),
             Resource::Watchers => ("watchers", |it| it.watchers, 32),
             Resource::Requests => ("requests", |it| it.requests, 16),
-            Resource::LargeRequests => ("large_requests", |it| it.requests, 4),
+            Resource::LargeRequests => ("large_requests", |it| it.requests, 16),
             Resource::Responses => ("responses", |it| it.responses, 16),
             Resource::Events => ("events", |it| it.responses / 2, 16),
-            Resource::Results => ("results", |it| it.responses / 2, 4),
+            Resource::Results => ("results", |it| it.responses / 2, 16),
         }
     }
 }
