@@ -67,9 +67,10 @@ impl Splitter {
             self.values = 0;
             self.buffer[start..self.scanned].to_vec()
         });
-        if self.buffered_bytes() == 0 {
-            // An idle stream must not keep the memory of its longest request.
-            *self = Splitter::new(self.bytes_max, self.values_max);
+        // A stream must not keep the memory of its longest request.
+        if self.start >= self.buffered_bytes() {
+            self.buffer = self.buffer[self.start..].to_vec();
+            (self.start, self.scanned) = (0, self.scanned - self.start);
         }
         Ok(object)
     }
@@ -127,6 +128,14 @@ mod tests {
         for piece_bytes in 1..=body.len() {
             assert_eq!(split(&body, piece_bytes).unwrap(), objects);
         }
+    }
+
+    #[test]
+    fn beginning_of_an_object_does_not_keep_the_memory_of_the_last_one() {
+        let mut splitter = Splitter::new(100_000, 10);
+        splitter.push(format!("{{{}}}{{", " ".repeat(90_000)).as_bytes());
+        assert!(splitter.next_object().unwrap().is_some());
+        assert!(splitter.buffered_bytes() == 1 && splitter.buffer.capacity() < 100);
     }
 
     #[test]

@@ -40,6 +40,8 @@ fn writes_administration_and_denials_are_recorded_without_secrets() {
             400
         );
         assert_prints(&client(&cluster, "--user=b:secret-guess get key").await, false, &[]);
+        let lease = as_root(&cluster, "lease grant 600").await;
+        let lease = lease.split(' ').nth(1).unwrap().trim_start_matches('0');
         as_root(&cluster, "user revoke-role b team").await;
         for words in ["get key", "watch key", "lock key", "auth disable"] {
             assert_prints(&run_as(&cluster, "b", words).await, false, &["permission denied"]);
@@ -58,6 +60,7 @@ fn writes_administration_and_denials_are_recorded_without_secrets() {
             written["address"].as_str().unwrap().starts_with("127.") && written["time"].is_string()
         );
         assert_eq!(find("UserRevokeRole", "root")["role"], "team");
+        assert_eq!(find("LeaseGrant", "root")["lease"], lease);
         assert!(find("Range", "a").is_null());
         for method in ["Range", "Watch", "Txn", "AuthDisable"] {
             assert_eq!(find(method, "b")["result"], "PermissionDenied", "{method}");

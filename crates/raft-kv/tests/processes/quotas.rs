@@ -1,13 +1,15 @@
 //! Quotas of prefixes and rates of users, through the commands that set them.
 
+use proto::etcdserverpb as pb;
+use tokio::task::JoinSet;
 use tonic::Code;
 
 use crate::sharing::renew;
 use crate::support::archive::{Archive, assert_prints, connect, until_archived};
-use crate::support::block_on;
 use crate::support::cluster::Member;
 use crate::support::store::{alarms, all_keys, grant, put, until};
 use crate::support::teams::{self, PASSWORD, as_root, login, metric, run_as};
+use crate::support::{block_on, run_alone};
 
 #[test]
 fn quota_refuses_growth_of_its_prefix_only_and_survives_a_restore() {
@@ -42,7 +44,7 @@ fn quota_refuses_growth_of_its_prefix_only_and_survives_a_restore() {
             metric(&cluster.members[1], "raftkv_prefix_quota_usage_ratio{prefix=\"/a/\"}"),
             Some(1.0)
         );
-        assert_eq!(metric(&cluster.members[1], "raftkv_prefix_quota_refusals_total"), Some(2.0));
+        assert_eq!(metric(&cluster.members[1], "raftkv_prefix_quota_refusals_total"), Some(3.0));
         let lists = async |cluster: &_| {
             as_root(cluster, "quota list -w json").await
                 + &as_root(cluster, "user limit -w json").await
@@ -97,5 +99,41 @@ fn requests_beyond_a_rate_wait_and_renewals_and_other_users_do_not() {
         // A slow machine only makes this longer. Six pass at once.
         assert!(began.elapsed().as_millis() >= 1000, "{:?}", began.elapsed());
         assert!(metric(member, "raftkv_rate_delayed_requests_total") >= Some(1.0));
+    });
+}
+
+#[test]
+fn kept_value_counts_as_written_and_a_lower_rate_keeps_the_debt() {
+    block_on(async {
+        let cluster = teams::start(&[]).await;
+        let limited = login(&cluster.members[0], "a").await;
+        put(&limited, "key", 1_000_000).await.unwrap();
+        as_root(&cluster, "user limit a --write-bytes=1000").await;
+        let again = pb::PutRequest { key: "key".into(), ignore_value: true, ..Default::default() };
+        limited.put(again.clone()).await.unwrap();
+        let waiting = tokio::spawn(async move { limited.put(again).await });
+        as_root(&cluster, "user limit a --write-bytes=999").await;
+        assert!(
+            as_root(&cluster, "get key --keys-only -w fields").await.contains("\"Version\" : 2")
+        );
+        assert!(!waiting.is_finished());
+        as_root(&cluster, "user limit a --write-bytes=0").await;
+        waiting.await.unwrap().unwrap();
+    });
+}
+
+#[test]
+fn rate_that_is_not_reached_keeps_the_backpressure_of_a_connection() {
+    run_alone(async {
+        let cluster = teams::start(&["--memory-limit=256MiB"]).await;
+        as_root(&cluster, "user limit a --requests=1000000").await;
+        let (limited, mut burst) = (login(&cluster.members[0], "a").await, JoinSet::new());
+        for _ in 0..400 {
+            // The put is logged, and then fails because its lease does not exist.
+            let (connection, value) = (limited.clone(), bytes::Bytes::from_static(&[0; 200_000]));
+            let put = pb::PutRequest { key: "k".into(), value, lease: 2, ..Default::default() };
+            burst.spawn(async move { connection.put(put).await.unwrap_err().code() });
+        }
+        assert_eq!(burst.join_all().await, [Code::NotFound; 400]);
     });
 }

@@ -54,7 +54,7 @@ impl Shared {
         // Such a stream uses this actor only to attribute its load.
         caller.actor = if rule == Rule::EachRequest { actor.unwrap_or_default() } else { actor? };
         if let Actor::User { name, .. } = &caller.actor {
-            caller.rate = self.rates.of(name, &state.cluster.auth);
+            caller.rate = self.rates.of(name, &self.published);
         }
         if rule == Rule::Admin {
             authorize(&state, &caller.actor, Action::Administer)

@@ -3,6 +3,7 @@
 
 use super::row::{Rpc, Rule};
 use crate::base::limits::HEALTH_POLL_INTERVAL;
+use crate::net::connections::account::Priority;
 use crate::node::shared::Shared;
 use crate::rpc::call::{Requests, Responses, decode};
 use proto::health as pb;
@@ -26,7 +27,9 @@ pub(super) const RPCS: &[Rpc] = &[
         call.answer(decode(message).map(|_: pb::HealthListRequest| response));
     }),
     Rpc::streaming("Watch", Rule::Open, &[], |service, _, requests, responses| {
-        Box::pin(service.health_watch(requests, responses))
+        let share = (Arc::clone(&responses.budget), Priority::Normal);
+        let watch = Arc::clone(&service).health_watch(requests, responses.lasting());
+        Box::pin(service.serve_lasting(share, false, watch))
     }),
 ];
 
@@ -56,10 +59,13 @@ impl Shared {
         mut responses: Responses,
     ) -> Result<(), Status> {
         let request: pb::HealthCheckRequest = decode(requests.only().await?)?;
-        let mut sent = None;
+        // The name may be long, and its copy is not charged.
+        let (service, mut sent) =
+            (["", READINESS].into_iter().find(|it| *it == request.service), None);
+        drop(request);
         loop {
             let unknown = pb::HealthCheckResponse { status: ServingStatus::ServiceUnknown.into() };
-            let now = self.serving(&request.service).unwrap_or(unknown);
+            let now = service.and_then(|name| self.serving(name)).unwrap_or(unknown);
             if sent.as_ref() != Some(&now) {
                 responses.send(&now).await?;
                 sent = Some(now);

@@ -71,6 +71,7 @@ impl Shared {
         let proposal = decode(message).and_then(|request: pb::LeaseGrantRequest| {
             self.check_leases()?;
             let id = if request.id == 0 { self.lease_ids.next() } else { request.id };
+            call.origin().inspect(|origin| origin.note_lease(id));
             let ttl = request.ttl.max(self.config.lease_ttl_min());
             let request = pb::LeaseGrantRequest { ttl, id };
             self.check(&Command::LeaseGrant(replica::lease_grant(&request)))?;

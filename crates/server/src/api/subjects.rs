@@ -34,7 +34,16 @@ fn add_id(subject: &mut Subject, name: &'static str, id: impl std::fmt::LowerHex
 }
 
 pub(super) fn put(request: Bytes, subject: &mut Subject) {
-    add_key(subject, "put", first(request));
+    let put: pb::PutRequest = read(request);
+    if put.lease != 0 {
+        add_id(subject, "lease", put.lease);
+    }
+    add_put(subject, put);
+}
+
+fn add_put(subject: &mut Subject, put: pb::PutRequest) {
+    subject.kept_values.extend(put.ignore_value.then(|| put.key.clone()));
+    add_key(subject, "put", put.key);
 }
 
 pub(super) fn range(request: Bytes, subject: &mut Subject) {
@@ -57,7 +66,7 @@ pub(super) fn txn(request: Bytes, subject: &mut Subject) {
         reads.extend(compare.into_iter().map(|it| ("compare", it.key, it.range_end)));
         for request in success.into_iter().chain(failure).filter_map(|op| op.request) {
             match request {
-                Request::RequestPut(put) => add_key(subject, "put", put.key),
+                Request::RequestPut(put) => add_put(subject, put),
                 Request::RequestDeleteRange(it) => {
                     subject.keys.push(("delete", it.key, it.range_end))
                 }

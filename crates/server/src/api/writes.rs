@@ -65,12 +65,20 @@ impl Shared {
     ) -> Result<(Outcome, Revision), Status> {
         let proposal = self.proposal(actor, kind, &request.encode_to_vec())?;
         let propose = |request| Input::Propose { request, proposal };
-        match pending_requests::submit_and_wait(propose).await.evaluated() {
+        let reply = pending_requests::submit_and_wait(propose).await.evaluated();
+        self.count_if_over_quota(&reply);
+        match reply {
             Reply::Applied { outcome, revision } => {
                 let outcome = outcome.map_err(|refusal| status::refused(&refusal))?;
                 Ok((outcome, revision))
             }
             reply => Err(status::failed(&reply, status::Access::Write)),
+        }
+    }
+
+    fn count_if_over_quota(&self, reply: &Reply) {
+        if let Reply::Applied { outcome: Err(Refusal::QuotaExceeded { .. }), .. } = reply {
+            self.setup.metrics.clients.over_quota.inc();
         }
     }
 
@@ -180,9 +188,7 @@ impl Shared {
         {
             call.origin().inspect(|origin| origin.note_revision(|| Some(revision.0)));
         }
-        if let Ok(Reply::Applied { outcome: Err(Refusal::QuotaExceeded { .. }), .. }) = reply {
-            self.setup.metrics.clients.over_quota.inc();
-        }
+        let reply = reply.inspect(|reply| self.count_if_over_quota(reply));
         let result = match reply {
             Ok(Reply::Applied { outcome, revision }) => outcome
                 .map_err(|refusal| status::refused(&refusal))

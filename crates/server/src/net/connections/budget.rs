@@ -63,6 +63,8 @@ pub struct ConnectionBudget {
     pub renewals: Arc<Semaphore>,
     /// Bytes of the longest header block so far, compressed; only long ones are noted.
     longest_header_bytes: AtomicUsize,
+    /// Locked only by the connection's task.
+    short_frames: Mutex<Vec<u32>>,
     /// Calls that wait for room, in order. Taken for a move only; nothing runs under it.
     waiting: Mutex<Waiting>,
     /// Whether `waiting` has calls.
@@ -87,6 +89,7 @@ impl ConnectionBudget {
             shared,
             renewals: Arc::new(Semaphore::new(UNANSWERED_RENEWALS_MAX)),
             longest_header_bytes: AtomicUsize::new(0),
+            short_frames: Mutex::default(),
             waiting: Mutex::default(),
             has_waiting: AtomicBool::new(false),
             wants_room: AtomicBool::new(false),
@@ -153,6 +156,11 @@ impl ConnectionBudget {
     /// Wakes the task that serves the connection.
     pub(super) fn wake_task(&self) {
         self.task.wake();
+    }
+
+    /// Returns the stream of each short DATA frame that has arrived and was not charged yet.
+    pub fn short_frames(&self) -> MutexGuard<'_, Vec<u32>> {
+        self.short_frames.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Notes the length of a long header block.

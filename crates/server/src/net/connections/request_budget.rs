@@ -174,9 +174,9 @@ impl RequestCharge {
         }
     }
 
-    /// Notes that a complete message of `len` bytes now waits for the member.
+    /// Notes that a complete message of `len` bytes now waits for the member, unless that is noted.
     pub fn start_progress(&mut self, len: usize) {
-        if len > SMALL_REQUEST_BYTES {
+        if len > SMALL_REQUEST_BYTES && self.in_progress == 0 {
             self.in_progress = len;
             self.connection.requests.in_progress.fetch_add(len, Relaxed);
         }

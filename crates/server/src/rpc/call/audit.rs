@@ -38,6 +38,8 @@ pub struct Subject {
     pub keys: Vec<(&'static str, Bytes, Bytes)>,
     /// Other names and numbers, as text.
     pub details: Vec<(&'static str, Bytes)>,
+    /// The keys of the puts with `ignore_value`. They count for rates, and are not recorded apart.
+    pub kept_values: Vec<Bytes>,
 }
 
 /// The parts of a call's record that become known while it runs.
@@ -45,6 +47,8 @@ pub struct Subject {
 pub struct Audited {
     pub(super) request: OnceLock<Bytes>,
     pub(super) revision: OnceLock<i64>,
+    /// The id of the lease that the call grants.
+    pub(super) lease: OnceLock<i64>,
 }
 
 /// The audit log of a member.
@@ -91,6 +95,9 @@ impl AuditLog {
     ) {
         let mut line = begin_record();
         put_text(&mut line, "user", &origin.user);
+        if let Some(name) = origin.client.common_name.as_ref().filter(|it| **it != origin.user) {
+            put_text(&mut line, "certificate", name);
+        }
         let rpc = &origin.rpc;
         _ = write!(line, ",\"address\":\"{}\"", origin.client);
         line.extend([",\"method\":\"", rpc.service, "/", rpc.metrics.method, "\""]);

@@ -1,10 +1,11 @@
 //! Handlers, and how a call is passed to one.
 
+use crate::base::limits::DENIED_REQUEST_TIMEOUT;
 use crate::net::connections::account::Priority;
 use crate::rpc::call::audit::Kind;
 use crate::rpc::call::caller::Caller;
 use crate::rpc::call::deadline::expiry;
-use crate::rpc::call::rates::RateLimit;
+use crate::rpc::call::rates::{RateLimit, Written};
 use crate::rpc::call::requests::{RequestSource, Requests, only_message};
 use crate::rpc::call::responses::{Responses, SharedResponse};
 use crate::rpc::call::slow::Stage;
@@ -16,6 +17,7 @@ use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 use tokio::time::Instant;
 use tonic::Status;
 
@@ -77,7 +79,8 @@ impl<S: Send + Sync + 'static> Method<S> {
                 if let Some(rate) = caller.rate.take() {
                     let service = Arc::clone(service);
                     return drop(tokio::spawn(async move {
-                        let passed = after_rate(call, (rate, 0), &caller, Some(&mut source)).await;
+                        let passed =
+                            after_rate(call, (rate, None), &caller, Some(&mut source)).await;
                         let Some(call) = passed else { return };
                         Method::Streaming(handler).start_charged(&service, caller, source, call);
                     }));
@@ -104,7 +107,7 @@ impl<S: Send + Sync + 'static> Method<S> {
                         Some(Ok((method, caller))) => {
                             method.start_charged(&service, caller, source, call);
                         }
-                        Some(Err(status)) => refuse_unread(source, call, &status),
+                        Some(Err(status)) => refuse_unread(source, call, &status).await,
                         None => {}
                     }
                 });
@@ -129,21 +132,24 @@ fn start_unary<S: Send + Sync + 'static>(
             record.received_bytes = message.len();
             record.origin.note_request(&message);
         });
+        call.request.start_progress(message.len());
         // Only now, because the unread messages of waiting calls would block their connection.
         if let Some(rate) = caller.rate.take() {
-            let traits = call.origin().map(|it| it.rpc.traits).filter(|_| rate.limits_writes());
-            let writes = traits.is_some_and(|it| {
-                it.kind == Kind::Write && it.subject(Some(&message)).kind == Kind::Write
-            });
-            let (service, bytes) = (Arc::clone(service), if writes { message.len() } else { 0 });
+            let traits = call.origin().map(|it| it.rpc.traits);
+            let traits = traits.filter(|it| it.kind == Kind::Write && rate.limits_writes());
+            let subject = traits.map(|it| it.subject(Some(&message)));
+            let written = subject.filter(|it| it.kind == Kind::Write);
+            let written =
+                written.map(|it| Written { bytes: message.len(), kept_values: it.kept_values });
+            let service = Arc::clone(service);
             return drop(tokio::spawn(async move {
-                let Some(call) = after_rate(call, (rate, bytes), &caller, None).await else {
+                let Some(mut call) = after_rate(call, (rate, written), &caller, None).await else {
                     return;
                 };
+                call.request.start_progress(message.len());
                 handler(&service, &caller, message, call);
             }));
         }
-        call.request.start_progress(message.len());
         handler(service, &caller, message, call);
     };
     match source.poll_only(&mut call.request, &mut Context::from_waker(Waker::noop())) {
@@ -170,28 +176,35 @@ fn admit_actor(call: &mut Call, caller: &Caller) -> bool {
     call.budget.account.identify(name)
 }
 
-/// Refuses a call before its handler. Its audit record names the request, if that has arrived.
-fn refuse_unread(mut source: impl RequestSource, mut call: Call, status: &Status) {
+/// Refuses a call before its handler. The audit record of a denial names the request, if that
+/// arrives soon.
+async fn refuse_unread(mut source: impl RequestSource, mut call: Call, status: &Status) {
+    let patience = if status::is_denial(status) { DENIED_REQUEST_TIMEOUT } else { Duration::ZERO };
+    let deadline = Some(Instant::now() + patience);
     if call.origin().is_some_and(|origin| origin.audited.is_some())
-        && let Poll::Ready(Ok(message)) =
-            source.poll_only(&mut call.request, &mut Context::from_waker(Waker::noop()))
+        && let Ok(message) = only_message(&mut source, &mut call.request, deadline).await
     {
         call.with_record(|record| record.origin.note_request(&message));
     }
     call.refuse(status);
 }
 
-/// Returns a call that writes so many bytes once its user's rates allow it, unless it ends before.
+/// Returns a call once its user's rates allow it, unless it ends before.
 async fn after_rate(
     mut call: Call,
-    (rate, write_bytes): (Arc<RateLimit>, usize),
+    (rate, written): (Arc<RateLimit>, Option<Written>),
     caller: &Caller,
     unread: Option<&mut dyn RequestSource>,
 ) -> Option<Call> {
+    let mut passing = pin!(rate.pass(written));
+    // Only a call that really waits gives up its part in the backpressure of its connection.
+    if poll_fn(|context| Poll::Ready(passing.as_mut().poll(context))).await.is_ready() {
+        return Some(call);
+    }
     call.request.end_progress();
     let passed = if call.request.add(caller.memory_bytes()) {
         call.enter(Stage::Queue);
-        call.before_reading(unread, async { Ok(rate.pass(write_bytes).await) }).await?
+        call.before_reading(unread, async { Ok(passing.await) }).await?
     } else {
         Err(status::busy())
     };

@@ -1,51 +1,59 @@
 //! The rates of users: requests beyond them wait.
 
 use crate::base::limits::{RATE_BURST, SHARE_PAUSES};
+use arc_swap::ArcSwap;
 use bytes::Bytes;
-use replica::{Auth, Rates};
+use replica::{Rates, ReadState};
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+use store::Range;
 use tokio::time::Instant;
 
 /// The users with rates that have called this member. Locked for a look-up.
 #[derive(Default)]
 pub struct RateLimits(Mutex<HashMap<Bytes, Arc<RateLimit>>>);
 
-/// The rates of one user, and the part of them that is spent.
+/// The part of one user's rates that is spent.
 pub struct RateLimit {
-    rates: Rates,
-    /// For requests and for bytes: the time at which everything that has passed is paid for. The
-    /// request that waits for it holds the lock, and the others wait in order. A request that is
-    /// cancelled meanwhile costs nothing.
-    paid_at: [tokio::sync::Mutex<Option<Instant>>; 2],
-    /// Whether the user has other rates by now.
-    is_replaced: AtomicBool,
+    user: Bytes,
+    /// The source of the rates, which may change while requests wait.
+    published: Arc<ArcSwap<ReadState>>,
+    requests: Meter,
+    bytes: Meter,
 }
+
+/// The size of a write.
+pub(super) struct Written {
+    /// The length of its request.
+    pub(super) bytes: usize,
+    /// The keys whose current values it stores again, because it has `ignore_value`.
+    pub(super) kept_values: Vec<Bytes>,
+}
+
+/// The time at which everything that has passed is paid for, and the rate by which it is. The request
+/// that waits for it holds the lock, and the others wait in order. A request that is cancelled
+/// meanwhile costs nothing.
+#[derive(Default)]
+struct Meter(tokio::sync::Mutex<Option<(Instant, u64)>>);
 
 impl RateLimits {
     /// Returns the limit of a user, if it has one.
-    pub fn of(&self, user: &Bytes, auth: &Auth) -> Option<Arc<RateLimit>> {
-        let rates = Some(auth.user(user)?.rates).filter(|rates| *rates != Rates::default())?;
-        let mut users = self.lock();
-        if let Some(known) = users.get(user).filter(|known| known.rates == rates) {
-            return Some(Arc::clone(known));
+    pub fn of(&self, user: &Bytes, published: &Arc<ArcSwap<ReadState>>) -> Option<Arc<RateLimit>> {
+        if rates_of(user, &published.load()) == Rates::default() {
+            return None;
         }
-        let (paid_at, is_replaced) = Default::default();
-        let limit = Arc::new(RateLimit { rates, paid_at, is_replaced });
-        users.insert(user.clone(), Arc::clone(&limit)).inspect(|old| old.replace());
-        Some(limit)
+        let new = || {
+            let (user, published, (requests, bytes)) =
+                (user.clone(), Arc::clone(published), Default::default());
+            Arc::new(RateLimit { user, published, requests, bytes })
+        };
+        Some(Arc::clone(self.lock().entry(user.clone()).or_insert_with(new)))
     }
 
-    /// Forgets the limits that have changed, and lets their waiting requests pass.
-    pub fn follow(&self, auth: &Auth) {
-        let holds = |name: &Bytes, limit: &RateLimit| {
-            auth.is_enabled() && auth.user(name).is_some_and(|user| user.rates == limit.rates)
-        };
-        self.lock()
-            .extract_if(|name, limit| !holds(name, limit))
-            .for_each(|(_, old)| old.replace());
+    /// Forgets the users that have no rates any more.
+    pub fn prune(&self) {
+        self.lock().retain(|_, limit| limit.rates() != Rates::default());
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<Bytes, Arc<RateLimit>>> {
@@ -53,43 +61,61 @@ impl RateLimits {
     }
 }
 
+fn rates_of(user: &Bytes, state: &ReadState) -> Rates {
+    let auth = &state.cluster.auth;
+    auth.user(user).filter(|_| auth.is_enabled()).map(|user| user.rates).unwrap_or_default()
+}
+
 impl RateLimit {
     /// Returns whether the bytes of writes are limited.
     pub(super) fn limits_writes(&self) -> bool {
-        self.rates.write_bytes > 0
+        self.rates().write_bytes > 0
     }
 
-    /// Waits until a request that writes so many bytes may pass. Returns whether it was delayed.
-    pub(super) async fn pass(&self, write_bytes: usize) -> bool {
-        let [requests, bytes] = &self.paid_at;
-        self.pay(bytes, write_bytes as u64, self.rates.write_bytes).await
-            | self.pay(requests, 1, self.rates.requests).await
-    }
-
-    async fn pay(
-        &self,
-        paid_at: &tokio::sync::Mutex<Option<Instant>>,
-        cost: u64,
-        rate: u64,
-    ) -> bool {
-        if cost == 0 || rate == 0 {
-            return false;
+    /// Waits until a request may pass. Returns whether it was delayed.
+    pub(super) async fn pass(&self, written: Option<Written>) -> bool {
+        let mut has_waited = false;
+        if let Some(Written { bytes, kept_values }) = written {
+            let cost =
+                || bytes + kept_values.iter().map(|key| self.value_bytes(key)).sum::<usize>();
+            has_waited = self.bytes.pay(cost, || self.rates().write_bytes).await;
         }
-        let (mut paid_at, mut has_waited) = (paid_at.lock().await, false);
-        while let Some(due) = paid_at.filter(|due| *due > Instant::now())
-            && !self.is_replaced.load(Ordering::Relaxed)
-        {
-            has_waited = true;
-            tokio::time::sleep_until(due.min(Instant::now() + *SHARE_PAUSES.end())).await;
-        }
-        let now = Instant::now();
-        let from = now.checked_sub(RATE_BURST).max(*paid_at).unwrap_or(now);
-        *paid_at = Some(from + Duration::from_secs_f64(cost as f64 / rate as f64));
-        has_waited
+        has_waited | self.requests.pay(|| 1, || self.rates().requests).await
     }
 
-    fn replace(&self) {
-        self.is_replaced.store(true, Ordering::Relaxed);
+    fn rates(&self) -> Rates {
+        rates_of(&self.user, &self.published.load())
+    }
+
+    fn value_bytes(&self, key: &Bytes) -> usize {
+        let range = Range { key: key.clone(), ..Range::default() };
+        self.published.load().view.first_keys(&range, 1).first().map_or(0, |kv| kv.value.len())
+    }
+}
+
+impl Meter {
+    /// Waits until earlier requests are paid for, and adds the cost that this one has by then. A rate
+    /// of 0 is none. Returns whether it has waited.
+    async fn pay(&self, cost: impl FnOnce() -> usize, rate: impl Fn() -> u64) -> bool {
+        let (mut paid, mut has_waited) = (self.0.lock().await, false);
+        loop {
+            let (now, rate) = (Instant::now(), rate());
+            if rate == 0 {
+                *paid = None;
+                return has_waited;
+            }
+            let paid_at = paid.map(|(at, old_rate)| match at > now && old_rate != rate {
+                true => now + (at - now).mul_f64(old_rate as f64 / rate as f64),
+                false => at,
+            });
+            let Some(due) = paid_at.filter(|due| *due > now) else {
+                let from = now.checked_sub(RATE_BURST).max(paid_at).unwrap_or(now);
+                *paid = Some((from + Duration::from_secs_f64(cost() as f64 / rate as f64), rate));
+                return has_waited;
+            };
+            (*paid, has_waited) = (Some((due, rate)), true);
+            tokio::time::sleep_until(due.min(now + *SHARE_PAUSES.end())).await;
+        }
     }
 }
 
@@ -99,16 +125,13 @@ mod tests {
     use futures_util::FutureExt;
 
     #[test]
-    fn spent_bytes_delay_writes_but_not_reads_until_the_limit_is_replaced() {
+    fn debt_outlasts_a_lower_rate_and_ends_with_a_higher_one_or_none() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        let (paid_at, is_replaced) = Default::default();
-        let limit =
-            RateLimit { rates: Rates { requests: 1000, write_bytes: 1 }, paid_at, is_replaced };
+        let meter = Meter::default();
         runtime.block_on(async {
-            let passes = |bytes| limit.pass(bytes).now_or_never().is_some();
-            assert_eq!([1_000_000, 1, 0].map(passes), [true, false, true]);
-            let (has_waited, ()) = tokio::join!(limit.pass(1), async { limit.replace() });
-            assert!(has_waited);
+            let passes = |rate: u64| meter.pay(|| 1_000_000, move || rate).now_or_never().is_some();
+            assert_eq!([10, 10, 5, 0, 5, 5].map(passes), [true, false, false, true, true, false]);
+            meter.pay(|| 0, || 1 << 40).await;
         });
     }
 }

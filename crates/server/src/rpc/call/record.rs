@@ -198,11 +198,19 @@ impl Origin {
         }
     }
 
+    /// Keeps the id of the lease that a call grants, for its audit record.
+    pub fn note_lease(&self, id: i64) {
+        self.audited.as_ref().inspect(|audited| _ = audited.lease.set(id));
+    }
+
     fn audit_call(&self, log: &AuditLog, audited: &Audited, result: Result<(), &Status>) {
         let traits = &self.rpc.traits;
         // A request can only lower the kind of its RPC, so most reads are never decoded.
         if log.covers(traits.kind, result) {
-            let subject = traits.subject(audited.request.get());
+            let mut subject = traits.subject(audited.request.get());
+            subject
+                .details
+                .extend(audited.lease.get().map(|id| ("lease", format!("{id:x}").into())));
             if log.covers(subject.kind, result) {
                 log.record(self, &subject, audited.revision.get().copied(), result);
             }

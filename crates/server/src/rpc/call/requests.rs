@@ -88,7 +88,7 @@ impl Requests {
                 return result;
             };
             let Input { source, charge } = &mut *lock(&input);
-            poll_excess(&mut **source, charge, context).map(Err)
+            poll_excess(&mut **source, charge, context).map(|_| Err(status::revoked()))
         })
     }
 
@@ -117,9 +117,12 @@ impl Requests {
         let Input { source, charge } = &mut *lock(&self.input);
         charge.release();
         if !charge.add(source.buffered_bytes()) {
-            return Err(status::busy());
+            return Err(status::revoked());
         }
-        next
+        // clientv3 opens a stream again only after `Unavailable`.
+        next.map_err(
+            |it| if it.message() == status::busy().message() { status::revoked() } else { it },
+        )
     }
 
     /// Waits until the connection may have so many more lease renewals whose responses wait.
@@ -131,7 +134,8 @@ impl Requests {
         async { permits.await.expect("a budget is never closed") }
     }
 
-    /// Waits for the message of a call whose client sends only one.
+    /// Waits for the message of a call whose client sends only one. It stays charged while any part
+    /// of it is in use.
     ///
     /// # Errors
     /// As for [`Requests::next`], and when there is no message.
@@ -141,11 +145,28 @@ impl Requests {
             source.poll_only(charge, context)
         });
         let message = within(Some(Instant::now() + REQUEST_ARRIVAL_TIMEOUT), message).await?;
+        let mut charge = RequestCharge::new(&self.budget);
+        std::mem::swap(&mut charge, &mut lock(&self.input).charge);
+        charge.end_progress();
+        charge.set_withheld(0);
+        let message = Bytes::from_owner(Charged { message, _charge: charge });
         if let Some(origin) = &self.origin {
             origin.note_received(message.len());
             origin.note_request(&message);
         }
         Ok(message)
+    }
+}
+
+/// A message with the charge for its memory.
+struct Charged {
+    message: Bytes,
+    _charge: RequestCharge,
+}
+
+impl AsRef<[u8]> for Charged {
+    fn as_ref(&self) -> &[u8] {
+        &self.message
     }
 }
 

@@ -171,7 +171,9 @@ pub fn busy() -> Status {
 
 /// The error of a lasting call that has made room for another client. Clients open it again.
 pub fn revoked() -> Status {
-    Status::unavailable("raft-kv: this client has the most streams or watchers at a full member")
+    Status::unavailable(
+        "raft-kv: this client has the most streams, watchers or requests at a full member",
+    )
 }
 
 /// The error when an answer is longer than it may be. A write has happened all the same.

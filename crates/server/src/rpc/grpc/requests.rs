@@ -104,9 +104,12 @@ impl GrpcSource {
             return Poll::Ready(Err(gzip::unknown(name)));
         }
         if self.withheld > 0 {
+            // Before the announced length takes a turn.
+            self.is_complete()?;
             self.reopen_windows(charge, context);
         }
         let Poll::Ready(part) = self.body.poll_data(context) else {
+            self.buffer.shrink();
             charge.wait_for_client(context);
             return Poll::Pending;
         };
@@ -211,6 +214,8 @@ fn decompress_short(compressed: &Bytes, bytes_max: usize) -> Option<Result<Bytes
 struct Buffer {
     first: Bytes,
     joined: BytesMut,
+    /// The bytes that were taken from `joined`, whose memory it still holds.
+    taken: usize,
 }
 
 impl Buffer {
@@ -240,13 +245,20 @@ impl Buffer {
     /// Takes the first `len` bytes.
     fn take(&mut self, len: usize) -> Bytes {
         if self.joined.is_empty() {
-            self.first.split_to(len)
-        } else if len == self.joined.len() {
-            // An idle stream must not keep the memory of its longest request.
-            std::mem::take(&mut self.joined).freeze()
-        } else {
-            self.joined.split_to(len).freeze()
+            return self.first.split_to(len);
         }
+        let message = self.joined.split_to(len).freeze();
+        self.taken += len;
+        // A stream must not keep the memory of its longest request, because only the rest is charged.
+        if self.taken >= self.joined.len() {
+            (self.joined, self.taken) = (BytesMut::from(&self.joined[..]), 0);
+        }
+        message
+    }
+
+    /// Copies a part of the connection's buffer, which it would otherwise keep as a whole.
+    fn shrink(&mut self) {
+        self.joined.extend_from_slice(&std::mem::take(&mut self.first));
     }
 }
 
@@ -285,5 +297,21 @@ impl Encoding {
             Encoding::Gzip => Ok(()),
             Encoding::Unknown(name) => Err(gzip::unknown(name)),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rest_of_a_buffer_keeps_neither_a_taken_message_nor_a_received_part() {
+        let (mut buffer, part) = (Buffer::default(), Bytes::from(vec![0; 1000]));
+        buffer.push(part.clone());
+        drop(buffer.take(999));
+        buffer.shrink();
+        assert!(part.is_unique());
+        buffer.push(part);
+        assert!(buffer.take(1000).is_unique() && buffer.len() == 1);
     }
 }

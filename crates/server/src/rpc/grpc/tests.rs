@@ -5,6 +5,7 @@ use crate::base::limits::{
     STREAM_WINDOW_BYTES,
 };
 use crate::net::connections::budget::ConnectionBudget;
+use crate::net::connections::charge::Charge;
 use crate::net::connections::request_budget::RequestCharge;
 use crate::net::connections::shares::Resource;
 use crate::net::connections::socket::Socket;
@@ -82,6 +83,21 @@ fn route(_: &Echo, _: &mut Caller, path: &str) -> Result<Method<Echo>, Status> {
             Box::pin(echo.echo(requests, responses))
         }),
         "/Echo/Wait" => Method::Streaming(|echo, _, _, _| Box::pin(echo.wait())),
+        "/Echo/Keep" => Method::Streaming(|_, _, requests, mut responses| {
+            Box::pin(async move {
+                let _kept: Text = decode(requests.only().await?)?;
+                responses.send(&Text::default()).await?;
+                std::future::pending().await
+            })
+        }),
+        "/Echo/Soon" => Method::Later(Box::new(|echo, caller| {
+            Box::pin(async move {
+                while echo.taken.load(Ordering::Relaxed) == 0 {
+                    tokio::time::sleep(Duration::from_millis(1)).await;
+                }
+                Ok((route(&echo, &mut Caller::default(), "/Echo/Once")?, caller))
+            })
+        })),
         "/Echo/Undecided" => Method::Later(Box::new(|_, _| Box::pin(std::future::pending()))),
         "/Echo/Once" => Method::Unary(|_, _, message, call| call.answer(decode::<Text>(message))),
         "/Echo/Caller" => Method::Unary(|_, caller, _, call| {
@@ -266,9 +282,64 @@ fn body_of_a_call_that_waits_for_its_handler_is_charged() {
         let server = start().await;
         let (_answer, mut out) = open(&server, "/Echo/Undecided", "1H").await;
         out.send_data(framed(&text("k", 200_000)), true).unwrap();
-        while server.budget.account.held(Resource::Requests) < 200_000 {
+        until_requests_hold(&server, 200_000).await;
+    });
+}
+
+async fn until_requests_hold(server: &Server, bytes: usize) {
+    while server.budget.account.held(Resource::Requests) < bytes {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+}
+
+#[test]
+fn request_that_a_stream_keeps_stays_charged() {
+    run(async {
+        let server = start().await;
+        let (answer, mut out) = open(&server, "/Echo/Keep", "1H").await;
+        out.send_data(framed(&text("k", 200_000)), true).unwrap();
+        let _response = answer.await.unwrap();
+        assert!(server.budget.account.held(Resource::Requests) > 200_000);
+    });
+}
+
+#[test]
+fn length_that_arrived_during_a_wait_is_checked_before_it_takes_a_turn() {
+    run(async {
+        let server = start().await;
+        let (answer, mut out) = open(&server, "/Echo/Soon", "1H").await;
+        let announced = [&[0, 0xff, 0xff, 0xff, 0xff][..], &[0; 50_000]].concat();
+        out.send_data(announced.into(), false).unwrap();
+        until_requests_hold(&server, 50_000).await;
+        server.echo.taken.store(1, Ordering::Relaxed);
+        let status = Status::from_header_map(answer.await.unwrap().headers()).unwrap();
+        assert_eq!(status.code(), Code::ResourceExhausted);
+    });
+}
+
+#[test]
+fn short_frames_of_a_queued_call_are_charged_with_their_overhead() {
+    run(async {
+        let server = start().await;
+        let _full = server.budget.charge(1 << 30);
+        let (_answer, mut out) = open(&server, "/Echo/Once", "1H").await;
+        (0..1000).for_each(|_| out.send_data(Bytes::from_static(&[0]), false).unwrap());
+        until_requests_hold(&server, 250_000).await;
+    });
+}
+
+#[test]
+fn stream_beyond_its_share_of_requests_ends_so_that_clients_open_it_again() {
+    run(async {
+        let server = start().await;
+        let (answer, mut out) = open(&server, "/Echo/Echo", "1H").await;
+        while Arc::strong_count(&server.echo) < 3 {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
+        let _full = Charge::new(&server.budget, Resource::Requests, usize::MAX / 4);
+        out.send_data(framed(&text("k", 10)), false).unwrap();
+        let status = Status::from_header_map(answer.await.unwrap().headers()).unwrap();
+        assert_eq!(status.code(), Code::Unavailable);
     });
 }
 

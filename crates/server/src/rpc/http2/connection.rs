@@ -79,6 +79,7 @@ pub async fn serve(
             stall.charge_buffers(budget);
             stall.recheck_if(!waiting.is_empty() || budget.has_waiting(), context);
             waiting.charge_bodies(gauge.received.load(Ordering::Relaxed));
+            waiting.charge_short_frames(budget);
             match polled {
                 Poll::Ready(more) => Poll::Ready(more),
                 Poll::Pending if stall.poll_stalled(budget, context).is_ready() => {

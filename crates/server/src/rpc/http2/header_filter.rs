@@ -12,8 +12,10 @@
 //!
 //! Names and values that would end the connection are corrected on the way, or dropped if they are
 //! Huffman-coded.
+//!
+//! The filter also reports short DATA frames, whose number the library does not reveal.
 
-use crate::base::limits::{ADVERTISED_METADATA_BYTES, HEADER_FRAMES_MAX};
+use crate::base::limits::{ADVERTISED_METADATA_BYTES, HEADER_FRAMES_MAX, UNREAD_FRAME_BYTES};
 use crate::net::connections::budget::ConnectionBudget;
 use crate::net::connections::request_budget::RequestCharge;
 use crate::rpc::http2::hpack::Table;
@@ -36,6 +38,7 @@ const FRAME_BYTES_MAX: usize = 16 << 10;
 const HEADER_BLOCK_BYTES_MAX: usize =
     ADVERTISED_METADATA_BYTES as usize + HEADER_FRAMES_MAX * FRAME_HEADER_BYTES;
 
+const DATA: u8 = 0;
 pub(super) const HEADERS: u8 = 1;
 const CONTINUATION: u8 = 9;
 const END_STREAM: u8 = 0x1;
@@ -61,7 +64,7 @@ impl<S> HeaderFilter<S> {
     pub fn new(socket: S, connection: &Arc<ConnectionBudget>) -> HeaderFilter<S> {
         HeaderFilter {
             socket,
-            frames: Frames { rest: PREFACE_BYTES, table: Table::default(), longest: 0 },
+            frames: Frames { rest: PREFACE_BYTES, ..Frames::default() },
             held: Vec::new(),
             connection: Arc::clone(connection),
             charge: None,
@@ -134,6 +137,9 @@ impl<S: AsyncRead + Unpin> AsyncRead for HeaderFilter<S> {
             if start + taken < buffer.filled().len() {
                 this.held.extend_from_slice(&buffer.filled()[start + taken..]);
             }
+            if !this.frames.short_frames.is_empty() {
+                this.connection.short_frames().extend(this.frames.short_frames.drain(..));
+            }
             buffer.set_filled(start + kept);
             if kept > 0 {
                 return Poll::Ready(Ok(()));
@@ -181,12 +187,15 @@ struct Passed {
 }
 
 /// Follows a client's frames, and filters their header blocks.
+#[derive(Default)]
 struct Frames {
     /// Bytes of the current frame that pass unchanged and have not arrived.
     rest: usize,
     table: Table,
     /// Bytes of the longest header block of several frames.
     longest: usize,
+    /// The stream of each short DATA frame that was not its last, until it is reported.
+    short_frames: Vec<u32>,
 }
 
 impl Frames {
@@ -203,6 +212,10 @@ impl Frames {
             passed.kept += rest;
             self.rest -= rest;
             let Some(frame) = Frame::at(&bytes[passed.taken..]) else { return passed };
+            let is_short = frame.len < UNREAD_FRAME_BYTES || frame.flags & PADDED != 0;
+            if frame.kind == DATA && frame.flags & END_STREAM == 0 && is_short {
+                self.short_frames.push(u32::from_be_bytes(frame.stream) & (u32::MAX >> 1));
+            }
             if frame.kind != HEADERS || frame.len > FRAME_BYTES_MAX {
                 self.rest = FRAME_HEADER_BYTES + frame.len;
             } else if !self.pass_fields(&frame, bytes, &mut passed) {
@@ -409,7 +422,7 @@ mod tests {
 
     #[test]
     fn frames_that_are_broken_are_left_to_the_library() {
-        let mut frames = Frames { rest: 0, table: Table::default(), longest: 0 };
+        let mut frames = Frames::default();
         // Fields that go on, and then something else; padding beyond the end; a frame far too long.
         let interrupted = b"\0\0\x01\x01\0\0\0\0\x01\x83\0\0\x01\0\0\0\0\0\x01x";
         let padded = b"\0\0\x01\x01\x0c\0\0\0\x01\x05";

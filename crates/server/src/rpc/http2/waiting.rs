@@ -1,7 +1,8 @@
 //! The requests of a connection that wait until its client has taken earlier responses.
 
 use crate::base::limits::{
-    CALL_BYTES, STREAM_WINDOW_BYTES, WAITING_CALLS_MIN, WAITING_METADATA_BYTES_MAX,
+    CALL_BYTES, STREAM_WINDOW_BYTES, UNREAD_FRAME_BYTES, WAITING_CALLS_MIN,
+    WAITING_METADATA_BYTES_MAX,
 };
 use crate::net::connections::budget::ConnectionBudget;
 use crate::net::connections::request_budget::RequestCharge;
@@ -30,11 +31,14 @@ const UNQUEUED_PATHS: [&str; 8] = [
 
 pub(super) type ReceivedRequest = (Request<RecvStream>, SendResponse<Bytes>);
 
+/// A queued request, its charge, and the number of its short frames.
+type Queued = (ReceivedRequest, RequestCharge, usize);
+
 /// The requests that no handler has taken.
 pub(super) struct Waiting {
     /// The requests that arrived in this turn of the connection's task.
     pub(super) arrived: Vec<ReceivedRequest>,
-    queue: VecDeque<(ReceivedRequest, RequestCharge)>,
+    queue: VecDeque<Queued>,
     /// The length at which cancelled requests are dropped, which HTTP/2 does not bound.
     purge_at: usize,
     /// The bytes that the socket had received when the bodies were last charged.
@@ -55,26 +59,27 @@ impl Waiting {
     /// leave together. Queues the others, unless they exceed the client's share.
     pub(super) fn take(&mut self, budget: &Arc<ConnectionBudget>, take: impl Fn(ReceivedRequest)) {
         let has_room = || budget.has_room() && !budget.has_waiting();
-        while let Some((request, charge)) = self.queue.pop_front_if(|_| has_room()) {
+        while let Some((request, charge, _)) = self.queue.pop_front_if(|_| has_room()) {
             drop(charge);
             take(request);
         }
-        for mut request in self.arrived.drain(..) {
+        for request in self.arrived.drain(..) {
             if self.queue.is_empty() && has_room()
                 || UNQUEUED_PATHS.contains(&request.0.uri().path())
             {
                 take(request);
                 continue;
             }
-            let mut charge = RequestCharge::new(budget);
-            if charge_or_refuse(&mut request, &mut charge) {
-                self.queue.push_back((request, charge));
+            let mut queued = (request, RequestCharge::new(budget), 0);
+            if charge_or_refuse(&mut queued) {
+                self.queue.push_back(queued);
             }
         }
+        self.charge_short_frames(budget);
         if self.queue.len() > self.purge_at {
             let mut context = Context::from_waker(Waker::noop());
             self.queue
-                .retain_mut(|((_, respond), _)| respond.poll_reset(&mut context).is_pending());
+                .retain_mut(|((_, respond), ..)| respond.poll_reset(&mut context).is_pending());
             self.purge_at = WAITING_CALLS_MIN.max(2 * self.queue.len());
         }
         // A burst does not hold its memory for the connection's life.
@@ -88,7 +93,23 @@ impl Waiting {
     pub(super) fn charge_bodies(&mut self, received: u64) {
         if !self.queue.is_empty() && received >= self.charged_at + u64::from(STREAM_WINDOW_BYTES) {
             self.charged_at = received;
-            self.queue.retain_mut(|(request, charge)| charge_or_refuse(request, charge));
+            self.queue.retain_mut(charge_or_refuse);
+        }
+    }
+
+    /// Charges the short frames that have arrived for queued requests. Handlers read theirs at once.
+    pub(super) fn charge_short_frames(&mut self, budget: &ConnectionBudget) {
+        if !self.arrived.is_empty() {
+            return;
+        }
+        let streams = std::mem::take(&mut *budget.short_frames());
+        for stream in streams {
+            let id = |((_, respond), ..): &Queued| respond.stream_id().as_u32();
+            let Ok(place) = self.queue.binary_search_by_key(&stream, id) else { continue };
+            self.queue[place].2 += 1;
+            if !charge_or_refuse(&mut self.queue[place]) {
+                self.queue.remove(place);
+            }
         }
     }
 }
@@ -97,9 +118,10 @@ impl Waiting {
 const KEPT_REQUESTS: usize = 8;
 
 /// Charges the memory of a queued request. Refuses the request and returns false if it is too much.
-fn charge_or_refuse((request, respond): &mut ReceivedRequest, charge: &mut RequestCharge) -> bool {
+fn charge_or_refuse(((request, respond), charge, short_frames): &mut Queued) -> bool {
     let metadata = metadata_bytes(request.headers());
-    let body = request.body_mut().flow_control().used_capacity();
+    let body =
+        request.body_mut().flow_control().used_capacity() + *short_frames * UNREAD_FRAME_BYTES;
     let fits =
         metadata <= WAITING_METADATA_BYTES_MAX && charge.raise_to(CALL_BYTES + metadata + body);
     if !fits {
