@@ -182,13 +182,13 @@ def renew_certificates(machine: Machine) -> None:
 def reset(kubelet: Kubelet, machines: list[Machine]) -> None:
     for machine in machines:
         # These show that the reset deletes what the page warns of.
-        doomed = ["/var/lib/etcd/doomed", "/etc/kubernetes/pki/doomed"]
-        for path in doomed:
+        canaries = ["/var/lib/etcd/canary", "/etc/kubernetes/pki/canary"]
+        for path in canaries:
             machine.write(path, "")
         data = machine.path("/var/lib/raft-kv/member/MEMBERS")
         machine.shell("kubeadm reset --force")
         require(data.exists(), f"kubeadm reset deleted {data}")
-        kept = [path for path in doomed if machine.path(path).exists()]
+        kept = [path for path in canaries if machine.path(path).exists()]
         require(not kept, f"kubeadm reset kept {kept}; correct the warning of docs/kubernetes.md")
     kubelet.restart_changed()
     for machine in machines:
