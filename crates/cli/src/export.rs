@@ -119,7 +119,7 @@ impl Export {
 }
 
 fn read_failure(error: Error, revision: i64) -> Failure {
-    if !past::is_compacted(&error) {
+    if !error.is_compacted() {
         return error.into();
     }
     Failure::error(format!(

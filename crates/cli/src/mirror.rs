@@ -9,13 +9,13 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use proto::etcdserverpb::WatchResponse;
-use raft_kv_client::{Client, Code, Error, Get, Watch, prefix_range};
+use raft_kv_client::{Client, Error, Get, Watch, prefix_range};
 
 use crate::arguments::MakeMirror;
 use crate::failure::Failure;
 use crate::pages::Pages;
 use crate::progress::Progress;
-use crate::retry::{Outage, is_transient, retry};
+use crate::retry::{Outage, retry};
 use crate::session::Session;
 use crate::signals::Signals;
 use crate::stdio::print_error;
@@ -110,7 +110,7 @@ impl Mirror {
             let kv = match pages.next().await {
                 Ok(Some(kv)) => kv,
                 Ok(None) => break,
-                Err(error) if is_transient(&error) => {
+                Err(error) if error.is_transient() => {
                     outage.pause(&error).await;
                     continue;
                 }
@@ -207,7 +207,7 @@ impl Mirror {
     }
 
     fn copy_failed(&self, error: &Error, revision: i64) -> Failure {
-        if error.code() == Code::OutOfRange && error.message() == watch::COMPACTED {
+        if error.is_compacted() {
             return Failure::error(format!(
                 "{error}: the source compacted revision {revision} during the initial copy; \
                  {START_OVER}"

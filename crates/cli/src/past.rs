@@ -3,7 +3,7 @@
 use std::time::UNIX_EPOCH;
 
 use proto::etcdserverpb::RangeResponse;
-use raft_kv_client::{Client, Code, Error, Get};
+use raft_kv_client::{Client, Code, Get};
 
 use crate::failure::Failure;
 use crate::moment::{Moment, local_time};
@@ -96,7 +96,7 @@ pub(crate) async fn get(
 ) -> Result<RangeResponse, Failure> {
     let revision = revision(client, moment).await?;
     match client.get(request.revision(revision)).await {
-        Err(error) if is_compacted(&error) => Err(Failure::error(format!(
+        Err(error) if error.is_compacted() => Err(Failure::error(format!(
             "revision {revision} has been compacted. If the cluster has a backup archive, `raft-kv \
              undelete PREFIX --at {revision} --dry-run` compares that revision with the current \
              keys, and `raft-kv backup restore --to-revision {revision}` restores it into a new \
@@ -104,8 +104,4 @@ pub(crate) async fn get(
         ))),
         result => Ok(result?),
     }
-}
-
-pub(crate) fn is_compacted(error: &Error) -> bool {
-    error.code() == Code::OutOfRange && error.message().ends_with("has been compacted")
 }

@@ -17,18 +17,11 @@ pub(crate) async fn retry<T, F: Future<Output = Result<T, Error>>>(
     let (start, mut failures) = (Instant::now(), 0);
     loop {
         match request(failures).await {
-            Err(error) if is_transient(&error) && start.elapsed() < RETRY_TIMEOUT => failures += 1,
+            Err(error) if error.is_transient() && start.elapsed() < RETRY_TIMEOUT => failures += 1,
             result => return result,
         }
         tokio::time::sleep(RETRY_PAUSE).await;
     }
-}
-
-/// Returns whether the same request may succeed later.
-pub(crate) fn is_transient(error: &Error) -> bool {
-    use Error::{OutcomeUnknown, Unavailable, Unreachable};
-    matches!(error, Unreachable { .. } | Unavailable { .. } | OutcomeUnknown { .. })
-        || error.message() == "etcdserver: too many requests"
 }
 
 /// Paces retries that have no time limit, and reports the start and the end of an outage.

@@ -22,7 +22,7 @@ use crate::failure::Failure;
 use crate::keys::bytes;
 use crate::moment::Moment;
 use crate::pages::Pages;
-use crate::past::{Resolved, is_compacted, resolve};
+use crate::past::{Resolved, resolve};
 use crate::session::Session;
 use crate::signals::Signals;
 use crate::stdio::print_error;
@@ -155,7 +155,7 @@ impl Undelete {
                 Resolved::Revision(revision) | Resolved::Earlier(revision) => {
                     let past = Pages::of_cluster(client, self.range(), revision);
                     match Plan::new(client, self, revision, past).await {
-                        Err(error) if is_compacted(&error) => print_error(format_args!(
+                        Err(error) if error.is_compacted() => print_error(format_args!(
                             "Revision {revision} has been compacted; looking for it in the archive."
                         )),
                         plan => {
@@ -230,7 +230,7 @@ impl Undelete {
         let mut writer = Writer::new(client, self.detach_expired_leases);
         let result = tokio::select! {
             result = writer.write(&plan.writes) => match result {
-                Err(error) if bulk::is_exceeded(&error) => {
+                Err(error) if error.is_no_space() => {
                     session.print(writer.describe("Restored"))?;
                     let cause = format!("{error}; the remaining keys were not restored");
                     let space = Space::read(session, client, cluster_id).await;

@@ -96,8 +96,35 @@ impl Error {
         }
     }
 
-    /// Whether the same request may succeed later.
-    pub(crate) fn is_transient(&self) -> bool {
+    /// Returns whether a read or a watch needs a revision that has been compacted.
+    pub fn is_compacted(&self) -> bool {
+        self.code() == Code::OutOfRange && self.message().ends_with("has been compacted")
+    }
+
+    /// Returns whether the request names a lease that has expired, was revoked or never existed.
+    pub fn is_lease_not_found(&self) -> bool {
+        self.code() == Code::NotFound && self.message().contains("lease not found")
+    }
+
+    /// Returns whether a write was refused because the store or a member's disk is full.
+    pub fn is_no_space(&self) -> bool {
+        self.message().ends_with("database space exceeded")
+    }
+
+    /// Returns whether the same request may succeed later, because the cluster is unavailable or
+    /// overloaded. This includes [`Error::OutcomeUnknown`], so use it only for a request that is
+    /// safe to apply twice, and [`Error::is_retryable`] for any other.
+    pub fn is_transient(&self) -> bool {
+        self.is_outage() || self.message() == "etcdserver: too many requests"
+    }
+
+    /// Returns whether the same request may succeed later, and certainly was not applied.
+    pub fn is_retryable(&self) -> bool {
+        self.is_transient() && !matches!(self, Error::OutcomeUnknown { .. })
+    }
+
+    /// Returns whether the cluster did not serve the request, as opposed to refusing it.
+    pub(crate) fn is_outage(&self) -> bool {
         use Error::{OutcomeUnknown, Unavailable, Unreachable};
         matches!(self, Unreachable { .. } | Unavailable { .. } | OutcomeUnknown { .. })
     }
@@ -215,6 +242,33 @@ pub(crate) fn innermost_cause<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn predicates_classify_the_errors_of_a_write() {
+        let table = [
+            (Status::out_of_range(COMPACTED), "compacted"),
+            (Status::out_of_range("etcdserver: mvcc: required revision is a future revision"), ""),
+            (Status::not_found("etcdserver: requested lease not found"), "lease"),
+            (Status::not_found("etcdserver: member not found"), ""),
+            (Status::resource_exhausted("etcdserver: mvcc: database space exceeded"), "space"),
+            (Status::resource_exhausted("etcdserver: too many requests"), "transient retryable"),
+            (Status::unavailable("etcdserver: no leader"), "transient retryable"),
+            (Status::unavailable("etcdserver: request timed out"), "transient"),
+        ];
+        for (status, expected) in table {
+            let error = Error::of_status(&status, false);
+            let predicates = [
+                ("compacted", error.is_compacted()),
+                ("lease", error.is_lease_not_found()),
+                ("space", error.is_no_space()),
+                ("transient", error.is_transient()),
+                ("retryable", error.is_retryable()),
+            ];
+            let holding = predicates.iter().filter(|(_, holds)| *holds).map(|(name, _)| *name);
+            assert_eq!(holding.collect::<Vec<_>>().join(" "), expected, "{error}");
+        }
+        assert!(Error::Compacted { revision: 2 }.is_compacted());
+    }
 
     #[test]
     fn write_under_a_corrupt_alarm_is_refused_for_certain() {

@@ -235,7 +235,7 @@ pub(crate) async fn until_answered<T, F: Future<Output = Result<T, Error>>>(
 ) -> Result<T, Error> {
     loop {
         match request().await {
-            Err(error) if error.is_transient() => sleep(RETRY_PAUSE).await,
+            Err(error) if error.is_outage() => sleep(RETRY_PAUSE).await,
             answer => return answer,
         }
     }

@@ -50,7 +50,7 @@ impl Observer {
             };
             match watch.response().await {
                 Ok(response) => self.on_response(response),
-                Err(error) if error.is_transient() => {}
+                Err(error) if error.is_outage() => {}
                 Err(error) => return Err(error),
             }
         }

@@ -200,7 +200,7 @@ impl Stream for WatchStream {
             match response.and_then(changes_in) {
                 Ok(Some(changes)) => return Poll::Ready(Some(Ok(changes))),
                 Ok(None) => {}
-                Err(error) if error.is_transient() => {}
+                Err(error) if error.is_outage() => {}
                 Err(error) => {
                     responses.end();
                     return Poll::Ready(Some(Err(error)));

@@ -14,7 +14,6 @@ use crate::arguments::browse::Top;
 use crate::endpoint::endpoints;
 use crate::failure::Failure;
 use crate::json::{self, Object};
-use crate::retry::is_transient;
 use crate::stdio::print_error;
 
 /// The time beyond the interval in which a member must respond.
@@ -51,7 +50,7 @@ pub(super) async fn top(out: &Output<'_>, options: &Top) -> Result<(), Failure> 
     for _ in 0..options.count.unwrap_or(if is_live { u64::MAX } else { 1 }) {
         let Round { responses, mut errors, busy, budget_errors } =
             call_all(&members, request).await?;
-        let fatal = errors.iter().position(|(_, it)| !is_transient(it) || responses.is_empty());
+        let fatal = errors.iter().position(|(_, it)| !it.is_transient() || responses.is_empty());
         if let Some(at) = fatal {
             return Err(explained(errors.swap_remove(at).1));
         }

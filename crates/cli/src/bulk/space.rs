@@ -1,6 +1,6 @@
 //! Predicts whether writes fit into the quota.
 
-use raft_kv_client::{Client, Error};
+use raft_kv_client::Client;
 
 use super::members::call_each;
 use super::writer::{BATCH_KEYS_MAX, Write};
@@ -53,10 +53,6 @@ impl Space {
         // The margin lets an alarm clear, and leaves space for other clients.
         (full.max(self.quota_bytes.unwrap_or(0)) / 4).saturating_mul(5)
     }
-}
-
-pub(crate) fn is_exceeded(error: &Error) -> bool {
-    error.message().ends_with("database space exceeded")
 }
 
 /// Returns the free quota that writes need.

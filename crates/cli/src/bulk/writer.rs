@@ -200,9 +200,7 @@ impl Refusal {
         match (TooBig::of(error), error.code()) {
             (Some(TooBig::Ops), _) => Some(Refusal::TooManyOps),
             (Some(TooBig::Bytes), _) => Some(Refusal::TooLarge),
-            (None, Code::NotFound) if error.message().contains("lease not found") => {
-                Some(Refusal::LeaseExpired)
-            }
+            (None, _) if error.is_lease_not_found() => Some(Refusal::LeaseExpired),
             (None, Code::PermissionDenied) if batch.iter().any(|write| write.lease != 0) => {
                 Some(Refusal::LeaseDenied)
             }

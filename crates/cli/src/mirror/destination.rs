@@ -10,7 +10,7 @@ use raft_kv_client::{Client, Code, Compare, Comparison, Delete, Error, Put, Txn}
 use super::changes::{BATCH_MAX, Change, Size, batch_len, request_bytes};
 use crate::arguments::MakeMirror;
 use crate::failure::Failure;
-use crate::retry::{Outage, TooBig, is_transient};
+use crate::retry::{Outage, TooBig};
 use crate::session::Session;
 use crate::stdio::print_error;
 
@@ -114,7 +114,7 @@ impl Destination {
                     conflicts += 1;
                     is_guarded = conflicts < CONFLICTS_MAX;
                 }
-                Err(error) if is_transient(&error) => outage.pause(&error).await,
+                Err(error) if error.is_transient() => outage.pause(&error).await,
                 Err(error) if is_guarded && error.code() == Code::PermissionDenied => {
                     (is_guarded, was_denied) = (false, true);
                 }
