@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use raft_kv_client::{Error, Get, KeyValue, prefix_range};
+use raft_kv_client::{Error, Get, KeyValue};
 
 use crate::answer::Format;
 use crate::arguments::Global;
@@ -17,9 +17,9 @@ use crate::failure::Failure;
 use crate::import::FILE_BYTES_MAX;
 use crate::keys::bytes;
 use crate::moment::Moment;
-use crate::pages::Pages;
 use crate::past;
 use crate::progress::Progress;
+use crate::retry::RETRY_TIMEOUT;
 use crate::session::Session;
 use crate::signals::Signals;
 use crate::snapshot::PartFile;
@@ -94,7 +94,8 @@ impl Export {
             Some(moment) => past::revision(&client, moment).await?,
             None => now.header.unwrap_or_default().revision,
         };
-        let mut pages = Pages::of_cluster(&client, prefix_range(prefix), revision);
+        let mut pages =
+            client.pages(Get::prefix(prefix).revision(revision)).retry_for(RETRY_TIMEOUT);
         let (mut progress, mut keys, mut len) = (Progress::without_size("exporting"), 0, 0);
         let mut text = format!("{{\"header\":{{\"revision\":\"{revision}\"}},\"kvs\":[\n");
         while let Some(kv) = pages.next().await.map_err(|error| read_failure(error, revision))? {

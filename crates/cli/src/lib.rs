@@ -54,7 +54,6 @@ mod mirror;
 mod moment;
 mod observers;
 mod output;
-mod pages;
 mod password;
 mod past;
 mod progress;

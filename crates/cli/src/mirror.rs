@@ -13,9 +13,8 @@ use raft_kv_client::{Client, Error, Get, Watch, prefix_range};
 
 use crate::arguments::MakeMirror;
 use crate::failure::Failure;
-use crate::pages::Pages;
 use crate::progress::Progress;
-use crate::retry::{Outage, retry};
+use crate::retry::{Outage, RETRY_TIMEOUT, retry};
 use crate::session::Session;
 use crate::signals::Signals;
 use crate::stdio::print_error;
@@ -102,8 +101,8 @@ impl Mirror {
     }
 
     async fn copy(&self, to: &mut Destination, revision: i64) -> Result<(), Failure> {
-        let range = prefix_range(self.prefixes.source.clone());
-        let mut pages = Pages::of_cluster(&self.source, range, revision);
+        let keys = Get::prefix(&self.prefixes.source).revision(revision);
+        let mut pages = self.source.pages(keys).retry_for(RETRY_TIMEOUT);
         let (mut progress, mut outage) = (Progress::without_size("copying"), Outage::of("source"));
         let (mut pending, mut read) = (VecDeque::new(), 0);
         loop {

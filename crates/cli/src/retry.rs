@@ -7,7 +7,7 @@ use raft_kv_client::{Code, Error};
 use crate::stdio::print_error;
 
 /// The time for which one request is retried.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Repeats a request that is safe to repeat. `request` receives the number of failed attempts.

@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use bytes::Bytes;
-use raft_kv_client::{Client, Get, KeyValue, prefix_range};
+use raft_kv_client::{Client, Get, KeyValue, Pages, prefix_range};
 
 use crate::answer::Format;
 use crate::arguments::Global;
@@ -21,12 +21,12 @@ use crate::bulk::{self, Space, Writer};
 use crate::failure::Failure;
 use crate::keys::bytes;
 use crate::moment::Moment;
-use crate::pages::Pages;
 use crate::past::{Resolved, resolve};
+use crate::retry::RETRY_TIMEOUT;
 use crate::session::Session;
 use crate::signals::Signals;
 use crate::stdio::print_error;
-use plan::Plan;
+use plan::{PastKeys, Plan};
 
 /// The arguments of `raft-kv undelete`.
 #[derive(Debug, clap::Args)]
@@ -153,7 +153,7 @@ impl Undelete {
             match resolved {
                 Resolved::Earlier(_) if self.archive(session, client).await.is_ok() => self.at,
                 Resolved::Revision(revision) | Resolved::Earlier(revision) => {
-                    let past = Pages::of_cluster(client, self.range(), revision);
+                    let past = PastKeys::Cluster(Box::new(self.pages(client, revision)));
                     match Plan::new(client, self, revision, past).await {
                         Err(error) if error.is_compacted() => print_error(format_args!(
                             "Revision {revision} has been compacted; looking for it in the archive."
@@ -177,9 +177,16 @@ impl Undelete {
         let query = ArchiveQuery { url, key_file, history, at, range: self.range() };
         let ArchivedKeys { revision, second, kvs } =
             read_archive(query).await.map_err(Failure::error)?;
-        let mut plan = Plan::new(client, self, revision, Pages::of_list(client, kvs)).await?;
+        let past = PastKeys::Archive(kvs.into_iter());
+        let mut plan = Plan::new(client, self, revision, past).await?;
         (plan.second, plan.is_from_archive) = (Some(second), true);
         Ok(plan)
+    }
+
+    /// Reads the prefix at a revision. With 0, each page is read at the revision that is current.
+    fn pages(&self, client: &Client, revision: i64) -> Pages {
+        let (start, end) = self.range();
+        client.pages(Get::range(start, end).revision(revision)).unpinned().retry_for(RETRY_TIMEOUT)
     }
 
     /// Returns the archive's URL and the history. The leader supplies those that no flag names.

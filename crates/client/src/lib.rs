@@ -14,6 +14,7 @@ mod monitor;
 mod namespace;
 mod observer;
 mod options;
+mod pages;
 #[cfg(feature = "tls")]
 #[doc(hidden)]
 pub mod pem;
@@ -37,6 +38,7 @@ pub use lock::{Lock, LockGuard};
 pub use login::is_token_error;
 pub use observer::{Observer, Owner};
 pub use options::Options;
+pub use pages::Pages;
 pub use request::{Delete, Get, Put, SortOrder, SortTarget, prefix_range};
 pub use snapshot::SnapshotStream;
 #[cfg(feature = "tls")]

@@ -2,15 +2,14 @@
 
 use bytes::Bytes;
 use go_values::quote;
-use raft_kv_client::{Client, Code, Error, KeyValue};
+use raft_kv_client::{Client, Code, Error, Get, KeyValue, Pages};
 
 use super::Import;
 use super::key_file::Entry;
 use crate::bulk::{Group, Write, count};
 use crate::failure::Failure;
-use crate::pages::Pages;
 use crate::progress::Progress;
-use crate::retry::retry;
+use crate::retry::{RETRY_TIMEOUT, retry};
 
 /// The changes that import a file.
 #[derive(Default)]
@@ -34,7 +33,7 @@ impl Plan {
     ) -> Result<Plan, Failure> {
         let mut pages = entries.first().zip(entries.last()).map(|(first, last)| {
             let end = [&last.key[..], b"\0"].concat();
-            Pages::of_cluster(client, (first.key.clone(), end.into()), 0)
+            client.pages(Get::range(&first.key, end)).unpinned().retry_for(RETRY_TIMEOUT)
         });
         let (mut plan, total) = (Plan::default(), entries.len() as u64);
         let mut progress = Progress::without_size("comparing");
@@ -88,7 +87,7 @@ impl Plan {
 /// Reads a key from `pages`, or by itself if the user may not read the keys between the file's.
 async fn current(
     client: &Client,
-    pages: &mut Option<Pages<'_>>,
+    pages: &mut Option<Pages>,
     key: &Bytes,
 ) -> Result<Option<KeyValue>, Error> {
     if let Some(range) = pages {

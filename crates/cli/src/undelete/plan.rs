@@ -4,16 +4,37 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use go_values::quote;
-use raft_kv_client::{Client, Error};
+use raft_kv_client::{Client, Error, KeyValue, Pages};
 use tokio::task::JoinSet;
 
 use super::Undelete;
 use crate::bulk::{Group, Write, count};
-use crate::pages::{Pages, size};
 use crate::progress::Progress;
 use crate::retry::retry;
 
 const LEASE_QUERIES_IN_FLIGHT_MAX: usize = 64;
+
+/// The keys of a past revision, in ascending order.
+pub(super) enum PastKeys {
+    Cluster(Box<Pages>),
+    Archive(std::vec::IntoIter<KeyValue>),
+}
+
+impl PastKeys {
+    async fn next(&mut self) -> Result<Option<KeyValue>, Error> {
+        match self {
+            PastKeys::Cluster(pages) => pages.next().await,
+            PastKeys::Archive(kvs) => Ok(kvs.next()),
+        }
+    }
+
+    fn remaining(&self) -> usize {
+        match self {
+            PastKeys::Cluster(pages) => pages.remaining(),
+            PastKeys::Archive(kvs) => kvs.len(),
+        }
+    }
+}
 
 /// The changes that restore a range to a revision.
 #[derive(Default)]
@@ -39,13 +60,13 @@ impl Plan {
         client: &Client,
         options: &Undelete,
         revision: i64,
-        mut past: Pages<'_>,
+        mut past: PastKeys,
     ) -> Result<Plan, Error> {
         let mut plan = Plan { revision, ..Plan::default() };
-        let mut current = Pages::of_cluster(client, options.range(), 0);
+        let mut current = options.pages(client, 0);
         let (mut progress, mut keys, mut bytes) = (Progress::new("comparing"), 0, 0);
         while let Some(kv) = past.next().await? {
-            (keys, bytes) = (keys + 1, bytes + size(&kv) as u64);
+            (keys, bytes) = (keys + 1, bytes + (kv.key.len() + kv.value.len()) as u64);
             progress.set(bytes, bytes + bytes / keys * past.remaining() as u64);
             match current.seek(&kv.key).await? {
                 Some(now) if now.value == kv.value => plan.unchanged += 1,

@@ -353,6 +353,34 @@ fn a_namespace_sees_its_own_keys_without_their_prefix() {
 }
 
 #[test]
+fn pages_keep_their_revision_unless_they_are_unpinned() {
+    block_on(async {
+        let cluster = Cluster::start(Kind::under_test(), 1, &[]).await;
+        let client = client_of(&cluster, 0).namespace("app/");
+        let puts = ["a", "b", "c", "d", "e"].map(|key| Put::new(key, "old"));
+        client.txn(puts.into_iter().fold(Txn::new(), Txn::then)).await.unwrap();
+        let pages = || client.pages(Get::from_key("b").limit(1));
+        let (mut pinned, mut compacted, mut unpinned) = (pages(), pages(), pages().unpinned());
+        for pages in [&mut pinned, &mut compacted, &mut unpinned] {
+            assert_eq!(pages.seek("a").await.unwrap(), None, "it is outside the range");
+            assert_eq!(pages.next().await.unwrap().unwrap().key, "b");
+            assert_eq!(pages.remaining(), 3);
+        }
+        let revision = client.put("d", "new").await.unwrap().header.unwrap().revision;
+        assert_eq!((pinned.revision(), unpinned.revision()), (revision - 1, 0));
+        assert_eq!(pinned.seek("d").await.unwrap().unwrap().value, "old");
+        assert_eq!(pinned.seek("d2").await.unwrap(), None);
+        assert_eq!(pinned.next().await.unwrap().unwrap().key, "e");
+        assert_eq!(pinned.next().await.unwrap(), None);
+
+        client.compact(revision, false).await.unwrap();
+        assert!(compacted.next().await.unwrap_err().is_compacted());
+        assert_eq!(unpinned.seek("d").await.unwrap().unwrap().value, "new");
+        assert_eq!(client.pages(Get::key("a")).seek("b").await.unwrap(), None);
+    });
+}
+
+#[test]
 fn the_examples_of_the_clients_readme_run() {
     let examples = [
         include_str!("../../../client/examples/leader.rs"),
