@@ -4,7 +4,7 @@
 //! cargo run -p raft-kv-client --example tour -- 127.0.0.1:2379
 //! ```
 
-use raft_kv_client::{Client, Compare, Comparison, Error, Get, Put, Txn};
+use raft_kv_client::{Client, Compare, Comparison, Error, Get, Put, Txn, TxnResults};
 
 /// Shows the main read and write operations.
 pub async fn tour(client: &Client) -> Result<(), Error> {
@@ -21,7 +21,8 @@ pub async fn tour(client: &Client) -> Result<(), Error> {
     // Compare and swap.
     let unchanged = Compare::mod_revision(&user, Comparison::Equal, revision);
     let txn = Txn::new().when(unchanged).then(Put::new(&user, "new")).or_else(Get::key(&user));
-    println!("swapped: {}", client.txn(txn).await?.succeeded);
+    let response = client.txn(txn).await?;
+    println!("swapped: {}, else found: {:?}", response.succeeded, response.get_result(0));
 
     // A put with options, and a delete.
     let replaced = client.put_with(Put::new(&user, "newer").prev_kv()).await?.prev_kv;

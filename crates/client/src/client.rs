@@ -81,6 +81,18 @@ impl Client {
         Ok(answer)
     }
 
+    /// Reads the value of one key; `None` if the key does not exist.
+    pub async fn get_value(&self, key: impl ToBytes) -> Result<Option<Bytes>, Error> {
+        Ok(self.get(Get::key(key)).await?.kvs.pop().map(|kv| kv.value))
+    }
+
+    /// Reads a value like [`Client::get_value`]. Fails with [`Error::NotText`] unless it is UTF-8.
+    pub async fn get_text(&self, key: impl ToBytes) -> Result<Option<String>, Error> {
+        let key = key.into_bytes();
+        let text = self.get_value(&key).await?.map(|value| String::from_utf8(value.into()));
+        text.transpose().map_err(|_| Error::NotText { key })
+    }
+
     /// Writes a key.
     pub async fn put(&self, key: impl ToBytes, value: impl ToBytes) -> Result<PutResponse, Error> {
         self.put_with(Put::new(key, value)).await
@@ -110,7 +122,7 @@ impl Client {
         Ok(answer)
     }
 
-    /// Runs a transaction.
+    /// Runs a transaction. [`TxnResults`](crate::TxnResults) reads the results of its operations.
     pub async fn txn(&self, txn: Txn) -> Result<TxnResponse, Error> {
         let repeat = if txn.only_reads() { Repeat::Safe } else { Repeat::Unsafe };
         let rpc = |channel, request| async move {
@@ -182,16 +194,34 @@ impl Client {
     /// Grants a lease with a time to live (TTL) of `ttl` seconds; the server raises a TTL below its
     /// minimum. If the lease is not renewed within its TTL, it expires and its keys are deleted.
     pub async fn grant_lease(&self, ttl: i64) -> Result<LeaseGrantResponse, Error> {
-        let request = LeaseGrantRequest { ttl, id: 0 };
-        let rpc =
-            |channel, request| async move { LeaseClient::new(channel).lease_grant(request).await };
-        // A retry may grant a second lease, but the unused one simply expires.
-        self.endpoints.call(Repeat::Safe, request, rpc).await
+        self.grant_lease_with_id(0, ttl).await
     }
 
-    /// Grants a lease like [`Client::grant_lease`], and renews it in the background until the [`Lease`] is dropped.
+    /// Grants a lease like [`Client::grant_lease`] with a chosen ID; with 0, the server chooses.
+    /// Fails with the code `FailedPrecondition` if a lease has that ID.
+    pub async fn grant_lease_with_id(
+        &self,
+        id: i64,
+        ttl: i64,
+    ) -> Result<LeaseGrantResponse, Error> {
+        let rpc =
+            |channel, request| async move { LeaseClient::new(channel).lease_grant(request).await };
+        // Without an ID, a retry may grant a second lease, but the unused one simply expires. With
+        // one, a retry would be refused because of its own first attempt.
+        let repeat = if id == 0 { Repeat::Safe } else { Repeat::Unsafe };
+        self.endpoints.call(repeat, LeaseGrantRequest { ttl, id }, rpc).await
+    }
+
+    /// Grants a lease like [`Client::grant_lease`], and renews it in the background until the
+    /// [`Lease`] is dropped.
     pub async fn keep_lease(&self, ttl: i64) -> Result<Lease, Error> {
-        Lease::grant(self, ttl, OnDrop::Expire).await
+        self.keep_lease_with_id(0, ttl).await
+    }
+
+    /// Grants a lease like [`Client::grant_lease_with_id`], and renews it like
+    /// [`Client::keep_lease`].
+    pub async fn keep_lease_with_id(&self, id: i64, ttl: i64) -> Result<Lease, Error> {
+        Lease::grant(self, id, ttl, OnDrop::Expire).await
     }
 
     /// Revokes a lease and deletes its keys.

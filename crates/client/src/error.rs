@@ -1,5 +1,6 @@
 use std::fmt;
 
+use bytes::Bytes;
 use h2::Reason;
 use tonic::Status;
 
@@ -60,6 +61,12 @@ pub enum Error {
     /// A lock, or the entry in its queue, was lost because its lease expired or its key was
     /// deleted.
     LockLost,
+    /// A value that was read as text is not UTF-8.
+    #[non_exhaustive]
+    NotText {
+        /// The key of the value.
+        key: Bytes,
+    },
 }
 
 /// The text that an etcd has for a revision that was compacted.
@@ -67,6 +74,7 @@ const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted"
 /// The text for a write that a CORRUPT alarm refuses.
 const CORRUPT: &str = "etcdserver: corrupt cluster";
 const LOCK_LOST: &str = "the lock is lost";
+const NOT_TEXT: &str = "the value is not UTF-8 text";
 
 impl Error {
     /// Returns the closest gRPC status code.
@@ -79,6 +87,7 @@ impl Error {
             | Error::OutcomeUnknown { code, .. } => *code,
             Error::Compacted { .. } => Code::OutOfRange,
             Error::LockLost => Code::Aborted,
+            Error::NotText { .. } => Code::FailedPrecondition,
         }
     }
 
@@ -93,6 +102,7 @@ impl Error {
             | Error::OutcomeUnknown { message, .. } => message,
             Error::Compacted { .. } => COMPACTED,
             Error::LockLost => LOCK_LOST,
+            Error::NotText { .. } => NOT_TEXT,
         }
     }
 
@@ -181,6 +191,7 @@ impl fmt::Display for Error {
                 write!(f, "{COMPACTED}; the oldest available revision is {revision}")
             }
             Error::LockLost => f.write_str(LOCK_LOST),
+            Error::NotText { key } => write!(f, "key \"{}\": {NOT_TEXT}", key.escape_ascii()),
         }
     }
 }

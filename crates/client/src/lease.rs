@@ -33,9 +33,14 @@ pub(crate) enum OnDrop {
 }
 
 impl Lease {
-    pub(crate) async fn grant(client: &Client, ttl: i64, on_drop: OnDrop) -> Result<Lease, Error> {
+    pub(crate) async fn grant(
+        client: &Client,
+        id: i64,
+        ttl: i64,
+        on_drop: OnDrop,
+    ) -> Result<Lease, Error> {
         let sent = Deadline::now();
-        let granted = client.grant_lease(ttl).await?;
+        let granted = client.grant_lease_with_id(id, ttl).await?;
         Ok(Lease::keep(client, granted.id, sent.plus(seconds(granted.ttl)), on_drop))
     }
 

@@ -27,6 +27,7 @@ mod to_bytes;
 mod to_endpoints;
 pub mod transport;
 mod txn;
+mod txn_results;
 mod users;
 mod watch;
 mod watch_responses;
@@ -46,6 +47,7 @@ pub use tls::Tls;
 pub use to_bytes::ToBytes;
 pub use to_endpoints::ToEndpoints;
 pub use txn::{Compare, Comparison, Op, Txn};
+pub use txn_results::TxnResults;
 pub use watch::{Changes, Event, Watch, WatchStream};
 pub use watch_responses::WatchResponses;
 

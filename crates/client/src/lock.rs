@@ -3,14 +3,14 @@ use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
-use proto::etcdserverpb::response_op::Response;
 use proto::etcdserverpb::{ResponseHeader, TxnResponse};
 use proto::mvccpb::KeyValue;
 use tokio::time::sleep;
 
 use crate::lease::OnDrop;
 use crate::{
-    Client, Compare, Comparison, Error, Get, Lease, Put, SortOrder, SortTarget, ToBytes, Txn, Watch,
+    Client, Compare, Comparison, Error, Get, Lease, Put, SortOrder, SortTarget, ToBytes, Txn,
+    TxnResults, Watch,
 };
 
 /// The time-to-live of a lock's lease if none is given, in seconds.
@@ -84,7 +84,7 @@ impl LockGuard {
         // A lease of its own distinguishes this holder from other tasks of this program. If this
         // future is dropped, the lease is revoked, which removes the key from the queue.
         let lease = tokio::select! {
-            lease = Lease::grant(client, lock.ttl, OnDrop::Revoke) => lease?,
+            lease = Lease::grant(client, 0, lock.ttl, OnDrop::Revoke) => lease?,
             () = &mut cancel => return Ok(None),
         };
         let queue = queue(&lock.name);
@@ -242,10 +242,7 @@ pub(crate) async fn until_answered<T, F: Future<Output = Result<T, Error>>>(
 }
 
 fn first_kv(answer: &TxnResponse) -> Option<&KeyValue> {
-    match answer.responses.first()?.response.as_ref()? {
-        Response::ResponseRange(range) => range.kvs.first(),
-        _ => None,
-    }
+    answer.get_result(0)?.kvs.first()
 }
 
 fn revision(header: &Option<ResponseHeader>) -> i64 {

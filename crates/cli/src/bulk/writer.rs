@@ -4,8 +4,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use proto::etcdserverpb::response_op::Response;
-use raft_kv_client::{Client, Code, Compare, Comparison, Error, Put, Txn};
+use raft_kv_client::{Client, Code, Compare, Comparison, Error, Put, Txn, TxnResults};
 
 use super::{Group, count};
 use crate::failure::Failure;
@@ -173,12 +172,10 @@ impl<'a> Writer<'a> {
             self.client.txn(txn.clone())
         });
         let response = response.await?;
-        let held =
-            |nth: usize| match response.responses.get(nth).and_then(|it| it.response.as_ref()) {
-                Some(Response::ResponseTxn(nested)) => nested.succeeded,
-                Some(_) => response.succeeded,
-                None => false,
-            };
+        let held = |nth| match writes {
+            [_] => response.succeeded,
+            _ => response.txn_result(nth).is_some_and(|nested| nested.succeeded),
+        };
         Ok(((0..writes.len()).map(held).collect(), was_retried))
     }
 

@@ -17,7 +17,8 @@ use std::time::Duration;
 use proto::v3lockpb::LockRequest;
 use proto::v3lockpb::lock_client::LockClient;
 use raft_kv_client::{
-    Bytes, Client, Compare, Comparison, Delete, Error, Event, Get, Lock, Options, Put, Txn, Watch,
+    Bytes, Client, Code, Compare, Comparison, Delete, Error, Event, Get, Lock, Options, Put, Txn,
+    TxnResults, Watch,
 };
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
@@ -377,6 +378,35 @@ fn pages_keep_their_revision_unless_they_are_unpinned() {
         assert!(compacted.next().await.unwrap_err().is_compacted());
         assert_eq!(unpinned.seek("d").await.unwrap().unwrap().value, "new");
         assert_eq!(client.pages(Get::key("a")).seek("b").await.unwrap(), None);
+    });
+}
+
+#[test]
+fn values_results_and_chosen_lease_ids_are_returned() {
+    block_on(async {
+        let cluster = Cluster::start(Kind::under_test(), 1, &[]).await;
+        let client = client_of(&cluster, 0);
+        let lease = client.keep_lease_with_id(77, 600).await.unwrap();
+        let taken = client.grant_lease_with_id(77, 600).await.unwrap_err();
+        assert_eq!((lease.id(), taken.code()), (77, Code::FailedPrecondition));
+        client.put("text", "é").await.unwrap();
+        client.put("bytes", b"\xff").await.unwrap();
+        assert_eq!(client.get_text("text").await.unwrap().unwrap(), "é");
+        assert_eq!(client.get_text("missing").await.unwrap(), None);
+        assert_eq!(client.get_value("bytes").await.unwrap().unwrap(), &b"\xff"[..]);
+        let error = client.get_text("bytes").await.unwrap_err();
+        assert_eq!(error.to_string(), r#"key "bytes": the value is not UTF-8 text"#);
+
+        let txn = Txn::new().then(Put::new("text", 2).prev_kv()).then(Delete::key("bytes"));
+        let response = client.txn(txn.then(Txn::new().then(Get::key("text")))).await.unwrap();
+        assert_eq!(response.put_result(0).unwrap().prev_kv.as_ref().unwrap().value, "é");
+        assert_eq!(response.delete_result(1).unwrap().deleted, 1);
+        assert_eq!(response.txn_result(2).unwrap().get_result(0).unwrap().kvs[0].value, "2");
+        assert_eq!((response.get_result(0), response.get_result(3)), (None, None));
+
+        lease.revoke().await.unwrap();
+        let error = client.put_with(Put::new("text", 3).lease(77)).await.unwrap_err();
+        assert!(error.is_lease_not_found(), "{error}");
     });
 }
 
