@@ -10,6 +10,7 @@ use proto::etcdserverpb::*;
 use raft_kv_client::{Client, Code, Error, Options};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
+use tokio_stream::StreamExt;
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::{Request, Response, Status};
 
@@ -315,4 +316,11 @@ async fn a_write_whose_stream_is_reset_may_have_happened() {
     let client = Client::new(calming().await).unwrap();
     let error = client.put("k", "v").await.unwrap_err();
     assert!(matches!(error, Error::OutcomeUnknown { .. }), "{error:?}");
+}
+
+#[tokio::test]
+async fn observer_stream_ends_after_a_refusal() {
+    let (address, _) = server(Behavior::Refusing).await;
+    let results: Vec<_> = Client::new(address).unwrap().observe("a").take(2).collect().await;
+    assert!(matches!(results[..], [Err(Error::Refused { .. })]), "{results:?}");
 }
