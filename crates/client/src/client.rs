@@ -64,9 +64,38 @@ impl Client {
         Client { endpoints: self.endpoints.clone(), namespace }
     }
 
-    /// Returns the endpoints as they were passed to the constructor.
+    /// Returns the endpoints as they were passed to the constructor. See also
+    /// [`Client::current_endpoints`].
     pub fn endpoints(&self) -> impl Iterator<Item = &str> {
+        self.endpoints.initial_names()
+    }
+
+    /// Returns the endpoints that new requests use.
+    pub fn current_endpoints(&self) -> Vec<String> {
         self.endpoints.names()
+    }
+
+    /// Replaces the endpoints of this client, its clones and its namespaces. Requests in flight
+    /// keep the old ones, and an open watch stays at its endpoint until that fails.
+    ///
+    /// Must be called inside a tokio runtime. After an error, the endpoints are unchanged.
+    pub fn set_endpoints(&self, endpoints: impl ToEndpoints) -> Result<(), Error> {
+        self.endpoints.replace(&endpoints.to_endpoints())
+    }
+
+    /// Replaces the endpoints, like [`Client::set_endpoints`], by the client URLs that the voters
+    /// advertise. Call it periodically to follow changes of the members.
+    ///
+    /// If all current endpoints use TLS, URLs without TLS are skipped, so that no password is sent
+    /// in clear. Fails with [`Error::Endpoint`] if no URL is left.
+    pub async fn sync_endpoints(&self) -> Result<(), Error> {
+        let members = self.member_list(true).await?.members;
+        let voters = members.into_iter().filter(|member| !member.is_learner);
+        let mut urls: Vec<String> = voters.flat_map(|member| member.client_urls).collect();
+        if self.endpoints.all_use_tls() {
+            urls.retain(|url| url.starts_with("https://") || url.starts_with("unixs://"));
+        }
+        self.set_endpoints(urls)
     }
 
     /// Reads one key, or the range that a [`Get`] describes.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -38,20 +39,28 @@ pub(crate) enum Repeat {
     Unsafe,
 }
 
-/// The endpoints of one cluster. The one that answered last is asked first.
+/// The endpoints of one cluster, and the login that all requests share.
 pub(crate) struct Endpoints {
-    list: Vec<Connection>,
-    current: AtomicUsize,
+    /// The names that the client was created with.
+    initial: Vec<String>,
+    /// Locked only to clone or replace it. A request keeps the list that it began with.
+    rotation: Mutex<Arc<Rotation>>,
     options: Options,
     pub(crate) login: Login,
-    /// Answer times are measured from here.
-    start: Instant,
+}
+
+/// One list of endpoints, which is never empty. The one that answered last is asked first.
+struct Rotation {
+    list: Vec<Arc<Connection>>,
+    current: AtomicUsize,
 }
 
 struct Connection {
     name: String,
     channel: Channel,
-    /// Microseconds from [`Endpoints::start`] to the last answer; 0 if there was none.
+    is_tls: bool,
+    created: Instant,
+    /// Microseconds from `created` to the last answer; 0 if there was none.
     answered: AtomicU64,
 }
 
@@ -68,24 +77,37 @@ struct Deadlines {
 impl Endpoints {
     /// Creates the endpoints without connecting to any.
     pub(crate) fn new(names: Vec<String>, options: Options) -> Result<Endpoints, Error> {
-        let nothing = || Error::Endpoint {
-            endpoint: String::new(),
-            reason: "at least one endpoint is required".into(),
-        };
-        if names.is_empty() {
-            return Err(nothing());
-        }
-        let connection = |name: String| {
-            let channel = Endpoint::new(&name, &options)?.connect_lazy();
-            Ok(Connection { name, channel, answered: AtomicU64::new(0) })
-        };
-        let list = names.into_iter().map(connection).collect::<Result<Vec<_>, _>>()?;
+        let rotation = Mutex::new(Arc::new(Rotation::new(&names, &options, &[])?));
         let login = Login::new(&options.credentials)?;
-        Ok(Endpoints { list, current: AtomicUsize::new(0), options, login, start: Instant::now() })
+        Ok(Endpoints { initial: names, rotation, options, login })
     }
 
-    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
-        self.list.iter().map(|endpoint| endpoint.name.as_str())
+    pub(crate) fn initial_names(&self) -> impl Iterator<Item = &str> {
+        self.initial.iter().map(String::as_str)
+    }
+
+    pub(crate) fn names(&self) -> Vec<String> {
+        self.rotation().list.iter().map(|endpoint| endpoint.name.clone()).collect()
+    }
+
+    pub(crate) fn all_use_tls(&self) -> bool {
+        self.rotation().list.iter().all(|endpoint| endpoint.is_tls)
+    }
+
+    /// Replaces the list. Endpoints that stay keep their connections, and the current one its turn.
+    pub(crate) fn replace(&self, names: &[String]) -> Result<(), Error> {
+        let old = self.rotation();
+        let mut new = Rotation::new(names, &self.options, &old.list)?;
+        let current = &old.list[old.current.load(Ordering::Relaxed)].name;
+        new.current = names.iter().position(|name| name == current).unwrap_or(0).into();
+        *self.rotation.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(new);
+        Ok(())
+    }
+
+    /// Leaves an endpoint whose stream broke. If the list was replaced since the stream was opened,
+    /// `at` may name another endpoint, which then merely loses its turn.
+    pub(crate) fn move_on_from(&self, at: usize) {
+        self.rotation().move_on_from(at);
     }
 
     pub(crate) async fn call<Q, A, F>(
@@ -127,17 +149,17 @@ impl Endpoints {
         Q: Clone,
         F: Future<Output = Result<Response<A>, Status>>,
     {
-        let deadlines = self.deadlines();
+        let (deadlines, rotation) = (self.deadlines(), self.rotation());
         let mut retries = 0;
         loop {
             let token = self.token_by(deadlines).await?;
             let rpc = |channel, request| rpc(channel, token.attach(request));
             let result = match repeat {
                 Repeat::Safe => {
-                    let answer = self.read(deadlines, &request, &rpc).await;
-                    answer.inspect(|(at, _)| self.record_answer(*at))
+                    let answer = rotation.read(deadlines, &request, &rpc).await;
+                    answer.inspect(|(at, _)| rotation.record_answer(*at))
                 }
-                Repeat::Unsafe => self.write(deadlines, &request, &rpc).await,
+                Repeat::Unsafe => rotation.write(deadlines, &request, &rpc).await,
             };
             let Err(Error::Refused { message, .. }) = &result else { return result };
             if !self.login.may_retry(message, token.text().is_some()) {
@@ -163,7 +185,7 @@ impl Endpoints {
             };
             // Boxed, so that the future of every request does not grow by that of a login. Its
             // answer is not recorded, because a member without a leader gives one too.
-            let (_, response) = Box::pin(self.read(deadlines, &request, &rpc)).await?;
+            let (_, response) = Box::pin(self.rotation().read(deadlines, &request, &rpc)).await?;
             Ok(response.token)
         };
         // The login in flight may belong to a request with a later deadline.
@@ -179,6 +201,39 @@ impl Endpoints {
             connect_by: (start + self.options.connect_timeout).min(deadline),
             silence: self.options.request_timeout / SILENCE_PART,
         }
+    }
+
+    fn rotation(&self) -> Arc<Rotation> {
+        self.rotation.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+}
+
+impl Rotation {
+    /// Creates a list that reuses those of the `known` connections that it names.
+    fn new(
+        names: &[String],
+        options: &Options,
+        known: &[Arc<Connection>],
+    ) -> Result<Rotation, Error> {
+        if names.is_empty() {
+            let reason = "at least one endpoint is required".into();
+            return Err(Error::Endpoint { endpoint: String::new(), reason });
+        }
+        let connection = |name: &String| {
+            if let Some(known) = known.iter().find(|known| known.name == *name) {
+                return Ok(known.clone());
+            }
+            let endpoint = Endpoint::new(name, options)?;
+            Ok(Arc::new(Connection {
+                name: name.clone(),
+                channel: endpoint.connect_lazy(),
+                is_tls: endpoint.scheme() == "https",
+                created: Instant::now(),
+                answered: AtomicU64::new(0),
+            }))
+        };
+        let list = names.iter().map(connection).collect::<Result<_, Error>>()?;
+        Ok(Rotation { list, current: AtomicUsize::new(0) })
     }
 
     /// Asks one endpoint after another until one answers; returns its index and its answer. While
@@ -299,7 +354,8 @@ impl Endpoints {
     async fn responsive(&self, deadlines: Deadlines) -> Result<usize, Error> {
         let current = self.current.load(Ordering::Relaxed);
         let answered = self.list[current].answered.load(Ordering::Relaxed);
-        let age = self.start.elapsed().saturating_sub(Duration::from_micros(answered));
+        let age =
+            self.list[current].created.elapsed().saturating_sub(Duration::from_micros(answered));
         if self.list.len() == 1 || (answered > 0 && age < deadlines.silence) {
             return Ok(current);
         }
@@ -337,12 +393,12 @@ impl Endpoints {
     }
 
     fn record_answer(&self, at: usize) {
-        let micros = u64::try_from(self.start.elapsed().as_micros()).unwrap_or(u64::MAX);
+        let micros = u64::try_from(self.list[at].created.elapsed().as_micros()).unwrap_or(u64::MAX);
         self.list[at].answered.store(micros.max(1), Ordering::Relaxed);
     }
 
     /// Leaves an endpoint that failed: the next request goes to the one after it.
-    pub(crate) fn move_on_from(&self, at: usize) {
+    fn move_on_from(&self, at: usize) {
         let next = (at + 1) % self.list.len();
         // Lost to another request that left it first: it went to the same next one.
         let _ = self.current.compare_exchange(at, next, Ordering::Relaxed, Ordering::Relaxed);

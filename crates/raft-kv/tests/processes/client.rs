@@ -11,7 +11,7 @@ mod mirror;
 #[path = "../../../client/examples/tour.rs"]
 mod tour;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use proto::v3lockpb::LockRequest;
@@ -25,6 +25,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch::Sender;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
+use tokio_stream::StreamExt;
 use tonic::transport::Endpoint;
 
 use crate::support::block_on;
@@ -407,6 +408,34 @@ fn values_results_and_chosen_lease_ids_are_returned() {
         lease.revoke().await.unwrap();
         let error = client.put_with(Put::new("text", 3).lease(77)).await.unwrap_err();
         assert!(error.is_lease_not_found(), "{error}");
+    });
+}
+
+#[test]
+fn streams_and_clones_follow_replaced_endpoints() {
+    block_on(async {
+        let mut cluster = start().await;
+        let first = (cluster.leader().await + 1) % 3;
+        let client = Client::new(cluster.members[first].endpoint()).unwrap();
+        let (clone, mut observer) = (client.namespace(""), client.observe("job"));
+        let held = client.lock(lock("job").value("old")).await.unwrap();
+        assert_eq!(observer.next().await.unwrap().unwrap().kv.value, "old");
+        let mut watch = client.watch("k").await.unwrap();
+
+        for invalid in ["", "127.0.0.1"] {
+            assert!(matches!(client.set_endpoints(invalid), Err(Error::Endpoint { .. })));
+        }
+        client.sync_endpoints().await.unwrap();
+        let urls = cluster.endpoints().into_iter().map(|it| format!("http://{it}"));
+        assert_eq!(BTreeSet::from_iter(clone.current_endpoints()), urls.collect());
+        assert!(client.endpoints().eq([cluster.members[first].endpoint()]));
+
+        cluster.members[first].kill();
+        create(&clone, "k").await;
+        assert_eq!(timeout(LIMIT, watch.changes()).await.unwrap().unwrap().events.len(), 1);
+        held.set_value("new").await.unwrap();
+        let owner = timeout(LIMIT, observer.next()).await.unwrap();
+        assert_eq!(owner.unwrap().unwrap().kv.value, "new");
     });
 }
 

@@ -8,7 +8,7 @@ use raft_kv_client::{Client, Error, Options, Permission, PermissionType, Tls};
 use tempfile::TempDir;
 
 use crate::support::block_on;
-use crate::support::cluster::{Cluster, Kind, START_LIMIT};
+use crate::support::cluster::{Cluster, Kind, START_LIMIT, free_port};
 use crate::support::store::until;
 
 #[expect(dead_code, reason = "its `main` is not run")]
@@ -316,5 +316,24 @@ fn openssl_keys_chains_and_self_signed_servers_work() {
         }
         let untrusted = secured.client(secured.options("root")).get("k").await.unwrap_err();
         assert!(untrusted.message().contains("not signed by a trusted CA"), "{untrusted}");
+    });
+}
+
+#[test]
+fn client_with_tls_adopts_no_plain_url_from_the_member_list() {
+    block_on(async {
+        let mut secured = Secured::new(Kind::RaftKv, 1);
+        let member = &mut secured.cluster.members[0];
+        let secure = format!("https://{}", member.endpoint());
+        let urls = format!("{secure},http://127.0.0.1:{}", free_port());
+        member.set_flag("listen-client-urls", &urls);
+        member.set_flag("advertise-client-urls", &urls);
+        secured.start_members().await;
+        let client = secured.client(secured.options("root"));
+        let is_published =
+            async || client.member_list(true).await.unwrap().members[0].client_urls.len() == 2;
+        until("both URLs are published", is_published).await;
+        client.sync_endpoints().await.unwrap();
+        assert_eq!(client.current_endpoints(), [secure]);
     });
 }
