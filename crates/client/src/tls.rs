@@ -18,7 +18,7 @@ use tokio_rustls::TlsConnector;
 use tonic::transport::Uri;
 
 use crate::Error;
-use files::{Contents, Files};
+use files::{Contents, Files, Source};
 pub(crate) use session::Session;
 
 /// TLS settings, for [`Options::tls`](crate::Options::tls).
@@ -48,13 +48,24 @@ impl Tls {
 
     /// Trusts the CA certificates in this file instead of the system's.
     pub fn ca_file(self, path: impl Into<PathBuf>) -> Tls {
-        Tls::with(Files { ca: Some(path.into()), ..self.files }, self.server_name)
+        Tls::with(Files { ca: Some(Source::Path(path.into())), ..self.files }, self.server_name)
+    }
+
+    /// Trusts the CA certificates in this PEM text, as [`Tls::ca_file`] does those of a file.
+    pub fn ca_pem(self, pem: impl Into<Vec<u8>>) -> Tls {
+        Tls::with(Files { ca: Some(Source::Text(pem.into())), ..self.files }, self.server_name)
     }
 
     /// Presents a client certificate, which may be followed by its intermediate CAs. The key is
     /// RSA, ECDSA or Ed25519, in unencrypted PKCS#1, SEC1 or PKCS#8. Both may be in one file.
     pub fn identity_files(self, certificate: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Tls {
-        let identity = Some((certificate.into(), key.into()));
+        let identity = Some((Source::Path(certificate.into()), Source::Path(key.into())));
+        Tls::with(Files { identity, ..self.files }, self.server_name)
+    }
+
+    /// Presents a client certificate like [`Tls::identity_files`], from PEM text.
+    pub fn identity_pem(self, certificate: impl Into<Vec<u8>>, key: impl Into<Vec<u8>>) -> Tls {
+        let identity = Some((Source::Text(certificate.into()), Source::Text(key.into())));
         Tls::with(Files { identity, ..self.files }, self.server_name)
     }
 

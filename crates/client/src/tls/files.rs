@@ -1,5 +1,6 @@
 //! Reads certificate and key files, and builds a rustls configuration from them.
 
+use std::fmt;
 use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -16,13 +17,30 @@ use crate::pem;
 /// Maximum size of a file, so that a wrong path such as `/dev/zero` cannot exhaust the memory.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
-/// The paths of a client's TLS files.
+/// The sources of a client's TLS files.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Files {
-    pub(super) ca: Option<PathBuf>,
+    pub(super) ca: Option<Source>,
     /// The certificate and its key.
-    pub(super) identity: Option<(PathBuf, PathBuf)>,
+    pub(super) identity: Option<(Source, Source)>,
     pub(super) skips_verification: bool,
+}
+
+/// The path of a PEM file, or its text.
+#[derive(Clone)]
+pub(super) enum Source {
+    Path(PathBuf),
+    Text(Vec<u8>),
+}
+
+impl fmt::Debug for Source {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Source::Path(path) => path.fmt(f),
+            // It may hold a key.
+            Source::Text(_) => f.write_str("Text(..)"),
+        }
+    }
 }
 
 /// The contents of [`Files`] at one time.
@@ -45,17 +63,20 @@ struct PemFile {
 impl Files {
     /// Reads all files. A pipe can be read only once, so its contents are taken from `last`.
     pub(super) fn read(&self, last: Option<&Contents>) -> Result<Contents, String> {
-        let read = |kind, path: Option<&PathBuf>, last: Option<&PemFile>| match (path, last) {
+        let read = |kind, source: Option<&Source>, last: Option<&PemFile>| match (source, last) {
             (None, _) => Ok(None),
-            (Some(path), Some(last)) if !path.is_file() => Ok(Some(last.clone())),
-            (Some(path), _) => PemFile::read(kind, path).map(Some),
+            (Some(Source::Path(path)), Some(last)) if !path.is_file() => Ok(Some(last.clone())),
+            (Some(Source::Path(path)), _) => PemFile::read(kind, path).map(Some),
+            (Some(Source::Text(text)), _) => {
+                Ok(Some(PemFile { name: format!("the {kind} in memory"), text: text.clone() }))
+            }
         };
         let ca = match &self.ca {
             _ if self.skips_verification => None,
-            Some(path) => Some(path.clone()),
-            None => Some(
+            Some(source) => Some(source.clone()),
+            None => Some(Source::Path(
                 pem::system_bundle().ok_or("this system has no CA bundle; specify a CA file")?,
-            ),
+            )),
         };
         let (certificate, key) = self.identity.as_ref().map(|(one, other)| (one, other)).unzip();
         Ok(Contents {

@@ -337,3 +337,21 @@ fn client_with_tls_adopts_no_plain_url_from_the_member_list() {
         assert_eq!(client.current_endpoints(), [secure]);
     });
 }
+
+#[test]
+fn pem_text_serves_like_files_and_is_never_printed() {
+    block_on(async {
+        let secured = Secured::start(Kind::RaftKv, 1).await;
+        let read = |name| fs::read(secured.path(name)).unwrap();
+        let options = |key| {
+            let tls = Tls::new().ca_pem(read("ca.crt"));
+            Options::default().tls(tls.identity_pem(read("client-root.crt"), read(key)))
+        };
+        secured.client(options("client-root.key")).put("k", "v").await.unwrap();
+        let printed = format!("{:?}", options("client-root.key"));
+        assert!(printed.contains("identity: Some((Text(..), Text(..)))"), "{printed}");
+        let wrong = Client::with_options(secured.cluster.endpoints(), options("client-alice.key"));
+        let error = wrong.err().unwrap();
+        assert!(error.message().starts_with("the key file in memory does not match"), "{error}");
+    });
+}
