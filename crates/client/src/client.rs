@@ -1,3 +1,4 @@
+use std::fmt;
 use std::future::{Future, pending};
 use std::sync::Arc;
 
@@ -364,5 +365,14 @@ impl Client {
         let rpc = |channel, request| async move { HealthClient::new(channel).check(request).await };
         let answer = self.endpoints.call(Repeat::Safe, HealthCheckRequest::default(), rpc).await?;
         Ok(answer.status() == ServingStatus::Serving)
+    }
+}
+
+impl fmt::Debug for Client {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Client")
+            .field("endpoints", &self.current_endpoints())
+            .field("namespace", &self.namespace.full(b""))
+            .finish_non_exhaustive()
     }
 }

@@ -1,3 +1,4 @@
+use std::fmt;
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -85,6 +86,15 @@ impl Lease {
     pub async fn revoke(self) -> Result<(), Error> {
         self.renewals.abort();
         self.client.end_lease(self.id).await
+    }
+}
+
+impl fmt::Debug for Lease {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Lease")
+            .field("id", &self.id)
+            .field("is_lost", &self.is_lost())
+            .finish_non_exhaustive()
     }
 }
 

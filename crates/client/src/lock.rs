@@ -65,6 +65,7 @@ impl<K: ToBytes> From<K> for Lock {
 /// and continue without noticing. For writes to the store, add [`LockGuard::held`] to the
 /// transaction. For other systems, send [`LockGuard::fencing_token`], and have the
 /// receiver reject tokens older than the newest that it has seen.
+#[derive(Debug)]
 pub struct LockGuard {
     client: Client,
     lease: Lease,

@@ -1,6 +1,7 @@
 //! Follows the holder of a lock or the leader of an election.
 
 use std::collections::VecDeque;
+use std::fmt;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -123,6 +124,12 @@ impl Stream for Observer {
         let changed = ready!(self.poll_changed(context));
         self.has_stream_ended = changed.is_err();
         Poll::Ready(Some(changed))
+    }
+}
+
+impl fmt::Debug for Observer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Observer").field("name", &self.name).finish_non_exhaustive()
     }
 }
 

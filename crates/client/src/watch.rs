@@ -167,6 +167,7 @@ pub struct Changes {
 ///
 /// The stream buffers at most one HTTP/2 stream window (2 MiB) ahead of its consumer. Dropping it
 /// cancels the watch on the server.
+#[derive(Debug)]
 pub struct WatchStream {
     responses: WatchResponses,
 }

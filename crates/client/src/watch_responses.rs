@@ -1,5 +1,6 @@
 //! Keeps one watch open across endpoint failures, and yields its responses.
 
+use std::fmt;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -158,6 +159,16 @@ impl WatchResponses {
             self.client.namespace.leave(event.kv.iter_mut().chain(&mut event.prev_kv));
         }
         (!response.events.is_empty()).then_some(response)
+    }
+}
+
+impl fmt::Debug for WatchResponses {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("WatchResponses")
+            .field("key", &self.request.key)
+            .field("range_end", &self.request.range_end)
+            .field("start_revision", &self.request.start_revision)
+            .finish_non_exhaustive()
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use raft_kv_client::{Client, Compare, Comparison, Delete, Error, Get, Put, ToBytes, Txn};
+use raft_kv_client::{Client, Compare, Comparison, Delete, Error, Get, Options, Put, ToBytes, Txn};
 
 /// Borrowed keys that live no longer than the call.
 async fn read(client: &Client, key: &str) -> Result<String, Error> {
@@ -63,4 +63,11 @@ async fn endpoints_are_a_text_or_a_list() {
     assert_eq!(names(Client::new(&both[..])), both);
     assert_eq!(names(Client::new(&owned)), both);
     assert_eq!(names(Client::new(owned)), both);
+}
+
+#[tokio::test]
+async fn debug_output_of_a_client_has_no_credentials() {
+    let client = Client::with_options("127.0.0.1:1", Options::default().user("root", "secret"));
+    let printed = format!("{:?}", client.unwrap().namespace("app/"));
+    assert_eq!(printed, r#"Client { endpoints: ["127.0.0.1:1"], namespace: b"app/", .. }"#);
 }

@@ -226,7 +226,7 @@ async fn nothing_reachable_is_said_with_its_cause() {
 #[tokio::test]
 async fn endpoints_that_cannot_be_used_are_refused_by_name() {
     for endpoint in ["ftp://127.0.0.1:2379", "unixs://", "", "127.0.0.1", "a b:1"] {
-        let error = Client::new([endpoint]).err().expect(endpoint);
+        let error = Client::new([endpoint]).expect_err(endpoint);
         assert!(matches!(&error, Error::Endpoint { endpoint: named, .. } if named == endpoint));
     }
     assert!(Client::new([""; 0]).is_err());

@@ -351,7 +351,7 @@ fn pem_text_serves_like_files_and_is_never_printed() {
         let printed = format!("{:?}", options("client-root.key"));
         assert!(printed.contains("identity: Some((Text(..), Text(..)))"), "{printed}");
         let wrong = Client::with_options(secured.cluster.endpoints(), options("client-alice.key"));
-        let error = wrong.err().unwrap();
+        let error = wrong.unwrap_err();
         assert!(error.message().starts_with("the key file in memory does not match"), "{error}");
     });
 }
