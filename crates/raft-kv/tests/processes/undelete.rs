@@ -12,6 +12,7 @@ use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind};
 use crate::support::running::Running;
 use crate::support::store::{self, grant, load, until};
+use crate::support::terminal::Terminal;
 
 /// Writes keys, deletes them, and changes some afterwards. Returns the revision before the delete.
 async fn write_and_delete(cluster: &Cluster) -> i64 {
@@ -79,6 +80,33 @@ fn compacted_keys_return_from_the_leaders_archive() {
         let read = client(&cluster, &format!("undelete key --at={revision} --dry-run")).await;
         assert_prints(&read, true, &[&format!("Read revision {revision} of the history")]);
         assert_undeletes(&cluster, revision).await;
+    });
+}
+
+#[test]
+fn keys_written_between_the_plan_and_its_confirmation_are_kept() {
+    block_on(async {
+        let cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
+        let mut revision = 0;
+        for key in ["changed", "created", "deleted", "untouched"] {
+            revision = put(&cluster, &format!("key/{key} old")).await;
+        }
+        for words in ["del --prefix key/", "put key/changed planned", "put key/deleted planned"] {
+            stdout(client(&cluster, words).await);
+        }
+        let mut command = Command::new(env!("CARGO_BIN_EXE_raft-kv"));
+        command.args(["--endpoints", &cluster.endpoints()[0], "undelete", "key/", "--overwrite"]);
+        let mut terminal = Terminal::run(command.arg(format!("--at={revision}")));
+        terminal.wait_for("Write 4 keys?");
+        for words in ["put key/changed new", "put key/created new", "del key/deleted"] {
+            stdout(client(&cluster, words).await);
+        }
+        terminal.type_keys("y\n");
+        assert!(terminal.wait().success());
+        let values = stdout(client(&cluster, "get --prefix key/").await).replace('\n', " ");
+        assert_eq!(values.trim_end(), "key/changed new key/created new key/untouched old");
+        terminal.wait_for("Restored 1 key.");
+        terminal.wait_for("3 keys skipped, because another client wrote or deleted them");
     });
 }
 
