@@ -76,9 +76,7 @@ async fn slowest_read(endpoint: String) -> Duration {
     while start.elapsed() < DURATION {
         let asked = Instant::now();
         let range = pb::RangeRequest { key: "other".into(), ..Default::default() };
-        if let Err(status) = connection.range(range).await {
-            print_note(format!("slow_link: a read failed: {status}"));
-        }
+        connection.range(range).await.expect("reads are served beside large values");
         slowest = slowest.max(asked.elapsed());
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
