@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use prost::Message as _;
 use proto::etcdserverpb as pb;
 use raft_kv_client::{Client, Error, Event, Options, Watch};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use crate::support::cluster::{Cluster, Kind, Member, START_LIMIT, wait_until_member_serves};
 use crate::support::kv::Connection;
@@ -167,11 +167,7 @@ fn watchers_stay_when_their_member_goes_on_from_a_checkpoint() {
                 }
             }
             assert_eq!(told != last, compacts);
-            let start = Instant::now();
-            while !away.log().contains(RECEIVED) {
-                assert!(start.elapsed() < START_LIMIT, "the log cannot have helped");
-                sleep(Duration::from_millis(10)).await;
-            }
+            away.says(RECEIVED, 0).await;
         }
     });
 }

@@ -30,6 +30,7 @@ use tonic::transport::Endpoint;
 
 use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind, free_port};
+use crate::support::store::until;
 
 /// Longer than anything takes that happens at all.
 const LIMIT: Duration = Duration::from_secs(30);
@@ -51,15 +52,6 @@ fn client_of(cluster: &Cluster, first: usize) -> Client {
 /// Describes a lock that is given up by its owner, or not before the test has failed.
 fn lock(name: &str) -> Lock {
     Lock::new(name).ttl(600)
-}
-
-/// Waits until a condition holds.
-async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
-    let start = Instant::now();
-    while !holds().await {
-        assert!(start.elapsed() < LIMIT, "not within {LIMIT:?}: {what}");
-        sleep(Duration::from_millis(20)).await;
-    }
 }
 
 /// Counts the keys that begin with a prefix.

@@ -1,16 +1,15 @@
 //! The commands `lock`, `elect` and `watch` when their first endpoint is silent or has no leader.
 
 use std::io::Write;
-use std::time::Duration;
 
 use raft_kv_client::{Client, Get, Lock};
 use tokio::net::TcpListener;
-use tokio::time::{sleep, timeout};
 
 use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind};
 use crate::support::network::Network;
-use crate::support::running::{LIMIT, Running};
+use crate::support::running::Running;
+use crate::support::store::until;
 
 /// Starts a server that responds to pings but never to a request, and returns its address.
 async fn silent_endpoint() -> String {
@@ -73,12 +72,8 @@ fn commands_leave_a_member_that_is_cut_off() {
         ];
         commands[2].0.prints("old").await;
         commands[3].0.prints("old").await;
-        let both_are_queued = async {
-            while client.get(Get::prefix("")).await.unwrap().count < 4 {
-                sleep(Duration::from_millis(20)).await;
-            }
-        };
-        timeout(LIMIT, both_are_queued).await.unwrap();
+        let keys = async || client.get(Get::prefix("")).await.unwrap().count;
+        until("both are queued", async || keys().await >= 4).await;
 
         network.isolate(follower).unwrap();
         lock.unlock().await.unwrap();

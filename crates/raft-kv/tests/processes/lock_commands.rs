@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind};
 use crate::support::kv::Connection;
+use crate::support::store::until;
 use crate::support::terminal::wait;
 
 /// Longer than anything takes that does not wait for somebody.
@@ -48,17 +49,7 @@ fn a_command_that_has_a_lock_is_told_to_end() {
         let mut owner = lock_command(&endpoints);
         until_locked(&mut owner).await;
         kill_process(Pid::from_child(&owner), Signal::TERM).unwrap();
-        let start = Instant::now();
-        let status = loop {
-            if let Some(status) = owner.try_wait().unwrap() {
-                break status;
-            }
-            if start.elapsed() > LIMIT {
-                owner.kill().unwrap();
-                panic!("it runs on after {LIMIT:?}");
-            }
-            sleep(WHILE / 10).await;
-        };
+        let status = wait(&mut owner);
         assert_eq!(status.code(), Some(128 + Signal::TERM.as_raw()));
         // The command released the lock before it exited, and did not leave that to its lease.
         let queue = RangeRequest { key: "a/".into(), range_end: "a0".into(), ..Default::default() };
@@ -97,9 +88,7 @@ fn a_lock_is_kept_when_the_member_that_was_asked_first_awakes() {
         let mut owner = lock_command(&endpoints[second..=second]);
         until_locked(&mut owner).await;
         let mut next = lock_command(&[endpoints[first].clone(), endpoints[second].clone()]);
-        while queue().await.unwrap().count < 2 {
-            sleep(WHILE / 10).await;
-        }
+        until("both are queued", async || queue().await.unwrap().count >= 2).await;
         cluster.members[first].pause();
         drop(owner.stdin.take());
         let key = until_locked(&mut next).await;
@@ -150,11 +139,8 @@ fn spawn(default: &str, words: &[&str]) -> Child {
 
 /// Waits until the queue of the lock `a` has this length.
 async fn until_queued(client: &Client, length: i64) {
-    let start = Instant::now();
-    while client.get(Get::prefix("a/")).await.unwrap().count != length {
-        assert!(start.elapsed() < LIMIT, "the queue never has {length} keys");
-        sleep(WHILE / 10).await;
-    }
+    let has_length = async || client.get(Get::prefix("a/")).await.unwrap().count == length;
+    until(&format!("the queue has {length} keys"), has_length).await;
 }
 
 #[test]

@@ -23,6 +23,7 @@ use tonic::{Code, Request, Response, Status};
 
 use crate::support::cluster::{Cluster, Kind};
 use crate::support::kv::{Connection, status};
+use crate::support::store::until;
 use crate::support::{block_on, run_alone};
 
 /// Longer than anything takes that does not wait for somebody.
@@ -85,11 +86,8 @@ impl Clients {
     }
 
     async fn until_exists(&self, key: &'static str, exists: bool) {
-        let begin = Instant::now();
-        while self.exists(key).await != exists {
-            assert!(begin.elapsed() < LIMIT, "{key} should exist: {exists}");
-            sleep(Duration::from_millis(5)).await;
-        }
+        let what = format!("{key} {}", if exists { "exists" } else { "is gone" });
+        until(&what, async || self.exists(key).await == exists).await;
     }
 }
 
@@ -297,13 +295,13 @@ fn a_call_gets_its_lock_though_an_earlier_one_with_its_lease_gives_up() {
 async fn until_time_is_recorded(endpoint: &str) {
     let client = raft_kv_client::Client::new(endpoint).unwrap();
     let revision = status(endpoint).await.unwrap().header.unwrap().revision;
-    loop {
+    until("the time is recorded", async || {
         match client.revision_at(std::time::UNIX_EPOCH.elapsed().unwrap().as_secs()).await {
-            Ok(found) if found.revision == revision => return,
-            Err(error) if error.code() == raft_kv_client::Code::Unimplemented => return,
-            _ => tokio::time::sleep(std::time::Duration::from_millis(20)).await,
+            Ok(found) => found.revision == revision,
+            Err(error) => error.code() == raft_kv_client::Code::Unimplemented,
         }
-    }
+    })
+    .await;
 }
 
 #[test]

@@ -1,13 +1,13 @@
 //! Members that restart at other addresses keep their identity, and publish the new peer URLs.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
 
 use raft_kv_client::Client;
 
 use crate::members::{has_key, is_refused, run, succeeds, votes, with_key};
 use crate::support::block_on;
-use crate::support::cluster::{Cluster, Member, START_LIMIT, free_port};
+use crate::support::cluster::{Cluster, Member, free_port};
+use crate::support::store::until;
 
 const IGNORED: &str = "--initial-advertise-peer-urls is ignored";
 
@@ -46,16 +46,10 @@ async fn listed_urls(member: &Member) -> Option<BTreeMap<String, String>> {
 async fn all_are_listed(cluster: &mut Cluster) {
     cluster.wait_until_serving().await;
     let entry = |member: &Member| (member.name.clone(), member.peer_url());
-    let (expected, start) = (Some(cluster.members.iter().map(entry).collect()), Instant::now());
+    let expected = Some(cluster.members.iter().map(entry).collect());
     for member in &cluster.members {
-        loop {
-            let listed = listed_urls(member).await;
-            if listed == expected {
-                break;
-            }
-            assert!(start.elapsed() < START_LIMIT, "{listed:?} instead of {expected:?}");
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        let what = format!("{} lists {expected:?}", member.name);
+        until(&what, async || listed_urls(member).await == expected).await;
     }
 }
 
@@ -236,11 +230,8 @@ fn outdated_or_default_flag_does_not_undo_member_update() {
         let (member, stored) =
             (&cluster.members[1], cluster.members[1].files_dir().join("MEMBERS"));
         member.says("a member's peer URLs changed", 0).await;
-        let start = Instant::now();
-        while !std::fs::read_to_string(&stored).unwrap().contains(&new) {
-            assert!(start.elapsed() < START_LIMIT, "MEMBERS lacks the update");
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        let is_stored = async || std::fs::read_to_string(&stored).unwrap().contains(&new);
+        until("MEMBERS has the update", is_stored).await;
         // It restarts before it has moved.
         let logged = restart(&mut cluster.members[1]);
         cluster.members[1].says(IGNORED, logged).await;

@@ -10,13 +10,14 @@ use std::fs::{File, OpenOptions};
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::process::{Command, Output};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use proto::etcdserverpb as pb;
 use splitmix64::SplitMix64;
 
 use crate::support::cluster::{Cluster, Kind, START_LIMIT, wait_until_member_serves};
 use crate::support::kv::Connection;
+use crate::support::store::until;
 use crate::support::{block_on, count_from_env, run_alone, seed};
 
 const WAITING: &str = "waiting for a member that has the corrupt data";
@@ -128,11 +129,8 @@ fn running_members_find_damage_and_repair_it() {
         cluster.members[0].resume();
         assert!(said.starts_with("DAMAGED 0000000000000001.wal at offset 3145728"), "{said}");
         assert!(said.contains("from the other members"), "{said}");
-        let start = Instant::now();
-        while !diagnosis(&dir).is_some_and(|said| said.starts_with("no corruption found")) {
-            assert!(start.elapsed() < START_LIMIT, "{}", cluster.members[0].log());
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
+        let is_sound = |said: String| said.starts_with("no corruption found");
+        until("the log is repaired", async || diagnosis(&dir).is_some_and(is_sound)).await;
         assert!(cluster.members[0].log().contains("rewriting its data from memory"));
         cluster.members[0].kill();
         cluster.members[0].start();

@@ -8,7 +8,7 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use proto::etcdserverpb as pb;
 use raft_kv_client::{Client, Options};
@@ -348,23 +348,15 @@ struct Load {
 impl Load {
     /// Waits until some more puts are acknowledged.
     async fn progress(&self) {
-        let (start, from) = (Instant::now(), self.acknowledged.get());
-        while self.acknowledged.get() < from + 50 {
-            assert!(start.elapsed() < START_LIMIT, "no 50 puts within {START_LIMIT:?}");
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
+        let from = self.acknowledged.get();
+        until("50 more puts are acknowledged", async || self.acknowledged.get() >= from + 50).await;
     }
 }
 
 /// Stops a member in good order while the writer goes on.
 async fn stop_member(member: &mut Member) {
     member.ask_to_stop();
-    let start = Instant::now();
-    while member.is_running() {
-        assert!(start.elapsed() < START_LIMIT, "{} does not stop", member.name);
-        tokio::time::sleep(Duration::from_millis(2)).await;
-    }
-    member.kill();
+    member.ends().await;
 }
 
 /// The keys that the writer has put. The value of each is the key itself.

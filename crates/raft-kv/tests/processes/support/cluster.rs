@@ -9,6 +9,7 @@ use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use server::settings::LocalMember;
 
 pub use super::ports::free_port;
+use super::store::until;
 use super::{kv, peer, print_note};
 
 /// How long a cluster may take to serve, on a machine that is busy.
@@ -105,20 +106,13 @@ impl Member {
 
     /// Waits until the log has a text behind its first `after` bytes.
     pub async fn says(&self, what: &str, after: usize) {
-        let start = Instant::now();
-        while !self.log()[after..].contains(what) {
-            assert!(start.elapsed() < START_LIMIT, "{} never says {what:?}", self.name);
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        let has_said = async || self.log()[after..].contains(what);
+        until(&format!("{} says {what:?}", self.name), has_said).await;
     }
 
     /// Waits until the process has ended by itself.
     pub async fn ends(&mut self) -> ExitStatus {
-        let start = Instant::now();
-        while self.is_running() {
-            assert!(start.elapsed() < START_LIMIT, "{} does not end", self.name);
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        until(&format!("{} ends", self.name), async || !self.is_running()).await;
         self.process.take().expect("the member ran").wait().unwrap()
     }
 
@@ -342,12 +336,12 @@ impl Cluster {
 
 /// Waits until the member answers a linearizable read.
 pub async fn wait_until_member_serves(member: &mut Member) {
-    let start = Instant::now();
-    while !kv::answers(&member.endpoint()).await {
-        assert!(member.is_running(), "{} ended:\n{}", member.name, tail(&member.log()));
-        assert!(start.elapsed() < START_LIMIT, "{} serves not within {START_LIMIT:?}", member.name);
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    until(&format!("{} serves", member.name), async || {
+        let serves = kv::answers(&member.endpoint()).await;
+        assert!(serves || member.is_running(), "{} ended:\n{}", member.name, tail(&member.log()));
+        serves
+    })
+    .await;
 }
 
 fn tail(log: &str) -> String {

@@ -9,6 +9,7 @@ use super::cluster::Cluster;
 use super::comparison::{Answered, difference};
 use super::kv::Connection;
 use super::program::{Program, Step};
+use super::store::until;
 use super::watches::Pair;
 
 /// The time in which a request is answered, and in which members agree.
@@ -153,12 +154,9 @@ impl Sides {
 
 /// Waits until a key is gone at a server.
 async fn until_gone(server: &Connection, key: &'static str) {
-    let start = Instant::now();
     let range = pb::RangeRequest { key: key.into(), ..Default::default() };
-    while server.range(range.clone()).await.unwrap().count > 0 {
-        assert!(start.elapsed() < LIMIT, "{key} is still there");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    let is_gone = async || server.range(range.clone()).await.unwrap().count == 0;
+    until(&format!("{key} is gone"), is_gone).await;
 }
 
 /// Returns what must be the same in the answers of two clusters to HashKV.

@@ -56,7 +56,7 @@ pub async fn alarms(connection: &Connection) -> Vec<pb::AlarmMember> {
 }
 
 /// Waits for a condition, and returns how long that took.
-pub async fn until(what: &str, condition: impl AsyncFn() -> bool) -> Duration {
+pub async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) -> Duration {
     let start = Instant::now();
     while !condition().await {
         assert!(start.elapsed() < START_LIMIT, "timed out waiting until {what}");
