@@ -144,13 +144,6 @@ fn corrupt_member_among_members_of_fc0957e_replaces_its_log() {
     });
 }
 
-/// e7554dc is the last commit whose members report no feature level.
-#[test]
-#[ignore = "needs a binary of commit e7554dc in RAFT_KV_BINARY_E7554DC"]
-fn rolling_upgrade_from_e7554dc_loses_nothing() {
-    run_alone(upgrade_from(&binary("e7554dc"), FeatureLevel::FIRST));
-}
-
 /// That release had no limits of cost, so its log may hold commands that feature levels 2 to 8 refuse.
 #[test]
 #[ignore = "needs a binary of commit dc088a5 in RAFT_KV_BINARY_DC088A5"]
@@ -248,28 +241,22 @@ async fn upgrade_from(earlier: &Path, level: FeatureLevel) {
 async fn replace_members(cluster: &mut Cluster, level: FeatureLevel, load: &Load) {
     load.progress().await;
     let leader = cluster.leader().await;
-    let mut lease = None;
-    if level >= FeatureLevel::LEASES {
-        lease = Some(client(&cluster.members[leader]).grant_lease(LEASE_TTL).await.unwrap().id);
-    }
+    let lease = client(&cluster.members[leader]).grant_lease(LEASE_TTL).await.unwrap().id;
     // The leader is last, so that an earlier leader has followers of both builds.
     for n in [(leader + 1) % 3, (leader + 2) % 3, leader] {
         let is_raised = |member: &Member| logged_level(member) > level;
         assert!(!cluster.members.iter().any(is_raised), "an earlier build is still running");
         stop_member(&mut cluster.members[n]).await;
         cluster.members[n].program = None;
-        // Every build that has leases also has checkpoints.
-        if lease.is_some() && n == (leader + 1) % 3 {
+        if n == (leader + 1) % 3 {
             start_from_checkpoint(cluster, n, leader).await;
         } else {
             cluster.members[n].start();
             wait_until_member_serves(&mut cluster.members[n]).await;
         }
         load.progress().await;
-        if let Some(lease) = lease {
-            for member in &cluster.members {
-                assert_eq!(client(member).renew_lease(lease).await.unwrap().ttl, LEASE_TTL);
-            }
+        for member in &cluster.members {
+            assert_eq!(client(member).renew_lease(lease).await.unwrap().ttl, LEASE_TTL);
         }
     }
     if level < FeatureLevel::LATEST {
