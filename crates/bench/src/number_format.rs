@@ -72,11 +72,6 @@ pub fn round(number: u64) -> String {
     }
 }
 
-/// Formats a round number with a letter: `10 k`, `5 M`.
-pub fn brief(number: u64) -> String {
-    round(number).replace("thousand", "k").replace("million", "M")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -24,8 +24,8 @@ pub fn write(findings: &Findings, out: &Path) -> Result {
     file("compare.json", &format!("{:#}\n", json::findings(findings)))?;
     file("compare.md", &markdown::findings(findings))?;
     file("summary.md", &docs::summary(findings))?;
-    for (name, plot) in plots::all(findings) {
-        file(&name, &plot)?;
+    for chart in plots::all(findings) {
+        file(chart.file_name, &chart.svg)?;
     }
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use super::summary;
+use super::{plots, summary};
 use crate::error::{Context, Error, Result};
 use crate::findings::Findings;
 use crate::programs::root;
@@ -15,7 +15,11 @@ const PATH_FLAGS: [&str; 4] = ["--etcd", "--raft-kv", "--data", "--out"];
 
 /// Writes the summary of this run, and its headline figures if it has them all.
 pub fn write(findings: &Findings) -> Result {
-    rewrite("docs/performance.md", &summary(findings))?;
+    for chart in plots::all(findings) {
+        let path = root().join("docs/images").join(chart.file_name);
+        fs::write(&path, chart.svg).context(path.display())?;
+    }
+    rewrite("docs/performance.md", &(summary(findings) + &plots::links(findings, "images/")))?;
     let Some(table) = summary::headline(findings) else {
         println!("README.md is unchanged: a headline figure is missing; use --only headline");
         return Ok(());

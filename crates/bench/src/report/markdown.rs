@@ -33,6 +33,7 @@ pub fn findings(findings: &Findings) -> String {
         let each = each.collect::<Vec<_>>().join(", ");
         text += &format!("\nThree idle members use, in cores: {each}.\n");
     }
+    text += &plots::links(findings, "");
     text += &rows(findings);
     text += &against_limits(findings);
     text += &values(findings);
@@ -47,13 +48,6 @@ pub fn table(heading: &[&str], rows: impl Iterator<Item = Vec<String>>) -> Strin
     text += &format!("|{}\n", "---|".repeat(heading.len()));
     rows.for_each(|row| text += &line(&row));
     text
-}
-
-/// Links to those of the named charts that exist.
-fn charts(findings: &Findings, names: &[&str]) -> String {
-    let all = plots::all(findings);
-    let there = names.iter().filter(|name| all.iter().any(|(other, _)| other == *name));
-    there.map(|name| format!("\n![{}]({name})\n", name.trim_end_matches(".svg"))).collect()
 }
 
 /// Shows our value, theirs, and the ratio.
@@ -103,21 +97,8 @@ fn rows(findings: &Findings) -> String {
                 cells
             }),
         );
-        text += &charts(findings, &[chart_of(kind)]);
     }
     text
-}
-
-fn chart_of(kind: LoadKind) -> &'static str {
-    match kind {
-        LoadKind::Put => "puts.svg",
-        LoadKind::Get => "gets.svg",
-        LoadKind::SerializableGet => "serializable-gets.svg",
-        LoadKind::Range => "ranges.svg",
-        LoadKind::Count => "counts.svg",
-        LoadKind::Txn => "transactions.svg",
-        LoadKind::Mixed => "mixed.svg",
-    }
 }
 
 fn label(row: &Row) -> String {
@@ -226,9 +207,7 @@ fn values(findings: &Findings) -> String {
         cells
     });
     let heading = ["value", "MB/s", "CPU µs of a put", "p99", "bytes written", "remarks"];
-    let text =
-        format!("\n### By size of values\n\nPuts of 16 clients.\n\n{}", table(&heading, rows));
-    text + &charts(findings, &["values.svg"])
+    format!("\n### By size of values\n\nPuts of 16 clients.\n\n{}", table(&heading, rows))
 }
 
 fn keys(findings: &Findings) -> String {
@@ -260,13 +239,12 @@ fn keys(findings: &Findings) -> String {
         "count, CPU µs",
         "remarks",
     ]);
-    let text = format!(
+    format!(
         "\n### By number of keys\n\nKeys of 8 bytes with values of 256, written in order. Memory is \
          what a member has resident beyond an empty one. Gets and puts of 16 clients, ranges and \
          counts of 4.\n\n{}",
         table(&heading, rows)
-    );
-    text + &charts(findings, &["keys.svg"])
+    )
 }
 
 /// Selects the measurements of one load from those at a number of keys.
@@ -304,12 +282,11 @@ fn failover(findings: &Findings) -> String {
         "refused",
         "no answer in 5 s",
     ];
-    let text = format!(
+    format!(
         "\n### Failover\n\nFrom SIGKILL to the first acknowledgement of a put that was \
          sent after it; a put a millisecond at the members that survive.\n\n{}",
         table(&heading, rows)
-    );
-    text + &charts(findings, &["failover.svg"])
+    )
 }
 
 fn restarts(findings: &Findings) -> String {
@@ -382,7 +359,7 @@ fn overwrites(findings: &Findings) -> String {
         "beside a start and a catch-up",
         "catch-up",
     ];
-    let text = format!(
+    format!(
         "\n### Overwrites\n\nEvery key is written again, at random, by 256 clients, and all but the last thousand \
          revisions are compacted each second. The directory is the largest of a member; bytes are those that one \
          member writes for each byte of a key or value. Then latency \
@@ -390,8 +367,7 @@ fn overwrites(findings: &Findings) -> String {
          while one is down, and while that catches up: in one round it was paused, in the next it was killed and \
          has to start first. The puts of all rounds count together.\n\n{}",
         table(&heading, rows)
-    );
-    text + &charts(findings, &["overwrites.svg"])
+    )
 }
 
 fn scenarios(findings: &Findings) -> String {
@@ -407,9 +383,7 @@ fn scenarios(findings: &Findings) -> String {
             vec![first(&one.title), name.to_owned(), figure, first(&remarks)]
         })
     });
-    let text =
-        format!("\n### Watches, leases and members\n\n{}", table(&["", "", "", "remarks"], rows));
-    text + &charts(findings, &["watches.svg"])
+    format!("\n### Watches, leases and members\n\n{}", table(&["", "", "", "remarks"], rows))
 }
 
 pub fn scenario_remarks(found: &PerSystem<ScenarioResult>) -> String {

@@ -27,19 +27,10 @@ pub struct Series {
     pub points: Vec<Point>,
 }
 
-/// The scale of an axis.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Scale {
-    Linear,
-    /// Equal ratios are equal distances.
-    Logarithmic,
-}
-
-/// Lines over one pair of axes. That of the values is logarithmic.
+/// Lines over one pair of logarithmic axes.
 pub struct Panel {
     pub title: String,
     pub x_label: &'static str,
-    pub x_scale: Scale,
     /// Positions and labels of the ticks, one for each x of the points.
     pub x_ticks: Vec<(f64, String)>,
     pub y_show: fn(f64) -> String,
@@ -72,7 +63,7 @@ const RIGHT: f64 = 22.0;
 const TOP: f64 = 34.0;
 const BOTTOM: f64 = 48.0;
 
-/// Draws panels below one title, two others each other.
+/// Draws panels below one title, two in a row.
 pub fn panels(title: &str, panels: &[Panel]) -> String {
     let columns = panels.len().clamp(1, 2);
     let panel_width = if columns == 1 { WIDE_PANEL_WIDTH } else { PANEL_WIDTH };
@@ -151,22 +142,17 @@ fn grid_line(svg: &mut String, from: (f64, f64), to: (f64, f64)) {
     );
 }
 
-/// An axis: its scale, the range of values, and the range of coordinates.
+/// A logarithmic axis: the range of values and the range of coordinates.
 #[derive(Clone, Copy)]
 struct Axis {
-    scale: Scale,
     values: (f64, f64),
     places: (f64, f64),
 }
 
 impl Axis {
     fn at(&self, value: f64) -> f64 {
-        let on_scale = |value: f64| match self.scale {
-            Scale::Linear => value,
-            Scale::Logarithmic => value.ln(),
-        };
-        let (low, high) = (on_scale(self.values.0), on_scale(self.values.1));
-        let share = if high > low { (on_scale(value) - low) / (high - low) } else { 0.5 };
+        let (low, high) = (self.values.0.ln(), self.values.1.ln());
+        let share = if high > low { (value.ln() - low) / (high - low) } else { 0.5 };
         self.places.0 + share * (self.places.1 - self.places.0)
     }
 }
@@ -185,8 +171,7 @@ fn one_panel(svg: &mut String, panel: &Panel, width: f64) {
         let (first, last) = (values.first().copied(), values.last().copied());
         (first.unwrap_or(1.0), last.unwrap_or(10.0))
     };
-    let scale = Scale::Logarithmic;
-    let y = Axis { scale, values: first_and_last(&ticks), places: (bottom, top) };
+    let y = Axis { values: first_and_last(&ticks), places: (bottom, top) };
     for tick in &ticks {
         let at = y.at(*tick);
         grid_line(svg, (left, at), (right, at));
@@ -195,7 +180,7 @@ fn one_panel(svg: &mut String, panel: &Panel, width: f64) {
     }
     let xs: Vec<f64> = panel.x_ticks.iter().map(|(x, _)| *x).collect();
     let places = (left + 20.0, right - 20.0);
-    let x = Axis { scale: panel.x_scale, values: first_and_last(&xs), places };
+    let x = Axis { values: first_and_last(&xs), places };
     for (tick, name) in &panel.x_ticks {
         let at = x.at(*tick);
         grid_line(svg, (at, bottom), (at, bottom + 5.0));
@@ -338,7 +323,6 @@ mod tests {
         Panel {
             title: "x < y".to_owned(),
             x_label: "clients",
-            x_scale: Scale::Logarithmic,
             x_ticks: points.iter().map(|(x, _)| (*x, x.to_string())).collect(),
             y_show: |y| y.to_string(),
             series: vec![Series {
@@ -375,9 +359,8 @@ mod tests {
     }
 
     #[test]
-    fn axes_have_scales() {
-        let axis = |scale| Axis { scale, values: (1.0, 100.0), places: (0.0, 10.0) };
-        assert!((axis(Scale::Logarithmic).at(10.0) - 5.0).abs() < 1e-9);
-        assert!((axis(Scale::Linear).at(50.5) - 5.0).abs() < 1e-9);
+    fn axes_are_logarithmic() {
+        let axis = Axis { values: (1.0, 100.0), places: (0.0, 10.0) };
+        assert!((axis.at(10.0) - 5.0).abs() < 1e-9);
     }
 }

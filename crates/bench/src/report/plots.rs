@@ -1,13 +1,20 @@
 //! Defines the charts of a comparison.
 
-use super::plot::{Dots, Panel, Point, Scale, Series, Style, dots, panels};
-use crate::findings::{
-    FailoverRound, Findings, Measurement, Overwrites, ScenarioFindings, of, quantile_of,
-};
+use std::collections::BTreeMap;
+
+use super::plot::{Dots, Panel, Point, Series, Style, dots, panels};
+use crate::findings::{FailoverRound, Findings, Measurement, median, of, quantile_of};
 use crate::load::LoadKind;
-use crate::number_format::{brief, bytes, count, micros, short};
+use crate::number_format::{count, micros, short};
 use crate::row::Target;
 use crate::system::{BOTH, System};
+
+/// A chart as an SVG file.
+pub struct Chart {
+    pub file_name: &'static str,
+    pub title: &'static str,
+    pub svg: String,
+}
 
 fn style(system: System) -> Style {
     match system {
@@ -20,183 +27,60 @@ fn style(system: System) -> Style {
 /// Computes the plotted number of a measurement.
 type Metric = fn(&Measurement) -> f64;
 
-/// Returns file names and contents of all charts that have data.
-pub fn all(findings: &Findings) -> Vec<(String, String)> {
-    let mut files = Vec::new();
-    for (kind, name, title) in [
-        (LoadKind::Put, "puts.svg", "Puts of 256 bytes"),
-        (LoadKind::Get, "gets.svg", "Linearizable gets of 256 bytes"),
-        (LoadKind::SerializableGet, "serializable-gets.svg", "Serializable gets of 256 bytes"),
-        (LoadKind::Range, "ranges.svg", "Ranges of 100 keys"),
-        (LoadKind::Count, "counts.svg", "Counts of 10,000 keys"),
-        (LoadKind::Txn, "transactions.svg", "Transactions: compare and put"),
-        (LoadKind::Mixed, "mixed.svg", "One put for four linearizable gets"),
-    ] {
-        let shown = by_clients(findings, kind);
-        if shown.first().is_some_and(|panel| panel.x_ticks.len() > 1) {
-            files.push((name.to_owned(), panels(title, &shown)));
+/// Returns all charts that have data.
+pub fn all(findings: &Findings) -> Vec<Chart> {
+    [puts(findings), failover(findings)].into_iter().flatten().collect()
+}
+
+/// Returns the Markdown that shows all charts, whose files are in `folder`.
+pub fn links(findings: &Findings, folder: &str) -> String {
+    let link = |Chart { file_name, title, .. }| format!("\n![{title}]({folder}{file_name})\n");
+    all(findings).into_iter().map(link).collect()
+}
+
+/// Draws the medians of all rounds.
+fn puts(findings: &Findings) -> Option<Chart> {
+    let mut rounds = BTreeMap::<u32, Vec<_>>::new();
+    for (row, found) in &findings.rows {
+        let is_plain = row.load.rate.is_none() && !row.has_large_values();
+        if row.load.kind == LoadKind::Put && row.target == Target::Spread && is_plain {
+            rounds.entry(row.load.clients).or_default().push(found);
         }
     }
-    if findings.keys.len() > 1 {
-        let title = "CPU of all servers for each request, by number of keys";
-        files.push(("keys.svg".to_owned(), panels(title, &by_keys(findings))));
-    }
-    if findings.values.len() > 1 {
-        let title = "Puts, by size of values";
-        files.push(("values.svg".to_owned(), panels(title, &by_size(findings))));
-    }
-    if findings.failover.iter().any(|(_, rounds)| !rounds.is_empty()) {
-        files.push(("failover.svg".to_owned(), failover(findings)));
-    }
-    if findings.overwrites.iter().any(|(_, found)| found.is_ok()) {
-        let title = "A cluster whose keys are written again and again";
-        files.push(("overwrites.svg".to_owned(), panels(title, &overwrites(findings))));
-    }
-    let costs = scenario_costs(findings);
-    if !costs.is_empty() {
-        let title = "Watches and leases: CPU of Raft-KV for each event, by that of etcd";
-        files.push(("watches.svg".to_owned(), dots(title, "parts of etcd's CPU", &costs)));
-    }
-    files
-}
-
-/// Compares what an event, a put or a renewal costs both systems, where a scenario measured that.
-fn scenario_costs(findings: &Findings) -> Vec<Dots> {
-    let row = |one: &ScenarioFindings| {
-        let cost = |system| {
-            let figures = &of(&one.found, system)?.figures;
-            figures.iter().find(|figure| figure.name.starts_with("CPU µs"))
-        };
-        let (ours, theirs) = (cost(System::RaftKv)?, cost(System::Etcd)?);
-        let style = Style { name: one.name, ..style(System::RaftKv) };
-        let note = format!("{} and {}", micros(ours.value), micros(theirs.value));
-        Some(Dots { style, places: vec![ours.value / theirs.value], note })
+    let series = |system, metric: Metric| {
+        let points = rounds.iter().filter_map(|(clients, rounds)| {
+            let measured: Vec<_> = rounds.iter().filter_map(|found| of(found, system)).collect();
+            let y = median(measured.iter().map(|one| metric(one)));
+            let noisy = measured.iter().filter(|one| one.is_noisy()).count();
+            // A logarithmic axis has no place for zero.
+            (y > 0.0).then(|| Point {
+                x: f64::from(*clients),
+                y,
+                is_noisy: 2 * noisy >= measured.len(),
+            })
+        });
+        Series { style: style(system), points: points.collect() }
     };
-    findings.scenarios.iter().filter_map(row).collect()
-}
-
-fn by_clients(findings: &Findings, kind: LoadKind) -> Vec<Panel> {
-    let rows: Vec<_> = findings
-        .rows
-        .iter()
-        .filter(|(row, _)| row.load.kind == kind && row.load.rate.is_none())
-        .filter(|(row, _)| row.target == Target::Spread && !row.has_large_values())
-        .map(|(row, found)| (f64::from(row.load.clients), found))
-        .collect();
-    let x_ticks: Vec<_> = rows.iter().map(|(clients, _)| (*clients, count(*clients))).collect();
-    let panel = |title: &str, y_show, metric: Metric, systems: &[System]| Panel {
-        title: title.to_owned(),
-        x_label: "clients",
-        x_scale: Scale::Logarithmic,
-        x_ticks: x_ticks.clone(),
-        y_show,
-        series: series(systems, |system| {
-            let points = rows.iter().filter_map(|(x, found)| point(*x, of(found, system)?, metric));
-            points.collect()
-        }),
+    let panel = |title: &str, y_show, metric: Metric, systems: &[System]| {
+        let series = systems.iter().map(|system| series(*system, metric));
+        Panel {
+            title: title.to_owned(),
+            x_label: "clients",
+            x_ticks: rounds.keys().map(|x| f64::from(*x)).map(|x| (x, count(x))).collect(),
+            y_show,
+            series: series.filter(|series| !series.points.is_empty()).collect(),
+        }
     };
     let three = [System::RaftKv, System::Etcd, System::Empty];
-    vec![
+    let shown = [
         panel("requests per second", short, |one| one.load_report.per_second, &three),
-        panel("CPU of all servers for each request", micros, Measurement::cpu_micros_each, &three),
-        panel("latency, median", micros, |one| one.load_report.latency[0] as f64, &BOTH),
-        panel("latency, 99 % are faster", micros, |one| one.load_report.latency[1] as f64, &BOTH),
-    ]
-}
-
-fn point(x: f64, measured: &Measurement, metric: impl Fn(&Measurement) -> f64) -> Option<Point> {
-    let y = metric(measured);
-    // A logarithmic axis has no place for nothing.
-    (y > 0.0).then(|| Point { x, y, is_noisy: measured.is_noisy() })
-}
-
-/// Makes a series for each system, and leaves out those without points.
-fn series(systems: &[System], points: impl Fn(System) -> Vec<Point>) -> Vec<Series> {
-    let all =
-        systems.iter().map(|system| Series { style: style(*system), points: points(*system) });
-    all.filter(|series| !series.points.is_empty()).collect()
-}
-
-fn by_keys(findings: &Findings) -> Vec<Panel> {
-    let x_ticks: Vec<_> =
-        findings.keys.iter().map(|(keys, _)| (*keys as f64, brief(*keys))).collect();
-    let panel = |(kind, title): (LoadKind, &str)| Panel {
-        title: title.to_owned(),
-        x_label: "keys",
-        x_scale: Scale::Logarithmic,
-        x_ticks: x_ticks.clone(),
-        y_show: micros,
-        series: series(&BOTH, |system| {
-            let points = findings.keys.iter().filter_map(|(keys, found)| {
-                let (_, one) = of(found, system)?.loads.iter().find(|(other, _)| *other == kind)?;
-                point(*keys as f64, one, Measurement::cpu_micros_each)
-            });
-            points.collect()
-        }),
-    };
-    let titles = [
-        (LoadKind::Get, "linearizable get"),
-        (LoadKind::Put, "put"),
-        (LoadKind::Range, "range with a limit of 100 keys"),
-        (LoadKind::Count, "count"),
+        panel("latency, p99", micros, |one| one.load_report.latency[1] as f64, &BOTH),
     ];
-    titles.map(panel).into()
+    let title = "Puts of 256 bytes";
+    (rounds.len() > 1).then(|| Chart { file_name: "puts.svg", title, svg: panels(title, &shown) })
 }
 
-fn by_size(findings: &Findings) -> Vec<Panel> {
-    let x_ticks: Vec<_> = findings
-        .values
-        .iter()
-        .map(|(size, _)| (f64::from(*size), bytes(f64::from(*size))))
-        .collect();
-    let panel = |title: &str, y_show, metric: fn(f64, &Measurement) -> f64| Panel {
-        title: title.to_owned(),
-        x_label: "bytes of a value",
-        x_scale: Scale::Logarithmic,
-        x_ticks: x_ticks.clone(),
-        y_show,
-        series: series(&BOTH, |system| {
-            let points = findings.values.iter().filter_map(|(size, found)| {
-                let size = f64::from(*size);
-                point(size, of(found, system)?, |one| metric(size, one))
-            });
-            points.collect()
-        }),
-    };
-    vec![
-        panel("MB of values per second", short, |size, one| {
-            one.load_report.per_second * size / 1e6
-        }),
-        panel("CPU of all servers for each put", micros, |_, one| one.cpu_micros_each()),
-    ]
-}
-
-fn overwrites(findings: &Findings) -> Vec<Panel> {
-    let panel = |title: &str, y_show, by_second: fn(&Overwrites) -> &[u64]| {
-        let series = series(&BOTH, |system| {
-            let seconds = of(&findings.overwrites, system).map_or(&[][..], by_second);
-            let points = (1_u32..).zip(seconds).filter(|(_, y)| **y > 0);
-            points.map(|(x, y)| Point { x: x.into(), y: *y as f64, is_noisy: false }).collect()
-        });
-        let last = series.iter().filter_map(|one| Some(one.points.last()?.x)).fold(1.0, f64::max);
-        let (x_label, x_ticks) = ("seconds", seconds_ticks(last));
-        Panel { title: title.to_owned(), x_label, x_scale: Scale::Linear, x_ticks, y_show, series }
-    };
-    vec![
-        panel("largest directory of a member, at full speed", bytes, |found| &found.directory),
-        panel("p99 of puts; a member leaves, and returns", micros, |found| {
-            &found.rounds[0].by_second
-        }),
-    ]
-}
-
-/// Chooses about five ticks from 0 to the last second.
-fn seconds_ticks(last: f64) -> Vec<(f64, String)> {
-    let step = (last / 5.0).ceil();
-    (0..=5).map(|n| f64::from(n) * step).map(|at| (at, count(at))).collect()
-}
-
-fn failover(findings: &Findings) -> String {
+fn failover(findings: &Findings) -> Option<Chart> {
     let row = |(system, rounds): &(System, Vec<_>)| Dots {
         style: style(*system),
         places: rounds.iter().map(|round: &FailoverRound| round.seconds).collect(),
@@ -204,5 +88,31 @@ fn failover(findings: &Findings) -> String {
     };
     let rows: Vec<Dots> = findings.failover.iter().map(row).collect();
     let title = "From SIGKILL of the leader to the next acknowledged write";
-    dots(title, "seconds; a dot for each kill", &rows)
+    let svg = dots(title, "seconds; a dot for each kill", &rows);
+    let has_dots = rows.iter().any(|row| !row.places.is_empty());
+    has_dots.then_some(Chart { file_name: "failover.svg", title, svg })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::findings::{LoadReport, Machine};
+    use crate::load::Load;
+    use crate::row::Row;
+
+    #[test]
+    fn chart_of_puts_has_one_point_for_all_rounds() {
+        let mut findings = Findings::new(false, Machine(Vec::new()));
+        for (clients, per_second) in [(1, 100.0), (1, 900.0), (1, 200.0), (16, 500.0)] {
+            assert_eq!(links(&findings, ""), "", "one number of clients makes no line");
+            let load_report = LoadReport { per_second, ..LoadReport::default() };
+            let measured = Measurement { load_report, usage: Default::default(), own_syncs: None };
+            let row = Row { load: Load::new(LoadKind::Put, clients), target: Target::Spread };
+            findings.rows.push((row, vec![(System::RaftKv, Ok(measured))]));
+        }
+        assert_eq!(links(&findings, "images/"), "\n![Puts of 256 bytes](images/puts.svg)\n");
+        let svg = all(&findings).remove(0).svg;
+        let values = svg.split("<title>Raft-KV: ").skip(1).map(|rest| &rest[..3]);
+        assert_eq!(values.collect::<Vec<_>>(), ["200", "500"]);
+    }
 }
