@@ -1,4 +1,5 @@
-//! Sets `RAFT_KV_COMMIT` for `--version` when the source is a git checkout and `git` is installed.
+//! Sets `RAFT_KV_COMMIT` for `--version` when the source is a git checkout and `git` is installed,
+//! and `RAFT_KV_SLOW_PROFILE` unless the build is fully optimised.
 
 use std::path::Path;
 use std::process::Command;
@@ -8,6 +9,9 @@ const ROOT: &str = "../..";
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
+    if let Some(profile) = slow_profile() {
+        println!("cargo::rustc-env=RAFT_KV_SLOW_PROFILE={profile}");
+    }
     // An unpacked archive may lie inside an unrelated repository, which git would find.
     if !Path::new(ROOT).join(".git").exists() {
         return;
@@ -23,6 +27,15 @@ fn main() {
             println!("cargo::rerun-if-changed={}", path.display());
         }
     }
+}
+
+/// Returns the name of the profile's folder, unless it is `release` with all optimisations. Cargo's
+/// `PROFILE` cannot tell, because it is `release` for every profile that inherits from that one.
+fn slow_profile() -> Option<String> {
+    let out = std::env::var("OUT_DIR").ok()?;
+    let profile = out.rsplit_once("/build/")?.0.rsplit('/').next()?;
+    let is_optimised = std::env::var("OPT_LEVEL").is_ok_and(|level| level == "3");
+    (profile != "release" || !is_optimised).then(|| profile.to_owned())
 }
 
 fn rev_parse(args: &[&str]) -> Option<String> {

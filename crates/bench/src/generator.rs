@@ -112,7 +112,9 @@ impl Generator {
         match serde_json::from_str(&out) {
             Ok(found) if is_stopped || ended.signal().is_none() => parse_report(&found),
             _ => {
-                let line = error.lines().find(|line| !line.trim().is_empty());
+                let line = error
+                    .lines()
+                    .find(|line| !line.trim().is_empty() && !line.starts_with("Warning:"));
                 Err(Error(format!("{NAME} ended ({ended}): {}", line.unwrap_or("no answer"))))
             }
         }

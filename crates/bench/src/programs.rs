@@ -51,14 +51,31 @@ impl Programs {
             Some(given) => existing(given)?,
             None => build_raft_kv(&target()?)?,
         };
+        // Unlike `raft-kv`, this program is not installed, so its folder names its profile.
+        if cfg!(debug_assertions) || !this()?.with_file_name("").ends_with("release") {
+            warn_of_slow_build(&this()?);
+        }
         let raft_kv_server = server_command(&raft_kv);
         Ok(Programs { this: this()?, raft_kv, raft_kv_server, etcd: Vec::new() })
     }
 }
 
-/// Returns the command line of a member of this `raft-kv` binary.
+/// Returns the command line of a member of this `raft-kv` binary. Warns if the binary reports a
+/// slow build, which those of release 53932d2a and earlier cannot.
 pub fn server_command(raft_kv: &Path) -> Vec<String> {
-    vec![raft_kv.display().to_string(), "server".to_owned()]
+    let program = raft_kv.display().to_string();
+    if printed(std::slice::from_ref(&program), "--version").contains("not fully optimised") {
+        warn_of_slow_build(raft_kv);
+    }
+    vec![program, "server".to_owned()]
+}
+
+fn warn_of_slow_build(program: &Path) {
+    eprintln!(
+        "bench: warning: {} is not fully optimised, which distorts the results; build it with \
+         --release",
+        program.display()
+    );
 }
 
 fn this() -> Result<PathBuf> {
@@ -104,7 +121,11 @@ fn build(what: &str, command: &mut Command) -> Result {
 
 /// The first line that a program prints about its version.
 pub fn version(words: &[String], flag: &str) -> String {
+    printed(words, flag).lines().next().unwrap_or("unknown").to_owned()
+}
+
+/// Returns the standard output of a program with one flag; empty if it cannot be started.
+fn printed(words: &[String], flag: &str) -> String {
     let output = Command::new(&words[0]).args(&words[1..]).arg(flag).stdin(Stdio::null()).output();
-    let output = output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned());
-    output.unwrap_or_default().lines().next().unwrap_or("unknown").to_owned()
+    output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default()
 }

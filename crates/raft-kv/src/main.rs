@@ -29,6 +29,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// The commit that this binary was built from, if `build.rs` or the build's environment knew it.
 const COMMIT: Option<&str> = option_env!("RAFT_KV_COMMIT");
+/// The profile that this binary was built with, unless it is fully optimised.
+const SLOW_PROFILE: Option<&str> = option_env!("RAFT_KV_SLOW_PROFILE");
 
 /// Raft-KV: a strongly consistent, crash-safe, replicated key-value store with etcd's v3 API.
 #[derive(Parser)]
@@ -94,7 +96,18 @@ Examples:
 /// Returns the text that `--version` prints after the program's name.
 fn version() -> String {
     let commit = COMMIT.map(|commit| format!("\ncommit: {commit}")).unwrap_or_default();
-    format!("{}{commit}", env!("CARGO_PKG_VERSION"))
+    let build = SLOW_PROFILE.map(|profile| format!("\nbuild: {profile}, not fully optimised"));
+    format!("{}{commit}{}", env!("CARGO_PKG_VERSION"), build.unwrap_or_default())
+}
+
+/// Warns before a measurement with a build that would distort it.
+fn warn_of_slow_build(command: &cli::Command) {
+    if let (cli::Command::Bench(_), Some(profile)) = (command, SLOW_PROFILE) {
+        cli::print_error(format_args!(
+            "Warning: this {profile} build is not fully optimised, so the results are too low; \
+             measure with a build from `cargo build --release`"
+        ));
+    }
 }
 
 /// Makes a panic on any thread end the program, so that no command continues without one of its
@@ -156,7 +169,10 @@ impl Program {
             Command::Quota(command) => cli::quota(command, &global),
             Command::Browse(command) => cli::browse(command, &global),
             Command::Man(options) => man::run(&options, grammar),
-            Command::Client(command) => cli::run(command, &global, grammar),
+            Command::Client(command) => {
+                warn_of_slow_build(&command);
+                cli::run(command, &global, grammar)
+            }
         }
     }
 }

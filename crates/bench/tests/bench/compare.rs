@@ -57,6 +57,30 @@ fn an_error_is_one_line() {
     }
 }
 
+#[test]
+fn builds_that_are_not_fully_optimised_get_a_warning() {
+    let folder = tempfile::tempdir().unwrap();
+    for (build, is_slow) in [("", false), ("build: quick, not fully optimised", true)] {
+        let program = folder.path().join("raft-kv");
+        // A shell writes it, because a child of another test could inherit a file that is open here.
+        let script = r#"printf '#!/bin/sh\necho "%s"\n' "$1" >"$0" && chmod +x "$0""#;
+        assert!(
+            Command::new("sh")
+                .args(["-c", script])
+                .arg(&program)
+                .arg(build)
+                .status()
+                .unwrap()
+                .success()
+        );
+        let mut command = bench();
+        command.args(["compare", "--etcd=/nowhere", "--raft-kv"]).arg(&program);
+        let printed = String::from_utf8(command.output().unwrap().stderr).unwrap();
+        assert_eq!(printed.contains("/raft-kv is not fully optimised"), is_slow, "{printed}");
+        assert!(!cfg!(debug_assertions) || printed.contains("/bench is not fully"), "{printed}");
+    }
+}
+
 /// Runs a comparison and returns its numbers. Builds raft-kv and etcd unless `RAFT_KV` and `ETCD` name programs.
 fn compare(arguments: &[&str]) -> serde_json::Value {
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder");

@@ -13,6 +13,8 @@ use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use crate::support::cluster::{Cluster, Kind, START_LIMIT};
 use crate::support::{block_on, terminal};
 
+const SLOW_BUILD: &str = "not fully optimised";
+
 fn raft_kv(words: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_raft-kv"));
     command
@@ -48,7 +50,7 @@ fn stderr(output: &Output) -> String {
 fn ends_with_its_reader(words: &str) {
     let output = raft_kv(words).stdout(closed()).stderr(Stdio::piped()).output().unwrap();
     assert_eq!(output.status.signal(), Some(Signal::PIPE.as_raw()), "{words}: {output:?}");
-    assert_eq!(stderr(&output), "", "{words}");
+    assert!(stderr(&output).lines().all(|line| line.contains(SLOW_BUILD)), "{words}: {output:?}");
 }
 
 #[test]
@@ -172,11 +174,17 @@ fn a_load_leaves_other_keys_alone_and_says_what_it_writes() {
         let at = format!("--endpoints={}", cluster.members[0].endpoint());
         let load = raft_kv(&format!("bench put --total 100 --warm-up 0s {at}")).output().unwrap();
         assert!(stderr(&load).contains("raft-kv del --prefix bench/"), "{load:?}");
+        assert!(!cfg!(debug_assertions) || stderr(&load).contains(SLOW_BUILD), "{load:?}");
         let others = raft_kv(&format!("del --prefix bench/ {at}")).output().unwrap();
         assert_ne!(stdout(&others), "0\n");
         let left = raft_kv(&format!("get --prefix '' --keys-only {at}")).output().unwrap();
         assert_eq!(stdout(&left), "");
     });
+}
+
+/// Returns whether a line reports the progress of a load with completed requests.
+fn shows_requests(line: &str) -> bool {
+    line.contains("/s  p99") && !line.contains(" 0/s")
 }
 
 #[test]
@@ -187,7 +195,7 @@ fn a_load_that_is_interrupted_reports_what_it_has_measured() {
         let mut load = raft_kv(&format!("bench get --duration 1h --warm-up 0s -w json {at}"));
         let mut load = load.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
         let mut progress = BufReader::new(load.stderr.take().unwrap()).lines();
-        progress.find(|line| !line.as_ref().unwrap().contains(" 0/s")).unwrap().unwrap();
+        progress.find(|line| shows_requests(line.as_ref().unwrap())).unwrap().unwrap();
         kill_process(Pid::from_child(&load), Signal::INT).unwrap();
         let output = load.wait_with_output().unwrap();
         assert_eq!(output.status.signal(), Some(Signal::INT.as_raw()), "{output:?}");
@@ -216,7 +224,7 @@ fn load_with_a_total_fails_when_its_cluster_is_gone() {
             raft_kv(&format!("bench get --clients 1 --total 1000000000 --warm-up 0s {at}"));
         let mut load = load.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
         let mut errors = BufReader::new(load.stderr.take().unwrap()).lines().map(Result::unwrap);
-        errors.find(|line| !line.contains(" 0/s")).unwrap();
+        errors.find(|line| shows_requests(line)).unwrap();
         cluster.members[0].kill();
         assert_eq!(terminal::wait(&mut load).code(), Some(1));
         assert!(errors.any(|line| line.contains("all requests failed for 10 s")));
@@ -288,8 +296,14 @@ fn a_watch_goes_on_while_another_ones_command_runs() {
 fn version_is_followed_by_the_commit_if_it_is_known() {
     let first = concat!("raft-kv ", env!("CARGO_PKG_VERSION"), "\n");
     let commit = option_env!("RAFT_KV_COMMIT").map(|commit| format!("commit: {commit}\n"));
-    for (words, api) in [("--version", ""), ("server --version", "API: etcd 3.7.3\n")] {
+    let commit = commit.unwrap_or_default();
+    let build =
+        option_env!("RAFT_KV_SLOW_PROFILE").map(|it| format!("build: {it}, {SLOW_BUILD}\n"));
+    let build = build.as_deref().unwrap_or_default();
+    for (words, api, build) in
+        [("--version", "", build), ("server --version", "API: etcd 3.7.3\n", "")]
+    {
         let printed = String::from_utf8(raft_kv(words).output().unwrap().stdout).unwrap();
-        assert_eq!(printed, format!("{first}{api}{}", commit.as_deref().unwrap_or_default()));
+        assert_eq!(printed, format!("{first}{api}{commit}{build}"));
     }
 }
