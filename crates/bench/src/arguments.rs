@@ -43,6 +43,8 @@ Names for --only:
   scenarios  kubernetes, one-client, memory, watch-prefix, watch-one-key, watch-own-keys,
              watch-idle, watch-late, watch-stalled, lease-renewals, lease-expiry, lease-revoke,
              member-join, member-replace, member-restart
+  costs      cost-users, cost-quotas, cost-lists, cost-gateway, cost-backup, cost-snapshot; they
+             run only when they are named
   others     limits, keys, values, failover, overwrites, restart, restart-1m, restart-10m
   headline   limits, put-1, put-16, put-64, put-256, get-256, put-64-16k, failover, restart-1m,
              restart-10m, watch-prefix, kubernetes; and one round of member-join, one-client and

@@ -5,6 +5,7 @@ mod certificates;
 mod changes;
 
 use std::fs::File;
+use std::io::Seek;
 use std::net::TcpListener;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
@@ -42,6 +43,20 @@ const ETCD_FLAGS: [&str; 2] = ["--quota-backend-bytes=8589934592", "--log-level=
 pub enum Transport {
     Plain,
     MutualTls,
+}
+
+/// The size and the settings of a new cluster.
+pub struct Layout<'a> {
+    pub members: usize,
+    pub transport: Transport,
+    /// Returns more flags for the member with this data directory.
+    pub flags: &'a dyn Fn(&Path) -> Vec<String>,
+}
+
+impl Layout<'_> {
+    /// Three members in plain text.
+    pub const USUAL: Layout<'static> =
+        Layout { members: MEMBERS, transport: Transport::Plain, flags: &|_| Vec::new() };
 }
 
 /// Everything that clusters are made from: programs, a directory on a disk, and ports.
@@ -89,23 +104,24 @@ impl Testbed {
 
     /// Starts a cluster and waits until every member serves.
     pub fn start(&self, system: System) -> Result<Cluster> {
-        self.start_with(system, Transport::Plain)
+        self.start_with(system, &Layout::USUAL)
     }
 
-    /// Starts a cluster like [`Testbed::start`], with this transport on client and peer ports.
-    pub fn start_with(&self, system: System, transport: Transport) -> Result<Cluster> {
+    /// Starts a cluster like [`Testbed::start`], with another layout.
+    pub fn start_with(&self, system: System, layout: &Layout<'_>) -> Result<Cluster> {
         let folder = self.folder(system.name())?;
-        let certificates = (transport == Transport::MutualTls)
+        let certificates = (layout.transport == Transport::MutualTls)
             .then(|| Certificates::create(&self.programs.raft_kv, folder.path()))
             .transpose()?;
         let mut locals = Vec::new();
-        for n in 1..=MEMBERS {
+        for n in 1..=layout.members {
             let (name, host) = (format!("m{n}"), "127.0.0.1".to_owned());
             let (client_port, peer_port) = (self.port()?, self.port()?);
             locals.push(LocalMember { name, host, client_port, peer_port });
         }
         let member = |local: &LocalMember| {
-            let flags = local.flags(&folder.path().join(&local.name), &locals);
+            let data_dir = folder.path().join(&local.name);
+            let flags = [local.flags(&data_dir, &locals), (layout.flags)(&data_dir)].concat();
             let command = match (system, &certificates) {
                 (System::Empty, _) => self.empty(local.client_port),
                 (_, Some(certificates)) => self.member(system, certificates.secure(&flags)),
@@ -116,7 +132,8 @@ impl Testbed {
         };
         let members = locals.iter().map(member).collect();
         let options = certificates.as_ref().map_or_else(Options::default, Certificates::options);
-        let mut cluster = Cluster { system, options, members, folder };
+        let client_flags = certificates.as_ref().map_or_else(Vec::new, Certificates::client_flags);
+        let mut cluster = Cluster { system, options, client_flags, members, folder };
         cluster.members.iter_mut().try_for_each(MemberProcess::start)?;
         cluster.serves()?;
         Ok(cluster)
@@ -152,6 +169,20 @@ pub fn command(words: &[String]) -> Command {
     };
     command.args(&words[1..]).process_group(0).stdin(Stdio::null()).env_remove("ETCDCTL_API");
     command
+}
+
+/// Runs a command to its end, and fails with its last line of errors unless it succeeds.
+pub fn run(words: &[String], limit: Duration) -> Result {
+    let what = words.join(" ");
+    let mut errors = tempfile::tempfile().context(&what)?;
+    let stderr = errors.try_clone().context(&what)?;
+    let mut child = command(words).stdout(Stdio::null()).stderr(stderr).spawn().context(&what)?;
+    let status = interrupt::wait(&mut child, limit, &what)?;
+    if status.success() {
+        return Ok(());
+    }
+    let text = errors.rewind().and_then(|()| std::io::read_to_string(errors)).context(&what)?;
+    Err(Error(format!("{what} ended ({status}): {}", text.lines().last().unwrap_or_default())))
 }
 
 /// Processes that are killed when the value is dropped.
@@ -236,11 +267,13 @@ impl MemberProcess {
     }
 }
 
-/// Three members and their data, which is deleted with them.
+/// The members of one cluster and their data, which is deleted with them.
 pub struct Cluster {
     pub system: System,
     /// The options with which a client can connect.
     pub options: Options,
+    /// The flags with which `raft-kv` can connect.
+    pub client_flags: Vec<String>,
     members: Vec<MemberProcess>,
     folder: tempfile::TempDir,
 }
@@ -270,6 +303,13 @@ impl Cluster {
     /// Returns the folders of the members' data.
     pub fn folders(&self) -> Vec<PathBuf> {
         (1..=MEMBERS).map(|n| self.folder.path().join(format!("m{n}"))).collect()
+    }
+
+    /// Returns the flags with which a restore writes the data directory of member `n`.
+    pub fn restore_flags(&self, n: usize) -> Vec<String> {
+        let names = ["--name=", "--data-dir=", "--initial-cluster=", "--initial-advertise-peer"];
+        let flags = self.members[n].command.iter();
+        flags.filter(|flag| names.iter().any(|name| flag.starts_with(name))).cloned().collect()
     }
 
     /// Returns the bytes of the largest folder of a member.

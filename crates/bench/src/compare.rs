@@ -45,7 +45,7 @@ pub fn run(options: &Compare) -> Result {
     }
     println!("tables, plots and numbers are in {}", out.display());
     done?;
-    if options.write_docs { report::docs::write(&findings) } else { Ok(()) }
+    if options.write_docs { report::docs::write(findings) } else { Ok(()) }
 }
 
 /// Runs part by part. If one fails, its error is printed and the others still run.

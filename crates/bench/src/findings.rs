@@ -36,6 +36,7 @@ pub struct Findings {
 
 /// Names and values that describe the machine and the programs, in the order in which they are
 /// shown.
+#[derive(Clone)]
 pub struct Machine(pub Vec<(&'static str, String)>);
 
 /// Results at a system that holds a certain number of keys.

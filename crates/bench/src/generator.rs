@@ -41,6 +41,17 @@ pub fn run(load: &Load, raft_kv: &Path, endpoints: &[String], end: End) -> Resul
 
 /// Starts a load against `endpoints`.
 pub fn start(load: &Load, raft_kv: &Path, endpoints: &[String], end: End) -> Result<Generator> {
+    start_with(load, raft_kv, endpoints, end, &[])
+}
+
+/// Starts a load like [`start`], with more flags, which override its own.
+pub fn start_with(
+    load: &Load,
+    raft_kv: &Path,
+    endpoints: &[String],
+    end: End,
+    flags: &[String],
+) -> Result<Generator> {
     let mut words = vec![raft_kv.display().to_string(), "bench".to_owned()];
     words.extend(load.kind.words().iter().map(|word| (*word).to_owned()));
     words.extend([
@@ -69,6 +80,7 @@ pub fn start(load: &Load, raft_kv: &Path, endpoints: &[String], end: End) -> Res
             limit
         }
     };
+    words.extend_from_slice(flags);
     let child = command(&words).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
     Ok(Generator { child: child.context(&words[0])?, deadline: Instant::now() + limit + RUN_SLACK })
 }

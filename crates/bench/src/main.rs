@@ -9,6 +9,7 @@ mod block_device;
 mod cluster;
 mod compare;
 mod connection;
+mod costs;
 mod error;
 mod failover;
 mod findings;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use crate::arguments::{Compare, Setup};
 use crate::error::{Context, Error, Result};
 use crate::interrupt;
+use crate::system::System;
 
 /// Timeout for a build: link-time optimization, or all of etcd on a cold cache.
 const BUILD_LIMIT: Duration = Duration::from_secs(900);
@@ -57,6 +58,18 @@ impl Programs {
         }
         let raft_kv_server = server_command(&raft_kv);
         Ok(Programs { this: this()?, raft_kv, raft_kv_server, etcd: Vec::new() })
+    }
+
+    /// Returns the command line of `etcdctl` or `etcdutl`, or of `raft-kv` in their place. The
+    /// tools of an etcd that was given with `--etcd` must be in its folder.
+    pub fn tool(&self, system: System, name: &str) -> Vec<String> {
+        match (system, &self.etcd[..]) {
+            (System::Etcd, [peer, _]) => vec![peer.clone(), name.to_owned()],
+            (System::Etcd, [etcd]) => {
+                vec![Path::new(etcd).with_file_name(name).display().to_string()]
+            }
+            _ => vec![self.raft_kv.display().to_string()],
+        }
     }
 }
 

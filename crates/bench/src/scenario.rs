@@ -1,6 +1,8 @@
-//! Measures watches, leases, changes of members, and one client: each scenario at fresh members of one system after the other.
+//! Measures watches, leases, changes of members, one client and the costs of features: each scenario
+//! at fresh members of one system after the other.
 
-use crate::cluster::{Testbed, Transport};
+use crate::cluster::{Layout, Testbed, Transport};
+use crate::costs::Cost;
 use crate::error::Result;
 use crate::findings::{Figure, Findings, ScenarioFindings, ScenarioResult};
 use crate::interrupt::failure_as_text;
@@ -28,9 +30,11 @@ pub enum Scenario {
     RollingRestart,
     OneClient,
     Memory,
+    Cost(Cost),
 }
 
 impl Scenario {
+    /// The scenarios of a run without `--only`. The costs are not among them.
     pub const ALL: [Scenario; 15] = [
         Scenario::OneKey,
         Scenario::OwnKeys,
@@ -53,7 +57,12 @@ impl Scenario {
     pub fn named(name: &str) -> Option<Scenario> {
         // Releases up to fc0957e had a simpler load under this name.
         let name = if name == "control-plane" { "kubernetes" } else { name };
-        Scenario::ALL.into_iter().find(|scenario| scenario.name() == name)
+        Scenario::with_costs().find(|scenario| scenario.name() == name)
+    }
+
+    /// Returns all scenarios, and then the costs.
+    pub fn with_costs() -> impl Iterator<Item = Scenario> {
+        Scenario::ALL.into_iter().chain(Cost::ALL.map(Scenario::Cost))
     }
 
     pub fn name(self) -> &'static str {
@@ -73,6 +82,7 @@ impl Scenario {
             Scenario::RollingRestart => "member-restart",
             Scenario::OneClient => "one-client",
             Scenario::Memory => "memory",
+            Scenario::Cost(cost) => cost.name(),
         }
     }
 
@@ -110,6 +120,7 @@ impl Scenario {
                 "Joining a cluster with {} of data",
                 bytes(sizes.join_keys as f64 * f64::from(members::VALUE_BYTES))
             ),
+            Scenario::Cost(cost) => cost.title(sizes),
             Scenario::Replace => "Replacing each member in turn".to_owned(),
             Scenario::RollingRestart => "Rolling restart".to_owned(),
             Scenario::OneClient => {
@@ -135,6 +146,25 @@ impl Scenario {
             Scenario::RollingRestart => members::restart(site),
             Scenario::OneClient => block_on(one_client::measure(site)),
             Scenario::Memory => block_on(memory::measure(site)),
+            Scenario::Cost(cost) => cost.measure(site),
+        }
+    }
+
+    fn systems(self) -> Vec<System> {
+        match self {
+            // etcd's resident memory is mostly its mapped file, which the kernel may evict.
+            Scenario::Memory => vec![System::RaftKv],
+            // etcd has no quotas of prefixes, no fair shares and no continuous backup.
+            Scenario::Cost(Cost::Quotas | Cost::Lists | Cost::Backup) => vec![System::RaftKv],
+            _ => BOTH.into(),
+        }
+    }
+
+    fn layout(self) -> Layout<'static> {
+        match self {
+            Scenario::Kubernetes => Layout { transport: Transport::MutualTls, ..Layout::USUAL },
+            Scenario::Cost(Cost::Lists | Cost::Snapshot) => Layout { members: 1, ..Layout::USUAL },
+            _ => Layout::USUAL,
         }
     }
 }
@@ -147,9 +177,7 @@ pub fn measure(
     findings: &mut Findings,
 ) -> Result {
     for &(scenario, rounds) in scenarios {
-        // etcd's resident memory is mostly its mapped file, which the kernel may evict.
-        let mut systems =
-            if scenario == Scenario::Memory { vec![System::RaftKv] } else { BOTH.into() };
+        let mut systems = scenario.systems();
         for _ in 0..rounds {
             let mut found = Vec::new();
             for &system in &systems {
@@ -173,9 +201,7 @@ pub fn at_system(
     scenario: Scenario,
     system: System,
 ) -> Result<ScenarioResult> {
-    let transport =
-        if scenario == Scenario::Kubernetes { Transport::MutualTls } else { Transport::Plain };
-    let mut site = Site::start(testbed, sizes, system, transport)?;
+    let mut site = Site::start(testbed, sizes, system, &scenario.layout())?;
     let before = site.sample()?;
     let figures = scenario.run(&mut site)?;
     Ok(ScenarioResult { figures, usage: site.sample()?.since(&before) })

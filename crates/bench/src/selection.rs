@@ -1,5 +1,6 @@
 //! Resolves the names of `--only` to measurements.
 
+use crate::costs::Cost;
 use crate::error::{Error, Result};
 use crate::load::LoadKind;
 use crate::row::Row;
@@ -53,12 +54,15 @@ impl Selection {
         if is_headline {
             names.extend(HEADLINE);
         }
+        if names.contains(&"costs") {
+            names.extend(Cost::ALL.map(Cost::name));
+        }
         let rows = Row::all().into_iter().filter(|row| {
             names.contains(&row.name().as_str())
                 || names.contains(&row.load.kind.name()) && usual.contains(row)
         });
         let parts = PARTS.into_iter().chain(LARGE_PARTS).filter(|part| names.contains(part));
-        let scenarios = Scenario::ALL.into_iter().filter_map(|scenario| {
+        let scenarios = Scenario::with_costs().filter_map(|scenario| {
             match names.iter().any(|name| Scenario::named(name) == Some(scenario)) {
                 true => Some((scenario, settings.rounds)),
                 false => {
@@ -80,7 +84,7 @@ impl Selection {
 }
 
 fn is_known(name: &str) -> bool {
-    name == "headline"
+    ["headline", "costs"].contains(&name)
         || LoadKind::ALL.iter().any(|kind| kind.name() == name)
         || Row::all().iter().any(|row| row.name() == name)
         || Scenario::named(name).is_some()
@@ -115,6 +119,15 @@ mod tests {
         for expected in [(Scenario::Kubernetes, 5), (Scenario::Memory, 5), (Scenario::Join, 1)] {
             assert!(found.scenarios.contains(&expected), "{expected:?}");
         }
+    }
+
+    #[test]
+    fn costs_are_measured_only_if_they_are_named() {
+        let costs = |only| {
+            let scenarios = selection(only, &QUICK).unwrap().scenarios;
+            scenarios.iter().filter(|(it, _)| matches!(it, Scenario::Cost(_))).count()
+        };
+        assert_eq!([costs(&[]), costs(&["cost-backup"]), costs(&["costs"])], [0, 1, 6]);
     }
 
     #[test]

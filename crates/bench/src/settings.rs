@@ -104,6 +104,9 @@ pub const QUICK: Settings = Settings {
         pods: 2_000,
         cycle_updates: 4_000,
         memory_keys: 1 << 18,
+        tenants: 1000,
+        listed_keys: 200_000,
+        restored_keys: 1 << 20,
         window: Duration::from_secs(4),
     },
     retry_time: Duration::ZERO,
@@ -163,6 +166,9 @@ pub const SMOKE: Settings = Settings {
         pods: 600,
         cycle_updates: 200,
         memory_keys: 1000,
+        tenants: 20,
+        listed_keys: 1000,
+        restored_keys: 1024,
         window: Duration::from_millis(500),
     },
     ..QUICK
@@ -190,7 +196,7 @@ impl OverwriteSettings {
     }
 }
 
-/// Sizes of the scenarios of watches and leases.
+/// Sizes of the scenarios.
 #[derive(Clone, Copy, Debug)]
 pub struct ScenarioSizes {
     /// Watchers that are told of changes.
@@ -219,6 +225,12 @@ pub struct ScenarioSizes {
     pub cycle_updates: u64,
     /// Keys with values of 4 KiB whose memory is measured.
     pub memory_keys: u64,
+    /// Users of `cost-users` and quotas of `cost-quotas`.
+    pub tenants: u64,
+    /// Keys that each list of `cost-lists` returns.
+    pub listed_keys: u64,
+    /// Keys with values of 1 KiB that are saved and restored.
+    pub restored_keys: u64,
     /// Time for which a load is measured, and puts before something happens.
     pub window: Duration,
 }

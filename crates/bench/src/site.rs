@@ -2,7 +2,7 @@
 
 use tokio::task::LocalSet;
 
-use crate::cluster::{Cluster, Testbed, Transport};
+use crate::cluster::{Cluster, Layout, Testbed};
 use crate::error::{Context, Result};
 use crate::findings::{Figure, LoadReport};
 use crate::generator::{self, End};
@@ -29,9 +29,9 @@ impl Site<'_> {
         testbed: &'a Testbed,
         sizes: &'a ScenarioSizes,
         system: System,
-        transport: Transport,
+        layout: &Layout<'_>,
     ) -> Result<Site<'a>> {
-        let mut cluster = testbed.start_with(system, transport)?;
+        let mut cluster = testbed.start_with(system, layout)?;
         let endpoints = cluster.endpoints()?;
         let leader = cluster.pids()[cluster.leader()?];
         Ok(Site { testbed, sizes, cluster, endpoints, leader })

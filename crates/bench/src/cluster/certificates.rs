@@ -38,6 +38,12 @@ impl Certificates {
         flags.iter().map(|flag| flag.replace("http://", "https://")).chain(tls).collect()
     }
 
+    /// Returns the flags of a `raft-kv` that presents its certificate.
+    pub fn client_flags(&self) -> Vec<String> {
+        let files = [("cacert", "ca.crt"), ("cert", "client-root.crt"), ("key", "client-root.key")];
+        files.map(|(flag, file)| format!("--{flag}={}", self.0.join(file).display())).into()
+    }
+
     /// Returns the options of a client that presents its certificate.
     pub fn options(&self) -> Options {
         let file = |name| self.0.join(name);

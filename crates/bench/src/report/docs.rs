@@ -3,45 +3,66 @@
 use std::fs;
 
 use super::{plots, summary};
+use crate::costs::Cost;
 use crate::error::{Context, Error, Result};
 use crate::findings::Findings;
 use crate::programs::root;
 
-const BEGIN: &str = "<!-- written by `bench compare --write-docs`: begin -->";
-const END: &str = "<!-- written by `bench compare --write-docs`: end -->";
+const PERFORMANCE: &str = "docs/performance.md";
 
 /// Flags whose values are paths on the machine of the run.
 const PATH_FLAGS: [&str; 4] = ["--etcd", "--raft-kv", "--data", "--out"];
 
-/// Writes the summary of this run, and its headline figures if it has them all.
-pub fn write(findings: &Findings) -> Result {
-    for chart in plots::all(findings) {
+/// Writes each cost into its own section. If the run has other figures, writes their summary, and
+/// the headline figures if it has them all.
+pub fn write(mut findings: Findings) -> Result {
+    for cost in Cost::ALL {
+        let mut own = Findings::new(findings.full, findings.machine.clone());
+        own.scenarios = findings.scenarios.extract_if(.., |it| it.name == cost.name()).collect();
+        if summary::has_figures(&own) {
+            rewrite(PERFORMANCE, Some(cost), &summary::render_briefly(&own, &own_command()))?;
+        }
+    }
+    if !summary::has_figures(&findings) {
+        return Ok(());
+    }
+    for chart in plots::all(&findings) {
         let path = root().join("docs/images").join(chart.file_name);
         fs::write(&path, chart.svg).context(path.display())?;
     }
-    rewrite("docs/performance.md", &(summary(findings) + &plots::links(findings, "images/")))?;
-    let Some(table) = summary::headline(findings) else {
+    rewrite(PERFORMANCE, None, &(summary(&findings) + &plots::links(&findings, "images/")))?;
+    let Some(table) = summary::headline(&findings) else {
         println!("README.md is unchanged: a headline figure is missing; use --only headline");
         return Ok(());
     };
-    rewrite("README.md", &table)
+    rewrite("README.md", None, &table)
 }
 
 /// Renders the summary of this run, with its command line.
 pub fn summary(findings: &Findings) -> String {
-    let arguments = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
-    summary::render(findings, &command(arguments))
+    summary::render(findings, &own_command())
+}
+
+/// Returns the marks around the figures of a cost, or around all others.
+fn marks(cost: Option<Cost>) -> [String; 2] {
+    let only = cost.map(|cost| format!("--only {} ", cost.name())).unwrap_or_default();
+    ["begin", "end"]
+        .map(|end| format!("<!-- written by `bench compare {only}--write-docs`: {end} -->"))
 }
 
 /// Replaces the text between the marks of a document.
-fn rewrite(path: &str, new: &str) -> Result {
-    let document = root().join(path);
+fn rewrite(path: &str, cost: Option<Cost>, new: &str) -> Result {
+    let (document, marks) = (root().join(path), marks(cost));
     let text = fs::read_to_string(&document).context(document.display())?;
-    let text = replaced(&text, new)
-        .ok_or_else(|| Error(format!("{} has no marks: {BEGIN}", document.display())))?;
+    let text = replaced(&text, &marks, new)
+        .ok_or_else(|| Error(format!("{} has no marks: {}", document.display(), marks[0])))?;
     fs::write(&document, text).context(document.display())?;
     println!("wrote {}", document.display());
     Ok(())
+}
+
+fn own_command() -> String {
+    command(std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()))
 }
 
 /// Returns the command line that repeats this run, without local paths.
@@ -57,10 +78,10 @@ fn command(mut arguments: impl Iterator<Item = String>) -> String {
     command
 }
 
-fn replaced(text: &str, tables: &str) -> Option<String> {
-    let (before, rest) = text.split_once(BEGIN)?;
-    let (_, after) = rest.split_once(END)?;
-    Some(format!("{before}{BEGIN}\n\n{tables}\n{END}{after}"))
+fn replaced(text: &str, [begin, end]: &[String; 2], tables: &str) -> Option<String> {
+    let (before, rest) = text.split_once(begin)?;
+    let (_, after) = rest.split_once(end)?;
+    Some(format!("{before}{begin}\n\n{tables}\n{end}{after}"))
 }
 
 #[cfg(test)]
@@ -69,11 +90,12 @@ mod tests {
 
     #[test]
     fn only_what_is_between_the_marks_changes() {
-        let text = format!("a\n{BEGIN}\nold\n{END}\nb\n");
-        let new = replaced(&text, "new\n").unwrap();
-        assert_eq!(new, format!("a\n{BEGIN}\n\nnew\n\n{END}\nb\n"));
-        assert_eq!(replaced(&new, "new\n").unwrap(), new);
-        assert_eq!(replaced("no marks", "new"), None);
+        let own @ [begin, end] = &marks(None);
+        let text = format!("a\n{begin}\nold\n{end}\nb\n");
+        let new = replaced(&text, own, "new\n").unwrap();
+        assert_eq!(new, format!("a\n{begin}\n\nnew\n\n{end}\nb\n"));
+        assert_eq!(replaced(&new, own, "new\n").unwrap(), new);
+        assert_eq!(replaced(&new, &marks(Some(Cost::Backup)), "new"), None);
     }
 
     #[test]
@@ -84,9 +106,10 @@ mod tests {
 
     #[test]
     fn documents_have_their_marks() {
-        for path in ["docs/performance.md", "README.md"] {
+        let costs = Cost::ALL.map(|cost| (PERFORMANCE, Some(cost)));
+        for (path, cost) in [(PERFORMANCE, None), ("README.md", None)].into_iter().chain(costs) {
             let text = fs::read_to_string(root().join(path)).unwrap();
-            assert!(replaced(&text, "").is_some(), "{path}");
+            assert!(replaced(&text, &marks(cost), "").is_some(), "{path}: {cost:?}");
         }
     }
 }

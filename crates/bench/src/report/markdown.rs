@@ -383,7 +383,7 @@ fn scenarios(findings: &Findings) -> String {
             vec![first(&one.title), name.to_owned(), figure, first(&remarks)]
         })
     });
-    format!("\n### Watches, leases and members\n\n{}", table(&["", "", "", "remarks"], rows))
+    format!("\n### Scenarios\n\n{}", table(&["", "", "", "remarks"], rows))
 }
 
 pub fn scenario_remarks(found: &PerSystem<ScenarioResult>) -> String {

@@ -79,26 +79,42 @@ const HEADLINE: [(&str, &str, &str); 5] = [
     ("Failover", "median", "Leader killed to next write, median"),
 ];
 
+const HEADING: [&str; 4] = ["measurement", "Raft-KV", "etcd", "ratio"];
 const AHEAD: &str = "Where Raft-KV is ahead or level";
 const BEHIND: &str = "Where etcd is ahead";
 const ONE_SYSTEM: &str = "Measured on one system only";
 
 /// Renders the summary as Markdown. `command` is the command line that repeats the run.
 pub fn render(findings: &Findings, command: &str) -> String {
-    let machine = findings.machine.0.iter().map(|(name, value)| format!("{name}: {value}"));
-    let (size, machine) =
-        (if findings.full { "full" } else { "quick" }, machine.collect::<Vec<_>>());
-    let mut text = format!("One {size} run ({}):\n\n```\n{command}\n```\n", machine.join("; "));
+    let mut text = introduction(findings, command);
     let lines = lines(findings);
     for section in [AHEAD, BEHIND, ONE_SYSTEM] {
         let rows = lines.iter().filter(|line| line.section() == Some(section));
         let rows: Vec<_> = rows.map(Line::cells).collect();
         if !rows.is_empty() {
-            let heading = ["measurement", "Raft-KV", "etcd", "ratio"];
-            text += &format!("\n### {section}\n\n{}", table(&heading, rows.into_iter()));
+            text += &format!("\n### {section}\n\n{}", table(&HEADING, rows.into_iter()));
         }
     }
     text + &distance::render(findings) + &problems(findings)
+}
+
+/// Renders the summary as one table, for a section with few figures.
+pub fn render_briefly(findings: &Findings, command: &str) -> String {
+    let rows = lines(findings).into_iter().filter(|line| line.section().is_some());
+    let table = table(&HEADING, rows.map(|line| line.cells()));
+    format!("{}\n{table}", introduction(findings, command))
+}
+
+/// Returns whether the summary has any figure.
+pub fn has_figures(findings: &Findings) -> bool {
+    lines(findings).iter().any(|line| line.section().is_some())
+}
+
+fn introduction(findings: &Findings, command: &str) -> String {
+    let machine = findings.machine.0.iter().map(|(name, value)| format!("{name}: {value}"));
+    let (size, machine) =
+        (if findings.full { "full" } else { "quick" }, machine.collect::<Vec<_>>());
+    format!("One {size} run ({}):\n\n```\n{command}\n```\n", machine.join("; "))
 }
 
 /// Renders the README's table, if the run has all its figures for both systems.
@@ -273,6 +289,13 @@ bench compare
 | Watch: events/s | 1 | 2 | 0.500× |
 ";
         assert_eq!(render(&findings, "bench compare"), expected);
+    }
+
+    #[test]
+    fn brief_summary_has_only_measured_figures() {
+        assert!(!has_figures(&Findings::new(false, Machine(Vec::new()))));
+        let text = render_briefly(&with_row(measured(3.0, 1, 0.0), measured(1.0, 1, 0.0)), "");
+        assert!(text.contains("requests/s | 3 | 1 |") && !text.contains("Failover"), "{text}");
     }
 
     #[test]

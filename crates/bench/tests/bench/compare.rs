@@ -144,6 +144,20 @@ fn every_scenario_has_figures_of_both_systems() {
 }
 
 #[test]
+#[ignore = "builds etcd with Go, and measures for a minute"]
+fn every_cost_has_figures() {
+    let found = compare(&["--smoke", "--only", "costs"]);
+    let scenarios = found["scenarios"].as_array().unwrap();
+    let results: Vec<_> =
+        scenarios.iter().flat_map(|one| one["systems"].as_object().unwrap().values()).collect();
+    assert_eq!(results.len(), 9, "three of the six costs are measured at etcd too");
+    for result in results {
+        let figures = result["figures"].as_object().unwrap_or_else(|| panic!("{result}"));
+        assert!(figures.values().all(|figure| figure["value"].is_number()), "{result}");
+    }
+}
+
+#[test]
 #[ignore = "builds etcd with Go, and measures for two minutes"]
 fn headline_measures_each_round_and_no_kubernetes_request_fails() {
     let found = compare(&["--smoke", "--rounds", "2", "--only", "headline"]);

@@ -1,0 +1,132 @@
+//! Measures what features cost: users, quotas, long lists, the gateway, backups and snapshots.
+//!
+//! A relative cost compares the site's plain cluster with a second one in the same round.
+
+mod backups;
+mod gateway;
+mod sharing;
+mod users;
+
+use std::time::Duration;
+
+use raft_kv_client::Client;
+
+use crate::cluster::Cluster;
+use crate::error::{Context, Error, Result};
+use crate::findings::{Figure, LoadReport};
+use crate::generator::{self, End};
+use crate::interrupt;
+use crate::load::{Load, LoadKind};
+use crate::number_format::{bytes, count};
+use crate::sample::Sample;
+use crate::settings::ScenarioSizes;
+use crate::site::{Site, block_on};
+
+const CLIENTS: u32 = 256;
+/// Timeout for filling a cluster, and for each other step that takes long.
+const STEP_LIMIT: Duration = Duration::from_secs(600);
+
+/// A feature whose cost is measured. Each has a section of its own in docs/performance.md.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cost {
+    Users,
+    Quotas,
+    Lists,
+    Gateway,
+    Backup,
+    Snapshot,
+}
+
+impl Cost {
+    pub const ALL: [Cost; 6] =
+        [Cost::Users, Cost::Quotas, Cost::Lists, Cost::Gateway, Cost::Backup, Cost::Snapshot];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Cost::Users => "cost-users",
+            Cost::Quotas => "cost-quotas",
+            Cost::Lists => "cost-lists",
+            Cost::Gateway => "cost-gateway",
+            Cost::Backup => "cost-backup",
+            Cost::Snapshot => "cost-snapshot",
+        }
+    }
+
+    /// Describes the measurement with its sizes.
+    pub fn title(self, sizes: &ScenarioSizes) -> String {
+        let (tenants, listed) = (count(sizes.tenants as f64), count(sizes.listed_keys as f64));
+        let restored = bytes(sizes.restored_keys as f64 * f64::from(backups::VALUE_BYTES));
+        match self {
+            Cost::Users => format!("Mutual TLS with one or {tenants} users"),
+            Cost::Quotas => format!("{tenants} quotas and an audit log"),
+            Cost::Lists => format!("Gets beside eight clients that list {listed} keys"),
+            Cost::Gateway => "Puts through the JSON gateway".to_owned(),
+            Cost::Backup => format!("Encrypted backup, and a restore of {restored}"),
+            Cost::Snapshot => format!("A snapshot of {restored}"),
+        }
+    }
+
+    pub fn measure(self, site: &mut Site<'_>) -> Result<Vec<Figure>> {
+        match self {
+            Cost::Users => users::measure(site),
+            Cost::Quotas => sharing::quotas(site),
+            Cost::Lists => sharing::lists(site),
+            Cost::Gateway => block_on(gateway::measure(site)),
+            Cost::Backup => backups::continuous(site),
+            Cost::Snapshot => backups::snapshot(site),
+        }
+    }
+}
+
+/// Returns the members' CPU time per put in microseconds, after a warm-up. `flags` are for the load
+/// generator.
+fn cpu_per_put(site: &Site<'_>, cluster: &Cluster, flags: &[&str]) -> Result<f64> {
+    let (load, window) = (Load::new(LoadKind::Put, CLIENTS), site.sizes.window);
+    let puts = |time| {
+        let report = drive(site, cluster, &load, End::After(time), flags)?;
+        // The checkpoints and uploads that the puts have caused belong to their cost.
+        interrupt::sleep(window / 2)?;
+        Ok((report.requests, Sample::take(&cluster.pids(), &[], None)?))
+    };
+    let (_, before) = puts(window / 4)?;
+    let (requests, after) = puts(window)?;
+    Ok(after.since(&before).cpu_micros / requests as f64)
+}
+
+/// Runs a load. Fails if any request does, because a refused request is cheap.
+fn drive(
+    site: &Site<'_>,
+    cluster: &Cluster,
+    load: &Load,
+    end: End,
+    flags: &[&str],
+) -> Result<LoadReport> {
+    let flags = words(&cluster.client_flags, flags);
+    let (raft_kv, endpoints) = (&site.testbed.programs.raft_kv, cluster.all_endpoints());
+    without_errors(generator::start_with(load, raft_kv, &endpoints, end, &flags)?.wait()?)
+}
+
+fn without_errors(report: LoadReport) -> Result<LoadReport> {
+    match report.errors.keys().next() {
+        Some(error) => Err(Error(format!("a request failed: {error}"))),
+        None => Ok(report),
+    }
+}
+
+/// Makes requests with a client of all members. `what` names them in an error.
+fn request<T>(
+    cluster: &Cluster,
+    what: &str,
+    requests: impl AsyncFnOnce(&Client) -> Result<T, raft_kv_client::Error>,
+) -> Result<T> {
+    block_on(async {
+        let options = cluster.options.clone().request_timeout(STEP_LIMIT);
+        let client = Client::with_options(cluster.all_endpoints(), options).context(what)?;
+        requests(&client).await.context(what)
+    })
+}
+
+/// Joins the parts of a command line.
+fn words(first: &[String], more: &[&str]) -> Vec<String> {
+    first.iter().cloned().chain(more.iter().map(|word| (*word).to_owned())).collect()
+}
