@@ -57,6 +57,7 @@ mod pieces;
 mod playground;
 mod protobuf_output;
 mod quotas;
+mod recipes;
 mod registry;
 mod released;
 mod repair;
