@@ -1,18 +1,20 @@
 //! A CA bundle, and the search for a valid path to it.
 
-use crate::aws_lc::{self, Failure};
+use crate::aws_lc::{self, Signed};
 use crate::certificate::{Certificate, parse};
 use crate::refusal::{Flaw, Refusal};
 use crate::{Presenter, rules};
 use rustls::DistinguishedName;
 use rustls::pki_types::{CertificateDer, UnixTime};
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use x509_parser::prelude::X509Certificate;
 
-/// Maximum number of issuers that are tried for one chain. Go has the same limit.
-const ISSUERS_MAX: usize = 100;
-/// Maximum number of intermediates in a path, which bounds the work that a stranger can cause.
+/// Maximum number of signatures that are checked in the search for paths. Go has the same limit.
+const SIGNATURES_MAX: usize = 100;
+/// Maximum number of intermediates in a path.
 const INTERMEDIATES_MAX: usize = 10;
+/// Maximum characters of a subject in a message. A stranger chooses it.
+const SUBJECT_CHARS_MAX: usize = 256;
 /// Maximum bytes of the names in a handshake. Java refuses a message beyond 32 KiB.
 const NAMES_BYTES_MAX: usize = 30_000;
 
@@ -98,37 +100,42 @@ impl Authorities {
         let issuers: BTreeSet<_> = presented.iter().map(|it| it.issuer().as_raw()).collect();
         let anchors = self.anchors.iter().filter(|it| issuers.contains(&it.subject[..]));
         let anchors: Vec<_> = anchors.filter_map(|it| parse(&it.der).ok()).collect();
-        let mut refusal = Refusal::Untrusted;
+        let mut refusal = None;
         for path in paths(&presented, &anchors) {
             match validate(&path, presenter, now) {
                 Ok(()) => return Ok(()),
-                Err(why) if refusal == Refusal::Untrusted => refusal = why,
-                Err(_) => {}
+                Err(why) => refusal = refusal.or(Some(why)),
             }
         }
-        Err(refusal)
+        Err(refusal.unwrap_or(Refusal::Untrusted))
     }
 }
 
-/// Lists the paths from the first presented certificate to an anchor, by names alone and the
+/// Lists the paths with valid signatures from the first presented certificate to an anchor, the
 /// shortest first. AWS-LC would try only one, although two CAs have the same name during a rotation.
+///
+/// The search begins at the anchors, so a forged certificate costs one signature and no validation.
 fn paths<'a>(
     presented: &'a [X509Certificate<'a>],
     anchors: &'a [X509Certificate<'a>],
 ) -> Vec<Vec<&'a X509Certificate<'a>>> {
-    let (mut complete, mut partial, mut next) = (Vec::new(), vec![vec![&presented[0]]], 0);
-    while let Some(path) = partial.get(next).cloned() {
-        next += 1;
-        let is_issuer = |it: &&X509Certificate<'_>| {
-            it.subject().as_raw() == path[path.len() - 1].issuer().as_raw()
-                && !path.iter().any(|below| is_same_entity(below, it))
-        };
-        let extended = |issuer| [&path[..], &[issuer]].concat();
-        let left = ISSUERS_MAX.saturating_sub(complete.len() + partial.len());
-        complete.extend(anchors.iter().filter(is_issuer).take(left).map(extended));
-        if path.len() <= INTERMEDIATES_MAX {
-            let left = ISSUERS_MAX.saturating_sub(complete.len() + partial.len());
-            partial.extend(presented[1..].iter().filter(is_issuer).take(left).map(extended));
+    let [presented, anchors] =
+        [presented, anchors].map(|all| Vec::from_iter(all.iter().map(Signed::new)));
+    let mut partial: VecDeque<_> = anchors.iter().map(|anchor| vec![anchor]).collect();
+    let (mut complete, mut signatures) = (Vec::new(), 0..SIGNATURES_MAX);
+    while let Some(above) = partial.pop_front() {
+        for (place, next) in presented.iter().enumerate() {
+            let is_issued = next.fields.issuer().as_raw() == above[0].fields.subject().as_raw()
+                && (place == 0 || above.len() <= INTERMEDIATES_MAX)
+                && !above.iter().any(|it| is_same_entity(it.fields, next.fields))
+                && signatures.next().is_some()
+                && next.is_signed_by(above[0]);
+            let path = || [&[next], &above[..]].concat();
+            match place {
+                _ if !is_issued => {}
+                0 => complete.push(path().iter().map(|it| it.fields).collect()),
+                _ => partial.push_back(path()),
+            }
         }
     }
     complete
@@ -151,18 +158,14 @@ fn validate(
 ) -> Result<(), Refusal> {
     let anchor = path.len() - 1;
     let blame = |depth: usize, flaw| blame(path[depth.min(anchor)], depth >= anchor, flaw);
-    let check = |depth| rules::check(path, depth, presenter, now).map_err(|it| blame(depth, it));
-    (0..anchor).try_for_each(check)?;
-    let validated = match aws_lc::validate(path) {
-        // Before the flaws of the anchor, which may be another CA of the same name.
-        Err(Failure::Signature) => return Err(Refusal::Untrusted),
-        Err(Failure::Flawed(depth, flaw)) => Err(blame(depth, flaw)),
-        Ok(()) => Ok(()),
-    };
     rules::check_syntax(path[anchor]).map_err(|flaw| blame(anchor, flaw))?;
-    check(anchor).and(validated)
+    for depth in 0..=anchor {
+        rules::check(path, depth, presenter, now).map_err(|flaw| blame(depth, flaw))?;
+    }
+    aws_lc::validate(path).map_err(|(depth, flaw)| blame(depth, flaw))
 }
 
 fn blame(certificate: &X509Certificate<'_>, is_in_bundle: bool, flaw: Flaw) -> Refusal {
-    Refusal::Flawed { subject: certificate.subject().to_string(), is_in_bundle, flaw }
+    let subject = certificate.subject().to_string().chars().take(SUBJECT_CHARS_MAX).collect();
+    Refusal::Flawed { subject, is_in_bundle, flaw }
 }

@@ -7,39 +7,78 @@
 
 #![allow(unsafe_code)]
 
-use crate::names;
 use crate::refusal::Flaw;
+use crate::{names, rules};
 use aws_lc_sys as sys;
+use std::cell::OnceCell;
 use std::ffi::{CStr, c_int};
 use std::ptr::null_mut;
 use x509_parser::prelude::{X509Certificate, X509Version};
 
-/// The reason why a path is invalid.
-pub enum Failure {
-    /// A certificate was not signed by the next one.
-    Signature,
-    /// The certificate at this depth, where 0 is the leaf, has a flaw.
-    Flawed(usize, Flaw),
+/// A certificate whose signature or key may be needed.
+pub struct Signed<'a> {
+    pub fields: &'a X509Certificate<'a>,
+    /// Parsed at most once. `None` if AWS-LC cannot parse it.
+    parsed: OnceCell<Option<Owned<sys::X509>>>,
+}
+
+impl<'a> Signed<'a> {
+    pub fn new(fields: &'a X509Certificate<'a>) -> Signed<'a> {
+        Signed { fields, parsed: OnceCell::new() }
+    }
+
+    /// Returns whether the key of `issuer` has signed this certificate.
+    pub fn is_signed_by(&self, issuer: &Signed<'_>) -> bool {
+        let parsed = |it: &Signed<'_>| {
+            Some(it.parsed.get_or_init(|| Owned::parse(it.fields.as_raw())).as_ref()?.0)
+        };
+        // SAFETY: both certificates outlive the call, and the key belongs to the issuer.
+        let verify = |(own, issuer)| unsafe {
+            let key = sys::X509_get0_pubkey(issuer);
+            !key.is_null() && sys::X509_verify(own, key) == 1
+        };
+        let is_signed =
+            parsed(self).zip(parsed(issuer).map(<*mut _>::cast_const)).is_some_and(verify);
+        clear_errors();
+        is_signed
+    }
 }
 
 /// Validates a path from a leaf to its anchor. Checks neither dates nor extended key usages.
-pub fn validate(path: &[&X509Certificate<'_>]) -> Result<(), Failure> {
-    let copy = |depth| prepare(path, depth).map_err(|flaw| Failure::Flawed(depth, flaw));
+/// A flaw comes with the depth of its certificate, where 0 is the leaf.
+pub fn validate(path: &[&X509Certificate<'_>]) -> Result<(), (usize, Flaw)> {
+    let copy = |depth| prepare(path, depth).map_err(|flaw| (depth, flaw));
     let result = (0..path.len()).map(copy).collect::<Result<Vec<_>, _>>().and_then(|copies| {
         let (code, depth) = verify(&copies).unwrap_or((sys::X509_V_ERR_OUT_OF_MEM, 0));
         if code == sys::X509_V_OK { Ok(()) } else { Err(failure(code, depth)) }
     });
-    // SAFETY: it takes no arguments. Errors would otherwise stay in this thread's queue.
-    unsafe { sys::ERR_clear_error() };
+    clear_errors();
     result
+}
+
+/// Empties this thread's queue of errors.
+fn clear_errors() {
+    // SAFETY: it takes no arguments.
+    unsafe { sys::ERR_clear_error() };
 }
 
 /// Copies the certificate at a depth of the path, and leaves only what Go takes into account.
 fn prepare(path: &[&X509Certificate<'_>], depth: usize) -> Result<Owned<sys::X509>, Flaw> {
     let (certificate, is_anchor) = (path[depth], depth + 1 == path.len());
-    let translated = [
+    let of_ca = |value: Option<Vec<u8>>| value.filter(|_| depth > 0);
+    let extensions = [
         (sys::NID_name_constraints, names::translate_constraints(certificate)?),
         (sys::NID_subject_alt_name, names::translate_names(certificate)?),
+        (sys::NID_certificate_policies, rules::policies(certificate)?),
+        (sys::NID_policy_constraints, rules::unless_empty(certificate, rules::POLICY_CONSTRAINTS)),
+        (sys::NID_key_usage, of_ca(rules::unless_empty(certificate, rules::KEY_USAGE))),
+        (
+            sys::NID_basic_constraints,
+            of_ca(rules::unless_empty(certificate, rules::BASIC_CONSTRAINTS)),
+        ),
+        (sys::NID_authority_key_identifier, None),
+        (sys::NID_crl_distribution_points, None),
+        (sys::NID_netscape_cert_type, None),
     ];
     let edit = || {
         let copy = Owned::parse(certificate.as_raw())?;
@@ -47,13 +86,7 @@ fn prepare(path: &[&X509Certificate<'_>], depth: usize) -> Result<Owned<sys::X50
         // anchor is self-issued only if AWS-LC needs that, because it then ignores its path length.
         let is_root = is_anchor && (depth == 0 || certificate.version() == X509Version::V1);
         copy.set_names(depth, if is_root { depth } else { depth + 1 })?;
-        copy.remove(sys::NID_authority_key_identifier);
-        copy.remove(sys::NID_crl_distribution_points);
-        if depth == 0 {
-            copy.remove(sys::NID_key_usage);
-            copy.remove(sys::NID_basic_constraints);
-        }
-        for (id, value) in &translated {
+        for (id, value) in &extensions {
             match value {
                 Some(value) => copy.replace(*id, value)?,
                 None => copy.remove(*id),
@@ -92,12 +125,11 @@ fn verify(path: &[Owned<sys::X509>]) -> Option<(c_int, usize)> {
     }
 }
 
-fn failure(code: c_int, depth: usize) -> Failure {
+fn failure(code: c_int, depth: usize) -> (usize, Flaw) {
     let flaw = match code {
-        sys::X509_V_ERR_CERT_SIGNATURE_FAILURE => return Failure::Signature,
         // The names match, so the key usage of the issuer is the cause.
         sys::X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT_LOCALLY => {
-            return Failure::Flawed(depth + 1, Flaw::NoAuthority);
+            return (depth + 1, Flaw::NoAuthority);
         }
         sys::X509_V_ERR_INVALID_CA => Flaw::NoAuthority,
         sys::X509_V_ERR_UNHANDLED_CRITICAL_EXTENSION => Flaw::CriticalExtension,
@@ -111,7 +143,7 @@ fn failure(code: c_int, depth: usize) -> Failure {
                 .into_owned(),
         ),
     };
-    Failure::Flawed(depth, flaw)
+    (depth, flaw)
 }
 
 fn succeeded(result: c_int) -> Option<()> {

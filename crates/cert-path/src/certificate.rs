@@ -1,9 +1,10 @@
 //! The fields of an X.509 certificate that are used beyond the validation of its chain.
 
+use crate::names::{self, ADDRESS, DNS};
 use crate::refusal::{Flaw, Refusal};
 use std::net::IpAddr;
 use x509_parser::asn1_rs::{Any, Tag};
-use x509_parser::prelude::{ASN1Time, FromDer as _, GeneralName, X509Certificate};
+use x509_parser::prelude::{ASN1Time, FromDer as _, X509Certificate};
 
 /// The fields of a certificate.
 #[derive(Clone, Debug, Default)]
@@ -41,11 +42,11 @@ impl Certificate {
             valid: dates(&parsed),
             ..Certificate::default()
         };
-        let alternatives = parsed.subject_alternative_name().ok().flatten();
-        for name in alternatives.iter().flat_map(|extension| &extension.value.general_names) {
-            match name {
-                GeneralName::DNSName(name) => certificate.dns_names.push(name.to_lowercase()),
-                GeneralName::IPAddress(bytes) => certificate.addresses.extend(address(bytes)),
+        let alternatives = names::alternative_names(&parsed);
+        for (tag, name) in alternatives.map_err(|flaw| Refusal::Unreadable(format!("it {flaw}")))? {
+            match tag {
+                DNS => certificate.dns_names.push(String::from_utf8_lossy(name).to_lowercase()),
+                ADDRESS => certificate.addresses.extend(address(name)),
                 _ => {}
             }
         }
@@ -99,17 +100,23 @@ pub(crate) fn check_dates((from, until): (i64, i64), now: i64) -> Result<(), Fla
     }
 }
 
-/// Decodes the value of an attribute. Older tools write Latin-1 and UTF-16.
-fn text(value: &Any<'_>) -> Option<String> {
+/// Decodes the value of an attribute, if Go can. Older tools write Latin-1 and UTF-16.
+pub(crate) fn text(value: &Any<'_>) -> Option<String> {
+    let of = |is_allowed: fn(&u8) -> bool| {
+        String::from_utf8(value.data.to_vec()).ok().filter(|_| value.data.iter().all(is_allowed))
+    };
     match value.tag() {
         Tag::T61String => Some(value.data.iter().copied().map(char::from).collect()),
         Tag::BmpString => {
             let units = value.data.as_chunks().0.iter().copied().map(u16::from_be_bytes);
             char::decode_utf16(units).collect::<Result<_, _>>().ok()
         }
-        Tag::Utf8String | Tag::PrintableString | Tag::Ia5String | Tag::NumericString => {
-            String::from_utf8(value.data.to_vec()).ok()
+        Tag::Utf8String => of(|_| true),
+        Tag::Ia5String => of(u8::is_ascii),
+        Tag::PrintableString => {
+            of(|it| it.is_ascii_alphanumeric() || b" '()+,-./:=?*&".contains(it))
         }
+        Tag::NumericString => of(|it| it.is_ascii_digit() || *it == b' '),
         _ => None,
     }
 }

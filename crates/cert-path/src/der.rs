@@ -2,6 +2,8 @@
 
 use x509_parser::asn1_rs::{Any, FromDer as _};
 
+pub const BOOLEAN: u8 = 1;
+pub const OBJECT_IDENTIFIER: u8 = 6;
 pub const SEQUENCE: u8 = 0x30;
 
 /// Splits bytes into their elements: the first byte of the tag, and the contents. Returns `None` if

@@ -8,9 +8,9 @@ use x509_parser::prelude::X509Certificate;
 
 // The tags of the kinds of name that Go knows.
 const EMAIL: u8 = 0x81;
-const DNS: u8 = 0x82;
+pub const DNS: u8 = 0x82;
 const URI: u8 = 0x86;
-const ADDRESS: u8 = 0x87;
+pub const ADDRESS: u8 = 0x87;
 // The tags of the two lists of constraints.
 const PERMITTED: u8 = 0xa0;
 const EXCLUDED: u8 = 0xa1;
@@ -25,7 +25,7 @@ type Name<'a> = (u8, &'a [u8]);
 pub fn check_syntax(certificate: &X509Certificate<'_>) -> Result<(), Flaw> {
     let is_valid = |(tag, name): Name<'_>| match tag {
         ADDRESS => matches!(name.len(), 4 | 16),
-        URI => name.is_ascii() && (host(name).is_empty() || is_domain(host(name))),
+        URI => is_uri(name),
         _ => name.is_ascii(),
     };
     if !alternative_names(certificate)?.into_iter().all(is_valid) {
@@ -34,6 +34,7 @@ pub fn check_syntax(certificate: &X509Certificate<'_>) -> Result<(), Flaw> {
     let is_valid = |(_, (tag, base)): (u8, Name<'_>)| match tag {
         ADDRESS => matches!(base.len(), 8 | 32) && is_mask(&base[base.len() / 2..]),
         URI if is_address(base) => false,
+        EMAIL if base.contains(&b'@') => is_mailbox(base),
         EMAIL | DNS | URI => base.is_empty() || is_domain(base.strip_prefix(b".").unwrap_or(base)),
         _ => true,
     };
@@ -54,10 +55,11 @@ pub fn check(
     {
         return Err(Flaw::CriticalExtension);
     }
+    let excludes_mailboxes =
+        |ca| constraints(ca).is_ok_and(|it| it.contains(&(EXCLUDED, (EMAIL, b""))));
     let can_match = |(tag, name): Name<'_>| match tag {
-        DNS => is_domain(name),
-        EMAIL => matches!(name.split(|it| *it == b'@').collect::<Vec<_>>()[..],
-            [local, domain] if !local.is_empty() && is_domain(domain)),
+        DNS => name.is_empty() || is_domain(name),
+        EMAIL => is_mailbox(name) && !above.iter().copied().any(excludes_mailboxes),
         URI => !host(name).is_empty() && !is_address(host(name)),
         _ => true,
     };
@@ -68,39 +70,62 @@ pub fn check(
     }
 }
 
-/// Encodes name constraints that mean to AWS-LC what the certificate's own mean to Go: other kinds
-/// of name are left out, and the domain of a URI or a mailbox includes its subdomains. Returns
-/// `None` if no constraint remains.
+/// Encodes name constraints that mean to AWS-LC what the certificate's own mean to Go. Other kinds of
+/// name are left out. Returns `None` if no constraint remains.
+///
+/// Go matches the hosts of URIs as host names. So both become host names, each kind below a top-level
+/// domain of its own. The domain of a mailbox includes its subdomains.
 pub fn translate_constraints(certificate: &X509Certificate<'_>) -> Result<Option<Vec<u8>>, Flaw> {
     let (constraints, mut lists) = (constraints(certificate)?, Vec::new());
     for list in [PERMITTED, EXCLUDED] {
-        let mut subtrees = Vec::new();
-        for &(_, (tag, base)) in constraints.iter().filter(|it| it.0 == list && is_known(it.1)) {
-            subtrees.extend(der::encode(SEQUENCE, &der::encode(tag, base)));
-            if matches!(tag, EMAIL | URI) && is_domain(base) && !base.contains(&b'@') {
-                subtrees.extend(der::encode(SEQUENCE, &der::encode(tag, &[b".", base].concat())));
+        let own = constraints.iter().filter(|it| it.0 == list && is_known(it.1));
+        let mut bases: Vec<Name<'_>> = own.map(|it| it.1).collect();
+        for kind in [DNS, URI].into_iter().filter(|_| list == PERMITTED) {
+            if !bases.iter().any(|(tag, _)| *tag == kind) {
+                bases.push((kind, b""));
             }
         }
+        // An empty constraint matches every mailbox; `check` applies such an exclusion.
+        if bases.contains(&(EMAIL, b"")) {
+            bases.retain(|(tag, _)| *tag != EMAIL);
+        }
+        let subtree = |(tag, base): Name<'_>| {
+            let mut subtrees = der::encode(SEQUENCE, &as_host((tag, base)));
+            if tag == EMAIL && is_domain(base) && !base.contains(&b'@') {
+                subtrees.extend(der::encode(SEQUENCE, &der::encode(tag, &[b".", base].concat())));
+            }
+            subtrees
+        };
+        let subtrees: Vec<u8> = bases.into_iter().flat_map(subtree).collect();
         if !subtrees.is_empty() {
             lists.extend(der::encode(list, &subtrees));
         }
     }
-    Ok((!lists.is_empty()).then(|| der::encode(SEQUENCE, &lists)))
+    Ok((!constraints.is_empty()).then(|| der::encode(SEQUENCE, &lists)))
 }
 
-/// Encodes the alternative names that Go matches against constraints; `None` if there are none.
-/// A URI is cut after its host, because AWS-LC takes a colon in its path for that of a port.
+/// Encodes the alternative names for those constraints; `None` if there are none.
 pub fn translate_names(certificate: &X509Certificate<'_>) -> Result<Option<Vec<u8>>, Flaw> {
     let encode = |(tag, name): Name<'_>| match tag {
-        URI => der::encode(tag, &[b"uri://", host(name)].concat()),
-        _ => der::encode(tag, name),
+        URI => as_host((tag, host(name).split(|byte| *byte == b':').next().unwrap_or_default())),
+        _ => as_host((tag, name)),
     };
     let names: Vec<u8> = alternative_names(certificate)?.into_iter().flat_map(encode).collect();
     Ok((!names.is_empty()).then(|| der::encode(SEQUENCE, &names)))
 }
 
+/// Encodes a name or a constraint as a host name, unless it is an IP address or a mailbox.
+fn as_host((tag, name): Name<'_>) -> Vec<u8> {
+    let top = format!("kind{tag}").into_bytes();
+    match tag {
+        ADDRESS | EMAIL => der::encode(tag, name),
+        _ if name.is_empty() => der::encode(DNS, &top),
+        _ => der::encode(DNS, &[name, b".", &top].concat()),
+    }
+}
+
 /// Returns the alternative names of the kinds that Go knows.
-fn alternative_names<'a>(certificate: &'a X509Certificate<'a>) -> Result<Vec<Name<'a>>, Flaw> {
+pub fn alternative_names<'a>(certificate: &'a X509Certificate<'a>) -> Result<Vec<Name<'a>>, Flaw> {
     let Some(extension) = extension(certificate, ALTERNATIVE_NAMES) else { return Ok(Vec::new()) };
     let names = der::sequence(extension.value).ok_or(MALFORMED_NAME)?;
     Ok(names.into_iter().filter(|name| is_known(*name)).collect())
@@ -129,6 +154,26 @@ fn is_known((tag, _): Name<'_>) -> bool {
 
 fn is_domain(name: &[u8]) -> bool {
     name.split(|byte| *byte == b'.').all(|it| !it.is_empty() && it.iter().all(u8::is_ascii_graphic))
+}
+
+fn is_mailbox(name: &[u8]) -> bool {
+    let parts: Vec<_> = name.split(|byte| *byte == b'@').collect();
+    matches!(parts[..], [local, domain] if !local.is_empty() && is_domain(domain))
+}
+
+/// Returns whether Go can parse a URI: its scheme, its escapes, its host and its port.
+fn is_uri(uri: &[u8]) -> bool {
+    let before = |end: &[u8]| uri.split(|byte| end.contains(byte)).next().unwrap_or_default();
+    let (scheme, host) = (before(b":/?#"), host(uri));
+    let is_scheme = scheme.first().is_some_and(u8::is_ascii_alphabetic)
+        && scheme.iter().all(|byte| byte.is_ascii_alphanumeric() || b"+-.".contains(byte));
+    let is_escape = |it: &[u8]| it.get(..2).is_some_and(|it| it.iter().all(u8::is_ascii_hexdigit));
+    let port = host.rsplitn(2, |byte| *byte == b':').next().filter(|it| it.len() < host.len());
+    uri.iter().all(|byte| (b' '..0x7f).contains(byte))
+        && (is_scheme || uri.get(scheme.len()) != Some(&b':'))
+        && before(b"?").split(|byte| *byte == b'%').skip(1).all(is_escape)
+        && (host.is_empty() || is_domain(host))
+        && port.is_none_or(|port| host.ends_with(b"]") || port.iter().all(u8::is_ascii_digit))
 }
 
 /// Returns the host and the port of a URI; empty if it has none.

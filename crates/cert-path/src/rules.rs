@@ -10,12 +10,16 @@ use x509_parser::public_key::PublicKey;
 use x509_parser::signature_algorithm::RsaSsaPssParams;
 
 // Object identifiers of extensions, in DER.
-const KEY_USAGE: &[u8] = &[85, 29, 15];
+pub const KEY_USAGE: &[u8] = &[85, 29, 15];
 pub const ALTERNATIVE_NAMES: &[u8] = &[85, 29, 17];
-const BASIC_CONSTRAINTS: &[u8] = &[85, 29, 19];
+pub const BASIC_CONSTRAINTS: &[u8] = &[85, 29, 19];
 pub const NAME_CONSTRAINTS: &[u8] = &[85, 29, 30];
+const REVOCATION_LISTS: &[u8] = &[85, 29, 31];
+const POLICIES: &[u8] = &[85, 29, 32];
 const AUTHORITY_KEY: &[u8] = &[85, 29, 35];
+pub const POLICY_CONSTRAINTS: &[u8] = &[85, 29, 36];
 const EXTENDED_KEY_USAGE: &[u8] = &[85, 29, 37];
+const AUTHORITY_ACCESS: &[u8] = &[43, 6, 1, 5, 5, 7, 1, 1];
 const NETSCAPE_TYPE: &[u8] = &[96, 134, 72, 1, 134, 248, 66, 1, 1];
 
 /// Returns the extension with this object identifier.
@@ -26,6 +30,27 @@ pub fn extension<'a>(
     certificate.extensions().iter().find(|extension| extension.oid.as_bytes() == id)
 }
 
+/// Returns the value of an extension, unless it has no element or no bit, which Go takes for none.
+pub fn unless_empty(certificate: &X509Certificate<'_>, id: &[u8]) -> Option<Vec<u8>> {
+    let value = extension(certificate, id)?.value;
+    // The first byte of a bit string counts its unused bits.
+    let contents = value.get(if id == KEY_USAGE { 3 } else { 2 }..).unwrap_or_default();
+    contents.iter().any(|byte| *byte != 0).then(|| value.to_vec())
+}
+
+/// Encodes the policies without their qualifiers, which Go does not read; `None` if there are none.
+pub fn policies(certificate: &X509Certificate<'_>) -> Result<Option<Vec<u8>>, Flaw> {
+    let Some(extension) = extension(certificate, POLICIES) else { return Ok(None) };
+    let without_qualifiers = |(tag, policy)| {
+        let (id_tag, id) = *der::elements(policy)?.first()?;
+        Some(der::encode(tag, &der::encode(id_tag, id)))
+    };
+    let list = der::sequence(extension.value);
+    let list: Option<Vec<_>> = list.and_then(|it| it.into_iter().map(without_qualifiers).collect());
+    let list = list.ok_or(Flaw::Malformed("policy"))?.concat();
+    Ok((!list.is_empty()).then(|| der::encode(der::SEQUENCE, &list)))
+}
+
 /// Refuses what Go's parser refuses, even in a certificate that no path needs.
 pub fn check_syntax(certificate: &X509Certificate<'_>) -> Result<(), Flaw> {
     if certificate.raw_serial().first().is_none_or(|first| *first >= 0x80) {
@@ -34,15 +59,38 @@ pub fn check_syntax(certificate: &X509Certificate<'_>) -> Result<(), Flaw> {
     let mut seen = BTreeSet::new();
     for extension in certificate.extensions() {
         let id = extension.oid.as_bytes();
-        let is_read = [KEY_USAGE, BASIC_CONSTRAINTS, EXTENDED_KEY_USAGE].contains(&id);
-        if !seen.insert(id) || is_read && extension.parsed_extension().error().is_some() {
+        if !seen.insert(id) || !is_well_formed(extension) {
             return Err(Flaw::Malformed("or repeated extension"));
         }
         if extension.critical && id == AUTHORITY_KEY {
             return Err(Flaw::CriticalExtension);
         }
     }
+    let names = [certificate.subject(), certificate.issuer()];
+    if !names
+        .iter()
+        .flat_map(|it| it.iter_attributes())
+        .all(|it| certificate::text(it.attr_value()).is_some())
+    {
+        return Err(Flaw::Malformed("subject or issuer"));
+    }
     names::check_syntax(certificate)
+}
+
+/// Checks the extensions that AWS-LC reads more leniently than Go, or does not get to see.
+fn is_well_formed(extension: &X509Extension<'_>) -> bool {
+    let all = |is_valid: fn((u8, &[u8])) -> bool| {
+        der::sequence(extension.value).is_some_and(|list| list.into_iter().all(is_valid))
+    };
+    let is_parsed = extension.parsed_extension().error().is_none();
+    match extension.oid.as_bytes() {
+        KEY_USAGE => is_parsed,
+        EXTENDED_KEY_USAGE => all(|(tag, _)| tag == der::OBJECT_IDENTIFIER),
+        BASIC_CONSTRAINTS => all(|(tag, value)| tag != der::BOOLEAN || matches!(value, [0 | 0xff])),
+        REVOCATION_LISTS | AUTHORITY_ACCESS => all(|(tag, _)| tag == der::SEQUENCE),
+        AUTHORITY_KEY => all(|_| true),
+        _ => true,
+    }
 }
 
 /// Checks the certificate at a depth of a path, where 0 is the leaf.
@@ -74,12 +122,11 @@ pub fn check(
 
 /// Unlike AWS-LC, Go accepts the usage "any", and ignores the key usage of a leaf.
 fn allows(certificate: &X509Certificate<'_>, presenter: Presenter) -> bool {
-    let Ok(Some(usage)) = certificate.extended_key_usage() else { return true };
-    usage.value.any
-        || match presenter {
-            Presenter::Client => usage.value.client_auth,
-            Presenter::Server => usage.value.server_auth,
-        }
+    const ANY: &[u8] = &[85, 29, 37, 0];
+    let wanted = [43, 6, 1, 5, 5, 7, 3, if presenter == Presenter::Server { 1 } else { 2 }];
+    let usages = extension(certificate, EXTENDED_KEY_USAGE).and_then(|it| der::sequence(it.value));
+    let usages = usages.unwrap_or_default();
+    usages.is_empty() || usages.iter().any(|(_, usage)| *usage == ANY || *usage == wanted)
 }
 
 /// Returns the contents of the algorithm identifier of a certificate's key.

@@ -134,6 +134,50 @@ fn peer_files_that_would_lock_the_member_out_are_not_used() {
     });
 }
 
+#[test]
+fn revocations_apply_beside_a_refused_certificate_and_spare_the_root() {
+    block_on(async {
+        let ca = Ca::new();
+        let mut cluster = secured(&ca, 1, &[]);
+        let member = &mut cluster.members[0];
+        fs::write(member.folder.join("crl"), ca.revoke(&[]).der()).unwrap();
+        for flag in ["client-crl-file", "peer-crl-file"] {
+            member.set_flag(flag, &member.folder.join("crl").to_string_lossy());
+        }
+        start(&mut cluster).await;
+        let member = &cluster.members[0];
+        // The root has the serial number 1 too.
+        let files = [("own.key", &b"incomplete"[..]), ("crl", &ca.revoke(&[1, 7]).der().to_vec())];
+        replace(member, &files, RELOADED).await;
+        for (serial, is_served) in [(1, false), (2, true)] {
+            let client = ca.sign(&fields("client", serial)).client(member, "client");
+            assert_eq!(client.put("k", "v").await.is_ok(), is_served);
+        }
+        let Leaf { certificate, key } = ca.sign(&fields("m1", 7));
+        let files = [("own.crt", certificate.as_bytes()), ("own.key", key.as_bytes())];
+        replace(member, &files, ("is revoked (not in use: the new --peer-cert-file", 1)).await;
+    });
+}
+
+#[test]
+fn peer_certificate_may_follow_a_member_update() {
+    block_on(async {
+        let ca = Ca::new();
+        let mut cluster = secured(&ca, 1, &[]);
+        start(&mut cluster).await;
+        let member = &cluster.members[0];
+        let client = ca.sign(&fields("client", 2)).client(member, "client");
+        let id = client.status().await.unwrap().header.unwrap().member_id;
+        client
+            .member_update(id, vec![format!("https://localhost:{}", member.peer_port)])
+            .await
+            .unwrap();
+        let leaf = ca.sign(&rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap());
+        let files = [("own.crt", leaf.certificate.as_bytes()), ("own.key", leaf.key.as_bytes())];
+        replace(member, &files, RELOADED).await;
+    });
+}
+
 const SHARED_CA: &str = "the peer port accepts client certificates";
 
 #[test]

@@ -108,11 +108,8 @@ impl Config {
         let data_dir = Config::data_dir_of(given);
         let mut warnings = Vec::new();
         let bootstrap = Bootstrap::of_flags(given, &name)?;
-        let dialled =
-            bootstrap.advertised.iter().filter(|it| it.is_tls() && it.socket_path().is_none());
-        let advertised_hosts = dialled.map(|url| url.host().to_owned()).collect();
         let peer_tls = tls(given, Side::Peers, &mut warnings)?;
-        let peer_tls = peer_tls.map(|tls| TlsSettings { advertised_hosts, ..tls });
+        peer_tls.iter().for_each(|tls| tls.set_own_urls(&bootstrap.advertised));
         let request_bytes_max = request_bytes_max(given, &mut warnings)?;
         let network_threads = network_threads(given)?;
         let memory = MemoryBudgets::of_flags(given, request_bytes_max)?;

@@ -3,6 +3,7 @@
 use crate::base::key_files::pem;
 use crate::base::urls::Url;
 use crate::settings::flags::Flags;
+use arc_swap::ArcSwap;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::version::{TLS12, TLS13};
 use rustls::{SupportedCipherSuite, SupportedProtocolVersion};
@@ -82,14 +83,20 @@ pub struct TlsSettings {
     pub requires_certificate: bool,
     /// Whether a peer's certificate must name the address from which it dials.
     pub checks_source: bool,
-    /// The hosts at which peers dial this member with TLS.
-    pub advertised_hosts: Vec<String>,
+    /// The hosts at which peers dial this member with TLS. They follow the list of members.
+    pub own_hosts: Arc<ArcSwap<Vec<String>>>,
     pub allowed: AllowedNames,
     pub versions: Vec<&'static SupportedProtocolVersion>,
     pub provider: Arc<CryptoProvider>,
 }
 
 impl TlsSettings {
+    /// Notes the URLs at which peers dial this member.
+    pub fn set_own_urls(&self, urls: &[Url]) {
+        let dialled = urls.iter().filter(|url| url.is_tls() && url.socket_path().is_none());
+        self.own_hosts.store(Arc::new(dialled.map(|url| url.host().to_owned()).collect()));
+    }
+
     /// Reads the flags of a side that listens at `urls`. Returns `None` if they name no certificate.
     ///
     /// # Errors
@@ -134,7 +141,7 @@ impl TlsSettings {
             }),
             requires_certificate: is_set(ca) && !has_no_identity,
             checks_source: side == Side::Peers && !is_set("peer-skip-client-san-verification"),
-            advertised_hosts: Vec::new(),
+            own_hosts: Arc::default(),
             allowed,
             versions: versions(given)?,
             provider: Arc::new(provider(given, warnings)?),

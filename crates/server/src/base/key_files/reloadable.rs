@@ -28,6 +28,11 @@ pub trait FromFiles: Send + Sync + 'static {
     /// The file that cannot be used, and why.
     fn build(&self, files: &Files, current: Option<&Self::Value>) -> Result<Self::Value, String>;
 
+    /// Lists the flags whose new files are also used alone, while the whole set is refused.
+    fn separable(&self) -> Vec<&'static str> {
+        Vec::new()
+    }
+
     /// Logs what is about to go wrong with the value in use. Called periodically.
     fn warn(&self, _current: &Self::Value) {}
 }
@@ -119,10 +124,28 @@ impl<S: FromFiles> Reloadable<S> {
         if files == *used || !(is_stable || is_requested) {
             return Ok(false);
         }
+        let Err(why) = self.adopt(files.clone(), used) else { return Ok(true) };
+        // A revocation must not wait until another file is corrected.
+        for flag in self.settings.separable() {
+            let Some(new) = files.0.get(flag).filter(|new| used.0.get(flag) != Some(new)) else {
+                continue;
+            };
+            let mut mixed = used.clone();
+            mixed.0.insert(flag.to_owned(), new.clone());
+            if self.adopt(mixed, used).is_ok() {
+                info!(flags = flag, "reloaded {}", S::WHAT);
+            }
+        }
+        let kept = files.0.iter().filter(|(flag, new)| used.0.get(*flag) != Some(new));
+        let kept: Vec<String> = kept.map(|(flag, _)| format!("--{flag}")).collect();
+        Err(format!("{why} (not in use: the new {})", kept.join(", ")))
+    }
+
+    fn adopt(&self, files: Files, used: &mut Files) -> Result<(), String> {
         let value = self.settings.build(&files, Some(&self.current()))?;
         self.current.send_replace(Arc::new(value));
         *used = files;
-        Ok(true)
+        Ok(())
     }
 }
 

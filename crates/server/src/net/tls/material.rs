@@ -29,9 +29,8 @@ pub struct Material {
     /// Shared with the previous set if the CA bundle and the revocations are unchanged.
     pub(super) trust: Arc<Trust>,
     trust_files: [Option<Vec<u8>>; 2],
-    own: Arc<CertifiedKey>,
-    /// Which of the checks of [`TlsSettings::check_as_peer`] these files pass.
-    passed: Vec<bool>,
+    /// The certificates with which the member accepts and dials.
+    own: [Arc<CertifiedKey>; 2],
     /// The certificates whose expiry is announced, with their flags.
     pub(super) expiring: Vec<(&'static str, Certificate)>,
     /// The reason why peers with the same files would refuse this member, until it is logged.
@@ -52,7 +51,7 @@ impl FromFiles for TlsSettings {
         let flags = self.side.flags();
         let own = match (self.pair(files, (flags.cert, flags.key), current)?, current) {
             (Some(own), _) => own,
-            (None, Some(current)) => Arc::clone(&current.own),
+            (None, Some(current)) => Arc::clone(&current.own[0]),
             (None, None) => self.sign_own()?,
         };
         let dialling = flags.dial.map(|pair| self.pair(files, pair, current)).transpose()?;
@@ -62,11 +61,13 @@ impl FromFiles for TlsSettings {
             Some(current) => Arc::clone(&current.trust),
             None => Arc::new(self.trust(files)?),
         };
-        let checks = self.check_as_peer(files, &trust, [&own, &dialling]);
-        let passed: Vec<bool> = checks.iter().map(Result::is_ok).collect();
-        // A check may fail from the start, because the members' flags need not be the same.
-        let before = current.map_or(&[][..], |current| &current.passed);
-        for (check, _) in checks.iter().zip(before).filter(|(_, has_passed)| **has_passed) {
+        let pairs = [Arc::clone(&own), Arc::clone(&dialling)];
+        let checks = self.check_as_peer(files, (&trust, &trust.revocations), &pairs);
+        // Only a new failure counts: the members' flags may differ, and the current certificate may
+        // have expired or been revoked.
+        let before =
+            current.map(|it| self.check_as_peer(files, (&it.trust, &trust.revocations), &it.own));
+        for (check, _) in checks.iter().zip(before.iter().flatten()).filter(|(_, it)| it.is_ok()) {
             check.clone().map_err(|why| format!("peers would refuse this member: {why}"))?;
         }
         let flaw = checks.into_iter().find_map(Result::err);
@@ -80,9 +81,12 @@ impl FromFiles for TlsSettings {
             warn_from: AtomicI64::new(0),
             trust,
             trust_files,
-            own,
-            passed,
+            own: pairs,
         })
+    }
+
+    fn separable(&self) -> Vec<&'static str> {
+        vec![self.side.flags().crl, self.side.flags().ca]
     }
 
     fn warn(&self, current: &Material) {
@@ -118,8 +122,8 @@ impl TlsSettings {
     fn check_as_peer(
         &self,
         files: &Files,
-        trust: &Trust,
-        [own, dialling]: [&CertifiedKey; 2],
+        (trust, revocations): (&Trust, &Revocations),
+        [own, dialling]: &[Arc<CertifiedKey>; 2],
     ) -> Vec<Result<(), String>> {
         let (flags, mut checks) = (self.side.flags(), Vec::new());
         let Some(authorities) = trust.authorities.as_ref().filter(|_| self.side == Side::Peers)
@@ -127,17 +131,20 @@ impl TlsSettings {
             return checks;
         };
         let dial_flag = flags.dial.map(|(cert, _)| cert).filter(|it| files.bytes(it).is_some());
+        let own_hosts = self.own_hosts.load();
         for (pair, presenter, flag, hosts) in [
-            (own, Presenter::Server, flags.cert, &self.advertised_hosts[..]),
+            (own, Presenter::Server, flags.cert, &own_hosts[..]),
             (dialling, Presenter::Client, dial_flag.unwrap_or(flags.cert), &[]),
         ] {
-            let (chain, now) = ((&pair.cert[0], &pair.cert[1..]), Some(UnixTime::now()));
-            let path = authorities.verify(chain, presenter, now).map_err(|why| match why {
-                Refusal::Untrusted => {
-                    format!("--{} has no CA that signs this certificate", flags.ca)
-                }
-                why => why.to_string(),
-            });
+            let chain = (&pair.cert[0], &pair.cert[1..]);
+            let path = |now| {
+                authorities.verify(chain, presenter, now).map_err(|why| match why {
+                    Refusal::Untrusted => {
+                        format!("--{} has no CA that signs this certificate", flags.ca)
+                    }
+                    why => why.to_string(),
+                })
+            };
             let leaf = Certificate::parse(chain.0).unwrap_or_default();
             let covers = |host: &String| match leaf.covers(host) {
                 true => Ok(()),
@@ -145,8 +152,13 @@ impl TlsSettings {
                     Err(format!("the certificate is for {:?}, not for {host:?}", leaf.hosts()))
                 }
             };
-            let all =
-                [path, trust.allowed.check(&leaf)].into_iter().chain(hosts.iter().map(covers));
+            let all = [
+                path(None),
+                path(Some(UnixTime::now())),
+                trust.allowed.check(&leaf),
+                revocations.check(&leaf),
+            ];
+            let all = all.into_iter().chain(hosts.iter().map(covers));
             checks.extend(all.map(|check| check.map_err(|why| files.blame(flag, &why))));
         }
         checks
@@ -163,7 +175,7 @@ impl TlsSettings {
             let chain = pem::certificates(file)?;
             let leaf = Certificate::parse(&chain[0]).map_err(|why| why.to_string())?;
             // A member starts with an expired certificate, as in etcd, but never changes to one.
-            if current.is_some_and(|current| current.own.cert != chain) {
+            if current.is_some_and(|current| current.own.iter().all(|own| own.cert != chain)) {
                 leaf.check_validity(UnixTime::now().as_secs().cast_signed())
                     .map_err(|why| why.to_string())?;
             }

@@ -41,8 +41,10 @@ impl Trust {
             self.revocations.check(&certificate).map_err(refusal)?;
             above.push(certificate.issuer);
         }
-        // A client may leave out an intermediate that is in the bundle.
-        for issuer in authorities.fields().filter(|it| above.contains(&it.subject)) {
+        // A client may leave out an intermediate that is in the bundle. A root cannot revoke itself,
+        // and may share its serial number with a certificate that it has revoked.
+        let intermediates = authorities.fields().filter(|it| it.subject != it.issuer);
+        for issuer in intermediates.filter(|it| above.contains(&it.subject)) {
             self.revocations.check(issuer).map_err(refusal)?;
         }
         self.allowed.check(&leaf).map_err(refusal)?;

@@ -95,6 +95,12 @@ impl Transport {
                 self.inner.outgoing.add(member.id);
                 tokio::spawn(Arc::clone(&self.inner).keep_dialling(member.id));
             }
+            let own = members.present().find(|member| member.id == self.inner.own);
+            if let Some((own, tls)) = own.zip(self.inner.setup.config.peer_tls.as_ref()) {
+                tls.set_own_urls(&Vec::from_iter(
+                    own.peer_urls.iter().flat_map(|url| Url::parse(url)),
+                ));
+            }
             // A peer that dials first is never looked up otherwise, and `member status` cannot wait
             // for a slow name server.
             let others = members.present().filter(|member| member.id != self.inner.own);
