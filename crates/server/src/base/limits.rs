@@ -244,6 +244,10 @@ pub const STALLED_TURN: Duration = Duration::from_millis(250);
 pub const DENIED_REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 /// Memory of an HTTP/2 frame that has not been read. Shorter frames count as this much.
 pub const UNREAD_FRAME_BYTES: usize = 256;
+/// Short unread frames that [`CONNECTION_BYTES`] covers. After so many, handlers get to read them.
+pub const UNREAD_FRAMES_UNCHARGED: usize = 32;
+/// Short unread frames that a connection may have beyond its share: more than one read can bring.
+pub const UNREAD_FRAMES_GRANTED: usize = 4096;
 /// Maximum bytes of the request line and the headers of HTTP/1. No budget counts them.
 pub const HTTP1_HEAD_BYTES_MAX: usize = 32 << 10;
 /// Bytes that a client may send on all streams of a connection before they are read.

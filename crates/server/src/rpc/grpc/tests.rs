@@ -318,13 +318,19 @@ fn length_that_arrived_during_a_wait_is_checked_before_it_takes_a_turn() {
 }
 
 #[test]
-fn short_frames_of_a_queued_call_are_charged_with_their_overhead() {
+fn short_frames_of_a_queued_call_are_charged_and_beyond_the_share_end_the_connection() {
     run(async {
         let server = start().await;
         let _full = server.budget.charge(1 << 30);
-        let (_answer, mut out) = open(&server, "/Echo/Once", "1H").await;
-        (0..1000).for_each(|_| out.send_data(Bytes::from_static(&[0]), false).unwrap());
-        until_requests_hold(&server, 250_000).await;
+        let (answer, mut out) = open(&server, "/Echo/Once", "1H").await;
+        let mut send = |count| (0..count).for_each(|_| _ = out.send_data(vec![0].into(), false));
+        send(1000);
+        while server.budget.account.held(Resource::Events) < 240_000 {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        let _no_events = Charge::new(&server.budget, Resource::Events, usize::MAX / 4);
+        send(5000);
+        assert!(answer.await.is_err());
     });
 }
 

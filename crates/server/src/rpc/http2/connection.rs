@@ -63,7 +63,7 @@ pub async fn serve(
         Some(status) => refuse(&request, &mut respond, &status),
         None => serve_request(request, respond),
     };
-    let (mut stall, mut waiting) = (Stall::new(Arc::clone(&gauge), budget), Waiting::new());
+    let (mut stall, mut waiting) = (Stall::new(Arc::clone(&gauge), budget), Waiting::new(budget));
     let (mut more, mut window) = (true, CONNECTION_WINDOW_BYTES);
     while more {
         more = poll_fn(|context| {
@@ -79,7 +79,10 @@ pub async fn serve(
             stall.charge_buffers(budget);
             stall.recheck_if(!waiting.is_empty() || budget.has_waiting(), context);
             waiting.charge_bodies(gauge.received.load(Ordering::Relaxed));
-            waiting.charge_short_frames(budget);
+            if !waiting.charge_short_frames(budget) {
+                debug!("closing a client connection whose unread frames exceed its share");
+                return Poll::Ready(false);
+            }
             match polled {
                 Poll::Ready(more) => Poll::Ready(more),
                 Poll::Pending if stall.poll_stalled(budget, context).is_ready() => {

@@ -15,7 +15,9 @@
 //!
 //! The filter also reports short DATA frames, whose number the library does not reveal.
 
-use crate::base::limits::{ADVERTISED_METADATA_BYTES, HEADER_FRAMES_MAX, UNREAD_FRAME_BYTES};
+use crate::base::limits::{
+    ADVERTISED_METADATA_BYTES, HEADER_FRAMES_MAX, UNREAD_FRAME_BYTES, UNREAD_FRAMES_UNCHARGED,
+};
 use crate::net::connections::budget::ConnectionBudget;
 use crate::net::connections::request_budget::RequestCharge;
 use crate::rpc::http2::hpack::Table;
@@ -57,6 +59,8 @@ pub struct HeaderFilter<S> {
     charge: Option<RequestCharge>,
     /// Filtered bytes that had no room in the reader's buffer.
     passed: Bytes,
+    /// Whether the next read waits until the short frames so far are charged, and handlers have run.
+    must_yield: bool,
 }
 
 impl<S> HeaderFilter<S> {
@@ -69,6 +73,7 @@ impl<S> HeaderFilter<S> {
             connection: Arc::clone(connection),
             charge: None,
             passed: Bytes::new(),
+            must_yield: false,
         }
     }
 }
@@ -106,6 +111,10 @@ impl<S: AsyncRead + Unpin> AsyncRead for HeaderFilter<S> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = &mut *self;
+        if std::mem::take(&mut this.must_yield) {
+            context.waker().wake_by_ref();
+            return Poll::Pending;
+        }
         loop {
             let start = buffer.filled().len();
             if !this.passed.is_empty() || !this.held.is_empty() {
@@ -138,7 +147,9 @@ impl<S: AsyncRead + Unpin> AsyncRead for HeaderFilter<S> {
                 this.held.extend_from_slice(&buffer.filled()[start + taken..]);
             }
             if !this.frames.short_frames.is_empty() {
-                this.connection.short_frames().extend(this.frames.short_frames.drain(..));
+                let mut reported = this.connection.short_frames();
+                reported.extend(std::mem::take(&mut this.frames.short_frames));
+                this.must_yield = reported.len() >= UNREAD_FRAMES_UNCHARGED;
             }
             buffer.set_filled(start + kept);
             if kept > 0 {
@@ -194,7 +205,9 @@ struct Frames {
     table: Table,
     /// Bytes of the longest header block of several frames.
     longest: usize,
-    /// The stream of each short DATA frame that was not its last, until it is reported.
+    /// The highest stream that has had a DATA frame.
+    newest_with_data: u32,
+    /// The stream of each short DATA frame, until it is reported.
     short_frames: Vec<u32>,
 }
 
@@ -212,9 +225,8 @@ impl Frames {
             passed.kept += rest;
             self.rest -= rest;
             let Some(frame) = Frame::at(&bytes[passed.taken..]) else { return passed };
-            let is_short = frame.len < UNREAD_FRAME_BYTES || frame.flags & PADDED != 0;
-            if frame.kind == DATA && frame.flags & END_STREAM == 0 && is_short {
-                self.short_frames.push(u32::from_be_bytes(frame.stream) & (u32::MAX >> 1));
+            if frame.kind == DATA {
+                self.note_data(&frame);
             }
             if frame.kind != HEADERS || frame.len > FRAME_BYTES_MAX {
                 self.rest = FRAME_HEADER_BYTES + frame.len;
@@ -222,6 +234,16 @@ impl Frames {
                 return passed;
             }
         }
+    }
+
+    /// Notes a short frame, unless it is the first or the last of its stream: the call's charge covers those.
+    fn note_data(&mut self, frame: &Frame) {
+        let stream = u32::from_be_bytes(frame.stream) & (u32::MAX >> 1);
+        let is_short = frame.len < UNREAD_FRAME_BYTES || frame.flags & PADDED != 0;
+        if is_short && frame.flags & END_STREAM == 0 && stream <= self.newest_with_data {
+            self.short_frames.push(stream);
+        }
+        self.newest_with_data = self.newest_with_data.max(stream);
     }
 
     /// Filters the header block that begins with this frame. Returns false if it has not arrived as a whole.

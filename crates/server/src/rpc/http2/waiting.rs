@@ -1,18 +1,20 @@
 //! The requests of a connection that wait until its client has taken earlier responses.
 
 use crate::base::limits::{
-    CALL_BYTES, STREAM_WINDOW_BYTES, UNREAD_FRAME_BYTES, WAITING_CALLS_MIN,
-    WAITING_METADATA_BYTES_MAX,
+    CALL_BYTES, STREAM_WINDOW_BYTES, UNREAD_FRAME_BYTES, UNREAD_FRAMES_GRANTED,
+    UNREAD_FRAMES_UNCHARGED, WAITING_CALLS_MIN, WAITING_METADATA_BYTES_MAX,
 };
 use crate::net::connections::budget::ConnectionBudget;
+use crate::net::connections::charge::Charge;
 use crate::net::connections::request_budget::RequestCharge;
+use crate::net::connections::shares::Resource;
 use crate::rpc::call::{metadata_bytes, status};
 use crate::rpc::grpc;
 use bytes::Bytes;
 use h2::RecvStream;
 use h2::server::SendResponse;
 use http::{Request, StatusCode};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::task::{Context, Waker};
 use tonic::Status;
@@ -31,24 +33,34 @@ const UNQUEUED_PATHS: [&str; 8] = [
 
 pub(super) type ReceivedRequest = (Request<RecvStream>, SendResponse<Bytes>);
 
-/// A queued request, its charge, and the number of its short frames.
-type Queued = (ReceivedRequest, RequestCharge, usize);
-
 /// The requests that no handler has taken.
 pub(super) struct Waiting {
     /// The requests that arrived in this turn of the connection's task.
     pub(super) arrived: Vec<ReceivedRequest>,
-    queue: VecDeque<Queued>,
+    queue: VecDeque<(ReceivedRequest, RequestCharge)>,
     /// The length at which cancelled requests are dropped, which HTTP/2 does not bound.
     purge_at: usize,
     /// The bytes that the socket had received when the bodies were last charged.
     charged_at: u64,
+    /// The number of short frames of each queued request that has any, by stream, and their sum.
+    short_frames: (BTreeMap<u32, usize>, usize),
+    /// The most such frames that the library has held at once. It keeps their memory, which counts
+    /// as events, like the buffers of the socket.
+    frame_slots: Charge,
 }
 
 impl Waiting {
-    pub(super) fn new() -> Waiting {
-        let (arrived, queue) = Default::default();
-        Waiting { arrived, queue, purge_at: WAITING_CALLS_MIN, charged_at: 0 }
+    pub(super) fn new(budget: &Arc<ConnectionBudget>) -> Waiting {
+        let (arrived, queue, short_frames) = Default::default();
+        let frame_slots = Charge::new(budget, Resource::Events, 0);
+        Waiting {
+            arrived,
+            queue,
+            purge_at: WAITING_CALLS_MIN,
+            charged_at: 0,
+            short_frames,
+            frame_slots,
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -59,27 +71,26 @@ impl Waiting {
     /// leave together. Queues the others, unless they exceed the client's share.
     pub(super) fn take(&mut self, budget: &Arc<ConnectionBudget>, take: impl Fn(ReceivedRequest)) {
         let has_room = || budget.has_room() && !budget.has_waiting();
-        while let Some((request, charge, _)) = self.queue.pop_front_if(|_| has_room()) {
+        while let Some((request, charge)) = self.queue.pop_front_if(|_| has_room()) {
             drop(charge);
             take(request);
         }
-        for request in self.arrived.drain(..) {
+        for mut request in self.arrived.drain(..) {
             if self.queue.is_empty() && has_room()
                 || UNQUEUED_PATHS.contains(&request.0.uri().path())
             {
                 take(request);
                 continue;
             }
-            let mut queued = (request, RequestCharge::new(budget), 0);
-            if charge_or_refuse(&mut queued) {
-                self.queue.push_back(queued);
+            let mut charge = RequestCharge::new(budget);
+            if charge_or_refuse(&mut request, &mut charge) {
+                self.queue.push_back((request, charge));
             }
         }
-        self.charge_short_frames(budget);
         if self.queue.len() > self.purge_at {
             let mut context = Context::from_waker(Waker::noop());
             self.queue
-                .retain_mut(|((_, respond), ..)| respond.poll_reset(&mut context).is_pending());
+                .retain_mut(|((_, respond), _)| respond.poll_reset(&mut context).is_pending());
             self.purge_at = WAITING_CALLS_MIN.max(2 * self.queue.len());
         }
         // A burst does not hold its memory for the connection's life.
@@ -93,24 +104,40 @@ impl Waiting {
     pub(super) fn charge_bodies(&mut self, received: u64) {
         if !self.queue.is_empty() && received >= self.charged_at + u64::from(STREAM_WINDOW_BYTES) {
             self.charged_at = received;
-            self.queue.retain_mut(charge_or_refuse);
+            self.queue.retain_mut(|(request, charge)| charge_or_refuse(request, charge));
         }
     }
 
-    /// Charges the short frames that have arrived for queued requests. Handlers read theirs at once.
-    pub(super) fn charge_short_frames(&mut self, budget: &ConnectionBudget) {
-        if !self.arrived.is_empty() {
-            return;
-        }
+    /// Charges the short frames that no handler has read. Returns false if they exceed the client's
+    /// share; only the end of the connection frees their memory.
+    pub(super) fn charge_short_frames(&mut self, budget: &ConnectionBudget) -> bool {
         let streams = std::mem::take(&mut *budget.short_frames());
+        if streams.is_empty() {
+            return true;
+        }
+        // Requests wait in the order of their streams.
+        let first = self.queue.front().map(|(request, _)| request).or(self.arrived.first());
+        let first = first.map_or(u32::MAX, |(_, respond)| respond.stream_id().as_u32());
+        let (of_stream, sum) = &mut self.short_frames;
+        while let Some(started) = of_stream.first_entry().filter(|it| *it.key() < first) {
+            *sum -= started.remove();
+        }
+        let unread = *sum + streams.len();
+        let id = |(_, respond): &ReceivedRequest| respond.stream_id().as_u32();
         for stream in streams {
-            let id = |((_, respond), ..): &Queued| respond.stream_id().as_u32();
-            let Ok(place) = self.queue.binary_search_by_key(&stream, id) else { continue };
-            self.queue[place].2 += 1;
-            if !charge_or_refuse(&mut self.queue[place]) {
-                self.queue.remove(place);
+            if self.queue.binary_search_by_key(&stream, |(request, _)| id(request)).is_ok()
+                || self.arrived.binary_search_by_key(&stream, id).is_ok()
+            {
+                *of_stream.entry(stream).or_default() += 1;
+                *sum += 1;
             }
         }
+        let bytes = unread.saturating_sub(UNREAD_FRAMES_UNCHARGED) * UNREAD_FRAME_BYTES;
+        let more = bytes.saturating_sub(self.frame_slots.bytes());
+        let fits =
+            more == 0 || unread <= UNREAD_FRAMES_GRANTED || budget.fits(Resource::Events, more);
+        self.frame_slots.set(self.frame_slots.bytes() + more);
+        fits
     }
 }
 
@@ -118,10 +145,9 @@ impl Waiting {
 const KEPT_REQUESTS: usize = 8;
 
 /// Charges the memory of a queued request. Refuses the request and returns false if it is too much.
-fn charge_or_refuse(((request, respond), charge, short_frames): &mut Queued) -> bool {
+fn charge_or_refuse((request, respond): &mut ReceivedRequest, charge: &mut RequestCharge) -> bool {
     let metadata = metadata_bytes(request.headers());
-    let body =
-        request.body_mut().flow_control().used_capacity() + *short_frames * UNREAD_FRAME_BYTES;
+    let body = request.body_mut().flow_control().used_capacity();
     let fits =
         metadata <= WAITING_METADATA_BYTES_MAX && charge.raise_to(CALL_BYTES + metadata + body);
     if !fits {
