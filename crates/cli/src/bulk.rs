@@ -9,5 +9,5 @@ mod writer;
 pub(crate) use confirmation::{confirm, require_terminal};
 pub(crate) use group::{Group, count};
 pub(crate) use members::call_each;
-pub(crate) use space::{Space, needed_bytes};
+pub(crate) use space::{Space, check_prefix_quotas, needed_bytes};
 pub(crate) use writer::{Write, Writer};

@@ -78,6 +78,7 @@ pub fn import(options: &Import, global: &Global) -> ExitCode {
         session.print(plan.describe(options))?;
         if !plan.writes.is_empty() {
             check_space(&Space::read(session, &client, cluster_id).await, &plan.writes)?;
+            bulk::check_prefix_quotas(&client, &plan.writes).await?;
         }
         if plan.writes.is_empty() || options.dry_run {
             return session.print("Nothing was changed.\n");

@@ -117,6 +117,7 @@ pub fn undelete(
             summary::print_hint(&client, options, &plan).await;
         } else {
             space::check(&Space::read(session, &client, cluster_id).await, &plan)?;
+            bulk::check_prefix_quotas(&client, &plan.writes).await?;
         }
         if plan.writes.is_empty() || options.dry_run {
             return session.print("Nothing was changed.\n");

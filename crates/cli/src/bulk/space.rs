@@ -1,9 +1,10 @@
-//! Predicts whether writes fit into the quota.
+//! Predicts whether writes fit into the quota of the store, and into those of prefixes.
 
 use raft_kv_client::Client;
 
 use super::members::call_each;
 use super::writer::{BATCH_KEYS_MAX, Write};
+use crate::failure::Failure;
 use crate::session::Session;
 use crate::table::size;
 
@@ -63,4 +64,30 @@ pub(crate) fn needed_bytes(writes: &[Write], are_keys_indexed: bool) -> i64 {
         write.key.len() + write.value.len() + VERSION_OVERHEAD_BYTES + index
     });
     (stored.sum::<usize>() + PUT_QUOTA_BYTES * writes.len().min(BATCH_KEYS_MAX)) as i64
+}
+
+/// Fails if the writes would exceed the quota of a prefix. It knows only the quotas that the user may
+/// list, and none of etcd or an older release.
+pub(crate) async fn check_prefix_quotas(client: &Client, writes: &[Write]) -> Result<(), Failure> {
+    for quota in client.quota_list().await.unwrap_or_default() {
+        let (mut keys, mut bytes) = (0, 0);
+        for write in writes.iter().filter(|write| write.key.starts_with(&quota.prefix)) {
+            keys += i64::from(write.seen_revision == 0);
+            bytes += (write.key.len() + write.value.len()) as i64 - write.seen_bytes as i64;
+        }
+        for (unit, more, used, max) in [
+            ("keys", keys, quota.keys, quota.keys_max),
+            ("bytes", bytes, quota.bytes, quota.bytes_max),
+        ] {
+            let needed = used.saturating_add_signed(more);
+            if max > 0 && more > 0 && needed > max {
+                return Err(Failure::error(format!(
+                    "the prefix {} would hold {needed} {unit}, but its quota is {max}; delete other \
+                     keys, or raise it with `raft-kv quota set`. Nothing was changed",
+                    go_values::quote(&quota.prefix)
+                )));
+            }
+        }
+    }
+    Ok(())
 }

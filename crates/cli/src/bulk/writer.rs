@@ -23,6 +23,8 @@ pub(crate) struct Write {
     pub(crate) lease: i64,
     /// The `mod_revision` that the key had when it was compared; 0 if it was missing.
     pub(crate) seen_revision: i64,
+    /// The bytes of the key and its value at that time; 0 if it was missing.
+    pub(crate) seen_bytes: usize,
 }
 
 /// The state and the results of the writes.

@@ -78,8 +78,15 @@ impl Plan {
         };
         group.add(&entry.key);
         if is_written {
+            let seen_bytes = now.as_ref().map_or(0, |now| now.key.len() + now.value.len());
             let (lease, seen_revision) = now.map_or((0, 0), |now| (now.lease, now.mod_revision));
-            self.writes.push(Write { key: entry.key, value: entry.value, lease, seen_revision });
+            self.writes.push(Write {
+                key: entry.key,
+                value: entry.value,
+                lease,
+                seen_revision,
+                seen_bytes,
+            });
         }
     }
 }

@@ -76,6 +76,7 @@ impl Plan {
                     key: Bytes::copy_from_slice(&kv.key),
                     value: Bytes::copy_from_slice(&kv.value),
                     lease: kv.lease,
+                    seen_bytes: now.as_ref().map_or(0, |now| now.key.len() + now.value.len()),
                     seen_revision: now.map_or(0, |now| now.mod_revision),
                 }),
             }

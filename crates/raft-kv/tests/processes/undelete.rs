@@ -150,6 +150,25 @@ fn keys_beyond_the_smallest_quota_are_refused_before_any_write() {
 }
 
 #[test]
+fn keys_beyond_the_quota_of_a_prefix_are_refused_before_any_write() {
+    block_on(async {
+        let cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
+        load(&connect(&cluster.members[0]), 300, 10, 0).await;
+        let revision = put(&cluster, "other 1").await;
+        stdout(client(&cluster, "del --prefix key").await);
+        let words = format!("undelete key --at={revision} --yes");
+        for (limit, text) in [("--keys=299", "300 keys"), ("--bytes=3000", "bytes, but its quota")]
+        {
+            stdout(client(&cluster, &format!("quota set key {limit}")).await);
+            assert_prints(&client(&cluster, &words).await, false, &[text, "Nothing was changed"]);
+        }
+        assert_eq!(put(&cluster, "other 2").await, revision + 2);
+        stdout(client(&cluster, "quota set key --keys=300").await);
+        stdout(client(&cluster, &words).await);
+    });
+}
+
+#[test]
 fn quota_reached_midway_gets_advice_that_keeps_the_keys() {
     block_on(async {
         let mut cluster = Cluster::start(Kind::RaftKv, 1, &["--quota-backend-bytes=1000000"]).await;
