@@ -29,25 +29,25 @@ pub enum Refusal {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Flaw {
-    /// It expired at this Unix time.
+    /// The certificate expired at this Unix time.
     Expired(i64),
-    /// It becomes valid at this Unix time.
+    /// The certificate becomes valid at this Unix time.
     NotYetValid(i64),
-    /// Its key is weak, or of an unsupported kind.
+    /// The key is weak, or of an unsupported kind.
     Key,
-    /// Its signature uses a weak hash, or an unsupported algorithm.
+    /// The signature uses a weak hash, or an unsupported algorithm.
     Signature,
-    /// Its extended key usage excludes this end of a connection.
+    /// The extended key usage excludes this end of a connection.
     Usage(Presenter),
-    /// It has signed another certificate, and may not.
+    /// The certificate has signed another one, and may not.
     NoAuthority,
-    /// It has a critical extension that is not understood.
+    /// A critical extension is not understood.
     CriticalExtension,
-    /// It has a name that the name constraints of a CA above it forbid.
+    /// The name constraints of a CA above it forbid one of its names.
     ForbiddenName,
     /// This part of it is malformed.
     Malformed(&'static str),
-    /// It fails another check of AWS-LC, with this text.
+    /// Another check of AWS-LC fails, with this text.
     Other(String),
 }
 

@@ -20,6 +20,9 @@ use crate::support::cluster::{Cluster, Kind, Member, START_LIMIT};
 use crate::support::pki::{Ca, Leaf, fields};
 use crate::support::store::until;
 
+/// The presented and the trusted certificates of a chain, and the key of its leaf.
+type Built = ([Vec<Vec<u8>>; 2], Arc<rcgen::KeyPair>);
+
 /// Presents one chain, if the server names any CA.
 #[derive(Debug)]
 struct Identity(Arc<CertifiedKey>);
@@ -60,7 +63,7 @@ fn is_served(
 
 /// Starts a member that trusts the CAs of all chains, and returns which of them it accepts. Each is
 /// tried with both versions of TLS, and with a wrong key. The first chain must be valid.
-async fn verdicts(kind: Kind, chains: &[([Vec<Vec<u8>>; 2], Arc<rcgen::KeyPair>)]) -> Vec<bool> {
+async fn verdicts(kind: Kind, chains: &[Built]) -> Vec<bool> {
     let (ca, mut cluster) = (Ca::new(), Cluster::new(kind, 1, &["--client-cert-auth"]));
     let member = &mut cluster.members[0];
     ca.secure(member, 100);
@@ -74,7 +77,7 @@ async fn verdicts(kind: Kind, chains: &[([Vec<Vec<u8>>; 2], Arc<rcgen::KeyPair>)
     until("it serves", async || is_served(server, (valid, key), versions[0])).await;
     let stolen = chains::new_key(&rcgen::PKCS_ECDSA_P256_SHA256);
     assert!(!versions.iter().any(|version| is_served(server, (valid, &stolen), version)));
-    let verdict = |([presented, _], key): &([Vec<Vec<u8>>; 2], Arc<rcgen::KeyPair>)| {
+    let verdict = |([presented, _], key): &Built| {
         let [old, new] = versions.map(|version| is_served(server, (presented, key), version));
         assert_eq!(old, new, "{}", pem(presented));
         new
@@ -83,7 +86,7 @@ async fn verdicts(kind: Kind, chains: &[([Vec<Vec<u8>>; 2], Arc<rcgen::KeyPair>)
 }
 
 /// Builds one chain for each list of cases.
-fn build(lists: &[Vec<usize>]) -> Vec<([Vec<Vec<u8>>; 2], Arc<rcgen::KeyPair>)> {
+fn build(lists: &[Vec<usize>]) -> Vec<Built> {
     let build = |(number, cases): (usize, &Vec<usize>)| {
         let mut chain = Chain::new(number);
         cases.iter().for_each(|case| CASES[*case].2(&mut chain));
@@ -149,7 +152,7 @@ fn members_and_the_client_use_a_company_ca_and_a_certificate_of_version_1() {
             fs::write(member.folder.join("ca.crt"), root).unwrap();
         }
         crate::tls::start(&mut cluster).await;
-        let user = chains::Draft { is_version_1: true, ..chain.leaf.rekeyed() };
+        let user = chains::Unsigned { is_version_1: true, ..chain.leaf.rekeyed() };
         let user = Leaf {
             certificate: pem(&[user.signed_by(&chain.root)]),
             key: user.key.serialize_pem(),

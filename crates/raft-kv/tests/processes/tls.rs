@@ -147,8 +147,8 @@ fn revocations_apply_beside_a_refused_certificate_and_spare_the_root() {
         start(&mut cluster).await;
         let member = &cluster.members[0];
         // The root has the serial number 1 too.
-        let files = [("own.key", &b"incomplete"[..]), ("crl", &ca.revoke(&[1, 7]).der().to_vec())];
-        replace(member, &files, RELOADED).await;
+        let list = ca.revoke(&[1, 7]);
+        replace(member, &[("own.key", b"incomplete"), ("crl", list.der())], RELOADED).await;
         for (serial, is_served) in [(1, false), (2, true)] {
             let client = ca.sign(&fields("client", serial)).client(member, "client");
             assert_eq!(client.put("k", "v").await.is_ok(), is_served);

@@ -21,8 +21,8 @@ const ANY_POLICY: &[u8] = &[6, 4, 85, 29, 32, 0];
 const NETWORK: &[u8] = &[10, 0, 0, 0, 255, 0, 0, 0];
 const NETSCAPE_TYPE: &[u8] = &[96, 134, 72, 1, 134, 248, 66, 1, 1];
 
-fn name(draft: &mut Draft, tag: u8, name: impl AsRef<[u8]>) {
-    draft.set(NAMES, sequence(&[&der(tag, &[name.as_ref()])]));
+fn name(unsigned: &mut Unsigned, tag: u8, name: impl AsRef<[u8]>) {
+    unsigned.set(NAMES, sequence(&[&der(tag, &[name.as_ref()])]));
 }
 
 fn constraint(list: u8, tag: u8, base: impl AsRef<[u8]>) -> Vec<u8> {
@@ -39,8 +39,8 @@ fn organisation() -> Vec<u8> {
     sequence(&[&attribute(&[85, 4, 10], 0x0c, b"acme")])
 }
 
-fn policy(draft: &mut Draft, policy: &[u8]) {
-    draft.critical(POLICIES, sequence(&[&sequence(&[policy])]));
+fn policy(unsigned: &mut Unsigned, policy: &[u8]) {
+    unsigned.critical(POLICIES, sequence(&[&sequence(&[policy])]));
 }
 
 /// Makes the intermediate require a policy, and gives it and the leaf one each.
@@ -50,11 +50,11 @@ fn require_policy(it: &mut Chain, of_sub: &[u8], of_leaf: &[u8]) {
     policy(&mut it.leaf, of_leaf);
 }
 
-fn path_length(ca: &mut Draft, length: u8) {
+fn path_length(ca: &mut Unsigned, length: u8) {
     ca.critical(BASIC_CONSTRAINTS, sequence(&[&[1, 1, 0xff, 2, 1, length]]));
 }
 
-fn own(root: &Draft) -> Vec<u8> {
+fn own(root: &Unsigned) -> Vec<u8> {
     root.signed_by(root)
 }
 
@@ -190,12 +190,12 @@ pub const CASES: &[Case] = &[
     ("presented root", true, |it| it.shape = |it| [[it.presented(), vec![own(&it.root)]].concat(), vec![own(&it.root)]]),
     ("presented root that is not trusted", false, |it| it.shape = |it| [[it.presented(), vec![own(&it.root)]].concat(), vec![]]),
     ("trusted intermediate", true, |it| it.shape = |it| [vec![it.leaf.signed_by(&it.sub)], vec![own(&it.sub)]]),
-    ("trusted leaf", true, |it| it.shape = |it| { let leaf = Draft { serial: 1, extensions: vec![], ..it.leaf.clone() }.signed_by(&it.sub); [vec![leaf.clone()], vec![leaf]] }),
+    ("trusted leaf", true, |it| it.shape = |it| { let leaf = Unsigned { serial: 1, extensions: vec![], ..it.leaf.clone() }.signed_by(&it.sub); [vec![leaf.clone()], vec![leaf]] }),
     ("self-signed leaf", false, |it| it.shape = |it| [vec![own(&it.leaf)], vec![own(&it.root)]]),
     ("other root of the same name", false, |it| it.shape = |it| [it.presented(), vec![own(&it.root.rekeyed())]]),
     ("forged leaf", false, |it| it.shape = |it| [vec![it.leaf.signed_by(&it.sub.rekeyed()), it.sub.signed_by(&it.root)], vec![own(&it.root)]]),
     ("two roots of one name", true, |it| it.shape = |it| [it.presented(), vec![own(&it.root.rekeyed()), own(&it.root)]]),
-    ("expired root beside its renewal", true, |it| it.shape = |it| [it.presented(), vec![own(&Draft { years: (2001, 2002), ..it.root.clone() }), own(&it.root)]]),
+    ("expired root beside its renewal", true, |it| it.shape = |it| [it.presented(), vec![own(&Unsigned { years: (2001, 2002), ..it.root.clone() }), own(&it.root)]]),
     ("cross-signed intermediate", true, |it| it.shape = |it| [vec![it.leaf.signed_by(&it.sub), it.sub.signed_by(&it.root.rekeyed()), it.sub.signed_by(&it.root)], vec![own(&it.root)]]),
     ("malformed certificate beside the path", false, |it| it.shape = |it| [[it.presented(), vec![sequence(&[])]].concat(), vec![own(&it.root)]]),
 ];

@@ -63,7 +63,7 @@ pub fn pem(certificates: &[Vec<u8>]) -> String {
 
 /// A certificate before it is signed.
 #[derive(Clone)]
-pub struct Draft {
+pub struct Unsigned {
     /// Without any extension, if it is set.
     pub is_version_1: bool,
     pub serial: u8,
@@ -75,15 +75,15 @@ pub struct Draft {
     pub extensions: Vec<(Vec<u8>, bool, Vec<u8>)>,
 }
 
-impl Draft {
-    fn new(name: &str) -> Draft {
+impl Unsigned {
+    fn new(name: &str) -> Unsigned {
         let (subject, key) = (common_name(name), new_key(&rcgen::PKCS_ECDSA_P256_SHA256));
         let extensions = Vec::new();
-        Draft { is_version_1: false, serial: 1, subject, years: (2001, 2999), key, extensions }
+        Unsigned { is_version_1: false, serial: 1, subject, years: (2001, 2999), key, extensions }
     }
 
-    fn ca(name: &str) -> Draft {
-        let mut ca = Draft::new(name);
+    fn ca(name: &str) -> Unsigned {
+        let mut ca = Unsigned::new(name);
         ca.critical(BASIC_CONSTRAINTS, sequence(&[&[1, 1, 0xff]]));
         ca
     }
@@ -104,11 +104,11 @@ impl Draft {
     }
 
     /// Returns the same certificate with a new key.
-    pub fn rekeyed(&self) -> Draft {
-        Draft { key: new_key(&rcgen::PKCS_ECDSA_P256_SHA256), ..self.clone() }
+    pub fn rekeyed(&self) -> Unsigned {
+        Unsigned { key: new_key(&rcgen::PKCS_ECDSA_P256_SHA256), ..self.clone() }
     }
 
-    pub fn signed_by(&self, issuer: &Draft) -> Vec<u8> {
+    pub fn signed_by(&self, issuer: &Unsigned) -> Vec<u8> {
         let algorithm = match issuer.key.algorithm() {
             it if it == &rcgen::PKCS_ECDSA_P256_SHA256 => alg_id::ECDSA_SHA256,
             it if it == &rcgen::PKCS_ECDSA_P384_SHA384 => alg_id::ECDSA_SHA384,
@@ -142,9 +142,9 @@ impl Draft {
 
 /// A leaf below an intermediate below a root, and the way in which they are presented and trusted.
 pub struct Chain {
-    pub leaf: Draft,
-    pub sub: Draft,
-    pub root: Draft,
+    pub leaf: Unsigned,
+    pub sub: Unsigned,
+    pub root: Unsigned,
     /// Returns the presented certificates and the trusted ones.
     pub shape: fn(&Chain) -> [Vec<Vec<u8>>; 2],
 }
@@ -152,9 +152,9 @@ pub struct Chain {
 impl Chain {
     /// Returns a valid chain whose names contain a number.
     pub fn new(number: usize) -> Chain {
-        let [sub, root] = ["sub", "root"].map(|name| Draft::ca(&format!("{name}-{number}")));
+        let [sub, root] = ["sub", "root"].map(|name| Unsigned::ca(&format!("{name}-{number}")));
         let shape = |it: &Chain| [it.presented(), vec![it.root.signed_by(&it.root)]];
-        Chain { leaf: Draft::new(&format!("leaf-{number}")), sub, root, shape }
+        Chain { leaf: Unsigned::new(&format!("leaf-{number}")), sub, root, shape }
     }
 
     /// Returns the leaf and the intermediate.

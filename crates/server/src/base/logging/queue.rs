@@ -347,20 +347,23 @@ mod tests {
     }
 
     #[test]
-    fn an_output_that_fails_ends_nothing() {
-        struct Closed;
+    fn output_that_has_failed_gets_the_next_line() {
+        struct Closed(std::sync::mpsc::Sender<Vec<u8>>);
         impl Write for Closed {
-            fn write(&mut self, _: &[u8]) -> io::Result<usize> {
+            fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+                let _ = self.0.send(bytes.to_vec());
                 Err(io::ErrorKind::BrokenPipe.into())
             }
             fn flush(&mut self) -> io::Result<()> {
                 Ok(())
             }
         }
-        let queue = LogQueue::start("test".to_owned(), Closed).unwrap();
-        queue.push(b"line\n");
-        queue.flush(soon());
-        queue.push(b"line\n");
-        queue.flush(soon());
+        let (sender, attempts) = std::sync::mpsc::channel();
+        let queue = LogQueue::start("test".to_owned(), Closed(sender)).unwrap();
+        for line in ["first\n", "second\n"] {
+            queue.push(line.as_bytes());
+            let next = || attempts.recv_timeout(std::time::Duration::from_secs(60)).ok();
+            assert!(std::iter::from_fn(next).any(|it| String::from_utf8_lossy(&it).contains(line)));
+        }
     }
 }

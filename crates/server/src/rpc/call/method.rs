@@ -179,8 +179,8 @@ fn admit_actor(call: &mut Call, caller: &Caller) -> bool {
 /// Refuses a call before its handler. The audit record of a denial names the request, if that
 /// arrives soon.
 async fn refuse_unread(mut source: impl RequestSource, mut call: Call, status: &Status) {
-    let patience = if status::is_denial(status) { DENIED_REQUEST_TIMEOUT } else { Duration::ZERO };
-    let deadline = Some(Instant::now() + patience);
+    let timeout = if status::is_denial(status) { DENIED_REQUEST_TIMEOUT } else { Duration::ZERO };
+    let deadline = Some(Instant::now() + timeout);
     if call.origin().is_some_and(|origin| origin.audited.is_some())
         && let Ok(message) = only_message(&mut source, &mut call.request, deadline).await
     {

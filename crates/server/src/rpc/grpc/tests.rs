@@ -455,7 +455,9 @@ fn deadline_within_a_message_ends_the_call_after_that_message() {
         out.send_data(message.clone(), false).unwrap();
         let mut body = response.await.unwrap().into_body();
         // The message is longer than the client's window, so it is incomplete at the deadline.
-        tokio::time::sleep(Duration::from_millis(350)).await;
+        let other = start().await;
+        let (later_deadline, _out) = open(&other, "/Echo/Wait", "300m").await;
+        later_deadline.await.unwrap();
         let mut received = 0;
         while let Some(data) = body.data().await.transpose().unwrap() {
             received += data.len();
