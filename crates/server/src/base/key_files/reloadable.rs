@@ -203,7 +203,9 @@ mod tests {
         write("b", "1");
         let pair = Reloadable::load(Pair(dir.path().into())).unwrap();
         write("a", "2");
-        assert!(pair.replace_if_changed(true).unwrap_err().ends_with("differs"));
+        assert!(
+            pair.replace_if_changed(true).unwrap_err().contains("differs (not in use: the new --")
+        );
         write("b", "2");
         assert_eq!((pair.replace_if_changed(false), &pair.current()[..]), (Ok(false), &b"1"[..]));
         assert_eq!((pair.replace_if_changed(false), &pair.current()[..]), (Ok(true), &b"2"[..]));
