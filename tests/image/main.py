@@ -1,6 +1,7 @@
 """Runs the container image as earlier releases of it were run, and as etcd's image is."""
 
 import socket
+import subprocess
 import sys
 from pathlib import Path
 
@@ -75,6 +76,22 @@ def own_directories_stay_in_use(image: Image) -> None:
     assert not (FOLDER / "own/data").exists(), "a member used the default directory"
 
 
+def volume_at_etcds_place_holds_the_data(image: Image) -> None:
+    with image.member("/usr/local/bin/etcd", image.volume("unnamed", "/var/lib/etcd")):
+        require_data("unnamed/default.etcd")
+
+
+def no_empty_member_starts_beside_data(image: Image) -> None:
+    for arguments, options in (
+        ("", [image.volume("unnamed", "/var/lib/etcd")]),
+        ("", [image.volume("variables", VOLUME)]),
+        ("server", [image.volume("default", VOLUME), f"--workingdir={VOLUME}"]),
+    ):
+        command = image.command(arguments, options)
+        ended = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+        assert ended.returncode != 0 and "has a member's data" in ended.stderr, ended
+
+
 def require_data(path: str) -> None:
     members = FOLDER / path / "member/MEMBERS"
     assert members.exists(), f"no member has its data in {path}"
@@ -90,6 +107,8 @@ def main() -> None:
         variables_replace_single_defaults,
         etcds_programs_run,
         own_directories_stay_in_use,
+        volume_at_etcds_place_holds_the_data,
+        no_empty_member_starts_beside_data,
     ):
         print(check.__name__)
         check(image)

@@ -5,17 +5,30 @@
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
 /// The name of the link through which the image starts the binary.
 pub const NAME: &str = "raft-kv-entrypoint";
 const PROGRAMS: [&str; 4] = ["raft-kv", "etcd", "etcdctl", "etcdutl"];
+const VOLUME: &str = "/var/lib/raft-kv";
+const DATA: &str = "/var/lib/raft-kv/data";
+/// The working directory of etcd's image.
+const ETCD_VOLUME: &str = "/var/lib/etcd";
 
 /// Replaces the process with the command that the container's arguments stand for.
 pub fn run(words: Vec<OsString>) -> ExitCode {
-    let is_set = |variable: &str| std::env::var_os(variable).is_some_and(|it| !it.is_empty());
-    let words = command(words, &is_set, has_own_directory());
+    let is_set = |variable: &str| {
+        std::env::var_os(variable)
+            .is_some_and(|it| !["", "false", "0"].iter().any(|off| it == *off))
+    };
+    let words = match command(words, &is_set, default_data_directory) {
+        Ok(words) => words,
+        Err(why) => {
+            eprintln!("{NAME}: {why}");
+            return ExitCode::from(2);
+        }
+    };
     // As in etcd's image, the program's name may be a path.
     let error = match std::env::current_exe() {
         Ok(binary) => Command::new(binary).arg0(&words[0]).args(&words[1..]).exec(),
@@ -25,21 +38,57 @@ pub fn run(words: Vec<OsString>) -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// Returns whether the user has provided for a member's default data directory, which is relative:
-/// by another working directory than `/`, or by a mount there.
-fn has_own_directory() -> bool {
-    let is_data = |path: &Path| path.extension().is_some_and(|it| it == "raft-kv" || it == "etcd");
-    let mut root = std::fs::read_dir("/").into_iter().flatten().flatten();
-    std::env::current_dir().is_ok_and(|it| it != Path::new("/"))
-        || root.any(|entry| is_data(&entry.path()))
+/// Chooses the data directory of a member that is given none: [`DATA`], or `None` for the member's own
+/// default, which is a folder with this extension in the working directory.
+///
+/// # Errors
+/// When that place has no data and another one has, because the member would start empty beside it.
+fn default_data_directory(
+    has_arguments: bool,
+    extension: &str,
+) -> Result<Option<&'static str>, String> {
+    let below = |folder: &Path| -> Vec<PathBuf> {
+        let paths = std::fs::read_dir(folder).into_iter().flatten().flatten().map(|it| it.path());
+        paths
+            .filter(|it| it.extension().is_some_and(|it| it == "raft-kv" || it == "etcd"))
+            .collect()
+    };
+    let has_data = |path: &Path| path.join("member").is_dir() || path.join("MEMBERS").is_file();
+    let (root, mut current) = (Path::new("/"), std::env::current_dir().unwrap_or_default());
+    let mut is_own = has_arguments && (current != root || !below(root).is_empty());
+    let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
+    if current == root
+        && !is_own
+        && mounts.contains(&format!(" {ETCD_VOLUME} "))
+        && !has_data(DATA.as_ref())
+    {
+        (current, is_own) = (ETCD_VOLUME.into(), true);
+        std::env::set_current_dir(&current).map_err(|error| format!("{ETCD_VOLUME}: {error}"))?;
+    }
+    let folders = [root, &current, VOLUME.as_ref(), ETCD_VOLUME.as_ref()].into_iter();
+    let mut found: Vec<PathBuf> = folders.flat_map(below).collect();
+    found.extend([DATA, VOLUME, ETCD_VOLUME].map(PathBuf::from));
+    found.retain(|path| has_data(path));
+    let is_chosen = |path: &PathBuf| match is_own {
+        true => path.parent() == Some(&current) && path.extension() == Some(extension.as_ref()),
+        false => path == Path::new(DATA),
+    };
+    match found.first().filter(|_| !found.iter().any(is_chosen)) {
+        Some(other) => Err(format!(
+            "{} has a member's data, but is not the default data directory here; set ETCD_DATA_DIR \
+             or --data-dir, to that directory or to a new one",
+            other.display()
+        )),
+        None => Ok((!is_own).then_some(DATA)),
+    }
 }
 
 /// Returns the program's name and its arguments, with the image's defaults for a member.
 fn command(
     mut words: Vec<OsString>,
     is_set: &dyn Fn(&str) -> bool,
-    has_own_directory: bool,
-) -> Vec<OsString> {
+    default_data_directory: impl Fn(bool, &str) -> Result<Option<&'static str>, String>,
+) -> Result<Vec<OsString>, String> {
     let is_default = words.is_empty();
     if is_default {
         words.push("server".into());
@@ -50,24 +99,33 @@ fn command(
         words.insert(0, "raft-kv".into());
     }
     let is_server = words.get(1).is_some_and(|word| word == "server");
-    if !(is_etcd || is_server) || is_set("ETCD_CONFIG_FILE") {
-        return words;
+    let has_flag = |name: &str| {
+        let names = words.iter().filter_map(|word| word.to_str()?.strip_prefix('-'));
+        names.map(|it| it.trim_start_matches('-')).any(|it| it.split('=').next() == Some(name))
+    };
+    let needs_nothing = ["config-file", "version", "help", "h"].into_iter().any(has_flag);
+    if !(is_etcd || is_server) || is_set("ETCD_CONFIG_FILE") || needs_nothing {
+        return Ok(words);
     }
     let mut defaults = Vec::new();
-    if !is_set("ETCD_DATA_DIR") && (is_default || !has_own_directory) {
-        defaults.push("--data-dir=/var/lib/raft-kv/data");
+    if !is_set("ETCD_DATA_DIR") && !has_flag("data-dir") {
+        let directory =
+            default_data_directory(!is_default, if is_etcd { "etcd" } else { "raft-kv" })?;
+        defaults.extend(directory.map(|directory| format!("--data-dir={directory}")));
     }
     // A member with arguments listens only where they say, as in etcd.
     if is_default && !is_set("ETCD_LISTEN_CLIENT_URLS") {
-        defaults.push("--listen-client-urls=http://0.0.0.0:2379");
+        let is_tls =
+            ["ETCD_CERT_FILE", "ETCD_TRUSTED_CA_FILE", "ETCD_AUTO_TLS"].into_iter().any(is_set);
+        let scheme = if is_tls { "https" } else { "http" };
+        defaults.push(format!("--listen-client-urls={scheme}://0.0.0.0:2379"));
         if !is_set("ETCD_ADVERTISE_CLIENT_URLS") {
-            defaults.push("--advertise-client-urls=http://localhost:2379");
+            defaults.push(format!("--advertise-client-urls={scheme}://localhost:2379"));
         }
     }
-    // Before the user's flags, because the last value of a flag counts.
     let first_flag = if is_etcd { 1 } else { 2 };
     words.splice(first_flag..first_flag, defaults.into_iter().map(OsString::from));
-    words
+    Ok(words)
 }
 
 #[cfg(test)]
@@ -84,8 +142,14 @@ mod tests {
             ("", "", true, format!("raft-kv server {all}")),
             ("", "ETCD_ADVERTISE_CLIENT_URLS", false, format!("raft-kv server {data} {listen}")),
             ("", "ETCD_LISTEN_CLIENT_URLS", false, format!("raft-kv server {data}")),
+            (
+                "",
+                "ETCD_CERT_FILE",
+                false,
+                format!("raft-kv server {}", all.replace("http:", "https:")),
+            ),
             ("", "ETCD_CONFIG_FILE", false, "raft-kv server".into()),
-            ("server --data-dir=/x", "", false, format!("raft-kv server {data} --data-dir=/x")),
+            ("server --data-dir=/x", "", false, "raft-kv server --data-dir=/x".into()),
             ("server --name a", "ETCD_DATA_DIR", false, "raft-kv server --name a".into()),
             ("server --name a", "", true, "raft-kv server --name a".into()),
             (
@@ -98,7 +162,10 @@ mod tests {
             ("get etcd", "", false, "raft-kv get etcd".into()),
         ] {
             let words = given.split_whitespace().map(OsString::from).collect();
-            let words = command(words, &|name| name == variable, has_own_directory);
+            let directory = |has_arguments, _: &str| {
+                Ok((!(has_arguments && has_own_directory)).then_some(DATA))
+            };
+            let words = command(words, &|name| name == variable, directory).unwrap();
             assert_eq!(words.join(" ".as_ref()), *expected, "{given:?} with {variable:?}");
         }
     }

@@ -8,7 +8,7 @@ use cli::Global;
 use replica::{Dataset, Storage};
 use serde_json::json;
 use server::RestoreTarget;
-use std::fs::Permissions;
+use std::fs::{File, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -42,7 +42,7 @@ pub(super) async fn run(options: &Options, global: &Global) -> Result<(), String
     let parent = options.scratch_dir.clone().unwrap_or_else(std::env::temp_dir);
     let (interrupt, mut faults) = (Interrupt::catch()?, 0);
     for history in &histories {
-        let scratch = scratch_directory(&parent)?;
+        let (scratch, _lock) = scratch_directory(&parent)?;
         let verified = tokio::select! {
             verified = verify(history, scratch.path(), &interrupt) => verified,
             error = interrupted(&interrupt) => Err(error),
@@ -110,11 +110,31 @@ fn describe(
         .fold(format!("history {name}: failed: {error}"), |text, fault| text + "\n  " + fault)
 }
 
-/// Creates a directory for its owner alone, because it will hold all values and password hashes.
-fn scratch_directory(parent: &Path) -> Result<TempDir, String> {
-    let mut builder = tempfile::Builder::new();
-    builder.prefix("raft-kv-verify-").permissions(Permissions::from_mode(0o700));
-    builder.tempdir_in(parent).map_err(|error| {
+/// Creates a directory for its owner alone, because it will hold all values and password hashes, and
+/// locks it. Removes those that a killed run has left.
+fn scratch_directory(parent: &Path) -> Result<(TempDir, File), String> {
+    const PREFIX: &str = "raft-kv-verify-";
+    let entries = std::fs::read_dir(parent).into_iter().flatten().flatten();
+    for entry in entries.filter(|it| it.file_name().to_string_lossy().starts_with(PREFIX)) {
+        // A new directory may not be locked yet.
+        let modified =
+            entry.metadata().ok().filter(|it| it.is_dir()).and_then(|it| it.modified().ok());
+        if modified.and_then(|it| it.elapsed().ok()) > Some(Duration::from_secs(60))
+            && File::open(entry.path()).is_ok_and(|it| it.try_lock().is_ok())
+        {
+            let _ = std::fs::remove_dir_all(entry.path());
+        }
+    }
+    let create = || {
+        let mut builder = tempfile::Builder::new();
+        let directory =
+            builder.prefix(PREFIX).permissions(Permissions::from_mode(0o700)).tempdir_in(parent)?;
+        let lock = File::open(directory.path())?;
+        // Where locks do not work, nothing is removed either.
+        let _ = lock.try_lock_shared();
+        Ok((directory, lock))
+    };
+    create().map_err(|error: std::io::Error| {
         format!("cannot create a scratch directory: {error}; choose another --scratch-dir")
     })
 }
@@ -167,4 +187,20 @@ fn write_and_open(dataset: Dataset, path: &Path, interrupt: &Interrupt) -> Resul
 fn hash_kv(view: &View) -> (Revision, u32) {
     let revision = view.revision();
     (revision, kv_hash(view, revision.0).expect("the current revision is readable"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn scratch_directory_of_a_killed_run_is_removed_by_the_next() {
+        let parent = tempfile::tempdir().unwrap();
+        let [(running, lock), (killed, released)] =
+            [(); 2].map(|()| scratch_directory(parent.path()).unwrap());
+        [&lock, &released].iter().for_each(|it| it.set_modified(std::time::UNIX_EPOCH).unwrap());
+        released.unlock().unwrap();
+        scratch_directory(parent.path()).unwrap();
+        assert!(running.path().exists() && !killed.path().exists());
+    }
 }
