@@ -102,6 +102,7 @@ def write_member_config(machine: Machine) -> None:
 
 
 def start_unit(machine: Machine) -> None:
+    machine.shell(page.block("> /etc/raft-kv/raft-kv.env"))
     machine.shell(page.block("systemctl enable --now raft-kv"))
     machine.start_member()
 
