@@ -79,6 +79,8 @@ impl Client {
     /// Replaces the endpoints of this client, its clones and its namespaces. Requests in flight
     /// keep the old ones, and an open watch stays at its endpoint until that fails.
     ///
+    /// If all current endpoints use TLS, the new ones must too.
+    ///
     /// Must be called inside a tokio runtime. After an error, the endpoints are unchanged.
     pub fn set_endpoints(&self, endpoints: impl ToEndpoints) -> Result<(), Error> {
         self.endpoints.replace(&endpoints.to_endpoints())
@@ -87,15 +89,14 @@ impl Client {
     /// Replaces the endpoints, like [`Client::set_endpoints`], by the client URLs that the voters
     /// advertise. Call it periodically to follow changes of the members.
     ///
-    /// If all current endpoints use TLS, URLs without TLS are skipped, so that no password is sent
-    /// in clear. Fails with [`Error::Endpoint`] if no URL is left.
+    /// URLs without TLS are skipped if a current endpoint uses TLS, or all are Unix sockets, so that no
+    /// password is sent in clear. So are URLs such as `localhost`, unless a current endpoint is local.
+    /// Fails with [`Error::Endpoint`] if no URL is left.
     pub async fn sync_endpoints(&self) -> Result<(), Error> {
         let members = self.member_list(true).await?.members;
         let voters = members.into_iter().filter(|member| !member.is_learner);
         let mut urls: Vec<String> = voters.flat_map(|member| member.client_urls).collect();
-        if self.endpoints.all_use_tls() {
-            urls.retain(|url| url.starts_with("https://") || url.starts_with("unixs://"));
-        }
+        urls.retain(|url| self.endpoints.may_adopt(url));
         self.set_endpoints(urls)
     }
 
@@ -260,8 +261,8 @@ impl Client {
     }
 
     /// Revokes a lease unless it is gone already.
-    pub(crate) async fn end_lease(&self, id: i64) -> Result<(), Error> {
-        match self.revoke(Repeat::Safe, id).await {
+    pub(crate) async fn end_lease(&self, id: i64, repeat: Repeat) -> Result<(), Error> {
+        match self.revoke(repeat, id).await {
             Ok(_) | Err(Error::Refused { code: Code::NotFound, .. }) => Ok(()),
             Err(error) => Err(error),
         }

@@ -90,14 +90,26 @@ impl Endpoints {
         self.rotation().list.iter().map(|endpoint| endpoint.name.clone()).collect()
     }
 
-    pub(crate) fn all_use_tls(&self) -> bool {
-        self.rotation().list.iter().all(|endpoint| endpoint.is_tls)
+    /// Returns whether an advertised URL may replace the endpoints: it must not send a password over
+    /// the network in plain text if they do not, and must not lead a remote client to its own machine.
+    pub(crate) fn may_adopt(&self, url: &str) -> bool {
+        let list = &self.rotation().list;
+        let is_private = list.iter().any(|it| it.is_tls) || list.iter().all(|it| is_unix(&it.name));
+        let is_tls = url.starts_with("https://") || url.starts_with("unixs:");
+        (is_tls || !is_private || is_unix(url) && !list.iter().any(|it| it.is_tls))
+            && (!is_on_own_machine(url) || list.iter().any(|it| is_on_own_machine(&it.name)))
     }
 
     /// Replaces the list. Endpoints that stay keep their connections, and the current one its turn.
     pub(crate) fn replace(&self, names: &[String]) -> Result<(), Error> {
         let old = self.rotation();
         let mut new = Rotation::new(names, &self.options, &old.list)?;
+        let plain = new.list.iter().find(|it| !it.is_tls);
+        if let Some(plain) = plain.filter(|_| old.list.iter().all(|it| it.is_tls)) {
+            let reason =
+                "it does not use TLS, as all current endpoints do; write https://".to_owned();
+            return Err(Error::Endpoint { endpoint: plain.name.clone(), reason });
+        }
         let current = &old.list[old.current.load(Ordering::Relaxed)].name;
         new.current = names.iter().position(|name| name == current).unwrap_or(0).into();
         *self.rotation.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(new);
@@ -479,4 +491,39 @@ fn is_local(status: &Status) -> bool {
 /// notices first, it is the same event.
 fn is_timeout(status: &Status) -> bool {
     matches!(status.code(), Code::DeadlineExceeded | Code::Cancelled)
+}
+
+fn is_unix(endpoint: &str) -> bool {
+    endpoint.starts_with("unix:") || endpoint.starts_with("unixs:")
+}
+
+/// Returns whether an endpoint is on the machine of whoever dials it.
+fn is_on_own_machine(endpoint: &str) -> bool {
+    let authority = endpoint.rsplit("://").next().unwrap_or_default();
+    let host = authority.rsplit_once(':').map_or(authority, |it| it.0).trim_matches(['[', ']']);
+    let address = host.parse::<std::net::IpAddr>();
+    is_unix(endpoint)
+        || host == "localhost"
+        || address.is_ok_and(|it| it.is_loopback() || it.is_unspecified())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn only_urls_that_keep_privacy_and_the_machine_are_adopted() {
+        for (current, url, is_adopted) in [
+            ("a:1", "http://b:1", true),
+            ("a:1", "http://localhost:1", false),
+            ("a:1", "http://[::]:1", false),
+            ("a:1", "unix://s", false),
+            ("127.0.0.1:1", "http://localhost:1", true),
+            ("unix://s", "http://b:1", false),
+            ("unix://s", "unix://t", true),
+        ] {
+            let endpoints = Endpoints::new(vec![current.to_owned()], Options::default()).unwrap();
+            assert_eq!(endpoints.may_adopt(url), is_adopted, "{url} after {current}");
+        }
+    }
 }

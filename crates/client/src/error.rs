@@ -128,7 +128,8 @@ impl Error {
         self.is_outage() || self.message() == "etcdserver: too many requests"
     }
 
-    /// Returns whether the same request may succeed later, and certainly was not applied.
+    /// Returns whether the same request may succeed later, and a retry is safe: it was not applied, or
+    /// is one of the few that are harmless to apply twice.
     pub fn is_retryable(&self) -> bool {
         self.is_transient() && !matches!(self, Error::OutcomeUnknown { .. })
     }

@@ -6,6 +6,7 @@ use tokio::task::AbortHandle;
 use tokio::time::sleep;
 
 use crate::deadline::Deadline;
+use crate::endpoints::Repeat;
 use crate::{Client, Error};
 
 /// Renewals in each time-to-live.
@@ -24,6 +25,8 @@ pub struct Lease {
     /// The time until which the lease certainly lives. Its sender is gone when the lease is.
     lives_until: watch::Receiver<Deadline>,
     renewals: AbortHandle,
+    /// A chosen ID may be granted again, and a late duplicate of the revocation would end that lease.
+    is_id_chosen: bool,
 }
 
 /// The fate of a lease whose value is dropped.
@@ -42,7 +45,9 @@ impl Lease {
     ) -> Result<Lease, Error> {
         let sent = Deadline::now();
         let granted = client.grant_lease_with_id(id, ttl).await?;
-        Ok(Lease::keep(client, granted.id, sent.plus(seconds(granted.ttl)), on_drop))
+        let mut lease = Lease::keep(client, granted.id, sent.plus(seconds(granted.ttl)), on_drop);
+        lease.is_id_chosen = id != 0;
+        Ok(lease)
     }
 
     /// Starts to renew a lease that was granted.
@@ -54,12 +59,12 @@ impl Lease {
                 () = renew(&task_client, id, &lives_until) => {}
                 () = lives_until.closed() => if on_drop == OnDrop::Revoke {
                     // If this fails the lease expires.
-                    let _ = task_client.end_lease(id).await;
+                    let _ = task_client.end_lease(id, Repeat::Safe).await;
                 }
             }
         });
         let renewals = task.abort_handle();
-        Lease { client: client.clone(), id, lives_until: receiver, renewals }
+        Lease { client: client.clone(), id, lives_until: receiver, renewals, is_id_chosen: false }
     }
 
     /// Returns the lease ID, for [`Put::lease`](crate::Put::lease).
@@ -85,7 +90,8 @@ impl Lease {
     /// TTL.
     pub async fn revoke(self) -> Result<(), Error> {
         self.renewals.abort();
-        self.client.end_lease(self.id).await
+        let repeat = if self.is_id_chosen { Repeat::Unsafe } else { Repeat::Safe };
+        self.client.end_lease(self.id, repeat).await
     }
 }
 

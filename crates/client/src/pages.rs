@@ -8,7 +8,7 @@ use bytes::Bytes;
 use proto::etcdserverpb::{RangeRequest, RangeResponse};
 use tokio::time::{Instant, sleep};
 
-use crate::{Client, Error, Get, KeyValue, ToBytes};
+use crate::{Client, Code, Error, Get, KeyValue, ToBytes};
 
 /// The first page is short, because the size of the values is not known yet.
 const FIRST_PAGE_KEYS: usize = 64;
@@ -17,7 +17,9 @@ const PAGE_KEYS_MAX: usize = 32_768;
 const PAGE_BYTES: usize = 4 << 20;
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// A cursor over a range, from [`Client::pages`]. It holds one page of about 4 MiB at a time.
+/// A cursor over a range, from [`Client::pages`]. It holds one page at a time.
+///
+/// A page aims at 4 MiB by the sizes in the one before, so it is larger where the values suddenly grow.
 ///
 /// All pages are read at one revision: that of the [`Get`], or else that of the first page. If it
 /// is compacted meanwhile, the next page fails with an error that [`Error::is_compacted`].
@@ -131,6 +133,15 @@ impl Pages {
             let keys_max = if rest.limit > 0 { rest.limit } else { i64::MAX };
             let get = Get { request: rest.clone() }.limit(keys_max.min(self.page_keys as i64));
             let error = match self.client.get(get.revision(self.revision)).await {
+                Err(error)
+                    if error.code() == Code::ResourceExhausted
+                        && !error.is_transient()
+                        && self.page_keys > 1 =>
+                {
+                    // The response is too large.
+                    self.page_keys = self.page_keys.div_ceil(4);
+                    continue;
+                }
                 Err(error) if error.is_transient() => error,
                 result => return result,
             };

@@ -334,6 +334,7 @@ fn client_with_tls_adopts_no_plain_url_from_the_member_list() {
             async || client.member_list(true).await.unwrap().members[0].client_urls.len() == 2;
         until("both URLs are published", is_published).await;
         client.sync_endpoints().await.unwrap();
+        assert!(client.set_endpoints("http://127.0.0.1:1").is_err());
         assert_eq!(client.current_endpoints(), [secure]);
     });
 }

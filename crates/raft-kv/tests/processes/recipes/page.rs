@@ -25,11 +25,16 @@ pub async fn next_number(client: &Client, key: &str) -> Result<u64, Box<dyn std:
     }
 }
 
-/// Runs a job while no other client does. The job gets a token that rises with each holder.
+/// Runs a job, and stops it if the lock is lost. The job gets a token that rises with each holder.
 pub async fn exclusively(client: &Client, job: impl AsyncFnOnce(i64)) -> Result<(), Error> {
     let guard = client.lock("locks/report").await?;
-    job(guard.fencing_token()).await;
-    guard.unlock().await
+    tokio::select! {
+        () = job(guard.fencing_token()) => {}
+        () = guard.lost() => return Err(Error::LockLost),
+    }
+    // The job is done, so the caller must not retry. If this fails, the lock expires.
+    let _ = guard.unlock().await;
+    Ok(())
 }
 
 /// Waits until this process leads.
@@ -48,7 +53,7 @@ pub async fn put_as_leader(client: &Client, guard: &LockGuard, put: Put) -> Resu
     if response.succeeded { Ok(()) } else { Err(Error::LockLost) }
 }
 
-/// Registers an instance until the lease is revoked, or for ten seconds after it is dropped.
+/// Registers an instance until the lease is revoked, or up to ten seconds after it is dropped.
 pub async fn register(client: &Client, name: &str, address: &str) -> Result<Lease, Error> {
     let lease = client.keep_lease(10).await?;
     client.put_with(Put::new(format!("services/web/{name}"), address).lease(lease.id())).await?;
