@@ -109,7 +109,6 @@ impl Config {
         let mut warnings = Vec::new();
         let bootstrap = Bootstrap::of_flags(given, &name)?;
         let peer_tls = tls(given, Side::Peers, &mut warnings)?;
-        peer_tls.iter().for_each(|tls| tls.set_own_urls(&bootstrap.advertised));
         let request_bytes_max = request_bytes_max(given, &mut warnings)?;
         let network_threads = network_threads(given)?;
         let memory = MemoryBudgets::of_flags(given, request_bytes_max)?;

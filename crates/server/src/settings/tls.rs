@@ -84,7 +84,8 @@ pub struct TlsSettings {
     /// Whether a peer's certificate must name the address from which it dials.
     pub checks_source: bool,
     /// The hosts at which peers dial this member with TLS. They follow the list of members.
-    pub own_hosts: Arc<ArcSwap<Vec<String>>>,
+    /// `None` with DNS discovery, where peers may verify the domain instead.
+    pub own_hosts: Option<Arc<ArcSwap<Vec<String>>>>,
     pub allowed: AllowedNames,
     pub versions: Vec<&'static SupportedProtocolVersion>,
     pub provider: Arc<CryptoProvider>,
@@ -93,8 +94,9 @@ pub struct TlsSettings {
 impl TlsSettings {
     /// Notes the URLs at which peers dial this member.
     pub fn set_own_urls(&self, urls: &[Url]) {
+        let Some(own_hosts) = &self.own_hosts else { return };
         let dialled = urls.iter().filter(|url| url.is_tls() && url.socket_path().is_none());
-        self.own_hosts.store(Arc::new(dialled.map(|url| url.host().to_owned()).collect()));
+        own_hosts.store(Arc::new(dialled.map(|url| url.host().to_owned()).collect()));
     }
 
     /// Reads the flags of a side that listens at `urls`. Returns `None` if they name no certificate.
@@ -141,7 +143,7 @@ impl TlsSettings {
             }),
             requires_certificate: is_set(ca) && !has_no_identity,
             checks_source: side == Side::Peers && !is_set("peer-skip-client-san-verification"),
-            own_hosts: Arc::default(),
+            own_hosts: (!is_set("discovery-srv")).then(Arc::default),
             allowed,
             versions: versions(given)?,
             provider: Arc::new(provider(given, warnings)?),

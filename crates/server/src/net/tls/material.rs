@@ -131,7 +131,7 @@ impl TlsSettings {
             return checks;
         };
         let dial_flag = flags.dial.map(|(cert, _)| cert).filter(|it| files.bytes(it).is_some());
-        let own_hosts = self.own_hosts.load();
+        let own_hosts = self.own_hosts.as_ref().map(|it| it.load_full()).unwrap_or_default();
         for (pair, presenter, flag, hosts) in [
             (own, Presenter::Server, flags.cert, &own_hosts[..]),
             (dialling, Presenter::Client, dial_flag.unwrap_or(flags.cert), &[]),
