@@ -59,7 +59,9 @@ pub(super) const RPCS: &[Rpc] = &[
         |service, caller, message, call| {
             let (service, actor) = (Arc::clone(service), caller.actor.clone());
             let budget = Arc::clone(&call.budget);
-            call.answer_in_task(message, |request| service.time_to_live((actor, budget), request));
+            call.answer_charged_in_task(message, |request| {
+                service.time_to_live((actor, budget), request)
+            });
         },
     )
     .about(Kind::Read, subjects::lease),
@@ -129,7 +131,7 @@ impl Shared {
         self: Arc<Self>,
         (actor, budget): (Actor, Arc<ConnectionBudget>),
         request: pb::LeaseTimeToLiveRequest,
-    ) -> Result<pb::LeaseTimeToLiveResponse, Status> {
+    ) -> Result<(pb::LeaseTimeToLiveResponse, Option<Charge>), Status> {
         self.check_leases()?;
         self.read_barrier().await?;
         let lease = LeaseId(request.id);
@@ -137,16 +139,15 @@ impl Shared {
         let Reply::LeaseTimeToLive { remaining } = reply else { return Err(unexpected(&reply)) };
         let listed = self.published.load().view.lease(lease).filter(|_| request.keys);
         let bytes = listed.map_or(0, |lease| lease.keys as usize * RESULT_KEY_BYTES);
-        let _charge = Arc::clone(&budget).acquire(Resource::Results, bytes).await;
+        let charge = Arc::clone(&budget).acquire(Resource::Results, bytes).await;
         let published = self.published.load_full();
         let header = Some(self.header_of(&published));
         let (Some(remaining), Some(found)) = (remaining, published.view.lease(lease)) else {
-            return Ok(pb::LeaseTimeToLiveResponse {
-                header,
-                id: lease.0,
-                ttl: -1,
-                ..pb::LeaseTimeToLiveResponse::default()
-            });
+            let (id, ttl) = (lease.0, -1);
+            return Ok((
+                pb::LeaseTimeToLiveResponse { header, id, ttl, ..Default::default() },
+                None,
+            ));
         };
         let list = move |_: &dyn Fn() -> bool| {
             authorize(&published, &actor, Action::ReadLease(lease))?;
@@ -162,7 +163,10 @@ impl Shared {
             }
         };
         let (ttl, granted_ttl) = (remaining / 1000, found.ttl);
-        Ok(pb::LeaseTimeToLiveResponse { header, id: lease.0, ttl, granted_ttl, keys })
+        Ok((
+            pb::LeaseTimeToLiveResponse { header, id: lease.0, ttl, granted_ttl, keys },
+            Some(charge),
+        ))
     }
 
     /// Passes a query to the node, and returns its reply unless that is a failure.

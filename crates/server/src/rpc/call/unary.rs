@@ -20,6 +20,7 @@ use crate::rpc::call::sink::{Converter, Response, Transport};
 use crate::rpc::call::slow::Stage;
 use crate::rpc::call::status;
 use bytes::Bytes;
+use futures_util::TryFutureExt as _;
 use prost::Message;
 use std::future::poll_fn;
 use std::pin::pin;
@@ -36,7 +37,7 @@ pub struct Call {
     pub(super) response: Response,
     /// The budget of the call's connection.
     pub budget: Arc<ConnectionBudget>,
-    /// The charge for the keys that a costly write returns.
+    /// The charge for the keys of the result, until the response is sent.
     result: Option<Box<Charge>>,
     pub(super) request: RequestCharge,
     /// The client's deadline, if it has one.
@@ -322,11 +323,22 @@ impl Call {
 
     /// Answers with the result of an async method, in a task of its own, unless the client gives up before.
     /// For calls that need not be cheap.
-    pub fn answer_in_task<Q, A, F>(mut self, message: Bytes, method: impl FnOnce(Q) -> F)
+    pub fn answer_in_task<Q, A, F>(self, message: Bytes, method: impl FnOnce(Q) -> F)
     where
         Q: Message + Default,
         A: Message + 'static,
         F: Future<Output = Result<A, Status>> + Send + 'static,
+    {
+        self.answer_charged_in_task(message, |request| method(request).map_ok(|it| (it, None)));
+    }
+
+    /// Does the same for a method that has charged its result. The charge lasts while the result
+    /// waits for the client.
+    pub fn answer_charged_in_task<Q, A, F>(mut self, message: Bytes, method: impl FnOnce(Q) -> F)
+    where
+        Q: Message + Default,
+        A: Message + 'static,
+        F: Future<Output = Result<(A, Option<Charge>), Status>> + Send + 'static,
     {
         self.request.end_progress();
         let answer = match decode(message) {
@@ -334,8 +346,13 @@ impl Call {
             Err(status) => return self.refuse(&status),
         };
         tokio::spawn(async move {
-            if let Some(answer) = self.unless_cancelled(answer).await {
-                self.answer(answer);
+            match self.unless_cancelled(answer).await {
+                Some(Ok((response, charge))) => {
+                    self.result = charge.map(Box::new);
+                    self.answer(Ok(response));
+                }
+                Some(Err(status)) => self.refuse(&status),
+                None => {}
             }
         });
     }

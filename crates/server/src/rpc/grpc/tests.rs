@@ -90,6 +90,16 @@ fn route(_: &Echo, _: &mut Caller, path: &str) -> Result<Method<Echo>, Status> {
                 std::future::pending().await
             })
         }),
+        "/Echo/Result" => Method::Unary(|echo, _, message, call| {
+            let (echo, budget) = (Arc::clone(echo), Arc::clone(&call.budget));
+            call.answer_charged_in_task(message, |_: Text| async move {
+                let charge = Charge::new(&budget, Resource::Results, 1234);
+                // The response then waits.
+                std::mem::forget(budget.charge(usize::MAX / 4));
+                let _ended = Ended(echo.ended.clone());
+                Ok((text("k", 100_000), Some(charge)))
+            });
+        }),
         "/Echo/Soon" => Method::Later(Box::new(|echo, caller| {
             Box::pin(async move {
                 while echo.taken.load(Ordering::Relaxed) == 0 {
@@ -300,6 +310,17 @@ fn request_that_a_stream_keeps_stays_charged() {
         out.send_data(framed(&text("k", 200_000)), true).unwrap();
         let _response = answer.await.unwrap();
         assert!(server.budget.account.held(Resource::Requests) > 200_000);
+    });
+}
+
+#[test]
+fn result_stays_charged_while_its_response_waits() {
+    run(async {
+        let mut server = start().await;
+        let (_answer, mut out) = open(&server, "/Echo/Result", "1H").await;
+        out.send_data(framed(&Text::default()), true).unwrap();
+        server.ended.recv().await.unwrap();
+        assert_eq!(server.budget.account.held(Resource::Results), 1234);
     });
 }
 
