@@ -70,6 +70,7 @@ fn metrics_follow_requests_and_failures_and_a_slow_quorum_is_named() {
         leader.says("cause=\"quorum\" method=\"Put\" client=127.0.0.1:", 0).await;
         let events = http.ok("/v3/raftkv/monitor/events", "");
         assert_eq!(events["slow_requests"][0]["key"], base64("late"));
+        assert!(!events.to_string().contains("slow request: "), "they are listed twice: {events}");
         assert!(events["events"].to_string().contains("this member became the leader"));
         let is_alone =
             async || sum(leader, &["active_peers"]) + sum(leader, &["has_leader"]) == 0.0;

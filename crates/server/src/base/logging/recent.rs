@@ -12,6 +12,9 @@ use tracing::level_filters::LevelFilter;
 use tracing_subscriber::layer::Context;
 use tracing_subscriber::{Layer, Registry};
 
+/// The target of the lines about slow requests.
+pub const SLOW_REQUESTS: &str = "server::slow_requests";
+
 static LINES: Recent<Event> = Recent::new(RECENT_LINES_MAX);
 
 /// The newest items of a sequence.
@@ -48,7 +51,7 @@ pub fn recent_lines() -> Vec<Event> {
 /// Returns the layer that keeps the lines. Slow requests have a list of their own.
 pub(super) fn layer() -> impl Layer<Registry> {
     let targets = super::level::targets(Level::INFO);
-    KeepLines.with_filter(targets.with_target("server::call::slow", LevelFilter::OFF))
+    KeepLines.with_filter(targets.with_target(SLOW_REQUESTS, LevelFilter::OFF))
 }
 
 struct KeepLines;

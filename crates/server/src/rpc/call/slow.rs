@@ -129,6 +129,7 @@ impl SlowRequests {
         });
         let Some(count) = self.lines[largest].count(Instant::now()) else { return };
         warn!(
+            target: crate::base::logging::SLOW_REQUESTS,
             cause,
             method,
             client = %client,
