@@ -2,7 +2,10 @@
 //! so that a client whose connection is busy keeps its leases.
 
 use super::writes::unexpected;
-use crate::base::limits::LEASE_REQUESTS_MAX;
+use crate::base::limits::{LEASE_REQUESTS_MAX, RECORDING_BYTES, RENEWALS_GRANTED};
+use crate::net::connections::budget::ConnectionBudget;
+use crate::net::connections::charge::Charge;
+use crate::net::connections::shares::Resource;
 use crate::node::shared::Shared;
 use crate::rpc::auth::ClientCredentials;
 use crate::rpc::call::{Requests, Responses, decode};
@@ -14,8 +17,8 @@ use replica::{LeaseChecks, LeaseQuery, Reply};
 use std::sync::Arc;
 use std::time::Instant;
 use store::LeaseId;
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::Status;
 
 /// A renewal that is recorded, and not answered yet.
@@ -24,8 +27,10 @@ struct Renewal {
     asked_at: Instant,
 }
 
-/// Renewals that came together, with their place in the connection's queue.
-type Renewals = (Vec<Result<Renewal, Status>>, OwnedSemaphorePermit);
+/// Renewals that came together; and their memory, their place in the connection's queue, and the
+/// stream's spare place if they have needed it.
+type Renewals =
+    (Vec<Result<Renewal, Status>>, (Charge, OwnedSemaphorePermit, Option<OwnedSemaphorePermit>));
 
 impl Shared {
     /// Answers each request of a stream, in order.
@@ -37,7 +42,8 @@ impl Shared {
     ) -> Result<(), Status> {
         self.check_leases()?;
         let (recorded, unanswered) = unbounded_channel();
-        let recording = self.record_renewals(&credentials, requests, recorded);
+        let budget = Arc::clone(&responses.budget);
+        let recording = self.record_renewals(&credentials, &budget, requests, recorded);
         try_join(recording, self.answer_renewals(unanswered, responses)).await.map(drop)
     }
 
@@ -45,24 +51,41 @@ impl Shared {
     async fn record_renewals(
         &self,
         credentials: &ClientCredentials,
+        budget: &Arc<ConnectionBudget>,
         mut requests: Requests,
         recorded: UnboundedSender<Renewals>,
     ) -> Result<(), Status> {
         let (mut has_more, mut checks) = (true, LeaseChecks::default());
+        let spare_place = Arc::new(Semaphore::new(1));
         while has_more && let Some(first) = requests.next().await? {
+            // Beyond its client's share, a stream renews a few leases at a time, as they are answered.
+            let fits = budget.until_fits(Resource::Events, LEASE_REQUESTS_MAX * RECORDING_BYTES);
+            let spare = Box::pin(async {
+                tokio::select! {
+                    biased;
+                    () = fits => None,
+                    spare = Arc::clone(&spare_place).acquire_owned() => spare.ok(),
+                }
+            })
+            .await;
+            let count_max = if spare.is_some() { RENEWALS_GRANTED } else { LEASE_REQUESTS_MAX };
             let mut messages = vec![first];
             while has_more
-                && messages.len() < LEASE_REQUESTS_MAX
+                && messages.len() < count_max
                 && let Some(next) = requests.next().now_or_never()
             {
                 let next = next?;
                 has_more = next.is_some();
                 messages.extend(next);
             }
+            let mut charge =
+                Charge::new(budget, Resource::Events, messages.len() * RECORDING_BYTES);
             let place = requests.queue_renewals(messages.len()).await;
             let allowed = Box::pin(self.authorized(credentials, messages, &mut checks)).await;
             let renew = async |request: Result<_, Status>| self.renew(request?).await;
-            let _ = recorded.send((join_all(allowed.into_iter().map(renew)).await, place));
+            let renewals = join_all(allowed.into_iter().map(renew)).await;
+            charge.set(renewals.capacity() * size_of::<Result<Renewal, Status>>());
+            let _ = recorded.send((renewals, (charge, place, spare)));
         }
         Ok(())
     }
@@ -94,7 +117,7 @@ impl Shared {
         mut unanswered: UnboundedReceiver<Renewals>,
         mut responses: Responses,
     ) -> Result<(), Status> {
-        while let Some((renewals, _place)) = unanswered.recv().await {
+        while let Some((renewals, _held)) = unanswered.recv().await {
             let mut answers = join_all(renewals.into_iter().map(|it| self.response_to(it)))
                 .await
                 .into_iter()

@@ -418,6 +418,10 @@ pub const PROGRESS_INTERVAL_MIN: Duration = Duration::from_millis(100);
 pub const LEASE_REQUESTS_MAX: usize = 256;
 /// Renewals of one connection that are recorded while their responses wait: about 100 bytes each.
 pub const UNANSWERED_RENEWALS_MAX: usize = 32 << 10;
+/// Renewals that a stream may always have, even beyond its client's share of the budget for events.
+pub const RENEWALS_GRANTED: usize = 8;
+/// Memory of a renewal until it is recorded.
+pub const RECORDING_BYTES: usize = 512;
 
 // Between members.
 
