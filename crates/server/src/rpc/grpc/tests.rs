@@ -77,6 +77,7 @@ impl Echo {
     }
 }
 
+// Long because it is a table of handlers.
 fn route(_: &Echo, _: &mut Caller, path: &str) -> Result<Method<Echo>, Status> {
     Ok(match path {
         "/Echo/Echo" => Method::Streaming(|echo, _, requests, responses| {
