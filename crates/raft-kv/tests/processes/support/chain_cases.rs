@@ -190,7 +190,7 @@ pub const CASES: &[Case] = &[
     ("presented root", true, |it| it.shape = |it| [[it.presented(), vec![own(&it.root)]].concat(), vec![own(&it.root)]]),
     ("presented root that is not trusted", false, |it| it.shape = |it| [[it.presented(), vec![own(&it.root)]].concat(), vec![]]),
     ("trusted intermediate", true, |it| it.shape = |it| [vec![it.leaf.signed_by(&it.sub)], vec![own(&it.sub)]]),
-    ("trusted leaf", true, |it| it.shape = |it| { let leaf = Unsigned { serial: 1, extensions: vec![], ..it.leaf.clone() }.signed_by(&it.sub); [vec![leaf.clone()], vec![leaf]] }),
+    ("trusted leaf", true, |it| it.shape = |it| { let leaf = Unsigned { serial: 1, subject: attribute(&[85, 4, 3], 0x0c, b"pinned"), extensions: vec![], ..it.leaf.clone() }.signed_by(&it.sub); [vec![leaf.clone()], vec![leaf]] }),
     ("self-signed leaf", false, |it| it.shape = |it| [vec![own(&it.leaf)], vec![own(&it.root)]]),
     ("other root of the same name", false, |it| it.shape = |it| [it.presented(), vec![own(&it.root.rekeyed())]]),
     ("forged leaf", false, |it| it.shape = |it| [vec![it.leaf.signed_by(&it.sub.rekeyed()), it.sub.signed_by(&it.root)], vec![own(&it.root)]]),
