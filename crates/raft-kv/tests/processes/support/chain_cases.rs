@@ -58,6 +58,14 @@ fn own(root: &Unsigned) -> Vec<u8> {
     root.signed_by(root)
 }
 
+/// Returns a CA without the extensions of other cases, because etcd does not start with a malformed
+/// certificate in its bundle.
+fn well_formed(ca: &Unsigned) -> Unsigned {
+    let mut ca = Unsigned { extensions: vec![], ..ca.clone() };
+    ca.critical(BASIC_CONSTRAINTS, sequence(&[&[1, 1, 0xff]]));
+    ca
+}
+
 #[rustfmt::skip] // A table, with one row for each case.
 pub const CASES: &[Case] = &[
     ("unchanged", true, |_| {}),
@@ -189,7 +197,7 @@ pub const CASES: &[Case] = &[
     ("missing intermediate", false, |it| it.shape = |it| [vec![it.leaf.signed_by(&it.sub)], vec![own(&it.root)]]),
     ("presented root", true, |it| it.shape = |it| [[it.presented(), vec![own(&it.root)]].concat(), vec![own(&it.root)]]),
     ("presented root that is not trusted", false, |it| it.shape = |it| [[it.presented(), vec![own(&it.root)]].concat(), vec![]]),
-    ("trusted intermediate", true, |it| it.shape = |it| [vec![it.leaf.signed_by(&it.sub)], vec![own(&it.sub)]]),
+    ("trusted intermediate", true, |it| it.shape = |it| [vec![it.leaf.signed_by(&it.sub)], vec![own(&well_formed(&it.sub))]]),
     ("trusted leaf", true, |it| it.shape = |it| { let leaf = Unsigned { serial: 1, subject: attribute(&[85, 4, 3], 0x0c, b"pinned"), extensions: vec![], ..it.leaf.clone() }.signed_by(&it.sub); [vec![leaf.clone()], vec![leaf]] }),
     ("self-signed leaf", false, |it| it.shape = |it| [vec![own(&it.leaf)], vec![own(&it.root)]]),
     ("other root of the same name", false, |it| it.shape = |it| [it.presented(), vec![own(&it.root.rekeyed())]]),
