@@ -39,6 +39,7 @@ fn writes_administration_and_denials_are_recorded_without_secrets() {
             http.post("/v3/kv/put", json!({"key": base64("k"), "value": "secret-?"})).0,
             400
         );
+        assert_eq!(http.with("Origin: http://a.test").post("/v3/lease/leases", "{}").0, 403);
         assert_prints(&client(&cluster, "--user=b:secret-guess get key").await, false, &[]);
         let lease = as_root(&cluster, "lease grant 600").await;
         let lease = lease.split(' ').nth(1).unwrap().trim_start_matches('0');
@@ -62,6 +63,7 @@ fn writes_administration_and_denials_are_recorded_without_secrets() {
         assert_eq!(find("UserRevokeRole", "root")["role"], "team");
         assert_eq!(find("LeaseGrant", "root")["lease"], lease);
         assert!(find("Range", "a").is_null());
+        assert_eq!(find("LeaseLeases", "")["error"], "raft-kv: request from another origin");
         for method in ["Range", "Watch", "Txn", "AuthDisable"] {
             assert_eq!(find(method, "b")["result"], "PermissionDenied", "{method}");
         }

@@ -50,6 +50,11 @@ fn find(path: &str) -> Option<(usize, &'static Rpc)> {
     found.map(|(place, (_, rpc))| (place, rpc))
 }
 
+/// Finds the recorder of `/package.Service/Method`.
+pub(super) fn recorder(service: &Shared, path: &str) -> Option<Arc<RpcRecorder>> {
+    find(path).map(|(place, _)| Arc::clone(&service.rpcs[place]))
+}
+
 /// Finds the handler of a call on a client port.
 ///
 /// # Errors

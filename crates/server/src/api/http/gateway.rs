@@ -2,10 +2,11 @@
 
 use crate::api::router;
 use crate::node::shared::Shared;
-use crate::rpc::call::{Call, Caller, Client, Transport};
+use crate::rpc::call::{Call, Caller, Client, Origin, Transport};
 use crate::rpc::gateway::{JsonBody, JsonSource, RequestBody, error_response};
 use crate::rpc::grpc;
 use crate::rpc::http_response::{Body, whole};
+use bytes::Bytes;
 use http::header::CONTENT_LENGTH;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, Method, Request, Response};
@@ -56,6 +57,15 @@ pub async fn serve(
     let call = Call::new(Transport::Json(sink), budget, deadline);
     server.start(&route.grpc_path, Caller::new(client, metadata(head.headers)), source, call);
     response.into_response().await
+}
+
+/// Records that a request was denied for its origin, if its path is that of an RPC.
+pub fn audit_denial<B>(service: &Shared, client: &Arc<Client>, request: &Request<B>) {
+    let route = route_name(request.uri().path()).and_then(|name| ROUTES.get(name));
+    if let Some(rpc) = route.and_then(|route| router::recorder(service, &route.grpc_path)) {
+        let origin = Origin { rpc, client: Arc::clone(client), user: Bytes::new(), audited: None };
+        origin.audit_denial(&Status::permission_denied("raft-kv: request from another origin"));
+    }
 }
 
 /// Refuses a request whose query has the `cluster_id` or the `history` of another cluster. A client

@@ -10,7 +10,7 @@ use crate::rpc::http2::send::poll_send;
 use bytes::Bytes;
 use h2::server::SendResponse;
 use h2::{Reason, RecvStream};
-use http::{Method, Request, Response};
+use http::{Method, Request, Response, StatusCode};
 use http_body_util::BodyExt as _;
 use hyper::body::Body as _;
 use std::future::poll_fn;
@@ -28,7 +28,12 @@ pub async fn serve(
     let has_query = is_call && request.uri().query().is_some();
     let is_checked = is_call && origin.is_none();
     let mut response = match access::refusal(config, client.is_tls, is_checked, &request) {
-        Some(refusal) => whole(refusal),
+        Some(refusal) => {
+            if refusal.status() == StatusCode::FORBIDDEN {
+                gateway::audit_denial(&server.service, client, &request);
+            }
+            whole(refusal)
+        }
         // As in etcd, for any path: HAProxy checks a server with this method by default.
         None if request.method() == Method::OPTIONS => whole(Response::default()),
         None if is_call => gateway::serve(server, client, request).await,

@@ -217,6 +217,13 @@ impl Origin {
         }
     }
 
+    /// Records a request that was denied before it became a call.
+    pub fn audit_denial(&self, status: &Status) {
+        if let Some(log) = &self.rpc.calls.audit {
+            log.record(self, &Subject::default(), None, Err(status));
+        }
+    }
+
     /// Records a read of a range that one request of a stream asks for.
     pub fn audit_read(&self, op: &'static str, span: [&Bytes; 2], result: Result<(), &Status>) {
         if let Some(log) = self.rpc.calls.audit.as_ref().filter(|it| it.covers(Kind::Read, result))
