@@ -1,7 +1,10 @@
 //! The handlers of a running member, called through the in-memory transport.
 
 use super::route;
+use crate::base::limits::RENEWALS_GRANTED;
 use crate::net::connections::budget::ConnectionBudget;
+use crate::net::connections::charge::Charge;
+use crate::net::connections::shares::Resource;
 use crate::node::shared::Shared;
 use crate::node::threads::watching::{self, WatchingThreads};
 use crate::rpc::call::Caller;
@@ -137,6 +140,35 @@ fn streaming_handlers_work_without_grpc() {
             assert_eq!((response.id, response.ttl), (id, 0), "there is no such lease");
         }
         keep_alive.finish().await.unwrap();
+    });
+}
+
+#[test]
+fn unanswered_renewals_are_charged_and_wait_beyond_the_share_of_events() {
+    with_member(async |member| {
+        let renewals = || member.0.setup.metrics.clients.renewals.get() as usize;
+        for (used, expected) in [(0, 1000), (usize::MAX / 4, RENEWALS_GRANTED)] {
+            let budget = ConnectionBudget::new(Arc::clone(&member.0.resources), None);
+            let (_used, before) = (Charge::new(&budget, Resource::Events, used), renewals());
+            let (mut caller, path) = (Caller::default(), "/etcdserverpb.Lease/LeaseKeepAlive");
+            let method = route(&member.0, &mut caller, path).unwrap();
+            let mut stream = MemoryClient::start(method, &member.0, caller, &budget);
+            stream.stop_reading();
+            (1..=1000).for_each(|id| stream.send(&pb::LeaseKeepAliveRequest { id }));
+            while renewals() < before + expected {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+            // Were this too short, the count would be right whatever the member does.
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            assert_eq!(renewals() - before, expected);
+            let charged = || budget.account.held(Resource::Events) - used;
+            assert!(charged() >= expected * size_of::<pb::LeaseKeepAliveResponse>());
+            for id in 1..=1000 {
+                assert_eq!(stream.next::<pb::LeaseKeepAliveResponse>().await.unwrap().id, id);
+            }
+            stream.finish().await.unwrap();
+            assert_eq!(charged(), 0);
+        }
     });
 }
 

@@ -4,8 +4,11 @@ use super::{Call, Caller, Closed, Converter, Method, RequestSource, ResponseSink
 use crate::net::connections::budget::ConnectionBudget;
 use crate::net::connections::request_budget::RequestCharge;
 use bytes::Bytes;
+use futures_util::task::AtomicWaker;
 use prost::Message;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::SeqCst;
 use std::task::{Context, Poll};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::oneshot;
@@ -16,7 +19,15 @@ pub struct MemoryClient {
     requests: UnboundedSender<Bytes>,
     output: UnboundedReceiver<Bytes>,
     unread: Vec<u8>,
+    window: Arc<Window>,
     status: oneshot::Receiver<Result<(), Status>>,
+}
+
+/// The flow control of a call's responses: all of them pass, or none.
+#[derive(Default)]
+struct Window {
+    is_closed: AtomicBool,
+    sender: AtomicWaker,
 }
 
 impl MemoryClient {
@@ -30,10 +41,15 @@ impl MemoryClient {
         let (requests, source) = unbounded_channel();
         let (output_sender, output) = unbounded_channel();
         let (status_sender, status) = oneshot::channel();
-        let sink = MemorySink { output: output_sender, status: Some(status_sender) };
+        let (status_sender, window) = (Some(status_sender), Arc::default());
+        let sink = MemorySink {
+            output: output_sender,
+            status: status_sender,
+            window: Arc::clone(&window),
+        };
         let call = Call::new(Transport::Memory(sink), budget, None);
         method.start(service, caller, MemorySource(source), call);
-        MemoryClient { requests, output, unread: Vec::new(), status }
+        MemoryClient { requests, output, unread: Vec::new(), window, status }
     }
 
     /// Sends a request message.
@@ -41,8 +57,15 @@ impl MemoryClient {
         self.requests.send(message.encode_to_vec().into()).unwrap();
     }
 
+    /// Blocks the responses of a stream until [`MemoryClient::next`] is called.
+    pub fn stop_reading(&self) {
+        self.window.is_closed.store(true, SeqCst);
+    }
+
     /// Waits for the next response; `None` when the call has ended.
     pub async fn next<M: Message + Default>(&mut self) -> Option<M> {
+        self.window.is_closed.store(false, SeqCst);
+        self.window.sender.wake();
         loop {
             if let Some(end) = self.unread.iter().position(|byte| *byte == b'\n') {
                 let line: Vec<u8> = self.unread.drain(..=end).collect();
@@ -98,10 +121,11 @@ impl RequestSource for MemorySource {
     }
 }
 
-/// Sends responses to a [`MemoryClient`], without flow control.
+/// Sends responses to a [`MemoryClient`].
 pub struct MemorySink {
     output: UnboundedSender<Bytes>,
     status: Option<oneshot::Sender<Result<(), Status>>>,
+    window: Arc<Window>,
 }
 
 impl ResponseSink for MemorySink {
@@ -113,7 +137,15 @@ impl ResponseSink for MemorySink {
         let _ = self.output.send(bytes);
     }
 
-    fn poll_send(&mut self, bytes: &mut Bytes, _: &mut Context<'_>) -> Poll<Result<(), Closed>> {
+    fn poll_send(
+        &mut self,
+        bytes: &mut Bytes,
+        context: &mut Context<'_>,
+    ) -> Poll<Result<(), Closed>> {
+        self.window.sender.register(context.waker());
+        if self.window.is_closed.load(SeqCst) {
+            return Poll::Pending;
+        }
         Poll::Ready(self.output.send(std::mem::take(bytes)).map_err(|_| Closed))
     }
 
