@@ -48,10 +48,10 @@ pub(super) const RPCS: &[Rpc] = &[
     })
     .about(Kind::Administration, subjects::user),
     Rpc::unary("UserGet", Rule::User, &["auth/user/get"], |it, by, message, call| {
-        serve(it, by, message, call, Served::get_user);
+        serve_list(it, by, message, call, Served::get_user);
     }),
     Rpc::unary("UserList", Rule::Admin, &["auth/user/list"], |it, by, message, call| {
-        serve(it, by, message, call, Served::list_users);
+        serve_list(it, by, message, call, Served::list_users);
     }),
     Rpc::unary("UserDelete", Rule::Admin, &["auth/user/delete"], |it, by, message, call| {
         serve(it, by, message, call, Served::delete_user);
@@ -79,10 +79,10 @@ pub(super) const RPCS: &[Rpc] = &[
     })
     .about(Kind::Administration, subjects::role),
     Rpc::unary("RoleGet", Rule::User, &["auth/role/get"], |it, by, message, call| {
-        serve(it, by, message, call, Served::get_role);
+        serve_list(it, by, message, call, Served::get_role);
     }),
     Rpc::unary("RoleList", Rule::Admin, &["auth/role/list"], |it, by, message, call| {
-        serve(it, by, message, call, Served::list_roles);
+        serve_list(it, by, message, call, Served::list_roles);
     }),
     Rpc::unary("RoleDelete", Rule::Admin, &["auth/role/delete"], |it, by, message, call| {
         serve(it, by, message, call, Served::delete_role);
@@ -119,12 +119,26 @@ fn serve<Q, A, F>(
     A: Message + 'static,
     F: Future<Output = Result<A, Status>> + Send + 'static,
 {
-    let (service, client) = (Arc::clone(service), Arc::clone(&caller.client));
-    let served = Served { service, client, actor: caller.actor.clone() };
-    call.answer_in_task(message, |request| handler(served, request));
+    call.answer_in_task(message, |request| handler(Served::new(service, caller), request));
+}
+
+fn serve_list<Q, A, F>(
+    service: &Arc<Shared>,
+    caller: &Caller,
+    message: Bytes,
+    call: Call,
+    handler: fn(Served, Q) -> F,
+) where
+    Q: Message + Default + Clone + 'static,
+    A: Message + 'static,
+    F: Future<Output = Result<A, Status>> + Send + 'static,
+{
+    let served = Served::new(service, caller);
+    call.answer_read_in_task(message, move |request| handler(served.clone(), request));
 }
 
 /// One call of the service.
+#[derive(Clone)]
 struct Served {
     service: Arc<Shared>,
     client: Arc<Client>,
@@ -132,6 +146,11 @@ struct Served {
 }
 
 impl Served {
+    fn new(service: &Arc<Shared>, caller: &Caller) -> Served {
+        let (service, client) = (Arc::clone(service), Arc::clone(&caller.client));
+        Served { service, client, actor: caller.actor.clone() }
+    }
+
     async fn login(
         self,
         request: pb::AuthenticateRequest,

@@ -46,8 +46,8 @@ pub(super) const RPCS: &[Rpc] = &[
     .about(Kind::Write, subjects::leader_key),
     Rpc::unary("Leader", Rule::User, &["election/leader"], |service, caller, message, call| {
         let (service, actor) = (Arc::clone(service), caller.actor.clone());
-        call.answer_in_task(message, |request| async move {
-            service.leader(actor, request).await.map_err(as_unknown)
+        call.answer_read_in_task(message, move |request| {
+            Arc::clone(&service).leader(actor.clone(), request).map_err(as_unknown)
         });
     })
     .about(Kind::Read, subjects::name),

@@ -37,14 +37,20 @@ pub(super) const RPCS: &[Rpc] = &[
     )
     .about(Kind::Administration, subjects::prefix),
     Rpc::unary("QuotaList", Rule::User, &["raftkv/sharing/quota/list"], |it, by, message, call| {
-        serve(it, by, message, call, Shared::list_quotas);
+        let (it, actor) = (Arc::clone(it), by.actor.clone());
+        call.answer_read_in_task(message, move |request| {
+            Arc::clone(&it).list_quotas(actor.clone(), request)
+        });
     }),
     Rpc::unary("RatesSet", Rule::Admin, &["raftkv/sharing/rates/set"], |it, by, message, call| {
         serve(it, by, message, call, Shared::set_rates);
     })
     .about(Kind::Administration, subjects::rates),
     Rpc::unary("RatesList", Rule::User, &["raftkv/sharing/rates/list"], |it, by, message, call| {
-        serve(it, by, message, call, Shared::list_rates);
+        let (it, actor) = (Arc::clone(it), by.actor.clone());
+        call.answer_read_in_task(message, move |request| {
+            Arc::clone(&it).list_rates(actor.clone(), request)
+        });
     }),
     Rpc::unary("Holders", Rule::Admin, &["raftkv/sharing/holders"], |it, _, _, call| {
         call.answer(Ok(it.holders()));

@@ -252,6 +252,12 @@ pub const UNREAD_FRAMES_GRANTED: usize = 4096;
 pub const HTTP1_HEAD_BYTES_MAX: usize = 32 << 10;
 /// Bytes that a client may send on all streams of a connection before they are read.
 pub const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
+/// Bytes after which a connection stops reading until its calls have charged them: one frame.
+pub const INTAKE_BYTES_MIN: usize = 16 << 10;
+/// The same for a connection that has a permit, which saves task switches.
+pub const INTAKE_BYTES_MAX: usize = 256 << 10;
+/// The number of those permits. The memory margin covers their bytes.
+pub const INTAKE_PERMITS: usize = 8;
 /// Bytes that HTTP/2 may spend on short frames that wait for a stream that does not read them now.
 pub const UNREAD_FRAMES_BYTES_MAX: usize = 64 << 20;
 /// Bytes of one request's metadata; more is refused. Much more than anybody sends, and much less than etcd's
@@ -326,6 +332,8 @@ pub const PIECEWISE_ANSWER_BYTES_MAX: usize = i32::MAX as usize;
 pub const PIECES_HELD: usize = 3;
 /// Memory of a key in a page or a result, whose bytes stay in the store.
 pub const RESULT_KEY_BYTES: usize = 128;
+/// Memory of a list of short entries, such as user names, for each byte of its encoding.
+pub const LIST_BYTES_PER_ENCODED_BYTE: usize = 8;
 /// The longest answer that is encoded as a whole.
 pub const ANSWER_BYTES_MAX: usize = 512 << 20;
 /// The longest answer that a network thread encodes itself: half a millisecond's work.

@@ -7,7 +7,7 @@
 
 use crate::base::limits::{
     ANSWER_OVERHEAD_BYTES, ANSWER_PIECE_BYTES, CONNECTION_UNSENT_BYTES_MAX, COSTLY_WRITE_KEYS_MAX,
-    SHARE_PAUSES, SMALL_PIECE_BYTES, SNAPSHOTS_MAX, UNANSWERED_RENEWALS_MAX,
+    INTAKE_PERMITS, SHARE_PAUSES, SMALL_PIECE_BYTES, SNAPSHOTS_MAX, UNANSWERED_RENEWALS_MAX,
 };
 use crate::base::workers::{Length, Workers};
 use crate::net::connections::account::{Account, Priority};
@@ -33,6 +33,8 @@ pub struct SharedResources {
     pub snapshots: Semaphore,
     /// Permits for the keys that costly writes visit: [`COSTLY_WRITE_KEYS_MAX`].
     pub costly_write_keys: Arc<Semaphore>,
+    /// A permit for each connection that reads many frames before its calls charge them.
+    pub intakes: Arc<Semaphore>,
 }
 
 impl SharedResources {
@@ -46,6 +48,7 @@ impl SharedResources {
             readers: Workers::for_reads()?,
             snapshots: Semaphore::new(SNAPSHOTS_MAX),
             costly_write_keys: Arc::new(Semaphore::new(COSTLY_WRITE_KEYS_MAX as usize)),
+            intakes: Arc::new(Semaphore::new(INTAKE_PERMITS)),
         }))
     }
 }

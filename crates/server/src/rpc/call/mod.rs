@@ -10,6 +10,7 @@
 //! A short unary call is not a task, but a value that is passed on until it is answered.
 
 pub mod audit;
+mod backlog;
 mod caller;
 mod deadline;
 mod load;
@@ -28,6 +29,7 @@ pub mod status;
 mod unary;
 mod wire_types;
 
+pub use backlog::Backlog;
 pub use caller::{Caller, Client, metadata_bytes};
 pub use deadline::within;
 pub use load::LoadTable;

@@ -40,7 +40,8 @@ pub trait RequestSource: Send + 'static {
     /// Returns their number; 0 if there are none now.
     fn take_arrived(&mut self, charge: &mut RequestCharge, context: &mut Context<'_>) -> usize;
 
-    /// Returns the number of bytes that were read but not yet returned as a message.
+    /// Returns the memory of the bytes that were read but not yet returned as a message; 0 if there
+    /// are none.
     fn buffered_bytes(&self) -> usize;
 }
 

@@ -2,7 +2,8 @@
 
 use crate::base::limits::{
     ANSWER_BYTES_MAX, ANSWER_PIECE_BYTES, CONNECTION_WHOLE_BYTES_MAX, INLINE_ANSWER_BYTES_MAX,
-    INLINE_CONVERSION_BYTES_MAX, MEDIUM_ANSWER_BYTES_MAX, PIECES_HELD, SHARE_BYTES_MIN,
+    INLINE_CONVERSION_BYTES_MAX, LIST_BYTES_PER_ENCODED_BYTE, MEDIUM_ANSWER_BYTES_MAX, PIECES_HELD,
+    SHARE_BYTES_MIN,
 };
 use crate::base::workers::Length;
 use crate::net::connections::budget::ConnectionBudget;
@@ -332,8 +333,33 @@ impl Call {
         self.answer_charged_in_task(message, |request| method(request).map_ok(|it| (it, None)));
     }
 
-    /// Does the same for a method that has charged its result. The charge lasts while the result
-    /// waits for the client.
+    /// Does the same for a method that only reads, and whose result may be long. If the result does
+    /// not fit, it is dropped, and `method` runs again once it does.
+    pub fn answer_read_in_task<Q, A, F>(
+        self,
+        message: Bytes,
+        method: impl Fn(Q) -> F + Send + 'static,
+    ) where
+        Q: Message + Default + Clone + 'static,
+        A: Message + 'static,
+        F: Future<Output = Result<A, Status>> + Send + 'static,
+    {
+        let budget = Arc::clone(&self.budget);
+        self.answer_charged_in_task(message, |request: Q| async move {
+            let response = method(request.clone()).await?;
+            let len = response.encoded_len();
+            let bytes = len * LIST_BYTES_PER_ENCODED_BYTE;
+            if len <= SHARE_BYTES_MIN || budget.fits(Resource::Results, bytes) {
+                return Ok((response, Some(Charge::new(&budget, Resource::Results, bytes))));
+            }
+            drop(response);
+            let charge = budget.acquire(Resource::Results, bytes).await;
+            Ok((method(request).await?, Some(charge)))
+        });
+    }
+
+    /// Like [`Call::answer_in_task`], for a method that has charged its result. The charge lasts while
+    /// the result waits for the client.
     pub fn answer_charged_in_task<Q, A, F>(mut self, message: Bytes, method: impl FnOnce(Q) -> F)
     where
         Q: Message + Default,

@@ -8,7 +8,7 @@ use crate::base::limits::{
 use crate::base::workers::Length;
 use crate::net::connections::budget::ConnectionBudget;
 use crate::net::connections::request_budget::RequestCharge;
-use crate::rpc::call::{RequestSource, status};
+use crate::rpc::call::{Backlog, RequestSource, status};
 use crate::rpc::grpc::too_large;
 use bytes::Bytes;
 use proto_json::{Rpc, SplitError, Splitter};
@@ -27,6 +27,8 @@ pub struct JsonSource {
     rpc: &'static Rpc,
     message_bytes_max: usize,
     splitter: Splitter,
+    /// The charged bytes that follow those in `splitter`.
+    backlog: Backlog,
     budget: Arc<ConnectionBudget>,
     /// A long object that a reader thread converts.
     conversion: Option<Conversion>,
@@ -46,6 +48,7 @@ impl JsonSource {
             rpc,
             message_bytes_max,
             splitter: Splitter::new(json_bytes_max(message_bytes_max), JSON_VALUES_MAX),
+            backlog: Backlog::default(),
             budget: Arc::clone(budget),
             conversion: None,
         }
@@ -66,6 +69,10 @@ impl JsonSource {
             let object = self.splitter.next_object();
             if let Some(object) = object.map_err(|error| unsplittable(&error, bytes_max))? {
                 return Poll::Ready(Ok(Some(object)));
+            }
+            if let Some(part) = self.backlog.pop() {
+                self.splitter.push(&part);
+                continue;
             }
             let buffered = self.splitter.buffered_bytes();
             let may_grow = buffered <= STREAM_WINDOW_BYTES as usize
@@ -122,7 +129,7 @@ impl RequestSource for JsonSource {
     fn take_arrived(&mut self, charge: &mut RequestCharge, context: &mut Context<'_>) -> usize {
         while let Poll::Ready(Some(Ok(part))) = self.body.poll_part(false, charge, context) {
             if !part.is_empty() {
-                self.splitter.push(&part);
+                self.backlog.push(&part);
                 return part.len();
             }
         }
@@ -130,7 +137,7 @@ impl RequestSource for JsonSource {
     }
 
     fn buffered_bytes(&self) -> usize {
-        self.splitter.buffered_bytes()
+        self.splitter.buffered_bytes() + self.backlog.bytes()
     }
 }
 

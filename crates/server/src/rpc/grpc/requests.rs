@@ -4,7 +4,7 @@ use crate::base::limits::{INLINE_CONVERSION_BYTES_MAX, STREAM_WINDOW_BYTES};
 use crate::base::workers::Length;
 use crate::net::connections::budget::ConnectionBudget;
 use crate::net::connections::request_budget::RequestCharge;
-use crate::rpc::call::{PREFIX_BYTES, RequestSource, status};
+use crate::rpc::call::{Backlog, PREFIX_BYTES, RequestSource, status};
 use crate::rpc::grpc::frame::{COMPRESSED, PLAIN, prefix, too_large};
 use crate::rpc::grpc::gzip::{self, TooLong};
 use bytes::{Bytes, BytesMut};
@@ -22,6 +22,8 @@ pub struct GrpcSource {
     /// The longest message, compressed or not.
     bytes_max: usize,
     buffer: Buffer,
+    /// The charged bytes that follow `buffer`. They hold the windows closed until they move there.
+    backlog: Backlog,
     budget: Arc<ConnectionBudget>,
     /// Bytes that were read, and still count against HTTP/2's windows.
     withheld: usize,
@@ -69,16 +71,16 @@ impl RequestSource for GrpcSource {
     fn take_arrived(&mut self, _: &mut RequestCharge, context: &mut Context<'_>) -> usize {
         while let Poll::Ready(Some(Ok(part))) = self.body.poll_data(context) {
             if let bytes @ 1.. = part.len() {
-                self.withheld += bytes;
-                self.buffer.push(part);
+                self.backlog.push(&part);
                 return bytes;
             }
         }
+        self.buffer.shrink();
         0
     }
 
     fn buffered_bytes(&self) -> usize {
-        self.buffer.len()
+        self.buffer.taken + self.buffer.len() + self.backlog.bytes()
     }
 }
 
@@ -90,8 +92,8 @@ impl GrpcSource {
         bytes_max: usize,
         budget: &Arc<ConnectionBudget>,
     ) -> GrpcSource {
-        let (buffer, budget) = (Buffer::default(), Arc::clone(budget));
-        GrpcSource { body, encoding, bytes_max, buffer, budget, withheld: 0, long: None }
+        let (buffer, backlog, budget) = (Buffer::default(), Backlog::default(), Arc::clone(budget));
+        GrpcSource { body, encoding, bytes_max, buffer, backlog, budget, withheld: 0, long: None }
     }
 
     /// Reads the next part of the body into the buffer. Returns false at the end of the body.
@@ -104,11 +106,14 @@ impl GrpcSource {
             return Poll::Ready(Err(gzip::unknown(name)));
         }
         if self.withheld > 0 {
-            // Before the announced length takes a turn.
-            self.is_complete()?;
             self.reopen_windows(charge, context);
         }
-        let Poll::Ready(part) = self.body.poll_data(context) else {
+        let is_charged = self.backlog.bytes() > 0;
+        let part = match self.backlog.pop() {
+            Some(part) => Poll::Ready(Some(Ok(part))),
+            None => self.body.poll_data(context),
+        };
+        let Poll::Ready(part) = part else {
             self.buffer.shrink();
             charge.wait_for_client(context);
             return Poll::Pending;
@@ -120,7 +125,7 @@ impl GrpcSource {
         self.withheld += part.len();
         // Only a unary call reads beyond a complete message, and it ignores those bytes.
         if !self.is_complete()? {
-            if !charge.add(part.len()) {
+            if !is_charged && !charge.add(part.len()) {
                 return Poll::Ready(Err(status::busy()));
             }
             self.buffer.push(part);

@@ -1,8 +1,8 @@
 //! gRPC over real HTTP/2 connections, against a small test service.
 
 use crate::base::limits::{
-    ANSWER_PIECE_BYTES, CALL_BYTES, CLIENT_HELD_BYTES_MAX, PING_INTERVAL_MAX, SMALL_REQUEST_BYTES,
-    STREAM_WINDOW_BYTES,
+    ANSWER_PIECE_BYTES, CALL_BYTES, CLIENT_HELD_BYTES_MAX, INTAKE_BYTES_MIN, INTAKE_PERMITS,
+    PING_INTERVAL_MAX, SMALL_REQUEST_BYTES, STREAM_WINDOW_BYTES,
 };
 use crate::net::connections::budget::ConnectionBudget;
 use crate::net::connections::charge::Charge;
@@ -24,6 +24,7 @@ use proto::etcdserverpb::PutRequest as Text;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::Poll;
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
@@ -50,6 +51,13 @@ struct Ended(UnboundedSender<()>);
 impl Drop for Ended {
     fn drop(&mut self) {
         let _ = self.0.send(());
+    }
+}
+
+/// Makes it the owner of a long value.
+impl AsRef<[u8]> for Ended {
+    fn as_ref(&self) -> &[u8] {
+        &[0; 20_000]
     }
 }
 
@@ -99,6 +107,13 @@ fn route(_: &Echo, _: &mut Caller, path: &str) -> Result<Method<Echo>, Status> {
                 std::mem::forget(budget.charge(usize::MAX / 4));
                 let _ended = Ended(echo.ended.clone());
                 Ok((text("k", 100_000), Some(charge)))
+            });
+        }),
+        "/Echo/List" => Method::Unary(|echo, _, message, call| {
+            let echo = Arc::clone(echo);
+            call.answer_read_in_task(message, move |_: Text| {
+                let value = Bytes::from_owner(Ended(echo.ended.clone()));
+                std::future::ready(Ok(Text { value, ..Text::default() }))
             });
         }),
         "/Echo/Soon" => Method::Later(Box::new(|echo, caller| {
@@ -322,6 +337,56 @@ fn result_stays_charged_while_its_response_waits() {
         out.send_data(framed(&Text::default()), true).unwrap();
         server.ended.recv().await.unwrap();
         assert_eq!(server.budget.account.held(Resource::Results), 1234);
+    });
+}
+
+#[test]
+fn list_is_not_held_while_its_call_waits_for_memory() {
+    run(async {
+        let mut server = start().await;
+        let (answer, mut out) = open(&server, "/Echo/List", "1H").await;
+        until_requests_hold(&server, CALL_BYTES).await;
+        let full = [Resource::Results, Resource::Responses]
+            .map(|resource| Charge::new(&server.budget, resource, usize::MAX / 8));
+        out.send_data(framed(&Text::default()), true).unwrap();
+        server.ended.recv().await.unwrap();
+        drop(full);
+        assert!(answer.await.unwrap().into_body().data().await.unwrap().is_ok());
+    });
+}
+
+#[test]
+fn connection_without_a_permit_reads_one_frame_ahead_of_the_charge() {
+    run(async {
+        let server = start().await;
+        server.budget.shared.intakes.forget_permits(INTAKE_PERMITS);
+        let (_answer, mut out) = open(&server, "/Echo/Undecided", "1H").await;
+        out.send_data(framed(&text("k", 200_000)), true).unwrap();
+        // A task of its own, so that it runs once between two runs of the call's task.
+        let steps = tokio::spawn(async move {
+            let mut held = 0;
+            poll_fn(|context| {
+                let before =
+                    std::mem::replace(&mut held, server.budget.account.held(Resource::Requests));
+                assert!(held <= before + 3 * INTAKE_BYTES_MIN, "from {before} to {held} bytes");
+                context.waker().wake_by_ref();
+                if held < 200_000 { Poll::Pending } else { Poll::Ready(()) }
+            })
+            .await;
+        });
+        steps.await.unwrap();
+    });
+}
+
+#[test]
+fn short_body_of_a_queued_call_is_charged() {
+    run(async {
+        let server = start().await;
+        let _full = server.budget.charge(1 << 30);
+        let (_answer, mut out) = open(&server, "/Echo/Once", "1H").await;
+        until_requests_hold(&server, CALL_BYTES).await;
+        out.send_data(framed(&text("k", 50_000)), true).unwrap();
+        until_requests_hold(&server, 48_000).await;
     });
 }
 

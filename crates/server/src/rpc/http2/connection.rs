@@ -11,9 +11,10 @@ use crate::net::connections::socket::Socket;
 use crate::net::connections::stall::Stall;
 use crate::rpc::call::{metadata_bytes, status};
 use crate::rpc::http2::header_filter::HeaderFilter;
+use crate::rpc::http2::intake::Intake;
 use crate::rpc::http2::waiting::{ReceivedRequest, Waiting, refuse};
 use bytes::Bytes;
-use coalescing_socket::Coalescing;
+use coalescing_socket::{Coalescing, Gauge};
 use h2::server::{Builder, Connection, SendResponse};
 use h2::{Ping, PingPong, RecvStream};
 use http::Request;
@@ -26,6 +27,8 @@ use std::time::Duration;
 use tokio::time::{Instant, Sleep};
 use tonic::Status;
 use tracing::debug;
+
+type ClientConnection = Connection<HeaderFilter<Coalescing<Socket>>, Bytes>;
 
 /// Settings of a client's connection.
 #[derive(Clone, Copy)]
@@ -49,12 +52,26 @@ pub async fn serve(
     serve_request: impl Fn(Request<RecvStream>, SendResponse<Bytes>),
 ) {
     let gauge = socket.gauge();
-    let handshake = builder(&limits).handshake(HeaderFilter::new(socket, budget));
+    let intake = Intake::new(budget);
+    let handshake = builder(&limits).handshake(HeaderFilter::new(socket, budget, &intake));
     let mut connection = match tokio::time::timeout(CLIENT_HANDSHAKE_TIMEOUT, handshake).await {
         Ok(Ok(connection)) => connection,
         Ok(Err(error)) => return debug!(%error, "HTTP/2 handshake with a client failed"),
         Err(_) => return debug!("HTTP/2 handshake with a client timed out"),
     };
+    let reading = take_requests((&mut connection, gauge), limits, stop, budget, serve_request);
+    intake.run(pin!(reading)).await;
+    budget.close();
+}
+
+/// Runs a connection after its handshake, until it ends.
+async fn take_requests(
+    (connection, gauge): (&mut ClientConnection, Arc<Gauge>),
+    limits: ConnectionLimits,
+    stop: impl Future<Output = ()>,
+    budget: &Arc<ConnectionBudget>,
+    serve_request: impl Fn(Request<RecvStream>, SendResponse<Bytes>),
+) {
     let mut stopping = pin!(stop);
     let mut is_shutting_down = false;
     let pings = connection.ping_pong().expect("it is asked for once");
@@ -75,7 +92,7 @@ pub async fn serve(
             if std::mem::replace(&mut window, budget.window()) != window {
                 connection.set_target_window_size(window);
             }
-            let polled = poll_all(&mut connection, &mut waiting, budget, context);
+            let polled = poll_all(connection, &mut waiting, budget, context);
             stall.charge_buffers(budget);
             stall.recheck_if(!waiting.is_empty() || budget.has_waiting(), context);
             waiting.charge_bodies(gauge.received.load(Ordering::Relaxed));
@@ -98,7 +115,6 @@ pub async fn serve(
         budget.resume_waiting();
         waiting.take(budget, take);
     }
-    budget.close();
 }
 
 fn builder(limits: &ConnectionLimits) -> Builder {
@@ -127,7 +143,7 @@ fn refusal(request: &Request<RecvStream>, budget: &ConnectionBudget) -> Option<S
 /// Takes every request that has arrived. Ready with true when there is a request, or room for one that
 /// waits; with false when the connection has ended.
 fn poll_all(
-    connection: &mut Connection<HeaderFilter<Coalescing<Socket>>, Bytes>,
+    connection: &mut ClientConnection,
     waiting: &mut Waiting,
     budget: &ConnectionBudget,
     context: &mut Context<'_>,

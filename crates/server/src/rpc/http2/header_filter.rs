@@ -13,7 +13,8 @@
 //! Names and values that would end the connection are corrected on the way, or dropped if they are
 //! Huffman-coded.
 //!
-//! The filter also reports short DATA frames, whose number the library does not reveal.
+//! The filter also reports short DATA frames, whose number the library does not reveal, and stops
+//! reading when the [`Intake`] requires that.
 
 use crate::base::limits::{
     ADVERTISED_METADATA_BYTES, HEADER_FRAMES_MAX, UNREAD_FRAME_BYTES, UNREAD_FRAMES_UNCHARGED,
@@ -21,6 +22,7 @@ use crate::base::limits::{
 use crate::net::connections::budget::ConnectionBudget;
 use crate::net::connections::request_budget::RequestCharge;
 use crate::rpc::http2::hpack::Table;
+use crate::rpc::http2::intake::Intake;
 use bytes::Bytes;
 use std::io;
 use std::ops::Range;
@@ -61,11 +63,16 @@ pub struct HeaderFilter<S> {
     passed: Bytes,
     /// Whether the next read waits until the short frames so far are charged, and handlers have run.
     must_yield: bool,
+    intake: Arc<Intake>,
 }
 
 impl<S> HeaderFilter<S> {
     /// Wraps a client's socket, from its first byte on.
-    pub fn new(socket: S, connection: &Arc<ConnectionBudget>) -> HeaderFilter<S> {
+    pub(super) fn new(
+        socket: S,
+        connection: &Arc<ConnectionBudget>,
+        intake: &Arc<Intake>,
+    ) -> HeaderFilter<S> {
         HeaderFilter {
             socket,
             frames: Frames { rest: PREFACE_BYTES, ..Frames::default() },
@@ -74,6 +81,7 @@ impl<S> HeaderFilter<S> {
             charge: None,
             passed: Bytes::new(),
             must_yield: false,
+            intake: Arc::clone(intake),
         }
     }
 }
@@ -115,6 +123,9 @@ impl<S: AsyncRead + Unpin> AsyncRead for HeaderFilter<S> {
             context.waker().wake_by_ref();
             return Poll::Pending;
         }
+        if !this.intake.may_read() {
+            return Poll::Pending;
+        }
         loop {
             let start = buffer.filled().len();
             if !this.passed.is_empty() || !this.held.is_empty() {
@@ -153,6 +164,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for HeaderFilter<S> {
             }
             buffer.set_filled(start + kept);
             if kept > 0 {
+                this.intake.note_read(kept);
                 return Poll::Ready(Ok(()));
             }
         }
@@ -405,8 +417,9 @@ mod tests {
         const REQUESTS: usize = 400;
         let (near, far) = tokio::io::duplex(pipe_bytes);
         let budget = ConnectionBudget::alone();
-        let server = tokio::spawn(async move {
-            let socket = HeaderFilter::new(far, &budget);
+        let intake = Intake::new(&budget);
+        let socket = HeaderFilter::new(far, &budget, &intake);
+        let serving = async move {
             let mut connection = h2::server::handshake(socket).await.unwrap();
             for n in 0..REQUESTS {
                 let (request, mut respond) = connection.accept().await.unwrap().unwrap();
@@ -419,7 +432,8 @@ mod tests {
             }
             // Until the client has taken its answers.
             while connection.accept().await.is_some() {}
-        });
+        };
+        let server = tokio::spawn(async move { intake.run(std::pin::pin!(serving)).await });
         let (mut calls, connection) = h2::client::handshake(near).await.unwrap();
         let connection = tokio::spawn(connection);
         for n in 0..REQUESTS {

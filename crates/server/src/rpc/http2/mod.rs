@@ -5,6 +5,7 @@ mod first_request;
 mod header_filter;
 mod hpack;
 mod huffman;
+mod intake;
 pub mod send;
 mod waiting;
 

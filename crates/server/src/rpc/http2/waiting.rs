@@ -100,9 +100,11 @@ impl Waiting {
         }
     }
 
-    /// Charges the bodies that have arrived for queued requests, once per window of `received` bytes.
+    /// Charges the bodies that have arrived for queued requests, as the bytes `received` grow. Each
+    /// time visits all requests, so a longer queue is charged less often.
     pub(super) fn charge_bodies(&mut self, received: u64) {
-        if !self.queue.is_empty() && received >= self.charged_at + u64::from(STREAM_WINDOW_BYTES) {
+        let uncharged_max = (self.queue.len() * CALL_BYTES).min(STREAM_WINDOW_BYTES as usize);
+        if !self.queue.is_empty() && received >= self.charged_at + uncharged_max as u64 {
             self.charged_at = received;
             self.queue.retain_mut(|(request, charge)| charge_or_refuse(request, charge));
         }
