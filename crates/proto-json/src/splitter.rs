@@ -48,6 +48,18 @@ impl Splitter {
         self.buffer.extend_from_slice(bytes);
     }
 
+    /// Allocates the memory for an object of `len` bytes at once, so that the buffer need not grow.
+    pub fn reserve(&mut self, len: usize) {
+        self.buffer.reserve_exact(len.saturating_sub(self.buffered_bytes()));
+    }
+
+    /// Frees the reserved memory, if most of it is unused.
+    pub fn unreserve(&mut self) {
+        if self.buffer.capacity() > 2 * self.buffer.len() {
+            self.buffer.shrink_to_fit();
+        }
+    }
+
     /// Returns the number of bytes that were pushed, and neither taken nor skipped.
     pub fn buffered_bytes(&self) -> usize {
         self.buffer.len() - self.start
@@ -136,6 +148,18 @@ mod tests {
         splitter.push(format!("{{{}}}{{", " ".repeat(90_000)).as_bytes());
         assert!(splitter.next_object().unwrap().is_some());
         assert!(splitter.buffered_bytes() == 1 && splitter.buffer.capacity() < 100);
+    }
+
+    #[test]
+    fn reserved_buffer_does_not_grow_and_is_freed_on_request() {
+        let mut splitter = Splitter::new(100_000, 10);
+        splitter.push(b"{");
+        splitter.reserve(70_001);
+        splitter.unreserve();
+        assert!(splitter.buffer.capacity() < 100);
+        splitter.reserve(70_001);
+        (0..70).for_each(|_| splitter.push(&[b' '; 1000]));
+        assert_eq!(splitter.buffer.capacity(), 70_001);
     }
 
     #[test]

@@ -151,6 +151,11 @@ impl RequestCharge {
         Poll::Ready(())
     }
 
+    /// Returns whether a large message is charged in full, so that its memory may be allocated.
+    pub fn has_turn(&self) -> bool {
+        matches!(self.turn.as_deref(), Some(Turn::Held { .. }))
+    }
+
     /// Notes that the request waits for its client. After [`STALLED_TURN`] it gives up its turn, if
     /// the bytes that have arrived fit into the budget for requests.
     pub fn wait_for_client(&mut self, context: &mut Context<'_>) {

@@ -77,8 +77,14 @@ impl JsonSource {
             let buffered = self.splitter.buffered_bytes();
             let may_grow = buffered <= STREAM_WINDOW_BYTES as usize
                 || charge.poll_turn(expected, context).is_ready();
+            if let Some(len) = self.announced_bytes.filter(|_| charge.has_turn()) {
+                self.splitter.reserve(len);
+            }
             let Poll::Ready(part) = self.body.poll_part(may_grow, charge, context) else {
                 charge.wait_for_client(context);
+                if !charge.has_turn() {
+                    self.splitter.unreserve();
+                }
                 return Poll::Pending;
             };
             match part.transpose()? {

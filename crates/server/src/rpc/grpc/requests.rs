@@ -116,6 +116,9 @@ impl GrpcSource {
         let Poll::Ready(part) = part else {
             self.buffer.shrink();
             charge.wait_for_client(context);
+            if !charge.has_turn() {
+                self.buffer.unreserve();
+            }
             return Poll::Pending;
         };
         let Some(part) = part else {
@@ -142,6 +145,9 @@ impl GrpcSource {
         let is_large = len > self.buffer.len().max(STREAM_WINDOW_BYTES as usize);
         if !is_large || charge.poll_turn(len, context).is_ready() {
             let _ = self.body.flow_control().release_capacity(std::mem::take(&mut self.withheld));
+        }
+        if is_large && charge.has_turn() {
+            self.buffer.reserve(len);
         }
         charge.set_withheld(self.withheld);
     }
@@ -256,9 +262,30 @@ impl Buffer {
         self.taken += len;
         // A stream must not keep the memory of its longest request, because only the rest is charged.
         if self.taken >= self.joined.len() {
-            (self.joined, self.taken) = (BytesMut::from(&self.joined[..]), 0);
+            self.reallocate(self.len());
         }
         message
+    }
+
+    /// Allocates the memory for a message of `len` bytes at once. Growing step by step takes up to
+    /// twice that, and leaves as much again with the allocator.
+    fn reserve(&mut self, len: usize) {
+        if self.joined.capacity() < len {
+            self.reallocate(len);
+        }
+    }
+
+    /// Frees the reserved memory, if most of it is unused.
+    fn unreserve(&mut self) {
+        if self.joined.capacity() > 2 * self.len() {
+            self.reallocate(self.len());
+        }
+    }
+
+    fn reallocate(&mut self, capacity: usize) {
+        let mut joined = BytesMut::with_capacity(capacity);
+        joined.extend_from_slice(self.bytes());
+        *self = Buffer { joined, ..Buffer::default() };
     }
 
     /// Copies a part of the connection's buffer, which it would otherwise keep as a whole.
@@ -318,5 +345,20 @@ mod tests {
         assert!(part.is_unique());
         buffer.push(part);
         assert!(buffer.take(1000).is_unique() && buffer.len() == 1);
+    }
+
+    #[test]
+    fn reserved_buffer_does_not_grow_and_is_freed_on_request() {
+        let mut buffer = Buffer::default();
+        buffer.push(vec![1].into());
+        buffer.reserve(70_001);
+        buffer.unreserve();
+        assert!(buffer.joined.capacity() < 100);
+        buffer.reserve(70_001);
+        (0..70).for_each(|_| buffer.push(vec![0; 1000].into()));
+        assert_eq!(
+            (buffer.bytes()[0], buffer.len(), buffer.joined.capacity()),
+            (1, 70_001, 70_001)
+        );
     }
 }
