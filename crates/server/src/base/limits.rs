@@ -188,6 +188,9 @@ pub const SHARE_BYTES_MIN: usize = 8 << 10;
 /// The part of the memory limit that the budgets leave free, as a divisor. It covers the growth of
 /// the process between two measurements, and the minimum shares.
 pub const MEMORY_MARGIN_PART: u64 = 16;
+/// The part of the free memory by which the budgets may grow between two measurements, as a divisor.
+/// A charged byte can cost two, because it is copied and the allocator keeps freed memory for a while.
+pub const FREE_MEMORY_PART: isize = 2;
 /// The part by which a budget may still grow once memory is short, as a divisor. All of them
 /// together fit into that margin.
 pub const BUDGET_KEPT_PART: usize = 16;

@@ -301,9 +301,9 @@ mod tests {
     }
 
     #[test]
-    fn all_budgets_together_stop_at_the_free_memory() {
+    fn all_budgets_together_stop_at_half_of_the_free_memory() {
         let [account] = accounts([""]);
-        account.shares.set_free_memory(32 << 20);
+        account.shares.set_free_memory(64 << 20);
         let percents = [Resource::Requests, Resource::Responses].map(|it| fill([&account], it));
         assert_eq!(percents, [[44], [5]]);
     }

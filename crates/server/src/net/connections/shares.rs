@@ -6,7 +6,7 @@
 //! See `docs/decisions/0021-holders-leave-a-reserve.md`.
 
 use crate::base::fair_queue::Largest;
-use crate::base::limits::BUDGET_KEPT_PART;
+use crate::base::limits::{BUDGET_KEPT_PART, FREE_MEMORY_PART};
 use crate::base::logging::warnings::WarnInterval;
 use crate::net::connections::account::{Account, User};
 use crate::settings::memory::{MemoryBudgets, mebibytes};
@@ -140,9 +140,11 @@ impl Shares {
     }
 
     /// Notes the memory that the process may still take; negative if it has too much. All budgets
-    /// together then grow by no more, except for a small part that lets new clients in.
+    /// together then grow by at most a [part](FREE_MEMORY_PART) of it, or by a little that lets new
+    /// clients in.
     pub fn set_free_memory(&self, bytes: isize) {
-        self.used_max.store(self.all_used().saturating_add_signed(bytes), Relaxed);
+        let growth = bytes.min(bytes / FREE_MEMORY_PART);
+        self.used_max.store(self.all_used().saturating_add_signed(growth), Relaxed);
         for (before, used) in self.used_before_shortage.iter().zip(&self.used) {
             let max = if bytes > 0 { usize::MAX } else { before.load(Relaxed) };
             before.store(used.load(Relaxed).min(max), Relaxed);
