@@ -43,6 +43,8 @@ pub struct Archive {
     directory: Option<PathBuf>,
     keys: Keys,
     retries: Option<Arc<Retries>>,
+    /// The cache for the values of the states that are loaded.
+    cache: Arc<store::Cache>,
 }
 
 /// The objects of one cluster from its founding or restore on.
@@ -78,12 +80,18 @@ impl Archive {
             directory: None,
             keys: Keys::default(),
             retries: None,
+            cache: Arc::default(),
         }
     }
 
     /// Encrypts and decrypts with these keys.
     pub fn with_keys(self, keys: Keys) -> Archive {
         Archive { keys, ..self }
+    }
+
+    /// Keeps the long values of loaded states in this cache and its scratch space.
+    pub fn with_cache(self, cache: Arc<store::Cache>) -> Archive {
+        Archive { cache, ..self }
     }
 
     /// Repeats reads during throttling and outages, and reports their cause from time to time.
@@ -139,6 +147,10 @@ pub fn cluster_of(history: &str) -> Option<u64> {
 }
 
 impl History {
+    pub(crate) fn cache(&self) -> &Arc<store::Cache> {
+        &self.archive.cache
+    }
+
     /// Returns the name of its folder.
     pub fn name(&self) -> &str {
         &self.name

@@ -48,7 +48,7 @@ impl History {
         progress: Progress<'_>,
     ) -> io::Result<Replay> {
         let (base, in_base) = (self.get_base(name).await?, |error| self.about(name, &error));
-        let mut start = ReplayStart::new(&base.manifest).map_err(in_base)?;
+        let mut start = ReplayStart::new(&base.manifest, self.cache()).map_err(in_base)?;
         let (files, mut done) = (base.manifest.files(), 0);
         let total = files.iter().fold(0, |sum, file| file.len.saturating_add(sum));
         let mut contents =

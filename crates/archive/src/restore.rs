@@ -11,7 +11,7 @@ use raft::{Entry, Index};
 use replica::{Dataset, Replay, changes_dataset, time_record};
 use std::ops::ControlFlow;
 use std::{fmt, io};
-use store::Revision;
+use store::{Revision, Unreadable};
 
 /// The time by which an archive may plausibly grow while it is listed.
 const LISTING_SECONDS_MAX: u64 = 60;
@@ -50,6 +50,8 @@ pub struct Loaded {
     pub is_open: bool,
     /// The reasons why it may not be the state that the user wants, and the faults that were avoided.
     pub warnings: Vec<String>,
+    /// The values that no member had when the base was taken.
+    pub lost: Vec<Unreadable>,
 }
 
 /// The states with one revision that a replay has passed.
@@ -152,6 +154,7 @@ impl History {
             second: range.last.second,
             is_open: false,
             warnings,
+            lost: replay.lost_values(),
         })
     }
 
@@ -236,6 +239,7 @@ impl History {
             second: second.unwrap_or(range.last.second),
             is_open: false,
             warnings,
+            lost: replay.lost_values(),
         })
     }
 

@@ -34,7 +34,16 @@ pub fn find(
             return Break(());
         }
         let version = existing(newest, past).filter(|it| !request.only_leased || it.lease() != 0);
-        let text = version.map(|it| if request.in_values { it.value() } else { it.key().into() });
+        let text =
+            version.map(|it| if request.in_values { it.value() } else { Ok(it.key().into()) });
+        let text = match text.transpose() {
+            Ok(text) => text,
+            Err(error) => {
+                response.next = Bytes::copy_from_slice(newest.key());
+                refusal = (response.scanned == 0).then_some(error.into());
+                return Break(());
+            }
+        };
         page.examine(text.as_ref().map_or(0, |text| text.len()));
         match version.zip(text).map(|(version, text)| (pattern.find(&text), version, text)) {
             Some((Ok(Some(found)), version, text)) => {
@@ -69,7 +78,7 @@ fn to_match(version: &VersionRef<'_>, value: Option<&[u8]>, found: Range<usize>)
         Bytes::copy_from_slice(&value[start..end])
     });
     Match {
-        kv: Some(key_value(version, false)),
+        kv: Some(key_value(version)),
         value_bytes: version.value_len() as u64,
         excerpt,
         match_start: (found.start - start) as u32,

@@ -26,7 +26,10 @@ pub fn history(
             response.next = version.revision().0.max(compact_revision);
             break;
         }
-        let kv = key_value(&version, !request.keys_only);
+        let mut kv = key_value(&version);
+        if !request.keys_only {
+            kv.value = version.value()?.into_owned().into();
+        }
         page.add_bytes(kv.key.len() + kv.value.len());
         response.versions.push(Version {
             kv: Some(kv),

@@ -89,10 +89,16 @@ impl<'a> Page<'a> {
     }
 }
 
-/// Converts a version to the API's type.
-pub(crate) fn key_value(version: &VersionRef<'_>, has_value: bool) -> mvccpb::KeyValue {
-    let KeyValue { key, create_revision, mod_revision, version, value, lease } =
-        version.key_value(has_value);
+impl From<store::Unreadable> for Error {
+    fn from(value: store::Unreadable) -> Error {
+        Error::Refused(value.into())
+    }
+}
+
+/// Converts a version to the API's type, without its value.
+pub(crate) fn key_value(version: &VersionRef<'_>) -> mvccpb::KeyValue {
+    let KeyValue { key, create_revision, mod_revision, version, lease, .. } =
+        version.without_value();
     let (create_revision, mod_revision, lease) = (create_revision.0, mod_revision.0, lease.0);
-    mvccpb::KeyValue { key, create_revision, mod_revision, version, value, lease }
+    mvccpb::KeyValue { key, create_revision, mod_revision, version, lease, ..Default::default() }
 }

@@ -22,26 +22,42 @@ pub fn snapshot_files(input: &[u8]) {
         page[META.end..][..8].copy_from_slice(&checksum.to_le_bytes());
     }
     let _ = snapshot::status(&file, &mut |_, _| ());
-    let Ok(loaded) = snapshot::load(&file, HashCheck::Skipped, &mut |_, _| ()) else { return };
+    let Ok(loaded) = snapshot::load(&file, HashCheck::Skipped, &Default::default(), &mut |_, _| ())
+    else {
+        return;
+    };
     let mut store = through_checkpoint(&loaded.store);
     for command in [put(0, 0), delete("k1", "k3")] {
         store.apply(&command).expect("an imported store takes writes");
     }
     let saved = Encoder::with_page_size(store.as_view(), &loaded.auth, 512).into_bytes();
-    let again = snapshot::load(&saved, HashCheck::Required, &mut |_, _| ()).expect("a valid file");
+    let again = snapshot::load(&saved, HashCheck::Required, &Default::default(), &mut |_, _| ())
+        .expect("a valid file");
     assert_eq!(again.auth, loaded.auth);
     let (before, after) = (store.view(), again.store.view());
     assert_eq!((before.revision(), before.keys()), (after.revision(), after.keys()));
-    assert!(before.versions(0).into_iter().flatten().eq(after.versions(0).into_iter().flatten()));
+    let read = |(number, mut change): (u64, store::Change)| {
+        store::HasValues::read_values(&mut change, store::Purpose::Scan).map(|()| (number, change))
+    };
+    assert!(
+        before.versions(0).into_iter().flatten().map(read).eq(after
+            .versions(0)
+            .into_iter()
+            .flatten()
+            .map(read))
+    );
     assert!(before.leases().eq(after.leases()));
 }
 
 fn through_checkpoint(store: &Store) -> Store {
     let checkpoint = store.freeze().checkpoint();
-    let mut restore = Restore::new(&checkpoint.remainder()).expect("a valid remainder");
+    let mut restore =
+        Restore::new(&checkpoint.remainder(), &Default::default()).expect("a valid remainder");
     for block in checkpoint.blocks() {
         let mut bytes = Vec::new();
         block.encode(&mut bytes);
+        let values = block.read_values().expect("memory is intact").into_iter();
+        values.for_each(|(_, value)| bytes.extend(value.expect("all is in memory")));
         restore.take_block(&mut &bytes[..], block.reachable()).expect("a valid block");
     }
     restore.finish().expect("a valid checkpoint")
@@ -71,5 +87,5 @@ pub(crate) fn valid_inputs() -> Vec<Vec<u8>> {
     let auth = Auth::from_etcd(EtcdAuth { is_enabled: true, revision: 4, users, roles });
     let auth = auth.expect("root has its role");
     let mut encoder = Encoder::with_page_size(store.as_view(), &auth, PAGE_BYTES);
-    vec![encoder.next_chunk(1 << 16)]
+    vec![encoder.next_chunk(1 << 16).expect("all is in memory")]
 }

@@ -1,7 +1,9 @@
 //! Checks a member's data directory for corruption, and reports what a restart would do.
 
 use crate::directory_state::{CHANGED, DirectoryState};
-use replica::{Diagnosis, LostEntries, combine, diagnose, diagnose_by_checksums};
+use replica::{
+    CorruptValues, Diagnosis, LostEntries, combine, corrupt_values, diagnose, diagnose_by_checksums,
+};
 use server::DataDir;
 use server::cluster::Cluster;
 use std::path::{Path, PathBuf};
@@ -32,7 +34,7 @@ pub fn run(options: &Options) -> ExitCode {
         return fail(format_args!("{dir}: the directory holds no Raft-KV log; check the path"));
     }
     let before = DirectoryState::of(&located.files);
-    let found = diagnose(&disk).map(|diagnosis| examine(&located, diagnosis));
+    let found = diagnose(&disk).map(|diagnosis| with_values(&disk, examine(&located, diagnosis)));
     let has_changed = before != DirectoryState::of(&located.files);
     match found {
         Ok(Examination { damages, outlook }) => {
@@ -81,6 +83,43 @@ pub fn examine(dir: &DataDir, mut diagnosis: Diagnosis) -> Examination {
         rebuilt => outlook(rebuilt.as_ref().unwrap_or(&diagnosis), cluster.as_ref()),
     };
     Examination { damages: diagnosis.damages, outlook }
+}
+
+/// Adds the separate values, which a start does not read.
+fn with_values(
+    disk: &FileDisk,
+    Examination { mut damages, mut outlook }: Examination,
+) -> Examination {
+    let (mut progress, was_intact) = (cli::Progress::new("checking values"), damages.is_empty());
+    let corrupt = corrupt_values(disk, &mut |done, total| progress.set(done, total));
+    let corrupt = corrupt.unwrap_or_else(|error| {
+        damages.push(format!("cannot check the values: {error}"));
+        Vec::new()
+    });
+    for CorruptValues { file, versions } in &corrupt {
+        damages.extend(versions.iter().map(|(key, revision)| {
+            format!(
+                "{file}: the value of key \"{}\" at revision {revision} is corrupt",
+                key.escape_ascii()
+            )
+        }));
+        damages.extend(
+            versions.is_empty().then(|| format!("{file}: a part that no key needs is corrupt")),
+        );
+    }
+    if corrupt.iter().any(|file| !file.versions.is_empty()) {
+        let values = "it fetches the corrupt values from the other members. If none has them, reads \
+                      of these keys fail until they are overwritten or deleted";
+        outlook = if was_intact {
+            format!("the member will start, and {values}")
+        } else {
+            format!("{outlook}. Once it runs, {values}")
+        };
+    } else if was_intact && !corrupt.is_empty() {
+        "the member will start with no data loss, and its scrub rewrites these files"
+            .clone_into(&mut outlook);
+    }
+    Examination { damages, outlook }
 }
 
 /// Diagnoses a directory as it would be after the repairs that need no other member; `None` if

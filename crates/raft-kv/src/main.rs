@@ -1,6 +1,7 @@
 //! The binary: runs a member, a playground, an inspection of a log, or a client command.
 //! Through a link named `etcd`, `etcdctl` or `etcdutl`, it behaves as that program.
 
+mod allocator;
 mod backup;
 mod cert;
 mod container;
@@ -15,6 +16,7 @@ mod recover;
 #[cfg(test)]
 mod reference;
 mod restore;
+mod scratch;
 mod snapshots;
 
 use clap::{CommandFactory, Parser, Subcommand};
@@ -23,9 +25,6 @@ use server::ServerName;
 use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
 use std::process::ExitCode;
-
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// The commit that this binary was built from, if `build.rs` or the build's environment knew it.
 const COMMIT: Option<&str> = option_env!("RAFT_KV_COMMIT");
@@ -123,6 +122,7 @@ fn abort_on_panic() {
 }
 
 fn main() -> ExitCode {
+    allocator::configure();
     server::allow_huge_pages(false);
     abort_on_panic();
     let mut words = std::env::args_os();

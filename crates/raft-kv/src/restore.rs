@@ -74,6 +74,11 @@ impl Target {
 }
 
 impl CheckedTarget {
+    /// Returns the data directory, which may not exist yet.
+    pub fn data_dir(&self) -> &std::path::Path {
+        self.member.data_dir()
+    }
+
     /// Returns the revision to which that of the data is raised, if it is.
     pub fn bumped(&self, found: Revision) -> Option<i64> {
         (self.bump > 0).then(|| found.0.saturating_add_unsigned(self.bump))
@@ -172,7 +177,7 @@ pub fn write_directory(
     dataset: Dataset,
     interrupt: &Interrupt,
 ) -> Result<(), String> {
-    let (mut progress, mut done, total) = (Progress::new("writing"), 0, dataset.store.memory());
+    let (mut progress, mut done, total) = (Progress::new("writing"), 0, dataset.store.size());
     member.write(dataset, &mut |bytes| {
         done += bytes as u64;
         progress.set(done, total);

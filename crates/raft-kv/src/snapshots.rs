@@ -88,7 +88,7 @@ pub fn run(command: Command, global: &Global) -> ExitCode {
 /// Prints the hash that `endpoint hashkv` would print for a member restored from the file.
 pub fn hash_kv(HashKv { file, rev }: &HashKv, global: &Global) -> ExitCode {
     cli::report_on_file(global, || {
-        let view = load(file, HashCheck::IfPresent)?.store.view();
+        let view = load(file, HashCheck::IfPresent, &std::env::temp_dir())?.store.view();
         let (current, compacted) = (view.revision().0, view.compacted());
         let revision = rev.filter(|rev| *rev != 0).unwrap_or(current);
         let hash = kv_hash(&view, revision).map_err(|_| {
@@ -105,7 +105,7 @@ fn restore(options: &Restore) -> Result<(), String> {
     }
     let is_skipped = options.skip_hash_check == Some(true);
     let check = if is_skipped { HashCheck::Skipped } else { HashCheck::Required };
-    let Contents { store, auth, missing_leases } = load(&options.file, check)?;
+    let Contents { store, auth, missing_leases } = load(&options.file, check, target.data_dir())?;
     if let Some(first) = missing_leases.first() {
         cli::print_error(format_args!(
             "Warning: keys are attached to {} leases that the snapshot lacks, such as {:016x}. As \
@@ -121,8 +121,10 @@ fn restore(options: &Restore) -> Result<(), String> {
     target.write(Dataset { store, auth }, &format!("the file, last modified at {time},"))
 }
 
-fn load(path: &Path, check: HashCheck) -> Result<Contents, String> {
-    read(path, |file, progress| snapshot::load(file, check, progress))
+fn load(path: &Path, check: HashCheck, scratch: &Path) -> Result<Contents, String> {
+    read(path, |file, progress| {
+        snapshot::load(file, check, &crate::scratch::cache(scratch), progress)
+    })
 }
 
 /// Opens a snapshot and reads it with a progress bar. An error names the path.

@@ -49,6 +49,10 @@ pub struct Config {
 pub struct SpaceLimits {
     /// The size of the store at which writes that add data are refused.
     pub quota_bytes: Option<u64>,
+    /// The same of the [part that must be in memory](store::View::memory).
+    pub memory_bytes: Option<u64>,
+    /// The memory for that part and the separate values together.
+    pub cache_bytes: Option<u64>,
     /// The memory beyond the quota that deletes may take. If the keys are so long that their
     /// tombstones would need more, the rest counts against the quota in advance.
     pub tombstone_bytes_max: Option<u64>,
@@ -59,6 +63,21 @@ pub struct SpaceLimits {
     pub retention: Option<HistoryRetention>,
     /// Whether the log is kept until the backup archive has it, as far as it is for a slow peer.
     pub is_archived: bool,
+}
+
+impl SpaceLimits {
+    /// Returns the size at which a store reaches either quota, if it keeps its ratio of `size` to
+    /// `memory`.
+    pub fn quota_for(&self, size: u64, memory: u64) -> u64 {
+        let of_memory = self.memory_bytes.unwrap_or(u64::MAX);
+        let scaled = if size <= memory {
+            of_memory
+        } else {
+            let scaled = u128::from(of_memory) * u128::from(size) / u128::from(memory.max(1));
+            u64::try_from(scaled).unwrap_or(u64::MAX)
+        };
+        scaled.min(self.quota_bytes.unwrap_or(u64::MAX))
+    }
 }
 
 /// The history that automatic compaction keeps.

@@ -32,8 +32,9 @@ use crate::replica::Replica;
 use crate::reply::{Reply, RequestId};
 use crate::requests::write_batching::{Proposes, WriteBatching};
 use crate::state::kv_hash::Compaction;
-use raft::{Fetch, NodeId, Notice, Persist, RoleName};
+use raft::{Fetch, Index, NodeId, Notice, Persist, RoleName};
 use std::time::Duration;
+use store::ValueRequest;
 
 /// Events that a driver takes for one turn at most; more wait for the next, so that a flood delays
 /// neither heartbeats nor answers.
@@ -116,6 +117,8 @@ pub trait Ports {
     fn checkpoint(&mut self, work: CheckpointWork);
     /// Asks for a chunk of a checkpoint, for a peer.
     fn read_chunk(&mut self, peer: NodeId, chunk: ChunkId);
+    /// Has values read for the entry with this index. [`Input::ValuesRead`] must follow.
+    fn read_values(&mut self, entry: Index, request: ValueRequest);
     /// Lets the log on disk give up entries, after the writes that were handed to it before.
     fn release(&mut self, release: Release);
     /// Reports a compaction that a client requested, before the state after it is published.
@@ -289,7 +292,7 @@ impl EventLoop {
         let now = self.go_on(ports, until);
         let is_waiting = self.replica.is_sweeping() && !self.replica.wants_to_sweep();
         self.replica.allow_sweep(None);
-        self.outbox.more = self.replica.has_committed();
+        self.outbox.more = self.replica.can_apply();
         let retry = if is_waiting { SWEEP_RETRY } else { Duration::ZERO };
         self.sweep_at = now + retry.max(SWEEP_REST * (now - began));
         now
@@ -321,6 +324,7 @@ impl EventLoop {
             fetches,
             checkpoints,
             chunks,
+            values,
             release,
             replies,
             published,
@@ -337,6 +341,7 @@ impl EventLoop {
         persists.drain(..).for_each(|persist| ports.persist(persist));
         fetches.drain(..).for_each(|fetch| ports.fetch(fetch));
         chunks.drain(..).for_each(|(peer, chunk)| ports.read_chunk(peer, chunk));
+        values.take().into_iter().for_each(|(entry, request)| ports.read_values(entry, request));
         compactions.drain(..).for_each(|compaction| ports.compacted(compaction));
         if let Some(release) = release.take() {
             ports.release(release);

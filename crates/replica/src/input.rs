@@ -7,7 +7,7 @@ use crate::reply::{LeaseQuery, RequestId};
 use crate::state::entry::Proposal;
 use crate::state::feature_level::FeatureLevel;
 use raft::{Entry, Fetch, Index, NodeId, Ticket};
-use store::LeaseId;
+use store::{CommandValues, LeaseId};
 
 /// Everything that can happen to a member.
 #[derive(Debug)]
@@ -85,9 +85,11 @@ pub enum Input {
     },
     /// The files of checkpoints have changed.
     Checkpoints(CheckpointEvent),
-    /// Something on this member's disk is damaged, as this line says. What is there is in memory, too, and is written
-    /// anew.
+    /// Something on this member's disk is damaged, as this line says. It is rewritten from memory,
+    /// from the intact parts, and from the peers.
     Damaged(String),
+    /// The values that the entry with this index needs were read, or could not be.
+    ValuesRead(Index, Option<Box<CommandValues>>),
     /// A chunk that a peer asked for was read.
     ChunkRead(NodeId, Chunk),
     /// Nobody waits for this reply any more. What was proposed stays proposed.

@@ -79,7 +79,8 @@ pub use backup::source::{BackupSource, CheckpointManifest};
 pub use checkpoint::chunk::{Chunk, ChunkId};
 pub use checkpoint::digests::{Divergence, StateDigest, Verdict};
 pub use checkpoint::files::{
-    CheckpointFiles, FileCheck, inspect_checkpoints, is_checkpoint_file, memory_of_newest,
+    CheckpointFiles, CorruptValues, FileCheck, corrupt_values, inspect_checkpoints,
+    is_checkpoint_file, memory_of_newest,
 };
 pub use checkpoint::work::{
     CheckpointEvent, CheckpointWork, Misfit, Pace, Progress, RestoredState, Written,
@@ -91,7 +92,8 @@ pub use disk::member_history::MemberHistory;
 pub use disk::new_cluster::force_new_cluster;
 pub use disk::pieces::source::{Report, Source};
 pub use disk::pieces::{
-    PieceRepair, RepairStep, combine, readable_after, serve_pieces, voter_status,
+    PieceRepair, RepairStep, combine, readable_after, serve_pieces, serve_values, supplied_values,
+    voter_status,
 };
 pub use disk::queue::{DiskReader, DiskWriter};
 pub use disk::release::Release;

@@ -7,7 +7,8 @@ use crate::peer::message::PeerMessage;
 use crate::read_state::ReadState;
 use crate::reply::{Reply, RequestId};
 use crate::state::kv_hash::Compaction;
-use raft::{Fetch, NodeId, Notice, Persist};
+use raft::{Fetch, Index, NodeId, Notice, Persist};
+use store::ValueRequest;
 
 /// The effects of a round. The driver first makes `published` the state that readers
 /// see, then delivers `replies`; the rest is in no need of order.
@@ -31,6 +32,8 @@ pub struct Outbox {
     pub checkpoints: Vec<CheckpointWork>,
     /// Chunks of checkpoints to be read for peers.
     pub chunks: Vec<(NodeId, ChunkId)>,
+    /// The values to be read for the entry with this index.
+    pub values: Option<(Index, ValueRequest)>,
     /// Entries that the log on disk may give up.
     pub release: Option<Release>,
     /// There is more to do, without any input: the next round should come soon.

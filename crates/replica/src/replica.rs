@@ -8,6 +8,7 @@ mod proposing;
 mod readiness;
 mod space;
 mod time_records;
+mod values;
 
 use crate::checkpoint::coordinator::Checkpoints;
 use crate::checkpoint::work::{CheckpointEvent, CheckpointWork, RestoredState};
@@ -48,6 +49,7 @@ use member_changes::MemberChanges;
 use readiness::ReadinessChecks;
 use space::Space;
 use time_records::TimeRecords;
+use values::ValueWait;
 
 /// One member. See the crate's documentation for what it promises.
 #[derive(Debug)]
@@ -78,6 +80,7 @@ pub struct Replica {
     histories: Histories,
     space: Space,
     time_records: TimeRecords,
+    value_wait: ValueWait,
     /// Set once this release cannot follow the log. Nothing is applied or written afterwards.
     unsupported: Option<Unsupported>,
 }
@@ -93,8 +96,8 @@ impl Replica {
     /// A member that starts with what was on its disk. Its store is filled by what is committed.
     pub fn new(config: Config, restored: Restored) -> Replica {
         let (id, limits) = (config.raft.id, Limits::of(&config));
-        let Restored { log, state, on_disk } = restored;
-        let mut state = state.unwrap_or_else(|| StateMachine::new(config.members));
+        let Restored { log, state, on_disk, cache } = restored;
+        let mut state = state.unwrap_or_else(|| StateMachine::new(config.members, &cache));
         assert!(state.applied().index == log.applied, "the log goes on where the state ends");
         state.set_cost_limits(config.cost_limits);
         let checkpoints = Checkpoints::new(log.applied, on_disk, config.space.is_archived);
@@ -135,6 +138,7 @@ impl Replica {
             histories: Histories::default(),
             space: Space::new(config.space, config.tick),
             time_records: TimeRecords::default(),
+            value_wait: ValueWait::default(),
             members_changed: true,
             unsupported,
         };
@@ -167,7 +171,8 @@ impl Replica {
         }
         self.note_progress(outbox);
         self.sweep(outbox);
-        outbox.more = self.wants_to_sweep() || !self.committed.is_empty() || self.leases.more;
+        self.tend_values(outbox);
+        outbox.more = self.wants_to_sweep() || self.can_apply() || self.leases.more;
         self.checkpoints.dispatch(&mut self.context, &self.space.disk, outbox);
         self.publish(outbox);
         self.check();
@@ -194,9 +199,9 @@ impl Replica {
         self.leases.expired
     }
 
-    /// Whether entries are committed that the store has yet to apply.
-    pub(crate) fn has_committed(&self) -> bool {
-        !self.committed.is_empty()
+    /// Whether entries are committed that the store can apply now.
+    pub(crate) fn can_apply(&self) -> bool {
+        !self.committed.is_empty() && !self.waits_for_values()
     }
 
     /// Returns the revision of the last compaction.
@@ -314,6 +319,7 @@ impl Replica {
             Input::Stopping => self.on_stopping(outbox),
             Input::Checkpoints(event) => self.on_checkpoint_event(event, outbox),
             Input::Damaged(what) => self.checkpoints.on_damage(&self.context, what),
+            Input::ValuesRead(entry, values) => self.on_values_read(entry, values),
             Input::ChunkRead(peer, chunk) => outbox.peers.push((peer, PeerMessage::Chunk(chunk))),
             Input::Transfer { request, to } => self.on_transfer(request, to, outbox),
             Input::Cancel(request) => _ = self.cancelled.insert(request),
@@ -368,6 +374,7 @@ impl Replica {
             self.context.node.fetched(fetch, entries);
         }
         self.checkpoints.tick(&self.context, outbox);
+        self.tick_values(outbox);
         self.tend_space(outbox);
         self.tend_health(outbox);
     }
@@ -409,6 +416,7 @@ impl Replica {
             PeerMessage::Readiness(readiness) => self.on_readiness(from, readiness),
             PeerMessage::Vitals(vitals) => self.health.on_vitals(from, vitals, self.context.now),
             PeerMessage::StateDigest(digest) => {
+                self.skip_unreadable((from, digest.checkpoint), outbox);
                 self.checkpoints.on_digest(&self.context, from, digest, outbox)
             }
         }
@@ -598,6 +606,7 @@ impl Replica {
         outbox.checkpoints.push(CheckpointWork::Discard(Box::new(replaced)));
         self.context.state.set_cost_limits(self.context.limits.cost_limits);
         self.committed.clear();
+        self.value_wait = ValueWait::default();
         self.checkpoints.on_installed(&self.context);
         self.note_members();
         self.leases.restore(&self.context);

@@ -91,7 +91,7 @@ impl Reply {
     pub fn evaluated(self) -> Reply {
         match self {
             Reply::AppliedLazily { outcome, revision } => {
-                Reply::Applied { outcome: Ok(outcome.evaluate()), revision }
+                Reply::Applied { outcome: outcome.evaluate().map_err(Into::into), revision }
             }
             other => other,
         }

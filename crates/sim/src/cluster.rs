@@ -69,6 +69,8 @@ pub(crate) enum Event {
     ReadBack(NodeId, u64),
     /// The thread that owns the checkpoints has done what it was at.
     Checkpointed(NodeId, u64),
+    /// The values that an entry waits for are read.
+    ValuesRead(NodeId, u64),
     /// A member reads everything on its disk, to find damage.
     Scrub(NodeId, u64),
     /// A member measures the space of its disk.
@@ -209,7 +211,10 @@ impl Cluster {
             }
             Event::Written(id, boot) => self.on_written(id, boot),
             Event::ReadBack(id, boot) => self.on_read_back(id, boot),
-            Event::Checkpointed(id, boot) => self.on_checkpointed(id, boot),
+            Event::Checkpointed(id, boot) => {
+                self.with_suppliers(id, false, |it| it.on_checkpointed(id, boot))
+            }
+            Event::ValuesRead(id, boot) => self.on_values_read(id, boot),
             Event::Measure(id, boot) => self.on_measure(id, boot),
             Event::Scrub(id, boot) => self.on_scrub(id, boot),
             Event::ChunkRead(id, boot, peer, chunk) => self.on_chunk_read(id, boot, peer, chunk),

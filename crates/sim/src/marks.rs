@@ -107,6 +107,18 @@ pub enum Mark {
     SpaceReclaimed,
     /// A checkpoint of a peer does not fit on the disk.
     CheckpointMisfits,
+    /// A value that was evicted, or never cached, is read from its file.
+    ValueReadFromDisk,
+    /// A peer supplies a value whose local copy is corrupt.
+    ValueFetched,
+    /// A checkpoint lacks a value that no member could supply.
+    ValueLost,
+    /// An entry waits for the values that it compares or keeps.
+    EntryWaitsForValues,
+    /// These cannot be read.
+    EntryLacksValue,
+    /// Events wait for their values.
+    WatchWaitsForValues,
     /// A member dies between asking for votes and the end of the election.
     CandidateDies,
     /// The log goes on in a new segment.
@@ -259,7 +271,7 @@ pub enum Mark {
 
 impl Mark {
     /// All marks. Every one of them is required of a set of runs.
-    pub const ALL: [Mark; 126] = [
+    pub const ALL: [Mark; 132] = [
         Mark::OldTail,
         Mark::Conflict,
         Mark::LongConflict,
@@ -312,6 +324,12 @@ impl Mark {
         Mark::AnsweredAlarmed,
         Mark::SpaceReclaimed,
         Mark::CheckpointMisfits,
+        Mark::ValueReadFromDisk,
+        Mark::ValueFetched,
+        Mark::ValueLost,
+        Mark::EntryWaitsForValues,
+        Mark::EntryLacksValue,
+        Mark::WatchWaitsForValues,
         Mark::CandidateDies,
         Mark::NewSegment,
         Mark::ReusedSegment,

@@ -67,6 +67,8 @@ pub struct MemberSettings {
     pub request_ticks_max: u32,
     /// Limits of the cost of one step. No command of a run is too costly for slices.
     pub cost_limits: CostLimits,
+    /// Whether most values are separate, and each process draws a cache that holds few or none.
+    pub has_small_caches: bool,
     /// Members refuse connections to logs that do not count. That spares members much; all promises
     /// must hold without it.
     pub checks_handshakes: bool,
@@ -164,6 +166,7 @@ impl Scenario {
             write,
             rates,
         };
+        scenario.members.draw_values(&mut Rng::new(seed, RngStream::Scenario).fork(0));
         // Drawn apart: the members do the same whether somebody watches or not.
         let watching = Rng::new(seed, RngStream::Watching).fork(0).pick(&[0, 0, 1, 3]);
         scenario.load.watching = overrides.clients.unwrap_or(u32::MAX).min(watching);
@@ -224,7 +227,15 @@ impl MemberSettings {
             admitted_bytes_max: rng.pick(&[500, 1 << 20]),
             request_ticks_max: election_ticks * rng.pick(&[3, 8]),
             cost_limits: CostLimits::default(),
+            has_small_caches: false,
             checks_handshakes: rng.one_in(2),
+        }
+    }
+
+    fn draw_values(&mut self, rng: &mut Rng) {
+        self.has_small_caches = rng.one_in(2);
+        if self.has_small_caches {
+            self.cost_limits.separate_bytes_min = Some(rng.pick(&[1, 4, 16, 64]));
         }
     }
 

@@ -10,7 +10,7 @@ use aws_lc_rs::digest::{Context, SHA256};
 use prost::Message;
 use replica::{Auth, EtcdAuth};
 use std::sync::Arc;
-use store::{Export, View};
+use store::{Export, Unreadable, View};
 
 const PAGE_BYTES: usize = 4096;
 
@@ -57,8 +57,9 @@ impl Encoder {
             position: 0,
             buffer: Vec::new(),
         };
-        let (mut counted, mut counter) = (records.clone(), Writer::counting(page_bytes));
-        while counted.write_next(&mut counter) {}
+        let mut counted = Records { versions: records.versions.for_measuring(), ..records.clone() };
+        let mut counter = Writer::counting(page_bytes);
+        while counted.write_next(&mut counter).expect("no value is read") {}
         let layout = counter.finish();
         let (writer, hash) = (Writer::new(layout), Context::new(&SHA256));
         Encoder { records, layout, writer, is_finished: false, hash }
@@ -70,12 +71,15 @@ impl Encoder {
     }
 
     /// Returns the next bytes of the database: a multiple of `unit` bytes, except at the end. After
-    /// the end it returns no bytes.
-    pub fn next_chunk(&mut self, unit: usize) -> Vec<u8> {
+    /// the end it returns no bytes. This may wait for the disk.
+    ///
+    /// # Errors
+    /// When a value cannot be read. The encoder is of no use then.
+    pub fn next_chunk(&mut self, unit: usize) -> Result<Vec<u8>, Unreadable> {
         // The last leaf goes beyond the unit.
         self.writer.output().reserve(unit + unit / 2);
         while !self.is_finished && self.writer.output().len() < unit {
-            if !self.records.write_next(&mut self.writer) {
+            if !self.records.write_next(&mut self.writer)? {
                 assert_eq!(self.writer.finish(), self.layout, "both passes see the same records");
                 self.is_finished = true;
             }
@@ -85,7 +89,7 @@ impl Encoder {
         let rest = output.split_off(len);
         let chunk = std::mem::replace(output, rest);
         self.hash.update(&chunk);
-        chunk
+        Ok(chunk)
     }
 
     /// Returns the SHA-256 of all chunks, which ends the snapshot.
@@ -94,8 +98,11 @@ impl Encoder {
     }
 
     /// Returns the whole snapshot at once.
+    ///
+    /// # Panics
+    /// If a value cannot be read.
     pub fn into_bytes(mut self) -> Vec<u8> {
-        let mut bytes = self.next_chunk(self.database_bytes() as usize);
+        let mut bytes = self.next_chunk(self.database_bytes() as usize).expect("values are intact");
         bytes.extend(self.finish());
         bytes
     }
@@ -103,11 +110,11 @@ impl Encoder {
 
 impl Records {
     /// Writes the next record, or ends a bucket. Returns false after the last bucket.
-    fn write_next(&mut self, writer: &mut Writer) -> bool {
-        let Some(&(name, bucket)) = BUCKETS.get(self.bucket) else { return false };
+    fn write_next(&mut self, writer: &mut Writer) -> Result<bool, Unreadable> {
+        let Some(&(name, bucket)) = BUCKETS.get(self.bucket) else { return Ok(false) };
         let written = if bucket == Bucket::Keys {
             let add = |key: &[u8], value: &[&[u8]]| writer.add(key, value);
-            let version = self.versions.next_version();
+            let version = self.versions.next_version()?;
             version.map(|version| schema::encode_version(&version, &mut self.buffer, add))
         } else {
             self.record(bucket, self.position).map(|(key, value)| writer.add(&key, &[&value]))
@@ -117,7 +124,7 @@ impl Records {
             writer.end_bucket(name);
             (self.bucket, self.position) = (self.bucket + 1, 0);
         }
-        true
+        Ok(true)
     }
 
     /// Returns the key and value of a record in a bucket other than `key`.

@@ -6,7 +6,8 @@ use crate::file::{self, HashCheck, Source};
 use crate::schema::{self, Bucket};
 use prost::Message;
 use replica::{Auth, EtcdAuth};
-use store::{Import, Imported, LeaseId, Store};
+use std::sync::Arc;
+use store::{Cache, Import, Imported, LeaseId, Store};
 
 /// The newest storage version whose schema is known, as major and minor number.
 const STORAGE_VERSION_MAX: (u64, u64) = (3, 7);
@@ -27,6 +28,7 @@ struct Loader {
     bucket: Bucket,
     has_keys_bucket: bool,
     import: Import,
+    cache: Arc<Cache>,
     auth: EtcdAuth,
     /// The revision of the last record, which may be the mark of a bump.
     revision: i64,
@@ -34,16 +36,19 @@ struct Loader {
     compacted: Option<i64>,
 }
 
-/// Reads and verifies a whole snapshot. Calls `progress` with the bytes read and the total.
+/// Reads and verifies a whole snapshot. Calls `progress` with the bytes read and the total. Long
+/// values go to the cache's scratch space.
 ///
 /// # Errors
 /// When the file cannot be read, or any part of it is invalid.
 pub fn load(
     source: &dyn Source,
     check: HashCheck,
+    cache: &Arc<Cache>,
     progress: &mut dyn FnMut(u64, u64),
 ) -> Result<Contents, Error> {
-    let mut loader = Loader::default();
+    let mut loader =
+        Loader { import: Import::new(cache), cache: Arc::clone(cache), ..Loader::default() };
     file::read(source, check, &mut loader, progress)?;
     if !loader.has_keys_bucket {
         return Err(Error::NotASnapshot);
@@ -68,6 +73,7 @@ impl Visitor for Loader {
                 self.revision = version.mod_revision;
                 if !version.key.is_empty() {
                     self.import.add_version(&version).map_err(Error::corrupt)?;
+                    self.cache.spill()?;
                 }
             }
             (Bucket::Leases, _) => {

@@ -28,7 +28,7 @@ fn encode(store: &Store, page_bytes: usize) -> Vec<u8> {
 }
 
 fn read(file: &Vec<u8>, check: HashCheck) -> Result<Contents, Error> {
-    load(file, check, &mut |_, _| ())
+    load(file, check, &Default::default(), &mut |_, _| ())
 }
 
 /// Writes a database without a hash, from the records of the buckets `key` and `meta`.
@@ -64,9 +64,9 @@ fn chunks_are_whole_units_and_add_up_to_the_file() {
     let (len, mut file) = (encoder.database_bytes() as usize, Vec::new());
     while file.len() < len {
         assert_eq!(file.len() % 10_000, 0);
-        file.extend(encoder.next_chunk(10_000));
+        file.extend(encoder.next_chunk(10_000).unwrap());
     }
-    assert_eq!(encoder.next_chunk(10_000), []);
+    assert_eq!(encoder.next_chunk(10_000).unwrap(), []);
     file.extend(encoder.finish());
     assert!(file == encode(&store, 4096));
     let found = status(&file, &mut |_, _| ()).unwrap();

@@ -98,7 +98,8 @@ fn checkpoint(store: &Store, keys: u64) -> Done {
         Ok(())
     })?;
     measured("restore, a key", keys, || {
-        let mut restore = Restore::new(&checkpoint.remainder()).expect("it was just made");
+        let mut restore =
+            Restore::new(&checkpoint.remainder(), &Default::default()).expect("it was just made");
         let mut rest = &encoded[..];
         for reachable in &reachable {
             restore.take_block(&mut rest, *reachable).expect("it was just made");

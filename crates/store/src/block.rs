@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use hash64::Hasher;
+use values::{BlockValues, Cache, Stub};
 
 use crate::record::{self, Address, NewRecord};
 
@@ -18,6 +19,18 @@ pub(crate) const RECORDS_MAX: usize = if cfg!(test) { 4 } else { 64 };
 /// Maximum bytes of a block with several records, which the allocator hands out without waste. A
 /// block is full when another record as long as its longest would not fit.
 const BYTES_MAX: usize = if cfg!(test) { 80 } else { 16 << 10 };
+/// A block is also full when its separate values take this many times the length of the shortest
+/// possible one: 256 KiB. That bounds the manifest, which has those of the tail.
+const SEPARATE_FACTOR: usize = if cfg!(test) { 8 } else { 512 };
+
+/// The block that has a record.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Home<'a> {
+    Block(&'a Head),
+    Tail(&'a Tail),
+    /// The record is being decoded, and its value is not used.
+    Nowhere,
+}
 
 /// The block that is being filled. It is small enough to be copied when a view has it, too.
 #[derive(Debug)]
@@ -28,6 +41,19 @@ pub(crate) struct Tail {
     largest: usize,
     reachable: u64,
     parity: Parity,
+    separate: Separate,
+}
+
+/// The separate values of a tail.
+#[derive(Clone, Debug, Default)]
+struct Separate {
+    values: Vec<Bytes>,
+    bytes: usize,
+    /// Bit i is set if record i has one of them.
+    records: u64,
+    /// Bit i is set if record i was overwritten or deleted.
+    superseded: u64,
+    is_full: bool,
 }
 
 /// A full block. Its records never change and are removed one by one.
@@ -48,7 +74,7 @@ pub(crate) struct Packed<const ENDS: usize> {
 }
 
 #[derive(Clone, Debug)]
-struct Head {
+pub(crate) struct Head {
     /// The records that are still held.
     bytes: Bytes,
     /// Number of records that the block was made with.
@@ -62,22 +88,43 @@ struct Head {
     /// Hash of all records that the block was made with.
     digest: u64,
     checksum: Checksum,
+    pub(crate) values: Option<Arc<BlockValues>>,
 }
 
 /// Number of ends in a block that lost most of its records.
 const FEW: usize = if cfg!(test) { 1 } else { 8 };
 
+impl Home<'_> {
+    /// Returns a part of a record as bytes of their own: shared if the block is full, else copied.
+    pub(crate) fn share(self, part: &[u8]) -> Bytes {
+        match self {
+            Home::Block(head) => head.bytes.slice_ref(part),
+            Home::Tail(_) | Home::Nowhere => Bytes::copy_from_slice(part),
+        }
+    }
+}
+
+impl Separate {
+    fn push(&mut self, at: Address, value: &[u8]) {
+        self.values.push(Bytes::copy_from_slice(value));
+        self.bytes += value.len();
+        self.records |= bit(at.index());
+    }
+}
+
 impl Default for Tail {
     fn default() -> Tail {
         let (bytes, ends) = (Vec::with_capacity(BYTES_MAX), Vec::with_capacity(RECORDS_MAX));
-        Tail { bytes, ends, largest: 0, reachable: 0, parity: Parity::default() }
+        let (parity, separate) = Default::default();
+        Tail { bytes, ends, largest: 0, reachable: 0, parity, separate }
     }
 }
 
 impl Clone for Tail {
     fn clone(&self) -> Tail {
         let Tail { largest, reachable, parity, .. } = *self;
-        let mut copy = Tail { largest, reachable, parity, ..Tail::default() };
+        let mut copy =
+            Tail { largest, reachable, parity, separate: self.separate.clone(), ..Tail::default() };
         copy.bytes.extend_from_slice(&self.bytes);
         copy.ends.extend_from_slice(&self.ends);
         copy
@@ -88,7 +135,7 @@ impl Tail {
     /// Returns a tail with these records, as [`Tail::parts`] has them; `None` if they are none.
     pub(crate) fn restore(
         number: u64,
-        bytes: &[u8],
+        (bytes, mut values): (&[u8], &[u8]),
         ends: impl Iterator<Item = usize>,
         reachable: u64,
     ) -> Option<Tail> {
@@ -100,13 +147,17 @@ impl Tail {
             if !is_one || tail.is_full() {
                 return None;
             }
+            if let Some(stub) = record::stub(at, &bytes[start..end]) {
+                let value = values.split_off(..stub.len as usize);
+                tail.separate.push(at, value.filter(|value| stub.matches(value))?);
+            }
             tail.bytes.extend_from_slice(&bytes[start..end]);
             tail.parity.add(start, &bytes[start..end]);
             tail.ends.push(end);
             tail.largest = tail.largest.max(end - start);
             start = end;
         }
-        let is_whole = start == bytes.len() && !tail.is_full();
+        let is_whole = start == bytes.len() && values.is_empty() && !tail.is_full();
         let is_theirs = reachable.checked_shr(tail.ends.len() as u32).unwrap_or(0) == 0;
         (is_whole && is_theirs).then_some(tail)
     }
@@ -125,6 +176,21 @@ impl Tail {
         (&self.bytes, &self.ends)
     }
 
+    /// Returns the separate values, in the order of their records.
+    pub(crate) fn values(&self) -> &[Bytes] {
+        &self.separate.values
+    }
+
+    /// Returns the separate value of a record.
+    pub(crate) fn value(&self, at: Address) -> &Bytes {
+        let before = self.separate.records & (bit(at.index()) - 1);
+        &self.separate.values[before.count_ones() as usize]
+    }
+
+    pub(crate) fn supersede(&mut self, at: Address) {
+        self.separate.superseded |= bit(at.index());
+    }
+
     /// Returns a set bit for each reachable record.
     pub(crate) fn reachable(&self) -> u64 {
         self.reachable
@@ -138,10 +204,14 @@ impl Tail {
     pub(crate) fn push(&mut self, at: Address, new: &NewRecord<'_>) {
         let start = self.bytes.len();
         // Otherwise the buffer would double, and its block would keep the unused half.
-        if start + new.key.len() + new.value.len() > BYTES_MAX {
+        if start + new.key.len() + new.inline_len() > BYTES_MAX {
             self.bytes.reserve_exact(new.len_max());
         }
         new.write(at, &mut self.bytes);
+        if let Some(min) = new.separate_bytes_min.filter(|_| new.is_separate()) {
+            self.separate.push(at, new.value);
+            self.separate.is_full = self.separate.bytes >= min * SEPARATE_FACTOR;
+        }
         self.parity.add(start, &self.bytes[start..]);
         self.largest = self.largest.max(self.bytes.len() - start);
         self.reachable |= bit(self.ends.len());
@@ -162,8 +232,17 @@ impl Tail {
         self.parity == Parity::of(&self.bytes, &self.ends)
     }
 
+    /// Does the same for the separate values.
+    pub(crate) fn are_values_intact(&self, number: u64) -> bool {
+        let addresses = (0..self.records()).map(|index| Address::new(number, index));
+        let stubs = addresses.filter_map(|at| record::stub(at, self.bytes_of(at)?));
+        stubs.eq(self.separate.values.iter().map(|value| Stub::of(value)))
+    }
+
     pub(crate) fn is_full(&self) -> bool {
-        self.ends.len() == RECORDS_MAX || self.bytes.len() + self.largest > BYTES_MAX
+        self.ends.len() == RECORDS_MAX
+            || self.bytes.len() + self.largest > BYTES_MAX
+            || self.separate.is_full
     }
 
     pub(crate) fn is_reachable(&self, at: Address) -> bool {
@@ -176,7 +255,7 @@ impl Tail {
 
     /// Moves the records into a block, and empties the tail for those to come. `deletions` counts the
     /// tombstones of the whole history.
-    pub(crate) fn seal(&mut self, deletions: u64) -> Block {
+    pub(crate) fn seal(&mut self, deletions: u64, cache: &Arc<Cache>) -> Block {
         let digest = self.digest();
         let is_intact = self.is_intact();
         // What the tail has is given away if a copy would take no less: an allocator rounds up by as
@@ -193,7 +272,12 @@ impl Tail {
         let held = u64::MAX >> (u64::BITS as usize - count);
         let (records, reachable) = (count as u32, self.reachable);
         let checksum = Checksum::CORRUPT;
-        let mut head = Head { bytes, records, held, reachable, deletions, digest, checksum };
+        let Separate { values, records: separate, superseded, .. } =
+            std::mem::take(&mut self.separate);
+        let values =
+            (separate != 0).then(|| BlockValues::unwritten(cache, separate, values, superseded));
+        let mut head =
+            Head { bytes, records, held, reachable, deletions, digest, checksum, values };
         if is_intact {
             head.checksum = Checksum::of(&head, digest);
         }
@@ -244,10 +328,19 @@ impl Block {
         self.head().bytes.len()
     }
 
-    /// Returns the bytes of a record that is still held, those of the whole block, to be shared, and
-    /// whether the record is reachable.
+    /// Returns the separate values, if the block was made with any.
+    pub(crate) fn values(&self) -> Option<&Arc<BlockValues>> {
+        self.head().values.as_ref()
+    }
+
+    pub(crate) fn set_values(&mut self, values: Option<Arc<BlockValues>>) {
+        self.head_mut().values = values;
+    }
+
+    /// Returns the bytes of a record that is still held, the head of the block, and whether the
+    /// record is reachable.
     #[inline]
-    pub(crate) fn find(&self, at: Address) -> Option<(&[u8], &Bytes, bool)> {
+    pub(crate) fn find(&self, at: Address) -> Option<(&[u8], &Head, bool)> {
         match self {
             Block::Many(packed) => packed.find(at.index()),
             Block::Few(packed) => packed.find(at.index()),
@@ -305,7 +398,12 @@ impl Block {
             bytes.extend_from_slice(record);
             *end = bytes.len() as u16;
         }
-        let head = Head { bytes: bytes.into(), held: head.held & !gone, ..*head };
+        let head = Head {
+            bytes: bytes.into(),
+            held: head.held & !gone,
+            values: head.values.clone(),
+            ..*head
+        };
         let mut block = Block::new(head, &ends);
         if !block.is_empty() {
             let checksum = block.current_checksum();
@@ -317,7 +415,7 @@ impl Block {
 
 impl<const ENDS: usize> Packed<ENDS> {
     #[inline]
-    fn find(&self, index: usize) -> Option<(&[u8], &Bytes, bool)> {
+    fn find(&self, index: usize) -> Option<(&[u8], &Head, bool)> {
         let Head { bytes, held, reachable, .. } = &self.head;
         if held & bit(index) == 0 {
             return None;
@@ -329,7 +427,7 @@ impl<const ENDS: usize> Packed<ENDS> {
         let start = nth.checked_sub(1).map_or(0, |before| usize::from(self.ends[before]));
         let is_last = held >> index == 1;
         let end = if is_last { bytes.len() } else { usize::from(self.ends[nth]) };
-        Some((&bytes[start..end], bytes, reachable & bit(index) != 0))
+        Some((&bytes[start..end], &self.head, reachable & bit(index) != 0))
     }
 }
 

@@ -4,6 +4,8 @@ use std::borrow::Cow;
 use std::iter::successors;
 use std::ops::ControlFlow;
 
+use values::{Purpose, Unreadable};
+
 use crate::command::{KeyValue, Refusal, Revision};
 use crate::record::{Address, Record};
 use crate::view::View;
@@ -80,17 +82,20 @@ impl<'a> VersionRef<'a> {
 
     /// Returns the length of the value in bytes, without reading it.
     pub fn value_len(&self) -> usize {
-        self.record.value().len()
+        self.record.value_len()
     }
 
-    /// Reads the value.
-    pub fn value(&self) -> Cow<'a, [u8]> {
-        self.record.value().read()
+    /// Reads the value. This may wait for the disk.
+    ///
+    /// # Errors
+    /// When it cannot be read.
+    pub fn value(&self) -> Result<Cow<'a, [u8]>, Unreadable> {
+        self.record.read_value(Purpose::Scan)
     }
 
-    /// Returns the version as a range would.
-    pub fn key_value(&self, has_value: bool) -> KeyValue {
-        if has_value { self.record.key_value() } else { self.record.without_value() }
+    /// Returns the version as a range of keys alone would, but with its lease.
+    pub fn without_value(&self) -> KeyValue {
+        self.record.without_value()
     }
 
     /// Returns the last version of the key up to a revision, in O(log versions). `None` stands for

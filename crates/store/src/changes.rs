@@ -93,6 +93,11 @@ impl View {
         ChangeRef::at(&self.history, at)
     }
 
+    /// Returns the oldest change that was not swept.
+    pub fn first_change(&self) -> Option<ChangeRef<'_>> {
+        self.change(self.history.first())
+    }
+
     /// Returns the changes of this view. O(1).
     pub fn keep_changes(&self) -> Changes {
         Changes(self.history.clone())

@@ -9,18 +9,21 @@
 //! ([`CheckpointBlock::reachable`]). All that is not in full blocks is the [`Remainder`].
 
 use std::fmt;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use hash64::Hasher;
+use values::Cache;
 
-use crate::block::{Block, EncodedBlock, Tail};
+use crate::block::{Block, EncodedBlock, Home, Tail};
 use crate::command::{LeaseGrant, LeaseId};
 use crate::cost_limits::CostLimits;
-use crate::history::History;
+use crate::history::{History, Sizes};
 use crate::jobs::{RunJobs, run_in_order};
 use crate::leases::Leases;
 use crate::prefix_quotas::{Amount, Quota, Quotas};
 use crate::record::{Address, KeyPointer, Record};
+use crate::separate::ValueSection;
 use crate::store::Store;
 use crate::tree::Tree;
 use crate::view::View;
@@ -34,19 +37,20 @@ pub struct Frozen(Store);
 
 /// The contents of a store at one moment.
 #[derive(Debug)]
-pub struct Checkpoint(View);
+pub struct Checkpoint(pub(crate) View);
 
 /// A full block of a checkpoint.
 #[derive(Clone, Copy, Debug)]
 pub struct CheckpointBlock<'a> {
     number: u64,
-    block: &'a Block,
+    pub(crate) block: &'a Block,
     /// The records that are needed.
-    records: u64,
+    pub(crate) records: u64,
     /// Copies of the block's own: a look into each block of a large store costs a miss of the processor's cache.
     reachable: u64,
     digest: u64,
     encoded_len: usize,
+    value_bytes: u64,
     is_known_corrupt: bool,
 }
 
@@ -67,6 +71,8 @@ pub struct Remainder {
     pub records: Bytes,
     /// The end of each of these records.
     pub record_ends: Vec<u32>,
+    /// Their separate values, one after the other: less than 256 KiB.
+    pub values: Bytes,
     /// The reachable ones among these records: bit i stands for record i.
     pub reachable: u64,
     /// All leases, ascending by id, with the time-to-live of each in seconds.
@@ -116,9 +122,7 @@ struct Versions {
     superseded: Vec<Address>,
     /// The versions that have a lease.
     leased: Vec<(LeaseId, Address)>,
-    /// Bytes of their keys and values.
-    bytes: u64,
-    key_bytes: u64,
+    sizes: Sizes,
 }
 
 /// These bytes are no part of a checkpoint.
@@ -159,6 +163,7 @@ impl Checkpoint {
                 reachable,
                 digest,
                 encoded_len,
+                value_bytes: block.values().map_or(0, |values| values.bytes_of(records)),
                 is_known_corrupt,
             }
         });
@@ -178,6 +183,7 @@ impl Checkpoint {
             next_block,
             records: Bytes::copy_from_slice(records),
             record_ends: ends.iter().map(|&end| end as u32).collect(),
+            values: tail.values().concat().into(),
             reachable: tail.reachable(),
             leases: self.0.leases().map(|lease| (lease.id, lease.ttl)).collect(),
             quotas: self.0.quotas().map(|(quota, used)| (quota.clone(), used)).collect(),
@@ -189,9 +195,15 @@ impl Checkpoint {
         self.0.memory()
     }
 
+    /// Returns [`Store::sealed_value_bytes`] of the store that was frozen.
+    pub fn sealed_value_bytes(&self) -> u64 {
+        self.0.history.sealed_value_bytes()
+    }
+
     /// Returns false if the records of the [`Remainder`] have changed in memory since they were written.
     pub fn is_remainder_intact(&self) -> bool {
-        self.0.history.tail().1.is_intact()
+        let (number, tail) = self.0.history.tail();
+        tail.is_intact() && tail.are_values_intact(number)
     }
 
     /// Returns a hash of everything that was ever applied and of what is left of it. It costs a few steps
@@ -247,6 +259,11 @@ impl CheckpointBlock<'_> {
         self.encoded_len
     }
 
+    /// Returns the bytes of the separate values of the records that are needed now.
+    pub fn value_bytes(&self) -> u64 {
+        self.value_bytes
+    }
+
     /// Appends the block to these bytes, with those records that are needed now.
     pub fn encode(&self, to: &mut Vec<u8>) {
         self.block.encode(self.number, self.records, to);
@@ -254,15 +271,16 @@ impl CheckpointBlock<'_> {
 }
 
 impl Restore {
-    /// Begins with the remainder.
+    /// Begins with the remainder. The store's separate values will be in this cache.
     ///
     /// # Errors
     /// [`Malformed`].
-    pub fn new(remainder: &Remainder) -> Result<Restore, Malformed> {
+    pub fn new(remainder: &Remainder, cache: &Arc<Cache>) -> Result<Restore, Malformed> {
         let Remainder { revision, compacted, deletions, next_block, reachable, .. } = *remainder;
         let first = Address(remainder.first_change);
         let ends = remainder.record_ends.iter().map(|&end| end as usize);
-        let tail = Tail::restore(next_block, &remainder.records, ends, reachable);
+        let tail =
+            Tail::restore(next_block, (&remainder.records, &remainder.values), ends, reachable);
         let tail = tail.filter(|_| {
             revision >= 1
                 && compacted <= revision
@@ -284,7 +302,7 @@ impl Restore {
                 versions.push(at, bytes);
             }
         }
-        let history = History::with_tail(first, deletions, next_block, tail);
+        let history = History::new(cache).with_tail(first, deletions, next_block, tail);
         if !remainder.quotas.is_sorted_by(|a, b| a.0.prefix < b.0.prefix) {
             return Err(Malformed);
         }
@@ -297,21 +315,32 @@ impl Restore {
         self.beside = view.history.clone();
     }
 
-    /// Decodes and adds one block.
+    /// Decodes and adds one block, which is followed by its separate values. These stay in memory.
     ///
     /// # Errors
     /// [`Malformed`].
     pub fn take_block(&mut self, from: &mut &[u8], reachable: u64) -> Result<(), Malformed> {
-        self.add(self.decode(from, &[reachable])?)
+        let mut block = *from;
+        let len: usize =
+            EncodedBlock::take(from).ok_or(Malformed)?.stubs().map(|it| it.1.len as usize).sum();
+        let file = Arc::new(Bytes::copy_from_slice(from.split_off(..len).ok_or(Malformed)?));
+        let values = ValueSection { file, offset: 0, lost: Vec::new() };
+        self.add(self.decode(&mut block, &[reachable], Some(values))?)
     }
 
     /// Takes the next blocks out of `from`: some that [`CheckpointBlock::encode`] wrote, for this
     /// checkpoint or an earlier one. `reachable` has this checkpoint's value for each, which is 0 if
-    /// it no longer has the block. Several threads may do this at once.
+    /// it no longer has the block. Their separate `values` are not read. Several threads may do this at
+    /// once.
     ///
     /// # Errors
     /// [`Malformed`].
-    pub fn decode(&self, from: &mut &[u8], reachable: &[u64]) -> Result<DecodedBlocks, Malformed> {
+    pub fn decode(
+        &self,
+        from: &mut &[u8],
+        reachable: &[u64],
+        mut values: Option<ValueSection>,
+    ) -> Result<DecodedBlocks, Malformed> {
         let mut decoded = DecodedBlocks::default();
         for &reachable in reachable {
             let encoded = EncodedBlock::take(from).ok_or(Malformed)?;
@@ -320,12 +349,14 @@ impl Restore {
             if needed & !encoded.held != 0 {
                 return Err(Malformed);
             }
+            let values = ValueSection::take(values.as_mut(), &encoded, self.history.cache())?;
             if needed == 0 {
                 continue;
             }
             let other = self.beside.block(Address::new(number, 0));
             let shared = other.and_then(|other| encoded.shared_with(other, needed, reachable));
-            let block = shared.unwrap_or_else(|| encoded.block(needed, reachable));
+            let mut block = shared.unwrap_or_else(|| encoded.block(needed, reachable));
+            block.set_values(values);
             for (index, bytes) in block.held(reachable) {
                 decoded.versions.push(Address::new(number, index as u64), bytes);
             }
@@ -360,9 +391,8 @@ impl Restore {
     /// Those of [`Restore::finish`].
     pub fn finish_with(self, run: RunJobs<'_>) -> Result<Store, Malformed> {
         let Restore { mut history, quotas, revision, compacted, .. } = self;
-        let Versions { all: mut versions, mut superseded, leased, bytes, key_bytes } =
-            self.versions;
-        history.count_reachable(versions.len() as u64, (bytes, key_bytes));
+        let Versions { all: mut versions, mut superseded, leased, sizes } = self.versions;
+        history.count_reachable(sizes);
         // The stable sort is fast for the long ascending runs that files yield.
         run(vec![
             Box::new(|| versions.sort_by_key(|version| version.at())),
@@ -390,22 +420,20 @@ impl Restore {
 
 impl Versions {
     fn push(&mut self, at: Address, bytes: &[u8]) {
-        let record = Record::read(at, bytes, None);
+        let record = Record::read(at, bytes, Home::Nowhere);
         self.all.push(KeyPointer::new(at, !record.is_tombstone()));
         self.superseded.extend(record.link.map(|link| link.prev));
         if record.lease != 0 {
             self.leased.push((LeaseId(record.lease), at));
         }
-        self.bytes += record.payload_len();
-        self.key_bytes += record.key.len() as u64;
+        self.sizes.add(Sizes::of(&record));
     }
 
     fn append(&mut self, other: Versions) {
         self.all.extend(other.all);
         self.superseded.extend(other.superseded);
         self.leased.extend(other.leased);
-        self.bytes += other.bytes;
-        self.key_bytes += other.key_bytes;
+        self.sizes.add(other.sizes);
     }
 }
 

@@ -1,6 +1,7 @@
 //! Commands of the store and their answers: etcd's requests as types.
 
 use bytes::Bytes;
+use values::{Unreadable, Value};
 
 use crate::prefix_quotas::{QUOTA_PREFIX_BYTES_MAX, QUOTAS_MAX, Quota};
 use std::fmt;
@@ -26,7 +27,7 @@ pub struct KeyValue {
     /// Number of puts since the key was created, that one included.
     pub version: i64,
     /// The value.
-    pub value: Bytes,
+    pub value: Value,
     /// The lease that the last put gave.
     pub lease: LeaseId,
 }
@@ -331,6 +332,8 @@ pub enum Refusal {
         /// Whether its limit of keys would be exceeded, and not only that of bytes.
         is_of_keys: bool,
     },
+    /// A read needs a value that cannot be read. The outcome of a command is never this.
+    Unreadable(Box<Unreadable>),
     /// The quota that is to be removed does not exist.
     QuotaNotFound,
     /// The quota exceeds [`QUOTAS_MAX`] or [`QUOTA_PREFIX_BYTES_MAX`].
@@ -345,6 +348,12 @@ pub struct Limits {
 }
 
 const COSTLY: &str = "etcdserver: request too costly";
+
+impl From<Unreadable> for Refusal {
+    fn from(value: Unreadable) -> Refusal {
+        Refusal::Unreadable(Box::new(value))
+    }
+}
 
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -369,6 +378,7 @@ impl fmt::Display for Refusal {
                      {QUOTA_PREFIX_BYTES_MAX} bytes"
                 );
             }
+            Refusal::Unreadable(value) => return write!(f, "raft-kv: {value}"),
             Refusal::QuotaExceeded { quota, is_of_keys } => {
                 let Quota { prefix, max } = &**quota;
                 let (max, unit) =

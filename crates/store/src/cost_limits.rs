@@ -34,6 +34,9 @@ pub struct CostLimits {
     pub lease_keys_max: u64,
     /// Maximum number of leases: a checkpoint names all of them in one file.
     pub leases_max: usize,
+    /// The length from which a new value is separate from its record; `None` if none is. This
+    /// affects no outcome, but the digests.
+    pub separate_bytes_min: Option<usize>,
 }
 
 impl CostLimits {
@@ -81,6 +84,7 @@ impl Default for CostLimits {
             slice_keys: 4096,
             lease_keys_max: 100_000,
             leases_max: 5_000_000,
+            separate_bytes_min: Some(512),
         }
     }
 }

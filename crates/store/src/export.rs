@@ -3,6 +3,8 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use values::{HasValues, Purpose, Unreadable, Value};
+
 use crate::history::History;
 use crate::record::Address;
 use crate::view::View;
@@ -41,6 +43,10 @@ pub struct Export {
     /// The element of `older` that is being read, without the bits that were yielded.
     current: (u64, u64),
     next_change: Address,
+    /// The block whose separate values were read together, and those that are still to come.
+    read_ahead: Option<(u64, std::vec::IntoIter<Value>)>,
+    /// Zeros that stand for separate values, if only their lengths are wanted.
+    zeros: Option<Vec<u8>>,
 }
 
 impl View {
@@ -67,24 +73,69 @@ impl View {
             }
         }
         let (history, older) = (history.clone(), older.into());
-        Export { history, older, next_block: 0, current: (0, 0), next_change: changes }
+        Export {
+            history,
+            older,
+            next_block: 0,
+            current: (0, 0),
+            next_change: changes,
+            read_ahead: None,
+            zeros: None,
+        }
     }
 }
 
 impl Export {
-    /// Returns the next version, which borrows from the history.
-    pub fn next_version(&mut self) -> Option<Version<'_>> {
-        let at = self.next_older().or_else(|| self.next_change())?;
+    /// Returns a cursor that reads no separate value, and yields zeros of the same length.
+    pub fn for_measuring(&self) -> Export {
+        Export { zeros: Some(Vec::new()), ..self.clone() }
+    }
+
+    /// Returns the next version, which borrows from the history. This may wait for the disk.
+    ///
+    /// # Errors
+    /// When a value cannot be read.
+    pub fn next_version(&mut self) -> Result<Option<Version<'_>>, Unreadable> {
+        let Some(at) = self.next_address() else { return Ok(None) };
+        if self.zeros.is_none() && self.read_ahead.as_ref().is_none_or(|it| it.0 != at.block()) {
+            self.read_ahead = Some((at.block(), self.read_block_from(at)?.into_iter()));
+        }
         let record = self.history.get(at).expect("changes and reachable records are held");
-        Some(Version {
+        let value = match (record.inline_value(), &mut self.zeros) {
+            (Some(value), _) => Cow::Borrowed(value),
+            (None, Some(zeros)) => {
+                zeros.resize(zeros.len().max(record.value_len()), 0);
+                Cow::Borrowed(&zeros[..record.value_len()])
+            }
+            (None, None) => {
+                let value = self.read_ahead.as_mut().and_then(|(_, values)| values.next());
+                Cow::Owned(value.expect("the block's values were read").into_bytes().into())
+            }
+        };
+        Ok(Some(Version {
             key: record.key,
-            value: record.value().read(),
+            value,
             mod_revision: record.mod_revision,
             sub_revision: self.history.sub_revision(at),
             create_revision: record.create_revision,
             version: record.version,
             lease: record.lease,
-        })
+        }))
+    }
+
+    /// Reads the separate values that are exported of a block, from the version just taken on.
+    fn read_block_from(&self, first: Address) -> Result<Vec<Value>, Unreadable> {
+        let mut ahead = Export { read_ahead: None, ..self.clone() };
+        let addresses = std::iter::successors(Some(first), |_| ahead.next_address());
+        let of_block = addresses.take_while(|at| at.block() == first.block());
+        let records = of_block.filter_map(|at| self.history.get(at));
+        let mut values: Vec<Value> =
+            records.filter(|it| it.is_separate).map(|it| it.value()).collect();
+        values.read_values(Purpose::Scan).map(|()| values)
+    }
+
+    fn next_address(&mut self) -> Option<Address> {
+        self.next_older().or_else(|| self.next_change())
     }
 
     fn next_older(&mut self) -> Option<Address> {

@@ -5,9 +5,9 @@ mod tests;
 
 use std::sync::Arc;
 
-use bytes::Bytes;
+use values::Cache;
 
-use crate::block::{Block, Tail};
+use crate::block::{Block, Home, Tail};
 use crate::record::{self, Address, Link, NewRecord, Record};
 
 /// Bits of an address for the index of a record in its block.
@@ -42,16 +42,56 @@ pub(crate) struct History {
     tail_number: u64,
     /// The oldest change that is still held.
     first: Address,
-    /// Bytes of key and value of all reachable records.
-    bytes: u64,
-    /// The part of those that is keys.
-    key_bytes: u64,
-    /// Number of reachable records.
-    reachable: u64,
+    /// The sizes of all reachable records.
+    reachable: Sizes,
     /// Number of all tombstones ever pushed.
     deletions: u64,
-    /// Bytes of key and value of all records that were discarded from full blocks.
+    /// Bytes of keys and values that were discarded from full blocks, and that no file has.
     discarded_bytes: u64,
+    /// Bytes of the separate values of all blocks that were filled since the history was loaded.
+    sealed_value_bytes: u64,
+    cache: Arc<Cache>,
+}
+
+/// The number and the bytes of some records.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Sizes {
+    pub(crate) records: u64,
+    /// Bytes of keys and values.
+    pub(crate) bytes: u64,
+    pub(crate) key_bytes: u64,
+    /// The number of separate values, and their bytes.
+    pub(crate) separate: u64,
+    pub(crate) separate_bytes: u64,
+}
+
+impl Sizes {
+    fn new(key_len: usize, value_len: usize, is_separate: bool) -> Sizes {
+        let (key_bytes, value_bytes, separate) =
+            (key_len as u64, value_len as u64, is_separate.into());
+        let (bytes, separate_bytes) = (key_bytes + value_bytes, separate * value_bytes);
+        Sizes { records: 1, bytes, key_bytes, separate, separate_bytes }
+    }
+
+    pub(crate) fn of(record: &Record<'_>) -> Sizes {
+        Sizes::new(record.key.len(), record.value_len(), record.is_separate)
+    }
+
+    pub(crate) fn add(&mut self, other: Sizes) {
+        self.combine(other, |sum, part| sum + part);
+    }
+
+    fn subtract(&mut self, other: Sizes) {
+        self.combine(other, |sum, part| sum - part);
+    }
+
+    fn combine(&mut self, other: Sizes, by: impl Fn(u64, u64) -> u64) {
+        self.records = by(self.records, other.records);
+        self.bytes = by(self.bytes, other.bytes);
+        self.key_bytes = by(self.key_bytes, other.key_bytes);
+        self.separate = by(self.separate, other.separate);
+        self.separate_bytes = by(self.separate_bytes, other.separate_bytes);
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -99,6 +139,15 @@ impl Address {
 }
 
 impl History {
+    /// Returns an empty history, whose separate values are in this cache.
+    pub(crate) fn new(cache: &Arc<Cache>) -> History {
+        History { cache: Arc::clone(cache), ..History::default() }
+    }
+
+    pub(crate) fn cache(&self) -> &Arc<Cache> {
+        &self.cache
+    }
+
     /// Returns the address of the oldest change.
     pub(crate) fn first(&self) -> Address {
         self.first
@@ -111,12 +160,16 @@ impl History {
 
     /// Returns the bytes of key and value of all reachable records.
     pub(crate) fn bytes(&self) -> u64 {
-        self.bytes
+        self.reachable.bytes
     }
 
-    /// Returns the bytes of the keys of all reachable records.
-    pub(crate) fn key_bytes(&self) -> u64 {
-        self.key_bytes
+    /// Returns the sizes of all reachable records.
+    pub(crate) fn sizes(&self) -> &Sizes {
+        &self.reachable
+    }
+
+    pub(crate) fn sealed_value_bytes(&self) -> u64 {
+        self.sealed_value_bytes
     }
 
     pub(crate) fn discarded_bytes(&self) -> u64 {
@@ -125,7 +178,7 @@ impl History {
 
     /// Returns the number of reachable records.
     pub(crate) fn reachable(&self) -> u64 {
-        self.reachable
+        self.reachable.records
     }
 
     /// Returns the record, if it is still held.
@@ -150,14 +203,14 @@ impl History {
         std::hint::black_box(beginnings.fold(0, |all, byte| all ^ byte));
     }
 
-    /// Returns the bytes of a record, and those of its block if that is full.
+    /// Returns the bytes of a record, and its block.
     #[inline]
-    pub(crate) fn bytes_of(&self, at: Address) -> Option<(&[u8], Option<&Bytes>)> {
+    pub(crate) fn bytes_of(&self, at: Address) -> Option<(&[u8], Home<'_>)> {
         let (bytes, home, is_reachable) = if at.block() == self.tail_number {
-            (self.tail.bytes_of(at)?, None, self.tail.is_reachable(at))
+            (self.tail.bytes_of(at)?, Home::Tail(&self.tail), self.tail.is_reachable(at))
         } else {
             let (bytes, home, is_reachable) = self.block(at)?.find(at)?;
-            (bytes, Some(home), is_reachable)
+            (bytes, Home::Block(home), is_reachable)
         };
         // A block is repacked later than its records become unreachable.
         (is_reachable || at >= self.first).then_some((bytes, home))
@@ -176,16 +229,39 @@ impl History {
         let at = self.end();
         let tail = Arc::make_mut(&mut self.tail);
         tail.push(at, new);
-        self.bytes += (new.key.len() + new.value.len()) as u64;
-        self.key_bytes += new.key.len() as u64;
-        self.reachable += 1;
+        self.reachable.add(Sizes::new(new.key.len(), new.value.len(), new.is_separate()));
         self.deletions += u64::from(new.version == 0);
         if tail.is_full() {
-            let block = tail.seal(self.deletions);
+            let block = tail.seal(self.deletions, &self.cache);
+            self.sealed_value_bytes += block.values().map_or(0, |values| values.bytes_of(u64::MAX));
             self.tail_number += 1;
             self.set(at.block(), Some(block));
             self.repack(at);
         }
+    }
+
+    /// Notes that the record with a separate value at this address was overwritten or deleted.
+    pub(crate) fn supersede(&mut self, at: Address) {
+        if at.block() == self.tail_number {
+            Arc::make_mut(&mut self.tail).supersede(at);
+        } else if let Some(values) = self.block(at).and_then(Block::values) {
+            values.supersede(at.index());
+        }
+    }
+
+    /// Lets a block use the newest file that has all its needed values, so that the older ones can go.
+    /// Returns false if an even newer one lacks values that are still to be swept.
+    pub(crate) fn adopt(&mut self, number: u64) -> bool {
+        let Some(block) = self.block(Address::new(number, 0)) else { return true };
+        let Some(values) = block.values() else { return true };
+        let newest = values.newest_with(block.reachable() | self.first.changes_in(number));
+        let is_done = !newest.has_successor();
+        if !Arc::ptr_eq(values, newest) {
+            let (mut block, newest) = (block.clone(), Arc::clone(newest));
+            block.set_values(Some(newest));
+            self.set(number, Some(block));
+        }
+        is_done
     }
 
     /// Returns the links of a new version to the older ones of its key, the last of which is `prev`.
@@ -283,14 +359,12 @@ impl History {
     /// history still has them or because a block was repacked.
     pub(crate) fn discard(&mut self, at: Address) -> usize {
         let Some(record) = self.get(at) else { return 0 };
-        let (len, key_len) = (record.payload_len(), record.key.len() as u64);
+        let sizes = Sizes::of(&record);
         if at.block() == self.tail_number {
             if !self.tail.is_reachable(at) {
                 return 0;
             }
-            self.bytes -= len;
-            self.key_bytes -= key_len;
-            self.reachable -= 1;
+            self.reachable.subtract(sizes);
             let copied = if Arc::get_mut(&mut self.tail).is_none() { self.tail.len() } else { 0 };
             Arc::make_mut(&mut self.tail).discard(at);
             return copied;
@@ -298,10 +372,10 @@ impl History {
         let Some(block) = self.block(at).filter(|block| block.is_reachable(at)) else { return 0 };
         let mut block = block.clone();
         block.discard(at);
-        self.discarded_bytes += len;
-        self.bytes -= len;
-        self.key_bytes -= key_len;
-        self.reachable -= 1;
+        let separate = block.values().filter(|_| sizes.separate > 0);
+        let is_in_memory = separate.is_none_or(|values| values.forget(at.index()));
+        self.discarded_bytes += if is_in_memory { sizes.bytes } else { sizes.key_bytes };
+        self.reachable.subtract(sizes);
         size_of::<Block>() + self.set(at.block(), Some(block)) + self.repack(at)
     }
 
@@ -348,14 +422,20 @@ impl History {
         self.deletions
     }
 
-    /// Returns a history without full blocks, whose oldest change is at `first`. What is reachable is to be
+    /// Gives an empty history its tail, and its oldest change at `first`. What is reachable is to be
     /// counted.
-    pub(crate) fn with_tail(first: Address, deletions: u64, number: u64, tail: Tail) -> History {
+    pub(crate) fn with_tail(
+        self,
+        first: Address,
+        deletions: u64,
+        number: u64,
+        tail: Tail,
+    ) -> History {
         let tail = Arc::new(tail);
         // As many as were needed for the block before: without them a block would be taken for another one.
         let is_enough = |levels: &u32| number.saturating_sub(1) >> (PAGE_BITS * (levels + 1)) == 0;
         let levels = (0..).find(is_enough).expect("64 bits have an end");
-        History { levels, tail, tail_number: number, first, deletions, ..History::default() }
+        History { levels, tail, tail_number: number, first, deletions, ..self }
     }
 
     /// Adds a full block. Returns false, and changes nothing, if it cannot stand there. What is reachable is
@@ -369,12 +449,9 @@ impl History {
         fits
     }
 
-    /// Counts reachable records of a tail or of blocks that were added, with the bytes of their keys
-    /// and values, and those of their keys alone.
-    pub(crate) fn count_reachable(&mut self, records: u64, (bytes, key_bytes): (u64, u64)) {
-        self.bytes += bytes;
-        self.key_bytes += key_bytes;
-        self.reachable += records;
+    /// Counts reachable records of a tail or of blocks that were added.
+    pub(crate) fn count_reachable(&mut self, sizes: Sizes) {
+        self.reachable.add(sizes);
     }
 
     /// Returns the full block that a record is in, unless it is gone.

@@ -5,6 +5,9 @@ mod tests;
 
 use std::fmt;
 use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use values::Cache;
 
 use crate::command::{Command, Compact, LeaseGrant, LeaseId};
 use crate::export::Version;
@@ -51,11 +54,16 @@ pub enum ImportError {
 
 impl Default for Import {
     fn default() -> Import {
-        Import { view: Store::new().view(), last: (0, 0), has_leased_versions: false }
+        Import::new(&Arc::default())
     }
 }
 
 impl Import {
+    /// Begins a store whose separate values are in this cache.
+    pub fn new(cache: &Arc<Cache>) -> Import {
+        Import { view: Store::with_cache(cache).view(), last: (0, 0), has_leased_versions: false }
+    }
+
     /// Adds the next version in history order. Compacted versions may be missing, so the first
     /// version of a key may have any version number, or be a tombstone.
     ///
@@ -71,13 +79,14 @@ impl Import {
         }
         self.last = (mod_revision, sub_revision);
         self.has_leased_versions |= lease != 0;
-        let View { tree, history, compacted, .. } = &mut self.view;
+        let View { tree, history, compacted, cost_limits, .. } = &mut self.view;
         let before = tree.put(history, key, KeyPointer::new(history.end(), version != 0));
         let before = before.and_then(|newest| history.get(newest.at()));
         let link = before.map(|before| history.link(&before, *compacted));
         history.push(&NewRecord {
             key,
             value: &new.value,
+            separate_bytes_min: cost_limits.separate_bytes_min,
             mod_revision,
             sub_revision,
             version,

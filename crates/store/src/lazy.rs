@@ -3,7 +3,10 @@
 //! A large result would occupy the writer for long, and take as much memory as a client likes.
 //! A view costs neither, and any thread can read it page by page.
 
+use values::Unreadable;
+
 use crate::command::{KeyValue, Limits, Op, Range, Refusal, Revision, Txn};
+use crate::command_values::CommandValues;
 use crate::outcome::{OpOutcome, Outcome, RangeResult, TxnOutcome};
 use crate::view::View;
 
@@ -36,36 +39,43 @@ pub enum LazyKeys {
 
 impl LazyOutcome {
     /// Reads all keys, and returns the outcome of the command that consists of this operation.
+    /// Only an order by value may wait for the disk.
+    ///
+    /// # Errors
+    /// When such an order needs a value that cannot be read.
     ///
     /// # Panics
     /// If the operation is a range, which is no command.
-    pub fn evaluate(self) -> Outcome {
-        match self.evaluate_op() {
+    pub fn evaluate(self) -> Result<Outcome, Unreadable> {
+        Ok(match self.evaluate_op()? {
             OpOutcome::Put { prev, .. } => Outcome::Put { prev },
             OpOutcome::DeleteRange { deleted, prevs, .. } => {
                 Outcome::DeleteRange { deleted, prevs }
             }
             OpOutcome::Txn(txn) => Outcome::Txn(txn),
             OpOutcome::Range { .. } => panic!("a range is no command"),
-        }
+        })
     }
 
-    fn evaluate_op(self) -> OpOutcome {
-        match self {
+    fn evaluate_op(self) -> Result<OpOutcome, Unreadable> {
+        Ok(match self {
             LazyOutcome::Range(revision, keys) => {
-                OpOutcome::Range { revision, result: keys.evaluate() }
+                OpOutcome::Range { revision, result: keys.evaluate()? }
             }
             LazyOutcome::Put(revision, prev) => {
-                OpOutcome::Put { revision, prev: prev.evaluate().kvs.pop() }
+                OpOutcome::Put { revision, prev: prev.evaluate()?.kvs.pop() }
             }
             LazyOutcome::DeleteRange(revision, deleted, prevs) => {
-                OpOutcome::DeleteRange { revision, deleted, prevs: prevs.evaluate().kvs }
+                OpOutcome::DeleteRange { revision, deleted, prevs: prevs.evaluate()?.kvs }
             }
             LazyOutcome::Txn(succeeded, responses) => {
-                let responses = responses.into_iter().map(LazyOutcome::evaluate_op).collect();
+                let responses = responses
+                    .into_iter()
+                    .map(LazyOutcome::evaluate_op)
+                    .collect::<Result<_, _>>()?;
                 OpOutcome::Txn(TxnOutcome { succeeded, responses })
             }
-        }
+        })
     }
 }
 
@@ -138,9 +148,9 @@ impl From<OpOutcome> for LazyOutcome {
 }
 
 impl LazyKeys {
-    fn evaluate(self) -> RangeResult {
+    fn evaluate(self) -> Result<RangeResult, Unreadable> {
         match self {
-            LazyKeys::Read(result) => result,
+            LazyKeys::Read(result) => Ok(result),
             LazyKeys::Unread(unread) => unread.0.read(&unread.1),
         }
     }
@@ -169,7 +179,7 @@ impl View {
     }
 
     fn lazy_branch(&self, txn: &Txn) -> Result<LazyOutcome, Refusal> {
-        let succeeded = txn.compare.iter().all(|compare| self.holds(compare));
+        let succeeded = self.all_hold(&txn.compare, &mut CommandValues::from_disk())?;
         let ops = if succeeded { &txn.success } else { &txn.failure };
         let responses = ops.iter().map(|op| match op {
             Op::Range(range) => {
@@ -183,9 +193,14 @@ impl View {
     }
 
     /// Reads a well-formed range at a readable revision now if it is small, and else later.
+    /// Never waits.
     pub(crate) fn lazy_keys(&self, range: &Range) -> LazyKeys {
-        if range.range_end.is_empty() || self.cost(range).keys <= EAGER_KEYS_MAX {
-            return LazyKeys::Read(self.read(range));
+        let is_small = range.range_end.is_empty() || self.cost(range).keys <= EAGER_KEYS_MAX;
+        if is_small
+            && !range.sorts_values()
+            && let Ok(result) = self.read(range)
+        {
+            return LazyKeys::Read(result);
         }
         LazyKeys::Unread(Box::new((self.clone(), range.clone())))
     }

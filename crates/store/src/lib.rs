@@ -1,4 +1,4 @@
-//! The multi-version key-value state machine, pure and in memory.
+//! The multi-version key-value state machine.
 //!
 //! # Model
 //!
@@ -13,6 +13,10 @@
 //! it. A key is *live* if its newest version is no tombstone. Nodes of the tree count the live keys below
 //! them, so counting a range costs no more than finding its ends. A value is read only where its bytes
 //! are needed.
+//!
+//! Keys and short values are always in memory. A long value is *separate*: the crate [`values`] keeps
+//! it, and may evict it once a checkpoint has it. A result then holds a reference, which its receiver
+//! reads ([`HasValues`]). A command that needs such a value waits ([`Store::take_request`]).
 //!
 //! [`Store::freeze`] is the beginning of a [`Checkpoint`]: the store in parts that can be kept on disk, and
 //! from which [`Restore`] makes it again.
@@ -34,9 +38,9 @@
 //!
 //! # Never
 //!
-//! The store never reads a clock, draws a random number, does IO, waits, or iterates in an order
-//! that depends on anything but its contents. It keeps no reference to the buffer that a request
-//! came in.
+//! The store never reads a clock, draws a random number, or iterates in an order that depends on
+//! anything but its contents. Only the methods that say so wait for a disk. It keeps no reference to
+//! the buffer that a request came in.
 //!
 //! A *lease* has an id and any number of keys, which are deleted when it is revoked. The store has no clock: when a lease
 //! has expired somebody else knows, and has it revoked.
@@ -50,6 +54,7 @@ mod changes;
 mod check;
 mod checkpoint;
 mod command;
+mod command_values;
 mod cost;
 mod cost_limits;
 mod export;
@@ -67,11 +72,13 @@ mod preflight;
 mod quota;
 mod record;
 mod selection;
+mod separate;
 mod sorted_map;
 mod span;
 mod store;
 mod tree;
 mod value;
+mod value_order;
 mod versions;
 mod view;
 mod write_txn;
@@ -88,6 +95,7 @@ pub use command::{
     LeaseId, LeaseRevoke, Limits, Op, Operand, Put, Range, Refusal, Revision, SortOrder,
     SortTarget, Txn,
 };
+pub use command_values::{CommandValues, ValueRequest};
 pub use cost::Cost;
 pub use cost_limits::{BYTES_PER_KEY, CostLimits};
 pub use export::{Export, Version};
@@ -101,7 +109,12 @@ pub use outcome::{Change, OpOutcome, Outcome, RangeResult, TxnOutcome};
 pub use prefix_quotas::{Amount, QUOTA_PREFIX_BYTES_MAX, QUOTAS_MAX, Quota};
 pub use record::Address;
 pub use selection::{SORTED_KEY_BYTES, Selection};
+pub use separate::{Moves, ValueSection, Warming, corrupt_versions};
 pub use span::Span;
+pub use values::{
+    Cache, HasValues, PeerValues, Peers, Purpose, ReadError, Scratch, Unreadable, Usage, Value,
+    ValueFile, ValueRef,
+};
 pub use view::{Tally, View};
 
 /// Configures a property test to run `cases` cases, drawn from the seed of the test run.

@@ -10,11 +10,13 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 
 use crate::command::{Command, DeleteRange, Op, Range, Refusal, Revision, SortOrder, Txn};
+use crate::command_values::CommandValues;
 use crate::cost_limits::{BYTES_PER_KEY, CostLimits};
 use crate::lazy::{LazyKeys, LazyOutcome};
 use crate::outcome::{Outcome, RangeResult};
 use crate::prefix_quotas::{Amount, Quota};
 use crate::preflight::compared;
+use crate::record::Record;
 use crate::span::Span;
 use crate::view::{View, has_filters, holds_for};
 use crate::write_txn::WriteTxn;
@@ -35,6 +37,7 @@ pub(crate) struct LongCommand {
     /// The store with the changes so far, still at the revision before them.
     changed: View,
     changes: u64,
+    values: CommandValues,
     /// The remaining work. The last step is the next one.
     steps: Vec<Step>,
     /// The outcomes so far of each unfinished transaction, outermost first.
@@ -56,8 +59,29 @@ enum Step {
     Count(Quota, Bytes, Amount),
 }
 
+impl View {
+    /// Prepares the slices of a command, if it was refused only as too costly for one step.
+    ///
+    /// # Errors
+    /// That refusal, or the one of [`LongCommand::new`].
+    #[cold]
+    pub(crate) fn long_command(
+        &self,
+        command: &Command,
+        refusal: Refusal,
+    ) -> Result<LongCommand, Refusal> {
+        let is_costly =
+            matches!(refusal, Refusal::TooManyKeys { .. } | Refusal::TooManyBytes { .. });
+        // No limit ever refuses a revocation.
+        let of_revocation = matches!(command, Command::LeaseRevoke(_)).then_some(0);
+        let scans_max = self.cost_limits.scans_max.or(of_revocation).filter(|_| is_costly);
+        LongCommand::new(self, command, scans_max.ok_or(refusal)?)
+    }
+}
+
 impl LongCommand {
-    /// Prepares a well-formed delete, transaction, revocation or quota.
+    /// Prepares a well-formed delete, transaction, revocation or quota. If it
+    /// [needs values](Command::needs_values), it must be given them before its first slice.
     ///
     /// # Errors
     /// [`Refusal::TooManyKeys`] if it would scan the store more than `scans_max` times.
@@ -80,7 +104,12 @@ impl LongCommand {
             }
         };
         let (changed, steps) = (view.clone(), vec![step]);
-        Ok(LongCommand { changed, changes: 0, steps, open: Vec::new(), outcome: None })
+        let (values, open) = Default::default();
+        Ok(LongCommand { changed, changes: 0, values, steps, open, outcome: None })
+    }
+
+    pub(crate) fn with_values(self, values: CommandValues) -> LongCommand {
+        LongCommand { values, ..self }
     }
 
     /// Applies a slice. `before` is the view without any of the changes, which compares and checks
@@ -157,18 +186,21 @@ impl LongCommand {
         };
         let span = Span::new(from.as_ref().unwrap_or(&compare.key), &compare.range_end);
         let (mut work, mut holds, mut next) = (0, None, None);
+        let mut holds_for = |record: Option<&Record<'_>>| {
+            holds_for(compare, record, &mut self.values).expect("the values were read in advance")
+        };
         before.scan_live(&span, &mut |record| {
             if work >= work_max {
                 next = Some(record.share_key());
                 return ControlFlow::Break(());
             }
             work += 1 + compared(compare, &record) / BYTES_PER_KEY;
-            match *holds.insert(holds_for(compare, Some(&record))) {
+            match *holds.insert(holds_for(Some(&record))) {
                 true => ControlFlow::Continue(()),
                 false => ControlFlow::Break(()),
             }
         });
-        if holds.unwrap_or_else(|| holds_for(compare, None)) {
+        if holds.unwrap_or_else(|| holds_for(None)) {
             self.steps.push(Step::Compare(txn, index + usize::from(next.is_none()), next));
         } else {
             self.branch(false, txn.failure);
@@ -243,7 +275,7 @@ impl LongCommand {
     }
 
     fn write<T>(&mut self, change: impl FnOnce(&mut WriteTxn<'_>) -> T) -> T {
-        let mut write = WriteTxn::resume(&mut self.changed, self.changes);
+        let mut write = WriteTxn::resume(&mut self.changed, &self.values, self.changes);
         let result = change(&mut write);
         self.changes = write.changes();
         result

@@ -418,7 +418,7 @@ impl ModelTxn {
             create_revision: prev.as_ref().map_or(revision, |kv| kv.create_revision),
             mod_revision: revision,
             version: prev.as_ref().map_or(1, |kv| kv.version + 1),
-            value: if put.ignore_value { kept } else { put.value.clone() },
+            value: if put.ignore_value { kept } else { put.value.clone().into() },
             lease: match &prev {
                 Some(prev) if put.ignore_lease => prev.lease,
                 _ => put.lease,

@@ -3,6 +3,7 @@
 use crate::command::{KeyValue, Revision};
 use crate::leases::Lease;
 use bytes::Bytes;
+use values::{HasValues, Value};
 
 /// Answer to a [`crate::Range`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -106,6 +107,53 @@ impl Change {
         match self {
             Change::Put(kv) => kv.mod_revision,
             Change::Delete { revision, .. } => *revision,
+        }
+    }
+}
+
+impl HasValues for KeyValue {
+    fn visit_values<'a>(&'a mut self, visit: &mut dyn FnMut(&'a mut Value)) {
+        visit(&mut self.value);
+    }
+}
+
+impl HasValues for Change {
+    fn visit_values<'a>(&'a mut self, visit: &mut dyn FnMut(&'a mut Value)) {
+        if let Change::Put(kv) = self {
+            visit(&mut kv.value);
+        }
+    }
+}
+
+impl HasValues for RangeResult {
+    fn visit_values<'a>(&'a mut self, visit: &mut dyn FnMut(&'a mut Value)) {
+        self.kvs.visit_values(visit);
+    }
+}
+
+impl HasValues for TxnOutcome {
+    fn visit_values<'a>(&'a mut self, visit: &mut dyn FnMut(&'a mut Value)) {
+        for response in &mut self.responses {
+            match response {
+                OpOutcome::Range { result, .. } => result.visit_values(visit),
+                OpOutcome::Put { prev, .. } => prev.visit_values(visit),
+                OpOutcome::DeleteRange { prevs, .. } => prevs.visit_values(visit),
+                OpOutcome::Txn(txn) => txn.visit_values(visit),
+            }
+        }
+    }
+}
+
+impl HasValues for Outcome {
+    fn visit_values<'a>(&'a mut self, visit: &mut dyn FnMut(&'a mut Value)) {
+        match self {
+            Outcome::Put { prev } => prev.visit_values(visit),
+            Outcome::DeleteRange { prevs, .. } => prevs.visit_values(visit),
+            Outcome::Txn(txn) => txn.visit_values(visit),
+            Outcome::Compact
+            | Outcome::LeaseGrant(_)
+            | Outcome::LeaseRevoke { .. }
+            | Outcome::SetQuota(_) => {}
         }
     }
 }

@@ -7,6 +7,7 @@ use crate::command::{
     Command, Compare, CompareTarget, DeleteRange, LeaseId, Op, Operand, Put, Range, Refusal,
     SortOrder, SortTarget, Txn,
 };
+use crate::command_values::CommandValues;
 use crate::cost_limits::{CostLimits, CostMeter};
 use crate::record::Record;
 use crate::span::Span;
@@ -22,7 +23,11 @@ impl View {
     /// # Errors
     /// [`Refusal::TooManyKeys`] or [`Refusal::TooManyBytes`].
     pub fn check_cost(&self, command: &Command) -> Result<(), Refusal> {
-        match self.preflight(command, &mut CostMeter::new(self.cost_limits)) {
+        match self.preflight(
+            command,
+            &mut CostMeter::new(self.cost_limits),
+            &mut CommandValues::default(),
+        ) {
             Err(refusal @ (Refusal::TooManyKeys { .. } | Refusal::TooManyBytes { .. })) => {
                 Err(refusal)
             }
@@ -31,20 +36,23 @@ impl View {
     }
 
     /// Refuses a well-formed command for whatever depends on the state, or returns the branches that
-    /// it takes. Adds up its cost.
+    /// it takes. Adds up its cost, and collects the `values` that it keeps.
     pub(crate) fn preflight<'a>(
         &self,
         command: &'a Command,
         meter: &mut CostMeter<'a>,
+        values: &mut CommandValues,
     ) -> Result<Path, Refusal> {
         let mut path = Path::new();
         match command {
             Command::Put(put) => {
                 self.preflight_put(put)?;
-                if put.ignore_value {
-                    let kept = self.live_version(&put.key).map_or(0, |prev| prev.value().len());
+                if put.ignore_value
+                    && let Some(prev) = self.live_version(&put.key)
+                {
                     // It counts as work, and is no reason to refuse.
-                    let _ = meter.charge_bytes(kept as u64);
+                    let _ = meter.charge_bytes(prev.value_len() as u64);
+                    values.keep(&prev)?;
                 }
             }
             // One key costs less than the request that names it.
@@ -53,7 +61,7 @@ impl View {
             Command::Txn(txn) if txn.steps() > self.cost_limits.steps_max => {
                 return Err(Refusal::TooManyOps);
             }
-            Command::Txn(txn) => self.preflight_txn(txn, meter, &mut path)?,
+            Command::Txn(txn) => self.preflight_txn(txn, meter, values, &mut path)?,
             Command::LeaseRevoke(revoke) => {
                 let lease = self.leases.get(revoke.id).ok_or(Refusal::LeaseNotFound)?;
                 meter.charge_keys(lease.keys.saturating_mul(CostLimits::REVOKED_KEYS))?;
@@ -67,11 +75,12 @@ impl View {
         &self,
         txn: &'a Txn,
         meter: &mut CostMeter<'a>,
+        values: &mut CommandValues,
         path: &mut Path,
     ) -> Result<(), Refusal> {
         let mut succeeded = true;
         for compare in &txn.compare {
-            succeeded = self.preflight_compare(compare, meter)?;
+            succeeded = self.preflight_compare(compare, meter, values)?;
             if !succeeded {
                 break;
             }
@@ -80,9 +89,9 @@ impl View {
         for op in if succeeded { &txn.success } else { &txn.failure } {
             match op {
                 Op::Range(range) => self.preflight_range(range, meter)?,
-                Op::Put(put) => self.preflight_put_in_txn(put, meter)?,
+                Op::Put(put) => self.preflight_put_in_txn(put, meter, values)?,
                 Op::DeleteRange(delete) => self.preflight_delete(delete, meter)?,
-                Op::Txn(txn) => self.preflight_txn(txn, meter, path)?,
+                Op::Txn(txn) => self.preflight_txn(txn, meter, values, path)?,
                 Op::Empty => {}
             }
         }
@@ -94,20 +103,20 @@ impl View {
         &self,
         compare: &Compare,
         meter: &mut CostMeter<'_>,
+        values: &mut CommandValues,
     ) -> Result<bool, Refusal> {
         meter.charge_keys(CostLimits::STEP_KEYS)?;
-        let mut outcome = Ok(());
-        let (mut any, mut all) = (false, true);
-        let span = Span::new(&compare.key, &compare.range_end);
-        self.scan_live(&span, &mut |record| {
-            any = true;
-            outcome =
+        let mut last = None;
+        self.scan_live(&Span::new(&compare.key, &compare.range_end), &mut |record| {
+            let charged =
                 meter.charge_keys(1).and_then(|()| meter.charge_bytes(compared(compare, &record)));
-            all = outcome.is_ok() && holds_for(compare, Some(&record));
-            if all { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            match last.insert(charged.and_then(|()| Ok(holds_for(compare, Some(&record), values)?)))
+            {
+                Ok(true) => ControlFlow::Continue(()),
+                _ => ControlFlow::Break(()),
+            }
         });
-        outcome?;
-        Ok(if any { all } else { holds_for(compare, None) })
+        last.unwrap_or_else(|| Ok(holds_for(compare, None, values)?))
     }
 
     pub(crate) fn preflight_put(&self, put: &Put) -> Result<(), Refusal> {
@@ -131,17 +140,18 @@ impl View {
         &self,
         put: &'a Put,
         meter: &mut CostMeter<'a>,
+        values: &mut CommandValues,
     ) -> Result<(), Refusal> {
         self.preflight_put(put)?;
         let is_looked_up = put.ignore_value || put.prev_kv;
         let prev = is_looked_up.then(|| self.live_version(&put.key)).flatten();
         meter.charge_keys(CostLimits::STEP_KEYS)?;
-        let kept = prev.filter(|_| put.ignore_value).map_or(0, |prev| prev.value().len() as u64);
+        let kept = prev.filter(|_| put.ignore_value).map_or(0, |prev| prev.value_len() as u64);
         meter.charge_bytes(kept.saturating_mul(CostLimits::KEPT_BYTES))?;
         let answered = prev.filter(|_| put.prev_kv).map_or(0, |prev| prev.payload_len());
         meter.charge_bytes(answered)?;
         meter.note_put(&put.key, (put.key.len() + put.value.len()) as u64 + kept);
-        Ok(())
+        Ok(prev.filter(|_| put.ignore_value).map_or(Ok(()), |prev| values.keep(&prev))?)
     }
 
     fn preflight_delete(
@@ -259,9 +269,7 @@ fn len(record: &Record<'_>, with_values: bool) -> u64 {
 /// Returns the bytes that a condition compares.
 pub(crate) fn compared(compare: &Compare, record: &Record<'_>) -> u64 {
     match (compare.target, &compare.operand) {
-        (CompareTarget::Value, Operand::Value(given)) => {
-            given.len().min(record.value().len()) as u64
-        }
+        (CompareTarget::Value, Operand::Value(given)) => given.len().min(record.value_len()) as u64,
         _ => 0,
     }
 }

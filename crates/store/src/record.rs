@@ -1,12 +1,15 @@
 //! One version of one key, as it lies in a block of the history.
 
 use bytes::Bytes;
+use values::{Stub, Value};
 
+use crate::block::Home;
 use crate::command::{KeyValue, LeaseId, Revision};
-use crate::value::{Value, share};
 
 /// Maximum bytes of a number.
 const NUMBER_BYTES_MAX: usize = 10;
+/// The byte that precedes the mod revision, which is never 0, if the value is separate.
+const SEPARATE: u8 = 0;
 
 /// Place of a record in the history. Later records have greater addresses, also within a revision. A record has the
 /// same one in all stores that applied the same commands.
@@ -24,6 +27,9 @@ pub(crate) struct KeyPointer(u64);
 /// at its revision, twice the version is one more, and their number follows. A link is the distance to the
 /// version before, 0 if there is none; then, if there is one, the distance to the version that it skips to, and
 /// the depth.
+///
+/// If the value is separate, a zero byte follows the key, and in place of the value stand its length
+/// and its CRC-32C (4 bytes, little-endian).
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Record<'a> {
     pub(crate) at: Address,
@@ -34,16 +40,19 @@ pub(crate) struct Record<'a> {
     pub(crate) create_revision: i64,
     pub(crate) lease: i64,
     pub(crate) link: Option<Link>,
-    value: &'a [u8],
-    /// The block that the record is part of, to be shared; none while the block is being filled.
-    block: Option<&'a Bytes>,
+    pub(crate) is_separate: bool,
+    /// The value, or the stub of a separate one.
+    pub(crate) rest: &'a [u8],
+    pub(crate) home: Home<'a>,
 }
 
 /// The contents of a record that is to be written.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct NewRecord<'a> {
     pub(crate) key: &'a [u8],
     pub(crate) value: &'a [u8],
+    /// The length from which the value is separate.
+    pub(crate) separate_bytes_min: Option<usize>,
     pub(crate) mod_revision: i64,
     /// Number of changes before this one at the same revision.
     pub(crate) sub_revision: u64,
@@ -86,20 +95,31 @@ impl<'a> NewRecord<'a> {
         sub_revision: u64,
         link: Option<Link>,
     ) -> NewRecord<'a> {
-        let (value, version, create_revision, lease) = (&[], 0, 0, 0);
-        NewRecord { key, value, mod_revision, sub_revision, version, create_revision, lease, link }
+        NewRecord { key, mod_revision, sub_revision, link, ..NewRecord::default() }
+    }
+
+    pub(crate) fn is_separate(&self) -> bool {
+        self.separate_bytes_min.is_some_and(|min| self.value.len() >= min.max(1))
+    }
+
+    /// Returns the bytes of the value that are part of the record.
+    pub(crate) fn inline_len(&self) -> usize {
+        if self.is_separate() { 0 } else { self.value.len() }
     }
 
     /// Returns the maximum length of the record, in bytes.
     pub(crate) fn len_max(&self) -> usize {
-        const NUMBERS: usize = 9;
-        self.key.len() + self.value.len() + NUMBERS * NUMBER_BYTES_MAX
+        const NUMBERS: usize = 10;
+        self.key.len() + self.inline_len() + NUMBERS * NUMBER_BYTES_MAX
     }
 
     /// Appends the bytes of the record, which will have this address, to a block.
     pub(crate) fn write(&self, at: Address, block: &mut Vec<u8>) {
         write(block, self.key.len() as u64);
         block.extend_from_slice(self.key);
+        if self.is_separate() {
+            block.push(SEPARATE);
+        }
         let age = self.mod_revision.wrapping_sub(self.create_revision);
         let has_sub_revision = self.sub_revision != 0;
         write(block, self.mod_revision as u64);
@@ -117,29 +137,43 @@ impl<'a> NewRecord<'a> {
                 }
             }
         }
-        block.extend_from_slice(self.value);
+        if self.is_separate() {
+            let Stub { len, crc } = Stub::of(self.value);
+            write(block, len.into());
+            block.extend_from_slice(&crc.to_le_bytes());
+        } else {
+            block.extend_from_slice(self.value);
+        }
     }
 }
 
 /// Returns whether [`Record::read`] can read these bytes at this address, and its links lead back.
 pub(crate) fn is_valid(at: Address, bytes: &[u8]) -> bool {
-    leads_back(at, bytes).unwrap_or(false)
+    check(at, bytes).unwrap_or(false)
 }
 
-/// Returns whether the links of a record lead back; `None` if it cannot be read.
-fn leads_back(at: Address, mut bytes: &[u8]) -> Option<bool> {
+/// Does the same; `None` if the record ends early.
+fn check(at: Address, mut bytes: &[u8]) -> Option<bool> {
     let key_len = usize::try_from(take(&mut bytes)?).ok()?;
     let _key = bytes.split_off(..key_len)?;
+    let is_separate = *bytes.first()? == SEPARATE;
+    bytes.split_off(..usize::from(is_separate))?;
     let (_revision, version) = (take(&mut bytes)?, take(&mut bytes)?);
     for _sub_revision_age_lease in 0..2 + (version & 1) {
         take(&mut bytes)?;
     }
     let prev = take(&mut bytes)?;
-    if prev == 0 {
-        return Some(true);
-    }
-    let (skip, _depth) = (take(&mut bytes)?, take(&mut bytes)?);
-    Some(prev <= skip && skip <= at.0)
+    let (skip, _depth) = if prev == 0 { (0, 0) } else { (take(&mut bytes)?, take(&mut bytes)?) };
+    let is_whole =
+        !is_separate || (1..=u32::MAX.into()).contains(&take(&mut bytes)?) && bytes.len() == 4;
+    Some(prev <= skip && skip <= at.0 && is_whole)
+}
+
+/// Returns the stub of the record with these bytes, if its value is separate.
+pub(crate) fn stub(at: Address, bytes: &[u8]) -> Option<Stub> {
+    let (len, start) = read(bytes, 0);
+    (bytes[start + len as usize] == SEPARATE)
+        .then(|| Record::read(at, bytes, Home::Nowhere).stub())?
 }
 
 /// Returns the key of the record with these bytes.
@@ -152,16 +186,18 @@ pub(crate) fn key(bytes: &[u8]) -> &[u8] {
 /// it, for nearly nobody asks.
 pub(crate) fn sub_revision(bytes: &[u8]) -> u64 {
     let (len, start) = read(bytes, 0);
-    let (_revision, next) = read(bytes, start + len as usize);
+    let end = start + len as usize;
+    let (_revision, next) = read(bytes, end + usize::from(bytes[end] == SEPARATE));
     let (version, next) = read(bytes, next);
     if version & 1 == 0 { 0 } else { read(bytes, next).0 }
 }
 
 impl<'a> Record<'a> {
-    pub(crate) fn read(at: Address, bytes: &'a [u8], block: Option<&'a Bytes>) -> Record<'a> {
+    pub(crate) fn read(at: Address, bytes: &'a [u8], home: Home<'a>) -> Record<'a> {
         let (len, start) = read(bytes, 0);
         let end = start + len as usize;
-        let (mod_revision, next) = read(bytes, end);
+        let is_separate = bytes[end] == SEPARATE;
+        let (mod_revision, next) = read(bytes, end + usize::from(is_separate));
         let (version, next) = read(bytes, next);
         let next = if version & 1 == 0 { next } else { read(bytes, next).1 };
         let (age, next) = read(bytes, next);
@@ -175,14 +211,17 @@ impl<'a> Record<'a> {
             create_revision: (mod_revision as i64).wrapping_sub(age as i64),
             lease: lease as i64,
             link,
-            value: &bytes[next..],
-            block,
+            is_separate,
+            rest: &bytes[next..],
+            home,
         }
     }
 
-    /// Returns the value, which is not read before somebody asks for its bytes.
-    pub(crate) fn value(&self) -> Value<'a> {
-        Value::new(self.value, self.block)
+    /// Returns the length and the checksum of the value, if that is separate.
+    #[inline]
+    pub(crate) fn stub(&self) -> Option<Stub> {
+        let (len, crc) = self.is_separate.then_some(self.rest)?.split_last_chunk()?;
+        Some(Stub { len: read(len, 0).0 as u32, crc: u32::from_le_bytes(*crc) })
     }
 
     pub(crate) fn is_tombstone(&self) -> bool {
@@ -196,25 +235,25 @@ impl<'a> Record<'a> {
 
     /// Returns the bytes of key and value.
     pub(crate) fn payload_len(&self) -> u64 {
-        (self.key.len() + self.value.len()) as u64
+        (self.key.len() + self.value_len()) as u64
     }
 
     /// Returns the key as bytes of their own, sharing the block if that is full.
     pub(crate) fn share_key(&self) -> Bytes {
-        share(self.key, self.block)
+        self.home.share(self.key)
     }
 
     /// Returns the record as it is answered.
     pub(crate) fn key_value(&self) -> KeyValue {
-        self.with_value(self.value().share())
+        self.with_value(self.value())
     }
 
     /// Returns the record as it is answered if only keys are asked for.
     pub(crate) fn without_value(&self) -> KeyValue {
-        self.with_value(Bytes::new())
+        self.with_value(Value::default())
     }
 
-    fn with_value(&self, value: Bytes) -> KeyValue {
+    fn with_value(&self, value: Value) -> KeyValue {
         KeyValue {
             key: self.share_key(),
             create_revision: Revision(self.create_revision),
@@ -283,6 +322,7 @@ mod tests {
                     let new = NewRecord {
                         key: &key,
                         value: &value,
+                        separate_bytes_min: None,
                         mod_revision: i64::MAX,
                         sub_revision: len as u64 - 1,
                         version: i64::MAX,
@@ -290,19 +330,23 @@ mod tests {
                         lease,
                         link,
                     };
-                    let mut block = Vec::new();
-                    new.write(Address(1_000_000), &mut block);
-                    let home = Bytes::from(block);
-                    for shared in [None, Some(&home)] {
-                        let record = Record::read(Address(1_000_000), &home, shared);
-                        let kv = record.key_value();
-                        assert_eq!((&kv.key[..], &kv.value[..]), (&key[..], &value[..]));
+                    for separate_bytes_min in [None, Some(1)] {
+                        let (new, at) =
+                            (NewRecord { separate_bytes_min, ..new }, Address(1_000_000));
+                        let mut bytes = Vec::new();
+                        new.write(at, &mut bytes);
+                        let record = Record::read(at, &bytes, Home::Nowhere);
+                        let kv = record.without_value();
+                        let separate = new.is_separate().then(|| Stub::of(&value));
+                        assert_eq!(stub(at, &bytes), separate);
+                        assert_eq!(record.inline_value(), separate.is_none().then_some(&value[..]));
                         assert_eq!((kv.mod_revision.0, kv.version), (i64::MAX, i64::MAX));
-                        assert_eq!(sub_revision(&home), len as u64 - 1);
+                        assert_eq!(sub_revision(&bytes), len as u64 - 1);
                         assert_eq!((kv.create_revision.0, kv.lease.0), (create_revision, lease));
-                        assert_eq!((record.link, super::key(&home)), (link, &key[..]));
+                        assert_eq!((record.link, super::key(&bytes)), (link, &key[..]));
                         assert_eq!(record.payload_len(), 2 * len as u64 - 1);
-                        assert!(!record.is_tombstone());
+                        assert!(!record.is_tombstone() && is_valid(at, &bytes));
+                        assert!(separate.is_none() || !is_valid(at, &bytes[..bytes.len() - 1]));
                     }
                 }
             }

@@ -1,7 +1,8 @@
 //! The keys of a sorted or filtered range, found in little memory and read later.
 
-use std::cmp::Reverse;
 use std::ops::ControlFlow;
+
+use values::Unreadable;
 
 use crate::command::{KeyValue, Range, Refusal, SortOrder, SortTarget};
 use crate::record::{Address, Record};
@@ -14,7 +15,7 @@ pub const SORTED_KEY_BYTES: usize = size_of::<Candidate>() * 3 / 2;
 const SPARE_CANDIDATES: usize = if cfg!(test) { 1 } else { 1024 };
 
 /// A number that ascends in the wanted order, and the version that it belongs to.
-type Candidate = (i64, Address);
+pub(crate) type Candidate = (i64, Address);
 
 /// The result of a range, with the addresses of its keys in their place.
 #[derive(Debug)]
@@ -28,14 +29,14 @@ pub struct Selection {
 }
 
 impl View {
-    /// Finds the keys that [`View::range`] returns, without reading them.
+    /// Finds the keys that [`View::range`] returns. Only an order by value reads them.
     ///
     /// # Errors
     /// Those of [`View::range`].
     pub fn select(&self, range: &Range) -> Result<Selection, Refusal> {
         range.check()?;
         self.check_readable(range.revision)?;
-        Ok(self.select_readable(range))
+        Ok(self.select_readable(range)?)
     }
 
     /// Reads a version that [`View::select`] has found for a range in this view.
@@ -45,28 +46,29 @@ impl View {
 
     /// Estimates the memory that sorting or filtering a range needs, in bytes.
     pub fn selection_bytes(&self, range: &Range) -> usize {
-        // A sort by value also keeps a reference to each value.
-        let each = SORTED_KEY_BYTES * if range.sort_target == SortTarget::Value { 2 } else { 1 };
+        // A sort by value also keeps a few bytes of each value.
+        let each = SORTED_KEY_BYTES * if range.sort_target == SortTarget::Value { 3 } else { 1 };
         if range.is_selective() { each * self.candidates_max(range) } else { 0 }
     }
 
-    pub(crate) fn select_readable(&self, range: &Range) -> Selection {
+    pub(crate) fn select_readable(&self, range: &Range) -> Result<Selection, Unreadable> {
         let limit = limit_of(range);
         // As in etcd: without an order and filters the cut is made in key order, and then sorted.
         let is_cut = range.sort_order == SortOrder::None && !has_filters(range);
         let wanted = if is_cut { limit.saturating_add(1) } else { usize::MAX };
         let (mut found, mut count, mut passed) = (Vec::new(), 0, 0);
         found.reserve_exact(self.candidates_max(range));
+        let mut sorted = Ok(());
         let mut visit = |record: Record<'_>| {
             count += 1;
             if passed < wanted && !range.count_only && passes(range, &record) {
                 if found.len() >= buffer_len(limit) {
-                    self.keep_first(&mut found, range, limit);
+                    sorted = self.keep_first(&mut found, range, limit);
                 }
                 passed += 1;
                 found.push((rank(range, &record, count), record.at));
             }
-            ControlFlow::Continue(())
+            if sorted.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         };
         let span = Span::new(&range.key, &range.range_end);
         if range.revision > 0 && range.revision < self.revision {
@@ -74,10 +76,11 @@ impl View {
         } else {
             self.scan_live(&span, &mut visit);
         }
-        self.keep_first(&mut found, range, limit);
+        sorted?;
+        self.keep_first(&mut found, range, limit)?;
         let mut versions: Vec<Address> = found.into_iter().map(|(_, at)| at).collect();
         versions.shrink_to_fit();
-        Selection { versions, more: passed > limit, count }
+        Ok(Selection { versions, more: passed > limit, count })
     }
 
     fn candidates_max(&self, range: &Range) -> usize {
@@ -86,24 +89,32 @@ impl View {
     }
 
     /// Sorts candidates, and keeps the first ones. Equal ones stay in the order of their keys.
-    fn keep_first(&self, found: &mut Vec<Candidate>, range: &Range, limit: usize) {
-        let value = |(_, version): &Candidate| self.held(*version).value().read();
-        match (range.sort_target, range.sort_order) {
-            (SortTarget::Value, SortOrder::Descend) => {
-                found.sort_by_cached_key(|it| Reverse(value(it)))
-            }
-            (SortTarget::Value, _) => found.sort_by_cached_key(value),
-            _ => found.sort_by_key(|(rank, _)| *rank),
+    fn keep_first(
+        &self,
+        found: &mut Vec<Candidate>,
+        range: &Range,
+        limit: usize,
+    ) -> Result<(), Unreadable> {
+        if range.sort_target == SortTarget::Value {
+            self.sort_by_value(found, range.sort_order == SortOrder::Descend, limit)?;
+        } else {
+            found.sort_by_key(|(rank, _)| *rank);
         }
         found.truncate(limit);
+        Ok(())
     }
 
-    fn held(&self, version: Address) -> Record<'_> {
+    pub(crate) fn held(&self, version: Address) -> Record<'_> {
         self.history.get(version).expect("a view keeps what it has found")
     }
 }
 
 impl Range {
+    /// Returns whether the order of the result depends on the bytes of several values.
+    pub fn sorts_values(&self) -> bool {
+        self.sort_target == SortTarget::Value && !self.range_end.is_empty()
+    }
+
     /// Returns whether the range has an order or filters, so that it cannot be read page by page.
     pub fn is_selective(&self) -> bool {
         let is_by_key = matches!(self.sort_target, SortTarget::Key | SortTarget::Unknown(_));

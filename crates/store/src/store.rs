@@ -1,7 +1,12 @@
 //! The one writer: applies commands, and forgets in small steps what was compacted.
 
+use std::sync::Arc;
+
+use values::{Cache, ReadError, Unreadable};
+
 use crate::checkpoint::Frozen;
 use crate::command::{Command, Compact, LeaseGrant, LeaseId, Limits, Refusal, Revision};
+use crate::command_values::{CommandValues, ValueRequest};
 use crate::cost_limits::{CostLimits, CostMeter};
 use crate::history::{History, RECORD_BYTES};
 use crate::invariants::Invariants;
@@ -28,9 +33,29 @@ pub struct Store {
     swept: Address,
     /// See [`Store::total_cost`].
     total_cost: u64,
-    /// The command that is being applied in slices.
-    long: Option<Box<LongCommand>>,
+    unfinished: Option<Box<Unfinished>>,
+    /// The blocks whose values have moved to another file, and that still keep the old one.
+    moved: Vec<u64>,
+    /// Those of them that need the old one until the sweep has caught up with the checkpoint's.
+    moved_unswept: Vec<u64>,
     invariants: Invariants,
+}
+
+/// A command that has begun.
+#[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "it is boxed as a whole")]
+enum Unfinished {
+    /// It has changed nothing, and waits for values. The flag says whether its result is wanted.
+    Waiting(Command, bool, Wait),
+    /// It is being applied in slices.
+    Long(LongCommand),
+}
+
+#[derive(Debug)]
+enum Wait {
+    Unrequested,
+    Requested,
+    Supplied(CommandValues),
 }
 
 impl Default for Store {
@@ -47,7 +72,15 @@ impl Store {
 
     /// Returns an empty store with other cost limits than the default ones.
     pub fn with_cost_limits(cost_limits: CostLimits) -> Store {
-        let (tree, history) = (Tree::default(), History::default());
+        let mut store = Store::with_cache(&Arc::default());
+        store.set_cost_limits(cost_limits);
+        store
+    }
+
+    /// Returns an empty store whose separate values are in this cache.
+    pub fn with_cache(cache: &Arc<Cache>) -> Store {
+        let (tree, history, cost_limits) =
+            (Tree::default(), History::new(cache), CostLimits::default());
         let (leases, quotas, tally) = (Leases::default(), Quotas::default(), Tally::default());
         let view =
             View { tree, history, leases, quotas, revision: 1, compacted: -1, cost_limits, tally };
@@ -76,10 +109,21 @@ impl Store {
         self.view.memory()
     }
 
+    /// Returns [`View::size`] of the store as it is now.
+    pub fn size(&self) -> u64 {
+        self.view.size()
+    }
+
+    /// Returns the bytes of the separate values in all blocks that were filled since the store was
+    /// loaded. Those since the last checkpoint cannot be evicted.
+    pub fn sealed_value_bytes(&self) -> u64 {
+        self.view.history.sealed_value_bytes()
+    }
+
     /// Returns an upper bound of the memory that deleting all keys would add, in bytes. Each
     /// tombstone repeats its key.
     pub fn tombstone_memory(&self) -> u64 {
-        self.view.history.key_bytes() + VERSION_OVERHEAD * self.view.keys()
+        self.view.history.sizes().key_bytes + VERSION_OVERHEAD * self.view.keys()
     }
 
     /// Returns [`View::compacted`] of the store as it is now.
@@ -111,7 +155,8 @@ impl Store {
     pub(crate) fn restored(view: View) -> Store {
         let swept = view.history.find(view.compacted.saturating_add(1));
         let invariants = Invariants::new(&view);
-        Store { view, swept, total_cost: 0, long: None, invariants }
+        let (unfinished, moved, moved_unswept) = Default::default();
+        Store { view, swept, total_cost: 0, unfinished, moved, moved_unswept, invariants }
     }
 
     /// Raises the revision without a change, and compacts the whole history, so that a restored
@@ -132,19 +177,19 @@ impl Store {
     }
 
     /// Applies a command. No command panics it, and one that is refused has no effect. The revision
-    /// goes up by one if a key was changed.
+    /// goes up by one if a key was changed. This may wait for the disk.
     ///
     /// # Errors
     /// What [`Command::check`] says without a limit on operations, then what depends on the state;
     /// the same on every member. [`Refusal::TooManyKeys`] or [`Refusal::TooManyBytes`] if it costs
-    /// more than one command may, see [`CostLimits`].
+    /// more than one command may, see [`CostLimits`]. [`Refusal::Unreadable`] if the disk fails.
     pub fn apply(&mut self, command: &Command) -> Result<Outcome, Refusal> {
         if let Some(outcome) = self.begin(command, true)? {
             return Ok(outcome);
         }
         Ok(match self.finish()? {
             LongOutcome::Whole(outcome) => outcome,
-            LongOutcome::Lazy(outcome) => outcome.evaluate(),
+            LongOutcome::Lazy(outcome) => outcome.evaluate()?,
         })
     }
 
@@ -160,8 +205,9 @@ impl Store {
         Ok(())
     }
 
-    /// Applies a command if it fits into one step; the outcome is incomplete unless `wants_result`.
-    /// Otherwise returns `None`, and the store is unchanged until [`Store::resume`] has finished.
+    /// Applies a command if it fits into one step and needs no value from the disk; the outcome is
+    /// incomplete unless `wants_result`. Otherwise returns `None`, and the store is unchanged until
+    /// [`Store::resume`] has finished.
     ///
     /// # Errors
     /// Those of [`Store::apply`].
@@ -173,20 +219,35 @@ impl Store {
         command: &Command,
         wants_result: bool,
     ) -> Result<Option<Outcome>, Refusal> {
-        assert!(self.long.is_none(), "commands are applied one after the other");
+        assert!(self.unfinished.is_none(), "commands are applied one after the other");
         self.count(command);
-        if let Command::SetQuota(_) = command {
-            // The keys below its prefix are counted in slices.
-            command.check(&Limits { txn_ops_max: usize::MAX })?;
-            self.long = Some(Box::new(LongCommand::new(&self.view, command, 0)?));
-            return Ok(None);
-        }
-        let outcome = self.execute(command, wants_result);
+        self.attempt(command, wants_result, CommandValues::default())
+    }
+
+    /// Applies a command in one step, or else makes it the unfinished one. The choice between one
+    /// step and slices never depends on the cache, because the two refuse by different rules.
+    #[inline]
+    fn attempt(
+        &mut self,
+        command: &Command,
+        wants_result: bool,
+        mut values: CommandValues,
+    ) -> Result<Option<Outcome>, Refusal> {
+        let outcome = self.execute(command, wants_result, &mut values);
         self.invariants.check(&self.view, outcome.is_err());
-        match outcome {
-            Ok(outcome) => Ok(Some(outcome)),
-            Err(refusal) => self.begin_long(command, refusal).map(|()| None),
-        }
+        let long = match outcome {
+            Ok(Some(outcome)) => return Ok(Some(outcome)),
+            Ok(None) => Some(LongCommand::new(&self.view, command, u64::MAX)?),
+            Err(Refusal::Unreadable(value)) if value.error == ReadError::NotInMemory => None,
+            Err(refusal) => Some(self.view.long_command(command, refusal)?),
+        };
+        let lacks_values =
+            self.view.has_separate_values() && command.needs_values() && !values.is_complete();
+        self.unfinished = Some(Box::new(match long.filter(|_| !lacks_values) {
+            Some(long) => Unfinished::Long(long.with_values(values)),
+            None => Unfinished::Waiting(command.clone(), wants_result, Wait::Unrequested),
+        }));
+        Ok(None)
     }
 
     /// Tallies a command before it begins, because a long one continues in a copy of the view.
@@ -202,7 +263,35 @@ impl Store {
 
     /// Returns whether a command has begun and is unfinished.
     pub fn is_applying(&self) -> bool {
-        self.long.is_some()
+        self.unfinished.is_some()
+    }
+
+    /// Returns whether the unfinished command cannot continue before [`Store::supply`] is called.
+    pub fn is_waiting(&self) -> bool {
+        matches!(
+            self.unfinished.as_deref(),
+            Some(Unfinished::Waiting(.., Wait::Unrequested | Wait::Requested))
+        )
+    }
+
+    /// Returns the request for the values that the unfinished command waits for, once.
+    pub fn take_request(&mut self) -> Option<ValueRequest> {
+        let Unfinished::Waiting(command, _, wait @ Wait::Unrequested) =
+            self.unfinished.as_deref_mut()?
+        else {
+            return None;
+        };
+        *wait = Wait::Requested;
+        Some(ValueRequest::new(self.view.clone(), command.clone()))
+    }
+
+    /// Takes the result of that request. With `None` it has failed, and can be taken again.
+    pub fn supply(&mut self, values: Option<CommandValues>) {
+        if let Some(Unfinished::Waiting(.., wait @ Wait::Requested)) =
+            self.unfinished.as_deref_mut()
+        {
+            *wait = values.map_or(Wait::Unrequested, Wait::Supplied);
+        }
     }
 
     /// Applies the next slice of the unfinished command. Returns its result after the last one.
@@ -210,57 +299,108 @@ impl Store {
     /// # Panics
     /// If no command is unfinished.
     pub fn resume(&mut self) -> Option<Result<LongOutcome, Refusal>> {
-        let result = self.long.as_mut().expect("a command has begun").resume(&self.view)?;
-        self.long = None;
-        Some(result.map(|(outcome, view)| {
-            self.view = view;
-            self.invariants.check(&self.view, false);
-            outcome
-        }))
+        let mut unfinished = self.unfinished.take().expect("a command has begun");
+        match &mut *unfinished {
+            Unfinished::Waiting(command, wants_result, Wait::Supplied(values)) => {
+                let outcome = self.attempt(command, *wants_result, std::mem::take(values));
+                return Some(outcome.transpose()?.map(LongOutcome::Whole));
+            }
+            Unfinished::Waiting(..) => {}
+            Unfinished::Long(long) => {
+                if let Some(result) = long.resume(&self.view) {
+                    return Some(result.map(|(outcome, view)| {
+                        self.view = view;
+                        self.invariants.check(&self.view, false);
+                        outcome
+                    }));
+                }
+            }
+        }
+        self.unfinished = Some(unfinished);
+        None
+    }
+
+    /// Reads the values that the unfinished command waits for, if any, on this thread.
+    ///
+    /// # Errors
+    /// When one cannot be read. The command is then dropped.
+    pub fn supply_now(&mut self) -> Result<(), Unreadable> {
+        if let Some(request) = self.take_request() {
+            let values = request.read().inspect_err(|_| self.unfinished = None)?;
+            self.supply(Some(values));
+        }
+        Ok(())
     }
 
     fn finish(&mut self) -> Result<LongOutcome, Refusal> {
         loop {
+            self.supply_now()?;
             if let Some(result) = self.resume() {
                 return result;
             }
         }
     }
 
-    /// Begins to apply a command in slices, if it was refused only as too costly for one step.
-    #[cold]
-    fn begin_long(&mut self, command: &Command, refusal: Refusal) -> Result<(), Refusal> {
-        let is_costly =
-            matches!(refusal, Refusal::TooManyKeys { .. } | Refusal::TooManyBytes { .. });
-        // No limit ever refuses a revocation.
-        let of_revocation = matches!(command, Command::LeaseRevoke(_)).then_some(0);
-        let scans_max = self.view.cost_limits.scans_max.or(of_revocation).filter(|_| is_costly);
-        let long = LongCommand::new(&self.view, command, scans_max.ok_or(refusal)?)?;
-        self.long = Some(Box::new(long));
-        Ok(())
-    }
-
-    /// Applies a command in one step. The outcome is incomplete unless `wants_result`.
-    fn execute(&mut self, command: &Command, wants_result: bool) -> Result<Outcome, Refusal> {
+    /// Applies a command in one step. The outcome is incomplete unless `wants_result`. Returns `None`
+    /// for one that is accepted, and needs slices all the same.
+    fn execute(
+        &mut self,
+        command: &Command,
+        wants_result: bool,
+        values: &mut CommandValues,
+    ) -> Result<Option<Outcome>, Refusal> {
         command.check(&Limits { txn_ops_max: usize::MAX })?;
         match command {
-            Command::Compact(compact) => return self.compact(compact).map(|()| Outcome::Compact),
-            Command::LeaseGrant(grant) => return self.grant(grant).map(Outcome::LeaseGrant),
+            Command::Compact(compact) => {
+                return self.compact(compact).map(|()| Some(Outcome::Compact));
+            }
+            Command::LeaseGrant(grant) => {
+                return self.grant(grant).map(Outcome::LeaseGrant).map(Some);
+            }
+            // The keys below its prefix are counted in slices.
+            Command::SetQuota(_) => return Ok(None),
             _ => {}
         }
         let mut meter = CostMeter::new(self.view.cost_limits);
-        let path = self.view.preflight(command, &mut meter);
+        let path = self.view.preflight(command, &mut meter, values);
         self.total_cost += meter.cost_in_keys();
         let path = path?;
+        // Only slices leave a range to be read later, on a thread that may wait for the disk.
+        if matches!(command, Command::Txn(txn) if self.view.has_separate_values() && txn.sorts_values())
+        {
+            return Ok(None);
+        }
         if !self.view.quotas.may_be_exceeded(command) {
-            return Ok(write(&mut self.view, command, path, wants_result));
+            return Ok(Some(write(
+                WriteTxn::begin(&mut self.view, values, wants_result),
+                command,
+                path,
+            )));
         }
         // Only the net effect counts, so the command is tried on a copy.
         let mut changed = self.view.clone();
-        let outcome = write(&mut changed, command, path, wants_result);
+        let outcome = write(WriteTxn::begin(&mut changed, values, wants_result), command, path);
         self.view.quotas.check(&changed.quotas)?;
         self.view = changed;
-        Ok(outcome)
+        Ok(Some(outcome))
+    }
+
+    /// Notes that a checkpoint has moved the values of these blocks to other files.
+    pub fn note_moved(&mut self, blocks: &[u64]) {
+        self.moved.extend(blocks);
+        self.moved.append(&mut self.moved_unswept);
+    }
+
+    /// Lets at most so many of those blocks release their old files, and the values that no file has.
+    /// Returns whether it has looked at any.
+    pub fn adopt_moved(&mut self, blocks_max: usize) -> bool {
+        // A long command replaces the view.
+        if self.moved.is_empty() || self.unfinished.is_some() {
+            return false;
+        }
+        let blocks = self.moved.drain(self.moved.len().saturating_sub(blocks_max)..);
+        self.moved_unswept.extend(blocks.filter(|number| !self.view.history.adopt(*number)));
+        true
     }
 
     /// Frees memory of compacted versions. Returns whether there is more to do.
@@ -278,8 +418,15 @@ impl Store {
     /// # Panics
     /// If a command is unfinished, whose copy of the store would not be swept.
     pub fn sweep_until(&mut self, revision: i64, bytes_max: usize) -> bool {
-        assert!(self.long.is_none(), "sweeps run between commands");
-        let compacted = self.view.compacted.min(revision);
+        assert!(self.unfinished.is_none(), "sweeps run between commands");
+        let has_more = self.sweep_some(self.view.compacted.min(revision), bytes_max);
+        if !has_more && revision >= self.view.compacted {
+            self.moved.append(&mut self.moved_unswept);
+        }
+        has_more
+    }
+
+    fn sweep_some(&mut self, compacted: i64, bytes_max: usize) -> bool {
         let mut moved = 0;
         while moved < bytes_max {
             moved += RECORD_BYTES;
@@ -360,8 +507,7 @@ impl Store {
 
 /// Makes the changes of a command that has passed its preflight.
 #[inline]
-fn write(view: &mut View, command: &Command, path: Path, wants_result: bool) -> Outcome {
-    let mut write = WriteTxn::begin(view, wants_result);
+fn write(mut write: WriteTxn<'_>, command: &Command, path: Path) -> Outcome {
     let outcome = match command {
         Command::Put(put) => Outcome::Put { prev: write.put(put) },
         Command::DeleteRange(delete) => {
@@ -468,9 +614,10 @@ pub(crate) mod tests {
                 1 => Just(Step::Keep),
             ], 1..150),
             keys_max in prop::sample::select(vec![1, 50_000]),
+            separate_bytes_min in prop::option::of(1usize..40),
         ) {
             // A low limit makes deletes, transactions and revocations long commands.
-            let limits = CostLimits { keys_max, slice_keys: 1, ..CostLimits::default() }.sliced();
+            let limits = CostLimits { keys_max, slice_keys: 1, separate_bytes_min, ..CostLimits::default() }.sliced();
             let (mut store, mut model) = (Store::with_cost_limits(limits), Model::new());
             let mut kept = Vec::new();
             for step in &steps {
@@ -504,7 +651,8 @@ pub(crate) mod tests {
     /// Carries out operations that `check` refuses.
     fn unchecked(store: &mut Store, ops: Vec<Op>) -> TxnOutcome {
         let revision = store.revision();
-        let mut write = WriteTxn::begin(&mut store.view, true);
+        let values = CommandValues::default();
+        let mut write = WriteTxn::begin(&mut store.view, &values, true);
         let txn = Txn { success: ops, ..Txn::default() };
         let outcome = write.txn(&txn, &mut [true].into_iter());
         write.commit();

@@ -1,50 +1,60 @@
 //! The values of versions, and the only way to their bytes.
 //!
-//! A record says of its value how long it is. Who needs more asks the [`Value`] for it, and who does
-//! not ask costs no read: counts, answers without values, conditions on revisions, deletions and
-//! sweeps. Today a value stands behind its record in memory. When values can leave memory, this is
-//! where they are read back.
+//! A record has the length of its value. Whatever needs no more reads no value: counts, results without
+//! values, compares of revisions, deletions and sweeps.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
-use bytes::Bytes;
+use values::{Purpose, Unreadable, Value, ValueRef};
 
-/// The value of one version, not read yet.
-#[derive(Clone, Copy)]
-pub(crate) struct Value<'a> {
-    bytes: &'a [u8],
-    /// The block that it is part of, if that can be shared.
-    block: Option<&'a Bytes>,
-}
+use crate::block::Home;
+use crate::record::Record;
 
-impl<'a> Value<'a> {
-    pub(crate) fn new(bytes: &'a [u8], block: Option<&'a Bytes>) -> Value<'a> {
-        Value { bytes, block }
+impl<'a> Record<'a> {
+    /// Returns the length of the value in bytes, without reading it.
+    pub(crate) fn value_len(&self) -> usize {
+        self.stub().map_or(self.rest.len(), |stub| stub.len as usize)
     }
 
-    /// Returns the length in bytes, without reading the value.
-    pub(crate) fn len(self) -> usize {
-        self.bytes.len()
+    /// Returns the value, unless it is separate.
+    pub(crate) fn inline_value(&self) -> Option<&'a [u8]> {
+        (!self.is_separate).then_some(self.rest).inspect(|_| count_read())
     }
 
-    /// Reads the value to compare it.
-    pub(crate) fn read(self) -> Cow<'a, [u8]> {
+    /// Returns the value, or a reference if it is not in memory.
+    #[inline]
+    pub(crate) fn value(&self) -> Value {
+        match self.inline_value() {
+            Some(value) => Value::Read(self.home.share(value)),
+            None => self.separate_value(),
+        }
+    }
+
+    /// Returns the bytes of the value. This may wait for the disk.
+    pub(crate) fn read_value(&self, purpose: Purpose) -> Result<Cow<'a, [u8]>, Unreadable> {
+        match self.inline_value() {
+            Some(value) => Ok(Cow::Borrowed(value)),
+            None => self.separate_value().read(purpose).map(|value| Cow::Owned(value.into())),
+        }
+    }
+
+    /// Returns the reference to a separate value in a full block.
+    pub(crate) fn reference(&self) -> Option<ValueRef> {
+        let Home::Block(head) = self.home else { return None };
+        let (stub, block) = (self.stub()?, Arc::clone(head.values.as_ref()?));
+        Some(ValueRef { block, address: self.at.0, stub, key: self.share_key() })
+    }
+
+    fn separate_value(&self) -> Value {
         count_read();
-        Cow::Borrowed(self.bytes)
-    }
-
-    /// Reads the value to answer or store it.
-    pub(crate) fn share(self) -> Bytes {
-        count_read();
-        share(self.bytes, self.block)
-    }
-}
-
-/// Returns a part of a block as bytes of their own: shared if the block is full, else copied.
-pub(crate) fn share(part: &[u8], block: Option<&Bytes>) -> Bytes {
-    match block {
-        Some(block) => block.slice_ref(part),
-        None => Bytes::copy_from_slice(part),
+        let in_memory = match self.home {
+            Home::Tail(tail) => Some(tail.value(self.at).clone()),
+            Home::Block(head) => head.values.as_ref().and_then(|it| it.get(self.at.index())),
+            Home::Nowhere => None,
+        };
+        let unread = || Box::new(self.reference().expect("a block has its separate values"));
+        in_memory.map_or_else(|| Value::Unread(unread()), Value::Read)
     }
 }
 

@@ -2,13 +2,16 @@
 
 use std::cmp::Ordering;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 use bytes::Bytes;
+use values::{Cache, Unreadable};
 
 use crate::command::{
     Compare, CompareResult, CompareTarget, KeyValue, LeaseId, Limits, Op, Operand, Range, Refusal,
     Revision, SortTarget, Txn,
 };
+use crate::command_values::CommandValues;
 use crate::cost_limits::CostLimits;
 use crate::history::{History, PREFETCH};
 use crate::leases::{Lease, Leases};
@@ -56,6 +59,8 @@ pub struct Tally {
 const KEY_OVERHEAD: u64 = 20;
 /// Bytes of memory that a version takes beyond its key and value.
 pub(crate) const VERSION_OVERHEAD: u64 = 16;
+/// Bytes of memory that a separate value takes while it is not cached: its stub, and its offset.
+const SEPARATE_OVERHEAD: u64 = 16;
 
 /// Bytes of memory that a lease with one key takes in a member: here, and for its expiry.
 const LEASE_OVERHEAD: u64 = 200;
@@ -131,18 +136,29 @@ impl View {
         self.history.bytes() + self.tree.separator_bytes()
     }
 
-    /// Returns about how much memory the store takes, in bytes: for keys and values of all versions held, and for
-    /// what each key, each version and each lease takes besides.
+    /// Returns about how much memory the store takes without its [`Cache`], in bytes.
     pub fn memory(&self) -> u64 {
+        let sizes = self.history.sizes();
+        self.size() - sizes.separate_bytes.saturating_sub(SEPARATE_OVERHEAD * sizes.separate)
+    }
+
+    /// Returns the cache of the separate values.
+    pub fn cache(&self) -> &Arc<Cache> {
+        self.history.cache()
+    }
+
+    /// Returns the size of the store, in bytes: the keys and values of all versions held, and what each
+    /// key, each version and each lease takes besides.
+    pub fn size(&self) -> u64 {
         let besides = KEY_OVERHEAD * self.tree.keys()
             + VERSION_OVERHEAD * self.history.reachable()
             + LEASE_OVERHEAD * self.leases.len() as u64;
         EMPTY_STORE_BYTES + self.bytes() + besides
     }
 
-    /// Returns the part of [`View::memory`] that a compaction at the current revision would free.
+    /// Returns the part of [`View::size`] that a compaction at the current revision would free.
     /// Reads all keys.
-    pub fn history_memory(&self) -> u64 {
+    pub fn history_size(&self) -> u64 {
         let mut live = 0;
         self.scan_live(&Span::new(b"\0", b"\0"), &mut |record| {
             live += record.payload_len();
@@ -153,7 +169,7 @@ impl View {
             + KEY_OVERHEAD * self.tree.keys().saturating_sub(self.keys())
     }
 
-    /// Returns the bytes that sweeps have freed so far. An older view of the same store keeps at most
+    /// Returns the memory that sweeps have freed so far. An older view of the same store keeps at most
     /// the difference in memory.
     pub fn swept_bytes(&self) -> u64 {
         self.history.discarded_bytes()
@@ -208,14 +224,16 @@ impl View {
     }
 
     /// Reads a range. Costs O(log n + answer) at the view's revision, count included; at an
-    /// older one, or with filters or an order, O(log n) for each key in the range.
+    /// older one, or with filters or an order, O(log n) for each key in the range. Only an order by
+    /// value may wait for the disk.
     ///
     /// # Errors
-    /// What [`Range::check`] says, [`Refusal::Compacted`] or [`Refusal::FutureRevision`].
+    /// What [`Range::check`] says, [`Refusal::Compacted`], [`Refusal::FutureRevision`] or
+    /// [`Refusal::Unreadable`].
     pub fn range(&self, range: &Range) -> Result<RangeResult, Refusal> {
         range.check()?;
         self.check_readable(range.revision)?;
-        Ok(self.read(range))
+        Ok(self.read(range)?)
     }
 
     /// Checks that a revision can be read. One below 1 names the view's own.
@@ -229,13 +247,20 @@ impl View {
         Ok(())
     }
 
-    /// Returns the first keys of a range that [`View::range`] accepts, at most `keys_max`, in key
-    /// order. Ignores its limit, order and filters, and does not count the other keys.
-    pub fn first_keys(&self, range: &Range, keys_max: usize) -> Vec<KeyValue> {
-        let (span, mut kvs) = (Span::new(&range.key, &range.range_end), Vec::new());
+    /// Returns the first keys of a range that [`View::range`] accepts, in key order, until they are
+    /// `keys_max` or their values have `bytes_max`. Ignores its limit, order and filters, and does not
+    /// count the other keys.
+    pub fn first_keys(&self, range: &Range, keys_max: usize, bytes_max: usize) -> Vec<KeyValue> {
+        let (span, mut kvs, mut bytes) = (Span::new(&range.key, &range.range_end), Vec::new(), 0);
         let mut visit = |record: Record<'_>| {
-            kvs.push(answer(&record, range));
-            if kvs.len() < keys_max { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            let kv = answer(&record, range);
+            bytes += kv.value.len();
+            kvs.push(kv);
+            if kvs.len() < keys_max && bytes < bytes_max {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
+            }
         };
         if range.revision > 0 && range.revision < self.revision {
             self.scan_past(&span, range.revision, &mut visit);
@@ -245,7 +270,8 @@ impl View {
         kvs
     }
 
-    /// Answers a transaction that only reads.
+    /// Answers a transaction that only reads. Compares of values and orders by value may wait for the
+    /// disk.
     ///
     /// # Errors
     /// What [`Txn::check`] says, whatever the number of operations; [`Refusal::Compacted`] or
@@ -253,18 +279,26 @@ impl View {
     /// transaction is not read-only ([`Txn::is_read_only`]).
     pub fn txn(&self, txn: &Txn) -> Result<TxnOutcome, Refusal> {
         txn.check(&Limits { txn_ops_max: usize::MAX })?;
-        self.txn_outcome(txn)
+        self.txn_outcome(txn, &mut CommandValues::from_disk())
     }
 
-    fn txn_outcome(&self, txn: &Txn) -> Result<TxnOutcome, Refusal> {
-        let succeeded = txn.compare.iter().all(|compare| self.holds(compare));
+    /// Does as [`View::txn`] for a transaction without an order by value, and never waits. Returns
+    /// `None` if a compare needs a value that is not in memory.
+    pub fn txn_in_memory(&self, txn: &Txn) -> Option<Result<TxnOutcome, Refusal>> {
+        let checked = txn.check(&Limits { txn_ops_max: usize::MAX });
+        Some(checked.and_then(|()| self.txn_outcome(txn, &mut CommandValues::default())))
+            .filter(|outcome| !matches!(outcome, Err(Refusal::Unreadable(_))))
+    }
+
+    fn txn_outcome(&self, txn: &Txn, values: &mut CommandValues) -> Result<TxnOutcome, Refusal> {
+        let succeeded = self.all_hold(&txn.compare, values)?;
         let steps = if succeeded { &txn.success } else { &txn.failure };
         let responses = steps.iter().map(|op| match op {
             Op::Range(range) => {
                 self.readable_in_txn(range)?;
-                Ok(OpOutcome::Range { revision: self.revision(), result: self.read(range) })
+                Ok(OpOutcome::Range { revision: self.revision(), result: self.read(range)? })
             }
-            Op::Txn(txn) => self.txn_outcome(txn).map(OpOutcome::Txn),
+            Op::Txn(txn) => self.txn_outcome(txn, values).map(OpOutcome::Txn),
             Op::Put(_) | Op::DeleteRange(_) | Op::Empty => Err(Refusal::KeyNotFound),
         });
         Ok(TxnOutcome { succeeded, responses: responses.collect::<Result<_, _>>()? })
@@ -300,16 +334,25 @@ impl View {
         }
     }
 
-    /// Returns whether a condition is true.
-    pub(crate) fn holds(&self, compare: &Compare) -> bool {
-        let (mut any, mut all) = (false, true);
-        let span = Span::new(&compare.key, &compare.range_end);
-        self.scan_live(&span, &mut |record| {
-            any = true;
-            all = holds_for(compare, Some(&record));
-            if all { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-        });
-        if any { all } else { holds_for(compare, None) }
+    /// Returns whether all conditions are true.
+    pub(crate) fn all_hold(
+        &self,
+        compares: &[Compare],
+        values: &mut CommandValues,
+    ) -> Result<bool, Unreadable> {
+        for compare in compares {
+            let mut last = None;
+            self.scan_live(&Span::new(&compare.key, &compare.range_end), &mut |record| match last
+                .insert(holds_for(compare, Some(&record), values))
+            {
+                Ok(true) => ControlFlow::Continue(()),
+                _ => ControlFlow::Break(()),
+            });
+            if !last.unwrap_or_else(|| holds_for(compare, None, values))? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Returns the key as it is now, if it exists.
@@ -355,11 +398,11 @@ impl View {
     }
 
     /// Returns the answer to a well-formed range at a readable revision.
-    pub(crate) fn read(&self, range: &Range) -> RangeResult {
+    pub(crate) fn read(&self, range: &Range) -> Result<RangeResult, Unreadable> {
         if range.is_selective() {
-            let Selection { versions, more, count } = self.select_readable(range);
+            let Selection { versions, more, count } = self.select_readable(range)?;
             let kvs = versions.into_iter().map(|at| self.selected(at, range)).collect();
-            return RangeResult { kvs, more, count };
+            return Ok(RangeResult { kvs, more, count });
         }
         let span = Span::new(&range.key, &range.range_end);
         let past = (range.revision > 0 && range.revision < self.revision).then_some(range.revision);
@@ -377,7 +420,7 @@ impl View {
             found.truncate(limit);
         }
         let kvs = found.iter().map(|record| answer(record, range)).collect();
-        RangeResult { kvs, more, count }
+        Ok(RangeResult { kvs, more, count })
     }
 
     fn fetch_current(&self, span: &Span<'_>, fetch: Option<usize>) -> (Vec<Record<'_>>, i64) {
@@ -471,16 +514,23 @@ pub(crate) fn answer(record: &Record<'_>, range: &Range) -> KeyValue {
 }
 
 /// Returns whether a comparison is true of a key, or of the absence of any.
-pub(crate) fn holds_for<'a>(compare: &Compare, record: Option<&Record<'a>>) -> bool {
+pub(crate) fn holds_for<'a>(
+    compare: &Compare,
+    record: Option<&Record<'a>>,
+    values: &mut CommandValues,
+) -> Result<bool, Unreadable> {
     let number = |stored: fn(&Record<'a>) -> i64, given: Option<i64>| {
         record.map_or(0, stored).cmp(&given.unwrap_or(0))
     };
     let order = match compare.target {
         CompareTarget::Value => match (record, &compare.operand) {
             // No value is unequal to nothing, too.
-            (None, _) => return false,
-            (Some(record), Operand::Value(given)) => record.value().read()[..].cmp(given),
-            (Some(record), _) => record.value().len().cmp(&0),
+            (None, _) => return Ok(false),
+            (Some(record), Operand::Value(given)) => match record.inline_value() {
+                Some(value) => value.cmp(given),
+                None => return values.compare(record, compare.result, given),
+            },
+            (Some(record), _) => record.value_len().cmp(&0),
         },
         CompareTarget::Version => number(
             |record| record.version,
@@ -512,7 +562,11 @@ pub(crate) fn holds_for<'a>(compare: &Compare, record: Option<&Record<'a>>) -> b
         ),
         CompareTarget::Unknown(_) => Ordering::Equal,
     };
-    match compare.result {
+    Ok(satisfies(order, compare.result))
+}
+
+pub(crate) fn satisfies(order: Ordering, result: CompareResult) -> bool {
+    match result {
         CompareResult::Equal => order.is_eq(),
         CompareResult::Greater => order.is_gt(),
         CompareResult::Less => order.is_lt(),

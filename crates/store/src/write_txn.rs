@@ -5,6 +5,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 
 use crate::command::{DeleteRange, KeyValue, LeaseId, Op, Put, Revision, Txn};
+use crate::command_values::CommandValues;
 use crate::history::History;
 use crate::outcome::{OpOutcome, TxnOutcome};
 use crate::record::{Address, KeyPointer, NewRecord, Record};
@@ -15,6 +16,7 @@ use crate::view::View;
 /// A write transaction: the changes of one command, all at one revision. Nothing in it can fail.
 pub(crate) struct WriteTxn<'a> {
     view: &'a mut View,
+    values: &'a CommandValues,
     /// The revision of its changes.
     revision: i64,
     /// Number of its changes so far.
@@ -24,13 +26,21 @@ pub(crate) struct WriteTxn<'a> {
 }
 
 impl<'a> WriteTxn<'a> {
-    pub(crate) fn begin(view: &'a mut View, wants_result: bool) -> WriteTxn<'a> {
-        WriteTxn { revision: view.revision + 1, view, changes: 0, wants_result }
+    pub(crate) fn begin(
+        view: &'a mut View,
+        values: &'a CommandValues,
+        wants_result: bool,
+    ) -> WriteTxn<'a> {
+        WriteTxn { revision: view.revision + 1, view, values, changes: 0, wants_result }
     }
 
     /// Continues a command that has made so many changes, and was not committed.
-    pub(crate) fn resume(view: &'a mut View, changes: u64) -> WriteTxn<'a> {
-        WriteTxn { changes, ..WriteTxn::begin(view, true) }
+    pub(crate) fn resume(
+        view: &'a mut View,
+        values: &'a CommandValues,
+        changes: u64,
+    ) -> WriteTxn<'a> {
+        WriteTxn { changes, ..WriteTxn::begin(view, values, true) }
     }
 
     /// Returns the number of changes so far.
@@ -52,7 +62,7 @@ impl<'a> WriteTxn<'a> {
         let sub_revision = self.changes;
         self.changes += 1;
         self.view.tally.puts += 1;
-        let View { tree, history, compacted, leases, quotas, .. } = &mut *self.view;
+        let View { tree, history, compacted, leases, quotas, cost_limits, .. } = &mut *self.view;
         let at = history.end();
         let before = tree.put(history, &put.key, KeyPointer::new(at, true));
         let before = before.and_then(|newest| history.get(newest.at()));
@@ -60,7 +70,7 @@ impl<'a> WriteTxn<'a> {
         let answer = prev.filter(|_| put.prev_kv && self.wants_result).map(|prev| prev.key_value());
         // `check` lets no transaction delete a key and then keep its value. Were one to get here all
         // the same, there is nothing to keep.
-        let kept = prev.filter(|_| put.ignore_value).map(|prev| prev.value().share());
+        let kept = prev.filter(|_| put.ignore_value).map(|prev| self.values.kept(&prev));
         let lease = if put.ignore_lease { prev.map_or(0, |prev| prev.lease) } else { put.lease.0 };
         if let Some(prev) = &prev {
             leases.detach(prev);
@@ -75,6 +85,7 @@ impl<'a> WriteTxn<'a> {
         let new = NewRecord {
             key: &put.key,
             value: kept.as_deref().unwrap_or(&put.value),
+            separate_bytes_min: cost_limits.separate_bytes_min,
             mod_revision: self.revision,
             sub_revision,
             version: prev.map_or(0, |prev| prev.version).saturating_add(1),
@@ -82,7 +93,10 @@ impl<'a> WriteTxn<'a> {
             lease,
             link: linked.map(|before| history.link(&before, *compacted)),
         };
-        quotas.note(new.key, prev.map(|prev| prev.value().len()), Some(new.value.len()));
+        quotas.note(new.key, prev.map(|prev| prev.value_len()), Some(new.value.len()));
+        if let Some(at) = prev.filter(|prev| prev.is_separate).map(|prev| prev.at) {
+            history.supersede(at);
+        }
         history.push(&new);
         answer
     }
@@ -131,12 +145,17 @@ impl<'a> WriteTxn<'a> {
         let deleted = delete(tree, history, &mut |history, newest| {
             let at = history.end();
             key.clear();
+            let mut is_separate = false;
             let link = history.get(newest.at()).map(|before| {
+                is_separate = before.is_separate;
                 key.extend_from_slice(before.key);
                 leases.detach(&before);
-                quotas.note(before.key, Some(before.value().len()), None);
+                quotas.note(before.key, Some(before.value_len()), None);
                 history.link(&before, compacted)
             });
+            if is_separate {
+                history.supersede(newest.at());
+            }
             history.push(&NewRecord::tombstone(&key, revision, sub_revision, link));
             sub_revision += 1;
             at
@@ -180,7 +199,8 @@ impl<'a> WriteTxn<'a> {
     fn read(&mut self, range: &crate::Range) -> crate::RangeResult {
         let before = self.view.revision;
         self.view.revision = self.current();
-        let result = self.view.read(range);
+        let result =
+            self.view.read(range).expect("an order by separate values makes a long command");
         self.view.revision = before;
         result
     }

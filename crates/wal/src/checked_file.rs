@@ -181,6 +181,22 @@ pub fn read_checked_once<'a>(
     Ok((table.check_all(&blocks[..len])?, &blocks[..len]))
 }
 
+/// Reads the first `len` bytes of a file past the system's cache where that is possible, and returns
+/// them as a part of `buffer`. The caller verifies them.
+///
+/// # Errors
+/// The disk's.
+pub fn read_start_once<'a>(
+    file: &impl DiskFile,
+    len: usize,
+    buffer: &'a mut Vec<u8>,
+) -> io::Result<&'a [u8]> {
+    let available = usize::try_from(file.len()?).unwrap_or(usize::MAX);
+    let blocks = aligned(buffer, len.next_multiple_of(BLOCK).min(available).max(len));
+    file.read_once_at(blocks, 0)?;
+    Ok(&blocks[..len])
+}
+
 /// Checks all the bytes of a checked file, its table included. Returns its name.
 ///
 /// # Errors

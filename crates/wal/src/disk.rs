@@ -39,6 +39,11 @@ pub trait Disk: Clone + Send + Sync + 'static {
     /// Opens an existing file; [`io::ErrorKind::NotFound`] if there is none of that name.
     fn open(&self, name: &str) -> io::Result<Self::File>;
 
+    /// Fills `buffer` from a file that is not kept open, as [`DiskFile::read_at`] does.
+    fn read_at(&self, name: &str, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        self.open(name)?.read_at(buffer, offset)
+    }
+
     /// Gives a file another name, atomically replacing a file that has it.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
 

@@ -170,6 +170,12 @@ impl FileDisk {
         Ok(self.path())
     }
 
+    /// Returns the size of the directory's file system in bytes; 0 if that is unknown.
+    pub fn volume_bytes(&self) -> u64 {
+        let found = rustix::fs::fstatvfs(&self.directory.handle);
+        found.map_or(0, |found| found.f_blocks.saturating_mul(found.f_frsize))
+    }
+
     fn file_path(&self, name: &str) -> io::Result<PathBuf> {
         Ok(self.own_path()?.join(name))
     }
@@ -255,6 +261,13 @@ impl Disk for FileDisk {
 
     fn open(&self, name: &str) -> io::Result<DiskFileHandle> {
         self.open_file(name, OpenOptions::new().read(true).write(!self.directory.read_only))
+    }
+
+    fn read_at(&self, name: &str, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        use rustix::fs::{Mode, OFlags, openat};
+        let flags = OFlags::RDONLY | OFlags::CLOEXEC;
+        let file = File::from(openat(&self.directory.handle, name, flags, Mode::empty())?);
+        read_in_pieces(&file, buffer, offset, READ_AT_ONCE)
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {

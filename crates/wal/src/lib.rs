@@ -71,7 +71,7 @@ use bytes::Bytes;
 
 pub use crate::checked_file::{
     CheckedWriter, ContentId, check_file_bytes, read_checked_file, read_checked_once,
-    read_checked_part, read_content_id, write_checked_part,
+    read_checked_part, read_content_id, read_start_once, write_checked_part,
 };
 pub use crate::disk::{Disk, DiskFile, Job};
 pub use crate::entry_index::Reader;
@@ -81,7 +81,7 @@ pub use crate::inspect::{Fact, Finding, Outlook, Verdict, examine, incarnation, 
 pub use crate::last_held::{UNKNOWN_END, lacks_entries, lost_by_starting_over};
 pub use crate::locked_disk::{Lockable, LockedDisk};
 pub use crate::memory_disk::{MemoryDisk, MemoryFile, MemoryLock};
-pub use crate::memory_disk_state::{Fault, Loss, SilentFault};
+pub use crate::memory_disk_state::{Fault, Loss, ReadFault, SilentFault};
 pub use crate::overlay_disk::{OverlayDisk, OverlayFile};
 pub use crate::readable::{
     ReadableBatch, WantedEntry, last_readable, read_wanted_entries, visit_readable_batches,

@@ -9,7 +9,7 @@ use std::io;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
 use crate::disk::{Disk, DiskFile};
-use crate::memory_disk_state::{Fault, File, Loss, NameChange, SilentFault, State};
+use crate::memory_disk_state::{Fault, File, Loss, NameChange, ReadFault, SilentFault, State};
 use crate::sector::SECTOR;
 
 /// The disk of one machine. A clone is another handle to it.
@@ -35,6 +35,11 @@ impl MemoryDisk {
     pub fn hang_reads(&self, hang: bool) {
         self.state().reads_hang = hang;
         self.reads_go_on.notify_all();
+    }
+
+    /// Lets the next `count` calls of [`Disk::read_at`] fail, and no others.
+    pub fn fail_reads(&self, count: usize, fault: ReadFault) {
+        self.state().read_faults = vec![fault; count];
     }
 
     /// Lets `operations` more operations succeed and the next one fail.
@@ -305,6 +310,17 @@ impl Disk for MemoryDisk {
     fn open(&self, name: &str) -> io::Result<MemoryFile> {
         let file = self.state().file(name)?;
         Ok(MemoryFile { disk: self.clone(), file })
+    }
+
+    fn read_at(&self, name: &str, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        self.open(name)?.read_at(buffer, offset)?;
+        match self.state().read_faults.pop() {
+            Some(ReadFault::FlippedBit) => buffer.iter_mut().take(1).for_each(|byte| *byte ^= 4),
+            Some(ReadFault::Unreadable) => return Err(rustix::io::Errno::IO.into()),
+            Some(ReadFault::Interrupted) => return Err(io::ErrorKind::Interrupted.into()),
+            None => {}
+        }
+        Ok(())
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {

@@ -17,6 +17,17 @@ pub enum Fault {
     Error,
 }
 
+/// The way in which a read of a file that is not kept open fails. The file stays as it is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReadFault {
+    /// The read succeeds with a wrong bit.
+    FlippedBit,
+    /// The read fails as that of a bad sector does.
+    Unreadable,
+    /// The read fails for another reason.
+    Interrupted,
+}
+
 /// A fault in a write that the disk says is done, and synced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SilentFault {
@@ -55,6 +66,7 @@ pub(crate) struct State {
     pub(crate) locked: bool,
     /// Reads of open files wait.
     pub(crate) reads_hang: bool,
+    pub(crate) read_faults: Vec<ReadFault>,
     pub(crate) syncs: u64,
     pub(crate) number: u64,
     /// The damaged sectors.

@@ -1,10 +1,12 @@
 //! Events in the form in which clients get them, shared by all who want them at about the same time.
 
 use bytes::Bytes;
-use prost::encoding::message::{encode, encoded_len};
+use prost::Message as _;
+use prost::encoding::message::encode;
+use prost::encoding::{encoded_len_varint, key_len};
 use proto::mvccpb::{self, event::EventType};
 use std::collections::BTreeMap;
-use store::{Address, Change, ChangeRef, KeyValue};
+use store::{Address, Change, ChangeRef, HasValues, KeyValue, Value};
 
 /// The number of the field `WatchResponse.events`.
 pub(crate) const EVENTS_FIELD: u32 = 11;
@@ -19,6 +21,21 @@ pub(crate) struct EncodedEvents {
     bytes: usize,
 }
 
+/// An event that is not encoded yet. It shares keys and values with the store.
+#[derive(Clone, Debug)]
+pub(crate) struct Event {
+    is_delete: bool,
+    kv: KeyValue,
+    prev: Option<KeyValue>,
+}
+
+/// An event as a field of a `WatchResponse`, or one whose values must be read first.
+#[derive(Clone, Debug)]
+pub(crate) enum Field {
+    Encoded(Bytes),
+    Unread(Box<Event>),
+}
+
 impl EncodedEvents {
     /// Returns the event of the change at this address, as a field of a `WatchResponse`, unless it is
     /// longer than `bytes_max`.
@@ -28,15 +45,18 @@ impl EncodedEvents {
         change: &ChangeRef<'_>,
         with_prev: bool,
         bytes_max: usize,
-    ) -> Option<Bytes> {
+    ) -> Option<Field> {
         if let Some(event) = self.events.get(&(at, with_prev)) {
-            return (event.len() <= bytes_max).then(|| event.clone());
+            return (event.len() <= bytes_max).then(|| Field::Encoded(event.clone()));
         }
-        let message = event(change, with_prev);
-        let len = Some(encoded_len(EVENTS_FIELD, &message)).filter(|len| *len <= bytes_max)?;
-        let mut event = Vec::with_capacity(len);
-        encode(EVENTS_FIELD, &message, &mut event);
-        let event = Bytes::from(event);
+        let mut event = Event::of(change, with_prev);
+        if event.field_len() > bytes_max {
+            return None;
+        }
+        if event.unread_bytes() > 0 {
+            return Some(Field::Unread(Box::new(event)));
+        }
+        let event = event.encode();
         self.bytes += event.len();
         self.events.insert((at, with_prev), event.clone());
         // Who reads old changes reads them alone.
@@ -45,31 +65,95 @@ impl EncodedEvents {
         {
             self.bytes -= oldest.len();
         }
-        Some(event)
+        Some(Field::Encoded(event))
     }
 }
 
-/// Returns the event of a change. It shares keys and values with the store.
-pub(crate) fn event(change: &ChangeRef<'_>, with_prev: bool) -> mvccpb::Event {
-    let (kind, kv) = match change.change() {
-        Change::Put(kv) => (EventType::Put, key_value(kv)),
-        Change::Delete { key, revision } => (
-            EventType::Delete,
-            mvccpb::KeyValue { key, mod_revision: revision.0, ..Default::default() },
-        ),
-    };
-    let prev_kv = if with_prev { change.prev().map(key_value) } else { None };
-    mvccpb::Event { r#type: kind.into(), kv: Some(kv), prev_kv }
+impl Event {
+    pub(crate) fn of(change: &ChangeRef<'_>, with_prev: bool) -> Event {
+        let kv = match change.change() {
+            Change::Put(kv) => kv,
+            Change::Delete { key, revision } => {
+                KeyValue { key, mod_revision: revision, ..KeyValue::default() }
+            }
+        };
+        Event {
+            is_delete: change.is_delete(),
+            kv,
+            prev: with_prev.then(|| change.prev()).flatten(),
+        }
+    }
+
+    /// Returns the length of the event as a field of a response, without reading a value.
+    pub(crate) fn field_len(&self) -> usize {
+        let kvs = [&self.kv].into_iter().chain(&self.prev).map(key_value_field_len);
+        field_len(2 * usize::from(self.is_delete) + kvs.sum::<usize>())
+    }
+
+    /// Returns the message of an event whose values were read.
+    pub(crate) fn into_message(self) -> mvccpb::Event {
+        let kind = if self.is_delete { EventType::Delete } else { EventType::Put };
+        let (kv, prev_kv) = (Some(key_value(self.kv)), self.prev.map(key_value));
+        mvccpb::Event { r#type: kind.into(), kv, prev_kv }
+    }
+
+    fn encode(self) -> Bytes {
+        let mut field = Vec::with_capacity(self.field_len());
+        encode(EVENTS_FIELD, &self.into_message(), &mut field);
+        field.into()
+    }
 }
 
-/// Makes the message of a key-value pair.
+impl Field {
+    pub(crate) fn len(&self) -> usize {
+        match self {
+            Field::Encoded(bytes) => bytes.len(),
+            Field::Unread(event) => event.field_len(),
+        }
+    }
+
+    /// Returns the bytes of a field whose values were read.
+    pub(crate) fn into_bytes(self) -> Bytes {
+        match self {
+            Field::Encoded(bytes) => bytes,
+            Field::Unread(event) => event.encode(),
+        }
+    }
+}
+
+impl HasValues for Event {
+    fn visit_values<'a>(&'a mut self, visit: &mut dyn FnMut(&'a mut Value)) {
+        visit(&mut self.kv.value);
+        self.prev.visit_values(visit);
+    }
+}
+
+/// Returns the length of a field whose number is below 16, with so many bytes of content.
+fn field_len(content: usize) -> usize {
+    key_len(1) + encoded_len_varint(content as u64) + content
+}
+
+/// Returns the length of such a field that holds a key-value pair, without reading the value.
+pub fn key_value_field_len(kv: &KeyValue) -> usize {
+    let numbers = mvccpb::KeyValue {
+        create_revision: kv.create_revision.0,
+        mod_revision: kv.mod_revision.0,
+        version: kv.version,
+        lease: kv.lease.0,
+        ..Default::default()
+    };
+    let lens = [kv.key.len(), kv.value.len()].into_iter().filter(|len| *len > 0);
+    field_len(numbers.encoded_len() + lens.map(field_len).sum::<usize>())
+}
+
+/// Makes the message of a key-value pair whose value was [read](HasValues::read_values).
 pub fn key_value(kv: KeyValue) -> mvccpb::KeyValue {
     mvccpb::KeyValue {
         key: kv.key,
         create_revision: kv.create_revision.0,
         mod_revision: kv.mod_revision.0,
         version: kv.version,
-        value: kv.value,
+        value: kv.value.into_bytes(),
         lease: kv.lease.0,
     }
 }

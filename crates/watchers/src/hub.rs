@@ -14,7 +14,7 @@ use proto::etcdserverpb as pb;
 use proto::etcdserverpb::watch_create_request::FilterType;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use std::collections::BTreeSet;
-use store::{Address, Revision, Span, View};
+use store::{Address, HasValues, ReadError, Revision, Span, Unreadable, View};
 
 /// Bytes of memory that a watcher takes beside its keys, about.
 pub const WATCHER_BYTES: usize = 256;
@@ -86,6 +86,9 @@ pub struct StreamId(pub u32);
 pub enum Next {
     /// To send this response.
     Response(Response),
+    /// To [read](HasValues::read_values) the values of this response and send it, or else to call
+    /// [`Hub::cancel_unsendable`]. Nothing else may be sent on the stream in between.
+    Unread(Response),
     /// To send this response, piece by piece.
     Long(Box<LongResponse>),
     /// To ask again: there is more to read.
@@ -271,17 +274,23 @@ impl Hub {
         }
     }
 
-    /// Cancels the watcher of a [`Step::TooLarge`](crate::Step::TooLarge). Returns the response
-    /// that reports this.
-    pub fn cancel_too_large(
+    /// Cancels a watcher whose events need a value that is `unreadable`, or else are too large.
+    /// Returns the response that reports this.
+    pub fn cancel_unsendable(
         &mut self,
         StreamId(id): StreamId,
-        watch_id: i64,
-        header: pb::ResponseHeader,
+        (watch_id, unreadable): (i64, Option<Unreadable>),
+        now: &Now<'_>,
     ) -> Option<pb::WatchResponse> {
         let number = *self.streams.get(id)?.watchers.get(&watch_id)?;
-        let cancel_reason = TOO_LARGE.to_owned();
-        Some(pb::WatchResponse { cancel_reason, ..self.cancel(number, header) })
+        let cancel_reason = match unreadable {
+            Some(it) if it.error == ReadError::Compacted => {
+                return Some(self.cancel_compacted(number, now));
+            }
+            Some(it) => format!("raft-kv: {it}"),
+            None => TOO_LARGE.to_owned(),
+        };
+        Some(pb::WatchResponse { cancel_reason, ..self.cancel(number, now.header) })
     }
 
     /// Removes a watcher of an open stream. Returns the response that says so.
@@ -491,7 +500,9 @@ impl Hub {
             Read::Events(events, revision) => {
                 let head = response(watcher.id, revision, now);
                 let fragment_bytes = watcher.options.fragment.then_some(self.limits.fragment_bytes);
-                Some(Next::Response(Response { head, events, fragment_bytes }))
+                let mut response = Response { head, events, fragment_bytes };
+                let is_read = response.unread_bytes() == 0;
+                Some(if is_read { Next::Response(response) } else { Next::Unread(response) })
             }
             Read::Long(revision) => {
                 let until = now.view.address(Revision(revision + 1));

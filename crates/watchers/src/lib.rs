@@ -44,7 +44,7 @@ mod span_tree;
 mod stream;
 mod watcher;
 
-pub use encoded_events::key_value;
+pub use encoded_events::{key_value, key_value_field_len};
 pub use hub::{Hub, Limits, Next, Now, StreamId, WATCHER_BYTES};
 pub use long_response::{LongResponse, Step};
 pub use pieces::{Piece, Pieces};

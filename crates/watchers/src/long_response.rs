@@ -3,16 +3,15 @@
 //! gRPC needs a message's length before its content. So each message is read twice from the same
 //! history: once to measure it, and once to encode it, as fast as the client takes it.
 
-use crate::encoded_events::{EVENTS_FIELD, event};
+use crate::encoded_events::{EVENTS_FIELD, Event};
 use crate::hub::Limits;
 use crate::pieces::{Piece, Pieces};
 use crate::watcher::Watcher;
 use bytes::Bytes;
 use prost::Message;
-use prost::encoding::message::encoded_len;
 use proto::etcdserverpb::WatchResponse;
-use proto::mvccpb::Event;
-use store::{Address, Changes};
+use std::collections::VecDeque;
+use store::{Address, Changes, HasValues, Purpose, ReadError, Unreadable, Value};
 
 /// The numbers of the fields `Event.kv` and `Event.prev_kv`.
 const KV_FIELD: u32 = 2;
@@ -29,6 +28,8 @@ pub struct LongResponse {
     limits: Limits,
     phase: Phase,
     pieces: Pieces,
+    /// The events before the watcher's cursor that have waited for their values.
+    pending: VecDeque<Event>,
 }
 
 /// A step of a [`LongResponse`].
@@ -40,9 +41,11 @@ pub enum Step {
     Start(usize),
     /// The next bytes of that message.
     Piece(Piece),
-    /// No message can hold the events. Nothing follows; the watcher with this id must be cancelled
-    /// by [`Hub::cancel_too_large`](crate::Hub::cancel_too_large).
-    TooLarge(i64),
+    /// The response's values must be [read](HasValues::read_values) before the next step.
+    Unread,
+    /// A value is lost, or else no message can hold the events. Nothing follows; the watcher with this
+    /// id must be cancelled by [`Hub::cancel_unsendable`](crate::Hub::cancel_unsendable).
+    Unsendable(i64, Option<Unreadable>),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -70,14 +73,18 @@ impl LongResponse {
             limits,
             phase,
             pieces: Pieces::new(limits.long_bytes),
+            pending: VecDeque::new(),
         }
     }
 
-    /// Returns all messages, as a client decodes them.
-    pub fn decode(self) -> Vec<WatchResponse> {
+    /// Returns all messages, as a client decodes them. This may wait for the disk.
+    ///
+    /// # Errors
+    /// When a value cannot be read.
+    pub fn decode(mut self) -> Result<Vec<WatchResponse>, Unreadable> {
         let mut messages: Vec<Vec<u8>> = Vec::new();
         let mut missing = 0;
-        for step in self {
+        while let Some(step) = self.next() {
             match (step, messages.last_mut()) {
                 (Step::Start(len), _) => {
                     assert_eq!(std::mem::replace(&mut missing, len), 0, "messages are whole");
@@ -88,19 +95,21 @@ impl LongResponse {
                     missing -= bytes.len();
                     message.extend_from_slice(&bytes);
                 }
+                (Step::Unread, _) => self.read_values(Purpose::Scan)?,
+                (Step::Unsendable(_, Some(unreadable)), _) => return Err(unreadable),
                 _ => {}
             }
         }
         assert_eq!(missing, 0, "messages are whole");
         let decode = |bytes: Vec<u8>| WatchResponse::decode(Bytes::from(bytes));
-        messages.into_iter().map(|bytes| decode(bytes).expect("it was encoded here")).collect()
+        Ok(messages.into_iter().map(|bytes| decode(bytes).expect("it was encoded here")).collect())
     }
 
     /// Returns the event of a change if the watcher wants it, and the address of the next change.
     fn event_at(&self, at: Address) -> (Option<Event>, Address) {
         let change = self.changes.get(at).expect("the history is kept unchanged");
         let with_prev = self.watcher.wants_prev(&change);
-        (self.watcher.wants(&change).then(|| event(&change, with_prev)), change.next())
+        (self.watcher.wants(&change).then(|| Event::of(&change, with_prev)), change.next())
     }
 
     fn measure(&mut self, mut at: Address, mut bytes: usize) -> Step {
@@ -113,8 +122,12 @@ impl LongResponse {
             if at >= self.watcher.until {
                 return self.start_message(at, bytes);
             }
-            let (event, next) = self.event_at(at);
-            let len = event.map_or(0, |event| encoded_len(EVENTS_FIELD, &event));
+            let (mut event, next) = self.event_at(at);
+            if let Some(lost) = known_lost(&mut event) {
+                self.phase = Phase::Done;
+                return Step::Unsendable(self.watcher.id, Some(lost));
+            }
+            let len = event.map_or(0, |event| event.field_len());
             if bytes > 0 && len > 0 && bytes + len >= room {
                 return self.start_message(at, bytes);
             }
@@ -129,7 +142,7 @@ impl LongResponse {
         let len = self.head.encoded_len() + event_bytes;
         if len > self.limits.response_bytes_max {
             self.phase = Phase::Done;
-            return Step::TooLarge(self.watcher.id);
+            return Step::Unsendable(self.watcher.id, None);
         }
         self.pieces.put_fields(&self.head);
         self.phase = Phase::Encoding(end);
@@ -138,15 +151,20 @@ impl LongResponse {
 
     fn encode(&mut self, end: Address) -> Step {
         for _ in 0..self.limits.work_max {
-            if self.watcher.next >= end {
+            if self.watcher.next >= end && self.pending.is_empty() {
                 self.pieces.flush();
                 self.phase =
                     if self.head.fragment { Phase::Measuring(end, 0) } else { Phase::Done };
                 break;
             }
-            let event;
-            (event, self.watcher.next) = self.event_at(self.watcher.next);
-            let Some(mut event) = event else { continue };
+            self.pieces.owns_values = !self.pending.is_empty();
+            let Some(mut event) = self.pending.pop_front().or_else(|| self.take_event()) else {
+                continue;
+            };
+            if event.unread_bytes() > 0 {
+                return self.wait_for_values(event, end);
+            }
+            let mut event = event.into_message();
             self.pieces.put_start(EVENTS_FIELD, event.encoded_len());
             let kvs = [(KV_FIELD, event.kv.take()), (PREV_KV_FIELD, event.prev_kv.take())];
             self.pieces.put_fields(&event);
@@ -158,6 +176,40 @@ impl LongResponse {
             }
         }
         self.pieces.pop().map_or(Step::Working, Step::Piece)
+    }
+
+    fn take_event(&mut self) -> Option<Event> {
+        let event;
+        (event, self.watcher.next) = self.event_at(self.watcher.next);
+        event
+    }
+
+    /// Has the values of this event read, together with those of the next few.
+    fn wait_for_values(&mut self, event: Event, end: Address) -> Step {
+        let (mut bytes, mut work) = (event.field_len(), self.limits.work_max);
+        self.pending.push_front(event);
+        while bytes < self.limits.long_bytes && work > 0 && self.watcher.next < end {
+            let event = self.take_event();
+            (bytes, work) = (bytes + event.as_ref().map_or(0, Event::field_len), work - 1);
+            self.pending.extend(event);
+        }
+        Step::Unread
+    }
+}
+
+/// Finds a value that would fail in the middle of the message, and so end the whole stream.
+fn known_lost(event: &mut Option<Event>) -> Option<Unreadable> {
+    let mut key = None;
+    event.visit_values(&mut |value| {
+        key =
+            value.unread().filter(|it| it.is_known_lost()).map(|it| it.key.clone()).or(key.take());
+    });
+    key.map(|key| Unreadable { key, error: ReadError::Lost })
+}
+
+impl HasValues for LongResponse {
+    fn visit_values<'a>(&'a mut self, visit: &mut dyn FnMut(&'a mut Value)) {
+        self.pending.iter_mut().for_each(|event| event.visit_values(visit));
     }
 }
 

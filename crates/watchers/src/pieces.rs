@@ -36,13 +36,20 @@ pub struct Pieces {
     piece_bytes: usize,
     complete: VecDeque<Piece>,
     last: BytesMut,
+    /// Whether the values that follow were read for this message, so that the store does not have them.
+    pub owns_values: bool,
 }
 
 impl Pieces {
     /// Creates an empty message, whose pieces hold about `bytes_max` of memory at most.
     pub fn new(bytes_max: usize) -> Pieces {
         let (complete, last) = Default::default();
-        Pieces { piece_bytes: (bytes_max / 2).clamp(1, PIECE_BYTES), complete, last }
+        Pieces {
+            piece_bytes: (bytes_max / 2).clamp(1, PIECE_BYTES),
+            complete,
+            last,
+            owns_values: false,
+        }
     }
 
     /// Appends the fields of a message.
@@ -78,7 +85,11 @@ impl Pieces {
             return self.last.extend_from_slice(&bytes);
         }
         self.flush();
-        self.complete.push_back(Piece::Shared(bytes));
+        self.complete.push_back(if self.owns_values {
+            Piece::Encoded(bytes)
+        } else {
+            Piece::Shared(bytes)
+        });
     }
 
     /// Completes the last piece, however short it is.

@@ -1,8 +1,10 @@
 //! Responses to a stream's client.
 
+use crate::encoded_events::Field;
 use bytes::Bytes;
 use prost::Message;
 use proto::etcdserverpb::WatchResponse;
+use store::{HasValues, Value};
 
 /// A response, in one message or several.
 #[derive(Clone, Debug)]
@@ -10,7 +12,7 @@ pub struct Response {
     /// The response without its events.
     pub(crate) head: WatchResponse,
     /// The events, each as a field of the response.
-    pub(crate) events: Vec<Bytes>,
+    pub(crate) events: Vec<Field>,
     /// The length from which a message with several events is taken apart, if the watcher wants that.
     pub(crate) fragment_bytes: Option<usize>,
 }
@@ -21,7 +23,22 @@ impl From<WatchResponse> for Response {
     }
 }
 
+impl HasValues for Response {
+    fn visit_values<'a>(&'a mut self, visit: &mut dyn FnMut(&'a mut Value)) {
+        for field in &mut self.events {
+            if let Field::Unread(event) = field {
+                event.visit_values(visit);
+            }
+        }
+    }
+}
+
 impl Response {
+    /// Returns the id of the watcher that the response is for.
+    pub fn watch_id(&self) -> i64 {
+        self.head.watch_id
+    }
+
     /// Returns all messages, as a client decodes them.
     pub fn decode(self) -> Vec<WatchResponse> {
         let mut messages = Vec::new();
@@ -39,11 +56,12 @@ impl Response {
             head.encoded_len() + events.iter().map(Bytes::len).sum::<usize>()
         };
         let bytes_max = self.fragment_bytes.unwrap_or(usize::MAX);
-        if self.events.len() < 2 || len(&self.head, &self.events) < bytes_max {
-            return visit(&self.head, &self.events);
+        let all: Vec<Bytes> = self.events.into_iter().map(Field::into_bytes).collect();
+        if all.len() < 2 || len(&self.head, &all) < bytes_max {
+            return visit(&self.head, &all);
         }
         self.head.fragment = true;
-        let mut rest = &self.events[..];
+        let mut rest = &all[..];
         while !rest.is_empty() {
             let mut bytes = self.head.encoded_len();
             let fits = |event: &&Bytes| {
@@ -67,7 +85,7 @@ mod tests {
     fn long_responses_are_taken_apart_between_events() {
         let lens = |fragment_bytes, events: &[usize]| {
             let head = WatchResponse { watch_id: 7, ..WatchResponse::default() };
-            let events = events.iter().map(|len| vec![0; *len].into()).collect();
+            let events = events.iter().map(|len| Field::Encoded(vec![0; *len].into())).collect();
             let mut messages = Vec::new();
             Response { head, events, fragment_bytes }.messages(|head, events| {
                 let lens: Vec<usize> = events.iter().map(Bytes::len).collect();

@@ -1,10 +1,9 @@
 //! One watcher: a cursor into the history.
 
-use crate::encoded_events::EncodedEvents;
+use crate::encoded_events::{EncodedEvents, Field};
 use crate::gaps::Gaps;
 use crate::hub::Limits;
 use crate::key_range::KeyRange;
-use bytes::Bytes;
 use store::{Address, ChangeRef, View};
 
 /// Numbers of consecutive changes of other keys after which a watcher's next change is looked for in
@@ -57,7 +56,7 @@ pub(crate) struct Caches {
 #[derive(Debug)]
 pub(crate) enum Read {
     /// All events up to this revision, each as a field of a response. There may be none.
-    Events(Vec<Bytes>, i64),
+    Events(Vec<Field>, i64),
     /// The next change is an event of this revision, which is too long to be collected.
     Long(i64),
     /// The next change was compacted.
@@ -140,8 +139,9 @@ impl Watcher {
                     let Some(event) = caches.encoded.get(at, &change, with_prev, room) else {
                         return self.stop_before(open, events);
                     };
-                    *work = work.saturating_sub(event.len() >> 10);
-                    (bytes, open.bytes) = (bytes + event.len(), open.bytes + event.len());
+                    let len = event.len();
+                    *work = work.saturating_sub(len >> 10);
+                    (bytes, open.bytes) = (bytes + len, open.bytes + len);
                     events.push(event);
                 }
             }
@@ -157,7 +157,7 @@ impl Watcher {
     }
 
     /// Goes back to the first event of a long revision. Earlier events are a response of their own.
-    fn stop_before(&mut self, long: &OpenRevision, mut events: Vec<Bytes>) -> Read {
+    fn stop_before(&mut self, long: &OpenRevision, mut events: Vec<Field>) -> Read {
         self.next = long.first;
         events.truncate(long.earlier_events);
         match events.is_empty() {

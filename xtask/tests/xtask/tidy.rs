@@ -33,9 +33,10 @@ fn files_are_nouns_of_the_design() {
 /// An empty dependency list is a proof.
 #[test]
 fn dependencies_point_one_way() {
-    let allowed: [(&str, &[&str]); 5] = [
+    let allowed: [(&str, &[&str]); 6] = [
         ("raft", &["bytes"]),
-        ("store", &["bytes", "hash64"]),
+        ("store", &["bytes", "hash64", "values"]),
+        ("values", &["bytes", "crc32c"]),
         ("wal", &["bytes", "crc32c", "hash64", "rustix"]),
         (
             "replica",

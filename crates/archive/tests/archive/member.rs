@@ -387,7 +387,8 @@ pub fn fingerprint(view: &View, auth: &Auth) -> Fingerprint {
     for (sub_revision, mut change) in view.versions(0).unwrap() {
         if let store::Change::Put(kv) = &mut change {
             kv.version += (kv.value.len() as i64) << 32;
-            kv.value.truncate(1);
+            let value = std::mem::take(&mut kv.value).read(store::Purpose::Scan).unwrap();
+            kv.value = value.slice(..value.len().min(1)).into();
         }
         hash.add(sub_revision, &change);
     }

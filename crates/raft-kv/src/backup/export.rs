@@ -24,7 +24,7 @@ pub(super) async fn run(Options { file: path, state }: &Options) -> Result<(), S
     let failed = |error| format!("cannot save the snapshot at {}: {error}", path.display());
     // A wrong path is reported before the long part, during which a signal leaves nothing behind.
     PartFile::create(path).map_err(failed)?;
-    let loaded = state.load(&state.archive.open()?).await?;
+    let loaded = state.load(&state.archive.open()?.with_scratch(path)).await?;
     report_state(&loaded.dataset, &cli::local_time(loaded.second));
     let (interrupt, part) = (Interrupt::catch()?, PartFile::create(path).map_err(failed)?);
     write(&loaded.dataset, part.file(), &interrupt)
@@ -38,7 +38,7 @@ fn write(dataset: &Dataset, mut file: &File, interrupt: &Interrupt) -> io::Resul
     let (mut progress, mut done, total) = (Progress::new("writing"), 0, encoder.database_bytes());
     while done < total {
         interrupt.check()?;
-        let chunk = encoder.next_chunk(CHUNK_BYTES);
+        let chunk = encoder.next_chunk(CHUNK_BYTES)?;
         file.write_all(&chunk)?;
         done += chunk.len() as u64;
         progress.set(done, total);

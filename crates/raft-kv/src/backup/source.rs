@@ -84,6 +84,11 @@ impl Source {
         Ok(Source { archive, location })
     }
 
+    /// Lets the states that are loaded keep their long values in this directory.
+    pub(super) fn with_scratch(self, directory: &Path) -> Source {
+        Source { archive: self.archive.with_cache(crate::scratch::cache(directory)), ..self }
+    }
+
     /// Returns all histories with their contents, oldest first.
     pub(super) async fn catalogs(&self) -> Result<Vec<(String, Catalog)>, String> {
         let mut catalogs = Vec::new();
@@ -156,6 +161,12 @@ impl Source {
             return Err(self.choice("the archive has several histories").await);
         }
         self.warn_if_left(history).await;
+        if let Some(first) = loaded.lost.first() {
+            let count = loaded.lost.len();
+            cli::print_error(format_args!(
+                "Warning: the cluster had lost {count} values of this state; {first}."
+            ));
+        }
         for warning in &loaded.warnings {
             cli::print_error(format_args!("Warning: {warning}."));
         }

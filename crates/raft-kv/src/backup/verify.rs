@@ -38,8 +38,9 @@ pub struct Options {
 /// Verifies each history, also after a fault in an earlier one.
 pub(super) async fn run(options: &Options, global: &Global) -> Result<(), String> {
     let is_json = cli::wants_json(global)?;
-    let histories = options.archive.open()?.histories(options.history.as_deref()).await?;
     let parent = options.scratch_dir.clone().unwrap_or_else(std::env::temp_dir);
+    let source = options.archive.open()?.with_scratch(&parent);
+    let histories = source.histories(options.history.as_deref()).await?;
     let (interrupt, mut faults) = (Interrupt::catch()?, 0);
     for history in &histories {
         let (scratch, _lock) = scratch_directory(&parent)?;
@@ -155,8 +156,11 @@ async fn verify(
     interrupt: &Interrupt,
 ) -> Result<(Revision, u32), String> {
     let loaded = history.verify_newest(&mut show_progress()).await;
-    let Loaded { dataset, warnings, .. } = loaded.map_err(|error| error.to_string())?;
+    let Loaded { dataset, warnings, lost, .. } = loaded.map_err(|error| error.to_string())?;
     warn(history, &warnings);
+    if let Some(first) = lost.first() {
+        return Err(format!("it lacks {} values that the cluster had lost; {first}", lost.len()));
+    }
     let replayed = hash_kv(dataset.store.as_view());
     let restored = hash_kv(&write_and_open(dataset, scratch, interrupt)?);
     if restored != replayed {

@@ -265,7 +265,7 @@ impl Recorder {
                     Some(Some(put.value.clone()))
                 }
                 (Request::Range(range), Some(Answer::Range(result, _))) if range.key == key => {
-                    Some(result.kvs.first().map(|kv| kv.value.clone()))
+                    Some(result.kvs.first().map(|kv| kv.value.clone().into_bytes()))
                 }
                 _ => None,
             });

@@ -14,7 +14,8 @@ use crate::state::machine::StateMachine;
 use crate::state::unsupported::Unsupported;
 use raft::{Entry, EntryKind, Index, Mark, Membership, decode_membership};
 use std::io;
-use store::Revision;
+use std::sync::Arc;
+use store::{Cache, Revision, Unreadable, ValueSection};
 use wire::checkpoint::DataFile;
 use wire::log::TimeRecord;
 
@@ -23,6 +24,7 @@ use wire::log::TimeRecord;
 pub struct ReplayStart<'a> {
     manifest: &'a CheckpointManifest,
     loader: Loader,
+    cache: Arc<Cache>,
 }
 
 /// The replicated state after some entry.
@@ -32,23 +34,36 @@ pub struct Replay {
     /// The members that consensus counts, unless the checkpoint is too old to name them.
     membership: Option<Membership>,
     mark: Option<Mark>,
+    /// The addresses of the values that the checkpoint lacks.
+    lost: Vec<u64>,
 }
 
 impl ReplayStart<'_> {
-    /// Begins to load a checkpoint.
+    /// Begins to load a checkpoint. Its separate values go to the cache's scratch space.
     ///
     /// # Errors
     /// When the manifest is malformed.
-    pub fn new(manifest: &CheckpointManifest) -> io::Result<ReplayStart<'_>> {
-        Ok(ReplayStart { manifest, loader: Loader::new(&manifest.decoded, None)? })
+    pub fn new<'a>(
+        manifest: &'a CheckpointManifest,
+        cache: &Arc<Cache>,
+    ) -> io::Result<ReplayStart<'a>> {
+        let loader = Loader::new(&manifest.decoded, None, cache)?;
+        Ok(ReplayStart { manifest, loader, cache: Arc::clone(cache) })
     }
 
     /// Adds the content of one of the manifest's files.
     ///
     /// # Errors
-    /// When it is malformed.
+    /// When it is malformed, or the scratch space fails.
     pub fn add(&mut self, file: &DataFile, content: &[u8]) -> io::Result<()> {
-        self.loader.add(self.loader.decode(file, content)?)
+        let parts =
+            content.split_at_checked(file.blocks_len as usize).filter(|_| file.blocks_len > 0);
+        let Some((blocks, values)) = parts else {
+            return self.loader.add(self.loader.decode(file, content, None)?);
+        };
+        let (lost, stored) = (file.lost.clone(), self.cache.temporary_file(values)?);
+        let section = ValueSection { file: stored, offset: 0, lost };
+        self.loader.add(self.loader.decode(file, blocks, Some(section))?)
     }
 
     /// Returns the checkpoint's state.
@@ -58,7 +73,8 @@ impl ReplayStart<'_> {
     pub fn finish(self) -> io::Result<Replay> {
         let RestoredState { state, base, .. } =
             self.loader.finish(&self.manifest.decoded, &store::run_in_order)?;
-        Ok(Replay { state, membership: base.membership, mark: self.manifest.mark() })
+        let lost = self.manifest.files().iter().flat_map(|file| &file.lost).copied().collect();
+        Ok(Replay { state, lost, membership: base.membership, mark: self.manifest.mark() })
     }
 }
 
@@ -66,13 +82,14 @@ impl Replay {
     /// Applies the next entry, with the effect that it had in the cluster.
     ///
     /// # Errors
-    /// When it is not the next one, or only a newer release can apply it.
+    /// When it is not the next one, only a newer release can apply it, or the scratch space fails.
     pub fn apply(&mut self, entry: &Entry) -> io::Result<()> {
         if entry.at.index != self.index().next() {
             return Err(damaged("the entries are not consecutive"));
         }
         let version = self.state.member_list().version;
         self.state.replay(entry)?;
+        self.state.store().as_view().cache().spill()?;
         Unsupported::check_level(self.state.feature_level(), FeatureLevel::LATEST)?;
         match entry.kind {
             EntryKind::Noop => self.mark = Mark::decode(&entry.payload).or(self.mark),
@@ -108,6 +125,11 @@ impl Replay {
         let digest = checkpoint.decoded.store.as_ref().map(|store| store.digest);
         digest == Some(self.state.store_digest())
             && checkpoint.decoded.auth == self.state.cluster().auth.encode()
+    }
+
+    /// Returns the values that the cluster had lost before the checkpoint, and that the state needs.
+    pub fn lost_values(&self) -> Vec<Unreadable> {
+        self.state.store().as_view().retry_lost(&self.lost)
     }
 
     /// Returns what a restore carries over. It shares the memory of the store.

@@ -8,6 +8,7 @@ use crate::checkpoint::reclaiming::{Attempt, Reclaiming};
 use crate::checkpoint::repair::Repair;
 use crate::checkpoint::retention::Retention;
 use crate::checkpoint::store_sizes::StoreSizes;
+use crate::checkpoint::unwritten::Unwritten;
 use crate::checkpoint::work::{CheckpointEvent, CheckpointWork, Misfit, RestoredState, Written};
 use crate::checkpoint::writing::Writing;
 use crate::context::Context;
@@ -43,6 +44,7 @@ pub(crate) struct Checkpoints {
     pub(crate) reclaiming: Reclaiming,
     digests: StateDigests,
     sizes: StoreSizes,
+    pub(crate) unwritten: Unwritten,
     /// The tick at which a checkpoint was last due.
     due_at: u64,
     /// Whether the leader should request a checkpoint although the log has not grown.
@@ -71,6 +73,7 @@ impl Checkpoints {
             digests: StateDigests::default(),
             reclaiming: Reclaiming::default(),
             sizes: StoreSizes::new(on_disk.data_files, on_disk.log_after_checkpoint),
+            unwritten: Unwritten::default(),
             due_at: 0,
             is_wanted: false,
             frees_spares: false,
@@ -122,6 +125,7 @@ impl Checkpoints {
     pub(crate) fn freeze_if_due(&mut self, context: &mut Context) {
         if let Some(state) = context.state.freeze(context.limits.checkpoint_bytes, &context.node) {
             self.writing.push(state);
+            self.unwritten.note_frozen(&context.state);
             let (store_bytes, interval) =
                 (context.state.store_bytes(), context.limits.checkpoint_bytes);
             // A busy log would need the files again at once.
@@ -152,7 +156,10 @@ impl Checkpoints {
         let level = state.feature_level();
         let has_entries = level >= FeatureLevel::ONLY_REQUESTED_CHECKPOINTS
             && state.schedule().has_reached(bytes);
-        (self.is_wanted || has_entries || self.log_growth.wants_checkpoint(bytes, self.bytes))
+        (self.is_wanted
+            || has_entries
+            || self.unwritten.wants_checkpoint(state)
+            || self.log_growth.wants_checkpoint(bytes, self.bytes))
             && level >= FeatureLevel::REQUESTED_CHECKPOINTS
             && self.requested <= state.applied()
     }
@@ -178,10 +185,16 @@ impl Checkpoints {
             && applied <= durable
         {
             self.writing.begin();
-            let damage = self.repair.attempt(context.after_elections(REPAIR_RETRY_ELECTIONS));
+            let (damage, files) =
+                self.repair.attempt(context.after_elections(REPAIR_RETRY_ELECTIONS));
             let state = context.state.freeze_now(&context.node);
-            outbox.checkpoints.push(CheckpointWork::Repair(state, damage));
+            outbox.checkpoints.push(CheckpointWork::Repair(state, damage, files));
             return;
+        }
+        let is_idle = self.writing.is_idle() && !self.writing.has_queued();
+        if is_idle && self.unwritten.begins_own_checkpoint(context) {
+            self.writing.push(context.state.freeze_now(&context.node));
+            self.sizes.note_frozen(context.state.store_bytes(), false);
         }
         if let Some(state) = self.writing.begin_next(durable) {
             let pinned = self.retention.pinned(context.now);
@@ -191,6 +204,7 @@ impl Checkpoints {
         self.reclaim(context, disk, outbox);
         let is_urgent = self.repair.is_waiting()
             || self.writing.has_queued()
+            || self.unwritten.is_urgent(&context.state)
             || self.reclaiming.is_waiting()
             || self.reclaiming.is_running();
         if is_urgent && self.writing.hurry() {
@@ -268,7 +282,7 @@ impl Checkpoints {
     }
 
     /// Cuts the log after the checkpoint that was written to free space.
-    fn on_reclaimed(&mut self, context: &mut Context, written: Written, outbox: &mut Outbox) {
+    fn on_reclaimed(&mut self, context: &mut Context, written: &Written, outbox: &mut Outbox) {
         self.end_write(context, written);
         let removable = self.retention.removable(written.at.index, context.now);
         self.cut_soon(context, removable, outbox);
@@ -300,18 +314,23 @@ impl Checkpoints {
         event: CheckpointEvent,
         outbox: &mut Outbox,
     ) -> Option<RestoredState> {
+        self.unwritten.on_event(context, &event);
         match event {
             CheckpointEvent::Written(Written { at, repairs: true, .. }, _) => {
                 self.writing.end();
                 self.note_checkpoint(context, at.index);
-                self.repair.on_written(at.index, context.node.status().last.index);
+                if let Some(later) =
+                    self.repair.on_written(at.index, context.node.status().last.index)
+                {
+                    self.on_damage(context, later);
+                }
                 cut_log(context, at.index, outbox);
             }
             CheckpointEvent::Written(written, _) if self.reclaiming.is_running() => {
-                self.on_reclaimed(context, written, outbox);
+                self.on_reclaimed(context, &written, outbox);
             }
             CheckpointEvent::Written(written, digest) => {
-                self.on_written(context, written, digest, outbox);
+                self.on_written(context, &written, digest, outbox);
             }
             CheckpointEvent::Wants { chunk, is_damaged, ahead } => {
                 self.receiving.on_wanted(context, (chunk, &ahead), is_damaged, outbox);
@@ -352,6 +371,7 @@ impl Checkpoints {
     /// Notes that the received checkpoint has replaced this member's state.
     pub(crate) fn on_installed(&mut self, context: &Context) {
         self.writing.clear();
+        self.unwritten = Unwritten::default();
         self.pending_cut = None;
         self.sizes.note_frozen(context.state.store_bytes(), false);
         self.sizes.note_written();
@@ -431,7 +451,7 @@ impl Checkpoints {
     fn on_written(
         &mut self,
         context: &mut Context,
-        written: Written,
+        written: &Written,
         digest: StateDigest,
         outbox: &mut Outbox,
     ) {
@@ -443,6 +463,13 @@ impl Checkpoints {
         if std::mem::take(&mut self.frees_spares) {
             outbox.release(Release { frees_spares: true, ..Release::default() });
         }
+        if written.can_free_more && context.state.feature_level() >= FeatureLevel::SEPARATE_VALUES {
+            self.request_after(0, context);
+        }
+        // No other member has a digest to compare with it.
+        if self.unwritten.is_own(written.at.index) {
+            return;
+        }
         // A release without checkpoints does not know the message.
         if context.state.feature_level() >= FeatureLevel::CHECKPOINTS {
             let members = context.state.members();
@@ -452,7 +479,7 @@ impl Checkpoints {
         self.on_digest(context, context.id, digest, outbox);
     }
 
-    fn end_write(&mut self, context: &Context, written: Written) {
+    fn end_write(&mut self, context: &Context, written: &Written) {
         self.bytes = written.bytes_in_all;
         self.writing.end();
         if !self.writing.has_queued() {

@@ -5,7 +5,9 @@
 //! commit until a peer has received the corrupt data, so after a timeout the member also writes an
 //! earlier checkpoint, which the peer can fetch.
 
+use crate::checkpoint::files::data_file_in;
 use raft::Index;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The repair in progress, if any.
 #[derive(Debug, Default)]
@@ -13,6 +15,10 @@ pub(super) struct Repair {
     /// The corruption and its place, as one line for the log.
     damage: String,
     stage: Stage,
+    /// The data files in which corruption was reported: the digest, and the line.
+    files: BTreeMap<u64, String>,
+    /// Those of them that the last attempt has covered.
+    attempted: BTreeSet<u64>,
 }
 
 /// `last` is the last entry of the segment that was ended. All times are ticks.
@@ -34,8 +40,9 @@ impl Repair {
     /// Starts a repair, unless the one in progress has yet to write its checkpoint and therefore
     /// covers this corruption too.
     pub(super) fn report(&mut self, damage: String, timeout: u64) {
+        self.files.extend(data_file_in(&damage).map(|file| (file, damage.clone())));
         if matches!(self.stage, Stage::Idle | Stage::Waiting { written: Some(_), .. }) {
-            *self = Repair { damage, stage: Stage::Reported { timeout } };
+            (self.damage, self.stage) = (damage, Stage::Reported { timeout });
         }
     }
 
@@ -70,16 +77,19 @@ impl Repair {
         matches!(self.stage, Stage::Reported { .. } | Stage::Waiting { .. })
     }
 
-    /// Notes that the checkpoint is requested, and returns the description of the corruption.
-    pub(super) fn attempt(&mut self, retry_at: u64) -> String {
+    /// Notes that the checkpoint is requested, and returns the description of the corruption and
+    /// the data files that have some.
+    pub(super) fn attempt(&mut self, retry_at: u64) -> (String, BTreeSet<u64>) {
         if let Stage::Waiting { last, .. } | Stage::Attempted { last, .. } = self.stage {
             self.stage = Stage::Attempted { last, retry_at };
         }
-        self.damage.clone()
+        self.attempted = self.files.keys().copied().collect();
+        (self.damage.clone(), self.attempted.clone())
     }
 
-    /// Notes that the checkpoint after the entry `at` is on disk.
-    pub(super) fn on_written(&mut self, at: Index, log_end: Index) {
+    /// Notes that the checkpoint after the entry `at` is on disk. Returns corruption that was reported
+    /// too late for it.
+    pub(super) fn on_written(&mut self, at: Index, log_end: Index) -> Option<String> {
         self.stage = match self.stage {
             Stage::Waiting { last, timeout, .. } | Stage::Attempted { last, retry_at: timeout }
                 if at < last.min(log_end) =>
@@ -88,5 +98,7 @@ impl Repair {
             }
             _ => Stage::Idle,
         };
+        self.files.retain(|file, _| !self.attempted.contains(file));
+        self.files.values().next().cloned()
     }
 }

@@ -5,6 +5,7 @@ use crate::checkpoint::digests::{Divergence, StateDigest};
 use crate::state::frozen::FrozenState;
 use crate::state::machine::StateMachine;
 use raft::{Index, LogBase, Position};
+use std::collections::BTreeSet;
 use std::io;
 
 /// A function that is called between the small steps of long work, with the bytes that the last one has written. It may wait, or
@@ -21,12 +22,15 @@ pub enum CheckpointWork {
     Write(FrozenState, Vec<Index>),
     /// Stops throttling the current write, because another checkpoint or a repair is queued.
     Hurry,
-    /// Writes one that needs nothing which is damaged on the disk: see the line.
-    Repair(FrozenState, String),
+    /// Writes one that needs nothing which is damaged on the disk: see the line. The
+    /// values are verified only in the data files with these digests.
+    Repair(FrozenState, String, BTreeSet<u64>),
     /// Writes one as `Write` does, and removes all others. It may use the disk's reserve.
     Reclaim(FrozenState, Vec<Index>),
     /// Removes all checkpoints but the newest, even if peers are receiving them.
     Trim,
+    /// Removes the data files that only views have needed.
+    Tidy,
     /// Begins to receive the checkpoint of another member after this entry. Its state will share memory with
     /// this member's own store.
     Receive(Index, store::View),
@@ -88,7 +92,7 @@ pub enum Misfit {
 }
 
 /// The result of a checkpoint.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Written {
     /// The last entry that its state has applied.
     pub at: Position,
@@ -100,9 +104,13 @@ pub struct Written {
     pub bytes_in_all: u64,
     /// Whether it was written because something on the disk is damaged: what was there before is needed no more.
     pub repairs: bool,
-    /// Whether another checkpoint would free more, because there was no space to rewrite all files
-    /// that are mostly unused.
+    /// Whether another checkpoint would free more, because there was no space or time to rewrite all
+    /// files that are mostly unused.
     pub can_free_more: bool,
+    /// The blocks whose separate values are in other files now.
+    pub moved: Vec<u64>,
+    /// The [sealed values](store::Store::sealed_value_bytes) of its state, which may now be evicted.
+    pub sealed_value_bytes: u64,
 }
 
 /// The state of a checkpoint that was read from disk.

@@ -48,9 +48,9 @@ pub fn force_new_cluster<D: Disk>(
         }
         started => started,
     };
-    let Started { storage, mut checkpoints, restored: Restored { log, state, .. }, .. } =
+    let Started { storage, mut checkpoints, restored: Restored { log, state, cache, .. }, .. } =
         started.map_err(io::Error::other)?;
-    let mut state = state.unwrap_or_else(|| StateMachine::new(first));
+    let mut state = state.unwrap_or_else(|| StateMachine::new(first, &cache));
     while state.applied().index.0 < last.index {
         for entry in reader.read(state.applied().index.next().0, last.index, READ_BYTES)? {
             state.replay(&from_wal(entry)?)?;
@@ -75,8 +75,8 @@ pub fn force_new_cluster<D: Disk>(
     }
     cluster.feature_level = cluster.feature_level.max(FeatureLevel::MEMBERS);
     // As a repair, which leaves no earlier checkpoint.
-    let written =
-        checkpoints.carry_out(CheckpointWork::Repair(frozen, String::new()), &mut |_| Ok(false))?;
+    let written = checkpoints
+        .carry_out(CheckpointWork::Repair(frozen, String::new(), [].into()), &mut |_| Ok(false))?;
     if !matches!(written, Some(CheckpointEvent::Written(..))) {
         return Err(io::Error::other(
             "data was corrupted in memory; test the machine's memory, then retry",

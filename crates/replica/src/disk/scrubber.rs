@@ -3,7 +3,7 @@
 
 use crate::checkpoint::files::{FileCheck, KEPT, check_file, in_file, missing, newest_files};
 use crate::disk::storage::Storage;
-use std::collections::BTreeSet;
+use std::collections::VecDeque;
 use std::io;
 use wal::{Disk, DiskFile, Reader, Scan};
 
@@ -15,7 +15,7 @@ pub struct Scrubber<D: Disk> {
     /// The pass over the log, until it is done.
     scan: Option<Scan<D>>,
     /// Files of checkpoints that are still to be read.
-    files: BTreeSet<String>,
+    files: VecDeque<String>,
 }
 
 impl<D: Disk> Scrubber<D> {
@@ -23,19 +23,21 @@ impl<D: Disk> Scrubber<D> {
     pub fn new(storage: &Storage<D>) -> Scrubber<D> {
         let (log, disk) = (storage.log_reader(), storage.disk());
         let file_check = storage.file_check();
-        Scrubber { log, disk, file_check, scan: None, files: BTreeSet::new() }
+        Scrubber { log, disk, file_check, scan: None, files: VecDeque::new() }
     }
 
-    /// Begins a pass. Returns about how many bytes it will read.
+    /// Begins a pass, with the data file whose digest follows `position`. Returns about how many bytes
+    /// it will read.
     ///
     /// # Errors
     /// As those of [`Scrubber::step`].
-    pub fn begin(&mut self) -> io::Result<u64> {
+    pub fn begin(&mut self, position: u64) -> io::Result<u64> {
         self.file_check.check_log()?;
         self.scan = Some(self.log.scan());
-        self.files = newest_files(&self.disk, KEPT)?;
+        let (files, first) = (newest_files(&self.disk, KEPT)?, format!("{position:016x}"));
+        self.files = files.range(first.clone()..).chain(files.range(..first)).cloned().collect();
         let (names, segments) = (self.disk.names()?, self.log.segment_names());
-        let is_read = |name: &&String| segments.contains(name) || self.files.contains(*name);
+        let is_read = |name: &&String| segments.contains(name) || files.contains(*name);
         let len = |name: &str| {
             let file = self.disk.open(name);
             file.and_then(|file| {
@@ -61,7 +63,7 @@ impl<D: Disk> Scrubber<D> {
                 read => return read,
             }
         }
-        let Some(name) = self.files.pop_last() else { return Ok(None) };
+        let Some(name) = self.files.pop_front() else { return Ok(None) };
         // A buffer that was kept would hold a data file's size of memory between the steps.
         match check_file(&self.disk, &name, &mut Vec::new()) {
             Ok(content) => Ok(Some(content.len)),

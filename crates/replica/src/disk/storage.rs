@@ -13,6 +13,7 @@ use raft::{
 };
 use std::fmt;
 use std::io;
+use std::sync::Arc;
 use wal::{Batch, Disk, EntryId, Identity, Lockable, Options, Recovered, Wal, WalError};
 
 /// The kinds of entries on disk that consensus starts from: no-ops with their marks, admissions and
@@ -50,6 +51,7 @@ impl<D: Disk> Started<D> {
             data_files: self.checkpoints.data_bytes(),
             log_after_checkpoint: self.storage.wal.bytes_from(self.restored.log.applied.next().0),
         };
+        self.restored.cache = Arc::clone(self.checkpoints.cache());
         self.checkpoints.check_log_with(self.storage.file_check());
         let what = || "setting corrupt checkpoints aside".to_owned();
         let done = self.checkpoints.set_useless_aside();
@@ -66,6 +68,8 @@ pub struct Restored {
     /// The state of the newest checkpoint, if there is one.
     pub(crate) state: Option<StateMachine>,
     pub(crate) on_disk: BytesOnDisk,
+    /// The cache for the separate values in the checkpoints beside the log.
+    pub(crate) cache: Arc<store::Cache>,
 }
 
 impl Restored {
@@ -186,7 +190,7 @@ impl<D: Disk> Storage<D> {
         });
         let OpenedLog { storage, restored, is_new, warnings: more } = opened?;
         warnings.extend(more);
-        let restored = Restored { log: restored, state, on_disk: BytesOnDisk::default() };
+        let restored = Restored { log: restored, state, ..Restored::default() };
         let started = Started { storage, checkpoints, restored, is_new, warnings };
         started.complete()
     }
@@ -214,8 +218,7 @@ impl<D: Disk> Storage<D> {
         let (wal, mut found) =
             Wal::start_over(entry_id(base.position), disk, identity, options, draw)?;
         warnings.append(&mut found.warnings);
-        let restored =
-            Restored { log: restored_log(found, base)?, state, on_disk: BytesOnDisk::default() };
+        let restored = Restored { log: restored_log(found, base)?, state, ..Restored::default() };
         let storage = Storage { wal };
         let started = Started { storage, checkpoints, restored, is_new: false, warnings };
         started.complete()

@@ -25,6 +25,7 @@ impl Replica {
             && room.bytes > 0
             && room.keys > 0
             && self.unsupported.is_none()
+            && !self.waits_for_values()
             && let Some(entry) = self.committed.pop()
         {
             room.entries -= 1;

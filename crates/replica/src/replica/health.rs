@@ -158,7 +158,7 @@ impl Replica {
 
     /// Returns the priority of each peer that could take over from this leader, and would reach
     /// every member that this one reaches.
-    fn fit_to_lead(&self) -> BTreeMap<NodeId, u32> {
+    pub(super) fn fit_to_lead(&self) -> BTreeMap<NodeId, u32> {
         let (node, peers) = (&self.context.node, &self.health.peers);
         let leads = node.status().leader == Some(self.context.id);
         let hears = |one: &Vitals, other: NodeId| one.heard.contains_key(&other);

@@ -33,10 +33,9 @@ const RECHECK_ELECTIONS: u64 = 5;
 #[derive(Debug)]
 pub(super) struct Space {
     pub(super) disk: DiskPressure,
-    quota: Quota,
+    pub(super) limits: SpaceLimits,
     /// The last leader that reported its size and quota to this member, and the report.
     demand: Option<(NodeId, ReadinessRequest)>,
-    tombstone_bytes_max: Option<u64>,
     /// The smallest size of the store since this member's quota alarm was last active; 0 before the
     /// first one. An operator's disarming lasts until the store grows or a write is refused.
     alarmed_bytes: u64,
@@ -56,8 +55,7 @@ impl Space {
     pub(super) fn new(limits: SpaceLimits, tick: Duration) -> Space {
         Space {
             disk: DiskPressure::new(limits.reserve_bytes),
-            quota: Quota::new(limits.quota_bytes),
-            tombstone_bytes_max: limits.tombstone_bytes_max,
+            limits,
             demand: None,
             alarmed_bytes: 0,
             transfer_at: None,
@@ -73,8 +71,7 @@ impl Replica {
     /// Takes the quota of another memory limit. The alarm follows at the next tick.
     pub(super) fn resize(&mut self, limits: SpaceLimits, admitted_bytes_max: usize) {
         self.context.limits.admitted_bytes_max = admitted_bytes_max;
-        self.space.quota = Quota::new(limits.quota_bytes);
-        self.space.tombstone_bytes_max = limits.tombstone_bytes_max;
+        self.space.limits = limits;
         self.space.alarmed_bytes = 0;
         self.published = None;
     }
@@ -126,9 +123,14 @@ impl Replica {
     /// to. A learner applies the leader's, because its own limits nothing.
     fn write_quota(&self) -> (NodeId, Quota) {
         match self.demand() {
-            Some((leader, demand)) => (leader, Quota::new(Some(demand.quota_bytes))),
-            None => (self.context.id, self.space.quota),
+            Some((leader, demand)) => (leader, Quota::new(demand.quota_bytes)),
+            None => (self.context.id, self.quota()),
         }
+    }
+
+    fn quota(&self) -> Quota {
+        let store = self.context.state.store();
+        Quota::new(self.space.limits.quota_for(store.size(), store.memory()))
     }
 
     /// Returns the leader's report, unless this member is a voter.
@@ -141,7 +143,8 @@ impl Replica {
         ReadinessRequest {
             applied: self.context.state.applied().index.0,
             store_bytes: self.context.state.charged_bytes(None),
-            quota_bytes: self.space.quota.bytes(),
+            quota_bytes: self.quota().bytes(),
+            memory_bytes: self.context.state.store().memory(),
         }
     }
 
@@ -155,12 +158,14 @@ impl Replica {
 
     /// Returns the space that this member lacks to become a voter.
     pub(super) fn shortage(&self) -> Option<Shortage> {
-        let (_, ReadinessRequest { store_bytes, quota_bytes, .. }) = self.demand()?;
-        let (Space { disk, quota, .. }, state) = (&self.space, &self.context.state);
+        let (_, ReadinessRequest { store_bytes, quota_bytes, memory_bytes, .. }) = self.demand()?;
+        let (Space { disk, limits, .. }, state) = (&self.space, &self.context.state);
+        let memory_bytes = if memory_bytes == 0 { store_bytes } else { memory_bytes };
+        let quota = Quota::new(limits.quota_for(store_bytes, memory_bytes));
         let own_bytes = state.charged_bytes(None);
         let for_tombstones = self.charged_bytes().saturating_sub(own_bytes);
         let needed =
-            Quota::new(Some(quota_bytes)).needed_beside(store_bytes.saturating_add(for_tombstones));
+            Quota::new(quota_bytes).needed_beside(store_bytes.saturating_add(for_tombstones));
         let quota_bytes = (quota.bytes() < needed).then_some(needed);
         // A checkpoint in flight counts in full. The level does not, and so looks ample meanwhile.
         let unwritten = self.checkpoints.unwritten_bytes(state.store_bytes());
@@ -168,7 +173,12 @@ impl Replica {
         // The rest of the store is written to the log, and then to a checkpoint.
         let rest = store_bytes.saturating_sub(own_bytes).saturating_mul(2);
         let disk_bytes = is_short.then(|| disk.lacking_for(rest.saturating_add(unwritten)).max(1));
-        quota_bytes.or(disk_bytes).map(|_| Shortage { store_bytes, quota_bytes, disk_bytes })
+        quota_bytes.or(disk_bytes).map(|_| Shortage {
+            store_bytes,
+            memory_bytes,
+            quota_bytes,
+            disk_bytes,
+        })
     }
 
     /// Returns whether this leader's disk has space for a write that a peer forwards.
@@ -238,7 +248,7 @@ impl Replica {
     }
 
     fn charged_bytes(&self) -> u64 {
-        self.context.state.charged_bytes(self.space.tombstone_bytes_max)
+        self.context.state.charged_bytes(self.space.limits.tombstone_bytes_max)
     }
 
     /// Transfers leadership to a voter with disk space, because this member could append neither
@@ -282,7 +292,7 @@ impl Replica {
 
     fn due_compaction(&mut self) -> Option<Proposal> {
         let state = &self.context.state;
-        let is_short = self.space.quota.is_half_used(self.charged_bytes())
+        let is_short = self.quota().is_half_used(self.charged_bytes())
             || self.space.disk.level() > DiskLevel::Ample
             || self.alarms().restrict(AlarmKind::NoSpace);
         let now = Duration::from_micros(self.space.tick.as_micros() as u64 * self.context.now);
@@ -306,7 +316,7 @@ impl Replica {
     }
 
     fn own_space_change(&self) -> Option<AlarmChange> {
-        let (Space { disk, quota, .. }, id) = (&self.space, self.context.id);
+        let (disk, quota, id) = (&self.space.disk, self.quota(), self.context.id);
         let store_bytes = self.charged_bytes();
         let is_disk_full = disk.level() >= DiskLevel::Full;
         match self.alarms().get(id, AlarmKind::NoSpace) {

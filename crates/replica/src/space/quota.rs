@@ -6,14 +6,16 @@ use raft::NodeId;
 /// The alarm clears once the quota divided by this has been freed. Without such a margin it would
 /// clear at once, because the refused write took no space.
 const FREED_PART: u64 = 20;
+/// The free space beyond that margin for which an alarm waits at most.
+const REQUEST_BYTES_MAX: u64 = 16 << 20;
 
 /// The maximum size of a store, in bytes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Quota(u64);
 
 impl Quota {
-    pub(crate) fn new(bytes: Option<u64>) -> Quota {
-        Quota(bytes.unwrap_or(u64::MAX))
+    pub(crate) fn new(bytes: u64) -> Quota {
+        Quota(bytes)
     }
 
     pub(crate) fn bytes(self) -> u64 {
@@ -48,6 +50,8 @@ impl Quota {
         // Otherwise the quota was lowered since, and even an empty store could keep the alarm.
         let is_of_this_quota = alarm.free_bytes_wanted <= self.0.saturating_add(margin);
         let wanted = if is_of_this_quota { alarm.free_bytes_wanted } else { margin };
+        // The quota also falls with the share of separate values.
+        let wanted = wanted.min(margin + REQUEST_BYTES_MAX);
         self.0.saturating_sub(store_bytes) >= wanted.max(1)
     }
 }

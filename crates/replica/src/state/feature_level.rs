@@ -22,6 +22,7 @@
 //! | 11 | records of the time |
 //! | 12 | the same; writes without a time are noted, and the backup archive is compressed and merged |
 //! | 13 | quotas of prefixes, and rates of users |
+//! | 14 | the same; long values are separate from their records, and may leave memory |
 
 use store::CostLimits;
 
@@ -33,7 +34,7 @@ impl FeatureLevel {
     /// The level at which every log starts.
     pub const FIRST: FeatureLevel = FeatureLevel(1);
     /// The highest level that this release supports.
-    pub const LATEST: FeatureLevel = FeatureLevel(13);
+    pub const LATEST: FeatureLevel = FeatureLevel(14);
     /// Since this level entries may have layout 2.
     pub(crate) const CALLERS: FeatureLevel = FeatureLevel(2);
     /// Since this level all members can take a checkpoint of another one, so logs may be cut.
@@ -70,9 +71,14 @@ impl FeatureLevel {
     pub(crate) const VITALS: FeatureLevel = FeatureLevel(12);
     /// Since this level there may be quotas of prefixes, and rates of users.
     pub const SHARING: FeatureLevel = FeatureLevel(13);
+    /// Since this level long values are separate from their records.
+    pub const SEPARATE_VALUES: FeatureLevel = FeatureLevel(14);
 
     /// Returns the limits of a command's cost at this level, given those of one step.
     pub fn cost_limits(self, one_step: CostLimits) -> CostLimits {
+        let separates = self >= FeatureLevel::SEPARATE_VALUES;
+        let separate_bytes_min = one_step.separate_bytes_min.filter(|_| separates);
+        let one_step = CostLimits { separate_bytes_min, ..one_step };
         match self {
             // The release of this level had no limits, and its logs must replay as it applied them.
             FeatureLevel::FIRST => one_step.unlimited(),

@@ -5,10 +5,12 @@ use crc32c::{crc32c, crc32c_append};
 use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint};
 use proto::mvccpb::KeyValue;
-use store::{Change, View};
+use store::{Change, Value, View};
 
 /// The number of the field `value` in `KeyValue`.
 const VALUE: u32 = 5;
+/// The polynomial 1. As in CRC-32C, the highest bit stands for the lowest power.
+const ONE: u32 = 1 << 31;
 
 /// A compaction that a client requested, with the store from which its revision can still be hashed.
 #[derive(Debug)]
@@ -22,17 +24,20 @@ pub struct Compaction {
 /// The hash that `HashKV` answers: a CRC-32C of the records that etcd's database would have.
 ///
 /// Each is a key and a value: the version's revision and its place within that, and the version as a message.
+/// It reads no value from the disk, because the CRC of a sequence follows from those of its parts.
 #[derive(Clone, Debug)]
 pub struct KvHash {
     hash: u32,
     /// The bytes before a value; kept for their memory.
     head: Vec<u8>,
+    /// The length of the last value that was not read, and its [`shift`].
+    shift: (u32, u32),
 }
 
 impl Default for KvHash {
     fn default() -> KvHash {
         // The name of the records' bucket.
-        KvHash { hash: crc32c(b"key"), head: Vec::new() }
+        KvHash { hash: crc32c(b"key"), head: Vec::new(), shift: (0, ONE) }
     }
 }
 
@@ -65,19 +70,28 @@ impl KvHash {
                         ..KeyValue::default()
                     },
                 );
-                (&kv.value[..], kv.lease.0)
+                (&kv.value, kv.lease.0)
             }
             Change::Delete { key, .. } => {
                 head.put_u8(b't');
                 encode(head, &KeyValue { key: key.clone(), ..KeyValue::default() });
-                (&[][..], 0)
+                (&Value::default(), 0)
             }
         };
         if !value.is_empty() {
             encode_key(VALUE, WireType::LengthDelimited, head);
             encode_varint(value.len() as u64, head);
         }
-        self.hash = crc32c_append(crc32c_append(self.hash, head), value);
+        self.hash = crc32c_append(self.hash, head);
+        self.hash = match value {
+            Value::Read(bytes) => crc32c_append(self.hash, bytes),
+            Value::Unread(value) => {
+                if self.shift.0 != value.stub.len {
+                    self.shift = (value.stub.len, shift(value.stub.len));
+                }
+                multiply(self.hash, self.shift.1) ^ value.stub.crc
+            }
+        };
         if lease != 0 {
             head.clear();
             encode(head, &KeyValue { lease, ..KeyValue::default() });
@@ -91,6 +105,31 @@ impl KvHash {
     }
 }
 
+/// Returns the factor by which `len` further bytes multiply a CRC. The function of the crate
+/// `crc32c` builds its matrices at each call, which takes longer than reading the value.
+fn shift(len: u32) -> u32 {
+    const POWERS: [u32; 32] = {
+        let (mut powers, mut bit) = ([ONE >> 8; 32], 1);
+        while bit < 32 {
+            powers[bit] = multiply(powers[bit - 1], powers[bit - 1]);
+            bit += 1;
+        }
+        powers
+    };
+    (0..32).filter(|bit| len >> bit & 1 == 1).map(|bit| POWERS[bit]).fold(ONE, multiply)
+}
+
+/// Multiplies two polynomials modulo that of CRC-32C.
+const fn multiply(mut a: u32, mut b: u32) -> u32 {
+    const POLYNOMIAL: u32 = 0x82f6_3b78;
+    let mut product = 0;
+    while a != 0 {
+        product ^= b * (a >> 31);
+        (a, b) = (a << 1, (b >> 1) ^ (POLYNOMIAL * (b & 1)));
+    }
+    product
+}
+
 fn encode(into: &mut Vec<u8>, message: &KeyValue) {
     message.encode(into).expect("a vector grows");
 }
@@ -100,6 +139,14 @@ mod tests {
     use super::*;
     use bytes::Bytes;
     use store::{LeaseId, Revision};
+
+    #[test]
+    fn checksum_of_a_value_extends_a_hash_as_its_bytes_do() {
+        for len in [1, 512, 4096, 1_234_567] {
+            let value: Vec<u8> = (0..len).map(|n| (n % 251) as u8).collect();
+            assert_eq!(multiply(77, shift(len)) ^ crc32c(&value), crc32c_append(77, &value));
+        }
+    }
 
     /// Writes the records as etcd does, whole.
     #[test]
@@ -121,7 +168,7 @@ mod tests {
                     create_revision: Revision(create_revision),
                     mod_revision: Revision(mod_revision),
                     version,
-                    value: kv.value,
+                    value: kv.value.into(),
                     lease: LeaseId(lease),
                 }),
             );

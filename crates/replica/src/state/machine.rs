@@ -12,8 +12,9 @@ use crate::state::kv_hash::Compaction;
 use crate::state::schedule::Schedule;
 use crate::state::unsupported::Unsupported;
 use raft::{Entry, EntryKind, LogBase, Membership, Node, Position};
+use std::io;
 use std::sync::Arc;
-use store::{Command, CostLimits, Lease, LeaseId, LongOutcome, Revision, Store, View};
+use store::{Cache, Command, CostLimits, Lease, LeaseId, LongOutcome, Revision, Store, View};
 
 /// The store, the cluster's state, and the position up to which the log was applied to them.
 ///
@@ -49,9 +50,14 @@ pub(crate) struct Effect {
 
 impl StateMachine {
     /// An empty store and these members, with nothing applied.
-    pub(crate) fn new(members: Vec<Member>) -> StateMachine {
+    pub(crate) fn new(members: Vec<Member>, cache: &Arc<Cache>) -> StateMachine {
         let cluster = ClusterState::new(members);
-        StateMachine::restore(Position::ORIGIN, Store::new(), cluster, Schedule::default())
+        StateMachine::restore(
+            Position::ORIGIN,
+            Store::with_cache(cache),
+            cluster,
+            Schedule::default(),
+        )
     }
 
     /// The state that a checkpoint holds.
@@ -104,13 +110,23 @@ impl StateMachine {
 
     /// Returns the size of the store that counts against the quota, in bytes.
     pub(crate) fn store_bytes(&self) -> u64 {
-        self.store.memory()
+        self.store.size()
+    }
+
+    /// Returns the store, for whatever does not change the replicated state.
+    pub(crate) fn store(&self) -> &Store {
+        &self.store
+    }
+
+    /// Does the same for the supply and the files of separate values.
+    pub(crate) fn store_mut(&mut self) -> &mut Store {
+        &mut self.store
     }
 
     /// Returns the store's size, plus the memory beyond `spare_bytes` that deleting all keys may add.
     pub(crate) fn charged_bytes(&self, spare_bytes: Option<u64>) -> u64 {
         let excess = |spare| self.store.tombstone_memory().saturating_sub(spare);
-        self.store.memory() + spare_bytes.map_or(0, excess)
+        self.store.size() + spare_bytes.map_or(0, excess)
     }
 
     /// The store as it is now; later entries do not change it.
@@ -245,7 +261,7 @@ impl StateMachine {
             }
             Part::Checkpoint => header.kind.decode_for_checkpoint(body).map(|()| {
                 self.schedule.note_request();
-                Effect::default()
+                Effect { reply: Some(Reply::Defragmented), ..Effect::default() }
             }),
         };
         self.advance_to(entry);
@@ -269,13 +285,15 @@ impl StateMachine {
         Some(Effect { reply: Some(reply), lease: self.revoked.take(), ..Effect::default() })
     }
 
-    /// Applies the next entry completely, for a caller that serves nobody meanwhile.
+    /// Applies the next entry completely, for a caller that serves nobody meanwhile. This may wait for
+    /// the disk.
     ///
     /// # Errors
-    /// Those of [`StateMachine::apply`].
-    pub(crate) fn replay(&mut self, entry: &Entry) -> Result<(), Unsupported> {
+    /// Those of [`StateMachine::apply`], and a value that cannot be read.
+    pub(crate) fn replay(&mut self, entry: &Entry) -> io::Result<()> {
         self.apply(entry, |_| false)?;
         while self.is_applying() {
+            self.store.supply_now()?;
             self.resume(entry);
         }
         if self.is_sweeping {

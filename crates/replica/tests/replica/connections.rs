@@ -40,6 +40,7 @@ impl Ports for World {
     fn fetch(&mut self, _: Fetch) {}
     fn checkpoint(&mut self, _: CheckpointWork) {}
     fn read_chunk(&mut self, _: NodeId, _: ChunkId) {}
+    fn read_values(&mut self, _: raft::Index, _: store::ValueRequest) {}
     fn release(&mut self, _: Release) {}
     fn publish(&mut self, _: ReadState) {}
     fn reply(&mut self, _: &mut Vec<(RequestId, Reply)>) {}

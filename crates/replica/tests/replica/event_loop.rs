@@ -58,6 +58,7 @@ impl Ports for World {
 
     fn checkpoint(&mut self, _: CheckpointWork) {}
     fn read_chunk(&mut self, _: NodeId, _: ChunkId) {}
+    fn read_values(&mut self, _: raft::Index, _: store::ValueRequest) {}
     fn release(&mut self, _: Release) {}
 
     fn publish(&mut self, published: ReadState) {

@@ -292,7 +292,7 @@ fn outvoted_member_does_not_apply_its_log_again() {
 /// Reads everything on the disk of a running member.
 fn scrub(cluster: &Cluster, member: NodeId) -> std::io::Result<()> {
     let mut scrubber = Scrubber::new(cluster.life(member).writer.storage());
-    scrubber.begin()?;
+    scrubber.begin(0)?;
     while scrubber.step()?.is_some() {}
     Ok(())
 }
@@ -423,5 +423,7 @@ fn a_repair_that_waits_for_a_quorum_is_repeated_only_for_new_damage() {
     cluster.round(leader, vec![Input::Damaged("another file".to_owned())]);
     cluster.tick(50);
     let work = cluster.hung.unwrap();
-    assert!(matches!(&work[..], [replica::CheckpointWork::Repair(_, it)] if it == "another file"));
+    assert!(
+        matches!(&work[..], [replica::CheckpointWork::Repair(_, it, _)] if it == "another file")
+    );
 }

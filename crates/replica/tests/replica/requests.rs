@@ -30,14 +30,14 @@ fn a_put_at_a_follower_is_answered_after_its_own_apply_and_read_back_there() {
     let request = cluster.put(follower, "k", "v");
     cluster.settle();
     // The leader has committed and applied; the follower does not know yet.
-    assert_eq!(cluster.get(leader, "k").unwrap().value, "v");
+    assert_eq!(cluster.get(leader, "k").unwrap().value, "v".into());
     if cluster.get(follower, "k").is_none() {
         assert_eq!(cluster.reply(request), None);
     }
     cluster.tick(2);
     assert_eq!(put_at(cluster.reply(request)), Some(2));
     assert_eq!(cluster.replies[&request].at, follower);
-    assert_eq!(cluster.get(follower, "k").unwrap().value, "v");
+    assert_eq!(cluster.get(follower, "k").unwrap().value, "v".into());
 }
 
 #[test]
@@ -537,7 +537,7 @@ fn a_cancelled_request_is_not_answered_and_still_takes_effect() {
     cluster.round(leader, vec![Input::Cancel(write), Input::Cancel(read)]);
     cluster.tick(4);
     assert_eq!((cluster.reply(write), cluster.reply(read)), (None, None));
-    assert_eq!(cluster.get(leader, "k").unwrap().value, "v");
+    assert_eq!(cluster.get(leader, "k").unwrap().value, "v".into());
     cluster.round(leader, vec![Input::Cancel(write)]);
 }
 

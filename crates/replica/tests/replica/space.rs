@@ -16,6 +16,8 @@ const QUOTA: SpaceLimits = SpaceLimits { quota_bytes: Some(100_000), ..NO_LIMITS
 const RESERVE: SpaceLimits = SpaceLimits { reserve_bytes: 128 << 10, ..NO_LIMITS };
 const NO_LIMITS: SpaceLimits = SpaceLimits {
     quota_bytes: None,
+    memory_bytes: None,
+    cache_bytes: None,
     tombstone_bytes_max: None,
     reserve_bytes: 0,
     retention: None,

@@ -41,6 +41,7 @@ impl Ports for Recorder {
 
     fn checkpoint(&mut self, _: CheckpointWork) {}
     fn read_chunk(&mut self, _: NodeId, _: ChunkId) {}
+    fn read_values(&mut self, _: raft::Index, _: store::ValueRequest) {}
     fn release(&mut self, _: Release) {}
 
     fn publish(&mut self, _: ReadState) {}

@@ -5,6 +5,7 @@
 
 use super::access::authorize;
 use super::reads::{self, Read};
+use super::values::read_for_member;
 use super::writes::unexpected;
 use crate::base::fair_queue::Holder;
 use crate::base::limits::{ANSWER_PIECE_BYTES, WATCH_WORK_MAX};
@@ -25,7 +26,7 @@ use store::{
     KeyValue, LeaseId, OpOutcome, Outcome, Range, Revision, SortOrder, SortTarget, Span, View,
 };
 use tonic::Status;
-use watchers::{Next, Now};
+use watchers::{Next, Now, Response};
 
 /// Time-to-live in seconds of the leases of clients that bring none.
 const LEASE_TTL: i64 = 60;
@@ -89,7 +90,8 @@ impl Shared {
         claim.revision = revision;
         match before {
             Some(kv) => {
-                (claim.created, claim.value_before) = (kv.create_revision.0, Some(kv.value))
+                (claim.created, claim.value_before) =
+                    (kv.create_revision.0, Some(kv.value.into_bytes()))
             }
             None => (claim.created, claim.on_drop) = (revision.0, OnDrop::Delete),
         }
@@ -157,29 +159,33 @@ impl Shared {
             let now = Now { view: &published.view, header: self.header_of(&published) };
             stream.set_piece_bytes(ANSWER_PIECE_BYTES);
             let messages = match stream.next(&now, &mut WATCH_WORK_MAX.clone()) {
-                Next::Response(response) => response.decode(),
-                // Any keys may be below a name, a million too.
-                Next::Long(response) => {
-                    self.resources
-                        .readers
-                        .run(Holder::default(), Length::Long, |_| response.decode())
-                        .await
+                Next::Response(response) => Ok(response.decode()),
+                Next::Unread(response) => {
+                    read_for_member(self, response).await.map(Response::decode)
                 }
+                // Any keys may be below a name, a million too.
+                Next::Long(response) => self
+                    .resources
+                    .readers
+                    .run(Holder::default(), Length::Long, |_| response.decode())
+                    .await
+                    .map_err(status::unreadable),
                 Next::Working => {
                     tokio::task::yield_now().await;
                     continue;
                 }
                 Next::Idle => continue,
             };
-            // There is none only for 2 GiB of events; the callers then read the claims again.
+            // There is none only for 2 GiB of events or an unreadable value; the callers then read the claims again.
             let canceled = pb::WatchResponse { canceled: true, ..Default::default() };
-            return messages.into_iter().next().unwrap_or(canceled);
+            return messages.into_iter().flatten().next().unwrap_or(canceled);
         }
     }
 
     /// Finds the claim that owns a name.
     pub(super) async fn owner(&self, view: &View, name: &[u8]) -> Result<Option<KeyValue>, Status> {
-        self.first(view, below(&prefix_of(name), SortOrder::Ascend, 0)).await
+        let owner = self.first(view, below(&prefix_of(name), SortOrder::Ascend, 0)).await?;
+        read_for_member(self, owner).await
     }
 
     /// Finds the first key of a range.

@@ -124,8 +124,9 @@ pub fn peer_port_calls(service: &Arc<Shared>) -> OtherCalls {
     OtherCalls {
         http2: Box::new(move |client, request, mut respond| match request.uri().path() {
             FETCH_PIECES => {
-                let voter = replica::voter_status(&server.service.published.load());
-                tokio::spawn(Arc::clone(&pieces).answer(voter, request, respond));
+                let state = server.service.published.load();
+                let running = Some((replica::voter_status(&state), state.view.clone()));
+                tokio::spawn(Arc::clone(&pieces).answer(running, request, respond));
             }
             path if pages::is_on_peer_port(path) => {
                 let (head, body) =

@@ -6,6 +6,7 @@ use super::range_pages::{RangePages, page_keys};
 use super::reads::{self, Read};
 use super::row::{Rpc, Rule};
 use super::subjects;
+use super::values::{after_check, read_for};
 use super::writes::{Answer, unexpected};
 use crate::base::limits::{
     ANSWER_PIECE_BYTES, RANGE_STREAM_FIRST_KEYS, RANGE_STREAM_PART_BYTES, TXN_STEPS_DECODED_MAX,
@@ -66,16 +67,24 @@ impl Shared {
     fn put(self: &Arc<Self>, caller: &Caller, mut message: Bytes, mut call: Call) {
         let checked = decode_sound(&mut message).map(replica::put).and_then(|put| {
             call.describe(&put.key, Stage::Write);
-            self.check(&Command::Put(put))
+            let (keeps_value, command) = (put.ignore_value, Command::Put(put));
+            self.check(&command)?;
+            Ok(keeps_value.then(|| self.value_check(&caller.actor, &command)).flatten())
         });
-        let proposal =
-            checked.and_then(|()| self.proposal(&caller.actor, RequestKind::Put, &message));
-        self.propose(call, proposal, |service, outcome, revision| match outcome {
+        let check = match checked {
+            Ok(check) => check,
+            Err(status) => return call.refuse(&status),
+        };
+        let proposal = self.proposal(&caller.actor, RequestKind::Put, &message);
+        let answer: Answer<pb::PutResponse> = |service, outcome, revision| match outcome {
             Outcome::Put { prev } => Ok(pb::PutResponse {
                 header: Some(service.header(revision)),
                 prev_kv: prev.map(watchers::key_value),
             }),
             other => Err(unexpected(&other)),
+        };
+        after_check(self, call, check, move |service, call| {
+            service.propose(call, proposal, answer)
         });
     }
 
@@ -113,7 +122,10 @@ impl Shared {
                 Outcome::Txn(result) => Ok(outcome::txn(Some(service.header(revision)), result)),
                 other => Err(unexpected(&other)),
             };
-            return self.propose_costly(call, proposal, cost, answer);
+            let check = self.value_check(&caller.actor, &Command::Txn(txn));
+            return after_check(self, call, check, move |service, call| {
+                service.propose_costly(call, proposal, cost, answer)
+            });
         }
         // A read keeps its decoded form while it waits, which is far larger than its message.
         if !call.add_request_bytes(txn.steps() * size_of::<store::Op>()) {
@@ -170,7 +182,10 @@ impl Shared {
                 // A part is read only when there is room for it.
                 responses.room().await?;
                 let Some(part) = pages.next(keys_max, bytes_max) else { return Ok(()) };
-                responses.send(&pb::RangeStreamResponse { range_response: Some(part) }).await?;
+                let part = read_for(&mut responses, part).await.map_err(status::unreadable)?;
+                responses
+                    .send(&pb::RangeStreamResponse { range_response: Some(part.into_response()) })
+                    .await?;
                 keys_max = page_keys(2 * piece_bytes);
             }
         };

@@ -69,7 +69,7 @@ impl Shared {
         let published = self.published.load_full();
         let status = published.status;
         // The same twice: no defragmentation could free any of it.
-        let bytes = i64::try_from(published.view.memory()).unwrap_or(i64::MAX);
+        let bytes = i64::try_from(published.view.size()).unwrap_or(i64::MAX);
         let mut errors = Vec::new();
         if status.leader.is_none() {
             errors.push("etcdserver: no leader".to_owned());
@@ -89,7 +89,7 @@ impl Shared {
             db_size_in_use: bytes,
             is_learner: !published.membership.is_voter(status.id),
             storage_version: CLUSTER_VERSION.to_owned(),
-            db_size_quota: self.setup.quota_bytes().map_or(-1, |bytes| bytes as i64),
+            db_size_quota: i64::try_from(self.setup.quota_for(&published.view)).unwrap_or(i64::MAX),
             downgrade_info: Some(pb::DowngradeInfo::default()),
         })
     }

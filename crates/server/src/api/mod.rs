@@ -36,6 +36,7 @@ mod snapshot;
 mod subjects;
 #[cfg(test)]
 mod tests;
+mod values;
 mod watch;
 mod watch_access;
 mod writes;

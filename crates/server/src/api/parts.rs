@@ -1,6 +1,6 @@
 //! The protobuf layout of a response whose keys are encoded later.
 
-use super::range_pages::RangePages;
+use super::range_pages::{Page, RangePages};
 use super::reads::check_wanted;
 use crate::base::limits::{HELD_KEYS_MIN, PIECEWISE_ANSWER_BYTES_MAX, RANGE_PAGE_KEYS};
 use crate::rpc::call::status;
@@ -33,23 +33,32 @@ pub(super) enum Part {
 }
 
 impl Part {
-    /// Encodes the next keys within these bounds, or all of any other part. Returns false, and
-    /// encodes nothing, once the part is done.
-    pub(super) fn encode_next(&mut self, pieces: &mut Pieces, keys: usize, bytes: usize) -> bool {
+    /// Returns the next keys within these bounds, and the number of their field. Encodes all of any
+    /// other part. Returns `None` once the part is done.
+    pub(super) fn next(
+        &mut self,
+        pieces: &mut Pieces,
+        keys: usize,
+        bytes: usize,
+    ) -> Option<(u32, Page)> {
         if let Part::Keys(field, pages) = self {
-            let Some(mut page) = pages.next(keys, bytes) else { return false };
-            page.kvs.drain(..).for_each(|kv| pieces.put_key_value(*field, kv));
-            pieces.put_fields(&page);
-            return true;
+            return Some((*field, pages.next(keys, bytes)?));
         }
         match std::mem::replace(self, Part::Done) {
             Part::Start(field, len) => pieces.put_start(field, len),
             Part::Txn(fields) => pieces.put_fields(&fields),
             Part::Head(fields) => pieces.put_fields(&fields),
-            Part::Keys(..) | Part::Done => return false,
+            Part::Keys(..) | Part::Done => {}
         }
-        true
+        None
     }
+}
+
+/// Encodes keys whose values were read as the field with this number.
+pub(super) fn encode_keys(pieces: &mut Pieces, field: u32, page: Page) {
+    let mut page = page.into_response();
+    page.kvs.drain(..).for_each(|kv| pieces.put_key_value(field, kv));
+    pieces.put_fields(&page);
 }
 
 /// A response that is ready to be encoded.
@@ -211,12 +220,14 @@ mod tests {
         let Measured { len, parts, .. } = measure(header, lazy.clone(), &|| true).unwrap();
         let mut pieces = Pieces::new(usize::MAX);
         for mut part in parts {
-            while part.encode_next(&mut pieces, 100, 5000) {}
+            while let Some((field, page)) = part.next(&mut pieces, 100, 5000) {
+                encode_keys(&mut pieces, field, page);
+            }
         }
         pieces.flush();
         let bytes: Vec<u8> =
             std::iter::from_fn(|| pieces.pop()).flat_map(|it| it.bytes()).collect();
-        let Outcome::Txn(whole) = lazy.evaluate() else { panic!("not a transaction") };
+        let Outcome::Txn(whole) = lazy.evaluate().unwrap() else { panic!("not a transaction") };
         assert_eq!(bytes.len(), len);
         assert!(bytes == outcome::txn(Some(header), whole).encode_to_vec());
     }

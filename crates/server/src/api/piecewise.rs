@@ -7,6 +7,7 @@ use super::access::authorize;
 use super::parts::{self, Measured};
 use super::range_pages::page_keys;
 use super::reads::Read;
+use super::values::read_for;
 use crate::base::limits::HELD_KEYS_MIN;
 use crate::base::workers::Length;
 use crate::node::shared::Shared;
@@ -14,7 +15,7 @@ use crate::rpc::call::{Call, Responses, status};
 use proto::etcdserverpb as pb;
 use replica::Actor;
 use std::sync::Arc;
-use store::{LazyKeys, LazyOutcome, Op, Revision, Txn, View};
+use store::{HasValues, LazyKeys, LazyOutcome, Op, Revision, Txn, View};
 use tonic::Status;
 use watchers::{Piece, Pieces};
 
@@ -150,9 +151,15 @@ async fn send(
     responses.start_message(measured.len).await?;
     let mut pieces = Pieces::new(piece_bytes);
     for mut part in measured.parts {
-        while part.encode_next(&mut pieces, page_keys(piece_bytes), piece_bytes) {
+        while let Some((field, mut page)) =
+            part.next(&mut pieces, page_keys(piece_bytes), piece_bytes)
+        {
+            pieces.owns_values = page.unread_bytes() > 0;
+            let page = read_for(responses, page).await.map_err(status::unreadable)?;
+            parts::encode_keys(&mut pieces, field, page);
             send_complete(&mut pieces, responses).await?;
         }
+        send_complete(&mut pieces, responses).await?;
     }
     pieces.flush();
     send_complete(&mut pieces, responses).await

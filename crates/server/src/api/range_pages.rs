@@ -3,9 +3,12 @@
 use crate::base::limits::{RANGE_PAGE_KEYS, RESULT_KEY_BYTES};
 use crate::rpc::call::status;
 use bytes::{BufMut, Bytes, BytesMut};
+use prost::Message as _;
 use proto::etcdserverpb as pb;
 use std::sync::Arc;
-use store::{Address, KeyValue, Range, RangeResult, Selection, SortOrder, SortTarget, View};
+use store::{
+    Address, HasValues, KeyValue, Range, RangeResult, Selection, SortOrder, SortTarget, Value, View,
+};
 use tonic::Status;
 
 /// The parts of one range. Merged, they are the whole response; the last one has header and count.
@@ -18,6 +21,34 @@ pub(super) struct RangePages {
     found: std::vec::IntoIter<KeyValue>,
     /// Header and count, for the last part; none once that was returned.
     last: Option<pb::RangeResponse>,
+}
+
+/// One part of a range. Its values may not have been read yet.
+pub(super) struct Page {
+    kvs: Vec<KeyValue>,
+    /// The other fields.
+    rest: pb::RangeResponse,
+}
+
+impl Page {
+    /// Returns the length of the response, without reading a value.
+    pub(super) fn encoded_len(&self) -> usize {
+        self.rest.encoded_len() + self.kvs.iter().map(watchers::key_value_field_len).sum::<usize>()
+    }
+
+    /// Returns the response of a page whose values were read.
+    pub(super) fn into_response(self) -> pb::RangeResponse {
+        pb::RangeResponse {
+            kvs: self.kvs.into_iter().map(watchers::key_value).collect(),
+            ..self.rest
+        }
+    }
+}
+
+impl HasValues for Page {
+    fn visit_values<'a>(&'a mut self, visit: &mut dyn FnMut(&'a mut Value)) {
+        self.kvs.visit_values(visit);
+    }
 }
 
 /// Returns the number of keys in the pages of a response that is made in pieces of so many bytes.
@@ -94,15 +125,22 @@ impl RangePages {
     }
 
     /// Reads the next page.
-    fn read_page(&mut self, keys_max: usize) {
+    fn read_page(&mut self, keys_max: usize, bytes_max: usize) {
         let Some((view, range)) = self.rest.take() else { return };
         let keys = keys_max.min(RANGE_PAGE_KEYS).min(range.limit as usize);
         let kvs = match &self.selected {
             Some(all) => {
                 let rest = &all[all.len() - range.limit as usize..];
-                rest[..keys].iter().map(|version| view.selected(*version, &range)).collect()
+                let kvs = rest[..keys].iter().map(|version| view.selected(*version, &range));
+                let mut bytes = 0;
+                let has_room = |kv: &KeyValue| {
+                    let before = bytes;
+                    bytes += kv.value.len();
+                    before < bytes_max.max(1)
+                };
+                kvs.take_while(has_room).collect()
             }
-            None => view.first_keys(&range, keys),
+            None => view.first_keys(&range, keys, bytes_max),
         };
         let limit = range.limit - kvs.len() as i64;
         let key = kvs.last().filter(|_| limit > 0).map(|last| after(&last.key));
@@ -112,26 +150,23 @@ impl RangePages {
 
     /// Returns the next part, with at most `keys_max` keys, and complete once it has `bytes_max` bytes;
     /// nothing after the last part.
-    pub(super) fn next(&mut self, keys_max: usize, bytes_max: usize) -> Option<pb::RangeResponse> {
+    pub(super) fn next(&mut self, keys_max: usize, bytes_max: usize) -> Option<Page> {
         self.last.as_ref()?;
         let mut kvs = Vec::new();
         let mut bytes = 0;
-        while kvs.len() < keys_max && bytes < bytes_max && self.fill(keys_max) {
-            kvs.extend(self.found.next().map(|kv| {
-                bytes += kv.key.len() + kv.value.len() + 32;
-                watchers::key_value(kv)
-            }));
+        while kvs.len() < keys_max && bytes < bytes_max && self.fill(keys_max, bytes_max) {
+            kvs.extend(self.found.next().inspect(|kv| bytes += kv.key.len() + kv.value.len() + 32));
         }
-        if self.fill(keys_max) {
-            return Some(pb::RangeResponse { kvs, ..pb::RangeResponse::default() });
+        if self.fill(keys_max, bytes_max) {
+            return Some(Page { kvs, rest: pb::RangeResponse::default() });
         }
-        self.last.take().map(|last| pb::RangeResponse { kvs, ..last })
+        self.last.take().map(|rest| Page { kvs, rest })
     }
 
     /// Reads the next page if it is needed. Returns whether there is one more key.
-    fn fill(&mut self, keys_max: usize) -> bool {
+    fn fill(&mut self, keys_max: usize, bytes_max: usize) -> bool {
         if self.found.len() == 0 {
-            self.read_page(keys_max);
+            self.read_page(keys_max, bytes_max);
         }
         self.found.len() > 0
     }
@@ -188,8 +223,9 @@ mod tests {
             {
                 let header = pb::ResponseHeader { revision: 9, ..Default::default() };
                 let mut pages = RangePages::new(header, view.clone(), range.clone()).unwrap();
-                let parts: Vec<_> =
-                    std::iter::from_fn(|| pages.next(keys_max, bytes_max)).collect();
+                let parts: Vec<_> = std::iter::from_fn(|| pages.next(keys_max, bytes_max))
+                    .map(Page::into_response)
+                    .collect();
                 let (last, others) = parts.split_last().unwrap();
                 assert!(others.iter().all(|part| part.header.is_none() && part.count == 0));
                 assert!(parts.iter().all(|part| part.kvs.len() <= keys_max));

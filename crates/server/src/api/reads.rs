@@ -4,6 +4,7 @@
 use super::access::authorize;
 use super::outcome;
 use super::range_pages::{RangePages, is_plain};
+use super::values::with_values;
 use crate::base::limits::{
     INLINE_ANSWER_BYTES_MAX, MEDIUM_ANSWER_BYTES_MAX, MEDIUM_READ_KEYS_MAX, NESTED_READ_KEYS_MAX,
     NESTED_READ_OPS_MAX, RANGE_PAGE_KEYS, SHORT_READ_KEYS_MAX,
@@ -17,7 +18,7 @@ use proto::etcdserverpb::RangeResponse;
 use replica::{Action, Actor};
 use std::sync::Arc;
 use store::{
-    Compare, CompareTarget, Cost, Op, Range, RangeResult, Refusal, SortTarget, Span, Txn,
+    Compare, CompareTarget, Cost, HasValues, Op, Range, RangeResult, Refusal, Span, Txn,
     TxnOutcome, View,
 };
 use tonic::Status;
@@ -73,14 +74,25 @@ impl Shared {
         let (header, view) = (Some(self.header_of(&published)), &published.view);
         let short = match &read {
             Read::Range(range) => short_range(view, range).map(|found| found.map(Found::Range)),
-            Read::Txn(txn) => is_short_txn(view, txn).then(|| view.txn(txn).map(Found::Txn)),
+            Read::Txn(txn) if is_short_txn(view, txn) => {
+                view.txn_in_memory(txn).map(|found| found.map(Found::Txn))
+            }
+            Read::Txn(_) => None,
         };
         match short {
             Some(Ok(found)) if call.prefers_pieces(found.payload_bytes()) => {
                 self.read_piecewise(call, actor, read, Length::Medium);
             }
-            Some(Ok(Found::Range(found))) => call.answer(Ok(outcome::range(header, found))),
-            Some(Ok(Found::Txn(found))) => call.answer(Ok(outcome::txn(header, found))),
+            Some(Ok(Found::Range(found))) => {
+                with_values(call, found, move |call, found| {
+                    call.answer(Ok(outcome::range(header, found)))
+                });
+            }
+            Some(Ok(Found::Txn(found))) => {
+                with_values(call, found, move |call, found| {
+                    call.answer(Ok(outcome::txn(header, found)))
+                });
+            }
             Some(Err(refusal)) => call.refuse(&status::refused(&refusal)),
             None => match (estimate(view, &read), read) {
                 ((length, bytes), Read::Range(range))
@@ -94,7 +106,8 @@ impl Shared {
         }
     }
 
-    /// Has a reader thread encode a range in one pass, unless it is much longer than was estimated.
+    /// Has a reader thread encode a range in one pass, unless it is much longer than was estimated,
+    /// or needs the disk.
     fn read_whole(
         self: &Arc<Self>,
         call: Call,
@@ -143,7 +156,7 @@ pub(super) fn estimate(view: &View, read: &Read) -> (Length, usize) {
         Read::Txn(txn) => view.txn_cost(txn),
     };
     let compares = match read {
-        Read::Range(range) => sorts_values(range),
+        Read::Range(range) => range.sorts_values(),
         Read::Txn(txn) => compares_values(txn),
     };
     let is_medium =
@@ -152,17 +165,13 @@ pub(super) fn estimate(view: &View, read: &Read) -> (Length, usize) {
     (length, usize::try_from(bytes).unwrap_or(usize::MAX))
 }
 
-/// Returns whether a range compares the bytes of many values, which may be a megabyte each and nearly equal.
-fn sorts_values(range: &Range) -> bool {
-    range.sort_target == SortTarget::Value && !range.range_end.is_empty()
-}
-
+/// Returns whether a transaction compares the bytes of many values, which may be a megabyte each.
 fn compares_values(txn: &Txn) -> bool {
     let compares =
         |compare: &Compare| compare.target == CompareTarget::Value && !compare.range_end.is_empty();
     txn.compare.iter().any(compares)
         || txn.success.iter().chain(&txn.failure).any(|op| match op {
-            Op::Range(range) => sorts_values(range),
+            Op::Range(range) => range.sorts_values(),
             Op::Txn(txn) => compares_values(txn),
             Op::Put(_) | Op::DeleteRange(_) | Op::Empty => false,
         })
@@ -188,7 +197,7 @@ fn ops(txn: &Txn) -> usize {
 
 /// Reads a range, unless it is long.
 pub(super) fn short_range(view: &View, range: &Range) -> Option<Result<RangeResult, Refusal>> {
-    if sorts_values(range) {
+    if range.sorts_values() {
         return None;
     }
     let limited = 0 < range.limit && range.limit <= SHORT_READ_KEYS_MAX as i64;
@@ -216,7 +225,8 @@ fn is_short_txn(view: &View, txn: &Txn) -> bool {
         || !compares_values(txn) && view.txn_cost(txn).keys <= SHORT_READ_KEYS_MAX as u64
 }
 
-/// Encodes all pages as one message. Returns `None` as soon as its length no longer `fits`.
+/// Encodes all pages as one message. Returns `None` as soon as its length no longer `fits`, or a
+/// value is not in memory.
 fn encode_whole(
     mut pages: RangePages,
     charge: Charge,
@@ -225,11 +235,11 @@ fn encode_whole(
 ) -> Result<Option<Encoded>, Status> {
     let mut response = LongMessage::new(charge);
     response.add(&RangeResponse { header: pages.take_header(), ..Default::default() });
-    while let Some(part) = pages.next(RANGE_PAGE_KEYS, INLINE_ANSWER_BYTES_MAX) {
-        if !fits(response.encoded_len()) {
+    while let Some(mut part) = pages.next(RANGE_PAGE_KEYS, INLINE_ANSWER_BYTES_MAX) {
+        if !fits(response.encoded_len()) || part.unread_bytes() > 0 {
             return Ok(None);
         }
-        response.add(&part);
+        response.add(&part.into_response());
         check_wanted(is_wanted)?;
     }
     Ok(Some(response.finish()))

@@ -1,6 +1,6 @@
 //! `Maintenance.Snapshot`: streams the published state as an etcd database, then its SHA-256.
 //!
-//! A reader thread encodes and hashes one chunk while the network thread sends the previous one, so
+//! A value thread encodes and hashes one chunk while the network thread sends the previous one, so
 //! a call holds two chunks and never blocks a thread on its client.
 
 use super::access::authorize;
@@ -8,19 +8,20 @@ use crate::base::version::CLUSTER_VERSION;
 use crate::base::workers::Length;
 use crate::net::connections::account::Priority;
 use crate::node::shared::Shared;
-use crate::rpc::call::{Requests, Responses, decode};
+use crate::rpc::call::{Requests, Responses, decode, status};
 use bytes::Bytes;
 use proto::etcdserverpb as pb;
 use replica::{Action, Actor};
 use snapshot::Encoder;
 use std::sync::Arc;
 use std::time::Instant;
+use store::Purpose;
 use tonic::Status;
 use tracing::{info, warn};
 
 /// The length of the blob in a message, as in etcd.
 const BLOB_BYTES: usize = 32 << 10;
-/// The bytes that a reader thread encodes in one step.
+/// The bytes that a value thread encodes in one step.
 const CHUNK_BYTES: usize = 16 * BLOB_BYTES;
 
 impl Shared {
@@ -79,12 +80,13 @@ impl Shared {
         let budget = Arc::clone(&responses.budget);
         let encode = |mut encoder: Box<Encoder>| {
             let step = move |_: &dyn Fn() -> bool| (encoder.next_chunk(CHUNK_BYTES), encoder);
-            budget.on_reader(Length::Medium, step)
+            budget.on_disk(Purpose::Scan, step)
         };
         let mut remaining = encoder.database_bytes();
         let mut next = encode(encoder);
         loop {
             let (chunk, encoder) = next.await;
+            let chunk = chunk.map_err(status::unreadable)?;
             if chunk.is_empty() {
                 // Dropping the encoder may free compacted history, which takes time.
                 let hash = budget.on_reader(Length::Medium, |_| encoder.finish()).await;

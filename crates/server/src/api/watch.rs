@@ -5,6 +5,7 @@
 
 use super::piecewise::send_piece;
 use super::row::{Rpc, Rule};
+use super::values::read_for;
 use super::watch_access::{WatchAccess, denial_reason, refusal};
 use crate::base::limits::{WATCH_BURST, WATCH_REQUESTS_MAX, WATCH_WORK_MAX};
 use crate::net::connections::account::Priority;
@@ -22,9 +23,10 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use store::Unreadable;
 use tokio::time::Sleep;
 use tonic::Status;
-use watchers::{LongResponse, Next, Now, Step, WATCHER_BYTES};
+use watchers::{LongResponse, Next, Now, Response, Step, WATCHER_BYTES};
 
 /// The RPCs of `etcdserverpb.Watch`.
 pub(super) const RPCS: &[Rpc] = &[Rpc::streaming(
@@ -101,14 +103,48 @@ impl WatchCall {
             let is_idle = matches!(next, Next::Idle);
             self.worked = if is_idle { Duration::ZERO } else { self.worked + begun.elapsed() };
             self.responses.send_batch(batch).await?;
-            if let Next::Long(response) = next {
-                let service = Arc::clone(&self.service);
-                // Boxed, so that an idle stream does not carry the state of this future.
-                Box::pin(service.while_affordable(swept, self.send_long(response))).await?;
+            // Boxed, so that an idle stream does not carry the state of these futures.
+            match next {
+                Next::Long(response) => {
+                    let service = Arc::clone(&self.service);
+                    Box::pin(service.while_affordable(swept, self.send_long(response))).await?;
+                }
+                Next::Unread(response) => Box::pin(self.send_unread(response)).await?,
+                Next::Response(_) | Next::Working | Next::Idle => {}
             }
             if !is_idle {
                 self.rest().await;
             }
+        }
+    }
+
+    /// Sends events whose values are on the disk. Only this stream waits for them.
+    async fn send_unread(&mut self, response: Response) -> Result<(), Status> {
+        let watch_id = response.watch_id();
+        match read_for(&mut self.responses, response).await {
+            Ok(response) => {
+                let mut batch = self.responses.batch();
+                response.messages(|head, events| batch.push(head, events));
+                self.responses.send_batch(batch).await
+            }
+            Err(unreadable) => self.cancel(watch_id, Some(unreadable)).await,
+        }
+    }
+
+    /// Cancels a watcher whose events need an `unreadable` value, or else are too large.
+    async fn cancel(
+        &mut self,
+        watch_id: i64,
+        unreadable: Option<Unreadable>,
+    ) -> Result<(), Status> {
+        let canceled = {
+            let published = self.service.published.load();
+            let now = Now { view: &published.view, header: self.service.header_of(&published) };
+            self.stream.cancel_unsendable((watch_id, unreadable), &now)
+        };
+        match canceled {
+            Some(canceled) => self.responses.send(&canceled).await,
+            None => Ok(()),
         }
     }
 
@@ -122,12 +158,12 @@ impl WatchCall {
                 Step::Working => {}
                 Step::Start(len) => self.responses.start_message(len).await?,
                 Step::Piece(piece) => send_piece(piece, &mut self.responses).await?,
-                Step::TooLarge(watch_id) => {
-                    let header = self.service.header_of(&self.service.published.load());
-                    if let Some(canceled) = self.stream.cancel_too_large(watch_id, header) {
-                        self.responses.send(&canceled).await?;
-                    }
+                Step::Unread => {
+                    response = read_for(&mut self.responses, response)
+                        .await
+                        .map_err(status::unreadable)?;
                 }
+                Step::Unsendable(watch_id, unreadable) => self.cancel(watch_id, unreadable).await?,
             }
             self.rest().await;
         }

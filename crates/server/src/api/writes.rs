@@ -1,5 +1,6 @@
 //! Writes: each is replicated and applied before its call is answered.
 
+use super::values::{read_for_member, with_values};
 use crate::base::limits::{
     COSTLY_WRITE_KEYS_MAX, COSTLY_WRITE_KEYS_MIN, MEMBER_CHANGE_PAUSE, REQUEST_ENVELOPE_BYTES,
     RESULT_KEY_BYTES,
@@ -70,7 +71,7 @@ impl Shared {
         match reply {
             Reply::Applied { outcome, revision } => {
                 let outcome = outcome.map_err(|refusal| status::refused(&refusal))?;
-                Ok((outcome, revision))
+                Ok((read_for_member(self, outcome).await?, revision))
             }
             reply => Err(status::failed(&reply, status::Access::Write)),
         }
@@ -209,8 +210,12 @@ impl Shared {
                 let outcome = outcome.into_lazy(revision).expect("it has keys");
                 service.write_piecewise(call, outcome, revision);
             }
-            result => call
-                .answer(result.and_then(|(outcome, revision)| answer(&service, outcome, revision))),
+            Ok((outcome, revision)) => {
+                with_values(call, outcome, move |call, it| {
+                    call.answer(answer(&service, it, revision))
+                });
+            }
+            Err(status) => call.refuse(&status),
         });
     }
 }

@@ -466,6 +466,16 @@ pub const DIAL_BACKOFF_MAX: Duration = Duration::from_millis(500);
 pub const FOUNDING_DELAY: Duration = DIAL_BACKOFF_MAX.saturating_mul(2);
 /// Time for one call that fetches pieces. The peer may have to read its whole log.
 pub const PIECE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The time that a read waits for one peer to supply a corrupt value.
+pub const VALUE_FETCH_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time between two searches for the values that no member had.
+pub const LOST_VALUES_INTERVAL: Duration = Duration::from_secs(30);
+/// Threads that read values for requests that name their keys, and for all others. A disk serves
+/// about so many reads at once.
+pub const VALUE_THREADS: [usize; 2] = [12, 4];
+/// The default quota is the size of the volume divided by this, because files, two checkpoints and
+/// the log take up to two and a half times the store's size.
+pub const VOLUME_QUOTA_PART: u64 = 3;
 /// Maximum size of a request for pieces, in bytes.
 pub const PIECE_REQUEST_BYTES_MAX: usize = 256 << 10;
 /// Interval at which a corrupt member checks whether its peers have changed.

@@ -22,6 +22,8 @@ type Work = Box<dyn FnOnce() + Send>;
 /// Threads with a common queue. They end when this is dropped.
 pub struct Workers {
     queue: Arc<Queue>,
+    /// Whether any thread may take any work, so that one is woken and not all.
+    are_alike: bool,
 }
 
 /// The work that no thread has taken.
@@ -62,9 +64,18 @@ impl Workers {
         Workers::start("bcrypt", &threads, priority::lower_for_this_thread)
     }
 
+    /// Starts so many threads that wait for the disk.
+    ///
+    /// # Errors
+    /// When the system gives no thread.
+    pub fn for_disk(name: &str, threads: usize) -> io::Result<Workers> {
+        Workers::start(name, &vec![Length::Long; threads], || ())
+    }
+
     /// Starts one thread for each length, which takes work up to that length.
     fn start(name: &str, threads: &[Length], prepare: fn()) -> io::Result<Workers> {
-        let workers = Workers { queue: Arc::default() };
+        let workers =
+            Workers { queue: Arc::default(), are_alike: !threads.contains(&Length::Medium) };
         for (number, &longest) in threads.iter().enumerate() {
             let queue = Arc::clone(&workers.queue);
             std::thread::Builder::new().name(format!("{name}-{number}")).spawn(move || {
@@ -109,7 +120,11 @@ impl Workers {
         waiting.push(holder, Box::new(work));
         let refused = (waiting.len() > waiting_max).then(|| waiting.pop_largest());
         drop((state, refused));
-        self.queue.changed.notify_all();
+        if self.are_alike {
+            self.queue.changed.notify_one()
+        } else {
+            self.queue.changed.notify_all()
+        }
         result.map(Result::ok)
     }
 

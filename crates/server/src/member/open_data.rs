@@ -73,7 +73,7 @@ pub(super) fn open_data(
         warn!("{warning}");
     }
     note_start(setup, &started.restored.log, started.is_new);
-    space::note_limits(&config.sizes);
+    space::note_limits(&setup.sizes.load());
     let loss = Loss { held: started.restored.log.lost.index, damage };
     Ok((started, loss))
 }

@@ -96,7 +96,9 @@ impl Planned {
         let Execution { addresses, .. } = { execution };
         let (disk, metrics) = (locked.disk().clone(), Arc::new(Metrics::new()));
         let setup = Arc::new(Setup {
-            sizes: ArcSwap::from_pointee(config.sizes),
+            sizes: ArcSwap::from_pointee(
+                config.sizes.with(config.sizes.memory, disk.volume_bytes()),
+            ),
             config,
             dir,
             disk,

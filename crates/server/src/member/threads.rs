@@ -27,7 +27,7 @@ use crate::node::threads::inbox::NodeMessage;
 use crate::node::threads::node::{self, NodePorts};
 use crate::node::threads::pending_requests::{self, PendingHandle, ReplyRouter};
 use crate::node::threads::watching::WatchingThreads;
-use crate::node::threads::{disk, scrubbing};
+use crate::node::threads::{disk, scrubbing, values};
 use crate::rpc::auth::{Identifier, Passwords};
 use crate::rpc::call::CallRecorder;
 use crate::settings::Config;
@@ -64,12 +64,19 @@ pub(super) fn start(
     let (disk_work, disk) = disk::start(storage, &inbox, &setup.metrics, &setup.halt)?;
     let (checkpoint_work, checkpoints) = CheckpointThread::start(checkpoints, &service, &inbox)?;
     scrubbing::start(scrubber, Arc::clone(&setup), inbox.clone())?;
+    let value_work = values::start(&service, &inbox)?;
     let calls = dispatch::peer_port_calls(&service);
     let node = NodeThread {
         replica,
         messages,
         handle: node_handle,
-        ports: NodePorts::new(&service, &outgoing, disk_work.clone(), checkpoint_work, replies),
+        ports: NodePorts::new(
+            &service,
+            &outgoing,
+            disk_work.clone(),
+            (checkpoint_work, value_work),
+            replies,
+        ),
         transport: Transport::new(&service, Arc::clone(&outgoing), inbox.clone(), calls),
     };
     let node = node.start(listeners.peers, &files)?;
@@ -166,7 +173,9 @@ fn tick(config: &Config) -> Duration {
     config.heartbeat / TICKS_PER_HEARTBEAT
 }
 
-fn replica_config(Setup { config, cluster, .. }: &Setup) -> Result<replica::Config, StartError> {
+fn replica_config(
+    Setup { config, cluster, sizes, .. }: &Setup,
+) -> Result<replica::Config, StartError> {
     let tick = tick(config);
     let ticks = |time: Duration| (time.as_micros() / tick.as_micros().max(1)) as u32;
     let seed = random_u64()?;
@@ -193,7 +202,7 @@ fn replica_config(Setup { config, cluster, .. }: &Setup) -> Result<replica::Conf
         budget: replica::RoundBudget::default(),
         cost_limits: store::CostLimits::default(),
         checkpoint_bytes: CHECKPOINT_BYTES,
-        space: config.sizes.space,
+        space: sizes.load().space,
         feature_level: FeatureLevel::LATEST,
     })
 }

@@ -9,6 +9,7 @@ use crate::settings::memory::{FLAG_SOURCE, MemoryBudgets};
 use replica::{Input, NodeEvent};
 use std::sync::Arc;
 use std::time::Instant;
+use store::Usage;
 
 /// Runs for as long as the member does.
 pub async fn follow(member: Arc<Shared>, inbox: NodeInbox) {
@@ -28,7 +29,9 @@ pub async fn follow(member: Arc<Shared>, inbox: NodeInbox) {
 fn note_free_memory(member: &Shared) {
     let (limit, shares) = (member.setup.memory().limit, &member.resources.shares);
     let estimate = || {
-        MEMORY_BASE_BYTES + member.published.load().view.memory() * 3 / 2 + shares.all_used() as u64
+        let view = &member.published.load().view;
+        let Usage { unwritten, cached, .. } = view.cache().usage();
+        MEMORY_BASE_BYTES + view.memory() * 3 / 2 + unwritten + cached + shares.all_used() as u64
     };
     let resident = process_stats::resident_bytes().unwrap_or_else(estimate);
     let signed = |bytes: u64| isize::try_from(bytes).unwrap_or(isize::MAX);
@@ -36,21 +39,31 @@ fn note_free_memory(member: &Shared) {
 }
 
 fn follow_limit(member: &Shared, inbox: &NodeInbox) {
-    let before = member.setup.memory();
-    if before.source == FLAG_SOURCE {
+    let (before, volume_bytes) = (member.setup.sizes.load(), member.setup.disk.volume_bytes());
+    let memory = resized(before.memory, member.config.request_bytes_max);
+    // Some file systems, such as ZFS, report a size that changes with each write of a neighbour.
+    if memory == before.memory
+        && volume_bytes.abs_diff(before.volume_bytes) <= before.volume_bytes / 32
+    {
         return;
     }
-    let (limit, source) = memory::limit();
-    if limit == before.limit || source == memory::ASSUMED {
-        return;
-    }
-    let new = MemoryBudgets::new(limit, member.config.request_bytes_max);
-    // A store that is loaded already is no reason to exit. It raises NOSPACE instead.
-    let memory = MemoryBudgets { source, store_max: new.store_max.max(before.store_max), ..new };
-    let sizes = member.setup.sizes.load().with_memory(memory);
+    let sizes = before.with(memory, volume_bytes);
     member.setup.sizes.store(Arc::new(sizes));
     member.resources.shares.resize(&memory);
     let resized = Input::Resized { space: sizes.space, admitted_bytes_max: memory.admitted };
     let _ = inbox.send(NodeEvent::Inputs(vec![resized]).into());
     note_limits(&sizes);
+}
+
+fn resized(before: MemoryBudgets, request_bytes_max: usize) -> MemoryBudgets {
+    if before.source == FLAG_SOURCE {
+        return before;
+    }
+    let (limit, source) = memory::limit();
+    if limit == before.limit || source == memory::ASSUMED {
+        return before;
+    }
+    let new = MemoryBudgets::new(limit, request_bytes_max);
+    // A store that is loaded already is no reason to exit. It raises NOSPACE instead.
+    MemoryBudgets { source, store_max: new.store_max.max(before.store_max), ..new }
 }

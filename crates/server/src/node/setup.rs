@@ -32,7 +32,7 @@ pub struct Setup {
     pub metrics: Arc<Metrics>,
     pub audit: Option<AuditLog>,
     pub halt: Halt,
-    /// The only part that changes later: it follows the limit of a cgroup.
+    /// The only part that changes later: it follows the limit of a cgroup, and the volume.
     pub sizes: ArcSwap<Sizes>,
 }
 
@@ -42,9 +42,9 @@ impl Setup {
         self.sizes.load().memory
     }
 
-    /// Returns the current quota of the store.
-    pub fn quota_bytes(&self) -> Option<u64> {
-        self.sizes.load().space.quota_bytes
+    /// Returns the size at which this store is full.
+    pub fn quota_for(&self, view: &store::View) -> u64 {
+        self.sizes.load().quota_for(view)
     }
 
     /// Halts a member whose log no longer belongs to its cluster. `via` is a member of that cluster.

@@ -26,7 +26,8 @@ pub fn note_limits(Sizes { memory, space, .. }: &Sizes) {
     info!(
         limit = mebibytes(memory.limit),
         source = memory.source,
-        quota = space.quota_bytes.map_or("off".to_owned(), mebibytes),
+        quota = space.quota_bytes.filter(|it| *it < u64::MAX).map_or("off".to_owned(), mebibytes),
+        store = mebibytes(memory.store),
         responses = size(memory.responses),
         requests = size(memory.requests),
         connections = memory.connections / CONNECTION_BYTES,
@@ -53,8 +54,8 @@ pub fn check_memory(
     let too_large = |action: &str, bytes| {
         Err(Exit::OutOfMemory(format!("cannot {action}: {}", memory.too_large(bytes))))
     };
-    if let Some(shortage) = now.shortage.filter(|it| it.store_bytes > bytes_max) {
-        return too_large("catch up", shortage.store_bytes);
+    if let Some(shortage) = now.shortage.filter(|it| it.memory_bytes > bytes_max) {
+        return too_large("catch up", shortage.memory_bytes);
     }
     let was_bypassed = || {
         bytes > before.view.memory()
@@ -80,16 +81,20 @@ pub async fn warn_of_shortage(member: Arc<Shared>) {
         if shortage.quota_bytes.is_none() && fit_at.elapsed() < DISK_SHORTAGE_TIME_MIN {
             continue;
         }
-        let (memory, mut needs) = (member.setup.memory(), Vec::new());
+        let (sizes, mut needs) = (member.setup.sizes.load_full(), Vec::new());
         // With a margin, because the store grows until the member is restarted.
         if let Some(quota) = shortage.quota_bytes.map(|it| it.saturating_add(it / 8)) {
-            if quota > memory.store {
+            let in_memory = u128::from(quota) * u128::from(shortage.memory_bytes)
+                / u128::from(shortage.store_bytes.max(1));
+            let in_memory = u64::try_from(in_memory).unwrap_or(quota);
+            if in_memory > sizes.memory.store {
                 needs.push(format!(
                     "a --memory-limit of {} MiB",
-                    limit_for_quota(quota).div_ceil(1 << 20)
+                    limit_for_quota(in_memory).div_ceil(1 << 20)
                 ));
             }
-            if member.setup.quota_bytes() != Some(memory.store) {
+            let follows_memory = sizes.quota_flag.is_none() && in_memory == quota;
+            if sizes.space.quota_bytes < Some(quota) && !follows_memory {
                 needs.push(format!("a --quota-backend-bytes of {quota}"));
             }
         }
@@ -149,13 +154,13 @@ pub async fn warn_early(member: Arc<Shared>) {
     let is_due =
         |warned: Option<Instant>| warned.is_none_or(|at| at.elapsed() >= QUOTA_WARNING_INTERVAL);
     loop {
-        let quota = member.setup.quota_bytes().unwrap_or(u64::MAX);
         let published = member.published.load_full();
+        let quota = member.setup.quota_for(&published.view);
         if matches!(published.disk, DiskLevel::Low | DiskLevel::Short) && is_due(disk_warned) {
             disk_warned = Some(Instant::now());
             warn!("disk space is low; keeping only one checkpoint and little log. Add space");
         }
-        let percent = published.view.memory().saturating_mul(100) / quota.max(1);
+        let percent = published.view.size().saturating_mul(100) / quota.max(1);
         if percent >= QUOTA_WARNING_PERCENT && published.shortage.is_none() && is_due(store_warned)
         {
             store_warned = Some(Instant::now());
@@ -171,14 +176,19 @@ pub async fn warn_early(member: Arc<Shared>) {
 }
 
 fn note_store(sizes: &Sizes, state: &ReadState, quota: u64) {
-    let (size, history) = (state.view.memory(), state.view.history_memory());
+    let (size, history) = (state.view.size(), state.view.history_size());
     let advice = match sizes.space.retention {
         None if 4 * history > size => "Compact, or set --auto-compaction-retention",
         Some(_) if 4 * history > size => "Compact, or lower --auto-compaction-retention",
-        _ if quota < sizes.memory.store => {
+        _ if sizes.space.quota_bytes > Some(quota)
+            || size == state.view.memory() && quota == sizes.memory.store =>
+        {
+            "Delete keys and compact, or add memory and raise --memory-limit"
+        }
+        _ if sizes.quota_flag.is_some() => {
             "Delete keys and compact, or raise --quota-backend-bytes"
         }
-        _ => "Delete keys and compact, or add memory and raise --memory-limit",
+        _ => "Delete keys and compact, or enlarge the volume",
     };
     warn!(
         size = mebibytes(size),

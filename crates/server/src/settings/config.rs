@@ -398,15 +398,15 @@ mod tests {
     }
 
     #[test]
-    fn quota_follows_the_memory_limit_unless_a_lower_one_is_given() {
-        let quota = |value: &str| {
-            let config =
-                config(&["--memory-limit=512MiB", &format!("--quota-backend-bytes={value}")])
-                    .unwrap();
-            (config.sizes.space.quota_bytes.map(|bytes| bytes >> 20), config.warnings.len())
+    fn quota_follows_the_volume_or_the_flag_as_far_as_the_keys_fit_into_memory() {
+        let quotas = |value: &str| {
+            let flags = ["--memory-limit=512MiB", &format!("--quota-backend-bytes={value}")];
+            let sizes = config(&flags).unwrap().sizes;
+            let space = sizes.with(sizes.memory, 30 << 30).space;
+            [1, 20, 100].map(|ratio| space.quota_for(ratio << 20, 1 << 20) >> 20)
         };
-        let expected = [(Some(211), 0), (Some(1), 0), (Some(211), 1), (Some(211), 1)];
-        assert_eq!(["0", "1048576", "2147483648", "-1"].map(quota), expected);
+        let expected = [[211, 4223, 10_240], [1, 1, 1], [211, 2048, 2048], [211, 4223, 21_119]];
+        assert_eq!(["0", "1048576", "2147483648", "-1"].map(quotas), expected);
     }
 
     #[test]

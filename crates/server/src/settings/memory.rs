@@ -22,7 +22,7 @@ pub struct MemoryBudgets {
     pub limit: u64,
     /// Where the limit comes from.
     pub source: &'static str,
-    /// The size of the store for which the other budgets leave room: the default quota.
+    /// The memory of the store and its cache, for which the other budgets leave room.
     pub store: u64,
     /// The size of the largest store that is loaded at all.
     pub store_max: u64,
@@ -85,7 +85,7 @@ impl MemoryBudgets {
     /// Returns the message for a store that exceeds [`MemoryBudgets::store_max`].
     pub fn too_large(&self, store_bytes: u64) -> String {
         format!(
-            "a store of {} does not fit into the memory limit of {} ({}). It needs at least {}, and \
+            "a store whose keys and short values take {} does not fit into the memory limit of {} ({}). It needs at least {}, and \
              {} to accept puts: add memory, or raise --memory-limit",
             mebibytes(store_bytes),
             mebibytes(self.limit),

@@ -1,9 +1,9 @@
 //! The flags for the quota and for automatic compaction.
 
-use crate::base::limits::DISK_RESERVE_BYTES;
+use crate::base::limits::{DISK_RESERVE_BYTES, VOLUME_QUOTA_PART};
 use crate::settings::error::ConfigError;
 use crate::settings::flags::Flags;
-use crate::settings::memory::{MemoryBudgets, mebibytes};
+use crate::settings::memory::MemoryBudgets;
 use crate::settings::typed_values::invalid;
 use replica::{HistoryRetention, SpaceLimits};
 use std::time::Duration;
@@ -13,24 +13,36 @@ use std::time::Duration;
 pub struct Sizes {
     pub memory: MemoryBudgets,
     pub space: SpaceLimits,
-    /// The value of `--quota-backend-bytes`, or the maximum without one.
-    quota_bytes_max: u64,
+    /// The value of `--quota-backend-bytes`, if it is given.
+    pub quota_flag: Option<u64>,
+    /// The size of the data directory's file system; 0 until it is known.
+    pub volume_bytes: u64,
 }
 
 impl Sizes {
-    /// Returns the sizes for another memory limit.
-    pub fn with_memory(&self, memory: MemoryBudgets) -> Sizes {
-        let quota_bytes = self.quota_bytes_max.min(memory.store);
+    /// Returns the sizes for another memory limit and volume.
+    pub fn with(&self, memory: MemoryBudgets, volume_bytes: u64) -> Sizes {
+        let quota_bytes =
+            self.quota_flag.unwrap_or(memory.store.max(volume_bytes / VOLUME_QUOTA_PART));
         // Half the default quota again is the most that is safe.
-        let tombstone_bytes_max = Some(memory.store - quota_bytes + memory.store / 2);
-        let space =
-            SpaceLimits { quota_bytes: Some(quota_bytes), tombstone_bytes_max, ..self.space };
-        Sizes { memory, space, ..*self }
+        let tombstone_bytes_max = Some(memory.store.saturating_sub(quota_bytes) + memory.store / 2);
+        let space = SpaceLimits {
+            quota_bytes: Some(quota_bytes),
+            memory_bytes: Some(memory.store),
+            cache_bytes: Some(memory.store),
+            tombstone_bytes_max,
+            ..self.space
+        };
+        Sizes { memory, space, volume_bytes, ..*self }
+    }
+
+    /// Returns the size at which this store is full, by the quota or by the memory limit.
+    pub fn quota_for(&self, view: &store::View) -> u64 {
+        self.space.quota_for(view.size(), view.memory())
     }
 }
 
-/// Reads the flags, and lowers a quota that the memory limit cannot hold. A member could otherwise
-/// accept a store that it cannot load again.
+/// Reads the flags.
 ///
 /// # Errors
 /// The first value that cannot be used.
@@ -44,14 +56,6 @@ pub fn sizes(
         Some(bytes) => Some(u64::try_from(bytes).unwrap_or(u64::MAX)),
         None => return Err(invalid(given, "quota-backend-bytes", "expected a number of bytes")),
     };
-    if quota_bytes > Some(memory.store) {
-        warnings.push(format!(
-            "--quota-backend-bytes exceeds the {} that fit into the memory limit of {}, so the \
-             quota is that size. For a larger store, add memory or raise --memory-limit",
-            mebibytes(memory.store),
-            mebibytes(memory.limit)
-        ));
-    }
     let retention = retention(given)?;
     let text = given.value("auto-compaction-retention");
     if matches!(retention, Some(HistoryRetention::Revisions(_))) && text.parse::<i64>().is_err() {
@@ -61,14 +65,12 @@ pub fn sizes(
         ));
     }
     let space = SpaceLimits {
-        quota_bytes: None,
-        tombstone_bytes_max: None,
         reserve_bytes: DISK_RESERVE_BYTES,
         retention,
         is_archived: !given.value("backup-url").is_empty(),
+        ..SpaceLimits::default()
     };
-    Ok(Sizes { memory, space, quota_bytes_max: quota_bytes.unwrap_or(u64::MAX) }
-        .with_memory(memory))
+    Ok(Sizes { memory, space, quota_flag: quota_bytes, volume_bytes: 0 }.with(memory, 0))
 }
 
 /// Reads the retention as etcd does: a plain number counts hours or revisions, depending on the mode.

@@ -7,5 +7,5 @@ pub(crate) mod leases;
 pub mod linearizability;
 mod memberships;
 pub mod oracle;
-mod read_states;
+pub(crate) mod read_states;
 pub(crate) mod watches;

@@ -41,10 +41,12 @@ impl Oracle {
     pub(crate) fn check_contents(&self, id: NodeId, view: &View, revision: Revision) {
         let own = everything(view, revision);
         let model = || self.model.contents(revision);
-        if own.iter().eq(model()) {
+        if own.len() == model().count()
+            && own.iter().zip(model()).all(|(own, model)| is_same_kv(own, model))
+        {
             return;
         }
-        match own.iter().zip(model()).find(|(own, model)| own != model) {
+        match own.iter().zip(model()).find(|(own, model)| !is_same_kv(own, model)) {
             Some((own, model)) => {
                 panic!("n{id} at {revision} has {own:?}, and should have {model:?}")
             }
@@ -68,7 +70,7 @@ impl Oracle {
             match (own.next(), model.next()) {
                 (None, None) => return,
                 (own, model) => assert!(
-                    own.as_ref() == model,
+                    own.as_ref().zip(model).is_some_and(|(own, model)| is_same(own, model)),
                     "n{id} says that after {after} there was {own:?}, and it was {model:?}"
                 ),
             }
@@ -146,6 +148,21 @@ impl Oracle {
             "a read of {range:?} at {revision} gave {answer:?}, and was {expected:?}"
         );
     }
+}
+
+/// Returns whether a member's change is the `expected` one. A value that is not in memory is compared
+/// by its checksum, so that a check changes no cache.
+pub(crate) fn is_same(own: &Change, expected: &Change) -> bool {
+    match (own, expected) {
+        (Change::Put(own), Change::Put(expected)) => is_same_kv(own, expected),
+        _ => own == expected,
+    }
+}
+
+fn is_same_kv(own: &KeyValue, expected: &KeyValue) -> bool {
+    let Some(unread) = own.value.unread() else { return own == expected };
+    unread.stub.matches(&expected.value.clone().into_bytes())
+        && KeyValue { value: expected.value.clone(), ..own.clone() } == *expected
 }
 
 fn everything(view: &View, revision: Revision) -> Vec<KeyValue> {

@@ -367,7 +367,7 @@ fn is(found: Option<&mvccpb::KeyValue>, expected: Option<&KeyValue>) -> bool {
     match (found, expected) {
         (Some(found), Some(expected)) => {
             found.key == expected.key
-                && found.value == expected.value
+                && found.value == expected.value.clone().into_bytes()
                 && found.version == expected.version
                 && found.create_revision == expected.create_revision.0
                 && found.mod_revision == expected.mod_revision.0

@@ -7,6 +7,7 @@ use crate::cluster::{Cluster, Event};
 use crate::marks::Mark;
 use raft::{NodeId, RoleName};
 use replica::{Input, Reply, RequestId};
+use store::HasValues as _;
 use store::{Outcome, Refusal};
 
 impl Cluster {
@@ -106,7 +107,8 @@ impl Cluster {
     pub(crate) fn on_reply(&mut self, id: NodeId, request: RequestId, reply: Reply) {
         self.marks
             .sometimes(Mark::AnsweredAfterSlices, matches!(reply, Reply::AppliedLazily { .. }));
-        let (reply, asked) = (reply.evaluated(), self.requests.pending.remove(&request));
+        let (reply, is_read) = self.with_values(id, reply);
+        let asked = self.requests.pending.remove(&request);
         let Some(asked) = asked else {
             panic!("n{id} answers {request:?} twice, or what nobody asked: {reply:?}");
         };
@@ -144,7 +146,32 @@ impl Cluster {
         {
             self.activity.swept.push(process.published.view.clone());
         }
-        self.answer_operation(id, request, operation, reply);
+        self.answer_operation(
+            id,
+            request,
+            operation,
+            if is_read { reply } else { Reply::OutcomeUnknown },
+        );
+    }
+
+    /// Reads the keys and values of a reply. If that fails, returns an applied write without them, and
+    /// false.
+    fn with_values(&mut self, id: NodeId, reply: Reply) -> (Reply, bool) {
+        let (Reply::Applied { revision, .. } | Reply::AppliedLazily { revision, .. }) = reply
+        else {
+            return (reply, true);
+        };
+        let read = || match reply.evaluated() {
+            Reply::Applied { outcome: Err(store::Refusal::Unreadable(error)), .. } => Err(*error),
+            Reply::Applied { outcome: Ok(mut outcome), revision } => {
+                outcome.read_values(store::Purpose::Get)?;
+                Ok(Reply::Applied { outcome: Ok(outcome), revision })
+            }
+            reply => Ok(reply),
+        };
+        let outcome = Ok(store::Outcome::Put { prev: None });
+        self.read_values(id, read)
+            .map_or((Reply::Applied { outcome, revision }, false), |it| (it, true))
     }
 
     /// Turns a member's reply into the outcome of a client's operation.
@@ -210,10 +237,13 @@ impl Cluster {
         if let Some(floor) = self.requests.read_floors.remove(&operation) {
             assert!(applied >= floor, "n{id} serves a read at {applied}, asked after {floor}");
         }
-        let request = &self.clients.operation(operation).request;
-        let answer = serve(&process.published, request);
-        if let Request::Range(range) = request {
-            self.oracle.check_local_range(range, &answer, &process.published.view);
+        let (request, view) =
+            (self.clients.operation(operation).request.clone(), process.published.view.clone());
+        let Some(answer) = self.read_values(id, || serve(&view, &request)) else {
+            return self.tell(operation, ClientOutcome::Unknown);
+        };
+        if let Request::Range(range) = &request {
+            self.oracle.check_local_range(range, &answer, &view);
         }
         self.tell(operation, ClientOutcome::Answered(answer));
     }

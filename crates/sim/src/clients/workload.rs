@@ -9,9 +9,9 @@ use proto::etcdserverpb as pb;
 use proto::etcdserverpb::compare::TargetUnion;
 use proto::etcdserverpb::request_op::Request as Op;
 use raft::NodeId;
-use replica::{ReadState, RequestKind};
+use replica::RequestKind;
 use std::fmt;
-use store::{Command, Limits, Outcome, Revision};
+use store::{Command, HasValues, Limits, Outcome, Purpose, Refusal, Revision, Unreadable, View};
 
 /// The clients of a run. Each does one thing at a time, at a member of its choice; when it does not
 /// hear from that, it goes to another one. The last client asks nothing by itself: it probes.
@@ -455,8 +455,11 @@ impl Wire {
 }
 
 /// Answers a read from a member's state, as a network thread does.
-pub fn serve(published: &ReadState, request: &Request) -> Answer {
-    let (view, revision) = (&published.view, published.view.revision());
+///
+/// # Errors
+/// When a value cannot be read.
+pub fn serve(view: &View, request: &Request) -> Result<Answer, Unreadable> {
+    let revision = view.revision();
     let answer = match request {
         Request::Range(range) => view.range(range).map(|result| Answer::Range(result, revision)),
         Request::Command(Command::Txn(txn)) => {
@@ -464,5 +467,14 @@ pub fn serve(published: &ReadState, request: &Request) -> Answer {
         }
         Request::Command(command) => panic!("{command:?} is no read"),
     };
-    answer.unwrap_or_else(Answer::Refused)
+    match answer {
+        Err(Refusal::Unreadable(error)) => Err(*error),
+        Ok(Answer::Range(mut result, _)) => {
+            result.read_values(Purpose::Get).map(|()| Answer::Range(result, revision))
+        }
+        Ok(Answer::Done(mut outcome, _)) => {
+            outcome.read_values(Purpose::Scan).map(|()| Answer::Done(outcome, revision))
+        }
+        answer => Ok(answer.unwrap_or_else(Answer::Refused)),
+    }
 }

@@ -16,7 +16,7 @@ impl Cluster {
     pub(crate) fn on_checkpoint_work(&mut self, id: NodeId, work: CheckpointWork) {
         let takes = self.checkpoint_time(id);
         if let CheckpointWork::Write(state, _)
-        | CheckpointWork::Repair(state, _)
+        | CheckpointWork::Repair(state, ..)
         | CheckpointWork::Reclaim(state, _) = &work
         {
             self.oracle.note_frozen(id, state);
@@ -116,6 +116,9 @@ impl Cluster {
                 self.activity.note_checkpoint(id, written.at.index, !written.repairs);
                 self.oracle.note_checkpoint(id, state);
                 self.tell_digest(id, state);
+                if self.timing.one_in(8) {
+                    self.check_values(id);
+                }
             }
             CheckpointEvent::Damaged(damage) => {
                 let machine = self.machine(id);
@@ -145,6 +148,7 @@ impl Cluster {
     pub(crate) fn on_scrub(&mut self, id: NodeId, boot: u64) {
         if self.machine(id).process(boot).is_some() {
             self.scrub(id, boot);
+            self.tend_values(id);
             self.scrub_later(id, boot);
         }
     }
@@ -157,7 +161,7 @@ impl Cluster {
         let Some(process) = self.machine(id).process(boot) else { return false };
         let scrubber = &mut process.scrubber;
         let mut read_all = || {
-            scrubber.begin()?;
+            scrubber.begin(boot.wrapping_mul(0x9e37_79b9_7f4a_7c15))?;
             while scrubber.step()?.is_some() {}
             Ok::<_, io::Error>(())
         };

@@ -1,12 +1,12 @@
 //! Effects of a turn of a member's loop, in their true order.
 
-use raft::{Fetch, NodeId, Notice, Persist};
+use raft::{Fetch, Index, NodeId, Notice, Persist};
 use replica::{
     CheckpointWork, ChunkId, PeerMessage, Ports, ReadState, Release, Reply, RequestId,
     SWEEP_TURN_MAX, TURN_MAX, Watched,
 };
 use std::time::Duration;
-use store::{OpOutcome, Outcome, TxnOutcome};
+use store::{OpOutcome, Outcome, TxnOutcome, ValueRequest};
 
 /// One effect.
 pub enum Effect {
@@ -22,6 +22,8 @@ pub enum Effect {
     Checkpoint(Box<CheckpointWork>),
     /// A chunk of a checkpoint is wanted for a peer.
     ReadChunk(NodeId, ChunkId),
+    /// Values are wanted for the entry with this index.
+    ReadValues(Index, ValueRequest),
     /// The log may give up entries.
     Release(Release),
     /// Readers see this from now on.
@@ -122,6 +124,10 @@ impl Ports for Effects {
 
     fn read_chunk(&mut self, peer: NodeId, chunk: ChunkId) {
         self.list.push(Effect::ReadChunk(peer, chunk));
+    }
+
+    fn read_values(&mut self, entry: Index, request: ValueRequest) {
+        self.list.push(Effect::ReadValues(entry, request));
     }
 
     fn release(&mut self, release: Release) {

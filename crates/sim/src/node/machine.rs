@@ -47,6 +47,8 @@ pub struct Machine {
     pub next_checkpoint_fails: bool,
     /// A file was deleted, truncated or replaced under its running member.
     pub has_lost_file: bool,
+    /// Whether its member has ever read values beside corrupt or missing files.
+    pub was_ever_corrupt: bool,
     /// Harmless damage stays on its disk.
     pub scarred: bool,
     /// Whether the member cannot start until its disk is repaired.
@@ -113,6 +115,7 @@ impl Machine {
             stopped: false,
             next_checkpoint_fails: false,
             has_lost_file: false,
+            was_ever_corrupt: false,
             scarred: false,
             waits_for_repair: false,
             waits_for_pieces: false,

@@ -14,4 +14,5 @@ pub(crate) mod process;
 pub(crate) mod start;
 pub(crate) mod stop;
 pub(crate) mod turn;
+pub(crate) mod values;
 pub(crate) mod watching;

@@ -2,6 +2,7 @@
 
 use crate::network::streams::Streams;
 use crate::node::expected_log::{ExpectedLog, Write};
+use crate::node::values::ValueThreads;
 use crate::node::watching::WatchingThread;
 use crate::scenario::Micros;
 use raft::{Fetch, Index, NodeId};
@@ -58,6 +59,8 @@ pub struct Process {
     pub measure_at: Micros,
     /// The read under way.
     pub reading: Option<Fetch>,
+    /// The threads that read separate values.
+    pub values: ValueThreads,
     /// The state that readers see.
     pub published: ReadState,
     /// The local time at which the published state last had a leader, or of the start.

@@ -11,6 +11,7 @@ use crate::node::checkpoints::DATA_SUFFIX;
 use crate::node::effects::Effects;
 use crate::node::machine::identity;
 use crate::node::process::Process;
+use crate::node::values::ValueThreads;
 use crate::node::watching::WatchingThread;
 use crate::scenario::Micros;
 use raft::NodeId;
@@ -291,6 +292,7 @@ impl Cluster {
             current: Vec::new(),
             measure_at: 0,
             reading: None,
+            values: ValueThreads::new(&published.view),
             published,
             watching: WatchingThread::new(&mut self.watching.rng),
             found,
@@ -355,6 +357,9 @@ impl Cluster {
         let (request_ticks_max, admitted_bytes_max) =
             (settings.request_ticks_max, settings.admitted_bytes_max);
         let (budget, cost_limits) = (RoundBudget::default(), settings.cost_limits);
+        // The records of an empty store take 16 KiB of it.
+        let sizes = [Some(0), Some(12_000), Some(24_000), Some(60_000), None];
+        let cache_bytes = settings.has_small_caches.then(|| self.timing.pick(&sizes)).flatten();
         Config {
             raft,
             boot_id: boot,
@@ -366,7 +371,11 @@ impl Cluster {
             budget,
             cost_limits,
             checkpoint_bytes: self.scenario.members.checkpoint_bytes,
-            space: SpaceLimits { reserve_bytes: settings.reserve_bytes, ..SpaceLimits::default() },
+            space: SpaceLimits {
+                reserve_bytes: settings.reserve_bytes,
+                cache_bytes,
+                ..SpaceLimits::default()
+            },
             leader_priority: if self.scenario.has_priorities { id.0 as u32 } else { 0 },
             feature_level: FeatureLevel::LATEST,
         }

@@ -109,6 +109,7 @@ impl Cluster {
                 Effect::Fetch(fetch) => self.on_fetch(id, fetch),
                 Effect::Checkpoint(work) => self.on_checkpoint_work(id, *work),
                 Effect::ReadChunk(peer, chunk) => self.on_read_chunk(id, peer, chunk),
+                Effect::ReadValues(entry, request) => self.on_value_request(id, entry, request),
                 Effect::Release(release) => {
                     if let Some(process) = &mut self.machine(id).process {
                         process.writer.release(release);

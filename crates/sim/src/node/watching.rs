@@ -9,6 +9,7 @@ use crate::rng::Rng;
 use proto::etcdserverpb::WatchResponse;
 use raft::NodeId;
 use replica::{ReadState, Watched};
+use store::{HasValues, Purpose, ReadError};
 use store::{Model, Revision, View};
 use watchers::{Hub, Limits, Next};
 
@@ -111,7 +112,7 @@ impl Cluster {
             self.watching.wake(id, ready);
         }
         for client in 0..self.watching.clients.len() {
-            has_more |= self.serve_watch_stream(id, client);
+            has_more |= self.with_suppliers(id, true, |it| it.serve_watch_stream(id, client));
         }
         if has_more {
             self.wake_watching_thread(id);
@@ -149,7 +150,20 @@ impl Cluster {
                 Next::Working => return true,
                 Next::Idle => None,
                 Next::Response(response) => Some(response.decode()),
-                Next::Long(response) => Some(response.decode()),
+                Next::Unread(mut response) => {
+                    self.marks.sometimes(Mark::WatchWaitsForValues, true);
+                    match response.read_values(Purpose::Scan) {
+                        Ok(()) => Some(response.decode()),
+                        Err(error) => {
+                            assert!(error.error == ReadError::Compacted, "n{id} {error}");
+                            let why = (response.watch_id(), Some(error));
+                            Some(Vec::from_iter(hub.cancel_unsendable(stream.id, why, &now(view))))
+                        }
+                    }
+                }
+                Next::Long(response) => {
+                    Some(response.decode().unwrap_or_else(|error| panic!("n{id} {error}")))
+                }
             };
             stream.is_waiting = messages.is_none();
             if let Some(messages) = messages {

@@ -115,6 +115,7 @@ impl Cluster {
             let Some(process) = self.process(id) else { continue };
             self.oracle.check_history(id, &process.published.view);
             self.oracle.check_swept(id, &process.published.view);
+            self.check_values(id);
         }
         self.check_hashes();
     }

@@ -144,11 +144,18 @@ mod tests {
     #[test]
     fn any_flip_in_the_tail_is_detected_before_and_after_sealing() {
         let tail: Tail = store().view().history.tail().1.clone();
-        assert!(tail.len() > 16 && tail.is_intact() && tail.clone().seal(0).is_intact());
+        assert!(
+            tail.len() > 16
+                && tail.is_intact()
+                && tail.clone().seal(0, &Default::default()).is_intact()
+        );
         for bit in 0..8 * tail.len() {
             let mut tail = tail.clone();
             tail.bytes[bit / 8] ^= 1 << (bit % 8);
-            assert!(!tail.is_intact() && tail.seal(0).is_known_corrupt(), "bit {bit}");
+            assert!(
+                !tail.is_intact() && tail.seal(0, &Default::default()).is_known_corrupt(),
+                "bit {bit}"
+            );
             assert!(tail.is_intact(), "the next block starts afresh");
         }
     }

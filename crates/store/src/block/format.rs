@@ -10,9 +10,11 @@
 //! | 36 | length of each record that is here (4 bytes each) |
 //! | | these records, one after the other |
 //!
-//! Numbers are little-endian, of 8 bytes unless said otherwise.
+//! Numbers are little-endian, of 8 bytes unless said otherwise. The separate values of these records
+//! are [elsewhere](crate::ValueSection).
 
 use bytes::Bytes;
+use values::Stub;
 
 use super::{Block, Checksum, Head, RECORDS_MAX, bit};
 use crate::record::{self, Address};
@@ -97,8 +99,15 @@ impl<'a> EncodedBlock<'a> {
         self.records().map(|(_, record)| record::key(record))
     }
 
+    /// Returns the index and the stub of each record here whose value is separate.
+    pub(crate) fn stubs(&self) -> impl Iterator<Item = (usize, Stub)> {
+        self.records().filter_map(|(index, bytes)| {
+            Some((index as usize, record::stub(Address::new(self.number, index), bytes)?))
+        })
+    }
+
     /// Returns the records that are here, each with its index.
-    fn records(&self) -> impl Iterator<Item = (u64, &'a [u8])> {
+    pub(crate) fn records(&self) -> impl Iterator<Item = (u64, &'a [u8])> {
         let held = self.held;
         let indices =
             (0..u64::from(self.records)).filter(move |&index| held & bit(index as usize) != 0);
@@ -137,7 +146,8 @@ impl<'a> EncodedBlock<'a> {
         let bytes = Bytes::from(bytes);
         let EncodedBlock { records, deletions, digest, .. } = *self;
         let checksum = Checksum::CORRUPT;
-        let head = Head { bytes, records, held, reachable, deletions, digest, checksum };
+        let head =
+            Head { bytes, records, held, reachable, deletions, digest, checksum, values: None };
         let mut block = Block::new(head, &ends);
         // The stored digest covers only a complete block. The file's checksums vouch for the others.
         block.head_mut().checksum = if held == self.all() {

@@ -32,7 +32,7 @@ impl Written {
     fn restore_beside(&self, checkpoint: &Checkpoint, view: &View) -> Result<Store, Malformed> {
         let reachable: BTreeMap<u64, u64> =
             checkpoint.blocks().map(|block| (block.number(), block.reachable())).collect();
-        let mut restore = Restore::new(&checkpoint.remainder())?;
+        let mut restore = Restore::new(&checkpoint.remainder(), &Default::default())?;
         restore.share_with(view);
         for (number, encoded) in self.0.iter().rev() {
             let mut rest = &encoded[..];
@@ -140,7 +140,7 @@ proptest! {
                 block[at] ^= byte;
             }
         }
-        let mut restore = Restore::new(&checkpoint.remainder()).unwrap();
+        let mut restore = Restore::new(&checkpoint.remainder(), &Default::default()).unwrap();
         for (nth, encoded) in written.0.values().enumerate() {
             let reachable = if nth % 2 == 0 { u64::MAX >> 60 } else { reachable };
             let _refused = restore.take_block(&mut &encoded[..], reachable);
@@ -170,7 +170,7 @@ fn damaged_remainder_is_refused() {
         store.apply(&Command::Put(Put { key: key.into(), ..Put::default() })).unwrap();
     }
     let whole = store.freeze().checkpoint().remainder();
-    let restore = |remainder: &Remainder| Restore::new(remainder).err();
+    let restore = |remainder: &Remainder| Restore::new(remainder, &Default::default()).err();
     assert_eq!(restore(&whole), None);
     let damaged = [
         Remainder { revision: 0, ..whole.clone() },

@@ -12,7 +12,7 @@ use crate::store::tests::same;
 /// Exports the versions and leases of a view, and imports them with this compacted revision.
 fn copy(view: &View, compacted: i64) -> Store {
     let (mut export, mut import) = (view.export(), Import::default());
-    while let Some(version) = export.next_version() {
+    while let Some(version) = export.next_version().unwrap() {
         import.add_version(&version).unwrap();
     }
     view.leases().for_each(|lease| import.add_lease(lease.id, lease.ttl).unwrap());
@@ -27,7 +27,7 @@ fn digest(store: &Store) -> u64 {
 
 fn through_checkpoint(store: &Store) -> Store {
     let checkpoint = store.freeze().checkpoint();
-    let mut restore = Restore::new(&checkpoint.remainder()).unwrap();
+    let mut restore = Restore::new(&checkpoint.remainder(), &Default::default()).unwrap();
     for block in checkpoint.blocks() {
         let mut bytes = Vec::new();
         block.encode(&mut bytes);

@@ -54,7 +54,7 @@ pub(super) fn read(map: &Map, range: &Range) -> RangeResult {
             SortTarget::Version => a.version.cmp(&b.version),
             SortTarget::Create => a.create_revision.cmp(&b.create_revision),
             SortTarget::Mod => a.mod_revision.cmp(&b.mod_revision),
-            SortTarget::Value => a.value.cmp(&b.value),
+            SortTarget::Value => a.value.clone().into_bytes().cmp(&b.value.clone().into_bytes()),
             SortTarget::Unknown(_) => unreachable!("it is refused before"),
         };
         let order = if range.sort_order == SortOrder::Descend { order.reverse() } else { order };
@@ -64,7 +64,7 @@ pub(super) fn read(map: &Map, range: &Range) -> RangeResult {
     kvs.truncate(limit);
     if range.keys_only {
         for kv in &mut kvs {
-            kv.value = Bytes::new();
+            kv.value = Bytes::new().into();
             // Only who has the values knows the leases.
             if range.sort_target != SortTarget::Value {
                 kv.lease = LeaseId(0);
@@ -92,7 +92,7 @@ pub(super) fn holds(map: &Map, compare: &Compare) -> bool {
 pub(super) fn holds_for(kv: &KeyValue, compare: &Compare) -> bool {
     let operand = &compare.operand;
     let order = match compare.target {
-        CompareTarget::Value => kv.value[..].cmp(match operand {
+        CompareTarget::Value => kv.value.clone().into_bytes()[..].cmp(match operand {
             Operand::Value(value) => &value[..],
             _ => &[],
         }),

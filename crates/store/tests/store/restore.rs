@@ -8,7 +8,7 @@ fn restored(checkpoint: &Checkpoint, is_ascending: bool) -> Store {
     if !is_ascending {
         blocks.reverse();
     }
-    let mut restore = Restore::new(&checkpoint.remainder()).unwrap();
+    let mut restore = Restore::new(&checkpoint.remainder(), &Default::default()).unwrap();
     for block in blocks {
         let mut encoded = Vec::new();
         block.encode(&mut encoded);

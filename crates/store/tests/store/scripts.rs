@@ -326,7 +326,7 @@ fn show(kv: &KeyValue) -> String {
     format!(
         "{}={} create={} mod={} version={}{lease}",
         word(&kv.key),
-        word(&kv.value),
+        word(&kv.value.clone().into_bytes()),
         kv.create_revision,
         kv.mod_revision,
         kv.version

@@ -56,7 +56,8 @@ impl World {
             calls += 1;
             match self.next(stream) {
                 Next::Response(response) => messages.extend(response.decode()),
-                Next::Long(response) => messages.extend(response.decode()),
+                Next::Long(response) => messages.extend(response.decode().unwrap()),
+                Next::Unread(_) => panic!("all values are in memory"),
                 Next::Working => {}
                 Next::Idle => return (messages, calls),
             }
@@ -177,6 +178,7 @@ fn long_revision_comes_in_small_pieces_or_is_too_large_without_fragments() {
     }
     assert_eq!((messages, bytes), (3, 0));
     let Next::Long(response) = world.next(whole) else { panic!("not long") };
-    assert!(matches!(response.last(), Some(Step::TooLarge(0))));
-    assert!(world.hub.cancel_too_large(whole, 0, Default::default()).unwrap().canceled);
+    assert!(matches!(response.last(), Some(Step::Unsendable(0, None))));
+    let now = Now { view: &world.store.view(), header: Default::default() };
+    assert!(world.hub.cancel_unsendable(whole, (0, None), &now).unwrap().canceled);
 }

@@ -193,7 +193,8 @@ impl World {
             Next::Idle => return false,
             Next::Working => Vec::new(),
             Next::Response(response) => response.decode(),
-            Next::Long(response) => response.decode(),
+            Next::Long(response) => response.decode().unwrap(),
+            Next::Unread(_) => panic!("all values are in memory"),
         };
         messages.into_iter().for_each(|message| self.check(client, message));
         true
@@ -341,7 +342,7 @@ fn same(events: &[mvccpb::Event], expected: &[&Known], watched: &Watched, compac
 
 fn is(found: &mvccpb::KeyValue, expected: &KeyValue) -> bool {
     found.key == expected.key
-        && found.value == expected.value
+        && found.value == expected.value.clone().into_bytes()
         && found.version == expected.version
         && found.create_revision == expected.create_revision.0
         && found.mod_revision == expected.mod_revision.0

@@ -200,6 +200,9 @@ pub struct Store {
     /// Ascending by prefix. Feature level 13.
     #[prost(message, repeated, tag = "13")]
     pub quotas: ::prost::alloc::vec::Vec<Quota>,
+    /// The separate values of `records`, one after the other. Feature level 14.
+    #[prost(bytes = "bytes", tag = "14")]
+    pub values: ::prost::bytes::Bytes,
 }
 /// The limits of the live keys below a prefix, where 0 stands for none, and their usage.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -229,4 +232,14 @@ pub struct DataFile {
     /// i; 0 if the store has the block no more.
     #[prost(fixed64, repeated, tag = "4")]
     pub reachable: ::prost::alloc::vec::Vec<u64>,
+    /// If separate values follow the blocks: the length and the hash of the blocks,
+    /// which are all that a start reads. Feature level 14.
+    #[prost(uint64, tag = "5")]
+    pub blocks_len: u64,
+    #[prost(fixed64, tag = "6")]
+    pub blocks_digest: u64,
+    /// The addresses of the needed values that could not be read when the file was
+    /// written. It has zeros in their place.
+    #[prost(uint64, repeated, tag = "7")]
+    pub lost: ::prost::alloc::vec::Vec<u64>,
 }

@@ -11,6 +11,9 @@ pub struct PieceRequest {
     pub chunk: ::core::option::Option<ChunkRequest>,
     #[prost(message, repeated, tag = "4")]
     pub entries: ::prost::alloc::vec::Vec<WantedEntry>,
+    /// The addresses of separate values in one block of the store. Feature level 14.
+    #[prost(uint64, repeated, tag = "5")]
+    pub values: ::prost::alloc::vec::Vec<u64>,
 }
 /// Identifies an entry of a corrupt batch.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -37,6 +40,17 @@ pub struct PieceResponse {
     /// Absent unless the sender runs as a voter with a complete log.
     #[prost(message, optional, tag = "4")]
     pub voter: ::core::option::Option<VoterStatus>,
+    /// Absent unless the sender runs, and has applied the records of the values.
+    #[prost(message, optional, tag = "5")]
+    pub values: ::core::option::Option<Values>,
+}
+/// Separate values, and the address of each.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Values {
+    #[prost(uint64, repeated, tag = "1")]
+    pub addresses: ::prost::alloc::vec::Vec<u64>,
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    pub values: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
 }
 /// Tells a corrupt member whether the sender can replace its log.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -257,6 +271,9 @@ pub struct ReadinessRequest {
     /// The leader's quota.
     #[prost(uint64, tag = "3")]
     pub quota_bytes: u64,
+    /// The part of `store_bytes` that must be in memory; 0 stands for all of it.
+    #[prost(uint64, tag = "4")]
+    pub memory_bytes: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Readiness {

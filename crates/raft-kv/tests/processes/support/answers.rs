@@ -98,7 +98,7 @@ fn key_value(kv: mvccpb::KeyValue) -> KeyValue {
         create_revision: Revision(kv.create_revision),
         mod_revision: Revision(kv.mod_revision),
         version: kv.version,
-        value: kv.value,
+        value: kv.value.into(),
         lease: LeaseId(kv.lease),
     }
 }

@@ -127,7 +127,7 @@ fn repair(
     let CheckpointWork::Write(state, _) = freeze(stores, index) else { unreachable!() };
     // The checkpoints before it may be damaged, and are not kept.
     (known.next, known.log_base) = (index, index);
-    carry_out(files, CheckpointWork::Repair(state, String::new()))?;
+    carry_out(files, CheckpointWork::Repair(state, String::new(), [].into()))?;
     known.newest = index;
     Ok(())
 }
@@ -300,7 +300,7 @@ fn failed_rewrite_of_a_checkpoint_leaves_it_whole() {
         let CheckpointWork::Write(state, _) = checkpoint_of(&stores[9], 1) else { unreachable!() };
         disk.schedule_fault(operations, wal::Fault::Error);
         let before = disk.operations();
-        let _ = carry_out(&mut files, CheckpointWork::Repair(state, String::new()));
+        let _ = carry_out(&mut files, CheckpointWork::Repair(state, String::new(), [].into()));
         if disk.operations() - before < operations {
             return assert!(operations > 5);
         }

@@ -67,6 +67,9 @@ impl<D: Disk> CheckpointFiles<D> {
     ) -> io::Result<()> {
         let previous = self.kept.last().filter(|_| !repairs);
         let files = previous.into_iter().chain([next]).flat_map(|manifest| &manifest.files);
+        // There may be ten thousand files with values. The scrub and the reads verify those.
+        let names: BTreeSet<String> = self.disk.names()?.into_iter().collect();
+        let files = files.filter(|it| it.blocks_len == 0 || !names.contains(&data_name(it.digest)));
         for id in files.map(content_id).collect::<BTreeSet<_>>() {
             check_data_file(&self.disk, id)?;
             pace(0)?;
@@ -108,7 +111,7 @@ fn read_manifest<D: Disk>(disk: &D, name: &str) -> io::Result<Manifest> {
     })
 }
 
-fn check_data_file<D: Disk>(disk: &D, id: ContentId) -> io::Result<()> {
+pub(super) fn check_data_file<D: Disk>(disk: &D, id: ContentId) -> io::Result<()> {
     read_required(disk, &data_name(id.digest), |file| {
         let is_same = read_content_id(file)? == id;
         is_same.then_some(()).ok_or_else(|| damaged("it was replaced by another file"))
@@ -127,6 +130,6 @@ fn read_required<D: Disk, T>(
     })
 }
 
-fn content_id(file: &DataFile) -> ContentId {
+pub(super) fn content_id(file: &DataFile) -> ContentId {
     ContentId { digest: file.digest, len: file.len }
 }

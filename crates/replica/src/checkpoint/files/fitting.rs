@@ -25,8 +25,9 @@ impl<D: Disk> CheckpointFiles<D> {
         self.store_bytes_max = store_bytes_max;
     }
 
-    /// Removes all checkpoints but the newest.
+    /// Removes all checkpoints but the newest, and the compacted values that only views need.
     pub(super) fn trim(&mut self) -> io::Result<()> {
+        self.spares_views = false;
         self.kept.drain(..self.kept.len().saturating_sub(1));
         self.pinned.clear();
         self.remove_unneeded(&mut |_| Ok(true))

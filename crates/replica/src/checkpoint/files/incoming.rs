@@ -3,24 +3,25 @@
 //!
 //! The manifest comes first. Then follow the data files that it names and that are not here, one after the
 //! other. Each is checked when it is whole, and then has its name; so what is here already is never sent
-//! again, whatever broke in between. The last step reads the whole checkpoint back.
+//! again, whatever broke in between. The last step reads the blocks of all files back.
 
 use crate::checkpoint::chunk::{Chunk, ChunkId};
+use crate::checkpoint::files::file_check::content_id;
 use crate::checkpoint::files::loader::load;
+use crate::checkpoint::files::value_files::check_blocks;
 use crate::checkpoint::files::{
-    CheckpointFiles, check_file, damaged, data_name, in_file, manifest, newest_files,
-    read_unless_removed,
+    CheckpointFiles, damaged, data_name, in_file, manifest, newest_files, read_unless_removed,
 };
 use crate::checkpoint::work::{CheckpointEvent, Misfit, Pace};
 use raft::Index;
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use store::View;
 use wal::{
     ContentId, Disk, DiskFile, check_file_bytes, is_damage, read_checked_once, read_checked_part,
     write_checked_part,
 };
-use wire::checkpoint::{DataFile, Manifest};
+use wire::checkpoint::Manifest;
 
 /// Bytes of a chunk. It costs some milliseconds whatever its length.
 pub(crate) const CHUNK_BYTES_MAX: usize = 1 << 20;
@@ -41,15 +42,15 @@ pub(super) struct Incoming {
     pub(super) checkpoint: Index,
     pub(super) manifest: Option<Manifest>,
     /// The data file that is arriving; the manifest, if none.
-    file: Option<u64>,
+    file: Option<ContentId>,
     /// Bytes of the file that have arrived.
     arrived: u64,
     /// The content that has arrived of a data file. It is checked here, which saves a read.
     bytes: Vec<u8>,
     /// Bytes of the data files that are not here yet.
     missing: u64,
-    /// The missing data files that follow the arriving one, as far as they may be requested ahead.
-    following: Vec<ContentId>,
+    /// The missing data files that follow the arriving one.
+    following: VecDeque<ContentId>,
     /// Data files that are here and damaged. They stay until others take their places.
     damaged: BTreeSet<u64>,
     /// The store that the member has meanwhile.
@@ -59,16 +60,17 @@ pub(super) struct Incoming {
 impl Incoming {
     /// Returns the chunk that comes next.
     fn next(&self) -> ChunkId {
-        ChunkId { checkpoint: self.checkpoint, file: self.file, offset: self.arrived }
+        ChunkId {
+            checkpoint: self.checkpoint,
+            file: self.file.map(|id| id.digest),
+            offset: self.arrived,
+        }
     }
 
     /// Returns the greatest length that a peer may announce for the file that is arriving. The
     /// manifest gives the length of a data file.
     fn file_len_max(&self) -> u64 {
-        let Some(digest) = self.file else { return MANIFEST_BYTES_MAX };
-        let mut files = self.manifest.iter().flat_map(|manifest| &manifest.files);
-        let file = files.find(|file| file.digest == digest);
-        file.map_or(0, |file| ContentId { digest, len: file.len }.file_len())
+        self.file.map_or(MANIFEST_BYTES_MAX, ContentId::file_len)
     }
 
     fn wants(&self, is_damaged: bool) -> CheckpointEvent {
@@ -81,7 +83,7 @@ impl Incoming {
             })
         };
         // The length of a manifest is not known.
-        let rest = chunks(self.file, self.arrived, self.file.map_or(0, |_| self.file_len_max()));
+        let rest = chunks(chunk.file, self.arrived, self.file.map_or(0, ContentId::file_len));
         let later = self.following.iter().flat_map(|id| chunks(Some(id.digest), 0, id.file_len()));
         let ahead = rest.skip(1).chain(later).take(CHUNKS_AHEAD).collect();
         CheckpointEvent::Wants { chunk, is_damaged, ahead }
@@ -163,7 +165,10 @@ impl<D: Disk> CheckpointFiles<D> {
         let Some(incoming) = &mut self.incoming else { return Ok(CheckpointEvent::GivenUp) };
         file.forget_cached();
         match incoming.file {
-            Some(digest) if check_file_bytes(&incoming.bytes)?.digest == digest => {
+            Some(ContentId { digest, len })
+                if check_file_bytes(&incoming.bytes)?.digest == digest =>
+            {
+                incoming.missing = incoming.missing.saturating_sub(len);
                 self.disk.rename(ARRIVING, &data_name(digest))?;
                 incoming.damaged.remove(&digest);
             }
@@ -190,17 +195,18 @@ impl<D: Disk> CheckpointFiles<D> {
 
     /// Asks for the next file that is missing, or puts the checkpoint into use.
     fn next_file(&mut self, pace: Pace<'_>) -> io::Result<CheckpointEvent> {
-        let names: BTreeSet<String> = self.disk.names()?.into_iter().collect();
         let Some(incoming) = &mut self.incoming else { return Ok(CheckpointEvent::GivenUp) };
-        let files = incoming.manifest.iter().flat_map(|manifest| &manifest.files);
-        let is_here =
-            |digest| names.contains(&data_name(digest)) && !incoming.damaged.contains(&digest);
-        let mut missing = files.filter(|file| !is_here(file.digest));
-        incoming.missing = missing.clone().fold(0, |sum, file| file.len.saturating_add(sum));
-        if let Some(file) = missing.next() {
-            let id = |file: &DataFile| ContentId { digest: file.digest, len: file.len };
-            incoming.following = missing.take(CHUNKS_AHEAD).map(id).collect();
-            incoming.file = Some(file.digest);
+        if incoming.following.is_empty() {
+            let names: BTreeSet<String> = self.disk.names()?.into_iter().collect();
+            let files = incoming.manifest.iter().flat_map(|manifest| &manifest.files);
+            let is_here =
+                |digest| names.contains(&data_name(digest)) && !incoming.damaged.contains(&digest);
+            incoming.following = files.filter(|it| !is_here(it.digest)).map(content_id).collect();
+            incoming.missing =
+                incoming.following.iter().fold(0, |sum, it| it.len.saturating_add(sum));
+        }
+        if let Some(file) = incoming.following.pop_front() {
+            incoming.file = Some(file);
             return Ok(incoming.wants(false));
         }
         let Some(manifest) = incoming.manifest.clone() else { return Ok(CheckpointEvent::GivenUp) };
@@ -213,7 +219,7 @@ impl<D: Disk> CheckpointFiles<D> {
         if !self.fits_beside(&manifest, own.memory()) {
             return Ok(CheckpointEvent::Misfit(Misfit::MemoryForBoth));
         }
-        match load(&self.disk, &manifest, Some(&own), &mut |_, _| {}) {
+        match load(&self.disk, &self.values, &manifest, Some(&own), &mut |_, _| {}) {
             Ok(restored) => {
                 self.incoming = None;
                 self.keep(manifest, pace)?;
@@ -236,7 +242,7 @@ impl<D: Disk> CheckpointFiles<D> {
         let Some(incoming) = &mut self.incoming else { return Ok(false) };
         let mut buffer = Vec::new();
         for file in &manifest.files {
-            if check_file(&self.disk, &data_name(file.digest), &mut buffer).is_err() {
+            if check_blocks(&self.disk, file, &mut buffer).is_err() {
                 incoming.damaged.insert(file.digest);
             }
         }
@@ -283,9 +289,7 @@ mod tests {
         files.receive(Index(5), store::Store::new().view());
         let incoming = files.incoming.as_mut().unwrap();
         if let Some(len) = content_len {
-            let file = DataFile { digest: 7, len, ..DataFile::default() };
-            incoming.manifest = Some(Manifest { files: vec![file], ..Manifest::default() });
-            incoming.file = Some(7);
+            incoming.file = Some(ContentId { digest: 7, len });
         }
         let chunk = Chunk { id: incoming.next(), len, bytes: vec![0; CHUNK_BYTES_MAX].into() };
         match files.take_chunk(&chunk, &mut |_| Ok(false)).unwrap() {

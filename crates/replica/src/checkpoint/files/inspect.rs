@@ -1,10 +1,49 @@
 //! Looking at checkpoints without changing them, damaged or not.
 
-use crate::checkpoint::files::{check_file, manifest};
+use crate::checkpoint::files::value_files::{ValueFiles, read_blocks};
+use crate::checkpoint::files::{check_file, data_name, manifest, newest_readable_manifest};
+use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::io;
 use wal::{Disk, Fact, Finding};
 use wire::checkpoint::{DataFile, Manifest, Store};
+
+/// A data file from which a member can start, and whose separate values are not all intact.
+#[derive(Debug)]
+pub struct CorruptValues {
+    /// The name of the file.
+    pub file: String,
+    /// The key and the revision of each version that cannot be read. There may be none.
+    pub versions: Vec<(Bytes, i64)>,
+}
+
+/// Verifies the separate values of a directory's newest checkpoint, which a start does not read.
+/// Calls `progress` with the bytes that were read, and their total.
+///
+/// # Errors
+/// When the directory or its META cannot be read.
+pub fn corrupt_values<D: Disk>(
+    disk: &D,
+    progress: &mut dyn FnMut(u64, u64),
+) -> io::Result<Vec<CorruptValues>> {
+    let cluster = wal::owner(disk).map_err(io::Error::other)?.cluster;
+    let files = newest_readable_manifest(disk, cluster)?.map(|it| it.1.files).unwrap_or_default();
+    let (values, mut buffer, mut corrupt) = (ValueFiles::new(disk.clone()), Vec::new(), Vec::new());
+    let (mut done, total) = (0_u64, files.iter().fold(0, |sum, file| file.len.saturating_add(sum)));
+    for file in &files {
+        done = done.saturating_add(file.len);
+        progress(done, total);
+        let name = data_name(file.digest);
+        if let Some(section) = values.section(file)
+            && (!file.lost.is_empty() || check_file(disk, &name, &mut buffer).is_err())
+            && let Ok(blocks) = read_blocks(disk, file, &mut buffer)
+            && let Ok(versions) = store::corrupt_versions(blocks, &file.reachable, section)
+        {
+            corrupt.push(CorruptValues { file: name, versions });
+        }
+    }
+    Ok(corrupt)
+}
 
 /// Reports the checkpoints in a member's directory and their data files, and what is damaged. Returns whether
 /// all are intact.
@@ -30,8 +69,12 @@ pub fn inspect_checkpoints<D: Disk>(
         }
     }
     for file in files.into_values() {
-        let name = super::data_name(file.digest);
+        let name = data_name(file.digest);
         match check_file(disk, &name, &mut buffer) {
+            Ok(_) if !file.lost.is_empty() => {
+                damaged
+                    .push((name, io::Error::other(format!("{} values are lost", file.lost.len()))));
+            }
             Ok(_) => report(of_data_file(&name, &file))?,
             Err(error) => damaged.push((name, error)),
         }

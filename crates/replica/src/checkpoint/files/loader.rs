@@ -1,28 +1,30 @@
 //! Makes the state of a checkpoint from its manifest and the contents of its data files.
 
-use crate::checkpoint::files::{damaged, data_name, in_file, manifest, read_data_file};
+use crate::checkpoint::files::value_files::{ValueFiles, read_blocks};
+use crate::checkpoint::files::{damaged, data_name, in_file, manifest};
 use crate::checkpoint::work::{Progress, RestoredState};
 use crate::state::cluster::ClusterState;
 use crate::state::machine::StateMachine;
 use std::io;
-use std::sync::{Mutex, PoisonError};
-use store::{DecodedBlocks, Malformed, Restore, RunJobs, View, map_as_jobs};
+use std::sync::{Arc, Mutex, PoisonError};
+use store::{Cache, DecodedBlocks, Malformed, Restore, RunJobs, ValueSection, View, map_as_jobs};
 use wal::Disk;
 use wire::checkpoint::{DataFile, Manifest};
 
 /// Number of files that are read between two reports of progress.
 const FILES_PER_STEP: usize = 32;
 
-/// Reads the data files of a checkpoint, several at once, and makes its state, which shares memory
+/// Reads the blocks of a checkpoint, several files at once, and makes its state, which shares memory
 /// with the store `beside` it.
 pub(super) fn load<D: Disk>(
     disk: &D,
+    values: &ValueFiles<D>,
     manifest: &Manifest,
     beside: Option<&View>,
     progress: Progress<'_>,
 ) -> io::Result<RestoredState> {
     let (mut loader, run): (_, RunJobs<'_>) =
-        (Loader::new(manifest, beside)?, &|jobs| disk.run_jobs(jobs));
+        (Loader::new(manifest, beside, &values.cache)?, &|jobs| disk.run_jobs(jobs));
     // The buffers that no job uses. Taken for one push or pop.
     let buffers = Mutex::new(Vec::new());
     let spare = || buffers.lock().unwrap_or_else(PoisonError::into_inner);
@@ -32,8 +34,10 @@ pub(super) fn load<D: Disk>(
     for files in manifest.files.chunks(FILES_PER_STEP) {
         let decoded = map_as_jobs(run, files, |file| {
             let mut buffer = spare().pop().unwrap_or_default();
-            let content = read_data_file(disk, file, &mut buffer)?;
-            let blocks = loader.decode(file, content).map_err(|error| named(file, error));
+            let content = read_blocks(disk, file, &mut buffer)?;
+            let blocks = loader
+                .decode(file, content, values.section(file))
+                .map_err(|error| named(file, error));
             spare().push(buffer);
             blocks
         });
@@ -56,19 +60,28 @@ pub(crate) struct Loader {
 
 impl Loader {
     /// Begins with a manifest. The state will share memory with the store `beside` it.
-    pub(crate) fn new(manifest: &Manifest, beside: Option<&View>) -> io::Result<Loader> {
+    pub(crate) fn new(
+        manifest: &Manifest,
+        beside: Option<&View>,
+        cache: &Arc<Cache>,
+    ) -> io::Result<Loader> {
         let kept =
             manifest.store.as_ref().ok_or_else(|| damaged("the manifest describes no store"))?;
-        let mut restore = Restore::new(&manifest::remainder(kept)).map_err(malformed)?;
+        let mut restore = Restore::new(&manifest::remainder(kept), cache).map_err(malformed)?;
         if let Some(view) = beside {
             restore.share_with(view);
         }
         Ok(Loader { restore, digest: kept.digest })
     }
 
-    /// Decodes the content of one of the manifest's files. Several threads may do this at once.
-    pub(crate) fn decode(&self, file: &DataFile, mut content: &[u8]) -> io::Result<DecodedBlocks> {
-        self.restore.decode(&mut content, &file.reachable).map_err(malformed)
+    /// Decodes the blocks of one of the manifest's files. Several threads may do this at once.
+    pub(crate) fn decode(
+        &self,
+        file: &DataFile,
+        mut blocks: &[u8],
+        values: Option<ValueSection>,
+    ) -> io::Result<DecodedBlocks> {
+        self.restore.decode(&mut blocks, &file.reachable, values).map_err(malformed)
     }
 
     /// Adds the decoded content of a file.
@@ -89,6 +102,6 @@ impl Loader {
     }
 }
 
-fn malformed(error: Malformed) -> io::Error {
+pub(super) fn malformed(error: Malformed) -> io::Error {
     damaged(&error.to_string())
 }

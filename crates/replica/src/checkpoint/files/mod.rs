@@ -1,5 +1,6 @@
 //! The files of checkpoints, beside the log.
 
+mod block_files;
 #[cfg(test)]
 mod crash_tests;
 mod file_check;
@@ -9,16 +10,18 @@ mod inspect;
 pub(crate) mod loader;
 pub(crate) mod manifest;
 pub(crate) mod pieces;
+mod value_files;
 mod write;
 
 pub use file_check::FileCheck;
 pub use fitting::memory_of_newest;
 pub(crate) use incoming::read_chunk;
-pub use inspect::inspect_checkpoints;
+pub use inspect::{CorruptValues, corrupt_values, inspect_checkpoints};
 
 use crate::checkpoint::digests::{Divergence, Verdict};
 use crate::checkpoint::files::incoming::{ARRIVING, Incoming};
 use crate::checkpoint::files::loader::load;
+use crate::checkpoint::files::value_files::{ValueFiles, check_blocks};
 use crate::checkpoint::files::write::Purpose;
 use crate::checkpoint::work::{CheckpointEvent, CheckpointWork, Pace, Progress, RestoredState};
 use bytes::Bytes;
@@ -26,6 +29,7 @@ use prost::Message as _;
 use raft::{Index, LogBase};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::sync::Arc;
 use wal::{
     CheckedWriter, ContentId, Disk, DiskFile, is_damage, read_checked_file, read_checked_once,
 };
@@ -72,6 +76,11 @@ pub struct CheckpointFiles<D: Disk> {
     lacked_space: bool,
     /// The size of the largest store that fits into memory, in bytes.
     store_bytes_max: u64,
+    values: ValueFiles<D>,
+    /// Whether a file stays for the compacted values that views need. A low disk ends that.
+    spares_views: bool,
+    /// The blocks whose values have moved since the last checkpoint that was reported.
+    moved: Vec<u64>,
 }
 
 /// The checkpoints in a member's directory, what was made of the newest that can be read, and a line for each that cannot.
@@ -89,16 +98,14 @@ impl<D: Disk> CheckpointFiles<D> {
         progress: Progress<'_>,
     ) -> io::Result<Opened<D, RestoredState>> {
         CheckpointFiles::open_with(disk, cluster, file_bytes, |files, manifest, _| {
-            load(&files.disk, manifest, None, progress)
+            load(&files.disk, &files.values, manifest, None, progress)
         })
     }
 
     /// Does the same without making a state. Returns of the checkpoint its place, and whether it is another member's.
     pub(crate) fn check(disk: D, cluster: u64) -> io::Result<Opened<D, (LogBase, bool)>> {
         CheckpointFiles::open_with(disk, cluster, 0, |files, manifest, buffer| {
-            for name in data_names(manifest) {
-                check_file(&files.disk, &name, buffer).map_err(|error| in_file(&name, &error))?;
-            }
+            manifest.files.iter().try_for_each(|file| check_blocks(&files.disk, file, buffer))?;
             Ok((manifest::base(manifest), manifest.is_received))
         })
     }
@@ -113,6 +120,9 @@ impl<D: Disk> CheckpointFiles<D> {
         let is_outvoted = names.iter().any(|name| name == OUTVOTED);
         let (kept, useless) = (Vec::new(), Vec::new());
         let mut files = CheckpointFiles {
+            values: ValueFiles::new(disk.clone()),
+            spares_views: true,
+            moved: Vec::new(),
             disk,
             cluster,
             file_bytes,
@@ -149,7 +159,18 @@ impl<D: Disk> CheckpointFiles<D> {
                 Err(error) => return Err(in_file(name, &error)),
             }
         }
+        files.note_lost();
         Ok((files, restored, warnings))
+    }
+
+    /// Returns the cache of the values in these files.
+    pub(crate) fn cache(&self) -> &Arc<store::Cache> {
+        &self.values.cache
+    }
+
+    fn note_lost(&self) {
+        let files = self.kept.last().into_iter().flat_map(|newest| &newest.files);
+        self.cache().set_lost(files.flat_map(|file| &file.lost).copied().collect());
     }
 
     /// Renames the manifests that cannot be used. Until the next checkpoint removes them,
@@ -193,25 +214,32 @@ impl<D: Disk> CheckpointFiles<D> {
             CheckpointWork::Write(state, _) if Some(state.at()) <= newest => {
                 Ok(CheckpointEvent::GivenUp)
             }
-            CheckpointWork::Repair(state, _) | CheckpointWork::Reclaim(state, _)
+            CheckpointWork::Repair(state, ..) | CheckpointWork::Reclaim(state, _)
                 if Some(state.at()) < newest =>
             {
                 Ok(CheckpointEvent::GivenUp)
             }
             CheckpointWork::Write(state, pinned) => {
                 self.pin(&pinned);
-                self.write(state, Purpose::Ordinary, pace)
+                self.spares_views = true;
+                self.write(state, (Purpose::Ordinary, &BTreeSet::new()), pace)
             }
             CheckpointWork::Reclaim(state, pinned) => {
                 self.pin(&pinned);
-                self.write(state, Purpose::Reclaim, pace)
+                self.write(state, (Purpose::Reclaim, &BTreeSet::new()), pace)
             }
             CheckpointWork::Trim => {
                 // The checkpoint that follows meets the same error, and reports it.
                 let _ = self.trim();
                 return Ok(None);
             }
-            CheckpointWork::Repair(state, _) => self.write(state, Purpose::Repair, pace),
+            CheckpointWork::Tidy => {
+                let _ = self.remove_unneeded(pace);
+                return Ok(None);
+            }
+            CheckpointWork::Repair(state, _, files) => {
+                self.write(state, (Purpose::Repair, &files), pace)
+            }
             CheckpointWork::Receive(checkpoint, own) => Ok(self.receive(checkpoint, own)),
             CheckpointWork::Judge(divergence) => self.judge(divergence),
             CheckpointWork::Take(chunk) => {
@@ -260,6 +288,10 @@ impl<D: Disk> CheckpointFiles<D> {
     fn keys_of(&self, file: u64) -> Option<(Bytes, Bytes)> {
         let mut buffer = Vec::new();
         read_checked_file(&self.disk.open(&data_name(file)).ok()?, &mut buffer).ok()?;
+        let mut files = self.kept.iter().flat_map(|kept| &kept.files);
+        if let Some(file) = files.find(|it| it.digest == file && it.blocks_len > 0) {
+            buffer.truncate(file.blocks_len as usize);
+        }
         store::key_range(&buffer)
     }
 
@@ -287,11 +319,12 @@ impl<D: Disk> CheckpointFiles<D> {
         self.kept.insert(place, manifest);
         self.kept.drain(..self.kept.len().saturating_sub(KEPT));
         self.rewritten.retain(|other| manifest::position(other) != position);
+        self.note_lost();
         self.end_obsolete()?;
         self.remove_unneeded(pace)
     }
 
-    /// Removes data files that no checkpoint names, manifests set aside, and unfinished files.
+    /// Removes data files that no checkpoint names and no view needs, manifests set aside, and unfinished files.
     fn remove_unneeded(&mut self, pace: Pace<'_>) -> io::Result<()> {
         self.rewritten.retain(|other| self.kept.iter().any(|kept| kept.index == other.index));
         let arriving = self.incoming.iter().filter_map(|incoming| incoming.manifest.as_ref());
@@ -301,6 +334,9 @@ impl<D: Disk> CheckpointFiles<D> {
         needed.extend(self.kept.iter().map(|kept| manifest::name(manifest::position(kept).index)));
         needed.extend(self.pinned.values().flatten().map(|digest| data_name(*digest)));
         needed.extend(self.incoming.iter().map(|_| ARRIVING.to_owned()));
+        // A received checkpoint need not be installed, so the store may have all its values elsewhere.
+        let is_received = self.kept.last().is_some_and(|newest| newest.is_received);
+        self.values.settle(&mut needed, self.spares_views && !self.is_obsolete || is_received);
         for name in names {
             let is_ours = manifest::is_name(&name)
                 || is_set_aside(&name)
@@ -457,6 +493,12 @@ fn data_name(digest: u64) -> String {
 pub(crate) fn in_file(name: &str, error: &io::Error) -> io::Error {
     let kind = if is_damage(error) { io::ErrorKind::InvalidData } else { error.kind() };
     io::Error::new(kind, format!("{name}: {error}"))
+}
+
+/// Returns the digest of the first data file that a line names, as [`in_file`] and [`missing`] do.
+pub(crate) fn data_file_in(line: &str) -> Option<u64> {
+    let name = line.split([' ', ':']).find(|word| is_numbered(word, DATA_SUFFIX))?;
+    u64::from_str_radix(name.strip_suffix(DATA_SUFFIX)?, 16).ok()
 }
 
 /// Returns the error for a required file that does not exist.

@@ -2,6 +2,7 @@
 //! completing a checkpoint with them.
 
 use crate::checkpoint::files::incoming::{ARRIVING, CHUNK_BYTES_MAX};
+use crate::checkpoint::files::value_files::check_blocks;
 use crate::checkpoint::files::{OBSOLETE, OUTVOTED, SET_ASIDE, check_file, data_name, manifest};
 use crate::disk::pieces::source::{Report, Source};
 use prost::Message as _;
@@ -86,11 +87,13 @@ pub(crate) struct DataFileFetcher<'a, D: Disk> {
     sources: &'a [Source<'a>],
     /// Whether each data file that was examined is now intact in the directory.
     is_intact: BTreeMap<u64, bool>,
+    /// Whether a file is also fetched if only its separate values are corrupt.
+    checks_values: bool,
 }
 
 impl<'a, D: Disk> DataFileFetcher<'a, D> {
-    pub(crate) fn new(disk: &'a D, sources: &'a [Source<'a>]) -> Self {
-        DataFileFetcher { disk, sources, is_intact: BTreeMap::new() }
+    pub(crate) fn new(disk: &'a D, sources: &'a [Source<'a>], checks_values: bool) -> Self {
+        DataFileFetcher { disk, sources, is_intact: BTreeMap::new(), checks_values }
     }
 
     /// Fetches the corrupt and missing data files of a checkpoint, durably. Returns whether it is
@@ -99,8 +102,12 @@ impl<'a, D: Disk> DataFileFetcher<'a, D> {
         let mut buffer = Vec::new();
         for file in &manifest.files {
             if !self.is_intact.contains_key(&file.digest) {
-                let is_intact = check_file(self.disk, &data_name(file.digest), &mut buffer).is_ok()
-                    || self.fetch(file, report)?;
+                let is_usable = check_blocks(self.disk, file, &mut buffer).is_ok();
+                let is_whole = is_usable
+                    && (file.blocks_len == 0
+                        || !self.checks_values
+                        || check_file(self.disk, &data_name(file.digest), &mut buffer).is_ok());
+                let is_intact = is_whole || self.fetch(file, report)? || is_usable;
                 self.is_intact.insert(file.digest, is_intact);
             }
         }

@@ -1,9 +1,10 @@
 //! Writing a checkpoint: which data files stay, and which blocks go to new ones.
 
 use crate::checkpoint::digests::{Divergence, StateDigest, Verdict};
-use crate::checkpoint::files::{
-    CheckpointFiles, UNFINISHED, check_file, damaged, data_name, manifest,
-};
+use crate::checkpoint::files::block_files::{Abort, NewFiles, stored_len};
+use crate::checkpoint::files::file_check::{check_data_file, content_id};
+use crate::checkpoint::files::value_files::read_blocks;
+use crate::checkpoint::files::{CheckpointFiles, check_file, damaged, data_name, manifest};
 use crate::checkpoint::work::{CheckpointEvent, Pace, Written};
 use crate::state::frozen::FrozenState;
 use prost::Message as _;
@@ -11,11 +12,15 @@ use raft::Position;
 use std::collections::BTreeSet;
 use std::io;
 use store::{Checkpoint, CheckpointBlock, SWEEP_BYTES};
-use wal::{CheckedWriter, ContentId, Disk, is_damage};
+use wal::{Disk, is_damage};
 use wire::checkpoint::{DataFile, Manifest};
 
 /// The rest of a sparse file gets a file of its own, unless it is less than this part of a full one.
 const SMALL_FILE_PART: u64 = 32;
+
+/// A checkpoint with separate values rewrites sparse files for about this many full ones, because new
+/// values stay in memory until it is complete.
+const REWRITTEN_FILES_MAX: u64 = 16;
 
 /// Disk space that a small file takes beyond its content, at most.
 const FILE_OVERHEAD_BYTES: u64 = 32 << 10;
@@ -48,15 +53,19 @@ pub(super) enum Purpose {
     Repair,
 }
 
+/// The reason for a checkpoint, and the digests of the data files that were reported as corrupt.
+type Occasion<'a> = (Purpose, &'a BTreeSet<u64>);
+
 impl<D: Disk> CheckpointFiles<D> {
     /// Writes a checkpoint, durably, and removes what is needed no more.
     pub(super) fn write(
         &mut self,
         state: FrozenState,
-        purpose: Purpose,
+        occasion: Occasion<'_>,
         pace: Pace<'_>,
     ) -> io::Result<CheckpointEvent> {
-        let written = self.try_write(state, purpose, pace);
+        let written = self.try_write(state, occasion, pace);
+        self.cache().prune();
         if matches!(written, Err(_) | Ok(CheckpointEvent::Damaged(_))) {
             // Room for the log, at once. Whether this succeeds does not matter: the next checkpoint does the same.
             self.pinned.clear();
@@ -68,7 +77,7 @@ impl<D: Disk> CheckpointFiles<D> {
     fn try_write(
         &mut self,
         state: FrozenState,
-        purpose: Purpose,
+        occasion @ (purpose, _): Occasion<'_>,
         pace: Pace<'_>,
     ) -> io::Result<CheckpointEvent> {
         let FrozenState { base, is_beyond_log, cluster, mut store, schedule } = state;
@@ -81,23 +90,16 @@ impl<D: Disk> CheckpointFiles<D> {
             return Ok(memory_changed(at));
         }
         let digest = store.digest_of(blocks.iter().map(|(_, block)| *block));
-        let (mut files, can_free_more) = self.place(&mut blocks, purpose, pace)?;
-        let (kept, repairs) = (files.len(), purpose == Purpose::Repair);
-        blocks.retain(|(place, _)| *place != Place::Kept);
-        let new_bytes = blocks.iter().map(|(_, block)| block.encoded_len() as u64).sum();
-        self.check_space(new_bytes, purpose)?;
-        blocks.sort_by_key(|(place, _)| *place);
-        for together in blocks.chunk_by(|(one, _), (other, _)| one == other) {
-            let together = together.iter().map(|(_, block)| block);
-            if !self.write_blocks(together, &mut files, purpose, pace)? {
-                return Ok(memory_changed(at));
-            }
+        let mut new = NewFiles::of(&store);
+        blocks.iter().for_each(|(_, block)| new.moves.add_if_emptied(block, self.cache()));
+        let can_free_more = self.place(&mut blocks, &mut new, occasion, pace)?;
+        let (kept, repairs) = (new.files.len(), purpose == Purpose::Repair);
+        match self.write_placed(blocks, &mut new, purpose, pace)? {
+            Some(Abort::MemoryChanged) => return Ok(memory_changed(at)),
+            Some(Abort::Corrupt(damage)) => return Ok(CheckpointEvent::Damaged(damage)),
+            None => {}
         }
-        // No older checkpoint will be left to fall back on.
-        let is_intact = |file| self.is_intact(file, &mut Vec::new());
-        if purpose != Purpose::Ordinary && !files[kept..].iter().all(is_intact) {
-            return Err(damaged("a rewritten data file is corrupt; check the disk"));
-        }
+        let NewFiles { files, moves, .. } = new;
         let sum = |files: &[DataFile]| files.iter().map(|file| file.len).sum();
         let (bytes, bytes_in_all) = (sum(&files[kept..]), sum(&files));
         let digests = files.iter().map(|file| file.digest).collect();
@@ -117,12 +119,52 @@ impl<D: Disk> CheckpointFiles<D> {
         }
         self.draw_on_reserve(manifest.encoded_len() as u64, purpose);
         self.write_manifest(&manifest)?;
+        self.moved.extend(moves.commit());
+        let sealed_value_bytes = store.sealed_value_bytes();
+        // Or its view would keep the files that were just replaced.
+        drop(store);
         self.keep_written(manifest, purpose, pace)?;
         let oldest = self.kept.first().map_or(at, manifest::position);
-        let written = Written { at, oldest, bytes, bytes_in_all, repairs, can_free_more };
+        let moved = std::mem::take(&mut self.moved);
+        let written = Written {
+            at,
+            oldest,
+            bytes,
+            bytes_in_all,
+            repairs,
+            can_free_more,
+            moved,
+            sealed_value_bytes,
+        };
         let digest = cluster.digest_with(digest);
         let digest = StateDigest { checkpoint: at.index, digest, files: digests };
         Ok(CheckpointEvent::Written(written, digest))
+    }
+
+    /// Writes the blocks that are not kept in their files.
+    fn write_placed(
+        &self,
+        mut blocks: Vec<(Place, CheckpointBlock<'_>)>,
+        new: &mut NewFiles<'_>,
+        purpose: Purpose,
+        pace: Pace<'_>,
+    ) -> io::Result<Option<Abort>> {
+        blocks.retain(|(place, _)| *place != Place::Kept);
+        self.check_space(blocks.iter().map(|(_, block)| stored_len(block)).sum(), purpose)?;
+        blocks.sort_by_key(|(place, _)| *place);
+        let kept = new.files.len();
+        for together in blocks.chunk_by(|(one, _), (other, _)| one == other) {
+            let together: Vec<_> = together.iter().map(|(_, block)| *block).collect();
+            if let Some(abort) = self.write_blocks(&together, new, purpose, pace)? {
+                return Ok(Some(abort));
+            }
+        }
+        // No older checkpoint will be left to fall back on.
+        let is_intact = |file| self.is_intact(file, &mut Vec::new());
+        if purpose != Purpose::Ordinary && !new.files[kept..].iter().all(is_intact) {
+            return Err(damaged("a rewritten data file is corrupt; check the disk"));
+        }
+        Ok(None)
     }
 
     /// Puts a checkpoint that was just written in the place of older ones.
@@ -165,7 +207,7 @@ impl<D: Disk> CheckpointFiles<D> {
 
     /// Takes from the reserve what the free space lacks for a write of these bytes. Anything freed
     /// earlier could go to another program, or back to the reserve.
-    fn draw_on_reserve(&self, bytes: u64, purpose: Purpose) {
+    pub(super) fn draw_on_reserve(&self, bytes: u64, purpose: Purpose) {
         if purpose != Purpose::Ordinary {
             // The surplus is for checksums, padding and the file system's own records.
             let needed = bytes + bytes / 8 + FILE_OVERHEAD_BYTES;
@@ -173,47 +215,45 @@ impl<D: Disk> CheckpointFiles<D> {
         }
     }
 
-    /// Finds the places of the blocks that the last checkpoint has, and returns those of its files of which enough is needed.
-    /// A repair reads them before. Also returns whether some were rewritten, and others kept for lack of space.
+    /// Finds the places of the blocks that the last checkpoint has, and adds those of its files of
+    /// which enough is needed to the `new` one. Returns whether some sparse files are rewritten, and
+    /// others are not.
     fn place(
         &self,
         blocks: &mut [(Place, CheckpointBlock<'_>)],
-        purpose: Purpose,
+        new: &mut NewFiles<'_>,
+        (purpose, corrupt): Occasion<'_>,
         pace: Pace<'_>,
-    ) -> io::Result<(Vec<DataFile>, bool)> {
-        let (mut files, mut buffer, repairs) = (Vec::new(), Vec::new(), purpose == Purpose::Repair);
+    ) -> io::Result<bool> {
         let before = self.kept.last().map_or(&[][..], |manifest| &manifest.files);
-        let (mut found, mut uses) = (Vec::new(), Vec::new());
+        let (mut found, mut uses, mut buffer) = (Vec::new(), Vec::new(), Vec::new());
         for file in before {
-            // Most blocks follow the one before them, and a search would miss the processor's cache at each step.
-            let mut next = 0;
-            let find = |number: &u64| {
-                let number_of = |(_, block): &(Place, CheckpointBlock<'_>)| block.number();
-                let is_next = blocks.get(next).map(number_of) == Some(*number);
-                let at = if is_next {
-                    next
-                } else {
-                    blocks.binary_search_by_key(number, number_of).ok()?
-                };
-                next = at + 1;
-                Some(at)
-            };
-            let of_file: Vec<Option<usize>> = file.blocks.iter().map(find).collect();
-            let needed = of_file.iter().flatten().map(|at| blocks[*at].1.encoded_len() as u64);
+            let of_file = find_blocks(file, blocks);
+            let needed = of_file.iter().flatten().map(|at| stored_len(&blocks[*at].1));
             uses.push(FileUse { len: file.len, needed: needed.sum() });
             found.push(of_file);
             pace(0)?;
         }
-        let all: u64 = blocks.iter().map(|(_, block)| block.encoded_len() as u64).sum();
-        let new = all.saturating_sub(uses.iter().map(|file| file.needed).sum());
-        let sparse = sparse_files(&uses, self.usable_bytes(purpose).saturating_sub(new));
+        let all: u64 = blocks.iter().map(|(_, block)| stored_len(block)).sum();
+        let added = all.saturating_sub(uses.iter().map(|file| file.needed).sum());
+        let mut bytes_max = self.usable_bytes(purpose).saturating_sub(added);
+        if before.iter().any(|file| file.blocks_len > 0) {
+            let longest = before.iter().map(|file| file.len).fold(self.file_bytes, u64::max);
+            bytes_max = bytes_max.min(longest.max(REWRITTEN_FILES_MAX * self.file_bytes));
+        }
+        let sparse = sparse_files(&uses, bytes_max);
         let can_free_more =
             !sparse.is_empty() && sparse.len() < sparse_files(&uses, u64::MAX).len();
         for (nth, (file, found)) in before.iter().zip(found).enumerate() {
-            let place = if !sparse.contains(&nth) && (!repairs || self.is_intact(file, &mut buffer))
-            {
+            let of_file = || found.iter().flatten().map(|at| &blocks[*at].1);
+            let is_kept = !sparse.contains(&nth)
+                && (purpose != Purpose::Repair || self.survives_repair(file, corrupt, &mut buffer))
+                && self.is_read_by(of_file(), file, new);
+            let place = if is_kept {
                 let reachable = found.iter().map(|at| at.map_or(0, |at| blocks[at].1.reachable()));
-                files.push(DataFile { reachable: reachable.collect(), ..file.clone() });
+                let mut kept = DataFile { reachable: reachable.collect(), ..file.clone() };
+                kept.lost.retain(|address| of_file().any(|block| block.needs(*address)));
+                new.files.push(kept);
                 Place::Kept
             } else if uses[nth].needed >= self.file_bytes / SMALL_FILE_PART {
                 Place::Rewritten(nth)
@@ -223,51 +263,60 @@ impl<D: Disk> CheckpointFiles<D> {
             found.iter().flatten().for_each(|at| blocks[*at].0 = place);
             pace(0)?;
         }
-        Ok((files, can_free_more))
+        Ok(can_free_more)
+    }
+
+    /// Returns whether a repair may keep a file. Reading all separate values would take minutes, so it
+    /// reads only those in `corrupt` files.
+    fn survives_repair(
+        &self,
+        file: &DataFile,
+        corrupt: &BTreeSet<u64>,
+        buffer: &mut Vec<u8>,
+    ) -> bool {
+        if file.blocks_len > 0 && !corrupt.contains(&file.digest) {
+            return check_data_file(&self.disk, content_id(file)).is_ok();
+        }
+        file.lost.is_empty() && self.is_intact(file, buffer)
+    }
+
+    /// Returns whether these blocks of a file read their values from it once the `new` checkpoint is
+    /// complete. They do not yet if it is from a peer's checkpoint that was never installed.
+    fn is_read_by<'a>(
+        &self,
+        mut blocks: impl Iterator<Item = &'a CheckpointBlock<'a>>,
+        file: &DataFile,
+        new: &mut NewFiles<'_>,
+    ) -> bool {
+        if file.blocks_len == 0 || self.kept.last().is_none_or(|newest| !newest.is_received) {
+            return true;
+        }
+        let name = data_name(file.digest);
+        blocks.all(|block| block.value_bytes() == 0 || block.value_file() == Some(&name))
+            || file.lost.is_empty()
+                && read_blocks(&self.disk, file, &mut Vec::new())
+                    .and_then(|encoded| self.add_moves(new, file, encoded))
+                    .is_ok()
     }
 
     fn is_intact(&self, file: &DataFile, buffer: &mut Vec<u8>) -> bool {
         check_file(&self.disk, &data_name(file.digest), buffer).is_ok()
     }
+}
 
-    /// Writes blocks to new files. Returns false at the first block that has changed in memory.
-    fn write_blocks<'a>(
-        &self,
-        blocks: impl Iterator<Item = &'a CheckpointBlock<'a>>,
-        files: &mut Vec<DataFile>,
-        purpose: Purpose,
-        pace: Pace<'_>,
-    ) -> io::Result<bool> {
-        let mut blocks = blocks.peekable();
-        let mut encoded = Vec::new();
-        while blocks.peek().is_some() {
-            let [_, name, _] = UNFINISHED;
-            self.draw_on_reserve(0, purpose);
-            let mut writer = CheckedWriter::new(self.disk.create(name)?);
-            let mut file = DataFile::default();
-            while writer.len() < self.file_bytes
-                && let Some(block) = blocks.next()
-            {
-                encoded.clear();
-                block.encode(&mut encoded);
-                // After the copy, because a throttled checkpoint can take minutes.
-                if !block.is_intact() {
-                    return Ok(false);
-                }
-                self.draw_on_reserve((writer.buffered() + encoded.len()) as u64, purpose);
-                writer.write(&encoded)?;
-                if pace(encoded.len())? {
-                    writer.hurry();
-                }
-                file.blocks.push(block.number());
-                file.reachable.push(block.reachable());
-            }
-            ContentId { digest: file.digest, len: file.len } = writer.finish()?;
-            self.disk.rename(name, &data_name(file.digest))?;
-            files.push(file);
-        }
-        Ok(true)
-    }
+/// Returns the position among `blocks` of each block of a file, if the store still has it.
+fn find_blocks(file: &DataFile, blocks: &[(Place, CheckpointBlock<'_>)]) -> Vec<Option<usize>> {
+    let number_of = |(_, block): &(Place, CheckpointBlock<'_>)| block.number();
+    // Most blocks follow the one before them, and a search would miss the processor's cache at each step.
+    let mut next = 0;
+    let find = |number: &u64| {
+        let is_next = blocks.get(next).map(number_of) == Some(*number);
+        let at =
+            if is_next { next } else { blocks.binary_search_by_key(number, number_of).ok()? };
+        next = at + 1;
+        Some(at)
+    };
+    file.blocks.iter().map(find).collect()
 }
 
 /// Returns the result of a checkpoint that was aborted because records have changed in memory.

@@ -27,7 +27,7 @@ pub fn combine<D: Disk, O: Disk>(
     // A rebuilt batch can identify the entries of its neighbour.
     loop {
         let before = restored.len();
-        restored.extend(fetch_pieces(disk, &sources, report)?.batches);
+        restored.extend(fetch_pieces(disk, &sources, true, report)?.batches);
         if restored.len() == before {
             return Ok(());
         }

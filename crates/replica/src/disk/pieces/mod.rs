@@ -11,7 +11,7 @@ mod serve;
 pub(crate) mod source;
 
 pub use combine::{combine, readable_after};
-pub use serve::{serve_pieces, voter_status};
+pub use serve::{serve_pieces, serve_values, supplied_values, voter_status};
 
 use crate::checkpoint::files::pieces::{Candidate, is_obsolete, is_outvoted};
 use crate::disk::pieces::committed_mark::CommittedMark;
@@ -71,7 +71,7 @@ impl PieceRepair {
         let (known, mut has_restored) = (self.batches.len(), false);
         // Only a running member manages the space for a whole checkpoint.
         let sources = if is_obsolete(disk) { &[] } else { peers };
-        let Fetched { checkpoint, batches } = fetch_pieces(disk, sources, &mut |piece| {
+        let Fetched { checkpoint, batches } = fetch_pieces(disk, sources, false, &mut |piece| {
             has_restored = true;
             report(piece);
         })?;

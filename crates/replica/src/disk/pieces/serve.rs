@@ -3,6 +3,7 @@
 use crate::checkpoint::files::pieces::{is_outvoted, manifest_indexes, read_intact_chunk};
 use crate::lineage;
 use crate::read_state::ReadState;
+use store::{PeerValues, View};
 use wal::{Disk, EntryId, WantedEntry};
 use wire::peer::{self as pb, PieceRequest, PieceResponse, VoterStatus};
 
@@ -30,6 +31,20 @@ pub fn serve_pieces<D: Disk>(
         response.voter = voter.filter(|_| matches!(wal::lacks_entries(disk), Ok(false)));
     }
     response
+}
+
+/// Answers a request for separate values from the store of a running member. This may wait for the disk.
+pub fn serve_values(view: &View, addresses: &[u64]) -> PieceResponse {
+    let values = view.values_for_peer(addresses).map(|found| {
+        let (addresses, values) = found.into_iter().unzip();
+        pb::Values { addresses, values }
+    });
+    PieceResponse { values, ..PieceResponse::default() }
+}
+
+/// Returns the values in a response to such a request.
+pub fn supplied_values(response: PieceResponse) -> PeerValues {
+    response.values.map(|it| it.addresses.into_iter().zip(it.values).collect())
 }
 
 /// Returns the status of a running member; `None` unless it is a voter.

@@ -94,13 +94,24 @@ impl Page {
         }
     }
 
+    fn add_values(&self, view: &store::View) {
+        let usage = view.cache().usage();
+        self.gauge("raftkv_store_memory_bytes", "Memory of the keys and the short values.", view.memory());
+        self.gauge("raftkv_value_cache_capacity_bytes", "Memory for long values.", usage.capacity);
+        self.gauge("raftkv_value_cache_bytes", "Memory of the long values that are also on disk.", usage.cached);
+        self.gauge("raftkv_values_unwritten_bytes", "Memory of the long values that wait for a checkpoint.", usage.unwritten);
+        self.gauge("raftkv_values_lost", "Values of which no member has an intact copy.", view.cache().lost().len() as u64);
+        self.counter("raftkv_value_disk_reads_total", "Long values that were read from the disk.", usage.disk_reads as f64);
+        self.counter("raftkv_values_fetched_total", "Corrupt values that a peer has supplied.", usage.fetched as f64);
+        self.counter("raftkv_value_read_failures_total", "Long values that could not be read.", usage.failed as f64);
+    }
+
     fn add_store(&self, service: &Shared, state: &ReadState) {
         let (view, tally) = (&state.view, state.view.tally());
-        self.gauge("etcd_mvcc_db_total_size_in_bytes", "Memory of the store, as the quota counts it.", view.memory());
-        self.gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "The same, because nothing needs defragmenting.", view.memory());
-        if let Some(quota) = service.setup.quota_bytes() {
-            self.gauge("etcd_server_quota_backend_bytes", "The size of the store at which puts are refused.", quota);
-        }
+        self.gauge("etcd_mvcc_db_total_size_in_bytes", "Size of the store, as the quota counts it.", view.size());
+        self.gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "The same, because nothing needs defragmenting.", view.size());
+        self.gauge("etcd_server_quota_backend_bytes", "The size of the store at which puts are refused.", service.setup.quota_for(view));
+        self.add_values(view);
         self.gauge("etcd_debugging_mvcc_current_revision", "The store's revision.", view.revision().0 as u64);
         self.gauge("etcd_debugging_mvcc_compact_revision", "The revision of the last compaction.", view.compacted().max(0) as u64);
         self.gauge("etcd_debugging_mvcc_keys_total", "Keys that exist.", view.keys());

@@ -20,7 +20,7 @@ const FILES_PER_RUNTIME: usize = 4;
 /// Runtimes beside those of the network threads: the main thread's, the node's, the signals'.
 const OTHER_RUNTIMES: usize = 3;
 /// Files of an open data directory: four copies of META, lock, directory, two segments.
-const DATA_FILES: usize = 16;
+const DATA_FILES: usize = 36;
 /// `OPEN_MAX` of Apple systems.
 const APPLE_OPEN_MAX: u64 = 10_240;
 

@@ -8,6 +8,7 @@
 use crate::base::limits::{
     ANSWER_OVERHEAD_BYTES, ANSWER_PIECE_BYTES, CONNECTION_UNSENT_BYTES_MAX, COSTLY_WRITE_KEYS_MAX,
     INTAKE_PERMITS, SHARE_PAUSES, SMALL_PIECE_BYTES, SNAPSHOTS_MAX, UNANSWERED_RENEWALS_MAX,
+    VALUE_THREADS,
 };
 use crate::base::workers::{Length, Workers};
 use crate::net::connections::account::{Account, Priority};
@@ -20,8 +21,9 @@ use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::Waker;
+use store::Purpose;
 use tokio::sync::Semaphore;
 
 /// Threads and budgets that the connections of all clients share.
@@ -29,6 +31,9 @@ pub struct SharedResources {
     pub shares: Arc<Shares>,
     /// Threads for long reads and long answers.
     pub readers: Workers,
+    /// Threads that read values for requests that name their keys, and for scans. They start at the
+    /// first such read, which a store that fits into memory seldom needs.
+    value_readers: [OnceLock<io::Result<Workers>>; 2],
     /// A permit for each snapshot that is being sent.
     pub snapshots: Semaphore,
     /// Permits for the keys that costly writes visit: [`COSTLY_WRITE_KEYS_MAX`].
@@ -46,10 +51,18 @@ impl SharedResources {
         Ok(Arc::new(SharedResources {
             shares: Shares::new(memory),
             readers: Workers::for_reads()?,
+            value_readers: Default::default(),
             snapshots: Semaphore::new(SNAPSHOTS_MAX),
             costly_write_keys: Arc::new(Semaphore::new(COSTLY_WRITE_KEYS_MAX as usize)),
             intakes: Arc::new(Semaphore::new(INTAKE_PERMITS)),
         }))
+    }
+
+    /// Returns the threads that may wait for the disk for this purpose.
+    pub fn value_readers(&self, purpose: Purpose) -> &Workers {
+        let nth = usize::from(purpose != Purpose::Get);
+        let start = || Workers::for_disk(["value", "scan"][nth], VALUE_THREADS[nth]);
+        self.value_readers[nth].get_or_init(start).as_ref().unwrap_or(&self.readers)
     }
 }
 
@@ -139,6 +152,15 @@ impl ConnectionBudget {
         work: W,
     ) -> impl Future<Output = T> + Send + Unpin + use<T, W> {
         self.shared.readers.run(self.account.holder(), length, work)
+    }
+
+    /// Does the same on a thread that may wait for the disk.
+    pub fn on_disk<T: Send + 'static, W: FnOnce(&dyn Fn() -> bool) -> T + Send + 'static>(
+        &self,
+        purpose: Purpose,
+        work: W,
+    ) -> impl Future<Output = T> + Send + Unpin + use<T, W> {
+        self.shared.value_readers(purpose).run(self.account.holder(), Length::Long, work)
     }
 
     /// Returns whether the connection may have one more answer.

@@ -23,6 +23,9 @@ use wire::peer::{PieceRequest, PieceResponse, VoterStatus};
 /// The path of the call.
 pub const FETCH_PIECES: &str = "/raftkv.peer.v1.Peer/FetchPieces";
 
+/// The status of a running member if it is a voter, and its store.
+pub type Running = (Option<VoterStatus>, store::View);
+
 /// Serves the pieces of this member's data directory.
 pub struct PieceServer {
     data_dir: PathBuf,
@@ -37,14 +40,14 @@ impl PieceServer {
         Arc::new(PieceServer { data_dir, identity, reads: Arc::new(Semaphore::new(2)) })
     }
 
-    /// Answers one call. `voter` is this member's status, if it runs as a voter.
+    /// Answers one call.
     pub async fn answer(
         self: Arc<Self>,
-        voter: Option<VoterStatus>,
+        running: Option<Running>,
         request: Request<RecvStream>,
         mut respond: SendResponse<Bytes>,
     ) {
-        match self.read(voter, request.into_body()).await {
+        match self.read(running, request.into_body()).await {
             Ok(response) => send_response(&mut respond, &response).await,
             Err(status) => grpc::refuse(&mut respond, &status),
         }
@@ -52,7 +55,7 @@ impl PieceServer {
 
     async fn read(
         &self,
-        voter: Option<VoterStatus>,
+        running: Option<Running>,
         body: RecvStream,
     ) -> Result<PieceResponse, Status> {
         let request = receive(body, PIECE_REQUEST_BYTES_MAX).await;
@@ -63,9 +66,14 @@ impl PieceServer {
                 "the call is not for member {member:x} of this cluster; check the peer URLs"
             )));
         }
+        let (voter, view) = running.unzip();
+        let (voter, view) = (voter.flatten(), view.filter(|_| !request.values.is_empty()));
         let (permit, path) = (Arc::clone(&self.reads).acquire_owned().await, self.data_dir.clone());
         let read = tokio::task::spawn_blocking(move || {
             let _permit = permit;
+            if let Some(view) = view {
+                return Ok(replica::serve_values(&view, &request.values));
+            }
             FileDisk::open_read_only(path).map(|disk| replica::serve_pieces(&disk, voter, &request))
         });
         let read = read.await.map_err(|error| Status::unavailable(error.to_string()))?;
@@ -198,8 +206,8 @@ mod tests {
         let request = |count| PieceRequest {
             cluster_id: 1,
             to: 2,
-            chunk: None,
             entries: vec![wanted; count],
+            ..PieceRequest::default()
         };
         assert!(ask(&request(4096)).unwrap().entries.is_empty());
         assert_eq!(ask(&request(10_000)).unwrap_err().code(), Code::InvalidArgument);

@@ -97,7 +97,7 @@ fn run<D: Disk>(
             }
             // The next chunk is asked for after this.
             CheckpointWork::Take(chunk) => pacer.admit_chunk(chunk.bytes.len()),
-            CheckpointWork::Repair(_, damage) => {
+            CheckpointWork::Repair(_, damage, _) => {
                 setup.metrics.disk.repairs.inc();
                 warn!(
                     error = %damage,

@@ -9,4 +9,5 @@ pub mod inbox;
 pub mod node;
 pub mod pending_requests;
 pub mod scrubbing;
+pub mod values;
 pub mod watching;

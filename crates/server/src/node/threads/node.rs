@@ -17,7 +17,8 @@ use crate::node::space;
 use crate::node::threads::disk::{DiskHandle, Work};
 use crate::node::threads::inbox::NodeMessage;
 use crate::node::threads::pending_requests::{Replies, ReplyRouter};
-use raft::{Fetch, NodeId, Notice, Persist, RoleName};
+use crate::node::threads::values::ValueWork;
+use raft::{Fetch, Index, NodeId, Notice, Persist, RoleName};
 use replica::{
     CheckpointWork, ChunkId, Compaction, EventLoop, PeerMessage, Ports, ReadState, Release,
     Replica, TURN_EVENTS_MAX, Watched,
@@ -26,7 +27,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::Sender;
 use std::time::{Duration, SystemTime};
-use store::View;
+use store::{ValueRequest, View};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::Instant;
 use tracing::{error, info, warn};
@@ -43,6 +44,7 @@ pub struct NodePorts {
     peers: Arc<Outgoing>,
     disk: DiskHandle,
     checkpoints: Sender<CheckpointWork>,
+    values: Sender<ValueWork>,
     /// The threads that wait for replies.
     replies: ReplyRouter,
     /// The zero of the loop's clock.
@@ -121,7 +123,7 @@ fn measure_turn(
     now: std::time::Instant,
 ) {
     let (replica, stalls, metrics) = (event_loop.replica(), &metrics.stalls, &metrics.node);
-    if !event_loop.has_work() {
+    if !event_loop.has_work() && !replica.is_apply_paused() {
         stalls.apply.end(now);
     }
     if replica.has_backlog() {
@@ -142,7 +144,7 @@ impl NodePorts {
         service: &Arc<Shared>,
         peers: &Arc<Outgoing>,
         disk: DiskHandle,
-        checkpoints: Sender<CheckpointWork>,
+        (checkpoints, values): (Sender<CheckpointWork>, Sender<ValueWork>),
         replies: ReplyRouter,
     ) -> NodePorts {
         NodePorts {
@@ -152,6 +154,7 @@ impl NodePorts {
             peers: Arc::clone(peers),
             disk,
             checkpoints,
+            values,
             replies,
             started: Instant::now(),
             watchdog: Watchdog::from_environment(),
@@ -233,6 +236,10 @@ impl Ports for NodePorts {
 
     fn read_chunk(&mut self, peer: NodeId, chunk: ChunkId) {
         self.disk.send(Work::ReadChunk(peer, chunk));
+    }
+
+    fn read_values(&mut self, entry: Index, request: ValueRequest) {
+        let _ = self.values.send((entry, request));
     }
 
     fn release(&mut self, release: Release) {

@@ -1,5 +1,5 @@
-//! The thread that reads everything on the disk once in a while, so that damage is found while the member still
-//! has in memory what it took.
+//! The thread that reads everything on the disk once in a while, so that damage is found while memory or
+//! the other members still have what it took.
 
 use crate::base::limits::{SCRUB_REST_MAX, SCRUB_RETRY_INTERVAL};
 use crate::base::os::priority;
@@ -60,7 +60,9 @@ fn read_all<D: Disk>(
     interval: Duration,
     rest_until: impl Fn(Instant),
 ) -> io::Result<u64> {
-    let (began, bytes) = (Instant::now(), scrubber.begin()?.max(1));
+    // The clock decides where a pass begins, so that frequent restarts leave out no file.
+    let phase = UNIX_EPOCH.elapsed().unwrap_or_default().div_duration_f64(interval).fract();
+    let (began, bytes) = (Instant::now(), scrubber.begin((phase * u64::MAX as f64) as u64)?.max(1));
     let mut read = 0;
     while let Some(more) = scrubber.step()? {
         read += more;

@@ -12,7 +12,7 @@ use crate::node::setup::Setup;
 use crate::rpc::call::{LoadTable, Origin};
 use arc_swap::ArcSwap;
 use futures_util::task::AtomicWaker;
-use proto::etcdserverpb::{ResponseHeader, WatchRequest, WatchResponse};
+use proto::etcdserverpb::{WatchRequest, WatchResponse};
 use replica::{ReadState, Watched};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -21,7 +21,7 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Waker};
-use store::Span;
+use store::{Span, Unreadable};
 use tokio::runtime::Handle;
 use tokio::time::{Sleep, sleep};
 use watchers::{Hub, Limits, Next, Now, StreamId};
@@ -301,9 +301,13 @@ impl WatchStream {
         })
     }
 
-    /// Cancels a watcher, as [`Hub::cancel_too_large`].
-    pub fn cancel_too_large(&self, watch_id: i64, header: ResponseHeader) -> Option<WatchResponse> {
-        self.change(|watching| watching.hub.cancel_too_large(self.0, watch_id, header))
+    /// Cancels a watcher, as [`Hub::cancel_unsendable`].
+    pub fn cancel_unsendable(
+        &self,
+        why: (i64, Option<Unreadable>),
+        now: &Now<'_>,
+    ) -> Option<WatchResponse> {
+        self.change(|watching| watching.hub.cancel_unsendable(self.0, why, now))
     }
 
     /// Checks the keys of all watchers, as [`Hub::all_spans`].

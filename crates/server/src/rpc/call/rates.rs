@@ -89,7 +89,7 @@ impl RateLimit {
 
     fn value_bytes(&self, key: &Bytes) -> usize {
         let range = Range { key: key.clone(), ..Range::default() };
-        self.published.load().view.first_keys(&range, 1).first().map_or(0, |kv| kv.value.len())
+        self.published.load().view.first_keys(&range, 1, 0).first().map_or(0, |kv| kv.value.len())
     }
 }
 

@@ -284,7 +284,7 @@ impl Responses {
         self.budget.charge_as(bytes, self.resource())
     }
 
-    fn resource(&self) -> Resource {
+    pub fn resource(&self) -> Resource {
         if self.is_lasting { Resource::Events } else { Resource::Responses }
     }
 

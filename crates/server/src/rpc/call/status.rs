@@ -24,10 +24,17 @@ pub fn refused(refusal: &Refusal) -> Status {
             Code::OutOfRange
         }
         Refusal::LeaseNotFound | Refusal::QuotaNotFound => Code::NotFound,
+        Refusal::Unreadable(value) if value.error == store::ReadError::Lost => Code::DataLoss,
+        Refusal::Unreadable(_) => Code::Unavailable,
         Refusal::LeaseExists => Code::FailedPrecondition,
         Refusal::TooManyLeases { .. } | Refusal::QuotaExceeded { .. } => Code::ResourceExhausted,
     };
     Status::new(code, refusal.to_string())
+}
+
+/// The error for a value that cannot be read.
+pub fn unreadable(value: store::Unreadable) -> Status {
+    refused(&value.into())
 }
 
 /// Whether a request reads or writes: some errors differ.

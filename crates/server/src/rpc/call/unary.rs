@@ -169,13 +169,22 @@ impl Call {
     /// Runs `work` on a reader thread, and passes its result to `next`. If the client cancels first,
     /// the work is cancelled too.
     pub fn after_reader<T: Send + 'static>(
-        mut self,
+        self,
         length: Length,
         work: impl FnOnce(&dyn Fn() -> bool) -> Result<T, Status> + Send + 'static,
         next: impl FnOnce(Call, T) + Send + 'static,
     ) {
-        self.enter(Stage::Apply);
         let result = self.budget.on_reader(length, work);
+        self.after(result, next);
+    }
+
+    /// Passes the result of work on another thread to `next`, unless the client cancels first.
+    pub fn after<T: Send + 'static>(
+        mut self,
+        result: impl Future<Output = Result<T, Status>> + Send + 'static,
+        next: impl FnOnce(Call, T) + Send + 'static,
+    ) {
+        self.enter(Stage::Apply);
         tokio::spawn(async move {
             match self.unless_cancelled(result).await {
                 Some(Ok(result)) => next(self, result),

@@ -97,6 +97,10 @@ impl<'a> Evidence<'a> {
     /// Yields the revisions that are known to have put this value of this key.
     pub(super) fn made(&self, key: &[u8], value: &[u8]) -> impl Iterator<Item = i64> {
         let revisions = self.keys.get(key).into_iter().flatten();
-        revisions.filter(move |(_, seen)| seen.kv.value == value).map(|(made, _)| *made)
+        revisions
+            .filter(
+                move |(_, seen)| matches!(&seen.kv.value, store::Value::Read(it) if it == value),
+            )
+            .map(|(made, _)| *made)
     }
 }

@@ -205,7 +205,7 @@ fn op_to(f: &mut Formatter<'_>, op: &Op) -> fmt::Result {
 }
 
 fn kv_to(f: &mut Formatter<'_>, kv: &KeyValue) -> fmt::Result {
-    write!(f, "{}={}", Text(&kv.key), Text(&kv.value))?;
+    write!(f, "{}={}", Text(&kv.key), Text(&kv.value.clone().into_bytes()))?;
     write!(f, " (c{} m{} v{}", kv.create_revision, kv.mod_revision, kv.version)?;
     number(f, "lease", kv.lease.0)?;
     f.write_str(")")

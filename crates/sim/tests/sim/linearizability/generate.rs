@@ -261,7 +261,7 @@ impl Maker<'_> {
             0 => (CompareTarget::Version, Operand::Version(found.version + i64::from(miss))),
             1 => (CompareTarget::Mod, Operand::Mod(found.mod_revision.0 - i64::from(miss))),
             2 => (CompareTarget::Create, Operand::Create(found.create_revision.0)),
-            _ => (CompareTarget::Value, Operand::Value(found.value)),
+            _ => (CompareTarget::Value, Operand::Value(found.value.into_bytes())),
         };
         let result = *self.random.pick(&[
             CompareResult::Equal,

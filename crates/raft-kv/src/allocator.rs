@@ -1,0 +1,41 @@
+//! The process's allocator.
+
+// mimalloc's Rust crates have no safe way to set an option.
+#![allow(unsafe_code)]
+
+use std::ffi::{c_int, c_long};
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// The number of `mi_option_purge_delay` in `mimalloc.h`.
+const PURGE_DELAY: c_int = 15;
+/// Milliseconds for which freed memory is kept. In mimalloc's default of a second, a busy member
+/// frees and allocates a good part of its limit.
+const PURGE_MILLISECONDS: c_long = 100;
+
+unsafe extern "C" {
+    fn mi_option_set_default(option: c_int, value: c_long);
+}
+
+/// Makes freed memory return to the system soon. Must be called before any thread is started.
+pub fn configure() {
+    // SAFETY: the function checks the option's number, and no other thread reads the options yet.
+    unsafe { mi_option_set_default(PURGE_DELAY, PURGE_MILLISECONDS) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    unsafe extern "C" {
+        fn mi_option_get(option: c_int) -> c_long;
+    }
+
+    #[test]
+    fn number_of_the_purge_delay_is_that_of_the_linked_mimalloc() {
+        // SAFETY: the function checks the option's number, and no test changes an option.
+        let around = [-1, 0, 1].map(|offset| unsafe { mi_option_get(PURGE_DELAY + offset) });
+        assert!(matches!(around, [0..1000, 1000, 0..1000]), "{around:?}");
+    }
+}

@@ -1,0 +1,87 @@
+//! The temporary file for the long values of a store that a command builds, such as a restore.
+//!
+//! It has no name, so that no kill leaves values behind, and it is created only for a store that
+//! exceeds [`MEMORY_BYTES`].
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+use store::{Cache, Scratch, ValueFile};
+
+/// The memory for long values, in bytes.
+const MEMORY_BYTES: u64 = 32 << 20;
+
+struct ScratchFile {
+    directory: PathBuf,
+    /// The file and its length. Taken to reserve an extent.
+    file: Mutex<Option<(Arc<File>, u64)>>,
+}
+
+/// A part of the file. Where the file system allows it, its space is freed with it.
+struct Extent {
+    file: Arc<File>,
+    offset: u64,
+    len: u64,
+}
+
+/// Returns a cache whose scratch file is on the file system that has `path`, or will have it.
+pub fn cache(path: &Path) -> Arc<Cache> {
+    let directory = path.ancestors().find(|it| it.is_dir()).unwrap_or(Path::new(".")).to_owned();
+    Cache::with_scratch(Box::new(ScratchFile { directory, file: Mutex::default() }), MEMORY_BYTES)
+}
+
+impl ScratchFile {
+    fn append(&self, bytes: &[u8]) -> io::Result<Extent> {
+        let mut opened = self.file.lock().unwrap_or_else(PoisonError::into_inner);
+        let (file, offset) = match opened.clone() {
+            Some(opened) => opened,
+            None => (Arc::new(tempfile::tempfile_in(&self.directory)?), 0),
+        };
+        let len = bytes.len() as u64;
+        *opened = Some((Arc::clone(&file), offset + len));
+        drop(opened);
+        file.write_all_at(bytes, offset).map(|()| Extent { file, offset, len })
+    }
+}
+
+impl Scratch for ScratchFile {
+    fn store(&self, bytes: &[u8]) -> io::Result<Arc<dyn ValueFile>> {
+        match self.append(bytes) {
+            Ok(extent) => Ok(Arc::new(extent)),
+            // Not of the kind that marks a corrupt object of an archive.
+            Err(error) => Err(io::Error::new(
+                io::ErrorKind::StorageFull,
+                format!(
+                    "cannot write a temporary file in {}: {error}; it needs as much space as the store",
+                    self.directory.display()
+                ),
+            )),
+        }
+    }
+}
+
+impl ValueFile for Extent {
+    fn name(&self) -> &'static str {
+        "the temporary file"
+    }
+
+    fn read(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        if offset.saturating_add(buffer.len() as u64) > self.len {
+            return Err(io::ErrorKind::InvalidData.into());
+        }
+        self.file.read_exact_at(buffer, self.offset + offset)
+    }
+}
+
+impl Drop for Extent {
+    fn drop(&mut self) {
+        #[cfg(target_os = "linux")]
+        {
+            use rustix::fs::{FallocateFlags, fallocate};
+            let hole = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+            let _ = fallocate(&self.file, hole, self.offset, self.len);
+        }
+    }
+}

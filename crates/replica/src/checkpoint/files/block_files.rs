@@ -1,0 +1,147 @@
+//! Writes blocks to new data files: first the records of all, then their separate values.
+
+use crate::checkpoint::files::loader::malformed;
+use crate::checkpoint::files::value_files::digest_of_blocks;
+use crate::checkpoint::files::write::Purpose;
+use crate::checkpoint::files::{CheckpointFiles, UNFINISHED, data_name};
+use crate::checkpoint::work::Pace;
+use std::io;
+use store::{Checkpoint, CheckpointBlock, Moves, ReadError};
+use wal::{CheckedWriter, ContentId, Disk};
+use wire::checkpoint::DataFile;
+
+/// The data files of a checkpoint that is being written.
+pub(super) struct NewFiles<'a> {
+    store: &'a Checkpoint,
+    pub(super) files: Vec<DataFile>,
+    /// The values that the store will read from other files than now.
+    pub(super) moves: Moves,
+}
+
+/// The reason why a checkpoint must not be completed.
+pub(super) enum Abort {
+    MemoryChanged,
+    /// A value cannot be read, as the line says. Only a repair may do without it.
+    Corrupt(String),
+}
+
+impl NewFiles<'_> {
+    pub(super) fn of(store: &Checkpoint) -> NewFiles<'_> {
+        NewFiles { store, files: Vec::new(), moves: Moves::default() }
+    }
+}
+
+/// Returns the bytes that a block takes in a new file.
+pub(super) fn stored_len(block: &CheckpointBlock<'_>) -> u64 {
+    block.encoded_len() as u64 + block.value_bytes()
+}
+
+impl<D: Disk> CheckpointFiles<D> {
+    /// Writes blocks to as many files as they fill.
+    pub(super) fn write_blocks(
+        &self,
+        mut blocks: &[CheckpointBlock<'_>],
+        new: &mut NewFiles<'_>,
+        purpose: Purpose,
+        pace: Pace<'_>,
+    ) -> io::Result<Option<Abort>> {
+        while !blocks.is_empty() {
+            let mut len = 0;
+            let has_room = |block: &&CheckpointBlock<'_>| {
+                let before = len;
+                len += stored_len(block);
+                before < self.file_bytes.max(1)
+            };
+            let count = blocks.iter().take_while(has_room).count();
+            if let Some(abort) = self.write_file(&blocks[..count], new, purpose, pace)? {
+                return Ok(Some(abort));
+            }
+            blocks = &blocks[count..];
+        }
+        Ok(None)
+    }
+
+    /// Notes that the values of the `encoded` blocks of a file are there.
+    pub(super) fn add_moves(
+        &self,
+        new: &mut NewFiles<'_>,
+        file: &DataFile,
+        encoded: &[u8],
+    ) -> io::Result<()> {
+        let Some(section) = self.values.section(file) else { return Ok(()) };
+        new.moves.add(new.store, encoded, (section, self.cache())).map_err(malformed)
+    }
+
+    fn write_file(
+        &self,
+        blocks: &[CheckpointBlock<'_>],
+        new: &mut NewFiles<'_>,
+        purpose: Purpose,
+        pace: Pace<'_>,
+    ) -> io::Result<Option<Abort>> {
+        let [_, name, _] = UNFINISHED;
+        self.draw_on_reserve(0, purpose);
+        let mut writer = CheckedWriter::new(self.disk.create(name)?);
+        let mut write = |bytes: &[u8]| {
+            self.draw_on_reserve((writer.buffered() + bytes.len()) as u64, purpose);
+            writer.write(bytes)?;
+            pace(bytes.len()).map(|is_behind| is_behind.then(|| writer.hurry()))
+        };
+        let (mut file, mut encoded) = (DataFile::default(), Vec::new());
+        let has_values = blocks.iter().any(|block| block.value_bytes() > 0);
+        for block in blocks {
+            encoded.truncate(if has_values { encoded.len() } else { 0 });
+            let start = encoded.len();
+            block.encode(&mut encoded);
+            // After the copy, because a throttled checkpoint can take minutes.
+            if !block.is_intact() {
+                return Ok(Some(Abort::MemoryChanged));
+            }
+            write(&encoded[start..])?;
+            file.blocks.push(block.number());
+            file.reachable.push(block.reachable());
+        }
+        for block in blocks.iter().filter(|block| block.value_bytes() > 0) {
+            match values_of(block, purpose, &mut file.lost)? {
+                Ok(values) => write(&values)?,
+                Err(abort) => return Ok(Some(abort)),
+            };
+        }
+        if has_values {
+            (file.blocks_len, file.blocks_digest) =
+                (encoded.len() as u64, digest_of_blocks(&encoded));
+        }
+        ContentId { digest: file.digest, len: file.len } = writer.finish()?;
+        self.disk.rename(name, &data_name(file.digest))?;
+        self.add_moves(new, &file, &encoded)?;
+        new.files.push(file);
+        Ok(None)
+    }
+}
+
+/// Returns the separate values of a block, with zeros for those that it adds to `lost`.
+fn values_of(
+    block: &CheckpointBlock<'_>,
+    purpose: Purpose,
+    lost: &mut Vec<u64>,
+) -> io::Result<Result<Vec<u8>, Abort>> {
+    let Some(values) = block.read_values() else { return Ok(Err(Abort::MemoryChanged)) };
+    let mut all = Vec::with_capacity(block.value_bytes() as usize);
+    for (value, found) in values {
+        match found {
+            Ok(bytes) => all.extend_from_slice(&bytes),
+            Err(error) if !matches!(error.error, ReadError::Corrupt | ReadError::Lost) => {
+                return Err(error.into());
+            }
+            Err(_) if purpose == Purpose::Repair || value.is_known_lost() => {
+                all.resize(all.len() + value.stub.len as usize, 0);
+                lost.push(value.address);
+            }
+            Err(error) => {
+                let file = block.value_file().unwrap_or_default();
+                return Ok(Err(Abort::Corrupt(format!("{file}: {error}"))));
+            }
+        }
+    }
+    Ok(Ok(all))
+}

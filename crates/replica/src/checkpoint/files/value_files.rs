@@ -1,0 +1,134 @@
+//! The data files that have separate values, as the store reads them.
+
+use crate::checkpoint::files::{
+    check_file, damaged, data_name, in_file, read_data_file, read_unless_removed,
+};
+use hash64::Hasher;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use store::{Cache, ValueFile, ValueSection};
+use wal::{Disk, DiskFile, is_damage};
+use wire::checkpoint::DataFile;
+
+/// The cache of a member, and the files that its views refer to.
+pub(super) struct ValueFiles<D: Disk> {
+    disk: D,
+    pub(super) cache: Arc<Cache>,
+    /// By digest. Taken by the threads that load or write a checkpoint; no IO happens under it.
+    handles: Mutex<BTreeMap<u64, Weak<Handle<D>>>>,
+}
+
+/// Keeps a file from being removed. It holds no descriptor, because there may be ten thousand.
+struct Handle<D: Disk> {
+    disk: D,
+    name: String,
+    cache: Arc<Cache>,
+    /// Whether the file has stayed only because of this handle.
+    is_spared: AtomicBool,
+    /// Whether it was removed in spite of this handle.
+    is_discarded: AtomicBool,
+}
+
+impl<D: Disk> ValueFiles<D> {
+    pub(super) fn new(disk: D) -> ValueFiles<D> {
+        ValueFiles { disk, cache: Arc::default(), handles: Mutex::default() }
+    }
+
+    /// Returns the separate values of a file, if it has any.
+    pub(super) fn section(&self, file: &DataFile) -> Option<ValueSection> {
+        let offset = Some(file.blocks_len).filter(|len| *len > 0)?;
+        let mut handles = self.handles.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = handles.entry(file.digest).or_default();
+        let handle = known.upgrade().unwrap_or_else(|| {
+            let (disk, cache) = (self.disk.clone(), Arc::clone(&self.cache));
+            let (name, (is_spared, is_discarded)) = (data_name(file.digest), Default::default());
+            Arc::new(Handle { disk, name, cache, is_spared, is_discarded })
+        });
+        handle.is_discarded.store(false, Ordering::SeqCst);
+        *known = Arc::downgrade(&handle);
+        Some(ValueSection { file: handle, offset, lost: file.lost.clone() })
+    }
+
+    /// Decides about the files that only views refer to. If it `spares` them, it adds them to the
+    /// `needed` ones, and the cache notes when the views are gone.
+    pub(super) fn settle(&self, needed: &mut BTreeSet<String>, spares: bool) {
+        let mut handles = self.handles.lock().unwrap_or_else(PoisonError::into_inner);
+        handles.retain(|_, handle| {
+            let Some(handle) = handle.upgrade() else { return false };
+            handle.is_spared.store(spares && needed.insert(handle.name.clone()), Ordering::SeqCst);
+            handle.is_discarded.fetch_or(!needed.contains(&handle.name), Ordering::SeqCst);
+            true
+        });
+    }
+}
+
+impl<D: Disk> ValueFile for Handle<D> {
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn read(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        self.disk.read_at(&self.name, buffer, offset).map_err(|error| match error.kind() {
+            io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof
+                if self.is_discarded.load(Ordering::SeqCst) =>
+            {
+                io::ErrorKind::NotFound.into()
+            }
+            io::ErrorKind::NotFound => damaged("the file is missing"),
+            io::ErrorKind::UnexpectedEof => damaged("the file is truncated"),
+            _ if is_damage(&error) => damaged(&error.to_string()),
+            _ => in_file(&self.name, &error),
+        })
+    }
+}
+
+impl<D: Disk> Drop for Handle<D> {
+    fn drop(&mut self) {
+        if *self.is_spared.get_mut() {
+            self.cache.note_released_file();
+        }
+    }
+}
+
+/// Returns the hash of a file's blocks. The file's own checksums would mix them with values.
+pub(super) fn digest_of_blocks(blocks: &[u8]) -> u64 {
+    Hasher::new(blocks.len() as u64).bytes(blocks).finish()
+}
+
+/// Reads the blocks of a data file without its separate values, and returns them as a part of `buffer`.
+pub(super) fn read_blocks<'a, D: Disk>(
+    disk: &D,
+    file: &DataFile,
+    buffer: &'a mut Vec<u8>,
+) -> io::Result<&'a [u8]> {
+    if file.blocks_len == 0 {
+        return read_data_file(disk, file, buffer);
+    }
+    let name = data_name(file.digest);
+    let blocks = read_unless_removed(disk, &name, |opened| {
+        if opened.len()? < file.blocks_len {
+            return Err(damaged("the file is truncated"));
+        }
+        let blocks = wal::read_start_once(opened, file.blocks_len as usize, buffer)?;
+        let is_intact = digest_of_blocks(blocks) == file.blocks_digest;
+        is_intact
+            .then_some(blocks)
+            .ok_or_else(|| damaged("the keys are corrupt (checksum mismatch)"))
+    });
+    blocks.map_err(|error| in_file(&name, &error))
+}
+
+/// Verifies the part of a data file that a start needs. Errors name the file.
+pub(super) fn check_blocks<D: Disk>(
+    disk: &D,
+    file: &DataFile,
+    buffer: &mut Vec<u8>,
+) -> io::Result<()> {
+    if file.blocks_len > 0 {
+        return read_blocks(disk, file, buffer).map(drop);
+    }
+    let name = data_name(file.digest);
+    check_file(disk, &name, buffer).map(drop).map_err(|error| in_file(&name, &error))
+}

@@ -1,0 +1,121 @@
+//! A member's separate values: the size of their cache, and the times when applying waits for them.
+//!
+//! An entry waits until the values that it compares or keeps are read, or until a checkpoint has
+//! written enough new ones. Heartbeats and replication continue meanwhile. No entry is ever skipped:
+//! if a value cannot be read, the member retries, and takes a peer's checkpoint once there is one.
+
+use super::Replica;
+use crate::checkpoint::work::CheckpointWork;
+use crate::outbox::Outbox;
+use crate::space::disk::DiskLevel;
+use crate::state::entry::Proposal;
+use crate::state::kind::RequestKind;
+use raft::{Index, NodeId};
+use store::CommandValues;
+
+/// Blocks that release their old files in one round: a fraction of a millisecond.
+const ADOPTED_BLOCKS_MAX: usize = 256;
+
+/// Unwritten values may take at least the cache's memory divided by this, however many keys there are.
+const UNWRITTEN_PART_MIN: u64 = 4;
+
+/// Election timeouts of waiting after which a leader transfers its leadership.
+const TRANSFER_ELECTIONS: u64 = 1;
+
+/// The current wait of the next entry. Times are ticks.
+#[derive(Debug, Default)]
+pub(super) struct ValueWait {
+    /// The last entry that was applied, and the time at which this leader gives way if it stays so.
+    stalled: Option<(Index, u64)>,
+    /// The entry whose values could not be read, and the time of the next attempt.
+    failed: Option<(Index, u64)>,
+}
+
+impl Replica {
+    /// Returns whether committed entries wait for values to be read or written.
+    pub fn is_apply_paused(&self) -> bool {
+        !self.committed.is_empty() && self.waits_for_values()
+    }
+
+    /// Returns whether the next entry, or its next slice, must wait.
+    pub(super) fn waits_for_values(&self) -> bool {
+        let state = &self.context.state;
+        if state.is_applying() {
+            return state.store().is_waiting();
+        }
+        // A full disk refuses puts, and needs deletes and compactions to recover.
+        self.checkpoints.unwritten.is_exceeded(state) && self.space.disk.level() < DiskLevel::Full
+    }
+
+    /// Runs after each round.
+    pub(super) fn tend_values(&mut self, outbox: &mut Outbox) {
+        let (next, now) = (self.context.state.applied().index.next(), self.context.now);
+        let store = self.context.state.store_mut();
+        if self.value_wait.failed.is_none_or(|(entry, retry_at)| entry != next || retry_at <= now)
+            && let Some(request) = store.take_request()
+        {
+            outbox.values = Some((next, request));
+        }
+        if store.adopt_moved(ADOPTED_BLOCKS_MAX) {
+            self.published = None;
+        }
+        if let Some(bytes) = self.space.limits.cache_bytes {
+            let for_values = bytes.saturating_sub(store.memory());
+            store.as_view().cache().resize(for_values);
+            self.checkpoints.unwritten.bytes_max = for_values.max(bytes / UNWRITTEN_PART_MIN);
+        }
+    }
+
+    pub(super) fn on_values_read(&mut self, entry: Index, values: Option<Box<CommandValues>>) {
+        // A checkpoint may have replaced the store that asked.
+        if entry == self.context.state.applied().index.next() {
+            self.value_wait.failed =
+                values.is_none().then(|| (entry, self.context.after_elections(1)));
+            self.context.state.store_mut().supply(values.map(|values| *values));
+        }
+    }
+
+    pub(super) fn tick_values(&mut self, outbox: &mut Outbox) {
+        let cache = self.context.state.store().as_view().cache();
+        if cache.take_released_file() {
+            outbox.checkpoints.push(CheckpointWork::Tidy);
+        }
+        // The files that are arriving replace all others, which may be gone already.
+        if !self.checkpoints.receiving.is_needed(&self.context) {
+            cache.take_corruption().for_each(|it| self.checkpoints.on_damage(&self.context, it));
+        }
+        self.give_way_if_stalled();
+        // The peers may have compacted the value. Their next checkpoint leads past this entry.
+        if self.has_unreadable_value() && !self.context.has_own_proposal {
+            self.context.propose_own(Proposal::encoded(RequestKind::TakeCheckpoint, &[]));
+        }
+    }
+
+    /// Fetches a checkpoint that a peer has just written, if this member cannot apply its way there.
+    pub(super) fn skip_unreadable(&mut self, checkpoint: (NodeId, Index), outbox: &mut Outbox) {
+        if self.has_unreadable_value() && checkpoint.1 > self.context.node.status().applied {
+            let members = self.known_members().clone();
+            self.checkpoints.receiving.on_offer(&self.context, checkpoint, &members, outbox);
+        }
+    }
+
+    fn has_unreadable_value(&self) -> bool {
+        let next = self.context.state.applied().index.next();
+        self.value_wait.failed.is_some_and(|(entry, _)| entry == next)
+    }
+
+    /// Transfers leadership to a healthy member, because the clients of all would wait.
+    fn give_way_if_stalled(&mut self) {
+        let (applied, due) =
+            (self.context.state.applied().index, self.context.after_elections(TRANSFER_ELECTIONS));
+        let stalled = self.value_wait.stalled.filter(|(since, _)| *since == applied);
+        self.value_wait.stalled = self.is_apply_paused().then(|| stalled.unwrap_or((applied, due)));
+        if self.value_wait.stalled.is_some_and(|(_, at)| at <= self.context.now)
+            && let Some(to) =
+                self.fit_to_lead().into_keys().find(|id| self.context.node.keeps_up(*id))
+        {
+            self.value_wait.stalled = None;
+            let _ = self.context.node.transfer(Some(to));
+        }
+    }
+}

@@ -1,0 +1,203 @@
+//! The memory of a member's separate values, and their eviction.
+//!
+//! Nothing is evicted while everything fits. Beyond that, superseded values go first, so that history
+//! never displaces live data. Live values get a second chance if they were read.
+
+use crate::block_values::BlockValues;
+use crate::lock;
+use crate::reading::Peers;
+use crate::scratch::Scratch;
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
+
+/// Blocks that one call of [`Cache::trim`] looks at, so that no thread is held up for long.
+const TRIMMED_BLOCKS_MAX: usize = 64;
+
+/// The state that all separate values of a member share. The default is unbounded.
+pub struct Cache {
+    /// The bound of `unwritten` and `cached` together. All three count bytes of memory.
+    capacity: AtomicU64,
+    unwritten: AtomicU64,
+    cached: AtomicU64,
+    /// The blocks of each [`Queue`]. Taken by any thread, for one push or pop.
+    queues: Mutex<[VecDeque<Weak<BlockValues>>; 2]>,
+    pub(crate) peers: OnceLock<Box<dyn Peers>>,
+    /// A line for each file in which a read has found corruption. Taken for one insertion or a move.
+    pub(crate) corrupt: Mutex<BTreeMap<String, String>>,
+    /// See [`Cache::lost`]. Taken for a copy.
+    lost: Mutex<Vec<u64>>,
+    has_released_file: AtomicBool,
+    pub(crate) scratch: Option<Box<dyn Scratch>>,
+    /// The blocks that may go to `scratch`, oldest first. Taken for one push or pop.
+    pub(crate) unspilled: Mutex<VecDeque<Weak<BlockValues>>>,
+    pub(crate) disk_reads: AtomicU64,
+    pub(crate) fetched: AtomicU64,
+    pub(crate) failed: AtomicU64,
+}
+
+/// The figures of a [`Cache`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Usage {
+    /// The memory for unwritten and cached values, in bytes.
+    pub capacity: u64,
+    /// The memory of the values that no file has, in bytes.
+    pub unwritten: u64,
+    /// The memory of the other values, in bytes.
+    pub cached: u64,
+    /// The number of values that were read from files.
+    pub disk_reads: u64,
+    /// The number of values that peers have supplied.
+    pub fetched: u64,
+    /// The number of values that could not be read.
+    pub failed: u64,
+}
+
+/// An order of eviction.
+#[derive(Clone, Copy)]
+pub(crate) enum Queue {
+    Superseded,
+    Cached,
+}
+
+impl Cache {
+    /// Creates the cache of a store that has no checkpoints. [`Cache::spill`] keeps it within
+    /// `capacity` bytes.
+    pub fn with_scratch(scratch: Box<dyn Scratch>, capacity: u64) -> Arc<Cache> {
+        Arc::new(Cache { scratch: Some(scratch), capacity: capacity.into(), ..Cache::default() })
+    }
+
+    /// Lets reads ask the other members for corrupt values. Only the first call has an effect.
+    pub fn repair_from(&self, peers: Box<dyn Peers>) {
+        let _ = self.peers.set(peers);
+    }
+
+    /// Sets the memory for unwritten and cached values, and evicts some if that is exceeded.
+    pub fn resize(&self, capacity: u64) {
+        self.capacity.store(capacity, Relaxed);
+        self.trim();
+    }
+
+    /// Returns the figures.
+    pub fn usage(&self) -> Usage {
+        Usage {
+            capacity: self.capacity.load(Relaxed),
+            unwritten: self.unwritten.load(Relaxed),
+            cached: self.cached.load(Relaxed),
+            disk_reads: self.disk_reads.load(Relaxed),
+            fetched: self.fetched.load(Relaxed),
+            failed: self.failed.load(Relaxed),
+        }
+    }
+
+    /// Returns the bytes that can be cached without an eviction.
+    pub fn free_bytes(&self) -> u64 {
+        self.capacity.load(Relaxed).saturating_sub(self.used())
+    }
+
+    /// Takes one line for each file in which reads have found corruption since the last call.
+    pub fn take_corruption(&self) -> impl Iterator<Item = String> + use<> {
+        std::mem::take(&mut *lock(&self.corrupt)).into_values()
+    }
+
+    /// Returns the addresses of the values that the newest checkpoint lacks, because no member could
+    /// supply them.
+    pub fn lost(&self) -> Vec<u64> {
+        lock(&self.lost).clone()
+    }
+
+    /// Replaces those addresses.
+    pub fn set_lost(&self, addresses: Vec<u64>) {
+        *lock(&self.lost) = addresses;
+    }
+
+    /// Notes that the last view has let go of a file that no checkpoint needs.
+    pub fn note_released_file(&self) {
+        self.has_released_file.store(true, Relaxed);
+    }
+
+    /// Returns whether that has happened since the last call.
+    pub fn take_released_file(&self) -> bool {
+        self.has_released_file.swap(false, Relaxed)
+    }
+
+    /// Removes the blocks that no longer exist from the queues. Takes time for each block in them.
+    pub fn prune(&self) {
+        for queue in [Queue::Superseded, Queue::Cached] {
+            let mut blocks = std::mem::take(&mut lock(&self.queues)[queue as usize]);
+            blocks.retain(|block| block.strong_count() > 0);
+            let newer = &mut lock(&self.queues)[queue as usize];
+            blocks.append(newer);
+            *newer = blocks;
+        }
+    }
+
+    /// Evicts values while the capacity is exceeded, from a bounded number of blocks.
+    pub(crate) fn trim(&self) {
+        for _ in 0..TRIMMED_BLOCKS_MAX {
+            if self.used() <= self.capacity.load(Relaxed) {
+                return;
+            }
+            let mut queues = lock(&self.queues);
+            let mut pop = |queue| Some((queue, queues[queue as usize].pop_front()?));
+            let Some((queue, block)) = pop(Queue::Superseded).or_else(|| pop(Queue::Cached)) else {
+                return;
+            };
+            drop(queues);
+            block.upgrade().inspect(|block| block.evict(queue));
+        }
+    }
+
+    pub(crate) fn enqueue(&self, queue: Queue, block: &Arc<BlockValues>) {
+        lock(&self.queues)[queue as usize].push_back(Arc::downgrade(block));
+    }
+
+    pub(crate) fn note_unwritten(&self, block: &Arc<BlockValues>) {
+        if self.scratch.is_some() {
+            lock(&self.unspilled).push_back(Arc::downgrade(block));
+        }
+    }
+
+    pub(crate) fn add(&self, is_written: bool, bytes: u64) {
+        if is_written { &self.cached } else { &self.unwritten }.fetch_add(bytes, Relaxed);
+    }
+
+    pub(crate) fn subtract(&self, is_written: bool, bytes: u64) {
+        if is_written { &self.cached } else { &self.unwritten }.fetch_sub(bytes, Relaxed);
+    }
+
+    fn used(&self) -> u64 {
+        self.unwritten.load(Relaxed) + self.cached.load(Relaxed)
+    }
+}
+
+impl Default for Cache {
+    fn default() -> Cache {
+        let [unwritten, cached, disk_reads, fetched, failed] = Default::default();
+        let (queues, peers, corrupt, lost, has_released_file, scratch, unspilled) =
+            Default::default();
+        Cache {
+            capacity: u64::MAX.into(),
+            unwritten,
+            cached,
+            queues,
+            peers,
+            corrupt,
+            lost,
+            has_released_file,
+            scratch,
+            unspilled,
+            disk_reads,
+            fetched,
+            failed,
+        }
+    }
+}
+
+impl fmt::Debug for Cache {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.usage().fmt(f)
+    }
+}
