@@ -20,7 +20,8 @@ confirmScaleDownTo: 0
 # to the Kubernetes API must set it to false after the first install.
 allowFounding: true
 
-# The member derives its quota from the memory limit: 1Gi holds about 430 MiB of keys and history.
+# A memory limit of 1Gi holds about 430 MiB of keys and of values below 512 bytes, with their history.
+# Longer values stay on the volume, and the whole store may take a third of `storage.size`.
 resources:
   requests:
     cpu: 250m

@@ -155,6 +155,11 @@ CASES: dict[str, tuple[int, list[Series], list[Series]]] = {
         [pair(*REPAIRS, "0x79 1x10", 0), pair(*REPAIRS, "_x80 1x10", 80 * 60)],
         [pair(*REPAIRS, "0 1x90", 0), pair(*REPAIRS, "_x80 0x10", 80 * 60)],
     ),
+    "ValuesLost": (
+        10,
+        [{"raftkv_values_lost": 1}],
+        [{"raftkv_values_lost": 0}, {"raftkv_values_lost": "0x6 1x3"}],
+    ),
     "CheckpointsFailing": (
         30,
         [{"raftkv_checkpoint_failures_total": "0x24 1x5"}],

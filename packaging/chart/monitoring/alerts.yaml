@@ -278,6 +278,15 @@ groups:
           summary: '{{ $labels.instance }} of {{ $labels.job }} found corrupt or missing files.'
           runbook: docs/monitoring.md#alerts
 
+      # The delay lets a restarting peer supply the values.
+      - alert: RaftKvValuesLost
+        expr: raftkv_values_lost{job=~".*raft-kv.*"} > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} of {{ $labels.job }} lacks {{ $value }} values that no peer has supplied.'
+          runbook: docs/monitoring.md#alerts
+
       - alert: RaftKvCheckpointsFailing
         expr: increase(raftkv_checkpoint_failures_total{job=~".*raft-kv.*"}[15m]) > 0
         for: 1m
