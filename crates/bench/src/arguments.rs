@@ -45,7 +45,8 @@ Names for --only:
              member-join, member-replace, member-restart
   costs      cost-users, cost-quotas, cost-lists, cost-gateway, cost-backup, cost-snapshot; they
              run only when they are named
-  others     limits, keys, values, failover, overwrites, restart, restart-1m, restart-10m
+  others     limits, keys, values, failover, overwrites, restart, restart-1m, restart-10m;
+             large-store, which runs only when it is named
   headline   limits, put-1, put-16, put-64, put-256, get-256, put-64-16k, failover, restart-1m,
              restart-10m, watch-prefix, kubernetes; and one round of member-join, one-client and
              memory, unless they are named too")]
@@ -67,7 +68,7 @@ pub struct Compare {
     /// Puts a second beside which `overwrites` measures latency; fewer for a machine that 1,500 keep busy
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub rate: Option<u32>,
-    /// Leave etcd out of restarts and `overwrites`, where it takes long to fill
+    /// Leave etcd out of restarts, `overwrites` and `large-store`, where it takes long to fill
     #[arg(long)]
     pub without_etcd: bool,
     /// Directory for the results [default: target/compare]
@@ -114,7 +115,7 @@ pub struct Setup {
     /// The raft-kv to measure [default: built from this workspace]
     #[arg(long, value_name = "PATH")]
     pub raft_kv: Option<PathBuf>,
-    /// Number of keys of `restart` and `overwrites`
+    /// Number of keys of `restart`, `overwrites` and `large-store` (where 262144 keys are 1 GiB)
     #[arg(long, value_name = "N")]
     pub keys: Option<u64>,
     /// Directory for the members' data, on a disk; it is emptied at the end [default: below target]

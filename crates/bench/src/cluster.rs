@@ -133,7 +133,8 @@ impl Testbed {
         let members = locals.iter().map(member).collect();
         let options = certificates.as_ref().map_or_else(Options::default, Certificates::options);
         let client_flags = certificates.as_ref().map_or_else(Vec::new, Certificates::client_flags);
-        let mut cluster = Cluster { system, options, client_flags, members, folder };
+        let mut cluster =
+            Cluster { system, options, client_flags, wait_limit: START_LIMIT, members, folder };
         cluster.members.iter_mut().try_for_each(MemberProcess::start)?;
         cluster.serves()?;
         Ok(cluster)
@@ -146,7 +147,8 @@ impl Testbed {
         };
         let more = if system == System::Etcd { &ETCD_FLAGS[..] } else { &[] };
         let more = more.iter().map(|flag| (*flag).to_owned());
-        program.iter().cloned().chain(flags).chain(more).collect()
+        // A repeated flag takes its last value, so `flags` override etcd's usual ones.
+        program.iter().cloned().chain(more).chain(flags).collect()
     }
 
     fn empty(&self, port: u16) -> Vec<String> {
@@ -274,6 +276,8 @@ pub struct Cluster {
     pub options: Options,
     /// The flags with which `raft-kv` can connect.
     pub client_flags: Vec<String>,
+    /// Timeout for members to serve, to elect a leader, and to join or leave.
+    pub wait_limit: Duration,
     members: Vec<MemberProcess>,
     folder: tempfile::TempDir,
 }
@@ -378,9 +382,9 @@ impl Cluster {
     }
 
     fn check_time(&self, start: Instant, what: &str) -> Result {
-        if start.elapsed() > START_LIMIT {
+        if start.elapsed() > self.wait_limit {
             let name = self.system.name();
-            return Err(Error(format!("{name} did not {what} within {START_LIMIT:?}")));
+            return Err(Error(format!("{name} did not {what} within {:?}", self.wait_limit)));
         }
         interrupt::sleep(ASK_INTERVAL)
     }

@@ -106,7 +106,8 @@ fn drive(
     without_errors(generator::start_with(load, raft_kv, &endpoints, end, &flags)?.wait()?)
 }
 
-fn without_errors(report: LoadReport) -> Result<LoadReport> {
+/// Returns the report of a load, if all its requests succeeded.
+pub fn without_errors(report: LoadReport) -> Result<LoadReport> {
     match report.errors.keys().next() {
         Some(error) => Err(Error(format!("a request failed: {error}"))),
         None => Ok(report),
@@ -114,7 +115,7 @@ fn without_errors(report: LoadReport) -> Result<LoadReport> {
 }
 
 /// Makes requests with a client of all members. `what` names them in an error.
-fn request<T>(
+pub fn request<T>(
     cluster: &Cluster,
     what: &str,
     requests: impl AsyncFnOnce(&Client) -> Result<T, raft_kv_client::Error>,

@@ -16,6 +16,7 @@ mod findings;
 mod generator;
 mod interrupt;
 mod kubernetes;
+mod large_store;
 mod leases;
 mod limits;
 mod load;

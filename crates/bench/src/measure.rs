@@ -81,7 +81,7 @@ fn etcd_syncs(cluster: &Cluster) -> Option<f64> {
 }
 
 /// Fetches a page over HTTP/1.0, by hand: nothing else here needs such a client.
-fn page(endpoint: &str, path: &str) -> Result<String> {
+pub fn page(endpoint: &str, path: &str) -> Result<String> {
     let fetch = async {
         let mut stream = open_stream(endpoint).await?;
         let request = format!("GET {path} HTTP/1.0\r\nHost: {endpoint}\r\n\r\n");

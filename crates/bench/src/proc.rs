@@ -52,6 +52,11 @@ pub fn resident_bytes_max(status: &str) -> Option<u64> {
     field(status, "VmHWM:").map(|kib| kib << 10)
 }
 
+/// Resident memory that no file backs, in /proc/PID/status, in bytes.
+pub fn anonymous_bytes(status: &str) -> Option<u64> {
+    field(status, "RssAnon:").map(|kib| kib << 10)
+}
+
 /// First number behind a name that begins a line.
 pub fn field(text: &str, name: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(name))?;

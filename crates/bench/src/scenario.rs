@@ -1,6 +1,8 @@
 //! Measures watches, leases, changes of members, one client and the costs of features: each scenario
 //! at fresh members of one system after the other.
 
+use std::path::Path;
+
 use crate::cluster::{Layout, Testbed, Transport};
 use crate::costs::Cost;
 use crate::error::Result;
@@ -10,7 +12,7 @@ use crate::number_format::{bytes, count};
 use crate::settings::{ScenarioSizes, Settings};
 use crate::site::{Site, block_on};
 use crate::system::{BOTH, System};
-use crate::{kubernetes, leases, members, memory, one_client, report, watches};
+use crate::{kubernetes, large_store, leases, members, memory, one_client, report, watches};
 
 /// A load or a change of members, with figures of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,11 +32,12 @@ pub enum Scenario {
     RollingRestart,
     OneClient,
     Memory,
+    LargeStore,
     Cost(Cost),
 }
 
 impl Scenario {
-    /// The scenarios of a run without `--only`. The costs are not among them.
+    /// The scenarios of a run without `--only`. The costs and `large-store` are not among them.
     pub const ALL: [Scenario; 15] = [
         Scenario::OneKey,
         Scenario::OwnKeys,
@@ -57,12 +60,12 @@ impl Scenario {
     pub fn named(name: &str) -> Option<Scenario> {
         // Releases up to fc0957e had a simpler load under this name.
         let name = if name == "control-plane" { "kubernetes" } else { name };
-        Scenario::with_costs().find(|scenario| scenario.name() == name)
+        Scenario::with_optional().find(|scenario| scenario.name() == name)
     }
 
-    /// Returns all scenarios, and then the costs.
-    pub fn with_costs() -> impl Iterator<Item = Scenario> {
-        Scenario::ALL.into_iter().chain(Cost::ALL.map(Scenario::Cost))
+    /// Returns all scenarios, including those that run only when they are named.
+    pub fn with_optional() -> impl Iterator<Item = Scenario> {
+        Scenario::ALL.into_iter().chain(Cost::ALL.map(Scenario::Cost)).chain([Scenario::LargeStore])
     }
 
     pub fn name(self) -> &'static str {
@@ -82,6 +85,7 @@ impl Scenario {
             Scenario::RollingRestart => "member-restart",
             Scenario::OneClient => "one-client",
             Scenario::Memory => "memory",
+            Scenario::LargeStore => "large-store",
             Scenario::Cost(cost) => cost.name(),
         }
     }
@@ -120,6 +124,9 @@ impl Scenario {
                 "Joining a cluster with {} of data",
                 bytes(sizes.join_keys as f64 * f64::from(members::VALUE_BYTES))
             ),
+            Scenario::LargeStore => {
+                format!("{} store", bytes(large_store::store_bytes(sizes) as f64))
+            }
             Scenario::Cost(cost) => cost.title(sizes),
             Scenario::Replace => "Replacing each member in turn".to_owned(),
             Scenario::RollingRestart => "Rolling restart".to_owned(),
@@ -146,16 +153,18 @@ impl Scenario {
             Scenario::RollingRestart => members::restart(site),
             Scenario::OneClient => block_on(one_client::measure(site)),
             Scenario::Memory => block_on(memory::measure(site)),
+            Scenario::LargeStore => large_store::measure(site),
             Scenario::Cost(cost) => cost.measure(site),
         }
     }
 
-    fn systems(self) -> Vec<System> {
+    fn systems(self, settings: &Settings) -> Vec<System> {
         match self {
             // etcd's resident memory is mostly its mapped file, which the kernel may evict.
             Scenario::Memory => vec![System::RaftKv],
             // etcd has no quotas of prefixes, no fair shares and no continuous backup.
             Scenario::Cost(Cost::Quotas | Cost::Lists | Cost::Backup) => vec![System::RaftKv],
+            Scenario::LargeStore => settings.systems.into(),
             _ => BOTH.into(),
         }
     }
@@ -163,7 +172,9 @@ impl Scenario {
     fn layout(self) -> Layout<'static> {
         match self {
             Scenario::Kubernetes => Layout { transport: Transport::MutualTls, ..Layout::USUAL },
-            Scenario::Cost(Cost::Lists | Cost::Snapshot) => Layout { members: 1, ..Layout::USUAL },
+            Scenario::Cost(Cost::Lists | Cost::Snapshot) | Scenario::LargeStore => {
+                Layout { members: 1, ..Layout::USUAL }
+            }
             _ => Layout::USUAL,
         }
     }
@@ -177,7 +188,7 @@ pub fn measure(
     findings: &mut Findings,
 ) -> Result {
     for &(scenario, rounds) in scenarios {
-        let mut systems = scenario.systems();
+        let mut systems = scenario.systems(settings);
         for _ in 0..rounds {
             let mut found = Vec::new();
             for &system in &systems {
@@ -201,7 +212,12 @@ pub fn at_system(
     scenario: Scenario,
     system: System,
 ) -> Result<ScenarioResult> {
-    let mut site = Site::start(testbed, sizes, system, &scenario.layout())?;
+    let flags = |_: &Path| match scenario {
+        Scenario::LargeStore => large_store::flags(system, sizes),
+        _ => Vec::new(),
+    };
+    let layout = Layout { flags: &flags, ..scenario.layout() };
+    let mut site = Site::start(testbed, sizes, system, &layout)?;
     let before = site.sample()?;
     let figures = scenario.run(&mut site)?;
     Ok(ScenarioResult { figures, usage: site.sample()?.since(&before) })

@@ -62,7 +62,7 @@ impl Selection {
                 || names.contains(&row.load.kind.name()) && usual.contains(row)
         });
         let parts = PARTS.into_iter().chain(LARGE_PARTS).filter(|part| names.contains(part));
-        let scenarios = Scenario::with_costs().filter_map(|scenario| {
+        let scenarios = Scenario::with_optional().filter_map(|scenario| {
             match names.iter().any(|name| Scenario::named(name) == Some(scenario)) {
                 true => Some((scenario, settings.rounds)),
                 false => {
@@ -128,6 +128,16 @@ mod tests {
             scenarios.iter().filter(|(it, _)| matches!(it, Scenario::Cost(_))).count()
         };
         assert_eq!([costs(&[]), costs(&["cost-backup"]), costs(&["costs"])], [0, 1, 6]);
+    }
+
+    #[test]
+    fn large_store_is_measured_only_if_it_is_named() {
+        let has =
+            |only| selection(only, &QUICK).unwrap().scenarios.contains(&(Scenario::LargeStore, 1));
+        assert_eq!(
+            [has(&[]), has(&["costs", "headline"]), has(&["large-store"])],
+            [false, false, true]
+        );
     }
 
     #[test]

@@ -22,7 +22,7 @@ pub struct Settings {
     pub keys_windows: Windows,
     pub value_bytes: &'static [u32],
     pub failover_rounds: usize,
-    /// The systems that are restarted and overwritten.
+    /// The systems of restarts, `overwrites` and `large-store`.
     pub systems: &'static [System],
     /// Number of keys of the members that are restarted, and how often one is.
     pub restart_keys: u64,
@@ -60,7 +60,12 @@ impl Settings {
             Setup { smoke: true, .. } => SMOKE,
             _ => QUICK,
         };
-        Settings { restart_keys: setup.keys.unwrap_or(usual.restart_keys), ..usual }
+        let large_store_keys = setup.keys.unwrap_or(usual.scenarios.large_store_keys);
+        Settings {
+            restart_keys: setup.keys.unwrap_or(usual.restart_keys),
+            scenarios: ScenarioSizes { large_store_keys, ..usual.scenarios },
+            ..usual
+        }
     }
 }
 
@@ -107,6 +112,7 @@ pub const QUICK: Settings = Settings {
         tenants: 1000,
         listed_keys: 200_000,
         restored_keys: 1 << 20,
+        large_store_keys: 5 << 18,
         window: Duration::from_secs(4),
     },
     retry_time: Duration::ZERO,
@@ -169,6 +175,7 @@ pub const SMOKE: Settings = Settings {
         tenants: 20,
         listed_keys: 1000,
         restored_keys: 1024,
+        large_store_keys: 1 << 15,
         window: Duration::from_millis(500),
     },
     ..QUICK
@@ -231,6 +238,8 @@ pub struct ScenarioSizes {
     pub listed_keys: u64,
     /// Keys with values of 1 KiB that are saved and restored.
     pub restored_keys: u64,
+    /// Keys with values of 4 KiB in `large-store`.
+    pub large_store_keys: u64,
     /// Time for which a load is measured, and puts before something happens.
     pub window: Duration,
 }

@@ -8,13 +8,18 @@ use rustix::process::Signal;
 use server::settings::LocalMember;
 
 use super::{Cluster, MemberProcess, START_LIMIT, Testbed, ask, status};
-use crate::error::{Error, Result};
+use crate::error::{Context, Error, Result};
 use crate::interrupt;
 use crate::system::System;
 
 impl Cluster {
     /// Starts one more member. Returns the time from its start until it votes and serves.
     pub fn join(&mut self, testbed: &Testbed) -> Result<Duration> {
+        self.join_with(testbed, &[])
+    }
+
+    /// Starts one more member like [`Cluster::join`], with more flags.
+    pub fn join_with(&mut self, testbed: &Testbed, more: &[String]) -> Result<Duration> {
         let (client_port, peer_port) = (testbed.port()?, testbed.port()?);
         let name = format!("m{client_port}");
         let local = LocalMember {
@@ -24,6 +29,7 @@ impl Cluster {
             peer_port,
         };
         let mut flags = local.join_flags(&self.folder.path().join(&name), &self.all_endpoints());
+        flags.extend_from_slice(more);
         let mut learner = None;
         if self.system == System::Etcd {
             let add =
@@ -69,10 +75,22 @@ impl Cluster {
 
     /// Removes the oldest member, and waits until it has ended by itself.
     pub fn remove_oldest(&mut self) -> Result {
-        let id = status(&self.endpoint(0), &self.options)
+        self.remove(0)
+    }
+
+    /// Removes the member that joined last, and deletes its data directory.
+    pub fn discard_newest(&mut self) -> Result {
+        let newest = self.members.len() - 1;
+        let data_dir = self.members[newest].log.with_extension("");
+        self.remove(newest)?;
+        std::fs::remove_dir_all(&data_dir).context(data_dir.display())
+    }
+
+    fn remove(&mut self, n: usize) -> Result {
+        let id = status(&self.endpoint(n), &self.options)
             .ok_or_else(|| Error("a member does not answer".to_owned()))?
             .id;
-        self.members.rotate_left(1);
+        self.members[n..].rotate_left(1);
         self.until("remove a member", async |client| {
             let _ = client.member_remove(id).await;
             client.member_list(true).await.ok()?.members.iter().all(|it| it.id != id).then_some(())

@@ -7,20 +7,21 @@ use crate::costs::Cost;
 use crate::error::{Context, Error, Result};
 use crate::findings::Findings;
 use crate::programs::root;
+use crate::scenario::Scenario;
 
 const PERFORMANCE: &str = "docs/performance.md";
 
 /// Flags whose values are paths on the machine of the run.
 const PATH_FLAGS: [&str; 4] = ["--etcd", "--raft-kv", "--data", "--out"];
 
-/// Writes each cost into its own section. If the run has other figures, writes their summary, and
-/// the headline figures if it has them all.
+/// Writes each cost and `large-store` into its own section. If the run has other figures, writes
+/// their summary, and the headline figures if it has them all.
 pub fn write(mut findings: Findings) -> Result {
-    for cost in Cost::ALL {
+    for section in sections() {
         let mut own = Findings::new(findings.full, findings.machine.clone());
-        own.scenarios = findings.scenarios.extract_if(.., |it| it.name == cost.name()).collect();
+        own.scenarios = findings.scenarios.extract_if(.., |it| it.name == section).collect();
         if summary::has_figures(&own) {
-            rewrite(PERFORMANCE, Some(cost), &summary::render_briefly(&own, &own_command()))?;
+            rewrite(PERFORMANCE, Some(section), &summary::render_briefly(&own, &own_command()))?;
         }
     }
     if !summary::has_figures(&findings) {
@@ -43,16 +44,21 @@ pub fn summary(findings: &Findings) -> String {
     summary::render(findings, &own_command())
 }
 
-/// Returns the marks around the figures of a cost, or around all others.
-fn marks(cost: Option<Cost>) -> [String; 2] {
-    let only = cost.map(|cost| format!("--only {} ", cost.name())).unwrap_or_default();
+/// Returns the names of the scenarios that have a section of their own.
+fn sections() -> impl Iterator<Item = &'static str> {
+    Cost::ALL.map(Cost::name).into_iter().chain([Scenario::LargeStore.name()])
+}
+
+/// Returns the marks around the figures of a section, or around all others.
+fn marks(section: Option<&str>) -> [String; 2] {
+    let only = section.map(|name| format!("--only {name} ")).unwrap_or_default();
     ["begin", "end"]
         .map(|end| format!("<!-- written by `bench compare {only}--write-docs`: {end} -->"))
 }
 
 /// Replaces the text between the marks of a document.
-fn rewrite(path: &str, cost: Option<Cost>, new: &str) -> Result {
-    let (document, marks) = (root().join(path), marks(cost));
+fn rewrite(path: &str, section: Option<&str>, new: &str) -> Result {
+    let (document, marks) = (root().join(path), marks(section));
     let text = fs::read_to_string(&document).context(document.display())?;
     let text = replaced(&text, &marks, new)
         .ok_or_else(|| Error(format!("{} has no marks: {}", document.display(), marks[0])))?;
@@ -95,7 +101,7 @@ mod tests {
         let new = replaced(&text, own, "new\n").unwrap();
         assert_eq!(new, format!("a\n{begin}\n\nnew\n\n{end}\nb\n"));
         assert_eq!(replaced(&new, own, "new\n").unwrap(), new);
-        assert_eq!(replaced(&new, &marks(Some(Cost::Backup)), "new"), None);
+        assert_eq!(replaced(&new, &marks(Some("cost-backup")), "new"), None);
     }
 
     #[test]
@@ -106,10 +112,10 @@ mod tests {
 
     #[test]
     fn documents_have_their_marks() {
-        let costs = Cost::ALL.map(|cost| (PERFORMANCE, Some(cost)));
-        for (path, cost) in [(PERFORMANCE, None), ("README.md", None)].into_iter().chain(costs) {
+        let own = sections().map(|name| (PERFORMANCE, Some(name)));
+        for (path, section) in [(PERFORMANCE, None), ("README.md", None)].into_iter().chain(own) {
             let text = fs::read_to_string(root().join(path)).unwrap();
-            assert!(replaced(&text, &marks(cost), "").is_some(), "{path}: {cost:?}");
+            assert!(replaced(&text, &marks(section), "").is_some(), "{path}: {section:?}");
         }
     }
 }

@@ -1,9 +1,11 @@
 //! Prints the results on the terminal, line by line as they come.
 
-use super::columns::{CPU, Column, P50, P99, REQUESTS, figures};
+use std::time::Duration;
+
+use super::columns::{CPU, Column, P50, P99, REQUESTS, figure_text, figures};
 use crate::findings::{
-    AtKeys, FailoverRound, Findings, Latencies, Machine, Measurement, Overwrites, PerSystem,
-    Restarts, ScenarioFindings, noise, of, quantile_of,
+    AtKeys, FailoverRound, Figure, Findings, Latencies, Machine, Measurement, Overwrites,
+    PerSystem, Restarts, ScenarioFindings, noise, of, quantile_of,
 };
 use crate::number_format::{bytes, count, micros, ratio, round as rounded, short};
 use crate::row::Row;
@@ -177,6 +179,14 @@ fn p99s(latencies: &Latencies) -> String {
         show(latencies.beside_catch_up),
         show(latencies.beside_start_and_catch_up),
     )
+}
+
+/// Prints the figures of one step of a long scenario.
+pub fn step(system: System, name: &str, time: Duration, figures: &[Figure]) {
+    println!("{}: {name} took {}", system.name(), micros(time.as_micros() as f64));
+    for figure in figures {
+        println!("  {:<38}{:>12}", figure.name, figure_text(figure.value, figure.show));
+    }
 }
 
 /// Prints each figure of a scenario: ours, theirs, and their ratio.
