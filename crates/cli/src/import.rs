@@ -77,7 +77,10 @@ pub fn import(options: &Import, global: &Global) -> ExitCode {
         let plan = Plan::new(&client, options, file.entries).await?;
         session.print(plan.describe(options))?;
         if !plan.writes.is_empty() {
-            check_space(&Space::read(session, &client, cluster_id).await, &plan.writes)?;
+            check_space(
+                &Space::read(session, &client, cluster_id, &plan.writes).await,
+                &plan.writes,
+            )?;
             bulk::check_prefix_quotas(&client, &plan.writes).await?;
         }
         if plan.writes.is_empty() || options.dry_run {

@@ -116,7 +116,7 @@ pub fn undelete(
         if plan.writes.is_empty() {
             summary::print_hint(&client, options, &plan).await;
         } else {
-            space::check(&Space::read(session, &client, cluster_id).await, &plan)?;
+            space::check(&Space::read(session, &client, cluster_id, &plan.writes).await, &plan)?;
             bulk::check_prefix_quotas(&client, &plan.writes).await?;
         }
         if plan.writes.is_empty() || options.dry_run {
@@ -241,7 +241,7 @@ impl Undelete {
                 Err(error) if error.is_no_space() => {
                     session.print(writer.describe("Restored"))?;
                     let cause = format!("{error}; the remaining keys were not restored");
-                    let space = Space::read(session, client, cluster_id).await;
+                    let space = Space::read(session, client, cluster_id, &plan.writes).await;
                     return Err(space::failure(&space, &cause, plan));
                 }
                 result => result.map_err(Failure::from),

@@ -3,8 +3,8 @@
 
 use proto::sharing::sharing_client::SharingClient;
 use proto::sharing::{
-    Budget, HoldersRequest, Quota, QuotaListRequest, QuotaRemoveRequest, QuotaSetRequest, Rates,
-    RatesListRequest, RatesSetRequest,
+    Budget, HoldersRequest, Quota, QuotaListRequest, QuotaListResponse, QuotaRemoveRequest,
+    QuotaSetRequest, Rates, RatesListRequest, RatesSetRequest, StoreLimits,
 };
 
 use crate::endpoints::Repeat;
@@ -36,16 +36,25 @@ impl Client {
     /// Lists the quotas of the prefixes that the user may read, ascending by prefix. In a
     /// namespace, the quota of a shorter prefix is not listed, although it limits the keys too.
     pub async fn quota_list(&self) -> Result<Vec<Quota>, Error> {
-        let rpc = |channel, request| async move {
-            let client = SharingClient::new(channel).max_decoding_message_size(usize::MAX);
-            { client }.quota_list(request).await
-        };
-        let response = self.endpoints.call(Repeat::Safe, QuotaListRequest::default(), rpc).await?;
+        let response = self.all_quotas().await?;
         let inside = |mut quota: Quota| {
             quota.prefix = self.namespace.relative(&quota.prefix)?;
             Some(quota)
         };
         Ok(response.quotas.into_iter().filter_map(inside).collect())
+    }
+
+    /// Returns the limits of a member's store; `None` while all its values must be in memory.
+    pub async fn store_limits(&self) -> Result<Option<StoreLimits>, Error> {
+        Ok(self.all_quotas().await?.store)
+    }
+
+    async fn all_quotas(&self) -> Result<QuotaListResponse, Error> {
+        let rpc = |channel, request| async move {
+            let client = SharingClient::new(channel).max_decoding_message_size(usize::MAX);
+            { client }.quota_list(request).await
+        };
+        self.endpoints.call(Repeat::Safe, QuotaListRequest::default(), rpc).await
     }
 
     /// Replaces both rates of a user, which hold per second and member. 0 stands for no limit.

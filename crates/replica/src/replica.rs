@@ -381,6 +381,7 @@ impl Replica {
 
     fn on_peer(&mut self, from: NodeId, message: PeerMessage, outbox: &mut Outbox) {
         match message {
+            PeerMessage::Raft(message) if self.has_no_memory_for(&message) => {}
             // Who speaks was settled when the stream was opened.
             PeerMessage::Raft(message) if message.from == from => {
                 self.context.node.step(message);

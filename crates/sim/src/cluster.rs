@@ -211,9 +211,7 @@ impl Cluster {
             }
             Event::Written(id, boot) => self.on_written(id, boot),
             Event::ReadBack(id, boot) => self.on_read_back(id, boot),
-            Event::Checkpointed(id, boot) => {
-                self.with_suppliers(id, false, |it| it.on_checkpointed(id, boot))
-            }
+            Event::Checkpointed(id, boot) => self.on_checkpointed(id, boot),
             Event::ValuesRead(id, boot) => self.on_values_read(id, boot),
             Event::Measure(id, boot) => self.on_measure(id, boot),
             Event::Scrub(id, boot) => self.on_scrub(id, boot),

@@ -150,11 +150,11 @@ impl Scenario {
                 rates[fault as usize] = rate;
             }
         }
-        let checkpoint_bytes = rng.pick(&[300, 3000, 20_000, usize::MAX]);
-        let members = MemberSettings { checkpoint_bytes, ..members };
+        members.checkpoint_bytes = rng.pick(&[300, 3000, 20_000, usize::MAX]);
         let churn = rng.one_in(6).then(|| rng.pick(&[1, 3, 3]));
         let members = MemberSettings { reserve_bytes: rng.pick(&[0, 0, 256 << 10]), ..members };
         let has_priorities = rng.one_in(10);
+        let members = members.with_values(&mut Rng::new(seed, RngStream::Scenario).fork(0));
         let mut scenario = Scenario {
             size,
             churn,
@@ -166,7 +166,6 @@ impl Scenario {
             write,
             rates,
         };
-        scenario.members.draw_values(&mut Rng::new(seed, RngStream::Scenario).fork(0));
         // Drawn apart: the members do the same whether somebody watches or not.
         let watching = Rng::new(seed, RngStream::Watching).fork(0).pick(&[0, 0, 1, 3]);
         scenario.load.watching = overrides.clients.unwrap_or(u32::MAX).min(watching);
@@ -232,11 +231,12 @@ impl MemberSettings {
         }
     }
 
-    fn draw_values(&mut self, rng: &mut Rng) {
+    fn with_values(mut self, rng: &mut Rng) -> MemberSettings {
         self.has_small_caches = rng.one_in(2);
         if self.has_small_caches {
             self.cost_limits.separate_bytes_min = Some(rng.pick(&[1, 4, 16, 64]));
         }
+        self
     }
 
     /// Returns whether a peer needs a round trip, or a read of the leader's disk, for each entry of

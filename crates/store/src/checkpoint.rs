@@ -71,7 +71,7 @@ pub struct Remainder {
     pub records: Bytes,
     /// The end of each of these records.
     pub record_ends: Vec<u32>,
-    /// Their separate values, one after the other: less than 256 KiB.
+    /// The separate values of these records, one after the other: less than 256 KiB.
     pub values: Bytes,
     /// The reachable ones among these records: bit i stands for record i.
     pub reachable: u64,
@@ -324,7 +324,7 @@ impl Restore {
         let len: usize =
             EncodedBlock::take(from).ok_or(Malformed)?.stubs().map(|it| it.1.len as usize).sum();
         let file = Arc::new(Bytes::copy_from_slice(from.split_off(..len).ok_or(Malformed)?));
-        let values = ValueSection { file, offset: 0, lost: Vec::new() };
+        let values = ValueSection { file, range: 0..len as u64, lost: Vec::new() };
         self.add(self.decode(&mut block, &[reachable], Some(values))?)
     }
 

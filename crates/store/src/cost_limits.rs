@@ -53,6 +53,9 @@ impl CostLimits {
     pub const KEPT_BYTES: u64 = 2;
     /// Keys that each key of a revoked lease counts as, for it is searched for.
     pub const REVOKED_KEYS: u64 = 4;
+    /// Maximum bytes of values that the puts of one command keep, once values are separate. They are
+    /// in memory twice until the next checkpoint, and no longer limited by the size of the store.
+    pub const KEPT_BYTES_MAX: u64 = 64 << 20;
     /// The value of `steps_max` with slices: a transaction is decoded and checked in one step.
     pub const SLICED_STEPS_MAX: usize = 100_000;
 

@@ -109,7 +109,7 @@ pub use outcome::{Change, OpOutcome, Outcome, RangeResult, TxnOutcome};
 pub use prefix_quotas::{Amount, QUOTA_PREFIX_BYTES_MAX, QUOTAS_MAX, Quota};
 pub use record::Address;
 pub use selection::{SORTED_KEY_BYTES, Selection};
-pub use separate::{Moves, ValueSection, Warming, corrupt_versions};
+pub use separate::{Moves, ValueSection, Warming, block_of, stored_versions};
 pub use span::Span;
 pub use values::{
     Cache, HasValues, PeerValues, Peers, Purpose, ReadError, Scratch, Unreadable, Usage, Value,

@@ -84,7 +84,8 @@ impl LongCommand {
     /// [needs values](Command::needs_values), it must be given them before its first slice.
     ///
     /// # Errors
-    /// [`Refusal::TooManyKeys`] if it would scan the store more than `scans_max` times.
+    /// [`Refusal::TooManyKeys`] if it would scan the store more than `scans_max` times;
+    /// [`Refusal::TooManyBytes`] beyond [`CostLimits::KEPT_BYTES_MAX`].
     pub(crate) fn new(view: &View, command: &Command, scans_max: u64) -> Result<Self, Refusal> {
         let step = match command {
             Command::DeleteRange(delete) => Step::Op(Op::DeleteRange(delete.clone())),
@@ -96,6 +97,10 @@ impl LongCommand {
                 let max = view.cost_limits.scanned_keys_max(scans_max, view.keys());
                 if scanned_keys(view, txn) > max {
                     return Err(Refusal::TooManyKeys { max });
+                }
+                let max = CostLimits::KEPT_BYTES_MAX;
+                if view.cost_limits.separate_bytes_min.is_some() && kept_bytes(view, txn) > max {
+                    return Err(Refusal::TooManyBytes { max });
                 }
                 Step::Compare(txn.clone(), 0, None)
             }
@@ -320,4 +325,16 @@ fn scanned_keys(view: &View, txn: &Txn) -> u64 {
     };
     let compared: u64 = txn.compare.iter().map(|it| keys_in(&it.key, &it.range_end)).sum();
     compared + txn.success.iter().map(of_op).sum::<u64>().max(txn.failure.iter().map(of_op).sum())
+}
+
+/// Adds up the values that the puts of a transaction's larger branch keep.
+fn kept_bytes(view: &View, txn: &Txn) -> u64 {
+    let of_op = |op: &Op| match op {
+        Op::Put(put) if put.ignore_value => {
+            view.live_version(&put.key).map_or(0, |it| it.value_len() as u64)
+        }
+        Op::Txn(txn) => kept_bytes(view, txn),
+        Op::Put(_) | Op::Range(_) | Op::DeleteRange(_) | Op::Empty => 0,
+    };
+    txn.success.iter().map(of_op).sum::<u64>().max(txn.failure.iter().map(of_op).sum())
 }

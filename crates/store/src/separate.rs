@@ -1,6 +1,7 @@
 //! Separate values as a checkpoint writes them, and as a member reads them for its cache and its peers.
 
 use std::fmt;
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -17,8 +18,8 @@ use crate::view::View;
 pub struct ValueSection {
     /// The file.
     pub file: Arc<dyn ValueFile>,
-    /// The offset of the next value.
-    pub offset: u64,
+    /// The offsets of the values that follow.
+    pub range: Range<u64>,
     /// The addresses of the values that could not be read when the file was written.
     pub lost: Vec<u64>,
 }
@@ -50,8 +51,9 @@ impl ValueSection {
         let lost =
             section.lost.iter().map(|at| Address(*at)).filter(|at| at.block() == block.number);
         let lost = lost.fold(0, |all, at| all | 1 << at.index());
-        let place = Place { file: Arc::clone(&section.file), offset: section.offset, lost };
-        section.offset = section.offset.checked_add(layout.bytes()).ok_or(Malformed)?;
+        let place = Place { file: Arc::clone(&section.file), offset: section.range.start, lost };
+        let end = section.range.start.checked_add(layout.bytes());
+        section.range.start = end.filter(|end| *end <= section.range.end).ok_or(Malformed)?;
         Ok(Some(BlockValues::written(cache, layout, place)))
     }
 }
@@ -85,23 +87,28 @@ impl CheckpointBlock<'_> {
     }
 }
 
+/// Returns the number of the block that has the record with this address.
+pub fn block_of(address: u64) -> u64 {
+    Address(address).block()
+}
+
 /// Returns the separate value of the record with these bytes, if it has one.
 fn reference(block: &Arc<BlockValues>, at: Address, record: &[u8]) -> Option<ValueRef> {
     let (stub, key) = (record::stub(at, record)?, Bytes::copy_from_slice(record::key(record)));
     Some(ValueRef { block: Arc::clone(block), address: at.0, stub, key })
 }
 
-/// Returns the key and the revision of each `reachable` version of some `encoded` blocks whose value
-/// cannot be read from their file.
+/// Returns the separate value and the revision of each `reachable` version of some `encoded` blocks.
+/// The values are read from this file alone.
 ///
 /// # Errors
 /// [`Malformed`].
-pub fn corrupt_versions(
+pub fn stored_versions(
     mut encoded: &[u8],
     reachable: &[u64],
     mut section: ValueSection,
-) -> Result<Vec<(Bytes, i64)>, Malformed> {
-    let (mut corrupt, cache) = (Vec::new(), Arc::default());
+) -> Result<Vec<(ValueRef, i64)>, Malformed> {
+    let (mut versions, cache) = (Vec::new(), Arc::default());
     for reachable in reachable {
         let block = EncodedBlock::take(&mut encoded).ok_or(Malformed)?;
         let Some(values) = ValueSection::take(Some(&mut section), &block, &cache)? else {
@@ -109,14 +116,11 @@ pub fn corrupt_versions(
         };
         for (index, bytes) in block.records().filter(|(index, _)| reachable & 1 << index != 0) {
             let at = Address::new(block.number, index);
-            if let Some(value) = reference(&values, at, bytes)
-                && values::read(&[&value], Purpose::Rewrite)[0].is_err()
-            {
-                corrupt.push((value.key, Record::read(at, bytes, Home::Nowhere).mod_revision));
-            }
+            let revision = Record::read(at, bytes, Home::Nowhere).mod_revision;
+            versions.extend(reference(&values, at, bytes).map(|value| (value, revision)));
         }
     }
-    Ok(corrupt)
+    Ok(versions)
 }
 
 impl Moves {
@@ -193,16 +197,21 @@ impl Warming {
 
 impl View {
     /// Reads separate values for a peer, as far as they are intact here: those of one block at most.
-    /// Returns `None` if this view is too old to have them all. This may wait for the disk.
+    /// Returns `None` if this view is too old to have them all, or a retry may succeed. This may wait for the disk.
     pub fn values_for_peer(&self, addresses: &[u64]) -> Option<Vec<(u64, Bytes)>> {
         let block = Address(*addresses.first()?).block();
         let of_block = (0..RECORDS_MAX as u64).map(|index| Address::new(block, index));
         let records =
             of_block.filter(|at| addresses.contains(&at.0)).filter_map(|at| self.history.get(at));
-        let read =
-            |record: Record<'_>| Some((record.at.0, record.value().read(Purpose::Peer).ok()?));
-        let has_all = addresses.iter().all(|at| Address(*at) < self.end());
-        has_all.then(|| records.filter(|record| record.is_separate).filter_map(read).collect())
+        let mut found = Vec::new();
+        for record in records.filter(|record| record.is_separate) {
+            match record.value().read(Purpose::Peer) {
+                Ok(value) => found.push((record.at.0, value)),
+                Err(Unreadable { error: ReadError::Disk(_), .. }) => return None,
+                Err(_) => {}
+            }
+        }
+        addresses.iter().all(|at| Address(*at) < self.end()).then_some(found)
     }
 
     /// Asks the peers again for [lost](Cache::lost) values, until one does not respond. A value that
@@ -224,6 +233,6 @@ impl View {
 
 impl fmt::Debug for ValueSection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} from {}", self.file.name(), self.offset)
+        write!(f, "{} from {}", self.file.name(), self.range.start)
     }
 }

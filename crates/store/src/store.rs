@@ -36,7 +36,7 @@ pub struct Store {
     unfinished: Option<Box<Unfinished>>,
     /// The blocks whose values have moved to another file, and that still keep the old one.
     moved: Vec<u64>,
-    /// Those of them that need the old one until the sweep has caught up with the checkpoint's.
+    /// The moved blocks that need the old one until the sweep has caught up with the checkpoint's.
     moved_unswept: Vec<u64>,
     invariants: Invariants,
 }
@@ -45,9 +45,9 @@ pub struct Store {
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "it is boxed as a whole")]
 enum Unfinished {
-    /// It has changed nothing, and waits for values. The flag says whether its result is wanted.
+    /// A command that has changed nothing, and waits for values. The flag says whether its result is wanted.
     Waiting(Command, bool, Wait),
-    /// It is being applied in slices.
+    /// A command that is being applied in slices.
     Long(LongCommand),
 }
 
@@ -668,6 +668,23 @@ pub(crate) mod tests {
 
     fn put(key: &'static str) -> Put {
         Put { key: key.into(), value: "v".into(), ..Put::default() }
+    }
+
+    #[test]
+    fn transaction_that_keeps_too_many_bytes_is_refused_before_it_reads_any() {
+        let (mut store, value) =
+            (Store::with_cost_limits(CostLimits::default().sliced()), vec![7; 1 << 20]);
+        let put = |n: u8| Put { key: vec![n].into(), ..Put::default() };
+        for n in 0..65 {
+            store.apply(&Command::Put(Put { value: value.clone().into(), ..put(n) })).unwrap();
+        }
+        let keep = |count| {
+            let success =
+                (0..count).map(|n| Op::Put(Put { ignore_value: true, ..put(n) })).collect();
+            Command::Txn(Txn { success, ..Txn::default() })
+        };
+        assert_eq!(store.begin(&keep(65), true), Err(Refusal::TooManyBytes { max: 64 << 20 }));
+        assert!(store.apply(&keep(64)).is_ok());
     }
 
     /// This kills an etcd member for good. Here it is refused before; nor would it matter.

@@ -29,6 +29,8 @@ pub struct Cache {
     pub(crate) corrupt: Mutex<BTreeMap<String, String>>,
     /// See [`Cache::lost`]. Taken for a copy.
     lost: Mutex<Vec<u64>>,
+    /// The files that had the lost values. Taken for a copy.
+    pub(crate) origins: Mutex<Option<Arc<dyn Peers>>>,
     has_released_file: AtomicBool,
     pub(crate) scratch: Option<Box<dyn Scratch>>,
     /// The blocks that may go to `scratch`, oldest first. Taken for one push or pop.
@@ -108,8 +110,9 @@ impl Cache {
         lock(&self.lost).clone()
     }
 
-    /// Replaces those addresses.
-    pub fn set_lost(&self, addresses: Vec<u64>) {
+    /// Replaces those addresses. Reads try the `origins` of these values before they ask a peer.
+    pub fn set_lost(&self, addresses: Vec<u64>, origins: Arc<dyn Peers>) {
+        *lock(&self.origins) = Some(origins);
         *lock(&self.lost) = addresses;
     }
 
@@ -176,7 +179,7 @@ impl Cache {
 impl Default for Cache {
     fn default() -> Cache {
         let [unwritten, cached, disk_reads, fetched, failed] = Default::default();
-        let (queues, peers, corrupt, lost, has_released_file, scratch, unspilled) =
+        let (queues, peers, corrupt, lost, origins, has_released_file, scratch, unspilled) =
             Default::default();
         Cache {
             capacity: u64::MAX.into(),
@@ -186,6 +189,7 @@ impl Default for Cache {
             peers,
             corrupt,
             lost,
+            origins,
             has_released_file,
             scratch,
             unspilled,

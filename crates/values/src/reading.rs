@@ -38,7 +38,7 @@ pub enum Purpose {
 /// A value that cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unreadable {
-    /// Its key.
+    /// The key of the value.
     pub key: Bytes,
     /// The cause.
     pub error: ReadError,
@@ -91,7 +91,7 @@ fn read_block(
     for (value, found) in values.iter().zip(&found) {
         match (found, purpose) {
             (Ok(_), Purpose::Recovery) if value.is_known_lost() => {
-                report(value, "a peer has supplied a lost value", purpose);
+                report(value, "a lost value was found", purpose);
             }
             (Err(_), Purpose::Get | Purpose::Scan) => _ = cache.failed.fetch_add(1, Relaxed),
             _ => {}
@@ -166,7 +166,9 @@ fn fetch_corrupt(
     let mut corrupt: Vec<_> =
         values.iter().zip(found).filter(|(_, it)| **it == Err(ReadError::Corrupt)).collect();
     let addresses: Vec<u64> = corrupt.iter().map(|(value, _)| value.address).collect();
-    let mut responses = cache.peers.get().into_iter().flat_map(|peers| peers.fetch(&addresses));
+    let origins = lock(&cache.origins).clone();
+    let sources = origins.as_deref().into_iter().chain(cache.peers.get().map(Box::as_ref));
+    let mut responses = sources.flat_map(|source| source.fetch(&addresses));
     let mut have_all_responded = true;
     while !corrupt.is_empty()
         && let Some(response) = responses.next()

@@ -94,7 +94,7 @@ impl Value {
     pub fn read(self, purpose: Purpose) -> Result<Bytes, Unreadable> {
         match self {
             Value::Read(bytes) => Ok(bytes),
-            Value::Unread(value) => read(&[&value], purpose).remove(0),
+            Value::Unread(value) => value.read(purpose),
         }
     }
 
@@ -121,6 +121,14 @@ impl Stub {
 }
 
 impl ValueRef {
+    /// Returns the bytes. This may wait for the disk and for peers.
+    ///
+    /// # Errors
+    /// When the value cannot be read.
+    pub fn read(&self, purpose: Purpose) -> Result<Bytes, Unreadable> {
+        read(&[self], purpose).remove(0)
+    }
+
     pub(crate) fn index(&self) -> usize {
         (self.address % u64::from(u64::BITS)) as usize
     }

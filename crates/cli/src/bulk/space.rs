@@ -1,5 +1,6 @@
 //! Predicts whether writes fit into the quota of the store, and into those of prefixes.
 
+use proto::sharing::StoreLimits;
 use raft_kv_client::Client;
 
 use super::members::call_each;
@@ -11,6 +12,8 @@ use crate::table::size;
 /// The bytes of `dbSize` beside keys and values, for each version and for each key.
 const VERSION_OVERHEAD_BYTES: usize = 16;
 const KEY_OVERHEAD_BYTES: usize = 20;
+/// The memory that a long value takes while it is on the disk.
+const SEPARATE_OVERHEAD_BYTES: usize = 16;
 /// The bytes that must be free for each put of a request, beside its key and value.
 const PUT_QUOTA_BYTES: usize = 256;
 
@@ -23,14 +26,28 @@ pub(crate) struct Space {
 }
 
 impl Space {
-    pub(crate) async fn read(session: &Session, client: &Client, cluster_id: u64) -> Space {
+    /// Reads the space, with the quota that the store will have after these writes.
+    pub(crate) async fn read(
+        session: &Session,
+        client: &Client,
+        cluster_id: u64,
+        writes: &[Write],
+    ) -> Space {
         let mut all = call_each(session, client, |it| async move { it.status().await }).await;
         all.retain(|status| status.header.is_some_and(|header| header.cluster_id == cluster_id));
         // A lagging member may not have applied a compaction, or the end of an alarm.
         let newest = all.iter().max_by_key(|status| status.raft_applied_index);
+        let used_bytes = newest.map_or(0, |status| status.db_size_in_use);
+        let limits = |member: Client| async move {
+            let is_ours =
+                member.status().await?.header.is_some_and(|it| it.cluster_id == cluster_id);
+            Ok(member.store_limits().await?.filter(|_| is_ours))
+        };
+        let limits = call_each(session, client, limits).await.into_iter().flatten();
+        let reported = all.iter().map(|it| it.db_size_quota).filter(|bytes| *bytes > 0).min();
         Space {
-            used_bytes: newest.map_or(0, |status| status.db_size_in_use),
-            quota_bytes: all.iter().map(|it| it.db_size_quota).filter(|bytes| *bytes > 0).min(),
+            used_bytes,
+            quota_bytes: limits.map(|it| quota_after(it, used_bytes, writes)).min().or(reported),
             has_alarm: newest.is_some_and(|it| it.errors.iter().any(|it| it.contains("NOSPACE"))),
         }
     }
@@ -54,6 +71,19 @@ impl Space {
         // The margin lets an alarm clear, and leaves space for other clients.
         (full.max(self.quota_bytes.unwrap_or(0)) / 4).saturating_mul(5)
     }
+}
+
+/// Returns the quota of a store after some writes. It grows with the share of long values, which need
+/// not be in memory.
+fn quota_after(limits: StoreLimits, used_bytes: i64, writes: &[Write]) -> i64 {
+    let needed = needed_bytes(writes, false) as u128;
+    let long =
+        writes.iter().map(|it| it.value.len()).filter(|len| *len as u64 >= limits.separate_min);
+    let on_disk: u128 = long.map(|len| len.saturating_sub(SEPARATE_OVERHEAD_BYTES) as u128).sum();
+    let (size, memory) =
+        (used_bytes.max(0) as u128 + needed, u128::from(limits.memory) + needed - on_disk);
+    let of_memory = u128::from(limits.memory_max).saturating_mul(size.max(memory)) / memory.max(1);
+    i64::try_from(of_memory.min(limits.size_max.into())).unwrap_or(i64::MAX)
 }
 
 /// Returns the free quota that writes need.
@@ -90,4 +120,21 @@ pub(crate) async fn check_prefix_quotas(client: &Client, writes: &[Write]) -> Re
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_long_values_raise_the_quota_beyond_the_memory() {
+        let mut limits = StoreLimits::default();
+        (limits.size_max, limits.memory_max, limits.separate_min) = (1 << 30, 1 << 20, 512);
+        let quota = |len| {
+            let (key, value) = ("k".into(), vec![0; len].into());
+            let write = Write { key, value, lease: 0, seen_revision: 0, seen_bytes: 0 };
+            quota_after(limits, 0, &[write]) >> 20
+        };
+        assert_eq!([511, 30_900, 1 << 20].map(quota), [1, 100, 1024]);
+    }
 }

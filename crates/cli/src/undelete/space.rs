@@ -35,8 +35,8 @@ pub(super) fn failure(space: &Space, cause: &str, plan: &Plan) -> Failure {
     Failure::error(format!(
         "{cause}.\n{first}\n\
          - Restart the members one at a time with --quota-backend-bytes={quota}{flags}. They \
-         need the disk space for a store of that size, and a memory limit of 2.3 times that size \
-         plus 32 MiB.\n\
+         need the disk space for a store of that size, and a memory limit of 2.3 times its keys and \
+         its values below 512 bytes, plus 32 MiB.\n\
          - If `raft-kv alarm list` still shows NOSPACE, run `raft-kv alarm disarm`.\n\
          - Run this command again with --at {revision}.\n\
          - Once the keys are back, compact. Return to the old flags if the store then fits."

@@ -53,6 +53,25 @@ pub struct QuotaListResponse {
     /// Ascending by prefix.
     #[prost(message, repeated, tag = "1")]
     pub quotas: ::prost::alloc::vec::Vec<Quota>,
+    /// The limits of this member's store. Absent below feature level 14.
+    #[prost(message, optional, tag = "2")]
+    pub store: ::core::option::Option<StoreLimits>,
+}
+/// The two limits from which the quota of a store follows. Sizes are in bytes.
+#[non_exhaustive]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StoreLimits {
+    /// The limit of the store's size.
+    #[prost(uint64, tag = "1")]
+    pub size_max: u64,
+    /// The part of that size which must be in memory, and its limit.
+    #[prost(uint64, tag = "2")]
+    pub memory: u64,
+    #[prost(uint64, tag = "3")]
+    pub memory_max: u64,
+    /// The length from which a value need not be in memory.
+    #[prost(uint64, tag = "4")]
+    pub separate_min: u64,
 }
 /// The limits of a user per second and member, where 0 stands for none.
 #[non_exhaustive]

@@ -89,7 +89,9 @@ async fn list(endpoint: String, stalls: bool) -> usize {
 fn memory_stays_below_its_limit() {
     for (value_bytes, clients) in [(256, 256), (4096, 256), (20_000, 64), (MIB, 8)] {
         run_alone(async {
-            let mut cluster = start(&["--memory-limit=512MiB"]).await;
+            // The quota that short values have. Long ones then fill the cache.
+            let mut cluster =
+                start(&["--memory-limit=512MiB", "--quota-backend-bytes=221459240"]).await;
             let member = &mut cluster.members[0];
             let payload = fill(&member.endpoint(), value_bytes, clients).await * (value_bytes + 10);
             let filled = member.peak_memory();
@@ -200,7 +202,8 @@ fn fill_up(path: &Path) {
 fn full_disk_serves_reads_and_deletes_and_resumes() {
     run_alone(async {
         let disk = path_from("RAFT_KV_SMALL_DISK");
-        let mut cluster = start(&[&format!("--data-dir={}", disk.join("data").display())]).await;
+        let data_dir = format!("--data-dir={}", disk.join("data").display());
+        let mut cluster = start(&[&data_dir, "--quota-backend-bytes=-1"]).await;
         let member = &mut cluster.members[0];
         let keys = fill(&member.endpoint(), 64 << 10, 8).await;
         let connection = restart(member).await;

@@ -43,6 +43,7 @@ mod health;
 mod heavy_use;
 mod http2;
 mod joining;
+mod large_store;
 mod limits;
 mod lock_commands;
 mod locks;

@@ -62,7 +62,7 @@ impl ReplayStart<'_> {
             return self.loader.add(self.loader.decode(file, content, None)?);
         };
         let (lost, stored) = (file.lost.clone(), self.cache.temporary_file(values)?);
-        let section = ValueSection { file: stored, offset: 0, lost };
+        let section = ValueSection { file: stored, range: 0..values.len() as u64, lost };
         self.loader.add(self.loader.decode(file, blocks, Some(section))?)
     }
 

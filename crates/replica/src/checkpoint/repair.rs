@@ -17,7 +17,7 @@ pub(super) struct Repair {
     stage: Stage,
     /// The data files in which corruption was reported: the digest, and the line.
     files: BTreeMap<u64, String>,
-    /// Those of them that the last attempt has covered.
+    /// The files that the last attempt has covered.
     attempted: BTreeSet<u64>,
 }
 

@@ -87,6 +87,11 @@ impl Health {
         self.peers.remove(&peer);
     }
 
+    /// Returns the last entry that a peer has reported as applied and durable.
+    pub(super) fn reached_by(&self, peer: NodeId) -> Index {
+        self.peers.get(&peer).map_or(Index(0), |(_, vitals)| vitals.reached)
+    }
+
     fn is_disk_stalled(&self, now: u64) -> bool {
         let since = self.writing.map_or(now, |(_, since)| since).min(self.disk_heard_at);
         now - since > self.times.timeout

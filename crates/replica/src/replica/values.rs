@@ -10,7 +10,7 @@ use crate::outbox::Outbox;
 use crate::space::disk::DiskLevel;
 use crate::state::entry::Proposal;
 use crate::state::kind::RequestKind;
-use raft::{Index, NodeId};
+use raft::{Body, Index, Message, NodeId};
 use store::CommandValues;
 
 /// Blocks that release their old files in one round: a fraction of a millisecond.
@@ -45,6 +45,14 @@ impl Replica {
         }
         // A full disk refuses puts, and needs deletes and compactions to recover.
         self.checkpoints.unwritten.is_exceeded(state) && self.space.disk.level() < DiskLevel::Full
+    }
+
+    /// Returns whether an append must be dropped, because entries stay in memory until they are applied.
+    /// The leader sends them again.
+    pub(super) fn has_no_memory_for(&self, message: &Message) -> bool {
+        matches!(&message.body, Body::Append { entries, .. } if !entries.is_empty())
+            && self.is_apply_paused()
+            && self.context.node.status().pinned_bytes > self.context.limits.admitted_bytes_max
     }
 
     /// Runs after each round.
@@ -104,15 +112,17 @@ impl Replica {
         self.value_wait.failed.is_some_and(|(entry, _)| entry == next)
     }
 
-    /// Transfers leadership to a healthy member, because the clients of all would wait.
+    /// Transfers leadership to a member that has applied more, because the clients of all would wait.
     fn give_way_if_stalled(&mut self) {
         let (applied, due) =
             (self.context.state.applied().index, self.context.after_elections(TRANSFER_ELECTIONS));
         let stalled = self.value_wait.stalled.filter(|(since, _)| *since == applied);
         self.value_wait.stalled = self.is_apply_paused().then(|| stalled.unwrap_or((applied, due)));
         if self.value_wait.stalled.is_some_and(|(_, at)| at <= self.context.now)
-            && let Some(to) =
-                self.fit_to_lead().into_keys().find(|id| self.context.node.keeps_up(*id))
+            && let Some(to) = self
+                .fit_to_lead()
+                .into_keys()
+                .find(|id| self.context.node.keeps_up(*id) && self.health.reached_by(*id) > applied)
         {
             self.value_wait.stalled = None;
             let _ = self.context.node.transfer(Some(to));

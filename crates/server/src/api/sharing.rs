@@ -74,6 +74,16 @@ fn serve<Q, A, F>(
 }
 
 impl Shared {
+    fn store_limits(&self) -> Option<pb::StoreLimits> {
+        let (state, space) = (self.published.load(), self.setup.sizes.load().space);
+        let limits = state.cluster.feature_level.cost_limits(store::CostLimits::default());
+        let mut store = pb::StoreLimits::default();
+        (store.size_max, store.memory_max) = (space.quota_bytes?, space.memory_bytes?);
+        (store.memory, store.separate_min) =
+            (state.view.memory(), limits.separate_bytes_min? as u64);
+        Some(store)
+    }
+
     async fn set_quota(
         self: Arc<Self>,
         actor: Actor,
@@ -128,6 +138,7 @@ impl Shared {
             authorize(&state, &actor, Action::Read(Span::From(first, end.as_deref()))).is_ok()
         };
         let mut response = pb::QuotaListResponse::default();
+        response.store = self.store_limits();
         response.quotas.extend(state.view.quotas().filter(may_read).map(message));
         Ok(response)
     }

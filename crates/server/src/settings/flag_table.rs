@@ -308,8 +308,8 @@ pub static FLAGS: &[Flag] = &[
     served(
         "quota-backend-bytes",
         "0",
-        "size of the store, in bytes, at which puts are refused; 0 or less derives it from the \
-         memory limit, which also caps it",
+        "size of the store, in bytes, at which puts are refused; 0 is a third of the volume, and \
+         less is no limit. Keys and short values must also fit into the memory limit",
     )
     .of(ValueType::Integer),
     served(

@@ -43,6 +43,10 @@ impl Cluster {
 
     /// Carries out work at the checkpoints. It happens in one moment, unless the process dies in it.
     pub(crate) fn on_checkpointed(&mut self, id: NodeId, boot: u64) {
+        self.with_suppliers(id, false, |cluster| cluster.work_at_checkpoints(id, boot));
+    }
+
+    fn work_at_checkpoints(&mut self, id: NodeId, boot: u64) {
         let (now, until) = (self.events.now(), self.disk_stands_until(id));
         let takes = self.checkpoint_time(id);
         let Machine { process: Some(process), disk, faulty, next_checkpoint_fails, .. } =

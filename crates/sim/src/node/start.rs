@@ -242,6 +242,7 @@ impl Cluster {
         self.marks.sometimes(Mark::AuthRestored, self.oracle.auth.after(applied).is_enabled());
     }
 
+    /// Long because it names every field of a process.
     fn run_process(
         &mut self,
         id: NodeId,

@@ -11,7 +11,7 @@ use raft::NodeId;
 use replica::{ReadState, Watched};
 use store::{HasValues, Purpose, ReadError};
 use store::{Model, Revision, View};
-use watchers::{Hub, Limits, Next};
+use watchers::{Hub, Limits, Next, Response, StreamId};
 
 /// The thread that serves a member's watchers.
 pub struct WatchingThread {
@@ -146,21 +146,12 @@ impl Cluster {
         if !stream.is_waiting && has_room {
             let next = hub.next(stream.id, &now(view), &mut { work_max });
             self.marks.sometimes(Mark::WatchLongResponse, matches!(next, Next::Long(_)));
+            self.marks.sometimes(Mark::WatchWaitsForValues, matches!(next, Next::Unread(_)));
             let messages = match next {
                 Next::Working => return true,
                 Next::Idle => None,
                 Next::Response(response) => Some(response.decode()),
-                Next::Unread(mut response) => {
-                    self.marks.sometimes(Mark::WatchWaitsForValues, true);
-                    match response.read_values(Purpose::Scan) {
-                        Ok(()) => Some(response.decode()),
-                        Err(error) => {
-                            assert!(error.error == ReadError::Compacted, "n{id} {error}");
-                            let why = (response.watch_id(), Some(error));
-                            Some(Vec::from_iter(hub.cancel_unsendable(stream.id, why, &now(view))))
-                        }
-                    }
-                }
+                Next::Unread(response) => Some(read_and_decode(response, hub, (stream.id, view))),
                 Next::Long(response) => {
                     Some(response.decode().unwrap_or_else(|error| panic!("n{id} {error}")))
                 }
@@ -182,6 +173,17 @@ impl Cluster {
         }
         false
     }
+}
+
+/// Returns the messages of a response whose values are on the disk, or the end of its watcher.
+fn read_and_decode(
+    mut response: Response,
+    hub: &mut Hub,
+    (stream, view): (StreamId, &View),
+) -> Vec<proto::etcdserverpb::WatchResponse> {
+    let Err(error) = response.read_values(Purpose::Scan) else { return response.decode() };
+    assert!(error.error == ReadError::Compacted, "a watcher {error}");
+    Vec::from_iter(hub.cancel_unsendable(stream, (response.watch_id(), Some(error)), &now(view)))
 }
 
 fn note_news(marks: &mut Marks, news: &News, client: &WatchingClient, process: &Process) {

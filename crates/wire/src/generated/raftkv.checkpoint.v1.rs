@@ -219,7 +219,7 @@ pub struct Quota {
     pub bytes: u64,
 }
 /// A file with blocks of the store. Its name is its digest.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DataFile {
     #[prost(fixed64, tag = "1")]
     pub digest: u64,
@@ -242,4 +242,8 @@ pub struct DataFile {
     /// written. It has zeros in their place.
     #[prost(uint64, repeated, tag = "7")]
     pub lost: ::prost::alloc::vec::Vec<u64>,
+    /// The files that had those values, without their own origins. They are not
+    /// removed, because a read that has failed may succeed later.
+    #[prost(message, repeated, tag = "8")]
+    pub origins: ::prost::alloc::vec::Vec<DataFile>,
 }

@@ -1,4 +1,4 @@
-// The memory that each prefix takes.
+// The space that each prefix takes.
 
 import { access } from "../../cluster/access.js";
 import { current } from "../../cluster/state.js";

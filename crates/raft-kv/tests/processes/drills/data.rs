@@ -79,7 +79,8 @@ fn check_puts(record: &Record, keys: &[KeyValue]) {
             PutOutcome::NotApplied => kv.is_none(),
             PutOutcome::Unknown => true,
         };
-        let is_intact = kv.is_none_or(|kv| kv.value == key && kv.version == 1);
+        let is_intact =
+            kv.is_none_or(|kv| kv.value == super::load::value_of(key) && kv.version == 1);
         assert!(
             is_expected && is_intact,
             "the put of {key:?} was {outcome:?}, but stored is {kv:?}"

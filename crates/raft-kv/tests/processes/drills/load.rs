@@ -19,13 +19,18 @@ use crate::support::store::until;
 /// The prefix that the user `app` may read and write.
 pub const PREFIX: &str = "load/";
 pub const PASSWORD: &str = "secret";
-/// The prefix of the writers' keys. Each is put once, with itself as its value.
+/// The prefix of the writers' keys. Each is put once, with [`value_of`] it.
 pub const KEYS: &str = "load/keys/";
 pub const BALLAST_BYTES_PER_SECOND: u64 = 256 << 10;
 
 /// Number of writers, of watchers, and of clients that contend for the lock.
 const CLIENTS: usize = 3;
 const WRITE_PAUSE: Duration = Duration::from_millis(100);
+
+/// Returns the value of a writer's key. It is long enough to be read from the data files.
+pub fn value_of(key: &[u8]) -> Vec<u8> {
+    key.iter().copied().cycle().take(512).collect()
+}
 
 /// The result of a put, as its writer saw it.
 #[derive(Clone, Copy, Debug)]
@@ -162,7 +167,9 @@ async fn write(record: Rc<Record>, writer: usize, clients: Vec<Client>) {
         let put = async {
             let key = Bytes::from(format!("{KEYS}{}-{writer}-{n}", record.start_revision));
             let targets = record.targets.borrow().clone();
-            let outcome = match clients[targets[(n + writer) % targets.len()]].put(&key, &key).await
+            let outcome = match clients[targets[(n + writer) % targets.len()]]
+                .put(&key, value_of(key.as_ref()))
+                .await
             {
                 Ok(response) => {
                     let revision = response.header.unwrap().revision;

@@ -19,7 +19,7 @@ const FAST: [&str; 4] = [
 /// The URL of an archive, and the whole environment of the processes that use it.
 #[derive(Clone)]
 pub struct Archive {
-    url: String,
+    pub url: String,
     /// `NAME=value`. Nothing is inherited, so that no proxy or cloud account is ever used.
     variables: Vec<String>,
 }
@@ -90,7 +90,7 @@ impl Archive {
 }
 
 /// Runs the program without blocking the test's other tasks.
-async fn run(variables: &[String], words: &str) -> Output {
+pub async fn run(variables: &[String], words: &str) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_raft-kv"));
     command.env_clear().envs(variables.iter().filter_map(|it| it.split_once('=')));
     command.args(words.split_whitespace()).stdin(Stdio::null());

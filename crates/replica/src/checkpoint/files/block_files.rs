@@ -2,13 +2,23 @@
 
 use crate::checkpoint::files::loader::malformed;
 use crate::checkpoint::files::value_files::digest_of_blocks;
-use crate::checkpoint::files::write::Purpose;
 use crate::checkpoint::files::{CheckpointFiles, UNFINISHED, data_name};
 use crate::checkpoint::work::Pace;
 use std::io;
 use store::{Checkpoint, CheckpointBlock, Moves, ReadError};
 use wal::{CheckedWriter, ContentId, Disk};
 use wire::checkpoint::DataFile;
+
+/// The reason for a checkpoint.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// A regular checkpoint. The previous one is kept.
+    Ordinary,
+    /// Frees disk space, and replaces all others.
+    Reclaim,
+    /// Replaces all others, and uses no file that is corrupt.
+    Repair,
+}
 
 /// The data files of a checkpoint that is being written.
 pub(super) struct NewFiles<'a> {

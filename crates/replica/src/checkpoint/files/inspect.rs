@@ -1,6 +1,6 @@
 //! Looking at checkpoints without changing them, damaged or not.
 
-use crate::checkpoint::files::value_files::{ValueFiles, read_blocks};
+use crate::checkpoint::files::value_files::stored_versions;
 use crate::checkpoint::files::{check_file, data_name, manifest, newest_readable_manifest};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -28,17 +28,19 @@ pub fn corrupt_values<D: Disk>(
 ) -> io::Result<Vec<CorruptValues>> {
     let cluster = wal::owner(disk).map_err(io::Error::other)?.cluster;
     let files = newest_readable_manifest(disk, cluster)?.map(|it| it.1.files).unwrap_or_default();
-    let (values, mut buffer, mut corrupt) = (ValueFiles::new(disk.clone()), Vec::new(), Vec::new());
+    let (mut buffer, mut corrupt) = (Vec::new(), Vec::new());
     let (mut done, total) = (0_u64, files.iter().fold(0, |sum, file| file.len.saturating_add(sum)));
     for file in &files {
         done = done.saturating_add(file.len);
         progress(done, total);
         let name = data_name(file.digest);
-        if let Some(section) = values.section(file)
+        if file.blocks_len > 0
             && (!file.lost.is_empty() || check_file(disk, &name, &mut buffer).is_err())
-            && let Ok(blocks) = read_blocks(disk, file, &mut buffer)
-            && let Ok(versions) = store::corrupt_versions(blocks, &file.reachable, section)
+            && let Some(mut versions) = stored_versions(disk, file)
         {
+            versions.retain(|(value, _)| value.read(store::Purpose::Rewrite).is_err());
+            let versions =
+                versions.into_iter().map(|(value, revision)| (value.key, revision)).collect();
             corrupt.push(CorruptValues { file: name, versions });
         }
     }

@@ -19,10 +19,10 @@ pub(crate) use incoming::read_chunk;
 pub use inspect::{CorruptValues, corrupt_values, inspect_checkpoints};
 
 use crate::checkpoint::digests::{Divergence, Verdict};
+use crate::checkpoint::files::block_files::Purpose;
 use crate::checkpoint::files::incoming::{ARRIVING, Incoming};
 use crate::checkpoint::files::loader::load;
-use crate::checkpoint::files::value_files::{ValueFiles, check_blocks};
-use crate::checkpoint::files::write::Purpose;
+use crate::checkpoint::files::value_files::{Origins, ValueFiles, check_blocks};
 use crate::checkpoint::work::{CheckpointEvent, CheckpointWork, Pace, Progress, RestoredState};
 use bytes::Bytes;
 use prost::Message as _;
@@ -170,7 +170,9 @@ impl<D: Disk> CheckpointFiles<D> {
 
     fn note_lost(&self) {
         let files = self.kept.last().into_iter().flat_map(|newest| &newest.files);
-        self.cache().set_lost(files.flat_map(|file| &file.lost).copied().collect());
+        let origins = files.clone().flat_map(|file| &file.origins).cloned().collect();
+        let origins = Arc::new(Origins { disk: self.disk.clone(), files: origins });
+        self.cache().set_lost(files.flat_map(|file| &file.lost).copied().collect(), origins);
     }
 
     /// Renames the manifests that cannot be used. Until the next checkpoint removes them,
@@ -334,9 +336,14 @@ impl<D: Disk> CheckpointFiles<D> {
         needed.extend(self.kept.iter().map(|kept| manifest::name(manifest::position(kept).index)));
         needed.extend(self.pinned.values().flatten().map(|digest| data_name(*digest)));
         needed.extend(self.incoming.iter().map(|_| ARRIVING.to_owned()));
+        let origins = self.kept.iter().flat_map(|kept| &kept.files).flat_map(|file| &file.origins);
+        needed.extend(origins.map(|origin| data_name(origin.digest)));
         // A received checkpoint need not be installed, so the store may have all its values elsewhere.
         let is_received = self.kept.last().is_some_and(|newest| newest.is_received);
-        self.values.settle(&mut needed, self.spares_views && !self.is_obsolete || is_received);
+        // An obsolete store still needs its values, and fetches them from the peers like corrupt ones.
+        if !self.is_obsolete {
+            self.values.settle(&mut needed, self.spares_views || is_received);
+        }
         for name in names {
             let is_ours = manifest::is_name(&name)
                 || is_set_aside(&name)

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
-use store::{Cache, ValueFile, ValueSection};
+use store::{Cache, PeerValues, Peers, Purpose, ValueFile, ValueRef, ValueSection};
 use wal::{Disk, DiskFile, is_damage};
 use wire::checkpoint::DataFile;
 
@@ -48,7 +48,7 @@ impl<D: Disk> ValueFiles<D> {
         });
         handle.is_discarded.store(false, Ordering::SeqCst);
         *known = Arc::downgrade(&handle);
-        Some(ValueSection { file: handle, offset, lost: file.lost.clone() })
+        Some(ValueSection { file: handle, range: offset..file.len, lost: file.lost.clone() })
     }
 
     /// Decides about the files that only views refer to. If it `spares` them, it adds them to the
@@ -90,6 +90,37 @@ impl<D: Disk> Drop for Handle<D> {
             self.cache.note_released_file();
         }
     }
+}
+
+/// The files from which lost values could not be read. The cause may have been temporary.
+pub(super) struct Origins<D: Disk> {
+    pub(super) disk: D,
+    pub(super) files: Vec<DataFile>,
+}
+
+impl<D: Disk> Peers for Origins<D> {
+    fn fetch<'a>(&'a self, addresses: &'a [u64]) -> Box<dyn Iterator<Item = PeerValues> + 'a> {
+        let has_block = |file: &&DataFile| {
+            addresses.iter().any(|at| file.blocks.contains(&store::block_of(*at)))
+        };
+        Box::new(self.files.iter().filter(has_block).map(|file| {
+            let versions = stored_versions(&self.disk, file).unwrap_or_default().into_iter();
+            let wanted =
+                versions.map(|(value, _)| value).filter(|it| addresses.contains(&it.address));
+            Some(
+                wanted
+                    .filter_map(|it| Some((it.address, it.read(Purpose::Rewrite).ok()?)))
+                    .collect(),
+            )
+        }))
+    }
+}
+
+/// Returns the separate values of a file, each with its revision; `None` if its blocks are corrupt.
+pub(super) fn stored_versions<D: Disk>(disk: &D, file: &DataFile) -> Option<Vec<(ValueRef, i64)>> {
+    let (section, mut buffer) = (ValueFiles::new(disk.clone()).section(file)?, Vec::new());
+    store::stored_versions(read_blocks(disk, file, &mut buffer).ok()?, &file.reachable, section)
+        .ok()
 }
 
 /// Returns the hash of a file's blocks. The file's own checksums would mix them with values.

@@ -1,7 +1,7 @@
 //! Writing a checkpoint: which data files stay, and which blocks go to new ones.
 
 use crate::checkpoint::digests::{Divergence, StateDigest, Verdict};
-use crate::checkpoint::files::block_files::{Abort, NewFiles, stored_len};
+use crate::checkpoint::files::block_files::{Abort, NewFiles, Purpose, stored_len};
 use crate::checkpoint::files::file_check::{check_data_file, content_id};
 use crate::checkpoint::files::value_files::read_blocks;
 use crate::checkpoint::files::{CheckpointFiles, check_file, damaged, data_name, manifest};
@@ -42,17 +42,6 @@ enum Place {
     New,
 }
 
-/// The reason for a checkpoint.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Purpose {
-    /// A regular checkpoint. The previous one is kept.
-    Ordinary,
-    /// Frees disk space, and replaces all others.
-    Reclaim,
-    /// Replaces all others, and uses no file that is corrupt.
-    Repair,
-}
-
 /// The reason for a checkpoint, and the digests of the data files that were reported as corrupt.
 type Occasion<'a> = (Purpose, &'a BTreeSet<u64>);
 
@@ -74,6 +63,7 @@ impl<D: Disk> CheckpointFiles<D> {
         written
     }
 
+    /// Long because the order of its steps is what makes a crash harmless.
     fn try_write(
         &mut self,
         state: FrozenState,
@@ -99,7 +89,8 @@ impl<D: Disk> CheckpointFiles<D> {
             Some(Abort::Corrupt(damage)) => return Ok(CheckpointEvent::Damaged(damage)),
             None => {}
         }
-        let NewFiles { files, moves, .. } = new;
+        let NewFiles { mut files, moves, .. } = new;
+        files[kept..].iter_mut().for_each(|file| self.note_origins(file));
         let sum = |files: &[DataFile]| files.iter().map(|file| file.len).sum();
         let (bytes, bytes_in_all) = (sum(&files[kept..]), sum(&files));
         let digests = files.iter().map(|file| file.digest).collect();
@@ -107,9 +98,9 @@ impl<D: Disk> CheckpointFiles<D> {
         if !store.is_remainder_intact() {
             return Ok(memory_changed(at));
         }
-        let manifest = manifest::encode(self.cluster, (base, &cluster, &schedule), rest, files);
         let before = self.kept.iter().find(|kept| manifest::position(kept) == at);
         let is_received = is_beyond_log || before.is_some_and(|before| before.is_received);
+        let manifest = manifest::encode(self.cluster, (base, &cluster, &schedule), rest, files);
         let manifest = Manifest { is_received, ..manifest };
         match self.check_presence(&manifest, repairs, pace) {
             Err(error) if is_damage(&error) && !repairs => {
@@ -123,7 +114,8 @@ impl<D: Disk> CheckpointFiles<D> {
         let sealed_value_bytes = store.sealed_value_bytes();
         // Or its view would keep the files that were just replaced.
         drop(store);
-        self.keep_written(manifest, purpose, pace)?;
+        // The checkpoint counts all the same. The next one removes what this one could not.
+        let _ = self.keep_written(manifest, purpose, pace);
         let oldest = self.kept.first().map_or(at, manifest::position);
         let moved = std::mem::take(&mut self.moved);
         let written = Written {
@@ -165,6 +157,19 @@ impl<D: Disk> CheckpointFiles<D> {
             return Err(damaged("a rewritten data file is corrupt; check the disk"));
         }
         Ok(None)
+    }
+
+    /// Names the files that had the lost values of a new one, so that they stay.
+    fn note_origins(&self, file: &mut DataFile) {
+        let before = self.kept.last().map_or(&[][..], |manifest| &manifest.files);
+        for old in before.iter().filter(|_| !file.lost.is_empty()) {
+            let lost: Vec<&u64> =
+                file.lost.iter().filter(|at| old.blocks.contains(&store::block_of(**at))).collect();
+            let is_origin = lost.iter().any(|at| !old.lost.contains(at));
+            let own = is_origin.then(|| DataFile { origins: Vec::new(), ..old.clone() });
+            file.origins
+                .extend(old.origins.iter().filter(|_| !lost.is_empty()).cloned().chain(own));
+        }
     }
 
     /// Puts a checkpoint that was just written in the place of older ones.
@@ -253,6 +258,7 @@ impl<D: Disk> CheckpointFiles<D> {
                 let reachable = found.iter().map(|at| at.map_or(0, |at| blocks[at].1.reachable()));
                 let mut kept = DataFile { reachable: reachable.collect(), ..file.clone() };
                 kept.lost.retain(|address| of_file().any(|block| block.needs(*address)));
+                kept.origins.retain(|_| !kept.lost.is_empty());
                 new.files.push(kept);
                 Place::Kept
             } else if uses[nth].needed >= self.file_bytes / SMALL_FILE_PART {

@@ -1,0 +1,382 @@
+//! Stores that exceed the memory limit, and whose values therefore come from the disk.
+
+use std::os::unix::fs::FileExt as _;
+use std::path::PathBuf;
+
+use bytes::Bytes;
+use prost::Message as _;
+use proto::etcdserverpb as pb;
+use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use proto::etcdserverpb::request_op::Request;
+use raft_kv_client::{Client, Event, Watch};
+use splitmix64::SplitMix64;
+use tonic::Code;
+
+use crate::monitoring::sum;
+use crate::support::archive::{Archive, assert_prints, client, connect, stdout, until_archived};
+use crate::support::cluster::{Cluster, Kind, Member, wait_until_member_serves};
+use crate::support::kv::{Connection, status};
+use crate::support::store::{all_keys, delete_and_compact, op, until};
+use crate::support::{block_on, print_note, run_alone};
+
+const MIB: usize = 1 << 20;
+
+/// The keys of a test, whose values follow from their numbers.
+#[derive(Clone, Copy)]
+struct Data {
+    keys: usize,
+    value_bytes: usize,
+}
+
+fn key(number: usize) -> Bytes {
+    format!("key{number:07}").into()
+}
+
+fn get(number: usize) -> pb::RangeRequest {
+    pb::RangeRequest { key: key(number), ..Default::default() }
+}
+
+impl Data {
+    /// Returns a value that begins with its key, and is otherwise random.
+    fn value(self, number: usize) -> Bytes {
+        let mut random = SplitMix64::new(number as u64);
+        let mut value = format!("<{number:07}>").into_bytes();
+        while value.len() < self.value_bytes {
+            value.extend_from_slice(&random.next().to_le_bytes());
+        }
+        value.truncate(self.value_bytes);
+        value.into()
+    }
+
+    /// Puts all keys, and returns the last revision.
+    async fn fill(self, member: &Member) -> i64 {
+        const CLIENTS: usize = 4;
+        let (connection, step) = (connect(member), (MIB / 2 / self.value_bytes).min(128));
+        until("values are separate", async || sum(member, &["raftkv_feature_level"]) >= 14.0).await;
+        let put = |number| pb::PutRequest {
+            key: key(number),
+            value: self.value(number),
+            ..Default::default()
+        };
+        let client = async |client: usize| {
+            for first in (client * step..self.keys).step_by(CLIENTS * step) {
+                let puts =
+                    (first..self.keys.min(first + step)).map(|n| op(Request::RequestPut(put(n))));
+                connection
+                    .txn(pb::TxnRequest { success: puts.collect(), ..Default::default() })
+                    .await
+                    .unwrap();
+            }
+        };
+        tokio::join!(client(0), client(1), client(2), client(3));
+        connection.range(get(0)).await.unwrap().header.unwrap().revision
+    }
+
+    /// Checks single keys, a short and a long range, and an order by value.
+    async fn assert_ranges(self, connection: &Connection) {
+        let listed = 24 * MIB / self.value_bytes;
+        let singles = (0..self.keys).step_by(self.keys / 50).map(|number| (number, 1));
+        for (first, limit) in singles.chain([(7, 3), (self.keys / 3, listed)]) {
+            let range = pb::RangeRequest { key: key(first), limit: limit as i64, ..all_keys() };
+            let kvs = connection.range(range).await.unwrap().kvs;
+            assert!(
+                kvs.into_iter()
+                    .map(|kv| kv.value)
+                    .eq((first..first + limit).map(|n| self.value(n)))
+            );
+        }
+        let range = pb::RangeRequest { sort_target: 4, sort_order: 2, limit: 3, ..all_keys() };
+        let kvs = connection.range(range).await.unwrap().kvs;
+        assert!(kvs.into_iter().map(|kv| kv.value).eq((1..=3).map(|n| self.value(self.keys - n))));
+    }
+
+    /// Checks the writes that need old values. None of them changes a value.
+    async fn assert_writes(self, connection: &Connection) {
+        let keep = |number| pb::PutRequest {
+            key: key(number),
+            ignore_value: true,
+            prev_kv: true,
+            ..Default::default()
+        };
+        assert!(connection.put(keep(11)).await.unwrap().prev_kv.unwrap().value == self.value(11));
+        for (number, result, range_end, holds) in [
+            (101, CompareResult::Equal, Bytes::new(), true),
+            (202, CompareResult::Greater, Bytes::new(), false),
+            (303, CompareResult::Less, key(400), false),
+        ] {
+            let compare = vec![value_compare((number, range_end), result, self.value(number))];
+            let ops = vec![op(Request::RequestPut(keep(number + 1)))];
+            let txn = pb::TxnRequest { compare, success: ops.clone(), failure: ops };
+            assert_eq!(connection.txn(txn).await.unwrap().succeeded, holds, "{result:?}");
+            assert!(
+                connection.range(get(number + 1)).await.unwrap().kvs[0].value
+                    == self.value(number + 1)
+            );
+        }
+    }
+
+    async fn assert_history(self, member: &Member) {
+        let client = Client::new(member.endpoint()).unwrap();
+        let mut watch = client.watch(Watch::prefix("key").start_revision(1)).await.unwrap();
+        let mut count = 0;
+        while count < self.keys {
+            for event in watch.changes().await.unwrap().events {
+                let Event::Put { kv, .. } = event else { panic!("not a put") };
+                assert!(
+                    kv.value == self.value(str::from_utf8(&kv.key[3..]).unwrap().parse().unwrap())
+                );
+                count += 1;
+            }
+        }
+    }
+}
+
+fn value_compare(
+    (number, range_end): (usize, Bytes),
+    result: CompareResult,
+    value: Bytes,
+) -> pb::Compare {
+    let (target, target_union) = (CompareTarget::Value.into(), Some(TargetUnion::Value(value)));
+    pb::Compare { key: key(number), range_end, result: result.into(), target, target_union }
+}
+
+fn data_files(member: &Member) -> Vec<PathBuf> {
+    let paths = std::fs::read_dir(member.files_dir()).unwrap().map(|it| it.unwrap().path());
+    paths.filter(|path| path.extension().is_some_and(|it| it == "data")).collect()
+}
+
+fn data_bytes(member: &Member) -> usize {
+    data_files(member).iter().filter_map(|it| it.metadata().ok()).map(|it| it.len() as usize).sum()
+}
+
+/// Waits for a slow step, such as the transfer of gigabytes.
+async fn until_at_last(what: &str, mut condition: impl AsyncFnMut() -> bool) {
+    let waiting = async {
+        while !condition().await {
+            tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+        }
+    };
+    tokio::time::timeout(std::time::Duration::from_secs(300), waiting).await.expect(what);
+}
+
+async fn hash(member: &Member, revision: i64) -> u32 {
+    let has_it = async || {
+        status(&member.endpoint()).await.is_some_and(|it| it.header.unwrap().revision >= revision)
+    };
+    until_at_last("the member catches up", has_it).await;
+    connect(member).hash_kv(revision).await.unwrap().hash
+}
+
+/// Uses every feature on three members, and returns the highest peak of their memory in bytes.
+async fn use_everything(data: Data, limit: &str, program: Option<PathBuf>) -> usize {
+    let folder = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::new(Kind::RaftKv, 3, &[limit, "--quota-backend-bytes=-1"]);
+    for member in &mut cluster.members {
+        member.program.clone_from(&program);
+        member.start();
+    }
+    cluster.wait_until_serving().await;
+    until("values are separate", async || {
+        sum(&cluster.members[2], &["raftkv_feature_level"]) >= 14.0
+    })
+    .await;
+    cluster.members[2].terminate();
+    let revision = data.fill(&cluster.members[0]).await;
+    cluster.members[2].start();
+    let expected = hash(&cluster.members[0], revision).await;
+    assert_eq!(hash(&cluster.members[2], revision).await, expected);
+    let mut peak = cluster.members[1].peak_memory();
+    cluster.members[1].kill();
+    cluster.members[1].start();
+    assert_eq!(hash(&cluster.members[1], revision).await, expected);
+    cluster.wait_until_serving().await;
+    data.assert_ranges(&connect(&cluster.members[2])).await;
+    data.assert_writes(&connect(&cluster.members[0])).await;
+    data.assert_history(&cluster.members[1]).await;
+    assert!(stdout(client(&cluster, "find -v <0000777>").await).contains("key0000777"));
+
+    let (file, endpoint) = (folder.path().join("snapshot.db"), cluster.members[0].endpoint());
+    let run = async |words: String| crate::support::archive::run(&[], &words).await;
+    stdout(run(format!("snapshot save {} --endpoints={endpoint}", file.display())).await);
+    delete_and_compact(&connect(&cluster.members[0]), "key0000500", "kez").await;
+    for member in &cluster.members {
+        until_at_last("the space returns", async || data_bytes(member) < 1000 * data.value_bytes)
+            .await;
+        peak = peak.max(member.peak_memory());
+    }
+    drop(cluster);
+
+    let mut cluster = Cluster::new(Kind::RaftKv, 1, &[limit]);
+    let member = &mut cluster.members[0];
+    stdout(
+        run(format!("snapshot restore {} {}", file.display(), member.restore_flags().join(" ")))
+            .await,
+    );
+    member.program = program;
+    member.start();
+    assert_eq!(hash(member, revision).await, expected);
+    data.assert_ranges(&connect(member)).await;
+    peak.max(member.peak_memory())
+}
+
+#[test]
+fn store_beyond_the_memory_limit_serves_every_feature() {
+    run_alone(async {
+        use_everything(Data { keys: 2600, value_bytes: 64 << 10 }, "--memory-limit=96MiB", None)
+            .await;
+    });
+}
+
+#[test]
+#[ignore = "takes minutes and 40 GB; `.ci/nightly space` runs it with a release build"]
+fn store_ten_times_the_memory_limit_stays_within_it() {
+    run_alone(async {
+        let program = std::env::var_os("RAFT_KV_BINARY").expect("this test needs RAFT_KV_BINARY");
+        let data = Data { keys: 5 * 1024 * 256, value_bytes: 4096 };
+        let peak = use_everything(data, "--memory-limit=512MiB", Some(program.into())).await;
+        print_note(format_args!("5 GiB on three members: the highest peak is {} MiB", peak / MIB));
+        assert!(peak < 512 * MIB);
+    });
+}
+
+#[test]
+fn archive_beyond_the_memory_of_its_commands_is_verified_restored_and_undeleted() {
+    block_on(async {
+        let (folder, data) =
+            (tempfile::tempdir().unwrap(), Data { keys: 700, value_bytes: 64 << 10 });
+        let archive = Archive::in_directory(folder.path());
+        let mut cluster = archive.start_cluster(1).await;
+        let (member, connection) = (&cluster.members[0], connect(&cluster.members[0]));
+        let filled = data.fill(member).await;
+        stdout(client(&cluster, "backup now").await);
+        data.assert_writes(&connection).await;
+        delete_and_compact(&connection, "key0000600", "key0000603").await;
+        let undelete =
+            format!("undelete key00006 --at={filled} --yes --backup-url={}", archive.url);
+        assert_prints(&client(&cluster, &undelete).await, true, &["Restored 3 keys."]);
+        let revision = connection.range(get(0)).await.unwrap().header.unwrap().revision;
+        until_archived(&cluster, revision, "").await;
+        let expected = format!("revision {revision}, hash {}", hash(member, revision).await);
+        cluster.members[0].kill();
+        assert_prints(&archive.command("verify").await, true, &[&expected]);
+        stdout(archive.restore(&cluster.members[0], "").await);
+        cluster.members[0].start();
+        cluster.wait_until_serving().await;
+        data.assert_ranges(&connect(&cluster.members[0])).await;
+    });
+}
+
+/// Starts a cluster whose values are all in data files.
+async fn start_with_files(size: usize, data: Data) -> Cluster {
+    let cluster = Cluster::start(Kind::RaftKv, size, &[]).await;
+    let revision = data.fill(&cluster.members[0]).await;
+    for member in &cluster.members {
+        hash(member, revision).await;
+        let defragment = pb::DefragmentRequest {}.encode_to_vec().into();
+        connect(member).call("/etcdserverpb.Maintenance/Defragment", defragment).await.unwrap();
+    }
+    cluster
+}
+
+/// Stops a member, and flips a bit of a value in its data files.
+fn corrupt(member: &mut Member, value: &[u8]) {
+    member.terminate();
+    let position =
+        |path: &PathBuf| std::fs::read(path).unwrap().windows(9).position(|it| it == &value[..9]);
+    let (path, at) =
+        data_files(member).into_iter().find_map(|it| position(&it).map(|at| (it, at))).unwrap();
+    let file = std::fs::File::options().write(true).open(path).unwrap();
+    file.write_all_at(&[value[100] ^ 1], at as u64 + 100).unwrap();
+}
+
+async fn doctor(member: &Member) -> std::process::Output {
+    crate::support::archive::run(&[], &format!("doctor {}", member.data_dir().display())).await
+}
+
+#[test]
+fn corrupt_value_is_served_and_repaired_from_a_peer() {
+    block_on(async {
+        let data = Data { keys: 200, value_bytes: 4096 };
+        let mut cluster = start_with_files(3, data).await;
+        let member = &mut cluster.members[1];
+        corrupt(member, &data.value(70));
+        assert_prints(&doctor(member).await, false, &["\"key0000070\"", "from the other members"]);
+        member.start();
+        wait_until_member_serves(member).await;
+        assert!(connect(member).range(get(70)).await.unwrap().kvs[0].value == data.value(70));
+        until("the file is rewritten", async || doctor(member).await.status.success()).await;
+        assert_eq!(sum(member, &["raftkv_values_lost"]), 0.0);
+    });
+}
+
+#[test]
+fn value_that_no_member_has_fails_only_its_own_reads_until_it_is_overwritten() {
+    block_on(async {
+        let data = Data { keys: 200, value_bytes: 4096 };
+        let mut cluster = start_with_files(1, data).await;
+        corrupt(&mut cluster.members[0], &data.value(70));
+        cluster.members[0].start();
+        cluster.wait_until_serving().await;
+        let connection = connect(&cluster.members[0]);
+        let compare = vec![value_compare((70, Bytes::new()), CompareResult::Equal, data.value(70))];
+        let put = pb::PutRequest { key: key(70), value: data.value(70), ..Default::default() };
+        let txn = pb::TxnRequest {
+            compare,
+            success: vec![op(Request::RequestPut(put.clone()))],
+            failure: vec![],
+        };
+        for error in
+            [connection.range(get(70)).await.unwrap_err(), connection.txn(txn).await.unwrap_err()]
+        {
+            assert!(
+                error.code() == Code::DataLoss && error.message().contains("key0000070"),
+                "{error}"
+            );
+        }
+        until("the loss is reported", async || {
+            sum(&cluster.members[0], &["raftkv_values_lost"]) == 1.0
+        })
+        .await;
+
+        let joiner = cluster.add();
+        joiner.start();
+        wait_until_member_serves(joiner).await;
+        assert!(connect(joiner).range(get(71)).await.unwrap().kvs[0].value == data.value(71));
+        let revision = connection.put(put).await.unwrap().header.unwrap().revision;
+        stdout(client(&cluster, &format!("compact {revision}")).await);
+        stdout(client(&cluster, "defrag").await);
+        assert_eq!(connection.range(all_keys()).await.unwrap().kvs.len(), 200);
+        assert_eq!(sum(&cluster.members[0], &["raftkv_values_lost"]), 0.0);
+    });
+}
+
+#[test]
+fn values_of_a_file_that_was_missing_for_a_while_come_back() {
+    block_on(async {
+        // The newest values are in the manifest or fill the cache, so the oldest file is not cached.
+        let data = Data { keys: 400, value_bytes: 64 << 10 };
+        let mut cluster = start_with_files(1, data).await;
+        let member = &mut cluster.members[0];
+        member.terminate();
+        member.flags.push("--memory-limit=64MiB".to_owned());
+        member.start();
+        wait_until_member_serves(member).await;
+        let has_first =
+            |path: &PathBuf| std::fs::read(path).unwrap().windows(9).any(|it| it == b"<0000000>");
+        let (path, away) = (
+            data_files(member).into_iter().find(has_first).unwrap(),
+            member.files_dir().join("away"),
+        );
+        std::fs::rename(&path, &away).unwrap();
+        assert_eq!(connect(member).range(get(0)).await.unwrap_err().code(), Code::DataLoss);
+        until("the loss is recorded", async || sum(member, &["raftkv_values_lost"]) > 0.0).await;
+        std::fs::rename(&away, &path).unwrap();
+        assert!(connect(member).range(get(0)).await.unwrap().kvs[0].value == data.value(0));
+        member.terminate();
+        member.start();
+        wait_until_member_serves(member).await;
+        until("the values are stored again", async || sum(member, &["raftkv_values_lost"]) == 0.0)
+            .await;
+        assert_prints(&doctor(member).await, true, &[]);
+    });
+}
