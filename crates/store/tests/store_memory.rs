@@ -46,7 +46,7 @@ fn a_store_knows_about_how_much_memory_it_takes() {
                 }
                 let change = region.change();
                 let held = (change.bytes_allocated - change.bytes_deallocated) as u64;
-                let said = store.view().memory();
+                let said = store.memory() + store.view().cache().usage().unwritten;
                 assert!(
                     (held / 2..=held / 4 * 5).contains(&said),
                     "{what} with values of {value_bytes} bytes, in order {is_in_order}: {said}, not {held}"

@@ -342,7 +342,7 @@ fn member_keeps_its_id_when_its_name_and_address_both_change() {
 fn undersized_joiner_blocks_nothing_and_names_a_size_that_suffices() {
     block_on(async {
         let mut cluster = with_key(1).await;
-        load(&connect(&cluster.members[0]), 300, 100_000, 0).await;
+        load(&connect(&cluster.members[0]), 56_000, 500, 0).await;
         let number_before = |log: String, end: &str| {
             let text = &log[..log.rfind(end).unwrap()];
             text.rsplit(' ').next().unwrap().parse::<f64>().unwrap().ceil()

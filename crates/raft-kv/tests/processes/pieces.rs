@@ -172,7 +172,8 @@ fn corrupt_data_files_at_all_members_are_restored_by_a_start_and_by_recover() {
         let corrupt_all = |cluster: &mut Cluster| {
             cluster.members.iter_mut().for_each(Member::kill);
             for (dir, file) in dirs.iter().zip(&files) {
-                flip(&dir.join(file.file_name().unwrap()), |_| 5000);
+                // The keys come first. A start does not read the values.
+                flip(&dir.join(file.file_name().unwrap()), |_| 20);
             }
         };
         corrupt_all(cluster);

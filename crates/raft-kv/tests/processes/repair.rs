@@ -96,7 +96,7 @@ fn sole_member_rewrites_deleted_files_at_a_clean_stop() {
         let mut cluster = Cluster::start(Kind::RaftKv, 1, &[]).await;
         let member = &mut cluster.members[0];
         let client = raft_kv_client::Client::new(member.endpoint()).unwrap();
-        client.put("key", "v".repeat(20_000)).await.unwrap();
+        client.put("key", "v".repeat(300_000)).await.unwrap();
         // The first repair writes the checkpoint that the second round needs.
         for part in [".wal", ".data"] {
             let files = std::fs::read_dir(member.files_dir()).unwrap().map(Result::unwrap);
@@ -105,7 +105,7 @@ fn sole_member_rewrites_deleted_files_at_a_clean_stop() {
             member.terminate();
             member.start();
             crate::support::cluster::wait_until_member_serves(member).await;
-            assert_eq!(client.get("key").await.unwrap().kvs[0].value.len(), 20_000, "{part}");
+            assert_eq!(client.get("key").await.unwrap().kvs[0].value.len(), 300_000, "{part}");
         }
     });
 }
@@ -313,7 +313,7 @@ fn damaged_members_come_back_whole() {
             }
             assert!(hashes.iter().all(|hash| *hash == hashes[0]), "{what}: {hashes:?}");
             let log = cluster.members[victim].log().split_off(logged);
-            let repairs = foretold.contains("from the other members")
+            let repairs = foretold.contains("missing data from the other members")
                 || foretold.contains("rebuild the corrupt parts");
             assert_eq!(repairs, log.contains("directory is corrupt"), "{what}: {foretold}{log}");
         }

@@ -10,7 +10,7 @@ use tonic::Code;
 
 use crate::support::cluster::{Cluster, Kind, Member, START_LIMIT, wait_until_member_serves};
 use crate::support::kv::{Connection, status};
-use crate::support::store::{alarms, all_keys, delete_and_compact, fill, put, until};
+use crate::support::store::{alarms, all_keys, delete_and_compact, fill, load, put, until};
 use crate::support::{block_on, peer};
 
 const QUOTA: &str = "--quota-backend-bytes=4194304";
@@ -172,7 +172,7 @@ fn both_modes_of_automatic_compaction_discard_old_revisions() {
 #[test]
 fn lists_above_the_response_budget_are_served_and_a_store_above_the_limit_is_refused() {
     block_on(async {
-        let flags = ["--memory-limit=128MiB"];
+        let flags = ["--memory-limit=128MiB", "--quota-backend-bytes=41943040"];
         let mut cluster = Cluster::start(Kind::RaftKv, 1, &flags).await;
         let member = &mut cluster.members[0];
         let connection = Connection::new(&member.endpoint(), START_LIMIT);
@@ -189,6 +189,13 @@ fn lists_above_the_response_budget_are_served_and_a_store_above_the_limit_is_ref
             let found = connection.range(request).await.unwrap().kvs;
             assert_eq!(found.iter().filter(|kv| kv.value.len() == 30_000).count(), expected);
         }
+        member.kill();
+        member.flags.push("--memory-limit=512MiB".to_owned());
+        member.flags.push("--quota-backend-bytes=200000000".to_owned());
+        member.start();
+        wait_until_member_serves(member).await;
+        until("the alarm clears", async || alarms(&connection).await.is_empty()).await;
+        load(&connection, 64_000, 500, 0).await;
         assert!(cli(member, "defrag").starts_with("Finished"));
         member.kill();
         member.flags.push("--memory-limit=64MiB".to_owned());
@@ -206,13 +213,11 @@ fn member_that_catches_up_from_the_log_exits_at_its_memory_limit() {
         let small = &mut cluster.members[2];
         small.kill();
         until("the others have a leader", async || put(&connection, "a", 1).await.is_ok()).await;
-        for number in 0..50 {
-            put(&connection, &format!("key{number}"), 1 << 20).await.unwrap();
-        }
+        load(&connection, 90_000, 500, 0).await;
         small.flags.push("--memory-limit=64MiB".to_owned());
         small.start();
         assert_eq!(small.ends().await.code(), Some(1));
-        assert!(small.log().contains("cannot apply the log: a store of"));
+        assert!(small.log().contains("cannot apply the log: a store whose"));
     });
 }
 

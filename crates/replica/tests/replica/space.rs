@@ -28,6 +28,8 @@ const NO_LIMITS: SpaceLimits = SpaceLimits {
 fn cluster_with(size: u64, space: SpaceLimits, checkpoint_bytes: usize) -> (Cluster, NodeId) {
     let mut cluster = Cluster::new(size, 7);
     cluster.space = space;
+    // Blocks then hold 16 KiB of separate values, which suits the small disks of these tests.
+    cluster.cost_limits.separate_bytes_min = Some(32);
     cluster.checkpoint_bytes =
         cluster.alive().into_iter().map(|id| (id, checkpoint_bytes)).collect();
     let leader = restart_all(&mut cluster);
@@ -480,15 +482,14 @@ fn member_whose_disk_is_too_small_keeps_its_data_and_says_what_it_lacks() {
 
 #[test]
 fn checkpoint_that_exceeds_the_memory_is_not_received_or_needs_a_restart() {
-    for (store_bytes_max, is_stored) in [(300_000, false), (400_000, true)] {
+    for (percent, is_stored) in [(90, false), (130, true)] {
         let (mut cluster, behind, leader) = cluster_with_obsolete_member();
+        let store_bytes_max = cluster.life(leader).published.view.memory() * percent / 100;
         cluster.start(behind);
         let life = cluster.slots.get_mut(&behind).unwrap().life.as_mut().unwrap();
         life.checkpoints.limit_memory(store_bytes_max);
         cluster.connect_all();
-        while cluster.misfits.is_empty() {
-            cluster.tick(1);
-        }
+        cluster.tick(100);
         assert_eq!(cluster.misfits[0] == Misfit::MemoryForBoth, is_stored, "{:?}", cluster.misfits);
         cluster.crash(behind, || false);
         cluster.start(behind);

@@ -119,7 +119,7 @@ proptest! {
                 _ => {
                     let prev = dumb.newest(*key).and_then(|newest| history.get(newest.at));
                     let link = prev.map(|prev| history.link(&prev, -1));
-                    let (at, revision) = (history.end(), step as i64 / 3);
+                    let (at, revision) = (history.end(), 1 + step as i64 / 3);
                     let value = vec![b'v'; *size];
                     let (version, create_revision, lease) = (1, revision, 0);
                     history.push(&NewRecord { separate_bytes_min: None,
@@ -142,7 +142,7 @@ proptest! {
 fn old_versions_are_few_hops_away() {
     let mut history = History::default();
     let mut versions: Vec<Address> = Vec::new();
-    for revision in 0..10_000 {
+    for revision in 1..10_000 {
         let prev = versions.last().and_then(|last| history.get(*last));
         let link = prev.map(|prev| history.link(&prev, -1));
         versions.push(history.end());

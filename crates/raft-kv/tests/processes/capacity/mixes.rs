@@ -19,7 +19,7 @@ use crate::support::{count_from_env, http2, print_note, raise_open_file_limit, r
 
 /// The time for which each mix runs.
 const MIX_TIME: Duration = Duration::from_secs(8);
-const KEYS: usize = 250_000;
+const KEYS: usize = 315_000;
 
 /// A call: its method below `/`, its path below `/v3/` unless it has none, and its request.
 type Call = (&'static str, &'static str, Value);
@@ -158,12 +158,13 @@ fn start_group(
 fn memory_stays_below_its_limit_under_random_mixes() {
     run_alone(async {
         raise_open_file_limit();
-        let random = &mut SplitMix64::new(seed("capacity::mixes"));
+        let seed = seed("capacity::mixes");
+        let random = &mut SplitMix64::new(seed);
         let cluster = start(&["--memory-limit=512MiB"]).await;
         let (member, connection) = (&cluster.members[0], connect(&cluster.members[0]));
         grant(&connection, 1).await;
-        // Four fifths of the quota.
-        load(&connection, KEYS, 650, 1).await;
+        // Short values take four fifths of the store's memory, and long ones overflow the cache.
+        load(&connection, KEYS, if seed % 2 == 1 { 500 } else { 2000 }, 1).await;
         put(&connection, "large", 1_400_000).await.unwrap();
         for _ in 0..count_from_env("RAFT_KV_MIXES", 20) {
             let mut clients = JoinSet::new();

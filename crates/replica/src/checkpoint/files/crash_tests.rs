@@ -13,7 +13,7 @@ use bytes::Bytes;
 use raft::{Admission, Position, Term};
 use splitmix64::SplitMix64;
 use std::io;
-use store::{Command, Compact, Put, Store};
+use store::{Command, Compact, CostLimits, Put, Store};
 use wal::{Fault, MemoryDisk};
 
 const CLUSTER: u64 = 5;
@@ -60,8 +60,14 @@ struct Known {
 
 /// Returns the state after each entry.
 fn stores() -> Vec<Store> {
+    // Blocks then hold 16 KiB of separate values.
+    stores_with(Some(32))
+}
+
+fn stores_with(separate_bytes_min: Option<usize>) -> Vec<Store> {
     let apply_all = |count| {
         let mut store = Store::new();
+        store.set_cost_limits(CostLimits { separate_bytes_min, ..CostLimits::default() });
         for number in 0..12 * count {
             let key = Bytes::from(format!("{}", number * 7 % 20));
             let value = Bytes::from(vec![number as u8; 2000]);
@@ -226,18 +232,27 @@ fn losses(unsynced: usize, random: &mut SplitMix64, mut each: impl FnMut(&dyn Fn
 
 #[test]
 fn newest_checkpoint_survives_any_crash() {
-    let (stores, whole) = (stores(), MemoryDisk::new(1));
-    let end = run(&whole, &stores);
+    assert_survives_any_crash(&stores_with(None));
+}
+
+#[test]
+fn newest_checkpoint_with_separate_values_survives_any_crash() {
+    assert_survives_any_crash(&stores());
+}
+
+fn assert_survives_any_crash(stores: &[Store]) {
+    let whole = MemoryDisk::new(1);
+    let end = run(&whole, stores);
     assert_eq!((end.newest, end.next), (10, 10), "the script runs to its end");
-    check(&whole.copy(), &stores, end, "no crash");
+    check(&whole.copy(), stores, end, "no crash");
     let (mut random, mut crashes) = (SplitMix64::new(7), 0);
     for at in 0..whole.operations() {
         let disk = MemoryDisk::new(1);
         disk.schedule_fault(at, Fault::PowerLoss);
-        let known = run(&disk, &stores);
+        let known = run(&disk, stores);
         losses(disk.unsynced(), &mut random, |kept| {
             let context = format!("crash at operation {at}, loss {crashes}");
-            check(&disk.after_power_loss(kept), &stores, known, &context);
+            check(&disk.after_power_loss(kept), stores, known, &context);
             crashes += 1;
         });
     }

@@ -17,6 +17,10 @@ use std::io;
 use wal::{ContentId, Disk, Reader, read_checked_file, read_content_id};
 use wire::checkpoint::{DataFile, Manifest};
 
+/// About this many files with separate values are opened before each checkpoint, in turns. Of the
+/// others, which may be ten thousand, only the names are checked.
+const OPENED_VALUE_FILES: usize = 256;
+
 /// Checks a member's files beside the threads that use them.
 #[derive(Clone)]
 pub struct FileCheck<D: Disk> {
@@ -67,9 +71,12 @@ impl<D: Disk> CheckpointFiles<D> {
     ) -> io::Result<()> {
         let previous = self.kept.last().filter(|_| !repairs);
         let files = previous.into_iter().chain([next]).flat_map(|manifest| &manifest.files);
-        // There may be ten thousand files with values. The scrub and the reads verify those.
+        let turns = (1 + next.files.len() / OPENED_VALUE_FILES) as u64;
+        let has_turn = |file: &DataFile| file.digest.wrapping_add(next.index).is_multiple_of(turns);
         let names: BTreeSet<String> = self.disk.names()?.into_iter().collect();
-        let files = files.filter(|it| it.blocks_len == 0 || !names.contains(&data_name(it.digest)));
+        let files = files.filter(|it| {
+            it.blocks_len == 0 || has_turn(it) || !names.contains(&data_name(it.digest))
+        });
         for id in files.map(content_id).collect::<BTreeSet<_>>() {
             check_data_file(&self.disk, id)?;
             pace(0)?;

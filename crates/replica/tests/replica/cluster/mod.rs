@@ -450,7 +450,11 @@ impl Cluster {
         let everything = Bytes::from_static(b"\0");
         let range = Range { key: everything.clone(), range_end: everything, ..Range::default() };
         let view = &self.life(at).published.view;
-        (view.revision().0, view.range(&range).unwrap().kvs)
+        let read = |kv: KeyValue| KeyValue {
+            value: kv.value.read(store::Purpose::Scan).unwrap().into(),
+            ..kv
+        };
+        (view.revision().0, view.range(&range).unwrap().kvs.into_iter().map(read).collect())
     }
 
     /// Takes the messages under way that `takes` says yes to out of the network.
