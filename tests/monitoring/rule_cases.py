@@ -13,6 +13,8 @@ LOCKS = PUTS.replace("etcdserverpb.KV", "v3lockpb.Lock")
 SYNCS = 'etcd_disk_wal_fsync_duration_seconds_bucket{le="%s"}'
 PINGS = 'etcd_network_peer_round_trip_time_seconds_bucket{To="b",le="%s"}'
 BACKUP = 'raftkv_backup_state{state="%s"}'
+FOLLOW = 'raftkv_follow_state{state="%s"}'
+FOLLOW_STATES = ("primary", "copying", "following", "broken", "promoting", "promoted", "fenced")
 
 # Selectors without the job, and their samples in promtool's notation, one for each minute. A number
 # stands for a constant. A selector that ends with `@b` is that of a second member.
@@ -57,6 +59,18 @@ def pair(first: str, second: str, *values: str | float) -> Series:
 def election(selector: str, minute: int, before: int, after: str) -> Series:
     """Returns a metric of the leader, which moves to the second member at that minute."""
     return {selector: f"{before}x{minute - 1} stale", f"{selector}@b": f"_x{minute} {after}"}
+
+
+def follow(state: str, obstacles: str | int = 0, lag: str | int = 0) -> Series:
+    """Returns the metrics of following at a member in that state."""
+    series: Series = {FOLLOW % it: int(it == state) for it in FOLLOW_STATES}
+    return {**series, "raftkv_follow_obstacles": obstacles, "raftkv_follow_lag_seconds": lag}
+
+
+def follow_state(state: str, minutes: int) -> tuple[int, list[Series], list[Series]]:
+    """Returns the cases of an alert on a lasting state. A brief or another one stays quiet."""
+    others = [follow(it) for it in FOLLOW_STATES if it != state]
+    return minutes + 1, [follow(state)], [*others, {FOLLOW % state: f"0 0 1x{minutes}"}]
 
 
 SIZE = ("etcd_mvcc_db_total_size_in_bytes", "etcd_server_quota_backend_bytes")
@@ -223,6 +237,29 @@ CASES: dict[str, tuple[int, list[Series], list[Series]]] = {
         [{CLEANUP: 1}, election(CLEANUP, 60, 1, "0x4 1x60")],
         [{CLEANUP: "0x64 1x60"}, election(CLEANUP, 100, 1, "0x25")],
     ),
+    "FollowDiverged": (
+        2,
+        [follow("broken", 1), follow("promoted", 1)],
+        [follow("primary"), follow("promoted"), follow("following", 1)],
+    ),
+    "FollowBlocked": (
+        6,
+        [follow("copying", 1), follow("following", 2)],
+        [follow("primary"), follow("following", "0 0 1x4"), follow("broken", 1)],
+    ),
+    "FollowLagging": (
+        6,
+        [follow("following", lag=61)],
+        [
+            follow("primary"),
+            follow("following", lag=59),
+            follow("following", lag="0 0 90x4"),
+            follow("copying", lag=600),
+        ],
+    ),
+    "FollowStuckCopying": follow_state("copying", 60),
+    "PromotionStuck": follow_state("promoting", 1),
+    "Fenced": follow_state("fenced", 15),
 }
 
 

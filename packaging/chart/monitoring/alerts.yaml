@@ -381,3 +381,62 @@ groups:
         annotations:
           summary: 'The backup archive of {{ $labels.job }} grows, because objects cannot be expired or merged.'
           runbook: docs/monitoring.md#alerts
+
+  - name: raft-kv-following
+    rules:
+      # The only obstacle of a promoted cluster is an old source that accepts writes.
+      - alert: RaftKvFollowDiverged
+        expr: |
+          max by (job) (
+            raftkv_follow_obstacles{job=~".*raft-kv.*"} > 0
+            and on (job, instance) raftkv_follow_state{job=~".*raft-kv.*", state=~"broken|promoted"} == 1
+          )
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.job }} and its source have different data, or both accept writes.'
+          runbook: docs/monitoring.md#alerts
+
+      - alert: RaftKvFollowBlocked
+        expr: |
+          raftkv_follow_obstacles{job=~".*raft-kv.*"} > 0
+          unless on (job, instance) raftkv_follow_state{job=~".*raft-kv.*", state=~"broken|promoted"} == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} of {{ $labels.job }} has an obstacle to following its source.'
+          runbook: docs/monitoring.md#alerts
+
+      - alert: RaftKvFollowLagging
+        expr: |
+          raftkv_follow_lag_seconds{job=~".*raft-kv.*"} > 60
+          and on (job, instance) raftkv_follow_state{job=~".*raft-kv.*", state="following"} == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} of {{ $labels.job }} is {{ $value | humanizeDuration }} behind its source.'
+          runbook: docs/monitoring.md#alerts
+
+      - alert: RaftKvFollowStuckCopying
+        expr: max by (job) (raftkv_follow_state{job=~".*raft-kv.*", state="copying"}) == 1
+        for: 60m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.job }} is still copying its source.'
+          runbook: docs/monitoring.md#alerts
+
+      - alert: RaftKvPromotionStuck
+        expr: max by (job) (raftkv_follow_state{job=~".*raft-kv.*", state="promoting"}) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: 'The promotion of {{ $labels.job }} has not ended, so its source may be fenced.'
+          runbook: docs/monitoring.md#alerts
+
+      - alert: RaftKvFenced
+        expr: max by (job) (raftkv_follow_state{job=~".*raft-kv.*", state="fenced"}) == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.job }} is fenced, and serves no client.'
+          runbook: docs/monitoring.md#alerts
