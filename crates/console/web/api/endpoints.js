@@ -80,6 +80,7 @@ export class Endpoint {
   async #post(path, request, token, signal) {
     if (identity.isLost) throw new ApiError(Code.OTHER_CLUSTER, LOST_ADVICE);
     const wanted = wantedClusterId();
+    let hasHistory = false;
     try {
       const response = await post(
         this.url,
@@ -87,10 +88,13 @@ export class Endpoint {
         request,
         token,
         signal,
-        (history) => this.#checkHistory(history),
+        (history) => {
+          this.#checkHistory(history);
+          hasHistory = true;
+        },
       );
-      if (wanted && (response.header?.cluster_id ?? wanted) !== wanted)
-        throw otherCluster(this.url);
+      const id = response.header?.cluster_id ?? wanted;
+      if (wanted && id !== wanted) this.#checkRelayed(id, hasHistory);
       this.#trustedUntil = Date.now() + TRUST_MILLISECONDS;
       return response;
     } catch (error) {
@@ -112,6 +116,16 @@ export class Endpoint {
   #checkHistory(history) {
     if (history !== (wantedHistory() || history)) throw otherCluster(this.url);
     if (this.url === OWN_URL) identity.history = history;
+  }
+
+  /**
+   * Throws for a response with another cluster's id, unless this cluster has relayed it from its
+   * source. The history proves that. Other origins show none, so they must repeat a proven id.
+   * @param {string} id @param {boolean} hasHistory
+   */
+  #checkRelayed(id, hasHistory) {
+    if (hasHistory) identity.sourceId = id;
+    else if (this.url === OWN_URL || id !== identity.sourceId) throw otherCluster(this.url);
   }
 }
 

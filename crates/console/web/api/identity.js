@@ -11,6 +11,8 @@ export const identity = {
    * `OWN_URL` has sent it, because a browser hides that header in the responses of other origins.
    */
   history: "",
+  /** The id in the responses that `OWN_URL` relays from a cluster that this one follows. */
+  sourceId: "",
   /** `OWN_URL` has led to another cluster. The tab then makes no call until it is reloaded. */
   isLost: false,
 };

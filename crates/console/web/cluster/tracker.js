@@ -1,6 +1,6 @@
 // Polls each member for its overview, and discovers the members' endpoints.
 
-import { credentials } from "../api/credentials.js";
+import { credentials, storeCredentials } from "../api/credentials.js";
 import { Endpoint, endpoints, preferred } from "../api/endpoints.js";
 import { healthReport } from "../api/health.js";
 import { Code, hasCode, needsLogin } from "../api/http.js";
@@ -23,6 +23,8 @@ export async function contactOwnMember() {
     hasCode(error, Code.OTHER_CLUSTER) ? overview(own) : Promise.reject(error),
   );
   identity.clusterId = first.clusterId;
+  const { user, token, history } = credentials;
+  if (token) storeCredentials(user, token, first.clusterId, history);
   await record(own, first);
 }
 
