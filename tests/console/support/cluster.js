@@ -106,7 +106,8 @@ export class Cluster {
       member.flags = [`--initial-cluster=${initial}`, "--bcrypt-cost=4", ...own];
       member.start();
     }
-    await cluster.#untilReady();
+    // A follower grants no lease, and may take its source's users at any moment.
+    if (!flags.some((flag) => flag.startsWith("--follow="))) await cluster.#untilReady();
     return cluster;
   }
 

@@ -9,6 +9,7 @@ import { number, repeated } from "./http.js";
 /** @typedef {ReturnType<typeof toOverview>} Overview */
 /** @typedef {ReturnType<typeof toCoverage>} Coverage */
 /** @typedef {ReturnType<typeof toArchivedState>} ArchivedState */
+/** @typedef {ReturnType<typeof toFollowStatus>} FollowStatus */
 /** @typedef {ReturnType<typeof toPeer>} Peer */
 /** @typedef {ReturnType<typeof toDurations>} Durations */
 /** @typedef {ReturnType<typeof toMemberStatus>} MemberStatus */
@@ -61,6 +62,19 @@ const toCoverage = (coverage) => ({
   verifiedSecond: number(coverage.verified_second),
   keyId: String(coverage.key_id ?? ""),
   cleanupError: String(coverage.cleanup_error ?? ""),
+});
+
+/** @param {Json} status */
+const toFollowStatus = (status) => ({
+  state: String(status.state ?? "PRIMARY"),
+  sourceClusterId: String(status.source_cluster_id ?? ""),
+  sourceUrls: repeated(status.source_urls, String),
+  isRelaying: Boolean(status.is_relaying),
+  revision: number(status.revision),
+  sourceRevision: number(status.source_revision),
+  lagMilliseconds: number(status.lag_milliseconds),
+  verifiedRevision: number(status.verified_revision),
+  obstacles: repeated(status.obstacles, String),
 });
 
 /** @param {Json} overview */
@@ -155,6 +169,11 @@ export async function overview(endpoint, signal) {
  */
 export async function backupCoverage(endpoint, signal) {
   return toCoverage(await endpoint.call("raftkv/backup/coverage", {}, signal));
+}
+
+/** Returns the state of following another cluster. @param {AbortSignal} signal */
+export async function followStatus(signal) {
+  return toFollowStatus(await read("follow/status", {}, signal));
 }
 
 /** Returns the state and the lag of all members. @param {AbortSignal} signal */

@@ -22,6 +22,7 @@ import {
 } from "../../ui/widgets.js";
 import { backupCard } from "./backup.js";
 import { createCharts } from "./charts.js";
+import { followingCard, refreshFollowing } from "./following.js";
 import { membersTable, recordStatuses } from "./members.js";
 import { clusterFacts, problems, summary } from "./summary.js";
 
@@ -43,9 +44,12 @@ export function clusterPage(root, signal) {
     bottom,
   );
 
-  const renderTop = () =>
-    update(top, pageHeader("Cluster", clusterFacts()), problems(), summary(), membersTable());
+  const renderTop = () => {
+    const header = pageHeader("Cluster", clusterFacts());
+    update(top, header, problems(), followingCard(), summary(), membersTable());
+  };
   onClusterChange(renderTop, signal);
+  poll(signal, 1000, () => refreshFollowing(signal));
   poll(signal, 750, () => memberStatuses(signal).then(recordStatuses, () => recordStatuses([])));
   poll(signal, 1000, () => {
     for (const chart of charts) chart.render();
