@@ -1,6 +1,6 @@
 //! The steps of a command that writes many keys: preview, quota check, confirmation and batches.
 
-mod confirmation;
+pub(crate) mod confirmation;
 mod group;
 mod members;
 mod space;

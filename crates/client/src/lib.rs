@@ -6,6 +6,7 @@ mod client;
 mod deadline;
 mod endpoints;
 mod error;
+mod follow;
 mod keys;
 mod lease;
 mod lock;
@@ -57,6 +58,6 @@ pub use bytes::Bytes;
 /// The protobuf request and response types.
 pub use proto::{
     authpb::Permission, authpb::permission::Type as PermissionType, backup as backup_api,
-    etcdserverpb as api, keys as keys_api, members as members_api, monitor as monitor_api,
-    mvccpb::KeyValue, sharing as sharing_api,
+    etcdserverpb as api, follow as follow_api, keys as keys_api, members as members_api,
+    monitor as monitor_api, mvccpb::KeyValue, sharing as sharing_api,
 };

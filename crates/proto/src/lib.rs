@@ -17,6 +17,7 @@
 //! | [`monitor`] | `raftkv.monitor.v1` | observing a member |
 //! | [`keys`] | `raftkv.keys.v1` | browsing keys: folders, sizes, search and history |
 //! | [`sharing`] | `raftkv.sharing.v1` | quotas of prefixes, rates of users, and holders of budgets |
+//! | [`follow`] | `raftkv.follow.v1` | following another cluster, and taking over from it |
 //!
 //! [`peer`], [`log`] and [`checkpoint`] are internal formats, and these modules
 //! are frozen so that programs that use them keep compiling. They lack the
@@ -120,4 +121,9 @@ package!(
     /// Sharing a cluster among teams (package `raftkv.sharing.v1`).
     sharing,
     "generated/raftkv.sharing.v1"
+);
+package!(
+    /// Following another cluster (package `raftkv.follow.v1`).
+    follow,
+    "generated/raftkv.follow.v1"
 );

@@ -77,6 +77,9 @@ enum Command {
     /// Limit the keys and bytes below a prefix, and show their usage
     #[command(subcommand)]
     Quota(cli::QuotaCommand),
+    /// Watch and promote a cluster that follows etcd or another Raft-KV
+    #[command(subcommand)]
+    Follow(cli::FollowCommand),
     /// Write the man pages of all commands into a directory
     Man(man::Options),
     #[command(flatten)]
@@ -167,6 +170,7 @@ impl Program {
             Command::Export(options) => cli::export(&options, &global),
             Command::Import(options) => cli::import(&options, &global),
             Command::Quota(command) => cli::quota(command, &global),
+            Command::Follow(command) => cli::follow(command, &global),
             Command::Browse(command) => cli::browse(command, &global),
             Command::Man(options) => man::run(&options, grammar),
             Command::Client(command) => {

@@ -14,6 +14,8 @@ pub(crate) struct Facts {
     pub(crate) revision: Revision,
     /// Requests that wait for an answer.
     pub(crate) waiting: u64,
+    /// Whether entries may have copied the revisions of another cluster.
+    pub(crate) has_followed: bool,
 }
 
 /// The facts after the round before, for some rules are about the change, and counts since the start.
@@ -40,7 +42,10 @@ impl Invariants {
         let risen = (now.revision.0 - before.revision.0) as u64;
         // The history of a restored cluster begins with a checkpoint at any revision.
         let is_beginning = before.applied == Index(0);
-        assert!(is_beginning || risen <= grown, "an entry makes one revision at most");
+        assert!(
+            is_beginning || now.has_followed || risen <= grown,
+            "an entry makes one revision at most"
+        );
         assert!(self.taken - self.answered == now.waiting, "every request is answered once");
         self.before = now;
     }

@@ -13,8 +13,12 @@ use store::View;
 /// The state as readers may see it. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct ReadState {
-    /// The store.
+    /// The store. While it holds a partial copy of another cluster, its last whole state if any.
     pub view: View,
+    /// False if there is no such state. No client may read `view` then.
+    pub is_view_whole: bool,
+    /// The store while it holds a partial copy.
+    pub partial_copy: Option<Box<View>>,
     /// The member's place in the cluster.
     pub status: Status,
     /// The replicated state outside the store.
@@ -48,6 +52,11 @@ pub struct ReadState {
 }
 
 impl ReadState {
+    /// Returns all that the store holds, whether readers may see it or not.
+    pub fn stored(&self) -> &View {
+        self.partial_copy.as_deref().unwrap_or(&self.view)
+    }
+
     /// Judges the cluster by the vitals that have reached the entry `since`; 0 takes all recent ones.
     pub fn cluster_health(&self, since: Index) -> ClusterHealth {
         judge_cluster(self.status.id, &self.health, &self.known_members, since)

@@ -263,6 +263,7 @@ impl Replica {
             applied: self.context.state.applied().index,
             revision: self.context.state.revision(),
             waiting: self.waiting() as u64,
+            has_followed: self.context.state.cluster().following.source != 0,
         };
         self.context.invariants.check(now);
     }
@@ -604,6 +605,7 @@ impl Replica {
             return;
         }
         let replaced = std::mem::replace(&mut self.context.state, state);
+        self.context.state.succeed(&replaced);
         outbox.checkpoints.push(CheckpointWork::Discard(Box::new(replaced)));
         self.context.state.set_cost_limits(self.context.limits.cost_limits);
         self.committed.clear();
@@ -647,8 +649,11 @@ impl Replica {
 
     /// Returns the state as readers may see it now.
     pub fn read_state(&self) -> ReadState {
+        let (state, whole) = (&self.context.state, self.context.state.whole_view());
         ReadState {
-            view: self.context.state.view(),
+            view: whole.cloned().unwrap_or_else(|| state.view()),
+            is_view_whole: whole.is_some(),
+            partial_copy: state.cluster().following.partial.map(|_| Box::new(state.view())),
             status: self.status(),
             has_quorum: self.has_quorum(),
             leader_contact: self.leader_contact(),

@@ -51,6 +51,10 @@ pub enum Reply {
     },
     /// Refused because of an alarm, or for lack of space. Nothing was applied.
     Alarmed(AlarmKind),
+    /// Refused because the cluster follows another, or is fenced.
+    NotPrimary,
+    /// A step of following was made for another state, and has changed no data.
+    Void,
     /// Refused for lack of a permission, or because users or roles cannot change like that.
     Denied(AuthRefusal),
     /// This member has freed the disk space that it does not need.

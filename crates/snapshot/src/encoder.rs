@@ -32,6 +32,8 @@ struct Records {
     /// The id and time-to-live of each lease, in the order of their keys.
     leases: Arc<[(i64, i64)]>,
     compacted: i64,
+    /// The revision of the record of a bump, until that is written.
+    bump: Option<i64>,
     /// The index of the current bucket in [`BUCKETS`], and that of its next record.
     bucket: usize,
     position: usize,
@@ -53,6 +55,7 @@ impl Encoder {
             auth: Arc::new(auth.to_etcd()),
             leases: leases.into(),
             compacted: view.compacted(),
+            bump: Some(view.bump_revision()).filter(|revision| *revision != 0),
             bucket: 0,
             position: 0,
             buffer: Vec::new(),
@@ -113,8 +116,12 @@ impl Records {
     fn write_next(&mut self, writer: &mut Writer) -> Result<bool, Unreadable> {
         let Some(&(name, bucket)) = BUCKETS.get(self.bucket) else { return Ok(false) };
         let written = if bucket == Bucket::Keys {
-            let add = |key: &[u8], value: &[&[u8]]| writer.add(key, value);
             let version = self.versions.next_version()?;
+            let next = version.as_ref().map_or(i64::MAX, |version| version.mod_revision);
+            if let Some(bump) = self.bump.take_if(|bump| *bump <= next).filter(|it| *it < next) {
+                writer.add(&schema::encode_revision(bump, 0), &[]);
+            }
+            let add = |key: &[u8], value: &[&[u8]]| writer.add(key, value);
             version.map(|version| schema::encode_version(&version, &mut self.buffer, add))
         } else {
             self.record(bucket, self.position).map(|(key, value)| writer.add(&key, &[&value]))

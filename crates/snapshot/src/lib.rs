@@ -1,7 +1,7 @@
 //! Reads and writes etcd's snapshot files: a bbolt database, followed by its SHA-256.
 //!
 //! [`Encoder`] streams a view of the store as such a file. [`load()`] and [`status()`] read one,
-//! and return a result only if the whole file is valid. The module `bolt` has the container format, and
+//! and return a result only if the whole file is valid. A [`Reader`] yields its versions one at a time. The module `bolt` has the container format, and
 //! `schema` has etcd's buckets.
 //!
 //! **Never**: writes to a disk, maps a file, or panics on a file's contents.
@@ -11,6 +11,8 @@ mod encoder;
 mod error;
 mod file;
 mod load;
+mod metadata;
+mod reader;
 mod schema;
 mod status;
 #[cfg(test)]
@@ -20,4 +22,5 @@ pub use encoder::Encoder;
 pub use error::Error;
 pub use file::{HashCheck, Source, open};
 pub use load::{Contents, load};
+pub use reader::{Download, Reader};
 pub use status::{Status, status};

@@ -3,14 +3,11 @@
 use crate::bolt::Visitor;
 use crate::error::Error;
 use crate::file::{self, HashCheck, Source};
+use crate::metadata::Metadata;
 use crate::schema::{self, Bucket};
-use prost::Message;
-use replica::{Auth, EtcdAuth};
+use replica::Auth;
 use std::sync::Arc;
 use store::{Cache, Import, Imported, LeaseId, Store};
-
-/// The newest storage version whose schema is known, as major and minor number.
-const STORAGE_VERSION_MAX: (u64, u64) = (3, 7);
 
 /// The state that a restore takes from a snapshot. Members and alarms are dropped.
 #[derive(Debug)]
@@ -29,11 +26,11 @@ struct Loader {
     has_keys_bucket: bool,
     import: Import,
     cache: Arc<Cache>,
-    auth: EtcdAuth,
-    /// The revision of the last record, which may be the mark of a bump.
+    metadata: Metadata,
+    /// The revision of the last record, which may be that of a bump.
     revision: i64,
-    /// The greater of the finished and the scheduled compaction.
-    compacted: Option<i64>,
+    /// The revision of the last bump, or 0.
+    bump_revision: i64,
 }
 
 /// Reads and verifies a whole snapshot. Calls `progress` with the bytes read and the total. Long
@@ -53,9 +50,14 @@ pub fn load(
     if !loader.has_keys_bucket {
         return Err(Error::NotASnapshot);
     }
-    let auth = Auth::from_etcd(loader.auth).map_err(Error::corrupt)?;
-    let imported = loader.import.finish(loader.revision, loader.compacted.unwrap_or(-1));
-    let Imported { store, missing_leases } = imported.map_err(Error::corrupt)?;
+    let Metadata { auth, leases, compacted } = loader.metadata;
+    let auth = Auth::from_etcd(auth).map_err(Error::corrupt)?;
+    for (id, ttl) in leases {
+        loader.import.add_lease(LeaseId(id), ttl).map_err(Error::corrupt)?;
+    }
+    let imported = loader.import.finish(loader.revision, compacted.unwrap_or(-1));
+    let Imported { mut store, missing_leases } = imported.map_err(Error::corrupt)?;
+    store.set_bump_revision(loader.bump_revision);
     Ok(Contents { store, auth, missing_leases })
 }
 
@@ -66,50 +68,16 @@ impl Visitor for Loader {
     }
 
     fn record(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
-        let malformed = || Error::corrupt("the state of authentication is malformed");
-        match (self.bucket, key) {
-            (Bucket::Keys, _) => {
-                let version = schema::decode_version(key, value)?;
-                self.revision = version.mod_revision;
-                if !version.key.is_empty() {
-                    self.import.add_version(&version).map_err(Error::corrupt)?;
-                    self.cache.spill()?;
-                }
-            }
-            (Bucket::Leases, _) => {
-                let schema::Lease { id, ttl } = decode(value, "lease")?;
-                self.import.add_lease(LeaseId(id), ttl).map_err(Error::corrupt)?;
-            }
-            (Bucket::Users, _) => self.auth.users.push(decode(value, "user")?),
-            (Bucket::Roles, _) => self.auth.roles.push(decode(value, "role")?),
-            (Bucket::Auth, schema::AUTH_ENABLED) => match value {
-                [flag @ (0 | 1)] => self.auth.is_enabled = *flag == 1,
-                _ => return Err(malformed()),
-            },
-            (Bucket::Auth, schema::AUTH_REVISION) => {
-                self.auth.revision = u64::from_be_bytes(value.try_into().map_err(|_| malformed())?);
-            }
-            (Bucket::Meta, schema::FINISHED_COMPACTION | schema::SCHEDULED_COMPACTION) => {
-                self.compacted = self.compacted.max(Some(schema::decode_revision(value)?.0));
-            }
-            (Bucket::Meta, schema::STORAGE_VERSION) => check_storage_version(value)?,
-            (Bucket::Auth | Bucket::Meta | Bucket::Other, _) => {}
+        if self.bucket != Bucket::Keys {
+            return self.metadata.add(self.bucket, key, value);
         }
-        Ok(())
-    }
-}
-
-fn decode<M: Message + Default>(value: &[u8], what: &str) -> Result<M, Error> {
-    M::decode(value).map_err(|_| Error::corrupt(format_args!("a {what} is malformed")))
-}
-
-/// Refuses a newer schema, whose additions would be dropped silently. Like etcd, it ignores a
-/// version that it cannot parse.
-fn check_storage_version(value: &[u8]) -> Result<(), Error> {
-    let text = String::from_utf8_lossy(value);
-    let mut numbers = text.split('.').map(|number| number.parse::<u64>().ok());
-    match numbers.next().flatten().zip(numbers.next().flatten()) {
-        Some(version) if version > STORAGE_VERSION_MAX => Err(Error::TooNew(text.into_owned())),
-        _ => Ok(()),
+        let version = schema::decode_version(key, value)?;
+        self.revision = version.mod_revision;
+        if version.key.is_empty() {
+            self.bump_revision = version.mod_revision;
+            return Ok(());
+        }
+        self.import.add_version(&version).map_err(Error::corrupt)?;
+        Ok(self.cache.spill()?)
     }
 }

@@ -134,6 +134,13 @@ fn bump_mark_and_scheduled_compaction_are_applied() {
     );
     let view = read(&file, HashCheck::Skipped).unwrap().store.view();
     assert_eq!((view.revision(), view.compacted(), view.keys()), (Revision(1002), 1002, 1));
+    let records = [&b"key"[..], &old, &put, &bumped].concat();
+    let saved = Encoder::new(&view, &Default::default()).into_bytes();
+    for view in [view, read(&saved, HashCheck::Required).unwrap().store.view()] {
+        let mut hash = replica::KvHash::default();
+        view.versions(0).unwrap().for_each(|(sub, change)| hash.add(sub, &change));
+        assert_eq!(hash.value(), crc32c::crc32c(&records), "etcd hashes the empty record too");
+    }
 }
 
 #[test]

@@ -61,6 +61,8 @@ pub struct Remainder {
     pub revision: i64,
     /// The compacted revision; -1 if nothing was ever compacted.
     pub compacted: i64,
+    /// See [`View::bump_revision`].
+    pub bump_revision: i64,
     /// Number of all deletions of keys so far.
     pub deletions: u64,
     /// Address of the oldest change.
@@ -104,6 +106,7 @@ pub struct Restore {
     quotas: Quotas,
     revision: i64,
     compacted: i64,
+    bump_revision: i64,
     versions: Versions,
 }
 
@@ -178,6 +181,7 @@ impl Checkpoint {
         Remainder {
             revision: self.0.revision,
             compacted: self.0.compacted,
+            bump_revision: self.0.bump_revision,
             deletions: history.deletions(),
             first_change: history.first().0,
             next_block,
@@ -228,6 +232,9 @@ impl Checkpoint {
         }
         for (Quota { prefix, max }, used) in self.0.quotas() {
             hasher.bytes(prefix).word(max.keys).word(max.bytes).word(used.keys).word(used.bytes);
+        }
+        if self.0.bump_revision != 0 {
+            hasher.word(self.0.bump_revision as u64);
         }
         hasher.finish()
     }
@@ -307,7 +314,17 @@ impl Restore {
             return Err(Malformed);
         }
         let (beside, quotas) = (History::default(), Quotas::new(&remainder.quotas));
-        Ok(Restore { history, beside, leases, quotas, revision, compacted, versions })
+        let bump_revision = remainder.bump_revision;
+        Ok(Restore {
+            history,
+            beside,
+            leases,
+            quotas,
+            revision,
+            compacted,
+            bump_revision,
+            versions,
+        })
     }
 
     /// Lets the new store share with this one the blocks that both have: it takes memory for the others only.
@@ -390,7 +407,7 @@ impl Restore {
     /// # Errors
     /// Those of [`Restore::finish`].
     pub fn finish_with(self, run: RunJobs<'_>) -> Result<Store, Malformed> {
-        let Restore { mut history, quotas, revision, compacted, .. } = self;
+        let Restore { mut history, quotas, revision, compacted, bump_revision, .. } = self;
         let Versions { all: mut versions, mut superseded, leased, sizes } = self.versions;
         history.count_reachable(sizes);
         // The stable sort is fast for the long ascending runs that files yield.
@@ -413,7 +430,17 @@ impl Restore {
         }
         let cost_limits = CostLimits::default();
         let tally = crate::Tally::default();
-        let view = View { tree, history, leases, quotas, revision, compacted, cost_limits, tally };
+        let view = View {
+            tree,
+            history,
+            leases,
+            quotas,
+            revision,
+            compacted,
+            bump_revision,
+            cost_limits,
+            tally,
+        };
         Ok(Store::restored(view))
     }
 }

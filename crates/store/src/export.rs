@@ -64,7 +64,9 @@ impl View {
             .collect();
         // Leaves out the records that a complete sweep would discard.
         let compacted = self.records(history.first());
-        for record in compacted.take_while(|record| record.mod_revision <= self.compacted) {
+        let compacted = compacted.take_while(|record| record.mod_revision <= self.compacted);
+        // An unreachable one was swept already, or undone.
+        for record in compacted.filter(|record| history.is_reachable(record.at)) {
             let superseded = record.link.map(|link| link.prev);
             for at in superseded.into_iter().chain(record.is_tombstone().then_some(record.at)) {
                 if let Ok(found) = older.binary_search_by_key(&at.block(), |(number, _)| *number) {

@@ -187,6 +187,15 @@ impl History {
         Some(Record::read(at, bytes, home))
     }
 
+    /// Returns whether a read may come to a record.
+    pub(crate) fn is_reachable(&self, at: Address) -> bool {
+        if at.block() == self.tail_number {
+            self.tail.is_reachable(at)
+        } else {
+            self.block(at).is_some_and(|block| block.is_reachable(at))
+        }
+    }
+
     /// Returns the key of a record, if it is still held.
     pub(crate) fn key(&self, at: Address) -> Option<&[u8]> {
         self.bytes_of(at).map(|(bytes, _)| record::key(bytes))

@@ -16,7 +16,7 @@ use crate::store::Store;
 use crate::view::View;
 
 /// Maximum revision and version number. The margin keeps later increments from overflowing.
-const NUMBER_MAX: i64 = i64::MAX - (1 << 60);
+pub(crate) const NUMBER_MAX: i64 = i64::MAX - (1 << 60);
 /// Maximum length of a key and its value together, in bytes.
 const VERSION_BYTES_MAX: usize = 1 << 30;
 
@@ -70,7 +70,7 @@ impl Import {
     /// # Errors
     /// [`ImportError::OutOfOrder`] or [`ImportError::InvalidVersion`]; nothing was added.
     pub fn add_version(&mut self, new: &Version<'_>) -> Result<(), ImportError> {
-        let Version { key, mod_revision, sub_revision, create_revision, version, lease, .. } = *new;
+        let Version { key, mod_revision, sub_revision, version, lease, .. } = *new;
         if !is_valid(new) {
             return Err(ImportError::InvalidVersion(mod_revision));
         }
@@ -83,17 +83,7 @@ impl Import {
         let before = tree.put(history, key, KeyPointer::new(history.end(), version != 0));
         let before = before.and_then(|newest| history.get(newest.at()));
         let link = before.map(|before| history.link(&before, *compacted));
-        history.push(&NewRecord {
-            key,
-            value: &new.value,
-            separate_bytes_min: cost_limits.separate_bytes_min,
-            mod_revision,
-            sub_revision,
-            version,
-            create_revision,
-            lease,
-            link,
-        });
+        history.push(&NewRecord::of(new, link, cost_limits.separate_bytes_min));
         Ok(())
     }
 
@@ -146,7 +136,7 @@ impl Import {
     }
 }
 
-fn is_valid(new: &Version<'_>) -> bool {
+pub(crate) fn is_valid(new: &Version<'_>) -> bool {
     let is_consistent = match new.version {
         0 => new.value.is_empty() && new.create_revision == 0 && new.lease == 0,
         1..=NUMBER_MAX => (1..=new.mod_revision).contains(&new.create_revision),

@@ -47,6 +47,11 @@ impl Leases {
         is_new
     }
 
+    /// Adds a lease, or changes its time-to-live.
+    pub(crate) fn set(&mut self, id: LeaseId, ttl: i64) {
+        self.leases.insert(id, (ttl, self.get(id).map_or(0, |lease| lease.keys)));
+    }
+
     /// Removes a lease whose keys were all deleted.
     pub(crate) fn remove(&mut self, id: LeaseId) {
         assert!(self.get(id).is_none_or(|lease| lease.keys == 0), "keys go before their lease");

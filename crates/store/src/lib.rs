@@ -55,6 +55,7 @@ mod check;
 mod checkpoint;
 mod command;
 mod command_values;
+mod copying;
 mod cost;
 mod cost_limits;
 mod export;

@@ -14,7 +14,7 @@ const SEPARATE: u8 = 0;
 /// Place of a record in the history. Later records have greater addresses, also within a revision. A record has the
 /// same one in all stores that applied the same commands.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Address(pub(crate) u64);
+pub struct Address(pub u64);
 
 /// Points to the newest version of a key, and knows whether that is live: no tombstone.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -96,6 +96,29 @@ impl<'a> NewRecord<'a> {
         link: Option<Link>,
     ) -> NewRecord<'a> {
         NewRecord { key, mod_revision, sub_revision, link, ..NewRecord::default() }
+    }
+
+    /// Returns the record of a version that another store has made.
+    pub(crate) fn of(
+        new: &'a crate::Version<'_>,
+        link: Option<Link>,
+        separate_bytes_min: Option<usize>,
+    ) -> NewRecord<'a> {
+        let crate::Version {
+            key, mod_revision, sub_revision, create_revision, version, lease, ..
+        } = *new;
+        let value = &new.value;
+        NewRecord {
+            key,
+            value,
+            separate_bytes_min,
+            mod_revision,
+            sub_revision,
+            version,
+            create_revision,
+            lease,
+            link,
+        }
     }
 
     pub(crate) fn is_separate(&self) -> bool {

@@ -82,9 +82,18 @@ impl Store {
         let (tree, history, cost_limits) =
             (Tree::default(), History::new(cache), CostLimits::default());
         let (leases, quotas, tally) = (Leases::default(), Quotas::default(), Tally::default());
-        let view =
-            View { tree, history, leases, quotas, revision: 1, compacted: -1, cost_limits, tally };
-        Store::restored(view)
+        let (revision, compacted, bump_revision) = (1, -1, 0);
+        Store::restored(View {
+            tree,
+            history,
+            leases,
+            quotas,
+            revision,
+            compacted,
+            bump_revision,
+            cost_limits,
+            tally,
+        })
     }
 
     /// Sets the cost limits, which are the same for all stores that apply the same commands.
@@ -169,6 +178,14 @@ impl Store {
         self.invariants = Invariants::new(&self.view);
         while self.sweep(usize::MAX) {}
         Some(self)
+    }
+
+    /// Makes a change that is no command, and to which the rules of commands do not apply.
+    pub(crate) fn change_view<T>(&mut self, change: impl FnOnce(&mut View) -> T) -> T {
+        assert!(self.unfinished.is_none(), "a copy changes between commands");
+        let result = change(&mut self.view);
+        self.invariants = Invariants::new(&self.view);
+        result
     }
 
     /// Returns a lease, if it exists.
@@ -463,7 +480,8 @@ impl Store {
     /// more. Returns the bytes that were moved.
     fn discard_superseded(&mut self, at: Address) -> usize {
         let View { tree, history, .. } = &mut self.view;
-        let Some(record) = history.get(at) else { return 0 };
+        // A change that was undone supersedes nothing.
+        let Some(record) = history.get(at).filter(|_| history.is_reachable(at)) else { return 0 };
         let mut moved = 0;
         let older = record.link.map(|link| link.prev);
         let is_tombstone = record.is_tombstone();
@@ -685,6 +703,31 @@ pub(crate) mod tests {
         };
         assert_eq!(store.begin(&keep(65), true), Err(Refusal::TooManyBytes { max: 64 << 20 }));
         assert!(store.apply(&keep(64)).is_ok());
+    }
+
+    #[test]
+    fn write_that_compares_too_many_separate_values_fails_its_check() {
+        use crate::{Compare, CompareResult, CompareTarget, Operand};
+        let mut store = Store::with_cost_limits(CostLimits::default().sliced());
+        store.apply(&Command::Put(Put { value: vec![7; 4 << 20].into(), ..put("a") })).unwrap();
+        let check = |result, count| {
+            let (key, range_end, operand) = ("a".into(), "b".into(), Operand::Value("\0".into()));
+            let compare =
+                vec![
+                    Compare { key, range_end, result, target: CompareTarget::Value, operand };
+                    count
+                ];
+            let txn = Txn { compare, success: vec![Op::Put(put("z"))], ..Txn::default() };
+            store.view.value_check(&Command::Txn(txn)).unwrap().check()
+        };
+        assert_eq!(
+            check(CompareResult::Greater, 64),
+            Err(Refusal::TooManyBytes { max: 256 << 20 })
+        );
+        assert_eq!(
+            (check(CompareResult::Greater, 63), check(CompareResult::NotEqual, 99)),
+            (Ok(()), Ok(()))
+        );
     }
 
     /// This kills an etcd member for good. Here it is refused before; nor would it matter.

@@ -34,6 +34,8 @@ pub struct View {
     pub(crate) revision: i64,
     /// The oldest readable revision; -1 before the first compaction.
     pub(crate) compacted: i64,
+    /// See [`View::bump_revision`].
+    pub(crate) bump_revision: i64,
     /// The limits of a command's cost.
     pub(crate) cost_limits: CostLimits,
     pub(crate) tally: Tally,

@@ -1,4 +1,4 @@
-//! Asks the user before keys are written.
+//! Asks the user before keys are written, or a cluster is promoted.
 
 use std::io::{IsTerminal as _, Write as _, stderr, stdin};
 
@@ -18,7 +18,12 @@ pub(crate) fn require_terminal() -> Result<(), Failure> {
 
 /// Fails unless the user agrees.
 pub(crate) fn confirm(keys: usize) -> Result<(), Failure> {
-    let _ = write!(stderr(), "Write {}? [y/N] ", count(keys));
+    ask(&format!("Write {}?", count(keys)))
+}
+
+/// Fails unless the user answers a question with yes.
+pub(crate) fn ask(question: &str) -> Result<(), Failure> {
+    let _ = write!(stderr(), "{question} [y/N] ");
     let mut line = String::new();
     let agrees = stdin().read_line(&mut line).is_ok()
         && matches!(line.trim().to_lowercase().as_str(), "y" | "yes");

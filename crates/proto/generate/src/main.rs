@@ -28,13 +28,14 @@ const PUBLIC_FILES: &[&str] = &[
     "monitor.proto",
     "keys.proto",
     "sharing.proto",
+    "follow.proto",
 ];
 
 /// The files that become the crate `wire`.
 const INTERNAL_FILES: &[&str] = &["log.proto", "checkpoint.proto", "peer.proto", "archive.proto"];
 
 /// The files whose services the JSON gateway serves, and the file that receives their descriptors.
-const GATEWAY_FILES: &[&str] = &["rpc.proto", "lock.proto", "election.proto", "members.proto", "monitor.proto", "keys.proto", "sharing.proto"];
+const GATEWAY_FILES: &[&str] = &["rpc.proto", "lock.proto", "election.proto", "members.proto", "monitor.proto", "keys.proto", "sharing.proto", "follow.proto"];
 const DESCRIPTORS: &str = "../proto-json/src/descriptors.bin";
 
 /// Names that the conversion of etcd's field names to Rust's makes unreadable, and paths that assume
@@ -60,6 +61,7 @@ const EXTENSIBLE: &[&str] = &[
     ".raftkv.members.v1.HealthReport",
     ".raftkv.members.v1.MemberHealth",
     ".raftkv.sharing.v1",
+    ".raftkv.follow.v1",
 ];
 
 /// Configures the generator for one crate, and names its files.

@@ -9,22 +9,16 @@
 //! | `RAFT_KV_SEED` | repeats the choices of a run; the timing is the machine's |
 //! | `RAFT_KV_MEMBERS=etcd` | etcd in the place of our members, to test the test |
 
-use std::cell::{Cell, RefCell};
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use bytes::Bytes;
 use proto::etcdserverpb as pb;
-use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
-use proto::etcdserverpb::request_op::Request as Op;
-use sim::check::linearizability::{self, Answer, Operation, Request};
-use splitmix64::SplitMix64;
-use store::Command;
+use sim::check::linearizability::{self, Answer, Operation};
 use tokio::task::{JoinHandle, LocalSet};
 use tonic::{Status, TimeoutExpired};
 
-use crate::support::answers::AnyRequest;
 use crate::support::cluster::{Cluster, Kind, wait_until_member_serves};
+use crate::support::history::{Load, Recording};
 use crate::support::kv::{Connection, was_never_sent};
 use crate::support::{block_on, count_from_env, print_note, seed};
 
@@ -32,34 +26,12 @@ use crate::support::{block_on, count_from_env, print_note, seed};
 const ANSWER_LIMIT: Duration = Duration::from_secs(60);
 /// How long a leader is paused: longer than any election timeout.
 const PAUSE: Duration = Duration::from_secs(4);
-/// Timeout for the cluster to accept writes again after a fault.
-const RECOVERY_LIMIT: Duration = Duration::from_secs(60);
 
 /// The outcome of one put of a key that only one writer uses.
 #[derive(Clone, Copy)]
 enum PutOutcome {
     Done { revision: i64 },
     Unknown,
-}
-
-/// State that writers and the test share; all run on one thread.
-#[derive(Default)]
-struct Load {
-    stop: Cell<bool>,
-    /// Puts acknowledged so far, of all writers.
-    acknowledged: Cell<u64>,
-    unknown: Cell<u64>,
-}
-
-impl Load {
-    /// Waits until `more` further puts are acknowledged.
-    async fn progress(&self, more: u64) {
-        let (start, from) = (Instant::now(), self.acknowledged.get());
-        while self.acknowledged.get() < from + more {
-            assert!(start.elapsed() < RECOVERY_LIMIT, "no {more} writes within {RECOVERY_LIMIT:?}");
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    }
 }
 
 /// Asserts that a put failed because of the fault itself, and did not wait for a timeout.
@@ -189,90 +161,6 @@ fn acknowledged_writes_survive_killed_members() {
     }));
 }
 
-/// A client that runs random operations on few keys and records them.
-struct Recorder {
-    client: u32,
-    connections: Vec<Connection>,
-    random: SplitMix64,
-    start: Instant,
-    /// Makes every value that is written unique.
-    next_value: Rc<Cell<u64>>,
-    history: Rc<RefCell<Vec<Operation>>>,
-}
-
-impl Recorder {
-    async fn run(mut self, load: Rc<Load>) {
-        while !load.stop.get() {
-            let asked = self.next_request();
-            let member = self.random.below(self.connections.len() as u64) as usize;
-            let connection = self.connections[member].clone();
-            let (request, call) = (asked.request(), self.now());
-            let answer = asked.send(&connection).await;
-            let end = Some(self.now()).filter(|_| answer.is_ok());
-            if answer.is_ok() {
-                load.acknowledged.set(load.acknowledged.get() + 1);
-            }
-            // Whatever else went wrong, the request may have been done, or will be.
-            if !answer.as_ref().is_err_and(was_never_sent) {
-                let (client, answer) = (self.client, answer.ok());
-                self.history.borrow_mut().push(Operation { client, call, end, request, answer });
-            }
-            tokio::time::sleep(Duration::from_millis(1 + self.random.below(6))).await;
-        }
-    }
-
-    fn now(&self) -> u64 {
-        self.start.elapsed().as_micros() as u64
-    }
-
-    fn next_request(&mut self) -> AnyRequest {
-        let key: Bytes = format!("key-{}", self.random.below(5)).into();
-        let value = self.next_value.replace(self.next_value.get() + 1).to_string().into();
-        let prev_kv = self.random.one_in(2);
-        match self.random.below(10) {
-            0..5 => AnyRequest::Range(pb::RangeRequest { key, ..Default::default() }),
-            5..7 => AnyRequest::Put(pb::PutRequest { key, value, prev_kv, ..Default::default() }),
-            7 => AnyRequest::DeleteRange(pb::DeleteRangeRequest {
-                key,
-                prev_kv,
-                ..Default::default()
-            }),
-            _ => AnyRequest::Txn(self.compare_and_put(key, value)),
-        }
-    }
-
-    /// Compares with a value that the key held recently, so that the comparison sometimes succeeds,
-    /// and reads the key when it does not.
-    fn compare_and_put(&self, key: Bytes, value: Bytes) -> pb::TxnRequest {
-        let mut compare = pb::Compare { key: key.clone(), ..Default::default() }; // version = 0
-        if let Some(old) = self.last_value(&key) {
-            compare.set_target(CompareTarget::Value);
-            compare.set_result(CompareResult::Equal);
-            compare.target_union = Some(TargetUnion::Value(old));
-        }
-        let put = pb::PutRequest { key: key.clone(), value, prev_kv: true, ..Default::default() };
-        let get = pb::RangeRequest { key, ..Default::default() };
-        let step = |request| vec![pb::RequestOp { request: Some(request) }];
-        let (success, failure) = (step(Op::RequestPut(put)), step(Op::RequestRange(get)));
-        pb::TxnRequest { compare: vec![compare], success, failure }
-    }
-
-    fn last_value(&self, key: &Bytes) -> Option<Bytes> {
-        let history = self.history.borrow();
-        let mut values =
-            history.iter().rev().filter_map(|past| match (&past.request, &past.answer) {
-                (Request::Command(Command::Put(put)), _) if put.key == key => {
-                    Some(Some(put.value.clone()))
-                }
-                (Request::Range(range), Some(Answer::Range(result, _))) if range.key == key => {
-                    Some(result.kvs.first().map(|kv| kv.value.clone().into_bytes()))
-                }
-                _ => None,
-            });
-        values.next().flatten()
-    }
-}
-
 /// Pauses the leader for longer than an election takes. Requests wait there meanwhile, and reach a
 /// former leader when it continues.
 async fn pause_leader(cluster: &Cluster, load: &Load) {
@@ -294,24 +182,11 @@ async fn kill_leader(cluster: &mut Cluster, load: &Load) {
 /// Records the history of random operations while leaders are paused and killed.
 async fn record_history(seed: u64) -> Vec<Operation> {
     let mut cluster = Cluster::start(Kind::under_test(), 3, &[]).await;
-    let load = Rc::new(Load::default());
-    let history = Rc::new(RefCell::new(Vec::new()));
-    let (next_value, start) = (Rc::new(Cell::new(1)), Instant::now());
-    let clients: Vec<JoinHandle<()>> = (0..12)
-        .map(|n| {
-            // Longer than a pause: a request at a paused leader is answered after it.
-            let connection = |endpoint: &String| Connection::new(endpoint, 5 * PAUSE);
-            let recorder = Recorder {
-                client: n,
-                connections: cluster.endpoints().iter().map(connection).collect(),
-                random: SplitMix64::new(seed.wrapping_add(u64::from(n))),
-                start,
-                next_value: next_value.clone(),
-                history: history.clone(),
-            };
-            tokio::task::spawn_local(recorder.run(load.clone()))
-        })
-        .collect();
+    // Longer than a pause: a request at a paused leader is answered after it.
+    let connection = |endpoint: &String| Connection::new(endpoint, 5 * PAUSE);
+    let connect = || cluster.endpoints().iter().map(connection).collect();
+    let recording = Recording::start(seed, 12, connect);
+    let load = Rc::clone(&recording.load);
     load.progress(1000).await;
     for _ in 0..count_from_env("RAFT_KV_PAUSES", 2) {
         pause_leader(&cluster, &load).await;
@@ -319,12 +194,9 @@ async fn record_history(seed: u64) -> Vec<Operation> {
     for _ in 0..count_from_env("RAFT_KV_LEADER_KILLS", 3).div_ceil(3) {
         kill_leader(&mut cluster, &load).await;
     }
-    load.stop.set(true);
-    for client in clients {
-        client.await.unwrap();
-    }
+    let history = recording.finish().await;
     members_agree(&cluster).await;
-    history.take()
+    history
 }
 
 #[test]

@@ -38,6 +38,7 @@ mod export_import;
 mod faults;
 mod first_start;
 mod flags;
+mod following;
 mod gateway;
 mod health;
 mod heavy_use;

@@ -26,6 +26,22 @@ pub fn certificates() -> TempDir {
     folder
 }
 
+/// Gives the members the flags for mutual TLS with those certificates.
+pub fn require_tls(cluster: &mut Cluster, certificates: &Path) {
+    let folder = certificates.display();
+    for member in &mut cluster.members {
+        member.flags.iter_mut().for_each(|flag| *flag = flag.replace("=http://", "=https://"));
+        for port in ["", "peer-"] {
+            member.flags.extend([
+                format!("--{port}cert-file={folder}/member-{}.crt", member.name),
+                format!("--{port}key-file={folder}/member-{}.key", member.name),
+                format!("--{port}trusted-ca-file={folder}/ca.crt"),
+                format!("--{port}client-cert-auth"),
+            ]);
+        }
+    }
+}
+
 /// A cluster that requires mutual TLS on its client and peer ports.
 pub struct Secured {
     pub cluster: Cluster,
@@ -37,18 +53,7 @@ impl Secured {
     fn new(kind: Kind, size: usize) -> Secured {
         let (mut cluster, certificates) =
             (Cluster::new(kind, size, &["--bcrypt-cost=4"]), certificates());
-        let folder = certificates.path().display();
-        for member in &mut cluster.members {
-            member.flags.iter_mut().for_each(|flag| *flag = flag.replace("=http://", "=https://"));
-            for port in ["", "peer-"] {
-                member.flags.extend([
-                    format!("--{port}cert-file={folder}/member-{}.crt", member.name),
-                    format!("--{port}key-file={folder}/member-{}.key", member.name),
-                    format!("--{port}trusted-ca-file={folder}/ca.crt"),
-                    format!("--{port}client-cert-auth"),
-                ]);
-            }
-        }
+        require_tls(&mut cluster, certificates.path());
         Secured { cluster, certificates }
     }
 

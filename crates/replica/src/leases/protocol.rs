@@ -53,6 +53,17 @@ impl Leases {
         }
     }
 
+    /// Gives every lease its whole time-to-live, as if the last entry had granted it. Its holder has
+    /// renewed it at another cluster, or could not.
+    pub(crate) fn begin_all(&mut self, context: &Context) {
+        let (view, at) = (context.state.view(), self.clock.now());
+        let id = RenewalId { index: context.state.applied().index, sequence: 0 };
+        self.times.restore(view.leases().map(|lease| (lease.id, lease.ttl)), at);
+        view.leases().for_each(|lease| self.times.renew(lease.id, Renewal { id, at }));
+        self.last = self.last.and(Some(id));
+        self.expiring.clear();
+    }
+
     /// Notes that a message of consensus came from this member.
     pub(crate) fn on_raft_message(&mut self, context: &Context, from: NodeId) {
         let Status { leader, term, .. } = context.status();
@@ -165,7 +176,8 @@ impl Leases {
                 outbox.peers.push((member, PeerMessage::Renewed(answer)));
             }
         }
-        if is_ready && self.expiring.is_empty() && !self.is_expiry_paused && !self.is_log_full {
+        let may_expire = !self.is_expiry_paused && !self.is_log_full && is_primary(context);
+        if is_ready && self.expiring.is_empty() && may_expire {
             self.revoke_expired(context);
         }
         // The only member has answered itself, and asked for the next ones.
@@ -285,6 +297,7 @@ impl Leases {
         self.renew(&leases);
         let Leases { clock, times, revoking, last, .. } = &*self;
         let renewed = leases.into_iter().map(|lease| match context.state.lease(lease) {
+            _ if !is_primary(context) => UNDECIDED,
             None if !is_current => UNDECIDED,
             None => NONE,
             Some(_) if revoking.contains_key(&lease) => UNDECIDED,
@@ -409,6 +422,11 @@ impl Leases {
             knowledge.remembers = Remembers::Told(Vec::new());
         }
     }
+}
+
+/// Returns false while another cluster decides about the leases, or may do so.
+fn is_primary(context: &Context) -> bool {
+    context.state.cluster().following.is_primary()
 }
 
 fn peers(context: &Context) -> Vec<NodeId> {

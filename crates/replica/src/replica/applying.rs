@@ -68,7 +68,10 @@ impl Replica {
     }
 
     fn on_applied(&mut self, entry: &Entry, effect: Effect, outbox: &mut Outbox) {
-        let Effect { reply, members_changed, lease, compaction } = effect;
+        let Effect { reply, members_changed, lease, compaction, became_primary } = effect;
+        if became_primary {
+            self.leases.begin_all(&self.context);
+        }
         if let Some(compaction) = compaction {
             outbox.compactions.push(*compaction);
         }
@@ -77,7 +80,9 @@ impl Replica {
             self.on_members_changed(entry);
         }
         match (lease, &reply) {
-            (Some(lease), Some(Reply::Denied(_))) => self.leases.end_revoking(lease, entry.at.term),
+            (Some(lease), Some(Reply::Denied(_) | Reply::NotPrimary)) => {
+                self.leases.end_revoking(lease, entry.at.term)
+            }
             (Some(lease), _) => self.leases.on_applied(&self.context, lease),
             (None, _) => {}
         }

@@ -23,6 +23,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use store::PUT_QUOTA_BYTES;
 use wire::log::AlarmChange;
+use wire::log::follow_change::Step;
 use wire::peer::ReadinessRequest;
 
 /// Election timeouts between two comparisons of the members' data while CORRUPT is active, and
@@ -301,7 +302,7 @@ impl Replica {
         let is_due =
             revision > state.compacted().max(1) && !self.alarms().restrict(AlarmKind::Corrupt);
         let request = CompactionRequest { revision, physical: false };
-        (is_due && self.leads())
+        (is_due && self.leads() && state.cluster().following.is_primary())
             .then(|| Proposal::of_member(state.feature_level(), RequestKind::Compact, &request))
     }
 
@@ -390,10 +391,14 @@ fn is_refused_at(level: DiskLevel, kind: RequestKind, request: &[u8]) -> bool {
     match level {
         DiskLevel::Ample | DiskLevel::Low | DiskLevel::Short => false,
         DiskLevel::Full => quota_bytes(kind, request) > 0,
-        DiskLevel::Exhausted => kind.is_of_store(),
+        DiskLevel::Exhausted => kind.is_of_store() || quota_bytes(kind, request) > 0,
     }
 }
 
 fn quota_bytes(kind: RequestKind, request: &[u8]) -> u64 {
-    kind.decode_command(Bytes::copy_from_slice(request)).map_or(0, |command| command.quota_bytes())
+    let body = Bytes::copy_from_slice(request);
+    match kind.decode_for_following(body.clone()) {
+        Ok(Step::Copy(_)) => request.len() as u64,
+        _ => kind.decode_command(body).map_or(0, |command| command.quota_bytes()),
+    }
 }

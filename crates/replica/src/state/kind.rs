@@ -8,6 +8,8 @@ use crate::state::command::{
 use crate::state::feature_level::FeatureLevel;
 use bytes::Bytes;
 use store::Command;
+use wire::log::FollowChange;
+use wire::log::follow_change::Step;
 
 /// Expands to a decoded request if it is for the wanted part of the state, and else to an early
 /// return. A table of function pointers would keep the compiler from inlining the decoders.
@@ -19,6 +21,9 @@ macro_rules! decoded {
         $request
     };
     (Checkpoint for Checkpoint, $request:expr) => {
+        $request
+    };
+    (Following for Following, $request:expr) => {
         $request
     };
     ($part:ident for $wanted:ident, $request:expr) => {
@@ -86,6 +91,13 @@ macro_rules! request_kinds {
                 })
             }
 
+            /// Decodes a step of following, likewise.
+            pub(crate) fn decode_for_following(self, body: Bytes) -> Result<Step, Malformed> {
+                Ok(match self {
+                    $(RequestKind::$kind => decoded!($part for Following, ($convert)(parse(body)?)?),)*
+                })
+            }
+
             /// Decodes a request for a checkpoint, likewise.
             pub(crate) fn decode_for_checkpoint(self, body: Bytes) -> Result<(), Malformed> {
                 Ok(match self {
@@ -128,6 +140,8 @@ request_kinds! {
     SetQuota = 14, SHARING, Any, Store, |request| Command::SetQuota(quota(request));
     /// `raftkv.log.v1.SetRates`: replaces the rates of a user.
     SetRates = 15, SHARING, Any, Cluster, ClusterCommand::SetRates;
+    /// `raftkv.log.v1.FollowChange`: a step of following another cluster, or of being followed.
+    Follow = 16, FOLLOWING, Any, Following, |it: FollowChange| it.step.ok_or(Malformed);
 }
 
 /// The members that may propose a kind.
@@ -144,12 +158,19 @@ pub(crate) enum Part {
     Store,
     Cluster,
     Checkpoint,
+    /// The state of following, with the store and the users.
+    Following,
 }
 
 impl RequestKind {
     /// Returns whether this kind is a command of the store.
     pub fn is_of_store(self) -> bool {
         self.part() == Part::Store
+    }
+
+    /// Returns whether this kind changes data that a follower takes from its source.
+    pub fn is_of_primary(self) -> bool {
+        self.is_of_store() || matches!(self, RequestKind::AuthChange | RequestKind::SetRates)
     }
 }
 

@@ -59,6 +59,8 @@ impl KvHash {
         head.put_u64(sub_revision);
         // Fields stand in the order of their numbers. The value is not copied.
         let (value, lease) = match change {
+            // The record of a bump is empty.
+            Change::Put(kv) if kv.key.is_empty() => (&kv.value, 0),
             Change::Put(kv) => {
                 encode(
                     head,

@@ -1,20 +1,22 @@
 //! The replicated state of a member: all that follows from the log, and nothing else.
 
-use crate::reply::Reply;
+use crate::reply::{AlarmKind, Reply};
 use crate::state::auth::{Action, Actor, AuthRefusal, LeaseChecks};
 use crate::state::cluster::members::{Member, Members};
 use crate::state::cluster::{ClusterCommand, ClusterState};
-use crate::state::entry::{Header, Origin, is_of_level};
+use crate::state::entry::{Header, Origin, is_of_level, revoked_lease};
 use crate::state::feature_level::FeatureLevel;
 use crate::state::frozen::FrozenState;
 use crate::state::kind::{Part, RequestKind};
 use crate::state::kv_hash::Compaction;
 use crate::state::schedule::Schedule;
 use crate::state::unsupported::Unsupported;
+use bytes::Bytes;
 use raft::{Entry, EntryKind, LogBase, Membership, Node, Position};
 use std::io;
 use std::sync::Arc;
 use store::{Cache, Command, CostLimits, Lease, LeaseId, LongOutcome, Revision, Store, View};
+use wire::log::follow_change::Step;
 
 /// The store, the cluster's state, and the position up to which the log was applied to them.
 ///
@@ -33,6 +35,8 @@ pub struct StateMachine {
     /// The lease that the unfinished command revokes.
     revoked: Option<LeaseId>,
     lease_checks: LeaseChecks,
+    /// The last whole state of a store that holds a partial copy, if this process has seen one.
+    last_whole: Option<View>,
 }
 
 /// The result of an applied entry.
@@ -46,6 +50,8 @@ pub(crate) struct Effect {
     pub(crate) lease: Option<LeaseId>,
     /// The compaction that the entry has made for a client.
     pub(crate) compaction: Option<Box<Compaction>>,
+    /// Whether the cluster has begun to accept writes, so that all leases begin anew.
+    pub(crate) became_primary: bool,
 }
 
 impl StateMachine {
@@ -77,6 +83,7 @@ impl StateMachine {
             cost_limits,
             revoked: None,
             lease_checks: LeaseChecks::default(),
+            last_whole: None,
         };
         state.set_cost_limits(cost_limits);
         state
@@ -138,6 +145,23 @@ impl StateMachine {
     /// The store as it is now; later entries do not change it.
     pub(crate) fn view(&self) -> View {
         self.store.view()
+    }
+
+    /// Returns the newest state of the store that readers may see. There is none during the first
+    /// copy of another cluster, and after a start within a later one.
+    pub(crate) fn whole_view(&self) -> Option<&View> {
+        match self.cluster.following.partial {
+            None => Some(self.store.as_view()),
+            Some(_) => self.last_whole.as_ref(),
+        }
+    }
+
+    /// Keeps that state of the machine that this one replaces.
+    pub(crate) fn succeed(&mut self, replaced: &StateMachine) {
+        let partial = self.cluster.following.partial.filter(|it| it.whole_revision > 0);
+        // The empty store of a new member is no state of the source.
+        let whole = replaced.whole_view().filter(|view| view.revision().0 > 1);
+        self.last_whole = partial.and(whole).cloned();
     }
 
     pub(crate) fn members(&self) -> Arc<[Member]> {
@@ -250,6 +274,11 @@ impl StateMachine {
         let is_hashed = header.kind == RequestKind::Compact
             && Actor::of_entry(&entry.payload, &body) != Actor::Member;
         let effect = match header.kind.part() {
+            _ if !self.cluster.following.is_primary() && is_client_write(header, entry, &body) => {
+                let lease = revoked_lease(&entry.payload);
+                Ok(Effect { reply: Some(Reply::NotPrimary), lease, ..Effect::default() })
+            }
+            Part::Following => header.kind.decode_for_following(body).map(|it| self.follow(&it)),
             Part::Store => match &header.kind.decode_command(body) {
                 Ok(command) => {
                     let effect = match actor.and_then(|actor| self.denial(&actor, command)) {
@@ -361,6 +390,27 @@ impl StateMachine {
         Effect { reply: Some(reply), members_changed, ..Effect::default() }
     }
 
+    /// Applies a step of following. Only members propose these.
+    fn follow(&mut self, step: &Step) -> Effect {
+        let alarms = &self.cluster.alarms;
+        let is_copy = matches!(step, Step::Copy(_));
+        let mut kinds = [AlarmKind::Corrupt, AlarmKind::NoSpace].into_iter();
+        if let Some(kind) = kinds.find(|kind| is_copy && alarms.restrict(*kind)) {
+            return Effect { reply: Some(Reply::Alarmed(kind)), ..Effect::default() };
+        }
+        let before = self.whole_view().cloned();
+        let (was_primary, compacted) = (self.cluster.following.is_primary(), self.compacted());
+        let ClusterState { following, auth, .. } = Arc::make_mut(&mut self.cluster);
+        let is_applied = following.apply(step, &mut self.store, auth);
+        self.last_whole = following.partial.filter(|it| it.whole_revision > 0).and(before);
+        self.is_sweeping |= self.store.compacted() != compacted;
+        Effect {
+            reply: Some(if is_applied { Reply::Recorded } else { Reply::Void }),
+            became_primary: following.is_primary() && !was_primary,
+            ..Effect::default()
+        }
+    }
+
     /// Applies a compaction. Unless it is refused, its effect holds the store from before.
     fn compact_for_client(&mut self, command: &Command, is_awaited: bool) -> Option<Effect> {
         let before = self.store.view();
@@ -392,4 +442,12 @@ impl StateMachine {
         let reply = is_awaited.then(|| Reply::Applied { outcome, revision: self.store.revision() });
         Some(Effect { reply, lease, ..Effect::default() })
     }
+}
+
+/// Returns whether only a primary applies an entry. A follower's members copy quotas and rates with
+/// the entries of clients.
+#[cold]
+fn is_client_write(Header { kind, .. }: Header, entry: &Entry, body: &Bytes) -> bool {
+    let is_limit = matches!(kind, RequestKind::SetQuota | RequestKind::SetRates);
+    kind.is_of_primary() && !(is_limit && Actor::of_entry(&entry.payload, body) == Actor::Member)
 }

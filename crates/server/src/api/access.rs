@@ -45,7 +45,7 @@ impl Shared {
         }))
     }
 
-    fn admit_caller(&self, caller: &mut Caller, rule: Rule) -> Result<(), Status> {
+    pub(super) fn admit_caller(&self, caller: &mut Caller, rule: Rule) -> Result<(), Status> {
         let state = self.published.load();
         if rule == Rule::Open || !state.cluster.auth.is_enabled() {
             return Ok(());

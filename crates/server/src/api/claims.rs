@@ -232,7 +232,7 @@ impl Claim {
     /// lease may have expired while others owned the name.
     pub(super) async fn wait(&mut self) -> Result<Option<pb::ResponseHeader>, Status> {
         self.until_oldest().await?;
-        self.service.read_barrier().await?;
+        self.service.key_barrier().await?;
         let published = self.service.published.load();
         authorize(&published, &self.actor, Action::Read(Span::One(&self.key)))?;
         let range = Range { key: self.key.clone(), ..Range::default() };

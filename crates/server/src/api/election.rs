@@ -4,7 +4,7 @@ use super::claims::{as_unknown, authorize_name, delete, end_of, prefix_of};
 use super::row::{Rpc, Rule};
 use super::subjects;
 use crate::net::connections::account::Priority;
-use crate::node::shared::Shared;
+use crate::node::shared::{Needs, Shared};
 use crate::rpc::call::audit::Kind;
 use crate::rpc::call::{Requests, Responses, decode};
 use bytes::Bytes;
@@ -26,7 +26,7 @@ pub(super) const RPCS: &[Rpc] = &[
         let share = (Arc::clone(&call.budget), Priority::Normal);
         call.answer_in_task(message, |request| async {
             let campaign = Arc::clone(&service).campaign(actor, request);
-            service.serve_lasting(share, false, campaign).await.map_err(as_unknown)
+            service.serve_lasting(share, Needs::KEYS, campaign).await.map_err(as_unknown)
         });
     })
     .about(Kind::Write, subjects::name),
@@ -59,11 +59,7 @@ pub(super) const RPCS: &[Rpc] = &[
             let share = (Arc::clone(&responses.budget), Priority::Normal);
             let observe =
                 Arc::clone(&service).observe(caller.actor.clone(), requests, responses.lasting());
-            Box::pin(service.serve_lasting(
-                share,
-                caller.requires_leader(),
-                observe.map_err(as_unknown),
-            ))
+            Box::pin(service.serve_lasting(share, Needs::of(caller), observe.map_err(as_unknown)))
         },
     )
     .about(Kind::Read, subjects::name),
@@ -138,7 +134,7 @@ impl Shared {
         actor: &Actor,
         name: &[u8],
     ) -> Result<(ResponseHeader, Option<KeyValue>), Status> {
-        self.read_barrier().await?;
+        self.key_barrier().await?;
         let published = self.published.load_full();
         authorize_name(&published, actor, name)?;
         let leader = self.owner(&published.view, name).await?.map(watchers::key_value);

@@ -4,7 +4,7 @@
 use super::row::{Rpc, Rule};
 use crate::base::limits::HEALTH_POLL_INTERVAL;
 use crate::net::connections::account::Priority;
-use crate::node::shared::Shared;
+use crate::node::shared::{Needs, Shared};
 use crate::rpc::call::{Requests, Responses, decode};
 use proto::health as pb;
 use proto::health::health_check_response::ServingStatus;
@@ -29,7 +29,7 @@ pub(super) const RPCS: &[Rpc] = &[
     Rpc::streaming("Watch", Rule::Open, &[], |service, _, requests, responses| {
         let share = (Arc::clone(&responses.budget), Priority::Normal);
         let watch = Arc::clone(&service).health_watch(requests, responses.lasting());
-        Box::pin(service.serve_lasting(share, false, watch))
+        Box::pin(service.serve_lasting(share, Needs::NOTHING, watch))
     }),
 ];
 

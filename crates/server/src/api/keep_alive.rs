@@ -41,6 +41,7 @@ impl Shared {
         responses: Responses,
     ) -> Result<(), Status> {
         self.check_leases()?;
+        self.check_primary()?;
         let (recorded, unanswered) = unbounded_channel();
         let budget = Arc::clone(&responses.budget);
         let recording = self.record_renewals(&credentials, &budget, requests, recorded);

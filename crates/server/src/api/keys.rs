@@ -75,7 +75,11 @@ fn serve<R: PageRequest>(service: &Arc<Shared>, caller: &Caller, message: Bytes,
         })
     };
     let start = move |call: Call| call.answer_on_reader(length, read);
-    if is_serializable { start(call) } else { super::kv::after_read_barrier(call, start) }
+    if is_serializable {
+        start(call)
+    } else {
+        super::kv::after_read_barrier(service, caller, call, |_, call| start(call))
+    }
 }
 
 impl Scope {

@@ -216,7 +216,7 @@ impl Shared {
         }
         let (range, consistency) = checked_range(message)?;
         if consistency == Consistency::Linearizable {
-            self.read_barrier().await?;
+            self.key_barrier().await?;
         }
         let sorted_bytes = self.published.load().view.selection_bytes(&range);
         let piece_bytes = responses.hold_result(sorted_bytes).await;
@@ -244,16 +244,34 @@ impl Shared {
             return self.read(call, actor, read);
         }
         call.describe(read.first_key(), Stage::Read);
-        let service = Arc::clone(self);
-        after_read_barrier(call, move |call| service.read(call, actor, read));
+        after_read_barrier(self, caller, call, move |service, call| {
+            service.read(call, actor, read)
+        });
     }
 }
 
 /// Calls `read` once the published state holds every write that was acknowledged before the call.
-pub(super) fn after_read_barrier(call: Call, read: impl FnOnce(Call) + Send + 'static) {
-    let deadline = call.deadline;
+pub(super) fn after_read_barrier(
+    service: &Arc<Shared>,
+    caller: &Caller,
+    call: Call,
+    read: impl FnOnce(&Arc<Shared>, Call) + Send + 'static,
+) {
+    let (service, deadline, is_follower) =
+        (Arc::clone(service), call.deadline, caller.is_follower());
     let next = move |reply| match reply {
-        Ok(Reply::Readable) => read(call),
+        Ok(Reply::Readable) if service.is_primary(&service.published.load()) => {
+            read(&service, call)
+        }
+        Ok(Reply::Readable) if is_follower && !service.needs_source(&service.published.load()) => {
+            read(&service, call);
+        }
+        Ok(Reply::Readable) => {
+            let waiting = Arc::clone(&service);
+            call.after(async move { waiting.reach_source().await }, move |call, ()| {
+                read(&service, call)
+            });
+        }
         failed => {
             call.note_failed_read();
             call.refuse(&match failed {

@@ -10,7 +10,7 @@ use crate::net::connections::account::Priority;
 use crate::net::connections::budget::ConnectionBudget;
 use crate::net::connections::charge::Charge;
 use crate::net::connections::shares::Resource;
-use crate::node::shared::Shared;
+use crate::node::shared::{Needs, Shared};
 use crate::node::threads::pending_requests::submit_and_wait;
 use crate::rpc::auth::ClientCredentials;
 use crate::rpc::call::audit::Kind;
@@ -48,7 +48,7 @@ pub(super) const RPCS: &[Rpc] = &[
             let share = (Arc::clone(&responses.budget), Priority::Reserved);
             let keep_alive =
                 Arc::clone(&service).keep_alive(credentials, requests, responses.lasting());
-            Box::pin(service.serve_lasting(share, caller.requires_leader(), keep_alive))
+            Box::pin(service.serve_lasting(share, Needs::of(caller), keep_alive))
         },
     )
     .reserved(),
@@ -134,6 +134,11 @@ impl Shared {
     ) -> Result<(pb::LeaseTimeToLiveResponse, Option<Charge>), Status> {
         self.check_leases()?;
         self.read_barrier().await?;
+        if self.needs_source(&self.published.load()) {
+            return Err(Status::failed_precondition(
+                "raft-kv: only the cluster that this one follows knows how long a lease has left",
+            ));
+        }
         let lease = LeaseId(request.id);
         let reply = self.ask_of_lease(lease, LeaseQuery::TimeToLive).await?;
         let Reply::LeaseTimeToLive { remaining } = reply else { return Err(unexpected(&reply)) };

@@ -5,7 +5,7 @@ use super::row::{Rpc, Rule};
 use super::subjects;
 use super::writes::unexpected;
 use crate::net::connections::account::Priority;
-use crate::node::shared::Shared;
+use crate::node::shared::{Needs, Shared};
 use crate::rpc::call::audit::Kind;
 use bytes::Bytes;
 use proto::etcdserverpb::DeleteRangeRequest;
@@ -22,7 +22,7 @@ pub(super) const RPCS: &[Rpc] = &[
         let share = (Arc::clone(&call.budget), Priority::Normal);
         call.answer_in_task(message, |request| async {
             let lock = Arc::clone(&service).lock(actor, request);
-            service.serve_lasting(share, false, lock).await.map_err(as_unknown)
+            service.serve_lasting(share, Needs::KEYS, lock).await.map_err(as_unknown)
         });
     })
     .about(Kind::Write, subjects::name),

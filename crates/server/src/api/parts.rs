@@ -7,7 +7,7 @@ use crate::rpc::call::status;
 use prost::Message;
 use prost::encoding::{encoded_len_varint, key_len};
 use proto::etcdserverpb as pb;
-use store::{LazyKeys, LazyOutcome, Revision};
+use store::{HasValues as _, LazyKeys, LazyOutcome, Purpose, Revision};
 use tonic::Status;
 use watchers::Pieces;
 
@@ -159,7 +159,15 @@ impl Layout<'_> {
         self.held_bytes += size_of::<RangePages>() + pages.held().1;
         let mut measured = pages.clone();
         // The tags of all three fields have one byte, so a page's length holds for each.
-        while let Some(page) = measured.next(RANGE_PAGE_KEYS, usize::MAX) {
+        while let Some(mut page) = measured.next(RANGE_PAGE_KEYS, usize::MAX) {
+            // Most clients do not show an error that comes in the middle of a message.
+            let mut lost = Vec::new();
+            page.visit_values(&mut |value| {
+                lost.extend(value.unread().filter(|it| it.is_known_lost()).cloned())
+            });
+            lost.iter()
+                .try_for_each(|it| it.read(Purpose::Get).map(drop))
+                .map_err(status::unreadable)?;
             self.grow(page.encoded_len())?;
         }
         self.parts.push(Part::Keys(field, Box::new(pages)));

@@ -2,11 +2,13 @@
 
 use super::row::{Rpc, Rule};
 use super::{
-    auth, backup, cluster, cluster_health, election, health, keys, kv, lease, lock, maintenance,
-    members, monitor, sharing, watch,
+    auth, backup, cluster, cluster_health, election, follow, health, keys, kv, lease, lock,
+    maintenance, members, monitor, relay, sharing, watch,
 };
 use crate::node::shared::Shared;
-use crate::rpc::call::{CallRecorder, Caller, Method, RpcRecorder, status};
+use crate::rpc::call::audit::Kind;
+use crate::rpc::call::{Call, CallRecorder, Caller, Method, RpcRecorder, status};
+use bytes::Bytes;
 use replica::{Actor, LeaderContact};
 use std::sync::Arc;
 use tonic::Status;
@@ -29,6 +31,7 @@ const SERVICES: &[(&str, &[Rpc])] = &[
     ("raftkv.monitor.v1.Monitor", monitor::RPCS),
     ("raftkv.keys.v1.Keys", keys::RPCS),
     ("raftkv.sharing.v1.Sharing", sharing::RPCS),
+    ("raftkv.follow.v1.Follow", follow::RPCS),
     ("grpc.health.v1.Health", health::RPCS),
 ];
 
@@ -55,6 +58,14 @@ pub(super) fn recorder(service: &Shared, path: &str) -> Option<Arc<RpcRecorder>>
     find(path).map(|(place, _)| Arc::clone(&service.rpcs[place]))
 }
 
+/// Finds the RPC that has this recorder, with the name of its service.
+pub(super) fn of_recorder(
+    service: &Shared,
+    recorder: &Arc<RpcRecorder>,
+) -> Option<(&'static str, &'static Rpc)> {
+    rpcs().nth(service.rpcs.iter().position(|it| Arc::ptr_eq(it, recorder))?)
+}
+
 /// Finds the handler of a call on a client port.
 ///
 /// # Errors
@@ -64,11 +75,58 @@ pub fn route(service: &Shared, caller: &mut Caller, path: &str) -> Result<Method
     caller.rpc = found.map(|(place, _)| Arc::clone(&service.rpcs[place]));
     admit(service, caller)
         .and_then(|()| found.ok_or_else(|| status::unimplemented(path)))
-        .map(|(_, rpc)| service.guard(caller, rpc.rule, rpc.method()))
+        .and_then(|(_, rpc)| match service.is_primary(&service.published.load()) {
+            true => Ok(service.guard(caller, rpc.rule, rpc.method())),
+            false => route_while_following(service, caller, path, rpc),
+        })
         .map(|method| require_leader(service, caller, method))
         .inspect_err(
             |status| debug!(client = %caller, path, reason = status.message(), "rejected a call"),
         )
+}
+
+/// Finds the handler while the cluster follows another, or is fenced. Writes and renewals are refused
+/// by their handlers.
+#[cold]
+fn route_while_following(
+    service: &Shared,
+    caller: &mut Caller,
+    path: &str,
+    rpc: &Rpc,
+) -> Result<Method<Shared>, Status> {
+    let (state, name) = (service.published.load(), path[1..].split('/').next().unwrap_or_default());
+    if let Some(method) = relay::method(name, rpc).filter(|_| service.relays(&state)) {
+        return Ok(method);
+    }
+    // Operators and followers must log in.
+    let is_of_clients = relay::SERVICES.contains(&name) && name != "etcdserverpb.Auth";
+    let reads_store = is_of_clients
+        || name == "raftkv.keys.v1.Keys"
+        || ["Snapshot", "HashKV", "Hash"].contains(&rpc.name);
+    let is_fenced = service.continuity_of(&state).is_fenced;
+    if is_fenced && is_of_clients && !caller.is_follower() && rpc.traits.kind != Kind::Write {
+        return Err(status::fenced());
+    }
+    if reads_store && (!state.is_view_whole || state.cluster.following.is_primary()) {
+        return Err(status::copying());
+    }
+    Ok(service.guard(caller, rpc.rule, rpc.method()))
+}
+
+impl Shared {
+    /// Serves a unary call that the source has not applied, because this cluster has taken over.
+    pub(super) fn serve_here(
+        self: &Arc<Self>,
+        rpc: &Rpc,
+        mut caller: Caller,
+        message: Bytes,
+        call: Call,
+    ) {
+        match (self.admit_caller(&mut caller, rpc.rule), rpc.method()) {
+            (Ok(()), Method::Unary(handler)) => handler(self, &caller, message, call),
+            (admitted, _) => call.refuse(&admitted.err().unwrap_or_else(status::dropped)),
+        }
+    }
 }
 
 /// Finds the handler of a call on the peer port, which serves only `raftkv.members.v1`.

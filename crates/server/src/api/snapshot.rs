@@ -7,7 +7,7 @@ use super::access::authorize;
 use crate::base::version::CLUSTER_VERSION;
 use crate::base::workers::Length;
 use crate::net::connections::account::Priority;
-use crate::node::shared::Shared;
+use crate::node::shared::{Needs, Shared};
 use crate::rpc::call::{Requests, Responses, decode, status};
 use bytes::Bytes;
 use proto::etcdserverpb as pb;
@@ -35,7 +35,7 @@ impl Shared {
         let pb::SnapshotRequest {} = decode(requests.only().await?)?;
         let share = (Arc::clone(&responses.budget), Priority::Normal);
         let sent = self.send_snapshot(actor, &mut responses);
-        Arc::clone(&self).serve_lasting(share, false, sent).await
+        Arc::clone(&self).serve_lasting(share, Needs::NOTHING, sent).await
     }
 
     async fn send_snapshot(

@@ -76,8 +76,9 @@ pub(super) fn after_check(
     propose: impl FnOnce(&Arc<Shared>, Call) + Send + 'static,
 ) {
     let Some(check) = check else { return propose(service, call) };
-    let checked =
-        call.budget.on_disk(Purpose::Scan, move |_| check.check().map_err(status::unreadable));
+    let checked = call
+        .budget
+        .on_disk(Purpose::Scan, move |_| check.check().map_err(|it| status::refused(&it)));
     let service = Arc::clone(service);
     call.after(checked, move |call, ()| propose(&service, call));
 }

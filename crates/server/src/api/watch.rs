@@ -11,7 +11,7 @@ use crate::base::limits::{WATCH_BURST, WATCH_REQUESTS_MAX, WATCH_WORK_MAX};
 use crate::net::connections::account::Priority;
 use crate::net::connections::charge::Charge;
 use crate::net::connections::shares::Resource;
-use crate::node::shared::Shared;
+use crate::node::shared::{Needs, Shared};
 use crate::node::threads::watching::WatchStream;
 use crate::rpc::auth::ClientCredentials;
 use crate::rpc::call::{MessageBatch, Requests, Responses, decode, status};
@@ -37,7 +37,7 @@ pub(super) const RPCS: &[Rpc] = &[Rpc::streaming(
         let access = WatchAccess::new(ClientCredentials::of(caller));
         let share = (Arc::clone(&responses.budget), Priority::Normal);
         let watch = Arc::clone(&service).watch(access, requests, responses);
-        Box::pin(service.serve_lasting(share, caller.requires_leader(), watch))
+        Box::pin(service.serve_lasting(share, Needs::of(caller), watch))
     },
 )];
 
@@ -45,6 +45,8 @@ pub(super) const RPCS: &[Rpc] = &[Rpc::streaming(
 struct WatchCall {
     service: Arc<Shared>,
     access: WatchAccess,
+    /// The jumps of the history when the stream began.
+    jumps: u64,
     stream: WatchStream,
     /// The memory of its watchers.
     charge: Charge,
@@ -68,6 +70,7 @@ impl Shared {
     ) -> Result<(), Status> {
         let revoked = responses.budget.account.revocation(Resource::Watchers, Priority::Normal);
         let call = WatchCall {
+            jumps: self.published.load().cluster.following.jumps,
             service: self,
             access,
             stream: WatchStream::open(responses.origin()),
@@ -279,6 +282,9 @@ impl WatchCall {
     /// Fills the batch with responses. Returns what follows them, and the swept bytes of their view.
     fn read(&mut self, batch: &mut MessageBatch) -> Result<(Next, u64), Status> {
         let published = self.service.published.load();
+        if published.cluster.following.jumps != self.jumps {
+            return Err(status::copying());
+        }
         self.access.check_again(&self.service, &published, &self.stream)?;
         let header = self.service.header_of(&published);
         let now = Now { view: &published.view, header };

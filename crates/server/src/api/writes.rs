@@ -51,6 +51,9 @@ impl Shared {
         message: &[u8],
     ) -> Result<Proposal, Status> {
         self.check_level(kind)?;
+        if kind.is_of_primary() {
+            self.check_primary()?;
+        }
         if message.len() + REQUEST_ENVELOPE_BYTES > self.config.request_bytes_max {
             return Err(status::too_large());
         }

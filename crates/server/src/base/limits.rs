@@ -11,8 +11,11 @@ use std::time::Duration;
 /// The values of `--backup-interval`.
 pub const BACKUP_INTERVALS: RangeInclusive<Duration> =
     Duration::from_millis(10)..=Duration::from_secs(600);
-/// Bytes of entries in one object of the archive. The uploader holds it in memory twice.
+/// Bytes of entries in one object of the archive, with a memory limit of 64 times as much or more. The
+/// uploader holds it in memory twice.
 pub const BACKUP_SEGMENT_BYTES: usize = 8 << 20;
+/// The memory limit that has space for the uploader's copies of a data file.
+pub const BACKUP_MEMORY_LIMIT_MIN: u64 = 128 << 20;
 /// The seconds whose small segments are merged into one object: 2,016 of them in a week.
 pub const BACKUP_MERGED_SECONDS: u64 = 300;
 /// The pause before the backup thread repeats a read that no quorum has confirmed.
@@ -562,3 +565,27 @@ pub const HUGE_PAGES_LIMIT_MIN: u64 = 1 << 30;
 /// Number of file descriptors for which the kernel's table is sized at the start. It takes 8 bytes
 /// for each.
 pub const DESCRIPTOR_TABLE_LEN: u64 = 16_384;
+
+/// Bytes of a response from a followed cluster that are passed on together.
+pub const SOURCE_PIECE_BYTES: usize = 64 << 10;
+/// Bytes that a followed cluster may send ahead on each call of the copy: 50 MB/s across 80 ms.
+pub const FOLLOW_WINDOW_BYTES: u32 = 4 << 20;
+/// The same on each relayed call, which a client may leave unread.
+pub const RELAY_WINDOW_BYTES: u32 = 128 << 10;
+/// Free disk space that the temporary files of following leave.
+pub const FOLLOW_FREE_BYTES_MIN: u64 = 256 << 20;
+/// Time between two reads with which a member measures its lag.
+pub const SOURCE_PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// Results of such reads that a member keeps until it has reached them.
+pub const SOURCE_PROBES_MAX: usize = 4096;
+/// Time between two log lines about the progress of a copy.
+pub const FOLLOW_PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+/// Time between two responses about the progress of an operation.
+pub const FOLLOW_RESPONSE_INTERVAL: Duration = Duration::from_millis(200);
+/// Time for which a relay uses the rights that it has read for a certificate's user.
+pub const RELAYED_RIGHTS_TIME: Duration = Duration::from_secs(1);
+/// Users whose rights a relay remembers. Beyond it, all are forgotten.
+pub const RELAYED_RIGHTS_MAX: usize = 1024;
+/// Time between two requests for the progress of a relayed watch that is ending, and for all of them.
+pub const RELAYED_PROGRESS_PAUSE: Duration = Duration::from_millis(20);
+pub const RELAYED_PROGRESS_TIMEOUT: Duration = Duration::from_secs(2);

@@ -144,6 +144,13 @@ impl Running {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         }
+        let state = service.published.load_full();
+        let is_own = state.cluster.following.source == 0 && !state.cluster.following.was_fenced;
+        if service.config.follow.is_some() && is_own && !service.needs_source(&state) {
+            service.setup.halt.report(Exit::CannotFollow);
+            return std::future::pending().await;
+        }
+        drop(state);
         // Under load, the entry may have been seconds old when it was applied here.
         while matches!(service.ailment(), Some(Ailment::Behind | Ailment::NoLeader)) {
             tokio::time::sleep(Duration::from_millis(2)).await;
@@ -357,6 +364,7 @@ impl Running {
         for thread in self.networks.drain(..) {
             let _ = thread.join();
         }
+        let _ = self.service.has_drained.set(());
     }
 
     /// Hands leadership over, if this member leads and another can take it.

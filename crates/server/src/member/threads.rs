@@ -27,7 +27,7 @@ use crate::node::threads::inbox::NodeMessage;
 use crate::node::threads::node::{self, NodePorts};
 use crate::node::threads::pending_requests::{self, PendingHandle, ReplyRouter};
 use crate::node::threads::watching::WatchingThreads;
-use crate::node::threads::{disk, scrubbing, values};
+use crate::node::threads::{disk, following, scrubbing, values};
 use crate::rpc::auth::{Identifier, Passwords};
 use crate::rpc::call::CallRecorder;
 use crate::settings::Config;
@@ -53,14 +53,15 @@ pub(super) fn start(
     let control = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (stop, stopped) = watch::channel(false);
     let (inbox, messages) = unbounded_channel();
-    let (replies, mut handles) = ReplyRouter::new(setup.config.network_threads + 3, &inbox);
-    let [node_handle, control_handle, backup_handle] =
-        [(); 3].map(|()| handles.pop().expect("there are three more"));
+    let (replies, mut handles) = ReplyRouter::new(setup.config.network_threads + 4, &inbox);
+    let [node_handle, control_handle, backup_handle, follow_handle] =
+        [(); 4].map(|()| handles.pop().expect("there are four more"));
     let replica = Replica::new(replica_config(&setup)?, restored);
     let service = new_service(&setup, &replica, stopped)?;
     let outgoing = Arc::new(Outgoing::new(setup.cluster.own.into()));
     let (scrubber, file_check) = (Scrubber::new(&storage), storage.file_check());
     let backup = BackupThread::start(&service, BackupSource::new(&storage), &inbox, backup_handle)?;
+    following::start(&service, follow_handle)?;
     let (disk_work, disk) = disk::start(storage, &inbox, &setup.metrics, &setup.halt)?;
     let (checkpoint_work, checkpoints) = CheckpointThread::start(checkpoints, &service, &inbox)?;
     scrubbing::start(scrubber, Arc::clone(&setup), inbox.clone())?;
@@ -111,7 +112,7 @@ fn new_service(
     let calls = CallRecorder::new(&setup.metrics, config.monitoring, setup.audit.clone());
     let published = Arc::new(ArcSwap::from_pointee(replica.read_state()));
     let compaction_hashes = CompactionHashes::start(Arc::clone(&published), Arc::clone(setup))?;
-    Ok(Arc::new(Shared {
+    let service = Arc::new(Shared {
         setup: Arc::clone(setup),
         rpcs: api::recorders(&calls),
         calls,
@@ -141,7 +142,15 @@ fn new_service(
         upload: watch::Sender::default(),
         base_request: Default::default(),
         leader_contact: watch::Sender::new(replica.read_state().leader_contact),
-    }))
+        following_changed: Default::default(),
+        continuity: Default::default(),
+        link: Default::default(),
+        source_rights: Default::default(),
+        follow_jobs: Default::default(),
+        has_drained: SetOnce::new(),
+    });
+    service.continuity.send_replace(service.continuity_of(&service.published.load()));
+    Ok(service)
 }
 
 /// Prepares the main thread for requests to the node, and serves the pages that do not wait until the member

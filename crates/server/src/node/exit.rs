@@ -23,6 +23,8 @@ pub enum Exit {
     Excluded(String),
     /// The system provides no random bytes.
     NoTokenKey,
+    /// The member has `--follow`, but its cluster has data of its own.
+    CannotFollow,
     /// This corruption remains after a stop.
     Unrepaired(String),
 }
@@ -66,6 +68,10 @@ impl fmt::Display for Exit {
                 f.write_str(text)
             }
             Exit::NoTokenKey => f.write_str("cannot generate a key for tokens"),
+            Exit::CannotFollow => f.write_str(
+                "cannot follow: this cluster already has data. Remove --follow, or start all members \
+                 with empty data directories. To reverse a switchover, fence this cluster first",
+            ),
             Exit::Unrepaired(damage) => write!(
                 f,
                 "stopped before the data directory was repaired: {damage}. Run `raft-kv doctor`"

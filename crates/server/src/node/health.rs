@@ -48,7 +48,8 @@ pub fn describe(ailment: Ailment) -> Description {
         Ailment::Behind => (
             "behind",
             "it is behind the leader",
-            "If it does not catch up, check its disk and its link to the leader",
+            "If it does not catch up, check its disk, its link to the leader, and its log for an entry \
+             that it cannot apply",
         ),
         Ailment::Unreachable => ("unreachable", "it does not respond", ""),
         Ailment::Unconfirmed => ("unconfirmed", "it has not confirmed a test entry in time", ""),

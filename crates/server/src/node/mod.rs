@@ -1,11 +1,13 @@
 //! A running replica: its threads, its peers, and the state that it shares with the API.
 
 pub mod exit;
+pub mod following;
 pub mod health;
 pub mod lease_ids;
 pub mod peers;
 pub mod resources;
 pub mod setup;
 pub mod shared;
+pub mod source;
 pub mod space;
 pub mod threads;

@@ -8,24 +8,27 @@ use crate::net::connections::account::Priority;
 use crate::net::connections::budget::{ConnectionBudget, SharedResources};
 use crate::net::connections::charge::Charge;
 use crate::net::connections::shares::Resource;
+use crate::node::following::Continuity;
 use crate::node::lease_ids::LeaseIds;
 use crate::node::peers::releases::Releases;
 use crate::node::setup::Setup;
+use crate::node::source::{Link, SourceRights};
 use crate::node::threads::compaction_hashes::CompactionHashes;
+use crate::node::threads::following::Job;
 use crate::node::threads::pending_requests;
 use crate::node::threads::watching::WatchingThreads;
 use crate::rpc::auth::{Identifier, Passwords};
-use crate::rpc::call::{CallRecorder, RateLimits, RpcRecorder, status};
+use crate::rpc::call::{CallRecorder, Caller, RateLimits, RpcRecorder, status};
 use crate::settings::Config;
 use arc_swap::ArcSwap;
 use proto::etcdserverpb::ResponseHeader;
 use proto::members::StatusResponse;
 use replica::{Input, LeaderContact, Members, Proposal, ReadState, Reply, RequestKind};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, OnceLock};
 use std::time::{Instant, SystemTime};
 use store::Revision;
-use tokio::sync::{Mutex, Notify, SetOnce, watch};
+use tokio::sync::{Mutex, Notify, SetOnce, mpsc, watch};
 use tonic::Status;
 
 /// A running member, as its threads and the API's handlers see it.
@@ -88,6 +91,41 @@ pub struct Shared {
     pub upload: watch::Sender<archive::UploadStatus>,
     /// The entry after which an operator wants a full base; 0 once the uploader has taken it.
     pub base_request: std::sync::atomic::AtomicU64,
+    /// Notified when a state is published that concerns following.
+    pub following_changed: Notify,
+    /// The part of that state which ends lasting calls.
+    pub continuity: watch::Sender<Continuity>,
+    /// The connection to the followed cluster that clients share.
+    pub link: Link,
+    /// The rights that certificates have there.
+    pub source_rights: SourceRights,
+    /// The queue of the thread that follows, if the member has one.
+    pub follow_jobs: OnceLock<mpsc::Sender<Job>>,
+    /// Set when the calls of clients have ended at a member that stops.
+    pub has_drained: SetOnce<()>,
+}
+
+/// The conditions without which a lasting call ends.
+#[derive(Clone, Copy)]
+pub struct Needs {
+    /// A leader, which is missing for long.
+    pub leader: bool,
+    /// A history without jumps.
+    pub history: bool,
+    /// A cluster that is not fenced.
+    pub service: bool,
+}
+
+impl Needs {
+    /// The needs of a call that does not depend on keys.
+    pub const NOTHING: Needs = Needs { leader: false, history: false, service: false };
+    /// The needs of a call that waits for keys, whether there is a leader or not.
+    pub const KEYS: Needs = Needs { leader: false, history: true, service: true };
+
+    /// Returns the needs of a stream about keys or leases.
+    pub fn of(caller: &Caller) -> Needs {
+        Needs { leader: caller.requires_leader(), history: true, service: !caller.is_follower() }
+    }
 }
 
 impl Shared {
@@ -119,7 +157,7 @@ impl Shared {
     pub async fn serve_lasting<T>(
         self: Arc<Self>,
         (budget, priority): (Arc<ConnectionBudget>, Priority),
-        needs_leader: bool,
+        needs: Needs,
         call: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Status> {
         let (account, resource) = (&budget.account, Resource::LastingCalls);
@@ -130,10 +168,17 @@ impl Shared {
         let _charge = Charge::new(&budget, resource, LASTING_CALL_BYTES);
         let (mut stopped, mut contact) = (self.stopped.clone(), self.leader_contact.subscribe());
         let is_leaderless = |contact: &LeaderContact| *contact == LeaderContact::LongAbsent;
+        let mut continuity = self.continuity.subscribe();
+        let jumps = continuity.borrow().jumps;
+        let is_broken =
+            |it: &Continuity| needs.service && it.is_fenced || needs.history && it.jumps != jumps;
         tokio::select! {
             biased;
+            Ok(now) = continuity.wait_for(is_broken), if needs.history => {
+                Err(if now.is_fenced { status::fenced() } else { status::copying() })
+            }
             _ = stopped.wait_for(|stopped| *stopped) => Err(status::stopped()),
-            _ = contact.wait_for(is_leaderless), if needs_leader => Err(status::no_leader()),
+            _ = contact.wait_for(is_leaderless), if needs.leader => Err(status::no_leader()),
             () = account.revocation(resource, priority) => Err(status::revoked()),
             result = call => result,
         }

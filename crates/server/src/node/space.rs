@@ -50,7 +50,7 @@ pub fn check_memory(
     now: &ReadState,
     is_serving: bool,
 ) -> Result<(), Exit> {
-    let (bytes, bytes_max) = (now.view.memory(), memory.store_max);
+    let (bytes, bytes_max) = (now.stored().memory(), memory.store_max);
     let too_large = |action: &str, bytes| {
         Err(Exit::OutOfMemory(format!("cannot {action}: {}", memory.too_large(bytes))))
     };
@@ -58,8 +58,8 @@ pub fn check_memory(
         return too_large("catch up", shortage.memory_bytes);
     }
     let was_bypassed = || {
-        bytes > before.view.memory()
-            && now.view.keys() >= before.view.keys()
+        bytes > before.stored().memory()
+            && now.stored().keys() >= before.stored().keys()
             && !now.cluster.alarms.restrict(AlarmKind::NoSpace)
     };
     if bytes > bytes_max && (!is_serving || was_bypassed()) {

@@ -11,6 +11,7 @@ use crate::settings::backup::{BackupConfig, backup_config};
 use crate::settings::bootstrap::Bootstrap;
 use crate::settings::error::ConfigError;
 use crate::settings::flags::Flags;
+use crate::settings::follow::{FollowConfig, follow_config};
 use crate::settings::http::HttpConfig;
 use crate::settings::memory::MemoryBudgets;
 use crate::settings::monitoring::{AuditConfig, MonitoringConfig};
@@ -76,6 +77,8 @@ pub struct Config {
     pub(crate) sizes: Sizes,
     /// Continuous backup, if it is on.
     pub(crate) backup: Option<BackupConfig>,
+    /// The cluster that this one follows, if any.
+    pub(crate) follow: Option<FollowConfig>,
     /// Time in which the member reads everything on its disk once, to find damage.
     pub scrub_interval: Duration,
     /// Interval in which quiet watchers that ask for it are told how far they are.
@@ -114,9 +117,14 @@ impl Config {
         let memory = MemoryBudgets::of_flags(given, request_bytes_max)?;
         let sizes = sizes(given, memory, &mut warnings)?;
         let advertise_client_urls = advertise_client_urls(given)?;
+        let client_tls = tls(given, Side::Clients, &mut warnings)?;
         Ok(Config {
             data_dir,
-            backup: backup_config(given, &Config::data_dir_of(given), &mut warnings)?,
+            backup: backup_config(
+                given,
+                (&Config::data_dir_of(given), memory.limit),
+                &mut warnings,
+            )?,
             listen_peer_urls: listen_urls(given, "listen-peer-urls")?,
             listen_client_urls: listen_urls(given, "listen-client-urls")?,
             listen_http_urls: listen_urls(given, "listen-client-http-urls")?,
@@ -124,7 +132,8 @@ impl Config {
             http: HttpConfig::of_flags(given, &advertise_client_urls)?,
             advertise_client_urls,
             peer_tls,
-            client_tls: tls(given, Side::Clients, &mut warnings)?,
+            follow: follow_config(given, client_tls.as_ref())?,
+            client_tls,
             auth: AuthSettings::of_flags(given, &mut warnings).map_err(ConfigError::Conflict)?,
             bootstrap,
             warnings,

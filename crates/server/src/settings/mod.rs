@@ -10,6 +10,7 @@ mod file;
 mod flag_names;
 pub mod flag_table;
 pub mod flags;
+pub(crate) mod follow;
 mod http;
 mod local_member;
 pub mod memory;

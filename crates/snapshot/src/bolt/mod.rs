@@ -15,7 +15,7 @@
 mod reader;
 mod writer;
 
-pub(crate) use reader::{Database, Visitor};
+pub(crate) use reader::{Database, Pages, Tree, Visitor};
 pub(crate) use writer::{Layout, Writer};
 
 const MAGIC: u32 = 0xED0C_DAED;

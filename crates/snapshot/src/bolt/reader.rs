@@ -13,7 +13,7 @@ use std::ops::RangeInclusive;
 
 /// The valid page sizes, in bytes.
 const PAGE_BYTES: RangeInclusive<u64> = 128..=1 << 24;
-/// Maximum depth of a tree, which bounds the recursion. Real trees have fewer than ten levels.
+/// Maximum depth of a tree, which bounds the memory of a cursor. Real trees have fewer than ten levels.
 const DEPTH_MAX: usize = 64;
 
 /// Receives the contents of a database, in ascending order.
@@ -34,17 +34,33 @@ pub(crate) struct Database {
     transaction: u64,
 }
 
-struct Walk<'a> {
-    source: &'a dyn Source,
+/// The pages of a database that were read.
+pub(crate) struct Pages {
     database: Database,
-    /// A bit for each page that was read.
+    /// A bit for each.
     visited: Vec<u64>,
     bytes_read: u64,
-    progress: &'a mut dyn FnMut(u64, u64),
 }
 
-/// Takes the flags, key and value of a leaf's element.
-type Visit<'v, 'a> = &'v mut dyn FnMut(&mut Walk<'a>, u32, &[u8], &[u8]) -> Result<(), Error>;
+/// A cursor over the records of a tree.
+pub(crate) struct Tree {
+    /// The nodes from the root to the current leaf.
+    path: Vec<Node>,
+    last_key: Vec<u8>,
+    /// The flags that each record must have.
+    flags: u32,
+}
+
+struct Node {
+    bytes: Vec<u8>,
+    /// The index of the next element.
+    next: usize,
+    /// The end of the last record of a leaf.
+    end: u64,
+}
+
+/// The key and the value of a record.
+type Record<'a> = (&'a [u8], &'a [u8]);
 
 impl Database {
     /// Reads the meta pages of a source of `len` bytes, which may be longer than its database.
@@ -79,70 +95,117 @@ impl Database {
         visitor: &mut dyn Visitor,
         progress: &mut dyn FnMut(u64, u64),
     ) -> Result<(), Error> {
-        let visited = vec![0; self.pages.div_ceil(64) as usize];
-        let mut walk = Walk { source, database: self, visited, bytes_read: 0, progress };
-        let mut last_name = Vec::new();
-        walk.tree(self.root, 0, &mut |walk, flags, name, value| {
-            if flags != BUCKET || value.len() < BUCKET_BYTES {
-                return Err(Error::corrupt("a top-level record is not a bucket"));
-            }
-            check_order(&mut last_name, name)?;
+        let mut pages = Pages::new(self);
+        let mut buckets = pages.buckets(source)?;
+        while let Some((name, header)) = buckets.next(&mut pages, source)? {
             visitor.bucket(name);
-            walk.bucket(value, visitor)
-        })
-    }
-}
-
-impl<'a> Walk<'a> {
-    fn bucket(&mut self, header: &[u8], visitor: &mut dyn Visitor) -> Result<(), Error> {
-        let mut last_key = Vec::new();
-        let mut visit = |_: &mut Walk<'a>, flags, key: &[u8], value: &[u8]| {
-            if flags != 0 {
-                return Err(Error::NotASnapshot);
+            let mut records = pages.bucket(header, source)?;
+            let mut reported = 0;
+            while let Some((key, value)) = records.next(&mut pages, source)? {
+                visitor.record(key, value)?;
+                if std::mem::replace(&mut reported, pages.bytes_read) != reported {
+                    progress(reported, self.bytes());
+                }
             }
-            check_order(&mut last_key, key)?;
-            visitor.record(key, value)
-        };
-        match number(header, 0, 8) {
-            0 => self.leaf(&header[BUCKET_BYTES..], &mut visit),
-            root => self.tree(root, 0, &mut visit),
-        }
-    }
-
-    fn tree(&mut self, page: u64, depth: usize, visit: Visit<'_, 'a>) -> Result<(), Error> {
-        let node = self.read_node(page)?;
-        let Some(children) = elements(&node, BRANCH) else { return self.leaf(&node, visit) };
-        if children.is_empty() || depth == DEPTH_MAX {
-            return Err(Error::corrupt(format_args!("branch page {page} is empty or too deep")));
-        }
-        children.iter().try_for_each(|child| self.tree(number(child, 8, 8), depth + 1, visit))
-    }
-
-    fn leaf(&mut self, node: &[u8], visit: Visit<'_, 'a>) -> Result<(), Error> {
-        let invalid = || Error::corrupt("a page of a tree is neither a valid branch nor a leaf");
-        let elements = elements(node, LEAF).ok_or_else(invalid)?;
-        let mut end = (HEADER_BYTES + elements.len() * ELEMENT_BYTES) as u64;
-        for (index, element) in elements.iter().enumerate() {
-            let [flags, offset, key_len, value_len] =
-                [0, 4, 8, 12].map(|at| number(element, at, 4));
-            let start = (HEADER_BYTES + index * ELEMENT_BYTES) as u64 + offset;
-            let overlaps = start < end;
-            end = start + key_len + value_len;
-            if overlaps || end > node.len() as u64 {
-                return Err(invalid());
-            }
-            let (key, value) = node[start as usize..end as usize].split_at(key_len as usize);
-            visit(self, flags as u32, key, value)?;
         }
         Ok(())
     }
+}
+
+impl Tree {
+    /// Returns the next record, in the order of their keys.
+    pub(crate) fn next(
+        &mut self,
+        pages: &mut Pages,
+        source: &dyn Source,
+    ) -> Result<Option<Record<'_>>, Error> {
+        let invalid = || Error::corrupt("a page of a tree is neither a valid branch nor a leaf");
+        loop {
+            let is_too_deep = self.path.len() > DEPTH_MAX;
+            let Some(node) = self.path.last_mut() else { return Ok(None) };
+            let children = elements(&node.bytes, BRANCH);
+            if children.is_some_and(|it| it.is_empty() || is_too_deep) {
+                return Err(Error::corrupt("a branch page is empty or too deep"));
+            }
+            let all = children.or_else(|| elements(&node.bytes, LEAF)).ok_or_else(invalid)?;
+            match all.get(node.next) {
+                None => drop(self.path.pop()),
+                Some(child) if children.is_some() => {
+                    let child = pages.read_node(number(child, 8, 8), source)?;
+                    node.next += 1;
+                    self.path.push(Node::new(child));
+                }
+                Some(_) => break,
+            }
+        }
+        let Some(node) = self.path.last_mut() else { return Ok(None) };
+        let (flags, key, value) = node.next_record().ok_or_else(invalid)?;
+        match self.flags {
+            BUCKET if flags != BUCKET || value.len() < BUCKET_BYTES => {
+                Err(Error::corrupt("a top-level record is not a bucket"))
+            }
+            0 if flags != 0 => Err(Error::NotASnapshot),
+            _ => check_order(&mut self.last_key, key).map(|()| Some((key, value))),
+        }
+    }
+}
+
+impl Node {
+    fn new(bytes: Vec<u8>) -> Node {
+        Node { bytes, next: 0, end: 0 }
+    }
+
+    /// Returns the flags, key and value of a leaf's next element; `None` if that is invalid.
+    fn next_record(&mut self) -> Option<(u32, &[u8], &[u8])> {
+        let elements = elements(&self.bytes, LEAF)?;
+        let element = elements.get(self.next)?;
+        let [flags, offset, key_len, value_len] = [0, 4, 8, 12].map(|at| number(element, at, 4));
+        let start = (HEADER_BYTES + self.next * ELEMENT_BYTES) as u64 + offset;
+        let first = (HEADER_BYTES + elements.len() * ELEMENT_BYTES) as u64;
+        if start < self.end.max(first) {
+            return None;
+        }
+        (self.next, self.end) = (self.next + 1, start + key_len + value_len);
+        let record = self.bytes.get(start as usize..usize::try_from(self.end).ok()?)?;
+        let (key, value) = record.split_at(key_len as usize);
+        Some((flags as u32, key, value))
+    }
+}
+
+impl Pages {
+    pub(crate) fn new(database: Database) -> Pages {
+        Pages { database, visited: vec![0; database.pages.div_ceil(64) as usize], bytes_read: 0 }
+    }
+
+    /// Returns the bytes that were read, and the length of the database.
+    pub(crate) fn progress(&self) -> (u64, u64) {
+        (self.bytes_read, self.database.bytes())
+    }
+
+    /// Returns a cursor over the names and headers of all buckets.
+    pub(crate) fn buckets(&mut self, source: &dyn Source) -> Result<Tree, Error> {
+        let root = Node::new(self.read_node(self.database.root, source)?);
+        Ok(Tree { path: vec![root], last_key: Vec::new(), flags: BUCKET })
+    }
+
+    /// Returns a cursor over the bucket with such a header.
+    pub(crate) fn bucket(&mut self, header: &[u8], source: &dyn Source) -> Result<Tree, Error> {
+        let root = match number(header, 0, 8) {
+            0 if elements(&header[BUCKET_BYTES..], LEAF).is_none() => {
+                return Err(Error::corrupt("an inline bucket is not a valid leaf"));
+            }
+            0 => header[BUCKET_BYTES..].to_vec(),
+            root => self.read_node(root, source)?,
+        };
+        Ok(Tree { path: vec![Node::new(root)], last_key: Vec::new(), flags: 0 })
+    }
 
     /// Reads a page and its overflow pages.
-    fn read_node(&mut self, page: u64) -> Result<Vec<u8>, Error> {
+    fn read_node(&mut self, page: u64, source: &dyn Source) -> Result<Vec<u8>, Error> {
         let page_bytes = self.database.page_bytes;
         self.mark_visited(page)?;
         let mut node = vec![0; page_bytes as usize];
-        self.source.read_at(&mut node, page * page_bytes)?;
+        source.read_at(&mut node, page * page_bytes)?;
         if number(&node, 0, 8) != page {
             return Err(Error::corrupt(format_args!("page {page} has the header of another page")));
         }
@@ -150,10 +213,9 @@ impl<'a> Walk<'a> {
         if overflow > 0 {
             (page + 1..=page + overflow).try_for_each(|page| self.mark_visited(page))?;
             node.resize(((1 + overflow) * page_bytes) as usize, 0);
-            self.source.read_at(&mut node[page_bytes as usize..], (page + 1) * page_bytes)?;
+            source.read_at(&mut node[page_bytes as usize..], (page + 1) * page_bytes)?;
         }
         self.bytes_read += node.len() as u64;
-        (self.progress)(self.bytes_read, self.database.bytes());
         Ok(node)
     }
 

@@ -67,6 +67,9 @@ pub struct Manifest {
     /// Ascending. Feature level 12.
     #[prost(int64, repeated, tag = "23")]
     pub undated_revisions: ::prost::alloc::vec::Vec<i64>,
+    /// Absent until the cluster follows another, or is fenced. Feature level 15.
+    #[prost(message, optional, tag = "24")]
+    pub following: ::core::option::Option<Following>,
 }
 /// Users and roles.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -203,6 +206,9 @@ pub struct Store {
     /// The separate values of `records`, one after the other. Feature level 14.
     #[prost(bytes = "bytes", tag = "14")]
     pub values: ::prost::bytes::Bytes,
+    /// The revision of etcd's record of a bump, or 0. Feature level 15.
+    #[prost(int64, tag = "15")]
+    pub bump_revision: i64,
 }
 /// The limits of the live keys below a prefix, where 0 stands for none, and their usage.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -246,4 +252,117 @@ pub struct DataFile {
     /// removed, because a read that has failed may succeed later.
     #[prost(message, repeated, tag = "8")]
     pub origins: ::prost::alloc::vec::Vec<DataFile>,
+}
+/// The relation of the cluster to one that it follows, or that follows it.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Following {
+    #[prost(enumeration = "following::Phase", tag = "1")]
+    pub phase: i32,
+    /// The cluster id of the last source; 0 if there was none.
+    #[prost(uint64, tag = "2")]
+    pub source: u64,
+    /// Counts the connections to the source. Only the newest may copy.
+    #[prost(uint64, tag = "3")]
+    pub session: u64,
+    /// The id of the first attempt at a promotion, and the number of attempts.
+    #[prost(uint64, tag = "4")]
+    pub first_attempt: u64,
+    #[prost(uint64, tag = "5")]
+    pub attempts: u64,
+    /// Counts the changes of users that were relayed to the source.
+    #[prost(uint64, tag = "6")]
+    pub user_changes: u64,
+    /// Present while the store does not equal the source at any revision.
+    #[prost(message, optional, tag = "7")]
+    pub partial: ::core::option::Option<PartialCopy>,
+    /// Counts the changes of the store that watchers cannot follow.
+    #[prost(uint64, tag = "8")]
+    pub jumps: u64,
+    /// See `raftkv.log.v1.FollowReport`.
+    #[prost(string, tag = "9")]
+    pub obstacle: ::prost::alloc::string::String,
+    #[prost(string, tag = "10")]
+    pub difference: ::prost::alloc::string::String,
+    #[prost(int64, tag = "11")]
+    pub verified: i64,
+    /// Whether that verification was made in this session.
+    #[prost(bool, tag = "12")]
+    pub is_verified: bool,
+    /// The source's last revision that the cluster had when it was promoted.
+    #[prost(int64, tag = "13")]
+    pub promoted_at: i64,
+    #[prost(bool, tag = "14")]
+    pub was_source_lost: bool,
+    /// The ids of the fences, ascending; 0 is an operator's.
+    #[prost(uint64, repeated, tag = "15")]
+    pub fences: ::prost::alloc::vec::Vec<u64>,
+    #[prost(bool, tag = "16")]
+    pub was_fenced: bool,
+}
+/// Nested message and enum types in `Following`.
+pub mod following {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Phase {
+        /// The cluster accepts writes.
+        Primary = 0,
+        Following = 1,
+        /// The source may be fenced by the last attempt.
+        Promoting = 2,
+        /// An incomplete copy is being undone, for a promotion without the source.
+        TakingOver = 3,
+        /// Another cluster may accept writes, so this one serves no client.
+        Fenced = 4,
+    }
+    impl Phase {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Primary => "PRIMARY",
+                Self::Following => "FOLLOWING",
+                Self::Promoting => "PROMOTING",
+                Self::TakingOver => "TAKING_OVER",
+                Self::Fenced => "FENCED",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "PRIMARY" => Some(Self::Primary),
+                "FOLLOWING" => Some(Self::Following),
+                "PROMOTING" => Some(Self::Promoting),
+                "TAKING_OVER" => Some(Self::TakingOver),
+                "FENCED" => Some(Self::Fenced),
+                _ => None,
+            }
+        }
+    }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PartialCopy {
+    /// The last revision at which the store equalled the source; 0 if none.
+    #[prost(int64, tag = "1")]
+    pub whole_revision: i64,
+    /// The address of the first version after it that was not undone.
+    #[prost(uint64, tag = "2")]
+    pub address: u64,
+    /// The sub revision that follows the last version.
+    #[prost(uint64, tag = "3")]
+    pub next_sub_revision: u64,
+    /// The highest compacted revision of the snapshots that it is from, if any.
+    #[prost(sint64, optional, tag = "4")]
+    pub snapshot_compacted: ::core::option::Option<i64>,
 }

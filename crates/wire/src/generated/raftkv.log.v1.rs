@@ -231,3 +231,172 @@ pub struct SetRates {
     #[prost(uint64, tag = "3")]
     pub write_bytes: u64,
 }
+/// A step of following another cluster, or of being followed. A step whose
+/// conditions do not hold changes nothing. Feature level 15.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FollowChange {
+    #[prost(
+        oneof = "follow_change::Step",
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12"
+    )]
+    pub step: ::core::option::Option<follow_change::Step>,
+}
+/// Nested message and enum types in `FollowChange`.
+pub mod follow_change {
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Step {
+        #[prost(message, tag = "1")]
+        Attach(super::Attach),
+        /// Ends the session with this number, and begins the next one.
+        #[prost(uint64, tag = "2")]
+        EndSession(u64),
+        #[prost(message, tag = "3")]
+        Copy(super::CopyBatch),
+        #[prost(message, tag = "4")]
+        Update(super::SettingsUpdate),
+        #[prost(message, tag = "5")]
+        Report(super::FollowReport),
+        /// Notes that a relayed change of users was applied at the source.
+        #[prost(bool, tag = "6")]
+        NoteUserChange(bool),
+        #[prost(message, tag = "7")]
+        Begin(super::BeginPromotion),
+        /// Gives up the promotion with this attempt's id.
+        #[prost(uint64, tag = "8")]
+        Abort(u64),
+        #[prost(message, tag = "9")]
+        Promote(super::Promote),
+        /// Begins or continues a promotion without the source.
+        #[prost(bool, tag = "10")]
+        TakeOver(bool),
+        /// Adds the fence with this id, or removes it.
+        #[prost(uint64, tag = "11")]
+        Fence(u64),
+        #[prost(uint64, tag = "12")]
+        Unfence(u64),
+    }
+}
+/// Begins to follow a cluster.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Attach {
+    #[prost(uint64, tag = "1")]
+    pub source: u64,
+    /// The revision up to which the source was found to have this cluster's data; 0
+    /// if this cluster must be empty.
+    #[prost(int64, tag = "2")]
+    pub revision: i64,
+    /// A random number, from which the ids of attempts count.
+    #[prost(uint64, tag = "3")]
+    pub first_attempt: u64,
+}
+/// The next versions of the source, in the order of its history.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CopyBatch {
+    #[prost(uint64, tag = "1")]
+    pub session: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub versions: ::prost::alloc::vec::Vec<CopiedVersion>,
+    /// The leases that they name, which are added if they are missing.
+    #[prost(message, repeated, tag = "3")]
+    pub leases: ::prost::alloc::vec::Vec<CopiedLease>,
+    /// Present if they are from a snapshot, and so may have gaps: its compacted
+    /// revision, or -1.
+    #[prost(sint64, optional, tag = "4")]
+    pub snapshot_compacted: ::core::option::Option<i64>,
+    /// Whether the store then equals the source at some revision.
+    #[prost(bool, tag = "5")]
+    pub is_last: bool,
+    /// In the last batch of a snapshot: the revision of etcd's record of a bump.
+    #[prost(int64, tag = "6")]
+    pub bump_revision: i64,
+}
+/// Has the first fields of `mvccpb.KeyValue`. Version 0 is a deletion.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CopiedVersion {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(int64, tag = "2")]
+    pub create_revision: i64,
+    #[prost(int64, tag = "3")]
+    pub mod_revision: i64,
+    #[prost(int64, tag = "4")]
+    pub version: i64,
+    #[prost(bytes = "bytes", tag = "5")]
+    pub value: ::prost::bytes::Bytes,
+    #[prost(int64, tag = "6")]
+    pub lease: i64,
+    /// Only from a snapshot.
+    #[prost(uint64, tag = "7")]
+    pub sub_revision: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CopiedLease {
+    #[prost(int64, tag = "1")]
+    pub id: i64,
+    #[prost(int64, tag = "2")]
+    pub ttl: i64,
+}
+/// The parts of the source's state that make no event.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CopiedSettings {
+    /// Leases to add, or to give another time-to-live.
+    #[prost(message, repeated, tag = "1")]
+    pub leases: ::prost::alloc::vec::Vec<CopiedLease>,
+    /// Leases to remove, unless they still have keys.
+    #[prost(int64, repeated, tag = "2")]
+    pub ended_leases: ::prost::alloc::vec::Vec<i64>,
+    /// An encoded `raftkv.checkpoint.v1.Auth`; empty if the users are unchanged.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub users: ::prost::bytes::Bytes,
+    /// The source's compacted revision, or 0.
+    #[prost(int64, tag = "4")]
+    pub compacted: i64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SettingsUpdate {
+    #[prost(uint64, tag = "1")]
+    pub session: u64,
+    #[prost(message, optional, tag = "2")]
+    pub settings: ::core::option::Option<CopiedSettings>,
+}
+/// A finding about the copy.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FollowReport {
+    #[prost(uint64, tag = "1")]
+    pub session: u64,
+    #[prost(oneof = "follow_report::Finding", tags = "2, 3, 4")]
+    pub finding: ::core::option::Option<follow_report::Finding>,
+}
+/// Nested message and enum types in `FollowReport`.
+pub mod follow_report {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Finding {
+        /// The reason why following has stopped for now; empty once it continues.
+        #[prost(string, tag = "2")]
+        Obstacle(::prost::alloc::string::String),
+        /// A difference from the source, which ends following.
+        #[prost(string, tag = "3")]
+        Difference(::prost::alloc::string::String),
+        /// A revision at which the keys were found to be equal.
+        #[prost(int64, tag = "4")]
+        Verified(i64),
+    }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BeginPromotion {
+    #[prost(uint64, tag = "1")]
+    pub attempt: u64,
+    /// The number of relayed changes of users before the users were last read.
+    #[prost(uint64, tag = "2")]
+    pub user_changes: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Promote {
+    #[prost(uint64, tag = "1")]
+    pub attempt: u64,
+    /// The source's last revision.
+    #[prost(int64, tag = "2")]
+    pub revision: i64,
+    #[prost(message, optional, tag = "3")]
+    pub settings: ::core::option::Option<CopiedSettings>,
+}

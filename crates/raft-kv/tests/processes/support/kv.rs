@@ -6,6 +6,7 @@ use bytes::{Buf, BufMut, Bytes};
 use http::uri::PathAndQuery;
 use prost::Message;
 use proto::etcdserverpb as pb;
+use raft_kv_client::{Options, transport};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::client::Grpc;
@@ -64,6 +65,11 @@ impl Connection {
     pub fn new(endpoint: &str, limit: Duration) -> Connection {
         let endpoint = Endpoint::from_shared(format!("http://{endpoint}")).unwrap();
         Connection(endpoint.timeout(limit).connect_timeout(limit).connect_lazy(), None)
+    }
+
+    /// Connects with the TLS of these options. Its requests have no time limit.
+    pub fn secured(endpoint: &str, options: &Options) -> Connection {
+        Connection(transport::Endpoint::new(endpoint, options).unwrap().connect_lazy(), None)
     }
 
     /// Returns the same connection for calls with a token.
@@ -156,5 +162,6 @@ pub async fn answers(endpoint: &str) -> bool {
 
 /// Whether the request certainly never left: there was no connection to send it on.
 pub fn was_never_sent(status: &Status) -> bool {
-    status.code() == Code::Unavailable && status.message().contains("tcp connect error")
+    let causes = ["tcp connect error", "Connection refused"];
+    status.code() == Code::Unavailable && causes.iter().any(|it| status.message().contains(it))
 }

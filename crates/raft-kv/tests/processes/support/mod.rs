@@ -7,6 +7,7 @@ pub mod chains;
 pub mod cluster;
 pub mod comparison;
 pub mod disk;
+pub mod history;
 pub mod http1;
 pub mod http2;
 pub mod kv;

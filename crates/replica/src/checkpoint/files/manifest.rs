@@ -54,6 +54,7 @@ pub(super) fn encode_store(store: &Checkpoint, digest: u64) -> pb::Store {
     pb::Store {
         revision: remainder.revision,
         compacted: remainder.compacted,
+        bump_revision: remainder.bump_revision,
         deletions: remainder.deletions,
         first_change: remainder.first_change,
         next_block: remainder.next_block,
@@ -146,6 +147,7 @@ pub(super) fn remainder(store: &pb::Store) -> Remainder {
     Remainder {
         revision: store.revision,
         compacted: store.compacted,
+        bump_revision: store.bump_revision,
         deletions: store.deletions,
         first_change: store.first_change,
         next_block: store.next_block,

@@ -2,6 +2,7 @@
 
 use super::{Auth, Cached, Permission, Rates, Role, User};
 use bytes::Bytes;
+use prost::Message as _;
 use std::sync::Arc;
 use wire::checkpoint as pb;
 
@@ -35,6 +36,23 @@ impl Auth {
             users: self.user_names().zip(users.values()).map(user).collect(),
             roles: roles.iter().map(role).collect(),
         })
+    }
+
+    /// Returns the bytes with which a follower takes over these users and roles. Its simple tokens
+    /// are then signed with `token_key`.
+    pub fn encode_copy(&self, token_key: Bytes) -> Bytes {
+        let token_key = if self.is_enabled() { token_key } else { Bytes::new() };
+        let stored = self.encode().unwrap_or(pb::Auth { revision: 1, ..pb::Auth::default() });
+        pb::Auth { token_key, ..stored }.encode_to_vec().into()
+    }
+
+    /// Returns the users of such bytes, with the rates that they have here; `None` without any.
+    pub(crate) fn replaced_by(&self, copy: &[u8]) -> Option<Auth> {
+        let mut new = Auth::decode(&pb::Auth::decode(copy).ok().filter(|it| it.revision > 0)?);
+        for (name, user) in &mut new.users {
+            Arc::make_mut(user).rates = self.user(name).map(|own| own.rates).unwrap_or_default();
+        }
+        Some(new)
     }
 
     /// Reads the stored form. Copies its bytes, which share the buffer of the whole manifest.
@@ -73,7 +91,6 @@ impl Auth {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use prost::Message;
     use splitmix64::{SplitMix64, test_seed};
     use wire::log::AuthChange;
 

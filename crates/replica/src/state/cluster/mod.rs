@@ -5,6 +5,7 @@
 //! digest and the view that readers see all carry the whole value, and need no change.
 
 pub(crate) mod alarms;
+pub(crate) mod following;
 pub(crate) mod members;
 pub(crate) mod times;
 
@@ -12,6 +13,7 @@ use crate::reply::Reply;
 use crate::state::auth::Auth;
 use crate::state::feature_level::FeatureLevel;
 use alarms::{Alarm, Alarms};
+use following::Following;
 use hash64::Hasher;
 use members::{Member, Members};
 use prost::Message as _;
@@ -40,6 +42,8 @@ pub struct ClusterState {
     pub times: Times,
     /// The last entry that is known to be in the backup archive; 0 if none.
     pub archived: Index,
+    /// The relation to a cluster that this one follows, or that follows it.
+    pub following: Following,
 }
 
 /// A request that changes the [`ClusterState`].
@@ -64,6 +68,7 @@ impl ClusterState {
             auth: Arc::default(),
             times: Times::default(),
             archived: Index(0),
+            following: Following::default(),
         }
     }
 
@@ -100,7 +105,8 @@ impl ClusterState {
 
     /// Returns a manifest that holds this state, and nothing else.
     pub(crate) fn encode(&self) -> Manifest {
-        let ClusterState { feature_level, members, alarms, auth, times, archived } = self;
+        let ClusterState { feature_level, members, alarms, auth, times, archived, following } =
+            self;
         let (time_seconds, time_revisions, undated_revisions) = times.encode();
         let Members { version, all, leaving, removed } = members;
         Manifest {
@@ -115,6 +121,7 @@ impl ClusterState {
             time_revisions,
             undated_revisions,
             archived: archived.0,
+            following: (*following != Following::default()).then(|| following.0.clone()),
             ..Manifest::default()
         }
     }
@@ -132,6 +139,7 @@ impl ClusterState {
                 &manifest.undated_revisions,
             ),
             archived: Index(manifest.archived),
+            following: Following(manifest.following.clone().unwrap_or_default()),
             members: Members {
                 version: manifest.members_version,
                 all: manifest.members.iter().map(Member::from).collect(),
@@ -192,6 +200,7 @@ mod tests {
             alarms: Alarms::from_iter([alarm]),
             times: Times::decode(&[1_000_000, 1], &[2, 5], &[4]),
             archived: Index(7),
+            following: Following(wire::checkpoint::Following { source: 5, ..Default::default() }),
         }
     }
 
@@ -206,7 +215,8 @@ mod tests {
 
     #[test]
     fn digest_covers_the_store_and_every_replicated_part() {
-        let changes: [fn(&mut ClusterState); 12] = [
+        let changes: [fn(&mut ClusterState); 13] = [
+            |state| state.following = Following::default(),
             |state| state.times = Times::default(),
             |state| state.times.end_term(Revision(9)),
             |state| state.archived.0 += 1,

@@ -27,6 +27,7 @@ pub fn render(service: &Shared) -> String {
     page.add_memory(service);
     page.add_sharing(service, &state);
     page.add_backup(service);
+    page.add_following(service);
     page.add_certificates(service);
     page.add_process();
     let mut families = page.0.gather();
@@ -151,6 +152,19 @@ impl Page {
         }
         let dropped = service.setup.audit.as_ref().map_or(0, |log| log.dropped());
         self.counter("raftkv_audit_dropped_total", "Audit records that were dropped, because the file was blocked or failed.", dropped as f64);
+    }
+
+    fn add_following(&self, service: &Shared) {
+        use proto::follow::State::{Broken, Copying, Fenced, Following, Primary, Promoted, Promoting};
+        let status = service.follow_status();
+        for state in [Primary, Copying, Following, Broken, Promoting, Promoted, Fenced] {
+            let labels = [("state", &*state.as_str_name().to_lowercase())];
+            self.labelled("raftkv_follow_state", "1 for the state of following another cluster.", &labels, (state == status.state()).into());
+        }
+        self.labelled("raftkv_follow_lag_seconds", "The age of the oldest revision of the source that this member lacks.", &[], status.lag_milliseconds as f64 / 1000.0);
+        self.gauge("raftkv_follow_source_revision", "The source's revision when it last responded, or 0.", status.source_revision as u64);
+        self.gauge("raftkv_follow_verified_revision", "The last revision at which the keys equalled the source's, or 0.", status.verified_revision as u64);
+        self.gauge("raftkv_follow_obstacles", "The obstacles that `follow status` shows at this member.", status.obstacles.len() as u64);
     }
 
     fn add_backup(&self, service: &Shared) {

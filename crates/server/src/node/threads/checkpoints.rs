@@ -101,7 +101,7 @@ fn run<D: Disk>(
                 setup.metrics.disk.repairs.inc();
                 warn!(
                     error = %damage,
-                    "found a corrupt file; rewriting its data from memory. Check the disk"
+                    "found a corrupt file; rewriting its data from memory or from the peers. Check the disk"
                 );
             }
             _ => {}

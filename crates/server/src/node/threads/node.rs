@@ -272,9 +272,10 @@ impl Ports for NodePorts {
             return self.service.setup.halt.report(exit);
         }
         self.note_cluster(&before, &published);
+        self.service.note_following(&before, &published);
         let step = (memory.limit / RETENTION_CHECKS).max(1).ilog2();
         let steps = |view: &View| (view.memory() >> step, view.swept_bytes() >> step);
-        if steps(&before.view) != steps(&published.view) {
+        if steps(before.stored()) != steps(published.stored()) {
             self.service.memory_changed.notify_waiters();
         }
         space::note_disk(before.disk, published.disk);

@@ -16,6 +16,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 use tonic::Status;
 
+/// In the token of a relayed login, the byte between the source's token and this cluster's.
+pub const TOKEN_SEPARATOR: u8 = b'~';
+
 /// A token whose signature was verified.
 struct Session {
     token: Box<[u8]>,
@@ -173,16 +176,17 @@ impl Identifier {
     }
 
     fn verify(&self, token: &[u8], auth: &Auth, now: u64) -> Option<Session> {
+        let own = token.rsplit(|byte| *byte == TOKEN_SEPARATOR).next()?;
         let (name, revision, ends, keys) = match &self.keys {
             TokenKeys::Nothing => return None,
             TokenKeys::Simple => {
                 let SimpleToken { name, revision, issued } =
-                    SimpleToken::verify(auth.token_key(), token)?;
+                    SimpleToken::verify(auth.token_key(), own)?;
                 (name, revision, issued.saturating_add(self.ttl_millis()), None)
             }
             TokenKeys::Jwt(keys) => {
                 let keys = keys.current();
-                let claims = jwt::verify(&keys, token).filter(|it| it.not_before <= now / 1000)?;
+                let claims = jwt::verify(&keys, own).filter(|it| it.not_before <= now / 1000)?;
                 let is_foreign = claims.epoch.is_some_and(|it| it != jwt::epoch(auth.token_key()));
                 // An outdated token stays so, and the caller refuses it with etcd's error.
                 if is_foreign && auth.user_as_of(claims.name.as_bytes(), claims.revision).is_ok() {

@@ -7,5 +7,5 @@ pub mod jwt;
 mod passwords;
 pub mod simple_token;
 
-pub use identifier::{ClientCredentials, Identifier, LastSession};
+pub use identifier::{ClientCredentials, Identifier, LastSession, TOKEN_SEPARATOR};
 pub use passwords::Passwords;

@@ -11,6 +11,9 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+/// The metadata with which a follower asks a fenced cluster to serve it.
+pub const FOLLOWER_HEADER: &str = "raft-kv-follower";
+
 /// The other end of a connection.
 #[derive(Debug, Default)]
 pub struct Client {
@@ -68,6 +71,12 @@ impl Caller {
     /// Returns whether the client wants the call to fail when the member has no leader.
     pub fn requires_leader(&self) -> bool {
         self.metadata.get("hasleader").is_some_and(|value| value == "true")
+    }
+
+    /// Returns whether the client says that it follows this cluster. It then reads even behind a fence,
+    /// with the rights that it has.
+    pub fn is_follower(&self) -> bool {
+        self.metadata.contains_key(FOLLOWER_HEADER)
     }
 
     /// Returns the call's token, if it has one.

@@ -69,7 +69,7 @@ impl LongMessage {
     }
 
     /// Appends bytes that are already encoded.
-    pub(super) fn add_bytes(&mut self, bytes: &[u8]) {
+    pub fn add_bytes(&mut self, bytes: &[u8]) {
         self.bytes.extend_from_slice(bytes);
     }
 

@@ -30,12 +30,12 @@ mod unary;
 mod wire_types;
 
 pub use backlog::Backlog;
-pub use caller::{Caller, Client, metadata_bytes};
+pub use caller::{Caller, Client, FOLLOWER_HEADER, metadata_bytes};
 pub use deadline::within;
 pub use load::LoadTable;
 pub use message::{Encoded, LongMessage, PREFIX_BYTES, decode, decode_sound};
 pub use message_batch::MessageBatch;
-pub use method::{Method, StreamingHandler, UnaryHandler};
+pub use method::{Method, StreamingCall, StreamingHandler, UnaryHandler};
 pub use rates::{RateLimit, RateLimits};
 pub use record::{CallRecorder, Origin, RpcRecorder, RpcTraits};
 pub use requests::{RequestSource, Requests};

@@ -182,6 +182,11 @@ impl CallRecord {
 }
 
 impl Origin {
+    /// Returns the priority of the call.
+    pub fn priority(&self) -> Priority {
+        self.rpc.traits.priority
+    }
+
     /// Keeps the only request of a call for its audit record.
     #[inline]
     pub(super) fn note_request(&self, request: &Bytes) {

@@ -58,6 +58,7 @@ pub fn failed(reply: &Reply, kind: Access) -> Status {
         Reply::TimedOut => Status::unavailable("etcdserver: request timed out"),
         Reply::CatchingUp => catching_up(),
         Reply::Busy => busy(),
+        Reply::NotPrimary => not_primary(),
         Reply::Denied(refusal) => denied(*refusal),
         Reply::Alarmed(AlarmKind::NoSpace) => {
             Status::resource_exhausted("etcdserver: mvcc: database space exceeded")
@@ -74,6 +75,7 @@ pub fn failed(reply: &Reply, kind: Access) -> Status {
         Reply::Applied { .. }
         | Reply::AppliedLazily { .. }
         | Reply::Recorded
+        | Reply::Void
         | Reply::AlarmChanged { .. }
         | Reply::Defragmented
         | Reply::MembersChanged(Ok(()))
@@ -142,6 +144,23 @@ pub fn authentication_failed() -> Status {
 /// Returns the status of a call at a member that is far behind. Nothing was done.
 pub fn catching_up() -> Status {
     Status::unavailable("etcdserver: member is catching up; ask another one")
+}
+
+/// The error for a write at a cluster that does not decide about its data. Nothing was applied.
+pub fn not_primary() -> Status {
+    Status::failed_precondition(
+        "raft-kv: this cluster is fenced or follows another, so it accepts no writes; use the primary",
+    )
+}
+
+/// The error for any other call at a fenced cluster. Clients try their other endpoints.
+pub fn fenced() -> Status {
+    Status::unavailable("raft-kv: this cluster is fenced; use the one that has taken its place")
+}
+
+/// The error for a read of a store that is not complete yet, or for a watch that has missed a copy.
+pub fn copying() -> Status {
+    Status::unavailable("raft-kv: this cluster is copying its source; retry, or use another member")
 }
 
 fn members_refused(refusal: MemberRefusal) -> Status {

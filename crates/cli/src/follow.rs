@@ -1,0 +1,207 @@
+//! The command `follow`: the state of following another cluster, and the steps of a cutover.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::Subcommand;
+use proto::follow::{Operation, RunRequest, RunResponse, State, StatusResponse};
+use raft_kv_client::{Client, Code, Error};
+
+use crate::arguments::Global;
+use crate::backup_status::is_json;
+use crate::bulk::confirmation::{ask, require_terminal};
+use crate::failure::Failure;
+use crate::json::{self, Object};
+use crate::progress::Progress;
+use crate::session::Session;
+use crate::stdio::print_error;
+
+/// The subcommands of `follow`.
+#[derive(Clone, Copy, Debug, Subcommand)]
+pub enum FollowCommand {
+    /// Show the state, the lag and the obstacles; fails if there is an obstacle
+    Status,
+    /// Compare all keys, their history, the leases and the users with the source's
+    Verify,
+    /// Fence the source, and accept writes in its place
+    Promote {
+        /// Only check that a promotion is possible
+        #[arg(long)]
+        dry_run: bool,
+        /// Do not ask for confirmation
+        #[arg(long, short)]
+        yes: bool,
+        /// Promote without the source, and lose the writes that were not copied
+        #[arg(long)]
+        source_lost: bool,
+    },
+    /// Make this cluster refuse its clients, so that another can take its place
+    Fence,
+    /// Make a fenced cluster serve its clients again
+    Unfence {
+        /// Do not ask for confirmation
+        #[arg(long, short)]
+        yes: bool,
+    },
+    /// Follow the cluster in --follow, after checking that it has all of this cluster's data
+    Resume,
+}
+
+/// Runs a subcommand of `follow`.
+pub fn follow(command: FollowCommand, global: &Global) -> ExitCode {
+    let done = crate::in_session(global, async |session| {
+        let (client, is_json) = (session.client()?, is_json(session.format)?);
+        let text = match command {
+            FollowCommand::Status => return status(session, &client, is_json).await,
+            FollowCommand::Verify => run(&client, Operation::Verify, false).await?,
+            FollowCommand::Resume => run(&client, Operation::Resume, false).await?,
+            FollowCommand::Promote { dry_run, yes, source_lost } => {
+                promote(&client, source_lost, dry_run, yes).await?
+            }
+            FollowCommand::Fence => {
+                client.fence(0, false).await.map_err(explained)?;
+                let revision = client.follow_status().await.map_err(explained)?.revision;
+                format!(
+                    "Fenced at revision {revision}. The cluster serves only snapshots and followers."
+                )
+            }
+            FollowCommand::Unfence { yes } => unfence(&client, yes).await?,
+        };
+        let line = || json::to_line(&Object::default().field("result", &text));
+        session.print(if is_json { line() } else { format!("{text}\n") })
+    });
+    done.map_or_else(Failure::report, |()| ExitCode::SUCCESS)
+}
+
+async fn promote(
+    client: &Client,
+    source_lost: bool,
+    dry_run: bool,
+    yes: bool,
+) -> Result<String, Failure> {
+    let operation = if source_lost { Operation::PromoteWithoutSource } else { Operation::Promote };
+    if !dry_run && !yes {
+        require_terminal()?;
+        print_error(run(client, operation, true).await?);
+        ask(if source_lost {
+            "Is the source stopped, and will it stay so?"
+        } else {
+            "A client that stays on a fenced etcd keeps its locks there while others take them here.\n\
+             Is the source a Raft-KV, or can no client reach it directly?"
+        })?;
+    }
+    run(client, operation, dry_run).await
+}
+
+async fn unfence(client: &Client, yes: bool) -> Result<String, Failure> {
+    let status = client.follow_status().await.map_err(explained)?;
+    if status.state() != State::Fenced {
+        return Err(Failure::error("this cluster is not fenced"));
+    }
+    if !yes {
+        require_terminal()?;
+        ask(
+            "If another cluster has taken this one's place, both will accept writes. Is that one stopped?",
+        )?;
+    }
+    for id in status.fences {
+        client.fence(id, true).await.map_err(explained)?;
+    }
+    Ok("The cluster accepts writes again.".to_owned())
+}
+
+async fn run(client: &Client, operation: Operation, is_dry_run: bool) -> Result<String, Failure> {
+    let mut request = RunRequest::default();
+    (request.operation, request.is_dry_run) = (operation.into(), is_dry_run);
+    let (mut step, mut progress) = (String::new(), None);
+    let show = |response: &RunResponse| {
+        if response.text != step {
+            progress = None;
+            response.text.clone_into(&mut step);
+            print_error(format_args!("{step}..."));
+        }
+        if response.total_bytes > 0 {
+            progress
+                .get_or_insert(Progress::new("done"))
+                .set(response.done_bytes, response.total_bytes);
+        }
+    };
+    client.follow_run(request, show).await.map_err(|error| match error.code() {
+        Code::FailedPrecondition => Failure::error(error.message()),
+        Code::Unavailable if operation != Operation::Verify && !is_dry_run => {
+            explained(error).with_hint("`raft-kv follow status` shows whether it has happened.")
+        }
+        _ => explained(error),
+    })
+}
+
+fn explained(error: Error) -> Failure {
+    let hint = match error.code() {
+        Code::Unimplemented => {
+            "The server is etcd, or an older Raft-KV; name the new cluster in --endpoints."
+        }
+        Code::PermissionDenied => "The command needs the role root.",
+        _ => return error.into(),
+    };
+    Failure::from(error).with_hint(hint)
+}
+
+async fn status(session: &Session, client: &Client, is_json: bool) -> Result<(), Failure> {
+    let status = client.follow_status().await.map_err(explained)?;
+    session.print(if is_json { json::to_line(&as_json(&status)) } else { as_text(&status) })?;
+    if status.obstacles.is_empty() {
+        Ok(())
+    } else {
+        Err(Failure::error("following has an obstacle"))
+    }
+}
+
+fn state(status: &StatusResponse) -> String {
+    status.state().as_str_name().to_lowercase()
+}
+
+fn as_text(status: &StatusResponse) -> String {
+    let mut lines = vec![("state", state(status)), ("revision", status.revision.to_string())];
+    let or = |number: i64, none: &str| {
+        if number == 0 { none.to_owned() } else { format!("revision {number}") }
+    };
+    if !matches!(status.state(), State::Primary | State::Promoted | State::Fenced) {
+        let lag = go_values::format_duration(Duration::from_millis(status.lag_milliseconds));
+        let urls = status.source_urls.join(",");
+        lines.extend([
+            ("source", format!("cluster {:x} at {urls}", status.source_cluster_id)),
+            (
+                "lag",
+                format!("{lag}; the source has {}", or(status.source_revision, "not responded")),
+            ),
+            ("verified", or(status.verified_revision, "not yet")),
+            (
+                "relay",
+                if status.is_relaying { "on at this member" } else { "off at this member" }
+                    .to_owned(),
+            ),
+        ]);
+    } else if status.promoted_revision > 0 {
+        let how = if status.was_source_lost { "without" } else { "from" };
+        let (revision, source) = (status.promoted_revision, status.source_cluster_id);
+        lines.push(("promoted", format!("at revision {revision}, {how} cluster {source:x}")));
+    }
+    // The texts quote the source's errors.
+    lines.extend(status.obstacles.iter().map(|it| ("obstacle", it.replace(char::is_control, " "))));
+    lines.iter().map(|(name, value)| format!("{:10}{value}\n", format!("{name}:"))).collect()
+}
+
+fn as_json(status: &StatusResponse) -> Object {
+    Object::default()
+        .field("state", state(status))
+        .field("revision", status.revision)
+        .field("source_cluster_id", format!("{:x}", status.source_cluster_id))
+        .field("source_urls", &status.source_urls)
+        .field("source_revision", status.source_revision)
+        .field("lag_milliseconds", status.lag_milliseconds)
+        .field("verified_revision", status.verified_revision)
+        .field("is_relaying", status.is_relaying)
+        .field("promoted_revision", status.promoted_revision)
+        .field("was_source_lost", status.was_source_lost)
+        .field("obstacles", &status.obstacles)
+}

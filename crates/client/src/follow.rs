@@ -1,0 +1,54 @@
+//! Calls about following another cluster. etcd does not implement them, and all need the role `root`.
+
+use proto::follow::follow_client::FollowClient;
+use proto::follow::{FenceRequest, RunRequest, RunResponse, StatusRequest, StatusResponse};
+use tonic::Request;
+
+use crate::endpoints::Repeat;
+use crate::{Client, Error};
+
+impl Client {
+    /// Returns the state of following, as the responding member sees it.
+    pub async fn follow_status(&self) -> Result<StatusResponse, Error> {
+        let rpc =
+            |channel, request| async move { FollowClient::new(channel).status(request).await };
+        self.endpoints.call(Repeat::Safe, StatusRequest::default(), rpc).await
+    }
+
+    /// Makes the cluster refuse its clients, or `lifts` the fence with this id.
+    pub async fn fence(&self, id: u64, lifts: bool) -> Result<(), Error> {
+        let rpc = |channel, request| async move { FollowClient::new(channel).fence(request).await };
+        let mut request = FenceRequest::default();
+        (request.id, request.lifts) = (id, lifts);
+        self.endpoints.call(Repeat::Safe, request, rpc).await.map(drop)
+    }
+
+    /// Runs an operation, passes its steps to `progress`, and returns the text of its result. It takes
+    /// as long as it needs, whatever the request timeout.
+    ///
+    /// # Errors
+    /// [`Code::FailedPrecondition`](crate::Code) with the member's explanation. After any other error,
+    /// [`Client::follow_status`] shows whether a promotion has happened.
+    pub async fn follow_run(
+        &self,
+        request: RunRequest,
+        mut progress: impl FnMut(&RunResponse),
+    ) -> Result<String, Error> {
+        let rpc = |channel, mut request: Request<RunRequest>| async move {
+            request.metadata_mut().remove("grpc-timeout");
+            FollowClient::new(channel).run(request).await
+        };
+        let (_, mut responses) = self.endpoints.open(request, rpc).await?;
+        let mut result = String::new();
+        while let Some(response) =
+            responses.message().await.map_err(|it| Error::of_status(&it, false))?
+        {
+            if response.is_result {
+                result = response.text;
+            } else {
+                progress(&response);
+            }
+        }
+        Ok(result)
+    }
+}

@@ -1,0 +1,108 @@
+//! Brings the store up to a snapshot of the source: at first, and whenever events cannot.
+//!
+//! The store only grows meanwhile. So its last whole state stays readable, and a promotion without the
+//! source can return to it. An interrupted copy continues with another snapshot.
+
+use crate::batches::{Batch, copied};
+use crate::comparison::{Absent, Compared, KeySet, compare};
+use crate::download::Download;
+use crate::error::Error;
+use crate::host::{Host, Member, Progress};
+use crate::settings;
+use crate::source::Source;
+use snapshot::Reader;
+use wire::log::{CopiedSettings, CopiedVersion};
+
+/// Copies everything that the store lacks.
+pub(crate) async fn copy<H: Host>(
+    host: &H,
+    source: &Source<H::Connection>,
+    session: u64,
+    progress: Progress<'_>,
+) -> Result<(), Error> {
+    let mut snapshot = Download::begin(source).await?.finish(host, progress).await?;
+    let state = host.state();
+    let (revision, compacted) = (state.store.revision().0, snapshot.compacted);
+    let Compared { next, bump_revision, kept, .. } =
+        compare(&mut snapshot, &state, progress).await?;
+    // The users come first, so that no key is ever here without its protection.
+    let users = settings::changed_users(host, &snapshot.auth)?;
+    let leases = settings::changed_leases(&state.store, std::mem::take(&mut snapshot.leases));
+    drop(state);
+    settings::commit(host, session, CopiedSettings { users, leases, ..Default::default() }).await?;
+
+    let batch = Batch::new(session, Some(compacted));
+    let mut copying = Copying { snapshot, next, batch, bump_revision, progress };
+    if let Some(mut kept) = kept {
+        // The source has forgotten when it deleted keys in the gap. They go as early as possible, so
+        // that the compaction at the end leaves no trace of it.
+        let deleted_at = compacted.min(revision + 1);
+        copying.append(host, deleted_at, Some(&mut kept)).await?;
+        copying.batch.commit(host, false).await?;
+        delete_absent(host, &mut copying.batch, kept, deleted_at).await?;
+    }
+    copying.append(host, i64::MAX, None).await?;
+    copying.batch.message.bump_revision = copying.bump_revision;
+    copying.batch.commit(host, true).await
+}
+
+struct Copying<'a, S> {
+    snapshot: Reader<S>,
+    /// The version that was read, and is not in the batch yet.
+    next: Option<CopiedVersion>,
+    batch: Batch,
+    bump_revision: i64,
+    progress: Progress<'a>,
+}
+
+impl<S: snapshot::Source> Copying<'_, S> {
+    /// Adds the versions up to a revision, and notes their keys.
+    async fn append(
+        &mut self,
+        member: &impl Member,
+        last: i64,
+        mut keys: Option<&mut KeySet>,
+    ) -> Result<(), Error> {
+        while let Some(version) = self.next.take_if(|next| next.mod_revision <= last) {
+            if version.key.is_empty() {
+                self.bump_revision = version.mod_revision;
+            } else {
+                keys.iter_mut().for_each(|keys| keys.insert(&version.key));
+                self.batch.push(version);
+            }
+            self.next = self.snapshot.next_version()?.as_ref().map(copied);
+            if self.batch.is_full() {
+                self.batch.commit(member, false).await?;
+                let (done, total) = self.snapshot.progress();
+                (self.progress)("copying", done, total);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Deletes the keys that the source does not have, at this revision.
+async fn delete_absent(
+    member: &impl Member,
+    batch: &mut Batch,
+    mut kept: KeySet,
+    mod_revision: i64,
+) -> Result<(), Error> {
+    let state = member.state();
+    let last = state.following().partial.filter(|_| state.store.revision().0 == mod_revision);
+    let mut sub_revision = last.map_or(0, |partial| partial.next_sub_revision);
+    let mut absent = Absent::new(&mut kept, state.store, 0);
+    loop {
+        let keys = absent.next().await;
+        if keys.is_empty() {
+            return Ok(());
+        }
+        for key in keys {
+            batch.push(CopiedVersion { key, mod_revision, sub_revision, ..Default::default() });
+            sub_revision = sub_revision.saturating_add(1);
+            if batch.is_full() {
+                batch.commit(member, false).await?;
+            }
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! Downloads a snapshot of the source into a temporary file. Its format needs random access.
+
+use crate::error::Error;
+use crate::host::{Connection, Host, Progress, Scratch as _, Stream};
+use crate::source::{Source, decode, timed_out};
+use bytes::Bytes;
+use proto::etcdserverpb::SnapshotResponse;
+use snapshot::Reader;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// The time in which each part must arrive. A Raft-KV measures its whole store before the first.
+const PART_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// A snapshot whose state is decided, and whose first part has arrived.
+pub(crate) struct Download<S> {
+    stream: S,
+    first: SnapshotResponse,
+}
+
+impl<S: Stream> Download<S> {
+    /// Begins a snapshot with every write that was acknowledged before the call.
+    pub(crate) async fn begin<C: Connection<Stream = S>>(
+        source: &Source<C>,
+    ) -> Result<Self, Error> {
+        source.revision().await?;
+        let opened =
+            source.connection.open("/etcdserverpb.Maintenance/Snapshot", Bytes::new(), false);
+        let opened = timeout(PART_TIMEOUT, opened).await.map_err(timed_out).flatten();
+        let mut stream = opened.map_err(Error::of_source)?;
+        let first = next_part(&mut stream).await?.unwrap_or_default();
+        Ok(Download { stream, first })
+    }
+
+    /// Receives the rest, verifies it, and opens it.
+    pub(crate) async fn finish<H: Host>(
+        mut self,
+        host: &H,
+        progress: Progress<'_>,
+    ) -> Result<Reader<H::Scratch>, Error> {
+        let total = self.first.remaining_bytes.saturating_add(self.first.blob.len() as u64);
+        let (file, mut hash) = (host.scratch(total)?, snapshot::Download::default());
+        let (mut part, mut offset) = (Some(self.first), 0);
+        while let Some(SnapshotResponse { blob, .. }) = part {
+            hash.add(&blob);
+            file.write_at(&blob, offset)?;
+            offset += blob.len() as u64;
+            progress("downloading a snapshot", offset.min(total), total);
+            tokio::task::yield_now().await;
+            part = next_part(&mut self.stream).await?;
+        }
+        hash.finish()?;
+        Ok(Reader::open(file)?)
+    }
+}
+
+async fn next_part(stream: &mut impl Stream) -> Result<Option<SnapshotResponse>, Error> {
+    let piece = timeout(PART_TIMEOUT, stream.next()).await.map_err(timed_out).flatten();
+    piece.and_then(|it| it.map(|piece| decode(piece.fields)).transpose()).map_err(Error::of_source)
+}

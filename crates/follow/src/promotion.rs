@@ -1,0 +1,172 @@
+//! A planned promotion: checks, then the cutover, during which the source refuses writes.
+
+use crate::error::Error;
+use crate::fences::lift_given_up;
+use crate::host::{Connection, Host, Member, Progress, commit, current};
+use crate::operations::{catch_up_with, connect_following, verify_with};
+use crate::settings;
+use crate::source::{Kind, Source};
+use bytes::Bytes;
+use proto::etcdserverpb::AlarmType;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
+use tracing::{info, warn};
+use wire::log::follow_change::Step;
+use wire::log::{BeginPromotion, CopiedSettings, Promote};
+
+/// The step from which a promotion should not be dropped, because writes would wait for the leader.
+pub const CUTTING_OVER: &str = "cutting over";
+/// The time after which a cutover is undone.
+pub(crate) const CUTOVER_TIMEOUT: Duration = Duration::from_secs(3);
+/// The lag with which a cutover may begin.
+const LAG_MAX: Duration = Duration::from_millis(500);
+/// Up to this number, all leases are read again during the cutover. Beyond it only new ones are.
+const REFRESHED_LEASES_MAX: usize = 256;
+/// The attempts to commit the end of a failed cutover, after which it is left to the leader.
+const ABORTS_MAX: usize = 5;
+
+/// Returns a random number from which the ids of attempts can count. None of them is 0.
+pub(crate) fn first_attempt(host: &impl Host) -> Result<u64, Error> {
+    let secret = host.secret().map_err(Error::obstacle)?;
+    Ok(secret.iter().fold(0, |number: u64, byte| number << 8 | u64::from(*byte)) >> 2 | 1 << 61)
+}
+
+/// Fences the source and takes over from it, and describes the result. If the future is dropped during
+/// the cutover, the leader undoes it.
+///
+/// # Errors
+/// The text says whether anything has changed.
+pub async fn promote<H: Host>(
+    host: &H,
+    is_dry_run: bool,
+    progress: Progress<'_>,
+) -> Result<String, Error> {
+    let source = connect_following(host).await?;
+    progress("checking both clusters", 0, 0);
+    check(host, &source).await?;
+    let cluster = current(host).await?.cluster;
+    let (following, version) = (&cluster.following, source.auth_version().await?);
+    let mut users = Bytes::new();
+    if following.is_verified && version == Some(cluster.auth.version()) {
+        progress("reading the leases", 0, 0);
+        let leases = settings::leases(host, &source, usize::MAX).await?;
+        settings::commit(host, following.session, leases).await?;
+    } else {
+        let (_, auth) = verify_with(host, &source, progress).await?;
+        // Without a version to check, only the last entry can make sure that it has these.
+        if version.is_none() {
+            users = settings::encode_users(host, &auth)?;
+        }
+    }
+    let revision = catch_up_with(host, &source, LAG_MAX).await?.store.revision().0;
+    if is_dry_run {
+        return Ok(format!("Ready for promotion at revision {revision}. Nothing was changed."));
+    }
+    progress(CUTTING_OVER, 0, 0);
+    let (attempt, user_changes) = (following.next_attempt(), following.user_changes);
+    commit(host, Step::Begin(BeginPromotion { attempt, user_changes })).await?;
+    let began = Instant::now();
+    let too_slow = |_| Error::obstacle("the cutover took longer than 3 s");
+    let cutover = timeout(CUTOVER_TIMEOUT, cut_over(host, &source, attempt, users));
+    if let Err(cause) = cutover.await.map_err(too_slow).flatten() {
+        undo(host, &source, attempt, &cause).await?;
+    }
+    let (revision, milliseconds) =
+        (host.state().following().promoted_at, began.elapsed().as_millis());
+    info!(revision, milliseconds, "this cluster was promoted, and accepts writes");
+    Ok(format!(
+        "Promoted at revision {revision}. Writes paused for at most {milliseconds} ms. The source is \
+         fenced; stop it, or make it a standby."
+    ))
+}
+
+async fn check<H: Host>(host: &H, source: &Source<H::Connection>) -> Result<(), Error> {
+    if source.kind == Kind::OldRaftKv {
+        return Err(Error::obstacle("the source's release cannot be fenced; upgrade it first"));
+    }
+    if !host.state().cluster.alarms.is_empty() {
+        return Err(Error::obstacle("this cluster has an alarm; see `raft-kv alarm list`"));
+    }
+    for url in host.urls() {
+        let member = Source::at(host, url).await.map_err(|error| {
+            Error::Obstacle(format!("every member in --follow must respond: {error}"))
+        })?;
+        member.require(source.cluster)?;
+    }
+    lift_given_up(host, source).await?;
+    // A source without space cannot be worse off, but one with corrupt data must not be trusted.
+    if source.alarms().await?.iter().any(|alarm| alarm.alarm() == AlarmType::Corrupt) {
+        return Err(Error::obstacle("the source has a CORRUPT alarm; see `alarm list` there"));
+    }
+    if source.kind == Kind::RaftKv && source.fences().await?.iter().any(|id| *id != 0) {
+        return Err(Error::obstacle("another standby has fenced the source, and may be primary"));
+    }
+    Ok(())
+}
+
+async fn cut_over(
+    member: &impl Member,
+    source: &Source<impl Connection>,
+    attempt: u64,
+    users: Bytes,
+) -> Result<(), Error> {
+    source.fence(attempt, false).await?;
+    let revision = catch_up_with(member, source, CUTOVER_TIMEOUT).await?.store.revision().0;
+    let (leases, limits) = tokio::join!(
+        settings::leases(member, source, REFRESHED_LEASES_MAX),
+        settings::copy_limits(member, source)
+    );
+    let (leases, ()) = (leases?, limits?);
+    let (last, fences, version) =
+        tokio::join!(source.revision(), source.fences(), source.auth_version());
+    let fences = fences?;
+    if last? != revision || !fences.contains(&attempt) {
+        return Err(Error::obstacle(
+            "the source's fence did not hold; check who disarms its alarms",
+        ));
+    }
+    // Of two standbys that are promoted at once, at least one sees the other's fence.
+    if fences
+        .iter()
+        .any(|id| ![0, attempt].contains(id) && !member.state().following().has_given_up(*id))
+    {
+        return Err(Error::obstacle("another standby has fenced the source too"));
+    }
+    if version?.is_some_and(|version| version != member.state().cluster.auth.version()) {
+        return Err(Error::obstacle("the source's users have changed meanwhile; retry"));
+    }
+    let settings = Some(CopiedSettings { users, ..leases });
+    commit(member, Step::Promote(Promote { attempt, revision, settings })).await
+}
+
+/// Ends a cutover that has failed. Succeeds only if its last entry was committed after all.
+async fn undo(
+    member: &impl Member,
+    source: &Source<impl Connection>,
+    attempt: u64,
+    cause: &Error,
+) -> Result<(), Error> {
+    for _ in 0..ABORTS_MAX {
+        if matches!(commit(member, Step::Abort(attempt)).await, Err(Error::Obstacle(_))) {
+            sleep(LAG_MAX).await;
+            continue;
+        }
+        let cluster = member.state().cluster;
+        if cluster.following.standing_attempt() == Some(attempt) {
+            return Ok(());
+        }
+        if !cluster.following.has_given_up(attempt) {
+            return Err(Error::Superseded);
+        }
+        warn!("the promotion was undone: {cause}");
+        let state = match source.fence(attempt, true).await {
+            Ok(()) => "The source accepts writes again",
+            Err(_) => "The leader lifts the source's fence once it reaches the source",
+        };
+        return Err(Error::Obstacle(format!("the promotion was undone: {cause}. {state}")));
+    }
+    Err(Error::Obstacle(format!(
+        "the result is unknown, and the source may be fenced: {cause}. Restore this cluster's quorum; \
+         it then completes or undoes the promotion. Do not lift the fence by hand meanwhile"
+    )))
+}

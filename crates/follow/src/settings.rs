@@ -1,0 +1,208 @@
+//! Copies the parts of the source that make no event: leases, compactions, users, quotas and rates.
+
+use crate::download::Download;
+use crate::error::Error;
+use crate::host::{self, Connection, Host, Member};
+use crate::source::{Kind, Source, implemented};
+use bytes::Bytes;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use prost::Message;
+use proto::etcdserverpb as pb;
+use proto::sharing::{QuotaListResponse, RatesListResponse};
+use replica::{Auth, EtcdAuth, RequestKind};
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::time::Duration;
+use store::{LeaseGrant, LeaseId, View};
+use tokio::time::{Instant, sleep};
+use wire::log::follow_change::Step;
+use wire::log::{CopiedLease, CopiedSettings, SetQuota, SetRates, SettingsUpdate};
+
+/// The shortest pause between two polls.
+const POLL_PAUSE: Duration = Duration::from_secs(1);
+/// The same for the users of etcd 3.4, which only a snapshot shows.
+const BLIND_PAUSE: Duration = Duration::from_secs(60);
+/// A pause also lasts this many times as long as the work before it, which bounds the source's load.
+const PAUSE_FACTOR: u32 = 20;
+/// The calls about leases that are in flight together.
+const LEASE_CALLS_MAX: usize = 64;
+/// The leases in one entry.
+const ENTRY_LEASES_MAX: usize = 4096;
+
+/// Keeps the leases, the compacted revision, the quotas and the rates current.
+pub(crate) async fn poll(
+    member: &impl Member,
+    source: &Source<impl Connection>,
+    session: u64,
+) -> Result<Infallible, Error> {
+    loop {
+        let began = Instant::now();
+        let mut settings = leases(member, source, 0).await?;
+        // Not the time that many new leases take, after which the next poll is short.
+        let pause =
+            if settings.leases.is_empty() { PAUSE_FACTOR * began.elapsed() } else { POLL_PAUSE };
+        let known = member.state().store.compacted();
+        let compacted = source.compacted_after(known).await?;
+        settings.compacted = compacted.filter(|it| member.state().has_reached(*it)).unwrap_or(0);
+        commit(member, session, settings).await?;
+        copy_limits(member, source).await?;
+        sleep(pause.clamp(POLL_PAUSE, 10 * POLL_PAUSE)).await;
+    }
+}
+
+/// Reads the users and roles again whenever they may have changed.
+pub(crate) async fn poll_users<H: Host>(
+    host: &H,
+    source: &Source<H::Connection>,
+    session: u64,
+) -> Result<Infallible, Error> {
+    let (mut read_at, mut took) = (Instant::now(), Duration::ZERO);
+    let mut user_changes = host.state().following().user_changes;
+    loop {
+        sleep(POLL_PAUSE).await;
+        let (version, cluster) = (source.auth_version().await?, host.state().cluster);
+        let is_due = match version {
+            Some(version) => version != cluster.auth.version(),
+            None if cluster.following.user_changes != user_changes => true,
+            None => read_at.elapsed() >= BLIND_PAUSE.max(PAUSE_FACTOR * took),
+        };
+        if is_due {
+            let began = Instant::now();
+            user_changes = cluster.following.user_changes;
+            let snapshot = Download::begin(source).await?.finish(host, &|_, _, _| {}).await?;
+            let users = changed_users(host, &snapshot.auth)?;
+            drop(snapshot);
+            commit(host, session, CopiedSettings { users, ..CopiedSettings::default() }).await?;
+            (read_at, took) = (Instant::now(), began.elapsed());
+            // A script that changes many users causes few snapshots.
+            sleep(2 * took).await;
+        }
+    }
+}
+
+/// Commits what has changed, if anything.
+pub(crate) async fn commit(
+    member: &impl Member,
+    session: u64,
+    mut settings: CopiedSettings,
+) -> Result<(), Error> {
+    while settings != CopiedSettings::default() {
+        let CopiedSettings { leases, ended_leases: ended, .. } = &mut settings;
+        let part = CopiedSettings {
+            leases: leases.split_off(leases.len().saturating_sub(ENTRY_LEASES_MAX)),
+            ended_leases: ended.split_off(ended.len().saturating_sub(ENTRY_LEASES_MAX)),
+            users: std::mem::take(&mut settings.users),
+            compacted: std::mem::take(&mut settings.compacted),
+        };
+        host::commit(member, Step::Update(SettingsUpdate { session, settings: Some(part) }))
+            .await?;
+    }
+    Ok(())
+}
+
+/// Returns the changes that make the leases those of the source. An id may have been granted again
+/// with another time-to-live, so it also asks about known leases if there are at most `refreshed_max`.
+pub(crate) async fn leases(
+    member: &impl Member,
+    source: &Source<impl Connection>,
+    refreshed_max: usize,
+) -> Result<CopiedSettings, Error> {
+    // Taken first, so that it has no lease that is newer than the list.
+    let store = member.state().store;
+    // The list is that of one member, which this read makes current.
+    source.revision().await?;
+    let list = source.call::<pb::LeaseLeasesResponse>("/etcdserverpb.Lease/LeaseLeases", ()).await;
+    let listed: BTreeSet<i64> =
+        list.map_err(Error::of_source)?.leases.iter().map(|it| it.id).collect();
+    let is_known =
+        |id: i64| store.lease(LeaseId(id)).is_some_and(|it| it.ttl < LeaseGrant::TTL_MAX);
+    let asked = listed.iter().copied().filter(|id| listed.len() <= refreshed_max || !is_known(*id));
+    let found = granted(source, asked).await?.into_iter().filter_map(|(id, ttl)| Some((id, ttl?)));
+    let ended = store.leases().filter(|it| it.keys == 0 && !listed.contains(&it.id.0));
+    let (leases, ended_leases) = (changed_leases(&store, found), ended.map(|it| it.id.0).collect());
+    Ok(CopiedSettings { leases, ended_leases, ..CopiedSettings::default() })
+}
+
+/// Returns the time-to-live with which each lease was granted; `None` if it has ended.
+pub(crate) async fn granted(
+    source: &Source<impl Connection>,
+    leases: impl IntoIterator<Item = i64>,
+) -> Result<Vec<(i64, Option<i64>)>, Error> {
+    let ask = |id| async move {
+        let request = pb::LeaseTimeToLiveRequest { id, keys: false };
+        let response = source.call("/etcdserverpb.Lease/LeaseTimeToLive", request).await;
+        let pb::LeaseTimeToLiveResponse { granted_ttl, .. } = response.map_err(Error::of_source)?;
+        Ok((id, Some(granted_ttl).filter(|ttl| *ttl > 0)))
+    };
+    stream::iter(leases).map(ask).buffered(LEASE_CALLS_MAX).try_collect().await
+}
+
+/// Returns those of these leases that the store lacks, or has with another time-to-live.
+pub(crate) fn changed_leases(
+    store: &View,
+    leases: impl IntoIterator<Item = (i64, i64)>,
+) -> Vec<CopiedLease> {
+    let differs =
+        |(id, ttl): &(i64, i64)| store.lease(LeaseId(*id)).is_none_or(|it| it.ttl != *ttl);
+    leases.into_iter().filter(differs).map(|(id, ttl)| CopiedLease { id, ttl }).collect()
+}
+
+/// Returns the source's users for an entry; empty if this cluster has the same.
+pub(crate) fn changed_users(host: &impl Host, users: &Auth) -> Result<Bytes, Error> {
+    let (own, new): (EtcdAuth, _) = (host.state().cluster.auth.to_etcd(), users.to_etcd());
+    if own == new { Ok(Bytes::new()) } else { encode_users(host, users) }
+}
+
+pub(crate) fn encode_users(host: &impl Host, users: &Auth) -> Result<Bytes, Error> {
+    Ok(users.encode_copy(host.secret().map_err(Error::obstacle)?))
+}
+
+/// Copies the quotas and rates of a Raft-KV.
+pub(crate) async fn copy_limits(
+    member: &impl Member,
+    source: &Source<impl Connection>,
+) -> Result<(), Error> {
+    if source.kind == Kind::Etcd {
+        return Ok(());
+    }
+    let (quotas, rates) = tokio::join!(
+        source.call::<QuotaListResponse>("/raftkv.sharing.v1.Sharing/QuotaList", ()),
+        source.call::<RatesListResponse>("/raftkv.sharing.v1.Sharing/RatesList", ())
+    );
+    let lists = implemented(quotas.and_then(|quotas| Ok((quotas.quotas, rates?.rates))));
+    let Some((quotas, rates)) = lists.map_err(Error::of_source)? else { return Ok(()) };
+    let state = member.state();
+    let quotas = differing(
+        state.store.quotas().map(|(it, _)| (it.prefix.clone(), (it.max.keys, it.max.bytes))),
+        quotas.into_iter().map(|it| (it.prefix, (it.keys_max, it.bytes_max))),
+    );
+    let rates =
+        rates.into_iter().filter(|it| state.cluster.auth.user(it.user.as_bytes()).is_some());
+    let rates = differing(
+        state.cluster.auth.rates().map(|(user, it)| (user, (it.requests, it.write_bytes))),
+        rates.map(|it| (it.user, (it.requests, it.write_bytes))),
+    );
+    drop(state);
+    let quotas = quotas.into_iter().map(|(prefix, (keys, bytes))| {
+        (RequestKind::SetQuota, SetQuota { prefix, keys, bytes }.encode_to_vec())
+    });
+    let rates = rates.into_iter().map(|(user, (requests, write_bytes))| {
+        (RequestKind::SetRates, SetRates { user, requests, write_bytes }.encode_to_vec())
+    });
+    for (kind, request) in quotas.chain(rates) {
+        member.propose(kind, request.into()).await.map_err(Error::of_own)?;
+    }
+    Ok(())
+}
+
+/// Returns the pairs of limits that must be set for `own` to equal `wanted`. Zeros remove one.
+fn differing<K: Ord + Clone>(
+    own: impl Iterator<Item = (K, (u64, u64))>,
+    wanted: impl Iterator<Item = (K, (u64, u64))>,
+) -> BTreeMap<K, (u64, u64)> {
+    let own: BTreeMap<_, _> = own.collect();
+    let mut set: BTreeMap<_, _> = own.keys().map(|name| (name.clone(), (0, 0))).collect();
+    set.extend(wanted);
+    set.retain(|name, limits| own.get(name) != Some(limits));
+    set
+}

@@ -1,0 +1,6 @@
+//! Clusters that follow etcd or another Raft-KV, relay their clients to it, and take over from it.
+//! All of them require mutual TLS, and have users.
+
+mod from_etcd;
+mod site;
+mod standby;

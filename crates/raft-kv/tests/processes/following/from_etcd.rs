@@ -1,0 +1,246 @@
+//! Clients move from a real etcd while they run.
+
+use std::path::Path;
+
+use proto::etcdserverpb as pb;
+use raft_kv_client::{Code, Lock, Watch};
+use sim::check::linearizability::{self, Answer, Operation, Request};
+use splitmix64::SplitMix64;
+use store::{Command, Outcome, Revision};
+use tokio::task::LocalSet;
+
+use super::site::{PASSWORD, Site, assert_delivers, put};
+use crate::support::archive::{assert_prints, run, stdout};
+use crate::support::cluster::Kind;
+use crate::support::history::Recording;
+use crate::support::store::until;
+use crate::support::{block_on, count_from_env, peer, print_note, seed};
+
+const RELAY: &[&str] = &["--follow-relay"];
+
+/// The members that are killed during a cutover.
+#[derive(Clone, Copy, Debug)]
+enum Victims {
+    None,
+    OwnLeader,
+    /// The member that runs the command, unless it has failed before.
+    FirstOwn,
+    AllOwn,
+    OneOfEtcd,
+    AllOfEtcd,
+}
+
+impl Victims {
+    const KILLED: [Victims; 5] = [
+        Victims::OwnLeader,
+        Victims::FirstOwn,
+        Victims::AllOwn,
+        Victims::OneOfEtcd,
+        Victims::AllOfEtcd,
+    ];
+}
+
+/// Runs `follow promote`, and kills members once etcd is fenced, or a random moment before.
+async fn interrupt(own: &mut Site, etcd: &mut Site, victims: Victims, random: &mut SplitMix64) {
+    own.succeeds("follow promote --dry-run").await;
+    let (leader, endpoints) = (own.leader().await, own.cluster.endpoints().join(","));
+    let words = format!("--endpoints={endpoints} {} follow promote --yes", own.root_flags());
+    let promoting = tokio::task::spawn_local(async move { run(&[], &words).await });
+    let (observer, source) = (own.client("root"), etcd.client("root"));
+    let waits_for_fence = random.one_in(2);
+    while !promoting.is_finished() {
+        let has_begun = if waits_for_fence {
+            source.alarms().await.is_ok_and(|alarms| !alarms.is_empty())
+        } else {
+            observer
+                .follow_status()
+                .await
+                .is_ok_and(|it| it.state() != proto::follow::State::Following)
+        };
+        if has_begun {
+            break;
+        }
+    }
+    match victims {
+        Victims::None => {}
+        Victims::OwnLeader => own.cluster.members[leader].kill(),
+        Victims::FirstOwn => own.cluster.members[0].kill(),
+        Victims::AllOwn => own.kill(),
+        Victims::OneOfEtcd => etcd.cluster.members[random.below(3) as usize].kill(),
+        Victims::AllOfEtcd => etcd.kill(),
+    }
+    let output = promoting.await.unwrap();
+    assert!(output.status.success() || !matches!(victims, Victims::None), "{output:?}");
+    let printed = [output.stdout, output.stderr].concat();
+    let printed = String::from_utf8_lossy(&printed);
+    let result = printed.lines().filter(|line| !line.ends_with("...")).collect::<Vec<_>>();
+    print_note(format_args!("killed {victims:?}: {}", result.join(" ")));
+    own.start();
+    etcd.start();
+}
+
+/// Moves clients that write, watch and hold a lock. Returns false if their history is undecided.
+async fn move_under_load(program: Option<&Path>, victims: Victims, seed: u64) -> bool {
+    let mut etcd = Site::source(Kind::Etcd, 3, program).await;
+    let mut own = etcd.start_follower(3, RELAY).await;
+    let lock = own.bob().lock(Lock::new("lock").ttl(60)).await.unwrap();
+    let mut watch = own.client("alice").watch(Watch::prefix("key")).await.unwrap();
+    let recording = Recording::start(seed, 6, || own.connections("alice"));
+    recording.load.progress(300).await;
+    interrupt(&mut own, &mut etcd, victims, &mut SplitMix64::new(seed)).await;
+    // Whether it was completed or undone, writes continue by themselves.
+    recording.load.progress(300).await;
+    until("the cluster is promoted", async || {
+        own.run("follow promote --yes").await;
+        own.status().await["state"] == "promoted"
+    })
+    .await;
+    recording.load.progress(300).await;
+    let mut history = recording.finish().await;
+
+    let promoted_at = own.status().await["promoted_revision"].as_i64().unwrap();
+    let fenced = etcd.client("root");
+    assert!(fenced.put("key-late", "1").await.unwrap_err().message().contains("corrupt"));
+    assert_eq!(fenced.get("any").await.unwrap().header.unwrap().revision, promoted_at);
+    own.assert_same(&etcd, promoted_at).await;
+    etcd.kill();
+    let last = put(&own.bob(), "key-last", "1").await;
+    assert_delivers(&mut watch, 3..=last).await;
+    assert_eq!(own.bob().lock_owner("lock").await.unwrap().unwrap().key, lock.key());
+    lock.unlock().await.unwrap();
+
+    // The lock has made revision 2.
+    let claim = replica::put(pb::PutRequest { key: "lock".into(), ..Default::default() });
+    let answer = Some(Answer::Done(Outcome::Put { prev: None }, Revision(2)));
+    let request = Request::Command(Command::Put(claim));
+    history.push(Operation { client: u32::MAX, call: 0, end: Some(0), request, answer });
+    let report = linearizability::check(&history);
+    print_note(format_args!("history: {:?}", report.as_ref().map_err(|it| it.is_undecided())));
+    match report {
+        Ok(report) => assert!(report.unknown == 0 || !matches!(victims, Victims::None)),
+        Err(why) if why.is_undecided() => return false,
+        Err(why) => panic!("seed {seed}: {why}"),
+    }
+    true
+}
+
+fn move_from(program: Option<&Path>, victims: Victims, seed: u64) {
+    block_on(LocalSet::new().run_until(async {
+        for attempt in 0..3 {
+            if move_under_load(program, victims, seed.wrapping_add(attempt)).await {
+                return;
+            }
+        }
+        panic!("seed {seed}: the checker could not decide any of three histories");
+    }));
+}
+
+#[test]
+#[ignore = "needs Go"]
+fn clients_move_from_etcd_without_a_failed_request() {
+    move_from(None, Victims::None, seed("following"));
+}
+
+#[test]
+#[ignore = "needs Go, and the output of tests/old-etcd/install in RAFT_KV_OLD_ETCD"]
+fn clients_move_from_current_and_old_etcd_in_spite_of_kills() {
+    let old = std::env::var("RAFT_KV_OLD_ETCD").expect("RAFT_KV_OLD_ETCD is set");
+    let mut random = SplitMix64::new(seed("following"));
+    for program in old.lines().map(Path::new).chain([peer::program()]) {
+        print_note(program.display());
+        block_on(check_rights(Some(program)));
+        move_from(Some(program), Victims::None, random.next());
+        let first = random.below(5) as usize;
+        let kinds = Victims::KILLED.into_iter().cycle().skip(first);
+        for victims in kinds.take(count_from_env("RAFT_KV_CUTOVER_KILLS", 5) as usize) {
+            move_from(Some(program), victims, random.next());
+        }
+    }
+}
+
+async fn check_rights(program: Option<&Path>) {
+    let etcd = Site::source(Kind::Etcd, 1, program).await;
+    put(&etcd.client("root"), "private", "1").await;
+    let own = etcd.start_follower(1, RELAY).await;
+    for user in [own.client("alice"), own.bob()] {
+        put(&user, "key-a", "1").await;
+        assert_eq!(user.get("private").await.unwrap_err().code(), Code::PermissionDenied);
+        assert_eq!(user.put("private", "2").await.unwrap_err().code(), Code::PermissionDenied);
+        assert!(user.watch(Watch::key("private")).await.is_err());
+        assert!(user.user_add("mallory", None).await.is_err());
+        assert!(user.follow_status().await.is_err() && user.fence(0, false).await.is_err());
+    }
+    let forged = own.connections("alice")[0].with_token("forged");
+    let private = pb::RangeRequest { key: "private".into(), ..Default::default() };
+    assert_eq!(forged.range(private).await.unwrap_err().code(), Code::Unauthenticated);
+    let members = own.client("root").member_list(true).await.unwrap().members;
+    assert!(members[0].client_urls[0].ends_with(&own.cluster.members[0].endpoint()));
+
+    // Changes of users count at once or within a second, wherever they are made.
+    let root = own.client("root");
+    root.user_add("carol", Some(PASSWORD)).await.unwrap();
+    etcd.client("root").user_revoke_role("alice", "team").await.unwrap();
+    until("alice is denied", async || own.client("alice").get("key-a").await.is_err()).await;
+    own.succeeds("follow promote --yes").await;
+    root.user_get("carol").await.unwrap();
+    assert!(own.client("alice").get("key-a").await.is_err());
+    put(&own.bob(), "key-a", "2").await;
+}
+
+#[test]
+#[ignore = "needs Go"]
+fn relay_gives_clients_their_own_rights() {
+    block_on(check_rights(None));
+}
+
+#[test]
+#[ignore = "needs Go"]
+fn quiet_watch_outlives_a_compaction_and_the_promotion() {
+    block_on(async {
+        let etcd = Site::source(Kind::Etcd, 1, None).await;
+        let own = etcd.start_follower(1, RELAY).await;
+        let root = own.client("root");
+        let mut watch = root.watch(Watch::key("quiet")).await.unwrap();
+        for _ in 0..5 {
+            root.compact(put(&root, "busy", "1").await, true).await.unwrap();
+        }
+        until("the compaction is copied", async || {
+            root.hash_kv(0).await.is_ok_and(|it| it.compact_revision == 6)
+        })
+        .await;
+        own.succeeds("follow promote --yes").await;
+        let revision = put(&root, "quiet", "1").await;
+        assert_delivers(&mut watch, revision..=revision).await;
+    });
+}
+
+#[test]
+#[ignore = "needs Go"]
+fn lifted_fence_is_raised_again_and_clients_can_return_to_etcd() {
+    block_on(async {
+        let mut etcd = Site::source(Kind::Etcd, 1, None).await;
+        let own = etcd.start_follower(1, RELAY).await;
+        put(&own.bob(), "key-a", "before").await;
+        own.succeeds("follow promote --yes").await;
+        let old = etcd.client("root");
+        old.disarm(old.alarms().await.unwrap().remove(0)).await.unwrap();
+        until("etcd is fenced again", async || !old.alarms().await.unwrap().is_empty()).await;
+        let revision = put(&own.bob(), "key-a", "after").await;
+
+        etcd.kill();
+        let file = own.path("back.db");
+        stdout(own.run("follow fence").await);
+        stdout(own.run(&format!("snapshot save {file}")).await);
+        let member = &mut etcd.cluster.members[0];
+        std::fs::remove_dir_all(member.data_dir()).unwrap();
+        let mut restore = std::process::Command::new(peer::program());
+        restore.args(["etcdutl", "snapshot", "restore", &file]).args(member.restore_flags());
+        stdout(restore.output().unwrap());
+        member.start();
+        own.succeeds("follow resume").await;
+        assert_eq!(put(&own.bob(), "key-a", "back").await, revision + 1);
+
+        assert_eq!(old.get_text("key-a").await.unwrap().unwrap(), "back");
+        assert_prints(&own.run("follow verify").await, true, &["equal"]);
+    });
+}

@@ -1,0 +1,185 @@
+//! A Raft-KV cluster follows another.
+
+use raft_kv_client::{Code, Get, Put, Watch};
+
+use super::site::{PASSWORD, Site, assert_delivers, put};
+use crate::support::archive::{assert_prints, stdout};
+use crate::support::block_on;
+use crate::support::cluster::Kind;
+use crate::support::store::until;
+
+async fn source() -> Site {
+    Site::source(Kind::RaftKv, 1, None).await
+}
+
+#[test]
+fn standby_has_history_leases_users_and_quotas_and_refuses_writes() {
+    block_on(async {
+        let source = source().await;
+        let root = source.client("root");
+        let lease = root.grant_lease(3600).await.unwrap().id;
+        let old = put(&root, "key-a", "old").await;
+        root.put_with(Put::new("key-a", vec![7; 5000]).lease(lease)).await.unwrap();
+        put(&root, "other", "1").await;
+        let mut standby = source.start_follower(3, &[]).await;
+        let mut watch = standby.bob().watch(Watch::prefix("key").start_revision(5)).await.unwrap();
+
+        // A linearizable read waits for the source's revision.
+        let first = put(&root, "key-b", "1").await;
+        assert_eq!(standby.bob().get_text("key-b").await.unwrap().unwrap(), "1");
+        assert_eq!(standby.bob().get("other").await.unwrap_err().code(), Code::PermissionDenied);
+        assert_prints(&standby.run("put key-b 2").await, false, &["accepts no writes"]);
+        standby.assert_same(&source, old).await;
+
+        let leader = standby.leader().await;
+        standby.cluster.members[leader].kill();
+        root.revoke_lease(lease).await.unwrap();
+        let (kept, last) =
+            (root.grant_lease(900).await.unwrap().id, put(&root, "key-c", "1").await);
+        assert_delivers(&mut watch, first..=last).await;
+        standby.start();
+        root.compact(last, false).await.unwrap();
+        root.user_add("carol", Some(PASSWORD)).await.unwrap();
+        stdout(source.run("quota set key --keys 100").await);
+        let copy = standby.client("root");
+        until("the changes without events arrive", async || {
+            copy.user_get("carol").await.is_ok()
+                && copy.leases().await.unwrap().leases.iter().map(|it| it.id).eq([kept])
+                && copy.get(Get::key("key-a").revision(old)).await.is_err()
+                && copy.quota_list().await.unwrap().len() == 1
+        })
+        .await;
+        assert_prints(&standby.run("follow verify").await, true, &[&format!("revision {last}")]);
+        assert_eq!(copy.hash_kv(0).await.unwrap().hash, root.hash_kv(0).await.unwrap().hash);
+        assert_eq!(standby.status().await["verified_revision"], last);
+    });
+}
+
+#[test]
+fn switchover_loses_nothing_and_can_be_reversed() {
+    block_on(async {
+        let mut first = source().await;
+        let lease = first.bob().grant_lease(3600).await.unwrap().id;
+        first.bob().put_with(Put::new("key-leased", "1").lease(lease)).await.unwrap();
+        let second = first.start_follower(1, &[]).await;
+        let mut watch = second.bob().watch(Watch::prefix("key")).await.unwrap();
+        assert_prints(&second.run("follow promote").await, false, &["--yes"]);
+        assert_prints(
+            &second.run("follow promote --dry-run").await,
+            true,
+            &["Nothing was changed"],
+        );
+        let before = put(&first.bob(), "key-a", "1").await;
+        assert_prints(&second.run("follow promote --yes").await, true, &["Promoted at revision 3"]);
+        assert_prints(&first.run("put key-a 2").await, false, &["fenced"]);
+        second.bob().renew_lease(lease).await.unwrap();
+        let after = put(&second.bob(), "key-a", "3").await;
+        assert_delivers(&mut watch, before..=after).await;
+
+        first.kill();
+        first.point_at(&second);
+        first.start();
+        first.until_state("fenced").await;
+        assert!(first.succeeds("follow resume").await.contains("equal up to revision 3"));
+        put(&second.bob(), "key-b", "1").await;
+        first.assert_same(&second, 0).await;
+        first.succeeds("follow promote --yes").await;
+        assert_eq!(put(&first.bob(), "key-b", "2").await, after + 2);
+        second.succeeds("follow resume").await;
+        second.assert_same(&first, 0).await;
+    });
+}
+
+#[test]
+fn promotion_without_the_source_names_the_loss_and_skips_revisions() {
+    block_on(async {
+        let mut source = source().await;
+        let revision = put(&source.bob(), "key-a", "1").await;
+        let standby = source.start_follower(1, &[]).await;
+        let promote = "follow promote --source-lost --yes";
+        assert_prints(&standby.run(promote).await, false, &["the source responds"]);
+        source.kill();
+        until("the obstacle shows", async || !standby.run("follow status").await.status.success())
+            .await;
+        assert_prints(&standby.run("get key-a --consistency=s").await, true, &["key-a"]);
+        assert_prints(&standby.run("follow promote --yes").await, false, &[]);
+        assert_prints(&standby.run(promote).await, true, &["after revision 2 are lost"]);
+        assert!(put(&standby.bob(), "key-a", "2").await > revision + 1_000_000);
+
+        source.start();
+        until("the old source is reported", async || {
+            standby.status().await["obstacles"].to_string().contains("old source")
+        })
+        .await;
+    });
+}
+
+#[test]
+fn standby_copies_again_after_the_source_has_compacted_past_it() {
+    block_on(async {
+        let source = source().await;
+        let root = source.client("root");
+        for key in ["key-kept", "key-changed", "key-deleted"] {
+            put(&root, key, &key.repeat(300)).await;
+        }
+        let mut standby = source.start_follower(1, &[]).await;
+        standby.kill();
+        root.delete("key-deleted").await.unwrap();
+        put(&root, "key-changed", "2").await;
+        let compacted = put(&root, "key-new", "1").await;
+        root.compact(compacted, true).await.unwrap();
+        put(&root, "key-new", "2").await;
+        standby.start();
+        standby.succeeds("follow verify").await;
+        standby.assert_same(&source, compacted).await;
+        let hashes =
+            [&source, &standby].map(async |it| it.client("root").hash_kv(0).await.unwrap());
+        let [theirs, own] = hashes;
+        assert_eq!(own.await.hash, theirs.await.hash);
+    });
+}
+
+#[test]
+fn source_with_other_data_breaks_following_and_keeps_the_copy() {
+    block_on(async {
+        let mut source = source().await;
+        let (data, copy) = (source.cluster.members[0].data_dir(), source.path("earlier"));
+        source.kill();
+        let copied = std::process::Command::new("cp").arg("-a").arg(&data).arg(&copy).status();
+        assert!(copied.unwrap().success());
+        source.start();
+        source.succeeds("put key-a copied").await;
+        let mut standby = source.start_follower(1, &[]).await;
+        standby.kill();
+        source.kill();
+        source.cluster.members[0].set_flag("data-dir", &copy);
+        source.start();
+        source.succeeds("put key-a other").await;
+        source.succeeds("put key-b other").await;
+        standby.start();
+        standby.until_state("broken").await;
+        for command in ["status", "verify", "promote --yes"] {
+            let output = standby.run(&format!("follow {command}")).await;
+            assert_prints(&output, false, &["differs", "key-a"]);
+        }
+        assert_prints(&standby.run("get key-a --consistency=s").await, true, &["copied"]);
+        assert_prints(&standby.run("get key-a").await, false, &["differs from its source"]);
+    });
+}
+
+#[test]
+fn cluster_with_data_refuses_to_follow() {
+    block_on(async {
+        let (source, mut used) = (source().await, Site::new(Kind::RaftKv, 1));
+        used.start();
+        used.succeeds("put own 1").await;
+        used.kill();
+        used.point_at(&source);
+        used.start();
+        let member = &mut used.cluster.members[0];
+        assert!(!member.ends().await.success() && member.log().contains("already has data"));
+        member.flags.retain(|flag| !flag.starts_with("--follow"));
+        used.start();
+        assert_eq!(used.succeeds("get own").await, "own\n1\n");
+    });
+}

@@ -1,0 +1,192 @@
+//! Sends clients' calls to the source while that still decides. Their bytes pass unchanged, in pieces.
+
+mod credentials;
+mod streams;
+mod watches;
+
+use super::router;
+use super::row::Rpc;
+use crate::base::limits::{RELAY_WINDOW_BYTES, SOURCE_PIECE_BYTES};
+use crate::net::connections::account::Priority;
+use crate::node::shared::{Needs, Shared};
+use crate::node::source::{FollowHost, SourceResponses};
+use crate::rpc::auth::TOKEN_SEPARATOR;
+use crate::rpc::call::{Call, Caller, LongMessage, Method, Origin, Responses, decode, status};
+use bytes::Bytes;
+use credentials::Client;
+use prost::Message as _;
+use proto::etcdserverpb::{AuthenticateRequest, AuthenticateResponse};
+use std::sync::Arc;
+use tonic::Status;
+
+/// The services that the source serves.
+pub(super) const SERVICES: [&str; 6] = [
+    "etcdserverpb.KV",
+    "etcdserverpb.Watch",
+    "etcdserverpb.Lease",
+    "etcdserverpb.Auth",
+    "v3lockpb.Lock",
+    "v3electionpb.Election",
+];
+
+/// The methods of `etcdserverpb.Auth` that change nothing.
+const AUTH_READS: [&str; 6] =
+    ["Authenticate", "AuthStatus", "UserGet", "UserList", "RoleGet", "RoleList"];
+
+/// An RPC, with the name of its service.
+#[derive(Clone, Copy)]
+struct Target {
+    service: &'static str,
+    rpc: &'static Rpc,
+}
+
+/// The first response of the source.
+enum Response {
+    Whole(Bytes),
+    /// Its length, and the call, which needs its connection.
+    Long(usize, SourceResponses, Arc<dyn Send + Sync>),
+}
+
+/// Returns the handler that relays an RPC, unless this cluster serves it. The members and alarms that
+/// clients see must be this cluster's, or they would return to the source.
+pub(super) fn method(service: &str, rpc: &Rpc) -> Option<Method<Shared>> {
+    let is_status = (service, rpc.name) == ("etcdserverpb.Maintenance", "Status");
+    (is_status || SERVICES.contains(&service)).then(|| match rpc.method() {
+        Method::Unary(_) => Method::Unary(unary),
+        _ => Method::Streaming(streams::relay),
+    })
+}
+
+impl Target {
+    fn of(service: &Shared, origin: Option<&Origin>) -> Result<Target, Status> {
+        let found = origin.and_then(|origin| router::of_recorder(service, &origin.rpc));
+        found.map(|(service, rpc)| Target { service, rpc }).ok_or_else(status::dropped)
+    }
+
+    fn path(self) -> String {
+        format!("/{}/{}", self.service, self.rpc.name)
+    }
+}
+
+fn host(service: &Shared) -> Result<FollowHost<'_>, Status> {
+    let config = service.config.follow.as_ref().ok_or_else(status::dropped)?;
+    Ok(FollowHost { service, config, window: RELAY_WINDOW_BYTES })
+}
+
+fn unary(service: &Arc<Shared>, caller: &Caller, message: Bytes, call: Call) {
+    let target = match Target::of(service, call.origin()) {
+        Ok(target) => target,
+        Err(status) => return call.refuse(&status),
+    };
+    let (service, client) = (Arc::clone(service), Client::of(caller));
+    let share = (Arc::clone(&call.budget), Priority::Normal);
+    let waits = ["Lock", "Campaign"].contains(&target.rpc.name);
+    let relayed = {
+        let (service, message) = (Arc::clone(&service), message.clone());
+        async move {
+            let relayed = relay_unary(&service, target, &client, &message);
+            let response = if waits {
+                // A claim is the same if it is made again, so this cluster continues the wait.
+                let lasting = Arc::clone(&service).serve_lasting(share, Needs::NOTHING, relayed);
+                tokio::select! {
+                    response = lasting => response?,
+                    () = streams::until_local(&service) => None,
+                }
+            } else {
+                relayed.await?
+            };
+            Ok((response, client))
+        }
+    };
+    let start = move |call: Call| {
+        call.after(relayed, move |call, (response, client)| match response {
+            Some(response) => respond(call, response),
+            None => service.serve_here(target.rpc, client.into_caller(), message, call),
+        });
+    };
+    // Only a call that waits for others gives up its part in the backpressure of its connection.
+    if waits { call.when_room(start) } else { start(call) }
+}
+
+/// Returns the source's response; `None` if this cluster must serve the call.
+async fn relay_unary(
+    service: &Shared,
+    target: Target,
+    client: &Client,
+    message: &Bytes,
+) -> Result<Option<Response>, Status> {
+    let (host, path, name) = (host(service)?, &target.path(), target.rpc.name);
+    let changes_users = target.service == "etcdserverpb.Auth" && !AUTH_READS.contains(&name);
+    let send = || async move {
+        // From before the source checks the password.
+        let cluster = Arc::clone(&service.published.load().cluster);
+        let source = service.link.source(service).await?;
+        let credentials = client.credentials(service, &source, name).await?;
+        credentials.authorize(service, name, message)?;
+        let call = (&path[..], client.headers());
+        let request = source.connection.request(call, &credentials.sent, (message, false));
+        let mut responses = request.await.map_err(|status| credentials.explained(status))?;
+        let len = responses.begin().await?.ok_or_else(status::dropped)?;
+        if len > SOURCE_PIECE_BYTES {
+            return Ok(Response::Long(len, responses, source));
+        }
+        let mut response = responses.bytes().await?.fields;
+        responses.end().await?;
+        if name == "Authenticate" && cluster.auth.is_enabled() {
+            response = with_own_token(service, &cluster.auth, message.clone(), response)?;
+        }
+        Ok(Response::Whole(response))
+    };
+    follow::relay(&host, changes_users, send).await
+}
+
+/// Adds a token of this cluster to the source's. It identifies the client for the calls that are not
+/// relayed, and after the promotion.
+fn with_own_token(
+    service: &Shared,
+    auth: &replica::Auth,
+    request: Bytes,
+    response: Bytes,
+) -> Result<Bytes, Status> {
+    let (AuthenticateRequest { name, .. }, mut response): (_, AuthenticateResponse) =
+        (decode(request)?, decode(response)?);
+    if auth.user(name.as_bytes()).is_some()
+        && let Ok(own) = service.identifier.issue(&name, auth)
+    {
+        response.token = format!("{}{}{own}", response.token, char::from(TOKEN_SEPARATOR));
+    }
+    Ok(response.encode_to_vec().into())
+}
+
+fn respond(call: Call, response: Response) {
+    match response {
+        Response::Whole(bytes) => call.when_charged(bytes.len(), move |call, charge| {
+            let mut message = LongMessage::new(charge);
+            message.add_bytes(&bytes);
+            call.send(message.finish());
+        }),
+        Response::Long(len, mut source, connection) => {
+            call.answer_piecewise(move |mut responses| async move {
+                let _connection = connection;
+                pass_message(len, &mut source, &mut responses).await?;
+                source.end().await
+            });
+        }
+    }
+}
+
+/// Sends the source's current message, as fast as the client takes it.
+async fn pass_message(
+    len: usize,
+    source: &mut SourceResponses,
+    responses: &mut Responses,
+) -> Result<(), Status> {
+    responses.start_message(len).await?;
+    loop {
+        let piece = source.bytes().await?;
+        responses.send_encoded(piece.fields).await?;
+        if piece.is_last {
+            return Ok(());
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! What a member may serve while its cluster follows another, or is fenced.
+
+use crate::node::shared::Shared;
+use crate::rpc::call::status;
+use replica::ReadState;
+use tonic::Status;
+use tracing::info;
+use wire::checkpoint::following::Phase;
+
+/// The part of the state of following that ends lasting calls.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Continuity {
+    /// Counts the changes of the store that watchers cannot follow.
+    pub jumps: u64,
+    pub is_fenced: bool,
+    /// Whether this member sends its clients' calls to the source.
+    pub relays: bool,
+}
+
+impl Shared {
+    /// Returns whether the cluster follows another, or is about to because of this member's flags.
+    #[inline]
+    pub fn needs_source(&self, state: &ReadState) -> bool {
+        let following = &state.cluster.following;
+        following.follows()
+            || self.config.follow.is_some() && following.is_unused(&state.view, &state.cluster.auth)
+    }
+
+    /// Returns whether the cluster decides about its own data.
+    #[inline]
+    pub fn is_primary(&self, state: &ReadState) -> bool {
+        state.cluster.following.is_primary()
+            && (self.config.follow.is_none() || !self.needs_source(state))
+    }
+
+    /// Returns whether the source serves this member's clients.
+    pub fn relays(&self, state: &ReadState) -> bool {
+        self.config.follow.as_ref().is_some_and(|it| it.relays) && self.needs_source(state)
+    }
+
+    /// Refuses a write, or a renewal, unless this cluster decides about it.
+    ///
+    /// # Errors
+    /// The reason, with the action to take.
+    #[inline]
+    pub fn check_primary(&self) -> Result<(), Status> {
+        if self.is_primary(&self.published.load()) { Ok(()) } else { Err(status::not_primary()) }
+    }
+
+    /// Completes a read barrier: a standby must also reach its source's current revision.
+    ///
+    /// # Errors
+    /// When the cluster is fenced, or the source does not respond.
+    pub async fn reach_source(&self) -> Result<(), Status> {
+        let reached = async {
+            // During a cutover the source is fenced, and the cutover may be undone.
+            let revision = loop {
+                match self.link.current_revision(self).await {
+                    Some(revision) => break revision,
+                    None => tokio::time::sleep(self.config.heartbeat).await,
+                }
+            };
+            loop {
+                let published = self.following_changed.notified();
+                if self.published.load().view.revision().0 >= revision {
+                    return;
+                }
+                published.await;
+            }
+        };
+        let settled = async {
+            loop {
+                let (published, state) =
+                    (self.following_changed.notified(), self.published.load_full());
+                match state.cluster.following.phase() {
+                    _ if self.is_primary(&state) => return Ok(()),
+                    Phase::Fenced => return Err(status::fenced()),
+                    // The source's revisions are no longer those of this store.
+                    _ if !state.cluster.following.difference.is_empty() => {
+                        return Err(Status::failed_precondition(
+                            "raft-kv: this standby differs from its source; see `raft-kv follow status`",
+                        ));
+                    }
+                    _ => drop(state),
+                }
+                published.await;
+            }
+        };
+        let either = async {
+            tokio::select! {
+                biased;
+                settled = settled => settled,
+                () = reached => Ok(()),
+            }
+        };
+        tokio::time::timeout(self.config.request_timeout(), either).await.unwrap_or_else(|_| {
+            Err(Status::unavailable(
+                "raft-kv: a standby's linearizable read needs its source, which does not respond or is \
+                 far ahead; read serializably, or see `raft-kv follow status`",
+            ))
+        })
+    }
+
+    /// Waits until the published state holds every write that any cluster acknowledged before the call.
+    ///
+    /// # Errors
+    /// Those of [`Shared::read_barrier`] and [`Shared::reach_source`].
+    pub async fn key_barrier(&self) -> Result<(), Status> {
+        self.read_barrier().await?;
+        if self.is_primary(&self.published.load()) {
+            Ok(())
+        } else {
+            Box::pin(self.reach_source()).await
+        }
+    }
+
+    /// Returns the part of a state that ends lasting calls.
+    pub fn continuity_of(&self, state: &ReadState) -> Continuity {
+        let following = &state.cluster.following;
+        let is_fenced = following.phase() == Phase::Fenced;
+        Continuity { jumps: following.jumps, is_fenced, relays: self.relays(state) }
+    }
+
+    /// Wakes those who wait for a state that was just published.
+    pub(crate) fn note_following(&self, before: &ReadState, now: &ReadState) {
+        let (was, is) = (&before.cluster.following, &now.cluster.following);
+        let status = |state: &ReadState| {
+            (state.status.leader, state.has_quorum, state.cluster.feature_level)
+        };
+        let has_changed = !std::ptr::eq(was, is) && was != is;
+        if has_changed
+            || self.config.follow.is_some() && (!is.is_primary() || status(before) != status(now))
+        {
+            self.following_changed.notify_waiters();
+        }
+        if has_changed || self.config.follow.is_some() {
+            let new = self.continuity_of(now);
+            self.continuity.send_if_modified(|old| std::mem::replace(old, new) != new);
+        }
+        if was.phase != is.phase && self.ready.initialized() {
+            info!(
+                phase = is.phase().as_str_name().to_lowercase(),
+                "the state of following has changed"
+            );
+        }
+    }
+}

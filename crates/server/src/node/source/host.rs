@@ -1,0 +1,134 @@
+//! A running member, as the crate `follow` sees it.
+
+use super::SourceConnection;
+use crate::base::limits::FOLLOW_FREE_BYTES_MIN;
+use crate::node::shared::Shared;
+use crate::node::threads::pending_requests::submit_and_wait;
+use crate::rpc::auth::simple_token::SimpleToken;
+use crate::rpc::call::status;
+use crate::settings::follow::FollowConfig;
+use bytes::Bytes;
+use follow::State;
+use replica::{Actor, Input, Proposal, Reply, RequestKind};
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt as _;
+use std::sync::Arc;
+use tonic::Status;
+
+/// A member with `--follow`. Its requests must run on a thread that takes requests.
+pub struct FollowHost<'a> {
+    pub service: &'a Shared,
+    pub config: &'a FollowConfig,
+    /// The bytes of each call that the source may send before they are read.
+    pub window: u32,
+}
+
+/// A file without a name in the data directory.
+pub struct ScratchFile(File);
+
+impl Shared {
+    /// Commits a request of this member about following. Returns false if it was void.
+    ///
+    /// # Errors
+    /// When it is refused, or its outcome is unknown.
+    pub async fn propose_following(
+        &self,
+        kind: RequestKind,
+        request: &[u8],
+    ) -> Result<bool, Status> {
+        if self.published.load().cluster.feature_level < RequestKind::Follow.level() {
+            return Err(Status::failed_precondition(
+                "raft-kv: not all members have started with a release that can follow or be fenced",
+            ));
+        }
+        let proposal = Proposal::encoded_for(&Actor::Member, kind, request);
+        match submit_and_wait(|request| Input::Propose { request, proposal }).await {
+            Reply::Recorded | Reply::AppliedLazily { .. } => Ok(true),
+            Reply::Applied { outcome, .. } => Ok(outcome.is_ok()),
+            Reply::Void | Reply::Denied(_) => Ok(false),
+            reply => Err(status::failed(&reply, status::Access::Write)),
+        }
+    }
+}
+
+impl follow::Member for FollowHost<'_> {
+    fn state(&self) -> State {
+        let state = self.service.published.load();
+        State { cluster: Arc::clone(&state.cluster), store: state.stored().clone() }
+    }
+
+    async fn until(&self, holds: impl Fn(&State) -> bool) -> State {
+        loop {
+            let published = self.service.following_changed.notified();
+            if let Some(state) = Some(self.state()).filter(&holds) {
+                return state;
+            }
+            published.await;
+        }
+    }
+
+    async fn catch_up(&self) -> Result<(), Status> {
+        self.service.read_barrier().await
+    }
+
+    async fn propose(&self, kind: RequestKind, request: Bytes) -> Result<bool, Status> {
+        self.service.propose_following(kind, &request).await
+    }
+}
+
+impl follow::Host for FollowHost<'_> {
+    type Connection = SourceConnection;
+    type Scratch = ScratchFile;
+
+    fn cluster_id(&self) -> u64 {
+        self.service.setup.cluster.id.0
+    }
+
+    fn urls(&self) -> &[String] {
+        &self.config.urls
+    }
+
+    async fn connect(&self, url: &str) -> Result<SourceConnection, Status> {
+        SourceConnection::connect(self.config, url, self.window).await
+    }
+
+    fn scratch(&self, bytes: u64) -> io::Result<ScratchFile> {
+        let file = ScratchFile(tempfile::tempfile_in(&self.service.setup.dir.files)?);
+        file.check_space(bytes).map(|()| file)
+    }
+
+    fn secret(&self) -> io::Result<Bytes> {
+        SimpleToken::new_key().ok_or_else(|| io::Error::other("cannot generate a key for tokens"))
+    }
+}
+
+impl ScratchFile {
+    fn check_space(&self, bytes: u64) -> io::Result<()> {
+        let volume = rustix::fs::fstatvfs(&self.0)?;
+        let needed = bytes.saturating_add(FOLLOW_FREE_BYTES_MIN);
+        if volume.f_bavail.saturating_mul(volume.f_frsize) >= needed {
+            return Ok(());
+        }
+        // Rounded, so that the text of the obstacle stays the same.
+        let gibibytes = needed.div_ceil(1 << 30);
+        Err(io::Error::other(format!("it needs up to {gibibytes} GiB of free space; add space")))
+    }
+}
+
+impl follow::Scratch for ScratchFile {
+    fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        self.check_space(bytes.len() as u64)?;
+        self.0.write_all_at(bytes, offset)
+    }
+}
+
+impl snapshot::Source for ScratchFile {
+    fn bytes(&self) -> io::Result<u64> {
+        snapshot::Source::bytes(&self.0)
+    }
+
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        self.0.read_exact_at(buffer, offset)
+    }
+}

@@ -1,0 +1,13 @@
+//! This member's calls at the cluster that it follows, and its part in the crate `follow`.
+
+mod connection;
+mod host;
+mod link;
+mod responses;
+mod rights;
+
+pub use connection::{Credentials, SourceConnection, SourceRequests};
+pub use host::FollowHost;
+pub use link::Link;
+pub use responses::SourceResponses;
+pub use rights::{INVALID_TOKEN, SourceRights};

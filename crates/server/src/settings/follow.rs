@@ -1,0 +1,103 @@
+//! The flags for following another cluster.
+
+use crate::settings::error::ConfigError;
+use crate::settings::flags::Flags;
+use crate::settings::tls::TlsSettings;
+use crate::settings::typed_values::urls;
+use raft_kv_client::transport::Endpoint;
+use raft_kv_client::{Options, Tls};
+use std::path::{Path, PathBuf};
+
+/// The flags that need `--follow`.
+const DEPENDENT: [&str; 6] = [
+    "follow-cacert",
+    "follow-cert",
+    "follow-key",
+    "follow-user",
+    "follow-password-file",
+    "follow-relay",
+];
+
+/// The source, and how this member calls it.
+#[derive(Clone, Debug)]
+pub struct FollowConfig {
+    /// The client URLs of its members.
+    pub urls: Vec<String>,
+    /// The TLS of the connections.
+    pub options: Options,
+    /// Whether they present a certificate, which may name a user.
+    pub has_certificate: bool,
+    /// The user, and the file with its password.
+    pub login: Option<(String, PathBuf)>,
+    /// Whether the source serves this member's clients until the promotion.
+    pub relays: bool,
+}
+
+/// Reads the flags; `None` without `--follow`.
+///
+/// # Errors
+/// The first value or file that cannot be used.
+pub fn follow_config(
+    given: &Flags,
+    client_tls: Option<&TlsSettings>,
+) -> Result<Option<FollowConfig>, ConfigError> {
+    let conflict = |text: String| Err(ConfigError::Conflict(text));
+    let value = |flag| Some(given.value(flag)).filter(|it| !["", "false"].contains(it));
+    let Some(list) = value("follow") else {
+        let unused = DEPENDENT.into_iter().find(|flag| value(flag).is_some());
+        return unused.map_or(Ok(None), |flag| conflict(format!("--{flag} needs --follow")));
+    };
+    let pair = |one, other| match (value(one), value(other)) {
+        (Some(_), None) | (None, Some(_)) => {
+            Err(ConfigError::Conflict(format!("--{one} and --{other} need each other")))
+        }
+        (one, other) => Ok(one.zip(other)),
+    };
+    let (identity, login) =
+        (pair("follow-cert", "follow-key")?, pair("follow-user", "follow-password-file")?);
+    let tls = value("follow-cacert").map(|ca| Tls::new().ca_file(ca));
+    let tls = identity
+        .map(|(cert, key)| tls.clone().unwrap_or_default().identity_files(cert, key))
+        .or(tls);
+    let config = FollowConfig {
+        urls: list.split(',').map(|url| url.trim().to_owned()).collect(),
+        options: tls.into_iter().fold(Options::default(), Options::tls),
+        has_certificate: identity.is_some(),
+        login: login.map(|(user, file)| (user.to_owned(), file.into())),
+        relays: given.is_on("follow-relay"),
+    };
+    if let Some(error) = config.urls.iter().find_map(|it| Endpoint::new(it, &config.options).err())
+    {
+        return conflict(format!("cannot use --follow: {error}"));
+    }
+    if let Some(Err(error)) = config.login.as_ref().map(|(_, file)| read_password(file)) {
+        return conflict(error);
+    }
+    let mut listened = urls(given, "listen-client-urls")?;
+    listened.extend(urls(given, "listen-client-http-urls")?);
+    let demands_certificates = client_tls.is_some_and(|tls| tls.requires_certificate)
+        && listened.iter().all(|url| url.is_tls());
+    if config.relays && config.has_certificate && !demands_certificates {
+        return conflict(
+            "--follow-relay would let clients without a certificate use --follow-cert; set \
+             --client-cert-auth and --trusted-ca-file, and listen for clients with TLS only"
+                .to_owned(),
+        );
+    }
+    Ok(Some(config))
+}
+
+/// Returns the first line of a file.
+///
+/// # Errors
+/// When it cannot be read, or that line is empty.
+pub fn read_password(file: &Path) -> Result<String, String> {
+    let why = match std::fs::read_to_string(file) {
+        Ok(text) => match text.trim_start_matches('\u{feff}').lines().next() {
+            Some(line) if !line.is_empty() => return Ok(line.to_owned()),
+            _ => "its first line is empty".to_owned(),
+        },
+        Err(error) => error.to_string(),
+    };
+    Err(format!("cannot use --follow-password-file {}: {why}", file.display()))
+}

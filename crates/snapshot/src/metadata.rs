@@ -1,0 +1,61 @@
+//! The contents of a snapshot besides its keys.
+
+use crate::error::Error;
+use crate::schema::{self, Bucket};
+use prost::Message;
+use replica::EtcdAuth;
+
+/// The newest storage version whose schema is known, as major and minor number.
+const STORAGE_VERSION_MAX: (u64, u64) = (3, 7);
+
+#[derive(Default)]
+pub(crate) struct Metadata {
+    pub(crate) auth: EtcdAuth,
+    /// The id and the time-to-live of each lease.
+    pub(crate) leases: Vec<(i64, i64)>,
+    /// The greater of the finished and the scheduled compaction.
+    pub(crate) compacted: Option<i64>,
+}
+
+impl Metadata {
+    /// Takes a record of any bucket.
+    pub(crate) fn add(&mut self, bucket: Bucket, key: &[u8], value: &[u8]) -> Result<(), Error> {
+        let malformed = || Error::corrupt("the state of authentication is malformed");
+        match (bucket, key) {
+            (Bucket::Leases, _) => {
+                let schema::Lease { id, ttl } = decode(value, "lease")?;
+                self.leases.push((id, ttl));
+            }
+            (Bucket::Users, _) => self.auth.users.push(decode(value, "user")?),
+            (Bucket::Roles, _) => self.auth.roles.push(decode(value, "role")?),
+            (Bucket::Auth, schema::AUTH_ENABLED) => match value {
+                [flag @ (0 | 1)] => self.auth.is_enabled = *flag == 1,
+                _ => return Err(malformed()),
+            },
+            (Bucket::Auth, schema::AUTH_REVISION) => {
+                self.auth.revision = u64::from_be_bytes(value.try_into().map_err(|_| malformed())?);
+            }
+            (Bucket::Meta, schema::FINISHED_COMPACTION | schema::SCHEDULED_COMPACTION) => {
+                self.compacted = self.compacted.max(Some(schema::decode_revision(value)?.0));
+            }
+            (Bucket::Meta, schema::STORAGE_VERSION) => check_storage_version(value)?,
+            (Bucket::Keys | Bucket::Auth | Bucket::Meta | Bucket::Other, _) => {}
+        }
+        Ok(())
+    }
+}
+
+fn decode<M: Message + Default>(value: &[u8], what: &str) -> Result<M, Error> {
+    M::decode(value).map_err(|_| Error::corrupt(format_args!("a {what} is malformed")))
+}
+
+/// Refuses a newer schema, whose additions would be dropped silently. Like etcd, it ignores a
+/// version that it cannot parse.
+fn check_storage_version(value: &[u8]) -> Result<(), Error> {
+    let text = String::from_utf8_lossy(value);
+    let mut numbers = text.split('.').map(|number| number.parse::<u64>().ok());
+    match numbers.next().flatten().zip(numbers.next().flatten()) {
+        Some(version) if version > STORAGE_VERSION_MAX => Err(Error::TooNew(text.into_owned())),
+        _ => Ok(()),
+    }
+}
