@@ -42,14 +42,17 @@ pub(crate) fn encode(
         None if !compresses => (PLAIN, content),
         None => (COMPRESSED, compress(content)?.into()),
         Some(key) => {
-            let compressed = compress(content)?;
+            let bytes_max = zstd::zstd_safe::compress_bound(content.len());
             // The header of age has 2 KiB, and each chunk of 64 KiB has a tag.
-            let mut body = Vec::with_capacity(compressed.len() + compressed.len() / 4096 + 4096);
+            let mut body = Vec::with_capacity(bytes_max + bytes_max / 4096 + 4096);
             body.extend(key.id.0);
             let encryptor = age::Encryptor::with_recipients(std::iter::once(&key.recipient as _));
-            let mut writer = encryptor.map_err(io::Error::other)?.wrap_output(body)?;
-            writer.write_all(&compressed)?;
-            (ENCRYPTED, writer.finish()?.into())
+            let encrypted = encryptor.map_err(io::Error::other)?.wrap_output(body)?;
+            // Straight into the cipher, which saves a copy of the object in memory.
+            let mut writer = zstd::Encoder::new(encrypted, ZSTD_LEVEL)?;
+            writer.set_pledged_src_size(Some(content.len() as u64))?;
+            writer.write_all(&content)?;
+            (ENCRYPTED, writer.finish()?.finish()?.into())
         }
     };
     let header = Bytes::from([&MAGIC[..], &version.to_le_bytes()].concat());

@@ -88,8 +88,8 @@ pub struct ArchivedKeys {
     pub revision: i64,
     /// The Unix time of that state.
     pub second: u64,
-    /// The keys, in ascending order.
-    pub kvs: Vec<KeyValue>,
+    /// The keys, in ascending order. Each value is read when its key is taken.
+    pub kvs: Box<dyn ExactSizeIterator<Item = Result<KeyValue, String>>>,
 }
 
 /// Runs the command. The caller supplies `read_archive`, because that needs the server's crates.
@@ -154,7 +154,7 @@ impl Undelete {
             match resolved {
                 Resolved::Earlier(_) if self.archive(session, client).await.is_ok() => self.at,
                 Resolved::Revision(revision) | Resolved::Earlier(revision) => {
-                    let past = PastKeys::Cluster(Box::new(self.pages(client, revision)));
+                    let past = &mut PastKeys::Cluster(Box::new(self.pages(client, revision)));
                     match Plan::new(client, self, revision, past).await {
                         Err(error) if error.is_compacted() => print_error(format_args!(
                             "Revision {revision} has been compacted; looking for it in the archive."
@@ -178,8 +178,11 @@ impl Undelete {
         let query = ArchiveQuery { url, key_file, history, at, range: self.range() };
         let ArchivedKeys { revision, second, kvs } =
             read_archive(query).await.map_err(Failure::error)?;
-        let past = PastKeys::Archive(kvs.into_iter());
-        let mut plan = Plan::new(client, self, revision, past).await?;
+        let mut past = PastKeys::Archive(kvs, None);
+        let mut plan = Plan::new(client, self, revision, &mut past).await?;
+        if let PastKeys::Archive(_, Some(error)) = past {
+            return Err(Failure::error(format!("{error}. Nothing was changed")));
+        }
         (plan.second, plan.is_from_archive) = (Some(second), true);
         Ok(plan)
     }

@@ -161,6 +161,10 @@ impl Error {
             | Code::Unimplemented
             | Code::Unauthenticated => Error::Refused { code, message },
             Code::DataLoss if message == CORRUPT => Error::Refused { code, message },
+            // No member has the value, so a retry would fail too.
+            Code::DataLoss if safe_to_repeat && message.contains("cannot read a value") => {
+                Error::Refused { code, message }
+            }
             _ if changed_nothing => Error::Unavailable { code, message },
             _ => Error::OutcomeUnknown { code, message },
         }

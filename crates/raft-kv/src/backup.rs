@@ -13,7 +13,7 @@ use raft_kv_client::KeyValue;
 use source::{ArchiveFlags, Source, StateFlags};
 use std::path::PathBuf;
 use std::process::ExitCode;
-use store::{HasValues, Purpose, Range, Revision};
+use store::{Purpose, Range, Revision};
 
 /// More revisions than a cluster is likely to have had after the restored state.
 const DEFAULT_BUMP: u64 = 1_000_000_000;
@@ -88,18 +88,19 @@ pub async fn read_archive(query: ArchiveQuery) -> Result<ArchivedKeys, String> {
     let source = Source::open(&url, key_file.as_deref())?.with_scratch(&std::env::temp_dir());
     let loaded = source.load(Some(&history), point, false).await?;
     let view = loaded.dataset.store.view();
-    let mut found =
+    let found =
         view.first_keys(&Range { key, range_end, ..Range::default() }, usize::MAX, usize::MAX);
-    found.read_values(Purpose::Scan).map_err(|error| error.to_string())?;
-    let kvs = found.into_iter().map(|kv| KeyValue {
-        key: kv.key,
-        create_revision: kv.create_revision.0,
-        mod_revision: kv.mod_revision.0,
-        version: kv.version,
-        value: kv.value.into_bytes(),
-        lease: kv.lease.0,
+    let kvs = found.into_iter().map(|kv| {
+        Ok(KeyValue {
+            key: kv.key,
+            create_revision: kv.create_revision.0,
+            mod_revision: kv.mod_revision.0,
+            version: kv.version,
+            value: kv.value.read(Purpose::Scan).map_err(|error| error.to_string())?,
+            lease: kv.lease.0,
+        })
     });
-    Ok(ArchivedKeys { revision: view.revision().0, second: loaded.second, kvs: kvs.collect() })
+    Ok(ArchivedKeys { revision: view.revision().0, second: loaded.second, kvs: Box::new(kvs) })
 }
 
 async fn restore(options: &Restore) -> Result<(), String> {

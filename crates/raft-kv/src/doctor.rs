@@ -109,7 +109,8 @@ fn with_values(
     }
     if corrupt.iter().any(|file| !file.versions.is_empty()) {
         let values = "it fetches the corrupt values from the other members. If none has them, reads \
-                      of these keys fail until they are overwritten or deleted";
+                      of these keys fail until they are overwritten or deleted, and if an entry of its log needs \
+                      one, it serves nothing until you restore a backup";
         outlook = if was_intact {
             format!("the member will start, and {values}")
         } else {

@@ -1,9 +1,13 @@
 //! Combines the surviving data directories of a cluster, and creates a new cluster from the most
 //! up-to-date one.
 
+mod values;
+
+use replica::{CorruptValues, corrupt_values};
 use replica::{Diagnosis, StorageError, combine, diagnose, readable_after};
 use server::PeerAddresses;
 use server::cluster::{Cluster, label};
+use std::cmp::Reverse;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use wal::{FileDisk, Lockable as _, LockedDisk, OverlayDisk, Wal, WalError};
@@ -41,6 +45,8 @@ struct Survivor<'a> {
     is_completed: bool,
     /// Whether its member was excluded as stale, or for having another history.
     is_excluded: bool,
+    /// Its data files with corrupt values, which a start does not read.
+    values: Vec<CorruptValues>,
 }
 
 /// Prints how far each log reaches and what may be lost. With `--new-cluster`, creates the cluster.
@@ -72,7 +78,10 @@ fn recover(options: &Options) -> Result<(), String> {
     let best = survivors
         .iter()
         .rev()
-        .max_by_key(|one| (one.diagnosis.has, one.diagnosis.is_whole(), !one.is_completed))
+        .max_by_key(|one| {
+            let is_intact = !one.is_completed && one.values.is_empty();
+            (one.diagnosis.has, one.diagnosis.is_whole(), is_intact, Reverse(one.values.len()))
+        })
         .expect("one is required");
     let path = best.path.display();
     survivors.iter().map(Survivor::line).for_each(print);
@@ -81,7 +90,9 @@ fn recover(options: &Options) -> Result<(), String> {
     if let Some(warning) = server::unchecked_members(&best.cluster, &PeerAddresses::default()) {
         print(format!("Warning: {warning}."));
     }
-    let discarded = readable_data_lost(best, &survivors)?;
+    let others = disks_except(&survivors, best.path);
+    let discarded = [readable_data_lost(best, &survivors)?, values::lost(&best.values, &others)];
+    let discarded = discarded.into_iter().flatten().reduce(|one, other| format!("{one}\n{other}"));
     if !options.new_cluster {
         discarded.into_iter().for_each(print);
         print(
@@ -114,6 +125,7 @@ fn force(
     }
     let (others, mut cluster) = (disks_except(survivors, best.path), best.cluster.clone());
     let report = &mut |piece| print(format!("restored {piece}"));
+    values::restore(&best.values, best.locked.disk(), &others, &print)?;
     server::force_new_cluster(&best.locked, &others, report, &mut cluster)
 }
 
@@ -177,7 +189,12 @@ impl Survivor<'_> {
         let cluster = server::read_members_for_recovery(&dir.files)?;
         let diagnosis = diagnose(locked.disk())?;
         let is_excluded = server::exclusion(&dir).is_some();
-        Ok(Survivor { path, locked, cluster, diagnosis, is_completed: false, is_excluded })
+        let mut progress = cli::Progress::new("checking values");
+        // The diagnosis has the cause if this fails.
+        let values = corrupt_values(locked.disk(), &mut |done, total| progress.set(done, total));
+        let mut values = values.unwrap_or_default();
+        values.retain(|file| !file.versions.is_empty());
+        Ok(Survivor { path, locked, cluster, diagnosis, is_completed: false, is_excluded, values })
     }
 
     /// Diagnoses the directory as it would be with the pieces of the `others`. Changes no file.
@@ -204,8 +221,12 @@ impl Survivor<'_> {
             _ if self.is_completed => "; its corrupt parts can be restored",
             _ => "",
         };
-        let lines: String =
-            self.diagnosis.damages.iter().map(|it| format!("\n  DAMAGED {it}")).collect();
+        let values = self
+            .values
+            .iter()
+            .map(|it| format!("{}: {} values are corrupt", it.file, it.versions.len()));
+        let damages = self.diagnosis.damages.iter().cloned().chain(values);
+        let lines: String = damages.map(|it| format!("\n  DAMAGED {it}")).collect();
         format!(
             "{}: member {member} has the log up to term {}, index {}{damage}{lines}",
             self.path.display(),

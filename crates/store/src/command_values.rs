@@ -6,13 +6,17 @@
 //! eviction can starve it.
 
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use values::{Purpose, ReadError, Unreadable, Value};
 
-use crate::command::{Command, CompareResult, CompareTarget, Op, Put, Refusal, Txn};
-use crate::cost_limits::CostMeter;
+use crate::command::{
+    Command, Compare, CompareResult, CompareTarget, Op, Operand, Put, Refusal, Txn,
+};
+use crate::cost_limits::{CostLimits, CostMeter};
 use crate::record::{Address, Record};
+use crate::span::Span;
 use crate::view::{View, holds_for, satisfies};
 
 /// The source of a command's separate values. The default has only those in memory.
@@ -122,10 +126,15 @@ impl ValueRequest {
     /// writes may come first, so this also reads the single keys of the branches that are not taken now.
     ///
     /// # Errors
-    /// When a value cannot be read.
-    pub fn check(&self) -> Result<(), Unreadable> {
+    /// When a value cannot be read, or the compares may read more than
+    /// [`CostLimits::COMPARED_BYTES_MAX`]. All writes would wait for those reads at every member.
+    pub fn check(&self) -> Result<(), Refusal> {
+        let (view, command) = &*self.0;
+        if let Command::Txn(txn) = command {
+            view.charge_compared(txn, &mut { CostLimits::COMPARED_BYTES_MAX })?;
+        }
         self.read()?;
-        self.0.0.read_single_keys(&self.0.1, Source::Disk).map(drop)
+        Ok(view.read_single_keys(command, Source::Disk).map(drop)?)
     }
 }
 
@@ -143,6 +152,29 @@ impl View {
     /// all members whose new values are separate.
     pub(crate) fn has_separate_values(&self) -> bool {
         self.cost_limits.separate_bytes_min.is_some() || self.history.sizes().separate > 0
+    }
+
+    /// Subtracts the separate values that the compares of ranges may read, in any branch.
+    fn charge_compared(&self, txn: &Txn, left: &mut u64) -> Result<(), Refusal> {
+        let is_of_range =
+            |it: &&Compare| it.target == CompareTarget::Value && !it.range_end.is_empty();
+        for compare in txn.compare.iter().filter(is_of_range) {
+            let orders = matches!(compare.result, CompareResult::Greater | CompareResult::Less);
+            let given = if let Operand::Value(given) = &compare.operand { given.len() } else { 0 };
+            self.scan_live(&Span::new(&compare.key, &compare.range_end), &mut |record| {
+                let len = record.value_len();
+                let is_read = record.is_separate && (orders || len == given);
+                *left = left.saturating_sub(if is_read { len as u64 } else { 0 });
+                if *left == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            });
+            if *left == 0 {
+                return Err(Refusal::TooManyBytes { max: CostLimits::COMPARED_BYTES_MAX });
+            }
+        }
+        txn.success.iter().chain(&txn.failure).try_for_each(|op| match op {
+            Op::Txn(txn) => self.charge_compared(txn, left),
+            Op::Put(_) | Op::Range(_) | Op::DeleteRange(_) | Op::Empty => Ok(()),
+        })
     }
 
     /// Evaluates the compares on a transaction's path, and reads the values that its puts keep.

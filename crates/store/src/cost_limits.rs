@@ -56,6 +56,8 @@ impl CostLimits {
     /// Maximum bytes of values that the puts of one command keep, once values are separate. They are
     /// in memory twice until the next checkpoint, and no longer limited by the size of the store.
     pub const KEPT_BYTES_MAX: u64 = 64 << 20;
+    /// The bytes of separate values from which a member does not propose a write that compares ranges.
+    pub const COMPARED_BYTES_MAX: u64 = 256 << 20;
     /// The value of `steps_max` with slices: a transaction is decoded and checked in one step.
     pub const SLICED_STEPS_MAX: usize = 100_000;
 

@@ -20,8 +20,9 @@ use wire::checkpoint::DataFile;
 
 /// The longest time until a base that is due is begun.
 const CHECK_MAX: Duration = Duration::from_millis(250);
-/// Data files that are uploaded at the same time.
-const PARALLEL_FILES: usize = 2;
+/// The size of segments from which two data files are uploaded at the same time. A member with less
+/// memory has smaller segments.
+const PARALLEL_FROM_BYTES: usize = 8 << 20;
 
 /// Data files in the archive, by the digest of their content.
 type Uploaded = BTreeMap<u64, DataName>;
@@ -86,6 +87,7 @@ impl<M: Member> Uploader<'_, M> {
         // The member removes files when a later checkpoint no longer needs them. That checkpoint
         // shares all others, so each attempt has less to do.
         let (name, manifest) = loop {
+            self.refuse_lost(self.member.state().view.cache().lost().len())?;
             let (index, revision, mark) = usable_checkpoint(self.member, oldest).await?;
             let name =
                 BaseName { index, mark, revision, second: self.member.unix_time().as_secs() + 1 };
@@ -96,6 +98,7 @@ impl<M: Member> Uploader<'_, M> {
             }
             sleep(POLL).await;
         };
+        self.refuse_lost(manifest.files().iter().map(|file| file.lost.len()).sum())?;
         // Or a new leader would continue after this base, and leave a gap before it. The first base
         // waits for a segment, so that every later leader finds the history and begins no other.
         while self.tail().index < name.index || self.tail().end() == Index(0) {
@@ -107,6 +110,17 @@ impl<M: Member> Uploader<'_, M> {
         self.put(name, base_content(&manifest, files)).await?;
         self.note_base(name, &manifest, is_full);
         Ok(())
+    }
+
+    /// Fails if a base would lack values that the previous one and its segments still have.
+    fn refuse_lost(&self, values: usize) -> io::Result<()> {
+        if values == 0 || self.tail().usable_base().is_none() {
+            return Ok(());
+        }
+        Err(io::Error::other(format!(
+            "no base is uploaded while the cluster has lost {values} values, so that the archive keeps \
+             them; new writes are still archived. Overwrite or delete their keys, and compact"
+        )))
     }
 
     fn note_base(&self, name: BaseName, manifest: &CheckpointManifest, is_full: bool) {
@@ -150,7 +164,11 @@ impl<M: Member> Uploader<'_, M> {
                 let name = DataName { index: manifest.index(), digest: file.digest };
                 (name, file.len, self.upload_file(name, file).await)
             })
-            .buffer_unordered(PARALLEL_FILES);
+            .buffer_unordered(if self.schedule.segment_bytes_max < PARALLEL_FROM_BYTES {
+                1
+            } else {
+                2
+            });
         while let Some((name, bytes, is_uploaded)) = uploads.next().await {
             uploaded.extend(is_uploaded?.then_some((name.digest, name)));
             self.reporter.update(|status| status.base_bytes.0 += bytes);
@@ -163,7 +181,7 @@ impl<M: Member> Uploader<'_, M> {
         let Some(content) = own_file(self.member, self.member.files().data_file(file))? else {
             return Ok(false);
         };
-        self.put(name, content.into()).await?;
+        self.put(name, content).await?;
         self.corrupt.borrow_mut().remove(&name);
         Ok(true)
     }

@@ -17,21 +17,24 @@ const LEASE_QUERIES_IN_FLIGHT_MAX: usize = 64;
 /// The keys of a past revision, in ascending order.
 pub(super) enum PastKeys {
     Cluster(Box<Pages>),
-    Archive(std::vec::IntoIter<KeyValue>),
+    /// The keys end early at one that cannot be read, whose error is then kept.
+    Archive(Box<dyn ExactSizeIterator<Item = Result<KeyValue, String>>>, Option<String>),
 }
 
 impl PastKeys {
     async fn next(&mut self) -> Result<Option<KeyValue>, Error> {
         match self {
             PastKeys::Cluster(pages) => pages.next().await,
-            PastKeys::Archive(kvs) => Ok(kvs.next()),
+            PastKeys::Archive(kvs, failure) => {
+                Ok(kvs.next().and_then(|kv| kv.map_err(|error| *failure = Some(error)).ok()))
+            }
         }
     }
 
     fn remaining(&self) -> usize {
         match self {
             PastKeys::Cluster(pages) => pages.remaining(),
-            PastKeys::Archive(kvs) => kvs.len(),
+            PastKeys::Archive(kvs, _) => kvs.len(),
         }
     }
 }
@@ -60,7 +63,7 @@ impl Plan {
         client: &Client,
         options: &Undelete,
         revision: i64,
-        mut past: PastKeys,
+        past: &mut PastKeys,
     ) -> Result<Plan, Error> {
         let mut plan = Plan { revision, ..Plan::default() };
         let mut current = options.pages(client, 0);

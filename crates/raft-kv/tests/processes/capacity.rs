@@ -132,7 +132,9 @@ fn memory_stays_below_its_limit() {
 fn memory_stays_below_its_limit_under_random_overwrites() {
     run_alone(async {
         let retention = ["--auto-compaction-mode=revision", "--auto-compaction-retention=1"];
-        let cluster = start(&["--memory-limit=512MiB", retention[0], retention[1]]).await;
+        // Above half of the quota, the compactions follow each other closely.
+        let sizes = ["--memory-limit=512MiB", "--quota-backend-bytes=268435456"];
+        let cluster = start(&[sizes, retention].concat()).await;
         let (member, keys) = (&cluster.members[0], 170_000);
         let connection = Connection::new(&member.endpoint(), START_LIMIT);
         let client = |client: u64| {

@@ -13,7 +13,9 @@ use splitmix64::SplitMix64;
 use tonic::Code;
 
 use crate::monitoring::sum;
-use crate::support::archive::{Archive, assert_prints, client, connect, stdout, until_archived};
+use crate::support::archive::{
+    Archive, assert_prints, client, connect, put, stdout, until_archived,
+};
 use crate::support::cluster::{Cluster, Kind, Member, wait_until_member_serves};
 use crate::support::kv::{Connection, status};
 use crate::support::store::{all_keys, delete_and_compact, op, until};
@@ -199,9 +201,10 @@ async fn use_everything(data: Data, limit: &str, program: Option<PathBuf>) -> us
     let run = async |words: String| crate::support::archive::run(&[], &words).await;
     stdout(run(format!("snapshot save {} --endpoints={endpoint}", file.display())).await);
     delete_and_compact(&connect(&cluster.members[0]), "key0000500", "kez").await;
+    // The deletions at the compacted revision stay.
+    let left = 1000 * data.value_bytes + 40 * data.keys;
     for member in &cluster.members {
-        until_at_last("the space returns", async || data_bytes(member) < 1000 * data.value_bytes)
-            .await;
+        until_at_last("the space returns", async || data_bytes(member) < left).await;
         peak = peak.max(member.peak_memory());
     }
     drop(cluster);
@@ -347,6 +350,52 @@ fn value_that_no_member_has_fails_only_its_own_reads_until_it_is_overwritten() {
         stdout(client(&cluster, "defrag").await);
         assert_eq!(connection.range(all_keys()).await.unwrap().kvs.len(), 200);
         assert_eq!(sum(&cluster.members[0], &["raftkv_values_lost"]), 0.0);
+    });
+}
+
+#[test]
+fn recovery_takes_a_corrupt_value_from_another_directory() {
+    block_on(async {
+        let data = Data { keys: 200, value_bytes: 4096 };
+        let mut cluster = start_with_files(2, data).await;
+        corrupt(&mut cluster.members[0], &data.value(70));
+        cluster.members[1].kill();
+        let [bad, good] = [0, 1].map(|n| cluster.members[n].data_dir().display().to_string());
+        let recover = async |directories: &str| {
+            crate::support::archive::run(&[], &format!("recover {directories} --new-cluster")).await
+        };
+        assert_prints(&recover(&bad).await, false, &["1 of its values are corrupt"]);
+        let printed = stdout(recover(&format!("{bad} {good}")).await);
+        let chosen = usize::from(printed.contains(&format!("{good} is the most up to date")));
+        let member = &mut cluster.members[chosen];
+        member.start();
+        wait_until_member_serves(member).await;
+        assert!(connect(member).range(get(70)).await.unwrap().kvs[0].value == data.value(70));
+    });
+}
+
+#[test]
+fn archive_keeps_a_value_that_the_cluster_has_lost() {
+    block_on(async {
+        let (folder, data) = (tempfile::tempdir().unwrap(), Data { keys: 200, value_bytes: 4096 });
+        let archive = Archive::in_directory(folder.path());
+        let mut cluster = archive.start_cluster(1).await;
+        until_archived(&cluster, data.fill(&cluster.members[0]).await, "").await;
+        stdout(client(&cluster, "defrag").await);
+        corrupt(&mut cluster.members[0], &data.value(70));
+        cluster.members[0].start();
+        cluster.wait_until_serving().await;
+        let member = &cluster.members[0];
+        connect(member).range(get(70)).await.unwrap_err();
+        until("the loss is reported", async || sum(member, &["raftkv_values_lost"]) == 1.0).await;
+        assert_prints(&client(&cluster, "backup now").await, false, &["no base is uploaded"]);
+        until_archived(&cluster, put(&cluster, "later 1").await, "").await;
+        cluster.members[0].kill();
+        stdout(archive.restore(&cluster.members[0], "").await);
+        cluster.members[0].start();
+        cluster.wait_until_serving().await;
+        let restored = connect(&cluster.members[0]).range(get(70)).await.unwrap();
+        assert!(restored.kvs[0].value == data.value(70));
     });
 }
 

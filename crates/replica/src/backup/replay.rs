@@ -9,7 +9,7 @@ use crate::state::auth::Auth;
 use crate::state::command::parse;
 use crate::state::entry::Header;
 use crate::state::feature_level::FeatureLevel;
-use crate::state::kind::{Part, RequestKind};
+use crate::state::kind::RequestKind;
 use crate::state::machine::StateMachine;
 use crate::state::unsupported::Unsupported;
 use raft::{Entry, EntryKind, Index, Mark, Membership, decode_membership};
@@ -135,7 +135,7 @@ impl Replay {
     /// Returns what a restore carries over. It shares the memory of the store.
     pub fn dataset(&self) -> Dataset {
         let auth = Auth::clone(&self.state.cluster().auth);
-        Dataset { store: self.state.copy_store(), auth }
+        Dataset { store: self.state.cluster().following.whole(self.state.copy_store()), auth }
     }
 }
 
@@ -143,10 +143,7 @@ impl Replay {
 pub fn changes_dataset(entry: &Entry) -> bool {
     let kind = entry.payload.get(1).copied().and_then(RequestKind::of_number);
     entry.kind == EntryKind::Command
-        && kind.is_none_or(|kind| {
-            kind.part() == Part::Store
-                || matches!(kind, RequestKind::AuthChange | RequestKind::SetRates)
-        })
+        && kind.is_none_or(|kind| kind.is_of_primary() || kind == RequestKind::Follow)
 }
 
 /// Returns the time record in an entry, if it is one.

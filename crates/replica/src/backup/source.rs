@@ -65,9 +65,11 @@ impl<D: Disk> BackupSource<D> {
     ///
     /// # Errors
     /// `NotFound` if no checkpoint needs it any more; else the disk's.
-    pub fn data_file(&self, file: &DataFile) -> io::Result<Vec<u8>> {
-        let mut content = Vec::new();
-        read_data_file(&self.disk, file, &mut content).map(<[u8]>::to_vec)
+    pub fn data_file(&self, file: &DataFile) -> io::Result<Bytes> {
+        let mut buffer = Vec::new();
+        let content = read_data_file(&self.disk, file, &mut buffer)?.as_ptr_range();
+        let start = content.start.addr() - buffer.as_ptr().addr();
+        Ok(Bytes::from(buffer).slice(start..start + (content.end.addr() - content.start.addr())))
     }
 }
 

@@ -1,8 +1,8 @@
 //! The flags for continuous backup.
 
 use crate::base::limits::{
-    BACKUP_FINISH_TIMEOUT, BACKUP_INTERVALS, BACKUP_MERGED_SECONDS, BACKUP_SEGMENT_BYTES,
-    CHECKPOINT_BYTES,
+    BACKUP_FINISH_TIMEOUT, BACKUP_INTERVALS, BACKUP_MEMORY_LIMIT_MIN, BACKUP_MERGED_SECONDS,
+    BACKUP_SEGMENT_BYTES, CHECKPOINT_BYTES,
 };
 use crate::settings::error::ConfigError;
 use crate::settings::flags::Flags;
@@ -28,7 +28,7 @@ pub struct BackupConfig {
 /// The first value that cannot be used.
 pub fn backup_config(
     given: &Flags,
-    data_dir: &Path,
+    (data_dir, memory_limit): (&Path, u64),
     warnings: &mut Vec<String>,
 ) -> Result<Option<BackupConfig>, ConfigError> {
     let url = given.value("backup-url");
@@ -58,7 +58,14 @@ pub fn backup_config(
         );
     }
     let key_file = given.given("backup-key-file").map(PathBuf::from);
-    let schedule = schedule(given)?;
+    let segment_bytes_max = (memory_limit / 64).min(BACKUP_SEGMENT_BYTES as u64) as usize;
+    let schedule = Schedule { segment_bytes_max, ..schedule(given)? };
+    if memory_limit < BACKUP_MEMORY_LIMIT_MIN {
+        warnings.push(
+            "backup holds whole files in memory, and may exceed a memory limit below 128 MiB; raise it"
+                .to_owned(),
+        );
+    }
     if let Some(short) = schedule.retention.filter(|it| *it < Duration::from_secs(3600)) {
         warnings.push(format!(
             "--backup-retention is only {} s; `m` means minutes, and a month is 30d",

@@ -137,6 +137,7 @@ impl Cluster {
             return;
         }
         if let Purpose::Lease(lease, what) = what {
+            let reply = if is_read { reply } else { Reply::OutcomeUnknown };
             return self.leasing.answers.push((lease, what, asked.at, reply));
         }
         let Purpose::Operation(operation) = what else { return };

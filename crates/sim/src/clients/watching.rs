@@ -151,7 +151,7 @@ impl WatchingClient {
     }
 
     /// Loses the stream, and all responses on their way but the first few.
-    fn lose_stream(&mut self, rng: &mut Rng) {
+    pub(crate) fn lose_stream(&mut self, rng: &mut Rng) {
         let arrive = rng.below(self.unread.len() as u64 + 1);
         self.read(arrive as usize);
         self.unread.clear();

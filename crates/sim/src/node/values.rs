@@ -182,7 +182,7 @@ impl Cluster {
         }
     }
 
-    fn may_fail(&self, id: NodeId, error: &Unreadable) -> bool {
+    pub(super) fn may_fail(&self, id: NodeId, error: &Unreadable) -> bool {
         let may_be_low = self.faults.has_filled_a_disk;
         self.may_lack_values(id) || error.error == ReadError::Compacted && may_be_low
     }

@@ -152,9 +152,16 @@ impl Cluster {
                 Next::Idle => None,
                 Next::Response(response) => Some(response.decode()),
                 Next::Unread(response) => Some(read_and_decode(response, hub, (stream.id, view))),
-                Next::Long(response) => {
-                    Some(response.decode().unwrap_or_else(|error| panic!("n{id} {error}")))
-                }
+                Next::Long(response) => match response.decode() {
+                    Ok(messages) => Some(messages),
+                    // A message that has begun cannot end otherwise.
+                    Err(error) => {
+                        hub.close(stream.id);
+                        one.lose_stream(&mut self.watching.rng);
+                        assert!(self.may_fail(id, &error), "n{id} {error}");
+                        return true;
+                    }
+                },
             };
             stream.is_waiting = messages.is_none();
             if let Some(messages) = messages {

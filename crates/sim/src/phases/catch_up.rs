@@ -57,20 +57,27 @@ impl Cluster {
             assert!(self.events.now() < end, "without faults n{id} does not write a checkpoint");
             self.let_pass(16);
         }
+        // A file that a view has needed goes at the next tick.
+        let end = self.events.now() + self.good_time();
         for id in self.ids() {
-            let disk = self.machine(id).disk.copy();
-            let mut needed = 0;
-            let inspected = inspect_checkpoints(&disk, |finding| {
-                needed += usize::from(finding.what == "data");
-                Ok(())
-            });
-            let names = disk.names().unwrap_or_default();
-            let files = names.iter().filter(|name| name.ends_with(DATA_SUFFIX)).count();
-            assert!(
-                inspected.is_ok() && files == needed,
-                "n{id} keeps {files} files of checkpoints, and needs {needed}"
-            );
+            while let Some((files, needed)) = self.unneeded_files(id) {
+                let is_early = self.events.now() < end;
+                assert!(is_early, "n{id} keeps {files} files of checkpoints, and needs {needed}");
+                self.let_pass(16);
+            }
         }
+    }
+
+    /// Returns the numbers of a member's data files and of the needed ones, unless they are equal.
+    fn unneeded_files(&mut self, id: NodeId) -> Option<(usize, usize)> {
+        let (disk, mut needed) = (self.machine(id).disk.copy(), 0);
+        let inspected = inspect_checkpoints(&disk, |finding| {
+            needed += usize::from(finding.what == "data");
+            Ok(())
+        });
+        let names = disk.names().unwrap_or_default();
+        let files = names.iter().filter(|name| name.ends_with(DATA_SUFFIX)).count();
+        (inspected.is_err() || files != needed).then_some((files, needed))
     }
 
     /// Has a leader write so much that several checkpoints become due, one after the other.
