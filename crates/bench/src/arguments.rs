@@ -45,6 +45,7 @@ Names for --only:
              member-join, member-replace, member-restart
   costs      cost-users, cost-quotas, cost-lists, cost-gateway, cost-backup, cost-snapshot; they
              run only when they are named
+  following  follow-etcd, follow-large, follow-standby; they run only when they are named
   others     limits, keys, values, failover, overwrites, restart, restart-1m, restart-10m;
              large-store, which runs only when it is named
   headline   limits, put-1, put-16, put-64, put-256, get-256, put-64-16k, failover, restart-1m,

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use proto::follow::State;
 use raft_kv_client::{Client, Options};
 use rustix::process::{Pid, Signal, kill_process};
 use server::settings::LocalMember;
@@ -109,6 +110,13 @@ impl Testbed {
 
     /// Starts a cluster like [`Testbed::start`], with another layout.
     pub fn start_with(&self, system: System, layout: &Layout<'_>) -> Result<Cluster> {
+        let mut cluster = self.launch(system, layout)?;
+        cluster.serves()?;
+        Ok(cluster)
+    }
+
+    /// Starts the processes of a cluster, without waiting until they serve.
+    pub fn launch(&self, system: System, layout: &Layout<'_>) -> Result<Cluster> {
         let folder = self.folder(system.name())?;
         let certificates = (layout.transport == Transport::MutualTls)
             .then(|| Certificates::create(&self.programs.raft_kv, folder.path()))
@@ -136,7 +144,6 @@ impl Testbed {
         let mut cluster =
             Cluster { system, options, client_flags, wait_limit: START_LIMIT, members, folder };
         cluster.members.iter_mut().try_for_each(MemberProcess::start)?;
-        cluster.serves()?;
         Ok(cluster)
     }
 
@@ -353,6 +360,25 @@ impl Cluster {
             while self.members[n].runs() && !is_serving(&self.endpoint(n), &self.options) {
                 self.members[n].check()?;
                 self.check_time(start, "start serving")?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits until every member follows its source and has `revision`.
+    pub fn follows(&mut self, revision: i64) -> Result {
+        let start = Instant::now();
+        for n in 0..self.members.len() {
+            loop {
+                let status = async |client: Client| client.follow_status().await.ok();
+                let status = ask(&self.endpoint(n), &self.options, status).unwrap_or_default();
+                let obstacles = status.obstacles.join("; ");
+                match status.state() {
+                    State::Following if status.revision >= revision => break,
+                    State::Broken => return Err(Error(format!("following broke: {obstacles}"))),
+                    _ => self.members.iter_mut().try_for_each(MemberProcess::check)?,
+                }
+                self.check_time(start, &format!("copy its source (obstacles: [{obstacles}])"))?;
             }
         }
         Ok(())

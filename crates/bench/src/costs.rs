@@ -24,7 +24,7 @@ use crate::site::{Site, block_on};
 
 const CLIENTS: u32 = 256;
 /// Timeout for filling a cluster, and for each other step that takes long.
-const STEP_LIMIT: Duration = Duration::from_secs(600);
+pub const STEP_LIMIT: Duration = Duration::from_secs(600);
 
 /// A feature whose cost is measured. Each has a section of its own in docs/performance.md.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,7 +94,7 @@ fn cpu_per_put(site: &Site<'_>, cluster: &Cluster, flags: &[&str]) -> Result<f64
 }
 
 /// Runs a load. Fails if any request does, because a refused request is cheap.
-fn drive(
+pub fn drive(
     site: &Site<'_>,
     cluster: &Cluster,
     load: &Load,
@@ -128,6 +128,6 @@ pub fn request<T>(
 }
 
 /// Joins the parts of a command line.
-fn words(first: &[String], more: &[&str]) -> Vec<String> {
+pub fn words(first: &[String], more: &[&str]) -> Vec<String> {
     first.iter().cloned().chain(more.iter().map(|word| (*word).to_owned())).collect()
 }

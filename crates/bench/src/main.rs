@@ -13,6 +13,7 @@ mod costs;
 mod error;
 mod failover;
 mod findings;
+mod following;
 mod generator;
 mod interrupt;
 mod kubernetes;

@@ -5,8 +5,9 @@ use std::path::Path;
 
 use crate::cluster::{Layout, Testbed, Transport};
 use crate::costs::Cost;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::findings::{Figure, Findings, ScenarioFindings, ScenarioResult};
+use crate::following::Follow;
 use crate::interrupt::failure_as_text;
 use crate::number_format::{bytes, count};
 use crate::settings::{ScenarioSizes, Settings};
@@ -34,10 +35,11 @@ pub enum Scenario {
     Memory,
     LargeStore,
     Cost(Cost),
+    Follow(Follow),
 }
 
 impl Scenario {
-    /// The scenarios of a run without `--only`. The costs and `large-store` are not among them.
+    /// The scenarios of a run without `--only`: all but the costs, `large-store` and following.
     pub const ALL: [Scenario; 15] = [
         Scenario::OneKey,
         Scenario::OwnKeys,
@@ -65,7 +67,8 @@ impl Scenario {
 
     /// Returns all scenarios, including those that run only when they are named.
     pub fn with_optional() -> impl Iterator<Item = Scenario> {
-        Scenario::ALL.into_iter().chain(Cost::ALL.map(Scenario::Cost)).chain([Scenario::LargeStore])
+        let costs = Scenario::ALL.into_iter().chain(Cost::ALL.map(Scenario::Cost));
+        costs.chain([Scenario::LargeStore]).chain(Follow::ALL.map(Scenario::Follow))
     }
 
     pub fn name(self) -> &'static str {
@@ -87,6 +90,7 @@ impl Scenario {
             Scenario::Memory => "memory",
             Scenario::LargeStore => "large-store",
             Scenario::Cost(cost) => cost.name(),
+            Scenario::Follow(follow) => follow.name(),
         }
     }
 
@@ -128,6 +132,7 @@ impl Scenario {
                 format!("{} store", bytes(large_store::store_bytes(sizes) as f64))
             }
             Scenario::Cost(cost) => cost.title(sizes),
+            Scenario::Follow(follow) => follow.title(sizes),
             Scenario::Replace => "Replacing each member in turn".to_owned(),
             Scenario::RollingRestart => "Rolling restart".to_owned(),
             Scenario::OneClient => {
@@ -155,6 +160,7 @@ impl Scenario {
             Scenario::Memory => block_on(memory::measure(site)),
             Scenario::LargeStore => large_store::measure(site),
             Scenario::Cost(cost) => cost.measure(site),
+            Scenario::Follow(follow) => follow.measure(site),
         }
     }
 
@@ -164,6 +170,7 @@ impl Scenario {
             Scenario::Memory => vec![System::RaftKv],
             // etcd has no quotas of prefixes, no fair shares and no continuous backup.
             Scenario::Cost(Cost::Quotas | Cost::Lists | Cost::Backup) => vec![System::RaftKv],
+            Scenario::Follow(_) => vec![System::RaftKv],
             Scenario::LargeStore => settings.systems.into(),
             _ => BOTH.into(),
         }
@@ -172,7 +179,9 @@ impl Scenario {
     fn layout(self) -> Layout<'static> {
         match self {
             Scenario::Kubernetes => Layout { transport: Transport::MutualTls, ..Layout::USUAL },
-            Scenario::Cost(Cost::Lists | Cost::Snapshot) | Scenario::LargeStore => {
+            Scenario::Cost(Cost::Lists | Cost::Snapshot)
+            | Scenario::LargeStore
+            | Scenario::Follow(Follow::Large | Follow::Standby) => {
                 Layout { members: 1, ..Layout::USUAL }
             }
             _ => Layout::USUAL,
@@ -217,6 +226,10 @@ pub fn at_system(
         _ => Vec::new(),
     };
     let layout = Layout { flags: &flags, ..scenario.layout() };
+    let system = if let Scenario::Follow(follow) = scenario { follow.source() } else { system };
+    if system == System::Etcd && testbed.programs.etcd.is_empty() {
+        return Err(Error(format!("{} needs etcd; use `bench compare`", scenario.name())));
+    }
     let mut site = Site::start(testbed, sizes, system, &layout)?;
     let before = site.sample()?;
     let figures = scenario.run(&mut site)?;

@@ -113,6 +113,9 @@ pub const QUICK: Settings = Settings {
         listed_keys: 200_000,
         restored_keys: 1 << 20,
         large_store_keys: 5 << 18,
+        copied_keys: 1 << 18,
+        copy_memory_bytes: 256 << 20,
+        follow_window: Duration::from_secs(40),
         window: Duration::from_secs(4),
     },
     retry_time: Duration::ZERO,
@@ -176,6 +179,9 @@ pub const SMOKE: Settings = Settings {
         listed_keys: 1000,
         restored_keys: 1024,
         large_store_keys: 1 << 15,
+        copied_keys: 1 << 15,
+        copy_memory_bytes: 64 << 20,
+        follow_window: Duration::from_secs(2),
         window: Duration::from_millis(500),
     },
     ..QUICK
@@ -240,6 +246,12 @@ pub struct ScenarioSizes {
     pub restored_keys: u64,
     /// Keys with values of 4 KiB in `large-store`.
     pub large_store_keys: u64,
+    /// Keys with values of 4 KiB in `follow-large`, and the memory limit of their follower.
+    pub copied_keys: u64,
+    pub copy_memory_bytes: u64,
+    /// Time for which a followed cluster is measured. A follower's slowest poll, the comparison of
+    /// all keys, repeats after 40 s with 10,000 keys.
+    pub follow_window: Duration,
     /// Time for which a load is measured, and puts before something happens.
     pub window: Duration,
 }

@@ -6,6 +6,7 @@ use super::{plots, summary};
 use crate::costs::Cost;
 use crate::error::{Context, Error, Result};
 use crate::findings::Findings;
+use crate::following::Follow;
 use crate::programs::root;
 use crate::scenario::Scenario;
 
@@ -14,7 +15,7 @@ const PERFORMANCE: &str = "docs/performance.md";
 /// Flags whose values are paths on the machine of the run.
 const PATH_FLAGS: [&str; 4] = ["--etcd", "--raft-kv", "--data", "--out"];
 
-/// Writes each cost and `large-store` into its own section. If the run has other figures, writes
+/// Writes each optional scenario into its own section. If the run has other figures, writes
 /// their summary, and the headline figures if it has them all.
 pub fn write(mut findings: Findings) -> Result {
     for section in sections() {
@@ -46,7 +47,8 @@ pub fn summary(findings: &Findings) -> String {
 
 /// Returns the names of the scenarios that have a section of their own.
 fn sections() -> impl Iterator<Item = &'static str> {
-    Cost::ALL.map(Cost::name).into_iter().chain([Scenario::LargeStore.name()])
+    let others = Follow::ALL.map(Follow::name).into_iter().chain([Scenario::LargeStore.name()]);
+    Cost::ALL.map(Cost::name).into_iter().chain(others)
 }
 
 /// Returns the marks around the figures of a section, or around all others.

@@ -158,6 +158,23 @@ fn every_cost_has_figures() {
 }
 
 #[test]
+#[ignore = "builds etcd with Go, and measures for a minute"]
+fn following_has_figures_and_no_put_fails_during_cutover() {
+    let found = compare(&["--smoke", "--only", "follow-etcd", "follow-large", "follow-standby"]);
+    let [etcd, _, standby] = [0, 1, 2].map(|n| {
+        let result = &found["scenarios"][n]["systems"]["raft-kv"];
+        let figures = result["figures"].as_object().unwrap_or_else(|| panic!("{result}"));
+        // On a busy machine, no relayed put may be acknowledged before the promotion begins.
+        let mut required = figures.iter().filter(|(name, _)| !name.ends_with("the relay"));
+        assert!(required.all(|(_, figure)| figure["value"].is_number()), "{result}");
+        &result["figures"]
+    });
+    assert_eq!(etcd["cutover, failed puts"]["value"], 0.0, "{etcd}");
+    let lag_micros = standby["lag p50, first third"]["value"].as_f64().unwrap();
+    assert!(lag_micros > 50_000.0, "the proxy delays events by 70 ms: {standby}");
+}
+
+#[test]
 #[ignore = "builds etcd with Go, and measures for two minutes"]
 fn headline_measures_each_round_and_no_kubernetes_request_fails() {
     let found = compare(&["--smoke", "--rounds", "2", "--only", "headline"]);

@@ -1,0 +1,223 @@
+//! Measures a Raft-KV cluster that follows another cluster: cost, lag, copy and cutover.
+//!
+//! The site's cluster is the source, and each scenario starts its own followers.
+
+mod delay;
+mod steady;
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use self::delay::DelayProxy;
+use self::steady::{Put, Puts, put_and_watch, put_during, sleep};
+use crate::cluster::{Cluster, Layout, MEMBERS, run};
+use crate::costs::{STEP_LIMIT, drive, request, words};
+use crate::error::{Context, Error, Result};
+use crate::findings::Figure;
+use crate::generator::End;
+use crate::load::{Load, LoadKind};
+use crate::number_format::{bytes, count, micros, short};
+use crate::settings::ScenarioSizes;
+use crate::site::{Site, block_on, latency};
+use crate::system::System;
+use crate::{measure, proc};
+
+/// Puts a second of `follow-etcd` and of `follow-standby`.
+const ETCD_RATE: u32 = 1000;
+const STANDBY_RATE: u32 = 10_000;
+/// Windows without and with a follower, in turn. The number is odd, so that a drift cancels out.
+const CPU_WINDOWS: usize = 5;
+/// Delay in each direction between the standby and its source.
+const DELAY: Duration = Duration::from_millis(70);
+const LARGE_VALUE_BYTES: u32 = 4 << 10;
+const FILL_CLIENTS: u32 = 256;
+
+/// A scenario of following. Its figures count as Raft-KV's, whatever the source is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Follow {
+    Etcd,
+    Large,
+    Standby,
+}
+
+impl Follow {
+    pub const ALL: [Follow; 3] = [Follow::Etcd, Follow::Large, Follow::Standby];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Follow::Etcd => "follow-etcd",
+            Follow::Large => "follow-large",
+            Follow::Standby => "follow-standby",
+        }
+    }
+
+    /// Describes the scenario with its sizes.
+    pub fn title(self, sizes: &ScenarioSizes) -> String {
+        match self {
+            Follow::Etcd => format!("Following etcd at {} puts/s", count(ETCD_RATE.into())),
+            Follow::Large => format!(
+                "Copying {} from etcd with a memory limit of {}",
+                bytes(sizes.copied_keys as f64 * f64::from(LARGE_VALUE_BYTES)),
+                bytes(sizes.copy_memory_bytes as f64)
+            ),
+            Follow::Standby => format!(
+                "A standby at {} puts/s, {} ms each way, one member on each side",
+                count(STANDBY_RATE.into()),
+                DELAY.as_millis()
+            ),
+        }
+    }
+
+    /// Returns the system that is followed.
+    pub fn source(self) -> System {
+        if self == Follow::Standby { System::RaftKv } else { System::Etcd }
+    }
+
+    pub fn measure(self, site: &mut Site<'_>) -> Result<Vec<Figure>> {
+        match self {
+            Follow::Etcd => {
+                Ok([cost_and_lag(site)?, cutover(site).context("the cutover")?].concat())
+            }
+            Follow::Large => copy(site),
+            Follow::Standby => standby(site),
+        }
+    }
+}
+
+/// Puts directly to etcd, in windows without and with a new follower.
+fn cost_and_lag(site: &mut Site<'_>) -> Result<Vec<Figure>> {
+    measure::fill(site.testbed, &mut site.cluster)?;
+    let (source, window) = (&site.endpoints, site.sizes.follow_window);
+    let (mut totals, mut lags) = ([(0.0, 0); 2], Vec::new());
+    for n in 0..CPU_WINDOWS {
+        // The first member is watched. If it relayed, its events would be etcd's own.
+        let flags = |data_dir: &Path| vec![format!("--follow-relay={}", !data_dir.ends_with("m1"))];
+        let follower = (n % 2 == 1).then(|| start_follower(site, source, MEMBERS, &flags));
+        let follower = follower.transpose()?;
+        let before = site.sample()?;
+        let puts = block_on(async {
+            let Some(follower) = &follower else {
+                return put_during(source, ETCD_RATE, sleep(window)).await?.without_failures();
+            };
+            let watched = follower.endpoint(0);
+            let (puts, more) = put_and_watch(source, ETCD_RATE, window, &watched).await?;
+            lags.extend(more);
+            Ok(puts)
+        })?;
+        totals[n % 2].0 += site.sample()?.since(&before).cpu_micros;
+        totals[n % 2].1 += puts.acknowledged.len();
+    }
+    let [alone, followed] = totals.map(|(cpu_micros, puts)| cpu_micros / puts as f64);
+    let seconds = (CPU_WINDOWS / 2) as f64 * window.as_secs_f64();
+    Ok(vec![
+        Figure::rate("puts/s with a follower", totals[1].1 as f64 / seconds),
+        Figure::new("etcd's CPU per put, alone", alone, micros),
+        Figure::new("etcd's relative CPU with a follower", followed / alone, short),
+        Figure::new("lag p50", latency(lags.iter().collect(), 0.5), micros),
+        Figure::new("lag p99", latency(lags.iter().collect(), 0.99), micros),
+    ])
+}
+
+/// Puts through the relays of a new, verified follower, and promotes it meanwhile.
+fn cutover(site: &Site<'_>) -> Result<Vec<Figure>> {
+    let flags = |_: &Path| vec!["--follow-relay".to_owned()];
+    let follower = start_follower(site, &site.endpoints, MEMBERS, &flags)?;
+    run(&command(site, &follower, &["verify"]), STEP_LIMIT)?;
+    let promote = command(site, &follower, &["promote", "--yes"]);
+    let mut began = tokio::time::Instant::now();
+    let promotion = async {
+        sleep(site.sizes.window / 2).await?;
+        began = tokio::time::Instant::now();
+        let promoted = tokio::task::spawn_blocking(move || run(&promote, STEP_LIMIT));
+        promoted.await.context("the thread of `follow promote`")??;
+        sleep(site.sizes.window / 2).await
+    };
+    let Puts { acknowledged, failed } =
+        block_on(put_during(&follower.all_endpoints(), ETCD_RATE, promotion))?;
+    // Nothing else writes, so a repeated revision is a lost put, and a skipped one a duplicate.
+    let mut revisions: Vec<i64> = acknowledged.iter().map(|put| put.revision).collect();
+    revisions.sort_unstable();
+    if let Some(pair) = revisions.windows(2).find(|pair| failed == 0 && pair[0] + 1 != pair[1]) {
+        return Err(Error(format!("the revisions of the puts are not consecutive: {pair:?}")));
+    }
+    let gap = acknowledged.windows(2).map(|pair| pair[1].at - pair[0].at).max();
+    let (before, after) = acknowledged.split_at(acknowledged.partition_point(|put| put.at < began));
+    let longest = |puts: &[Put]| puts.iter().map(|put| put.at - put.planned).max();
+    let [gap, before, longest] =
+        [gap, longest(before), longest(after)].map(|it| it.map_or(f64::NAN, as_micros));
+    Ok(vec![
+        Figure::new("longest put through the relay", before, micros),
+        Figure::new("cutover, longest gap in responses", gap, micros),
+        Figure::new("cutover, longest put", longest, micros),
+        Figure::new("cutover, failed puts", failed as f64, count),
+    ])
+}
+
+/// Copies and verifies a source that is larger than the follower's memory limit.
+fn copy(site: &Site<'_>) -> Result<Vec<Figure>> {
+    let load = Load { value_bytes: LARGE_VALUE_BYTES, ..Load::new(LoadKind::Put, FILL_CLIENTS) };
+    let end = End::Keys { up_to: site.sizes.copied_keys, limit: STEP_LIMIT };
+    drive(site, &site.cluster, &load, end, &["--random-values"])?;
+    // The writeback of etcd's file would slow the copy.
+    rustix::fs::sync();
+    let flags = |_: &Path| vec![format!("--memory-limit={}", site.sizes.copy_memory_bytes)];
+    let start = Instant::now();
+    let follower = start_follower(site, &site.endpoints, 1, &flags)?;
+    let (copied, copy_peak) = (start.elapsed(), follower.memory(0, proc::resident_bytes_max)?);
+    run(&command(site, &follower, &["verify"]), STEP_LIMIT)?;
+    let verified = start.elapsed() - copied;
+    let peak = follower.memory(0, proc::resident_bytes_max)?;
+    Ok(vec![
+        Figure::new("copy", as_micros(copied), micros),
+        Figure::new("`follow verify`", as_micros(verified), micros),
+        Figure::new("peak resident memory of the copy", copy_peak as f64, bytes),
+        Figure::new("the same, including `follow verify`", peak as f64, bytes),
+    ])
+}
+
+/// Puts to a source whose standby is behind a delay. The standby keeps up if the lag does not grow.
+fn standby(site: &mut Site<'_>) -> Result<Vec<Figure>> {
+    measure::fill(site.testbed, &mut site.cluster)?;
+    let proxy = DelayProxy::start(&site.endpoints[0], DELAY)?;
+    let standby = start_follower(site, std::slice::from_ref(&proxy.endpoint), 1, &|_| Vec::new())?;
+    let (window, watched) = (site.sizes.follow_window, standby.endpoint(0));
+    let (puts, lags) = block_on(put_and_watch(&site.endpoints, STANDBY_RATE, window, &watched))?;
+    let third = lags.len() / 3;
+    let [first, last] = [&lags[..third], &lags[lags.len() - third..]];
+    Ok(vec![
+        Figure::rate("puts/s", puts.acknowledged.len() as f64 / window.as_secs_f64()),
+        Figure::new("lag p50, first third", latency(first.iter().collect(), 0.5), micros),
+        Figure::new("lag p99, first third", latency(first.iter().collect(), 0.99), micros),
+        Figure::new("lag p50, last third", latency(last.iter().collect(), 0.5), micros),
+        Figure::new("lag p99, last third", latency(last.iter().collect(), 0.99), micros),
+    ])
+}
+
+/// Starts a cluster that follows the site's at the endpoints `source`, and waits for its copy.
+fn start_follower(
+    site: &Site<'_>,
+    source: &[String],
+    members: usize,
+    more: &dyn Fn(&Path) -> Vec<String>,
+) -> Result<Cluster> {
+    let read = request(&site.cluster, "a read", async |client| client.get("any").await)?;
+    let follow = format!("--follow=http://{}", source.join(",http://"));
+    // The token gives the follower another cluster id than its source.
+    let flags =
+        |data_dir: &Path| words(&more(data_dir), &[&follow, "--initial-cluster-token=follower"]);
+    let layout = Layout { members, flags: &flags, ..Layout::USUAL };
+    let mut follower = site.testbed.launch(System::RaftKv, &layout)?;
+    follower.wait_limit = STEP_LIMIT;
+    follower.follows(read.header.map_or(0, |header| header.revision))?;
+    Ok(follower)
+}
+
+/// Returns the command line of a subcommand of `raft-kv follow`.
+fn command(site: &Site<'_>, follower: &Cluster, subcommand: &[&str]) -> Vec<String> {
+    let raft_kv = site.testbed.programs.tool(System::RaftKv, "");
+    words(&words(&raft_kv, &["--endpoints", &follower.endpoint(0), "follow"]), subcommand)
+}
+
+fn as_micros(time: Duration) -> f64 {
+    time.as_secs_f64() * 1e6
+}
