@@ -1,0 +1,97 @@
+//! Makes the source differ from the follower, which must then be noticed.
+
+use crate::machine::Operation;
+use crate::operators::Order;
+use crate::rules::keys;
+use crate::source::{RELEASES, rebuilt};
+use crate::world::{Reached, World, ms, run, seeds};
+use follow::Error;
+use std::rc::Rc;
+use store::{Command, Store};
+use tokio::time::sleep;
+
+#[test]
+fn verify_finds_a_restored_source() {
+    simulate(async |world| {
+        let backup = world.source.borrow().machine.store.copy();
+        put_some(world, 3);
+        world.until_current().await;
+        if world.one_in(2) {
+            world.compact_source(0);
+            sleep(ms(1500)).await;
+        }
+        replace_store(world, backup);
+        // The source ends before, at or after the follower's revision.
+        put_some(world, world.below(6));
+        require_difference(world).await;
+    });
+}
+
+#[test]
+fn verify_finds_a_changed_value() {
+    simulate(async |world| {
+        change_a_value(world);
+        require_difference(world).await;
+    });
+}
+
+#[test]
+fn leader_finds_a_changed_value_without_verify() {
+    simulate(async |world| {
+        change_a_value(world);
+        let is_found = || !world.cluster.following().difference.is_empty();
+        world.eventually("the difference is found", is_found).await;
+    });
+}
+
+/// Runs a scenario that begins with a current follower.
+fn simulate(scenario: impl AsyncFn(&Rc<World>)) {
+    for seed in seeds(15) {
+        run(seed, RELEASES[(seed % 3) as usize], &mut Reached::default(), async |world| {
+            world.write_at_source(20);
+            put_some(world, 1);
+            if world.one_in(2) {
+                world.compact_source(world.below(5));
+            }
+            world.start_follower();
+            world.until_current().await;
+            scenario(world).await;
+        });
+    }
+}
+
+fn put_some(world: &World, count: u64) {
+    for _ in 0..count {
+        let put = Command::Put(world.put(format!("k{}", world.below(8)).into()));
+        world.execute_at_source(&world.request(Operation::Write(put))).unwrap();
+    }
+}
+
+fn change_a_value(world: &World) {
+    let view = world.source.borrow().machine.store.view();
+    let live = keys(&view, 0);
+    let victim = &live[world.below(live.len() as u64) as usize];
+    let changed = rebuilt(&view, |version| {
+        if (version.key, version.mod_revision) == (&victim.key[..], victim.mod_revision.0) {
+            version.value.to_mut()[0] ^= 1;
+        }
+        true
+    });
+    replace_store(world, changed);
+}
+
+fn replace_store(world: &World, store: Store) {
+    world.rules.borrow_mut().expects_difference = true;
+    let auth = world.source.borrow().machine.auth.clone();
+    world.source.borrow_mut().restore(store, auth);
+    world.source_changed.notify_waiters();
+}
+
+/// Requires that the first verification finds the difference, and that it prevents a promotion.
+async fn require_difference(world: &Rc<World>) {
+    sleep(ms(world.pick(&[0, 0, 60, 4000]))).await;
+    for order in [Order::Verify, Order::Promote] {
+        let result = world.order(world.any_member(), order).await.unwrap();
+        assert!(matches!(result, Err(Error::Difference(_))), "{order:?}: {result:?}");
+    }
+}

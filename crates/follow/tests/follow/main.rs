@@ -1,0 +1,25 @@
+//! A deterministic simulation of a source, a follower of three members, clients and operators.
+//!
+//! Stores, snapshots and the replicated rules are real. Consensus and the network are models.
+//! `RAFT_KV_SEED` is the first seed, and `RAFT_KV_RUNS` the number of seeds of each test.
+//! `RAFT_KV_TRACE=1` prints the faults, the entries and the results of operations.
+
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
+
+mod bursts;
+mod clients;
+mod cluster;
+mod differences;
+mod faults;
+mod host;
+mod interruptions;
+mod machine;
+mod network;
+mod operators;
+mod random_runs;
+mod rules;
+mod service;
+mod source;
+mod streams;
+mod takeovers;
+mod world;

@@ -1,0 +1,140 @@
+//! The state of the source: a store, its fences, and the record of its past.
+
+use crate::cluster::MEMBERS;
+use crate::machine::{Machine, Operation, Request};
+use crate::world::World;
+use replica::{Auth, Following};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use store::{Command, Store, Version, View};
+use tokio::time::Instant;
+use tonic::Status;
+use wire::log::follow_change::Step;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Release {
+    Etcd37,
+    /// Lacks AuthStatus, and forgets the deletions at the compacted revision.
+    Etcd34,
+    RaftKv,
+}
+
+pub const RELEASES: [Release; 3] = [Release::Etcd37, Release::Etcd34, Release::RaftKv];
+
+/// All members of the source as one: none of them lags.
+pub struct Source {
+    pub release: Release,
+    pub cluster_id: u64,
+    pub machine: Machine,
+    /// The same store without compactions, against which the follower is checked.
+    pub past: Store,
+    /// The users after each change.
+    pub past_users: Vec<Arc<Auth>>,
+    /// Counts restarts, which end streams.
+    pub starts: u64,
+    /// Counts restorations, which also discard the requests in flight.
+    pub restorations: u64,
+    /// The time until which each member of the follower cannot reach the source.
+    pub unreachable_until: [Instant; MEMBERS],
+    /// The member ids of etcd's CORRUPT alarms.
+    alarms: BTreeSet<u64>,
+}
+
+impl Source {
+    pub fn new(release: Release) -> Source {
+        Source {
+            release,
+            cluster_id: 0x50,
+            machine: Machine::new(),
+            past: Store::new(),
+            past_users: vec![Arc::default()],
+            starts: 0,
+            restorations: 0,
+            unreachable_until: [Instant::now(); MEMBERS],
+            alarms: BTreeSet::new(),
+        }
+    }
+
+    pub fn is_reachable_from(&self, member: usize) -> bool {
+        Instant::now() >= self.unreachable_until[member]
+    }
+
+    pub fn fences(&self) -> Vec<u64> {
+        self.alarms.iter().chain(&self.machine.following.fences).copied().collect()
+    }
+
+    /// Replaces the data, as a restore from a snapshot does.
+    pub fn restore(&mut self, store: Store, auth: Arc<Auth>) {
+        (self.past, self.past_users) = (store.copy(), vec![Arc::clone(&auth)]);
+        self.machine = Machine { store, auth, following: Following::default() };
+        self.alarms.clear();
+        self.starts += 1;
+        self.restorations += 1;
+    }
+
+    fn execute(&mut self, request: &Request) -> Result<i64, Status> {
+        let Operation::Write(command) = &request.operation else {
+            let revision = self.machine.execute(request)?;
+            if matches!(request.operation, Operation::AddUser) {
+                self.past_users.push(Arc::clone(&self.machine.auth));
+            }
+            return Ok(revision);
+        };
+        if !self.alarms.is_empty() {
+            return Err(Status::data_loss("etcdserver: corrupt cluster"));
+        }
+        let revision = self.machine.execute(request)?;
+        if !matches!(command, Command::Compact(_)) {
+            self.past.apply_unanswered(command).unwrap();
+        }
+        Ok(revision)
+    }
+}
+
+impl World {
+    /// Executes a client's request at the source.
+    pub fn execute_at_source(&self, request: &Request) -> Result<i64, Status> {
+        let revision = self.source.borrow_mut().execute(request)?;
+        self.note_applied(request);
+        self.source_changed.notify_waiters();
+        Ok(revision)
+    }
+
+    /// Raises or lifts a fence of the source.
+    pub fn set_fence(&self, id: u64, is_raised: bool) {
+        self.trace(format_args!("fence {id:x} is raised: {is_raised}"));
+        let mut source = self.source.borrow_mut();
+        match (source.release, is_raised) {
+            (Release::RaftKv, true) => source.machine.follow(&Step::Fence(id)),
+            (Release::RaftKv, false) => source.machine.follow(&Step::Unfence(id)),
+            (_, true) => source.alarms.insert(id),
+            (_, false) => source.alarms.remove(&id),
+        };
+        drop(source);
+        if is_raised && self.cluster.following().has_given_up(id) {
+            self.reach("fence arrives after its abort");
+        }
+        self.check_single_primary();
+    }
+}
+
+/// Rebuilds a store from its versions. `edit` may change each, or return false to omit it.
+pub fn rebuilt(view: &View, mut edit: impl FnMut(&mut Version<'_>) -> bool) -> Store {
+    let (mut store, mut versions) = (Store::new(), view.export());
+    view.leases().for_each(|lease| store.set_lease(lease.id, lease.ttl));
+    while let Some(mut version) = versions.next_version().unwrap() {
+        if edit(&mut version) {
+            store.append(&version).unwrap();
+        }
+    }
+    // Old versions may name leases that have ended.
+    let ended = |id: &store::LeaseId| view.lease(*id).is_none();
+    store
+        .view()
+        .leases()
+        .map(|it| it.id)
+        .filter(ended)
+        .for_each(|id| store.remove_unused_lease(id));
+    store.compact_up_to(view.compacted());
+    store
+}

@@ -1,0 +1,141 @@
+//! The source's watches and snapshots.
+
+use crate::host::SimHost;
+use crate::service::{decode, key_value};
+use crate::source::{Release, Source, rebuilt};
+use crate::world::{World, ms};
+use bytes::Bytes;
+use follow::{Piece, Stream};
+use prost::Message;
+use proto::etcdserverpb::watch_request::RequestUnion;
+use proto::etcdserverpb::{SnapshotResponse, WatchRequest, WatchResponse};
+use proto::mvccpb::{self, event::EventType};
+use snapshot::Encoder;
+use std::collections::VecDeque;
+use store::{Change, Revision};
+use tokio::time::sleep;
+use tonic::Status;
+
+const PAGE_BYTES: usize = 512;
+
+pub struct SimStream {
+    host: SimHost,
+    /// [`Source::starts`] when the stream was opened.
+    starts: u64,
+    pending: VecDeque<Piece>,
+    watch: Option<Watch>,
+}
+
+struct Watch {
+    start_revision: i64,
+    next_revision: i64,
+}
+
+impl SimStream {
+    pub fn open(host: SimHost, path: &str, request: Bytes) -> SimStream {
+        let (starts, mut pending) = (host.world.source.borrow().starts, VecDeque::new());
+        if path.ends_with("/Snapshot") {
+            pending.extend(snapshot(&host.world.source.borrow()));
+            return SimStream { host, starts, pending, watch: None };
+        }
+        let Some(RequestUnion::CreateRequest(create)) =
+            decode::<WatchRequest>(request).request_union
+        else {
+            panic!("a watch begins with its creation")
+        };
+        pending.push_back(piece(&WatchResponse { created: true, ..Default::default() }, true));
+        let start_revision = create.start_revision;
+        let watch = Some(Watch { start_revision, next_revision: start_revision });
+        SimStream { host, starts, pending, watch }
+    }
+
+    fn is_broken(&self) -> bool {
+        let source = self.host.world.source.borrow();
+        source.starts != self.starts || !source.is_reachable_from(self.host.member)
+    }
+}
+
+impl Stream for SimStream {
+    async fn next(&mut self) -> Result<Option<Piece>, Status> {
+        let world = &*self.host.world;
+        world.interact(self.host.is_operator);
+        loop {
+            // A stall lets a compaction overtake the watch.
+            let is_stalled = world.below(100) < world.mishap_percent.get();
+            sleep(ms(1 + world.below(if is_stalled { 2000 } else { 2 }))).await;
+            if self.is_broken() {
+                sleep(ms(world.pick(&[0, 0, 3000]))).await;
+                return Err(Status::unavailable("the stream was reset"));
+            }
+            if let Some(piece) = self.pending.pop_front() {
+                return Ok(Some(piece));
+            }
+            let Some(watch) = &mut self.watch else { return Ok(None) };
+            if watch.next_revision > world.source.borrow().machine.revision() {
+                world.source_changed.notified().await;
+            } else {
+                self.pending = watch.next_response(world);
+            }
+        }
+    }
+}
+
+impl Watch {
+    /// Returns the pieces of a response with some whole revisions, or of the cancellation.
+    fn next_response(&mut self, world: &World) -> VecDeque<Piece> {
+        let source = world.source.borrow();
+        let store = source.machine.store.as_view();
+        let Ok(changes) = store.changes(Revision(self.next_revision)) else {
+            self.next_revision = i64::MAX;
+            let compact_revision = store.compacted();
+            let cancelled =
+                WatchResponse { canceled: true, compact_revision, ..Default::default() };
+            return [piece(&cancelled, true)].into();
+        };
+        let last = store.revision().0.min(self.next_revision + world.pick(&[0, 3, 1000]));
+        self.next_revision = last + 1;
+        let forgets = source.release == Release::Etcd34 && self.start_revision == store.compacted();
+        let is_sent = |change: &Change| {
+            let is_omitted = forgets
+                && matches!(change, Change::Delete { revision, .. } if revision.0 == store.compacted());
+            if is_omitted {
+                world.reach("watch omits a deletion");
+            }
+            !is_omitted
+        };
+        let changes = changes.take_while(|change| change.revision().0 <= last);
+        let events: Vec<_> = changes.filter(is_sent).map(event).collect();
+        let chunks = events.chunks(events.len().div_ceil(world.pick(&[1, 2, 3])).max(1));
+        let count = chunks.len();
+        let response =
+            |events: &[_]| WatchResponse { events: events.to_vec(), ..Default::default() };
+        chunks.enumerate().map(|(n, events)| piece(&response(events), n + 1 == count)).collect()
+    }
+}
+
+fn event(change: Change) -> mvccpb::Event {
+    let (kind, kv) = match change {
+        Change::Put(kv) => (EventType::Put, key_value(kv)),
+        Change::Delete { key, revision } => {
+            let kv = mvccpb::KeyValue { key, mod_revision: revision.0, ..Default::default() };
+            (EventType::Delete, kv)
+        }
+    };
+    mvccpb::Event { r#type: kind.into(), kv: Some(kv), prev_kv: None }
+}
+
+/// Returns the database in one response, and its hash in another.
+fn snapshot(source: &Source) -> [Piece; 2] {
+    let mut view = source.machine.store.view();
+    if source.release == Release::Etcd34 {
+        view = rebuilt(&view, |it| it.version != 0 || it.mod_revision != view.compacted()).view();
+    }
+    let encoder = Encoder::with_page_size(&view, &source.machine.auth, PAGE_BYTES);
+    let mut database = Bytes::from(encoder.into_bytes());
+    let hash = database.split_off(database.len() - 32);
+    [database, hash].map(|blob| piece(&SnapshotResponse { blob, ..Default::default() }, true))
+}
+
+fn piece(message: &impl Message, is_last: bool) -> Piece {
+    Piece { fields: message.encode_to_vec().into(), is_last }
+}
