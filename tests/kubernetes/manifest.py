@@ -21,6 +21,11 @@ class Manifest:
     flags: list[str]
     probes: list[Probe]
 
+    def with_flags(self, values: dict[str, str]) -> "Manifest":
+        """Returns a copy in which these flags are replaced or added."""
+        flags = [flag for flag in self.flags if flag.partition("=")[0] not in values]
+        return Manifest(flags + [f"{name}={value}" for name, value in values.items()], self.probes)
+
 
 def read_manifest(root: Path, name: str) -> Manifest:
     """Reads a manifest of the node whose file system is `root`. Only paths in flags are changed."""

@@ -3,7 +3,7 @@
 import json
 import shutil
 import signal
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -84,9 +84,7 @@ class Migration:
         if is_fenced:
             changes["--listen-client-urls"] = PRIVATE_URL
         pod = Pod(node, "etcd", program)
-        flags = [flag for flag in pod.manifest.flags if flag.partition("=")[0] not in changes]
-        flags += [f"{name}={value}" for name, value in changes.items()]
-        pod.manifest = replace(pod.manifest, flags=flags)
+        pod.manifest = pod.manifest.with_flags(changes)
         node.member = pod
         pod.start()
 

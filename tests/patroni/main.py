@@ -92,23 +92,33 @@ def log_of(name: str) -> str:
     return (FOLDER / f"{name}.log").read_text()
 
 
-def main() -> None:
-    for name in MEMBERS:
-        start_member(name)
+def start_database() -> subprocess.Popen[bytes]:
+    """Starts the primary p1 and the replica p2, with an empty table. Returns Patroni of p1."""
     wait_until("the members are healthy", lambda: raft_kv("endpoint", "health") is not None)
     enable_users()
     primary = start_patroni(1)
     wait_until("p1 is the primary", lambda: sql(1, "create table rows (number int)"))
     start_patroni(2)
     wait_until("p2 replicates", lambda: sql(2, "select count(*) from rows") == "0")
+    return primary
+
+
+def outlast_lease(what: str) -> None:
+    """Waits until p1 has led for more cycles than a lease lasts without a renewal."""
+    wanted = log_of("p1").count(RENEWED) + TTL // 2 + 1
+    wait_until(what, lambda: log_of("p1").count(RENEWED) >= wanted)
+
+
+def main() -> None:
+    for name in MEMBERS:
+        start_member(name)
+    primary = start_database()
 
     # Patroni uses one member at a time, so that one is among the killed.
     for number, name in enumerate(MEMBERS, 1):
         wait_until(f"{name} leads", lambda: make_leader(name))
         CLUSTER.kill(name)
-        # So many cycles outlast a lease that is not renewed.
-        wanted = log_of("p1").count(RENEWED) + TTL // 2 + 1
-        wait_until(f"p1 has kept its lock without {name}", lambda: log_of("p1").count(RENEWED) >= wanted)
+        outlast_lease(f"p1 has kept its lock without {name}")
         assert sql(1, f"insert into rows values ({number})"), "p1 is no longer writable"
         start_member(name)
     assert "demot" not in log_of("p1").lower(), "p1 was demoted"
@@ -124,4 +134,5 @@ def main() -> None:
         assert "watchprefix failed: <" not in log_of(name), f"a member refused the watch of {name}"
 
 
-main()
+if __name__ == "__main__":
+    main()

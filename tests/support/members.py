@@ -10,8 +10,10 @@ from pathlib import Path
 class Members:
     """The members of one cluster. The member NAME has its data in `folder`, beside NAME.log."""
 
-    def __init__(self, binary: str, folder: Path, scheme: str = "http") -> None:
-        self.binary, self.folder, self.scheme = binary, folder, scheme
+    def __init__(
+        self, binary: str, folder: Path, scheme: str = "http", subcommand: str = "server"
+    ) -> None:
+        self.binary, self.folder, self.scheme, self.subcommand = binary, folder, scheme, subcommand
         # The members that were started and not killed.
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
         # The client and the peer address of each member.
@@ -48,19 +50,28 @@ class Members:
         """Returns the flags from which a founder's ID derives, apart from the cluster's."""
         return [f"--name={name}", f"--initial-advertise-peer-urls={self.peer_url(name)}"]
 
-    def start(self, name: str, *flags: str) -> None:
-        """Starts or restarts a member, and does not wait until it serves."""
+    def start(self, name: str, *flags: str, listen_url: str = "", advertised_url: str = "") -> None:
+        """Starts or restarts a member, and does not wait until it serves.
+
+        `listen_url` and `advertised_url` are for clients, and default to the member's client URL.
+        """
         self.processes[name] = spawn(
             self.folder / f"{name}.log",
             self.binary,
-            "server",
+            self.subcommand,
             *self.identity(name),
             f"--data-dir={self.folder / name}",
-            f"--listen-client-urls={self.client_url(name)}",
-            f"--advertise-client-urls={self.client_url(name)}",
+            f"--listen-client-urls={listen_url or self.client_url(name)}",
+            f"--advertise-client-urls={advertised_url or self.client_url(name)}",
             f"--listen-peer-urls={self.peer_url(name)}",
             *flags,
         )
+
+    def stop(self, name: str) -> None:
+        """Shuts a member down gracefully, and waits until it has exited."""
+        process = self.processes.pop(name)
+        process.terminate()
+        process.wait(120)
 
     def kill(self, *names: str) -> None:
         for name in names:
