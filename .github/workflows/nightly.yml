@@ -21,9 +21,9 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [sim, consensus, models, faults, drills, planted, fuzz, upgrade, snapshots, backup,
-          clients, patroni, kubernetes, chart, image, packages, console, monitoring, etcd-common,
-          etcd-e2e, space, release, bench, deps]
+        part: [sim, consensus, models, faults, drills, planted, fuzz, upgrade, snapshots, following,
+          backup, clients, patroni, kubernetes, chart, image, packages, console, monitoring,
+          etcd-common, etcd-e2e, space, release, bench, deps]
     steps:
       - uses: actions/checkout@v4
         with:

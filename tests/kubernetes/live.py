@@ -45,13 +45,13 @@ class Move:
 
     def take_public_port(self, node: Node) -> None:
         """Restarts etcd on the private port, and Raft-KV as a relay on the public one."""
+        self.raft_kv[node].stop(signal.SIGTERM)
         node.member.stop(signal.SIGTERM)
         node.member = self.etcd_pod(node, PRIVATE_PORT)
         start([node.member])
-        self.restart_as_relay(node, PUBLIC_PORT)
+        self.start_as_relay(node, PUBLIC_PORT)
 
-    def restart_as_relay(self, node: Node, port: int) -> None:
-        self.raft_kv[node].stop(signal.SIGTERM)
+    def start_as_relay(self, node: Node, port: int) -> None:
         self.raft_kv[node] = self.raft_kv_pod(node, port, relays=True)
         start([self.raft_kv[node]])
         url = f"https://{node.address}:{port}"
@@ -149,7 +149,8 @@ def main(binary: str, folder: Path, peer: str) -> None:
         finish_step(workload, f"the API server has {watchers} watches at etcd")
         finish_step(workload, move.follow())
         for node in nodes:
-            move.restart_as_relay(node, SPARE_PORT)
+            move.raft_kv[node].stop(signal.SIGTERM)
+            move.start_as_relay(node, SPARE_PORT)
         finish_step(workload, "Raft-KV relays on the spare port")
         for node in nodes:
             move.take_public_port(node)

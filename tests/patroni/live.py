@@ -77,7 +77,8 @@ def main() -> None:
 
     follow()
     for name in MEMBERS:
-        restart_as_relay(name, SPARE_URLS[name], CLIENT_URLS)
+        CLUSTER.stop(name)
+        start_as_relay(name, SPARE_URLS[name], CLIENT_URLS)
     for name in MEMBERS:
         take_client_url(name)
     outlast_lease("p1 has kept its lock through the relays")
@@ -106,18 +107,18 @@ def follow() -> None:
 
 def take_client_url(name: str) -> None:
     """Restarts a member of etcd on its private URL, and one of Raft-KV as a relay in its place."""
+    CLUSTER.stop(name)
     ETCD.stop(ETCD_NAMES[name])
     start_etcd(name, PRIVATE_URLS[name])
     health = [*command_at(PRIVATE_URLS[name]), "endpoint", "health"]
     wait_until(f"{ETCD_NAMES[name]} serves its private URL", lambda: output_of(*health) is not None)
-    restart_as_relay(name, CLIENT_URLS[name], PRIVATE_URLS)
+    start_as_relay(name, CLIENT_URLS[name], PRIVATE_URLS)
     # Patroni discovers endpoints, and must cope with each intermediate member list.
     wanted = log_of("p1").count(RENEWED) + 2
     wait_until("p1 has renewed its lock", lambda: log_of("p1").count(RENEWED) >= wanted)
 
 
-def restart_as_relay(name: str, url: str, sources: dict[str, str]) -> None:
-    CLUSTER.stop(name)
+def start_as_relay(name: str, url: str, sources: dict[str, str]) -> None:
     start_raft_kv(name, url, sources, "--follow-relay")
     wait_until(f"{name} relays at {url}", lambda: is_following(url))
 

@@ -128,8 +128,11 @@ async fn run(client: &Client, operation: Operation, is_dry_run: bool) -> Result<
     };
     client.follow_run(request, show).await.map_err(|error| match error.code() {
         Code::FailedPrecondition => Failure::error(error.message()),
-        Code::Unavailable if operation != Operation::Verify && !is_dry_run => {
-            explained(error).with_hint("`raft-kv follow status` shows whether it has happened.")
+        Code::Unavailable | Code::Unknown | Code::Internal | Code::Cancelled
+            if operation != Operation::Verify && !is_dry_run =>
+        {
+            Failure::error(format!("the result is unknown: {}", error.message()))
+                .with_hint("`raft-kv follow status` shows it.")
         }
         _ => explained(error),
     })

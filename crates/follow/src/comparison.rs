@@ -23,7 +23,7 @@ pub(crate) struct KeySet(Vec<u64>);
 
 /// A snapshot, read as far as the store goes.
 pub(crate) struct Compared {
-    /// Its first version that the store lacks.
+    /// The first version that the store lacks.
     pub(crate) next: Option<CopiedVersion>,
     /// The revision of its last version before that.
     pub(crate) revision: i64,

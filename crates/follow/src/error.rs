@@ -3,6 +3,10 @@
 use std::fmt;
 use tonic::{Code, Status};
 
+/// The end of the text of a call that the source has denied.
+pub(crate) const NEEDS_ROOT: &str =
+    "; --follow-user or --follow-cert must name a user with the role root";
+
 /// The reason why following or an operation has stopped. The texts name no value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Error {
@@ -32,11 +36,7 @@ impl Error {
     pub fn of_source(status: Status) -> Error {
         let is_denied = matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated)
             || status.message().starts_with("etcdserver: user name");
-        let action = if is_denied {
-            "; --follow-user or --follow-cert must name a user with the role root"
-        } else {
-            ""
-        };
+        let action = if is_denied { NEEDS_ROOT } else { "" };
         Error::Obstacle(format!("a call at the source failed: {}{action}", status.message()))
     }
 

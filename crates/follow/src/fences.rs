@@ -3,7 +3,7 @@
 use crate::error::Error;
 use crate::host::{Connection, Host, Member, commit, current, report};
 use crate::promotion::CUTOVER_TIMEOUT;
-use crate::source::{Kind, Source};
+use crate::source::{IS_STANDBY, Kind, Source};
 use proto::follow::State;
 use std::convert::Infallible;
 use std::time::Duration;
@@ -56,11 +56,20 @@ async fn watch_source(host: &impl Host) -> Infallible {
     loop {
         host.until(|state| is_watched(state.following())).await;
         connections += 1;
-        if let Ok(source) = Source::any(host, connections).await {
-            // A failure is reported by the session, or means that the source was stopped.
-            while look_at(host, &source).await == Ok(true) {
-                sleep(FENCE_PAUSE).await;
+        let cluster = host.state().cluster;
+        let is_replaced = match Source::any(host, connections).await {
+            Ok(source) => {
+                // A failure is reported by the session, or means that the source was stopped.
+                while look_at(host, &source).await == Ok(true) {
+                    sleep(FENCE_PAUSE).await;
+                }
+                false
             }
+            Err(error) => error.to_string().contains(IS_STANDBY),
+        };
+        let following = &cluster.following;
+        if is_replaced && following.is_primary() && !following.obstacle.is_empty() {
+            let _ = report(host, following.session, Finding::Obstacle(String::new())).await;
         }
         let is_primary = host.state().following().is_primary();
         sleep(if is_primary { GONE_PAUSE } else { FENCE_PAUSE }).await;
@@ -105,7 +114,7 @@ async fn look_at(member: &impl Member, source: &Source<impl Connection>) -> Resu
     {
         let text = format!(
             "the old source was found accepting writes that this cluster lacks, after revision {}. \
-             Stop it, move its clients here, and remove --follow",
+             Move its clients here. Then make it a standby, or stop it and remove --follow",
             following.promoted_at
         );
         warn!("{text}");

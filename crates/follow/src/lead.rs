@@ -36,7 +36,7 @@ pub async fn lead(host: &impl Host, progress: Progress<'_>) -> Infallible {
     }
 }
 
-/// What one session leaves to the next.
+/// The state that one session leaves to the next.
 #[derive(Default)]
 struct Attempts {
     count: u64,

@@ -1,7 +1,7 @@
 //! The calls at one member of the source.
 
 use crate::error::Error;
-use crate::host::{Connection, Host, Stream as _};
+use crate::host::{Connection, Host, Member, Stream as _};
 use bytes::Bytes;
 use prost::Message;
 use proto::etcdserverpb::alarm_request::AlarmAction;
@@ -14,6 +14,9 @@ use tonic::{Code, Status};
 
 /// The time in which the source must respond. It includes an election there.
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The reason why a standby is refused as a source.
+pub(crate) const IS_STANDBY: &str = "it follows another cluster itself";
 
 const RANGE: &str = "/etcdserverpb.KV/Range";
 const ALARM: &str = "/etcdserverpb.Maintenance/Alarm";
@@ -34,9 +37,9 @@ pub enum Kind {
 pub struct Source<C> {
     /// The connection to it.
     pub connection: C,
-    /// Its program.
+    /// The program that it runs.
     pub kind: Kind,
-    /// Its cluster's id.
+    /// The id of its cluster.
     pub cluster: u64,
 }
 
@@ -81,7 +84,7 @@ impl<C: Connection> Source<C> {
         if let Some(StatusResponse { cluster_id, state, .. }) = status {
             let is_primary = [State::Primary, State::Promoted, State::Fenced].map(i32::from);
             if cluster_id != own_cluster && !is_primary.contains(&state) {
-                return Err(Status::failed_precondition("it follows another cluster itself"));
+                return Err(Status::failed_precondition(IS_STANDBY));
             }
             self.cluster = cluster_id;
         } else {
@@ -215,6 +218,27 @@ impl<C: Connection> Source<C> {
         let corrupt =
             self.alarms().await?.into_iter().filter(|it| it.alarm() == AlarmType::Corrupt);
         Ok(corrupt.map(|alarm| alarm.member_id).collect())
+    }
+
+    /// Returns whether a Raft-KV has a fence that is not from an attempt of this member's cluster.
+    ///
+    /// # Errors
+    /// When the source does not respond.
+    pub async fn has_foreign_fence(&self, member: &impl Member) -> Result<bool, Error> {
+        // etcd commits an entry for each look at its alarms.
+        let fences = if self.kind == Kind::RaftKv { self.fences().await? } else { Vec::new() };
+        let cluster = member.state().cluster;
+        // The next attempt too, because this member may not have applied its beginning yet.
+        let own = 0..=cluster.following.attempts;
+        Ok(fences.iter().any(|id| !own.contains(&id.wrapping_sub(cluster.following.first_attempt))))
+    }
+
+    /// Returns whether this member is known to report a watch's progress only after its pending events.
+    pub async fn has_ordered_progress(&self) -> bool {
+        let status = self.call::<pb::StatusResponse>("/etcdserverpb.Maintenance/Status", ()).await;
+        let version = status.unwrap_or_default().version;
+        let numbers: Vec<u32> = version.split(['.', '-']).map_while(|it| it.parse().ok()).collect();
+        matches!(numbers[..], [3, 4, (31..)] | [3, 5, (13..)] | [3, (6..), _] | [(4..), _, _])
     }
 
     /// Makes the source refuse writes, or `lifts` that. After an error it may still happen.

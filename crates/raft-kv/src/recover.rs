@@ -45,7 +45,7 @@ struct Survivor<'a> {
     is_completed: bool,
     /// Whether its member was excluded as stale, or for having another history.
     is_excluded: bool,
-    /// Its data files with corrupt values, which a start does not read.
+    /// The data files with corrupt values, which a start does not read.
     values: Vec<CorruptValues>,
 }
 

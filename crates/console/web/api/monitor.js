@@ -173,7 +173,7 @@ export async function backupCoverage(endpoint, signal) {
 
 /** Returns the state of following another cluster. @param {AbortSignal} signal */
 export async function followStatus(signal) {
-  return toFollowStatus(await read("follow/status", {}, signal));
+  return toFollowStatus(await read("raftkv/follow/status", {}, signal));
 }
 
 /** Returns the state and the lag of all members. @param {AbortSignal} signal */

@@ -68,8 +68,8 @@ impl SimHost {
                     world.interact_after_effect(host.is_operator);
                 }
             });
-            let patience = if fate == Fate::Late { 100 } else { REQUEST_TIMEOUT_MS };
-            let response = timeout(ms(patience), receiver).await;
+            let timeout_after = if fate == Fate::Late { 100 } else { REQUEST_TIMEOUT_MS };
+            let response = timeout(ms(timeout_after), receiver).await;
             if let Ok(Ok(response)) = response
                 && fate != Fate::ResponseLost
             {

@@ -15,7 +15,7 @@ use tokio::task::{JoinHandle, LocalSet};
 use tokio::time::{Instant, sleep};
 
 /// The simulated time in which an awaited condition must come to hold.
-const PATIENCE: Duration = Duration::from_secs(120);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The state that all tasks share. No borrow lasts across an await.
 pub struct World {
@@ -129,7 +129,7 @@ impl World {
         let began = Instant::now();
         while !holds() {
             let waited = began.elapsed();
-            assert!(waited < PATIENCE, "not reached: {what}; {:?}", self.cluster.following());
+            assert!(waited < WAIT_TIMEOUT, "not reached: {what}; {:?}", self.cluster.following());
             sleep(ms(10).max(waited / 4)).await;
         }
     }

@@ -389,7 +389,11 @@ fn archive_keeps_a_value_that_the_cluster_has_lost() {
         connect(member).range(get(70)).await.unwrap_err();
         until("the loss is reported", async || sum(member, &["raftkv_values_lost"]) == 1.0).await;
         assert_prints(&client(&cluster, "backup now").await, false, &["no base is uploaded"]);
-        until_archived(&cluster, put(&cluster, "later 1").await, "").await;
+        let revision = put(&cluster, "later 1").await;
+        until("the write is archived", async || {
+            crate::support::archive::status(&cluster, "").await["archivedRevision"] == revision
+        })
+        .await;
         cluster.members[0].kill();
         stdout(archive.restore(&cluster.members[0], "").await);
         cluster.members[0].start();

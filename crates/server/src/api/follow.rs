@@ -19,10 +19,12 @@ use wire::log::FollowChange;
 use wire::log::follow_change::Step;
 
 const NO_FLAG: &str = "this member has no --follow; give all members the same";
+const FENCED_SOURCE: &str = "the source is fenced, so it gets no writes. Promote this cluster, or put \
+    the source's successor into --follow and run `raft-kv follow resume`";
 
 /// The RPCs of `raftkv.follow.v1.Follow`.
 pub(super) const RPCS: &[Rpc] = &[
-    Rpc::unary("Status", Rule::Admin, &["follow/status"], |service, _, message, call| {
+    Rpc::unary("Status", Rule::Admin, &["raftkv/follow/status"], |service, _, message, call| {
         let service = Arc::clone(service);
         call.answer_in_task(message, |_: pb::StatusRequest| async move {
             // A follower relies on the fences that this shows. Without a quorum no write is served.
@@ -61,6 +63,9 @@ impl Shared {
         status.source_urls = config.map(|it| it.urls.clone()).unwrap_or_default();
         status.is_relaying = self.relays(&state);
         status.revision = following.partial.map_or(state.view.revision().0, |it| it.whole_revision);
+        if needs_source && following.source == 0 {
+            status.revision = 0;
+        }
         (status.verified_revision, status.fences) = (following.verified, following.fences.clone());
         (status.promoted_revision, status.was_source_lost) =
             (following.promoted_at, following.was_source_lost);
@@ -81,6 +86,7 @@ impl Shared {
             (status.source_revision, status.lag_milliseconds) =
                 (lag.source_revision, lag.time.as_millis() as u64);
             status.obstacles.extend(lag.failure.filter(|it| *it != following.obstacle));
+            status.obstacles.extend(lag.is_source_fenced.then(|| FENCED_SOURCE.to_owned()));
             status.obstacles.extend(config.is_none().then(|| NO_FLAG.to_owned()));
             if !state.has_quorum {
                 status.obstacles.push("this member has no leader; start a majority".to_owned());

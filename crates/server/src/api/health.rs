@@ -38,7 +38,7 @@ impl Shared {
     fn serving(&self, service: &str) -> Option<pb::HealthCheckResponse> {
         let is_serving = match service {
             "" => !self.stopping.load(Ordering::Relaxed),
-            READINESS => self.ailment().is_none(),
+            READINESS => self.ailment().is_none() && self.check_following().is_ok(),
             _ => return None,
         };
         let status = if is_serving { ServingStatus::Serving } else { ServingStatus::NotServing };

@@ -1,4 +1,4 @@
-//! What a member may serve while its cluster follows another, or is fenced.
+//! The calls that a member may serve while its cluster follows another, or is fenced.
 
 use crate::node::shared::Shared;
 use crate::rpc::call::status;
@@ -15,6 +15,12 @@ pub struct Continuity {
     pub is_fenced: bool,
     /// Whether this member sends its clients' calls to the source.
     pub relays: bool,
+}
+
+fn differs() -> Status {
+    Status::failed_precondition(
+        "raft-kv: this standby differs from its source; see `raft-kv follow status`",
+    )
 }
 
 impl Shared {
@@ -47,6 +53,23 @@ impl Shared {
         if self.is_primary(&self.published.load()) { Ok(()) } else { Err(status::not_primary()) }
     }
 
+    /// Fails if the state of following keeps this member from serving its clients. A source that does
+    /// not respond is no reason, because serializable reads and watches continue.
+    ///
+    /// # Errors
+    /// The error that clients get.
+    pub fn check_following(&self) -> Result<(), Status> {
+        let state = self.published.load();
+        let following = &state.cluster.following;
+        match following.phase() {
+            Phase::Fenced => Err(status::fenced()),
+            _ if self.is_primary(&state) || self.relays(&state) => Ok(()),
+            _ if !state.is_view_whole || following.source == 0 => Err(status::copying()),
+            _ if !following.difference.is_empty() => Err(differs()),
+            _ => Ok(()),
+        }
+    }
+
     /// Completes a read barrier: a standby must also reach its source's current revision.
     ///
     /// # Errors
@@ -76,11 +99,7 @@ impl Shared {
                     _ if self.is_primary(&state) => return Ok(()),
                     Phase::Fenced => return Err(status::fenced()),
                     // The source's revisions are no longer those of this store.
-                    _ if !state.cluster.following.difference.is_empty() => {
-                        return Err(Status::failed_precondition(
-                            "raft-kv: this standby differs from its source; see `raft-kv follow status`",
-                        ));
-                    }
+                    _ if !state.cluster.following.difference.is_empty() => return Err(differs()),
                     _ => drop(state),
                 }
                 published.await;

@@ -2,7 +2,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::store::tests::command;
-use crate::{Command, Compact, CostLimits, KeyValue, Range, Restore};
+use crate::{Command, Compact, CostLimits, KeyValue, Purpose, Range, Restore};
 
 fn new_store() -> Store {
     Store::with_cost_limits(CostLimits { separate_bytes_min: Some(8), ..CostLimits::default() })
@@ -10,7 +10,11 @@ fn new_store() -> Store {
 
 fn keys(store: &Store) -> Vec<KeyValue> {
     let all = Range { key: "\0".into(), range_end: "\0".into(), ..Range::default() };
-    store.view().range(&all).unwrap().kvs
+    let read = |kv: KeyValue| {
+        let value = bytes::Bytes::copy_from_slice(&kv.value.read(Purpose::Scan).unwrap());
+        KeyValue { value: value.into(), ..kv }
+    };
+    store.view().range(&all).unwrap().kvs.into_iter().map(read).collect()
 }
 
 fn leased_keys(store: &Store) -> Vec<(LeaseId, Vec<bytes::Bytes>)> {

@@ -208,8 +208,11 @@ fn quiet_watch_outlives_a_compaction_and_the_promotion() {
             root.hash_kv(0).await.is_ok_and(|it| it.compact_revision == 6)
         })
         .await;
+        put(&root, "busy", "2").await;
         own.succeeds("follow promote --yes").await;
         let revision = put(&root, "quiet", "1").await;
+        // The stream is not read meanwhile, so it resumes only after this.
+        root.compact(revision, true).await.unwrap();
         assert_delivers(&mut watch, revision..=revision).await;
     });
 }

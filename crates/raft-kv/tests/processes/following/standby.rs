@@ -1,5 +1,7 @@
 //! A Raft-KV cluster follows another.
 
+use proto::health::health_check_response::ServingStatus;
+use proto::health::{HealthCheckRequest, HealthCheckResponse};
 use raft_kv_client::{Code, Get, Put, Watch};
 
 use super::site::{PASSWORD, Site, assert_delivers, put};
@@ -111,6 +113,11 @@ fn promotion_without_the_source_names_the_loss_and_skips_revisions() {
             standby.status().await["obstacles"].to_string().contains("old source")
         })
         .await;
+        source.kill();
+        std::fs::remove_dir_all(source.cluster.members[0].data_dir()).unwrap();
+        source.point_at(&standby);
+        source.start();
+        standby.succeeds("follow status").await;
     });
 }
 
@@ -164,6 +171,34 @@ fn source_with_other_data_breaks_following_and_keeps_the_copy() {
         }
         assert_prints(&standby.run("get key-a --consistency=s").await, true, &["copied"]);
         assert_prints(&standby.run("get key-a").await, false, &["differs from its source"]);
+    });
+}
+
+#[test]
+fn only_clusters_that_serve_are_ready_and_a_fenced_source_is_an_obstacle() {
+    block_on(async {
+        let is_ready = async |site: &Site| {
+            let request = HealthCheckRequest { service: "readiness".to_owned() };
+            let connection = &site.connections("root")[0];
+            let response = connection.typed("/grpc.health.v1.Health/Check", &request).await;
+            response.map(|it: HealthCheckResponse| it.status() == ServingStatus::Serving).ok()
+        };
+        let mut source = source().await;
+        let mut standby = source.follower(1, &[]);
+        source.kill();
+        standby.start();
+        standby.until_state("copying").await;
+        assert_eq!(is_ready(&standby).await, Some(false));
+        source.start();
+        until("the standby is ready", async || is_ready(&standby).await == Some(true)).await;
+        stdout(source.run("follow fence").await);
+        assert_eq!(is_ready(&source).await, Some(false));
+        until("the fence is an obstacle", async || {
+            standby.status().await["obstacles"].to_string().contains("the source is fenced")
+        })
+        .await;
+        standby.succeeds("follow promote --yes").await;
+        put(&standby.bob(), "key-a", "1").await;
     });
 }
 

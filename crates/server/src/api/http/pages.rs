@@ -74,6 +74,7 @@ impl Check {
                 };
                 verdict()?;
                 service.read_barrier().await?;
+                service.check_following()?;
                 verdict().and_then(|()| read(service))
             }
         }

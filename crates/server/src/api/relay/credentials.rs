@@ -121,7 +121,7 @@ impl Relayed {
     }
 }
 
-/// Asks `allow` about everything that a request does.
+/// Asks `allow` about everything that a request does. Long because it has one arm for each method.
 fn authorize(
     method: &str,
     request: Bytes,

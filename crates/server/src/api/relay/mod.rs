@@ -11,7 +11,9 @@ use crate::net::connections::account::Priority;
 use crate::node::shared::{Needs, Shared};
 use crate::node::source::{FollowHost, SourceResponses};
 use crate::rpc::auth::TOKEN_SEPARATOR;
-use crate::rpc::call::{Call, Caller, LongMessage, Method, Origin, Responses, decode, status};
+use crate::rpc::call::{
+    Call, Caller, LongMessage, Method, Origin, Responses, Stage, decode, status,
+};
 use bytes::Bytes;
 use credentials::Client;
 use prost::Message as _;
@@ -43,7 +45,7 @@ struct Target {
 /// The first response of the source.
 enum Response {
     Whole(Bytes),
-    /// Its length, and the call, which needs its connection.
+    /// The length, and the call, which needs its connection.
     Long(usize, SourceResponses, Arc<dyn Send + Sync>),
 }
 
@@ -99,7 +101,7 @@ fn unary(service: &Arc<Shared>, caller: &Caller, message: Bytes, call: Call) {
         }
     };
     let start = move |call: Call| {
-        call.after(relayed, move |call, (response, client)| match response {
+        call.after_stage(Stage::Read, relayed, move |call, (response, client)| match response {
             Some(response) => respond(call, response),
             None => service.serve_here(target.rpc, client.into_caller(), message, call),
         });

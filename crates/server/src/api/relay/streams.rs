@@ -91,9 +91,7 @@ impl Stream<'_> {
             pb::watch_request::RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
         let progress = pb::WatchRequest { request_union: Some(progress) }.encode_to_vec();
         let asking = async {
-            while name == "Watch"
-                && self.watches().is_behind(service.published.load().view.compacted())
-            {
+            while name == "Watch" && self.watches().is_behind(self.last_revisions().1) {
                 upstream.send(&progress).await;
                 tokio::time::sleep(RELAYED_PROGRESS_PAUSE).await;
             }
@@ -103,6 +101,14 @@ impl Stream<'_> {
             ended = receiving => ended,
             _ = tokio::time::timeout(RELAYED_PROGRESS_TIMEOUT, asking) => Err(promoted()),
         }
+    }
+
+    /// Returns the source's last revision, and the one that the last notification names.
+    fn last_revisions(&self) -> (i64, i64) {
+        let state = self.service.published.load();
+        let last = state.cluster.following.promoted_at;
+        let is_ordered = self.source.connection.has_ordered_progress;
+        (last, if is_ordered { last } else { state.view.compacted().min(last) })
     }
 
     fn watches(&self) -> MutexGuard<'_, Watches> {
@@ -192,11 +198,7 @@ impl Stream<'_> {
     ) -> Result<(), Status> {
         let mut piece = source.fields().await?.ok_or_else(promoted)?;
         let mut head: pb::WatchResponse = decode(piece.fields.clone())?;
-        let state = self.service.published.load_full();
-        let last = self
-            .watches()
-            .last_responses(&head, (state.cluster.following.promoted_at, state.view.compacted()));
-        drop(state);
+        let last = self.watches().last_responses(&head, self.last_revisions());
         if let Some(last) = last {
             for response in last {
                 responses.send(&response).await?;

@@ -1,8 +1,9 @@
 //! How far the watchers of a relayed stream have come.
 //!
 //! After a promotion, a client continues each watcher after the last revision that it has seen. For a
-//! quiet watcher that one may be compacted. So the stream ends with a progress notification, which
-//! names only the compacted revision: old releases of etcd report progress before pending events.
+//! quiet watcher that one may be compacted, or is about to be. So the stream ends with a progress
+//! notification. It names the source's last revision. Old releases of etcd report progress before pending
+//! events, so with those it names only the compacted revision.
 
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{ResponseHeader, WatchRequest, WatchResponse};
@@ -49,9 +50,9 @@ impl Watches {
         }
     }
 
-    /// Returns whether a watcher could not continue after the compacted revision.
-    pub(super) fn is_behind(&self, compacted: i64) -> bool {
-        self.seen.values().any(|seen| *seen < compacted)
+    /// Returns whether a watcher has not been notified of this revision.
+    pub(super) fn is_behind(&self, revision: i64) -> bool {
+        self.seen.values().any(|seen| *seen < revision)
     }
 
     /// Returns whether a response may be to the relay's request, and so is not for the client.
@@ -63,12 +64,12 @@ impl Watches {
     pub(super) fn last_responses(
         &self,
         response: &WatchResponse,
-        (last, compacted): (i64, i64),
+        (last, named): (i64, i64),
     ) -> Option<Vec<WatchResponse>> {
         let header =
             response.header.filter(|it| self.is_own_progress(response) && it.revision >= last)?;
-        let header = Some(ResponseHeader { revision: compacted, ..header });
-        let behind = self.seen.iter().filter(|(_, seen)| **seen < compacted);
+        let header = Some(ResponseHeader { revision: named, ..header });
+        let behind = self.seen.iter().filter(|(_, seen)| **seen < named);
         Some(
             behind
                 .map(|(id, _)| WatchResponse { header, watch_id: *id, ..Default::default() })
@@ -89,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn only_watchers_before_the_compacted_revision_are_moved_and_only_up_to_it() {
+    fn only_watchers_before_the_named_revision_are_moved_and_only_up_to_it() {
         let mut watches = Watches::default();
         for (id, start_revision, created_at) in
             [(0, 0, 10), (1, 0, 10), (2, 0, 70), (3, 5, 70), (4, 90, 70)]

@@ -31,6 +31,8 @@ pub struct SourceConnection {
     /// The token of that login, once the source has wanted one. Locked for a copy.
     token: Mutex<Option<HeaderValue>>,
     task: AbortHandle,
+    /// Whether the member is known to report a watch's progress only after its pending events.
+    pub has_ordered_progress: bool,
 }
 
 /// The party on whose behalf a call is made.
@@ -63,6 +65,7 @@ impl SourceConnection {
             login: config.login.clone(),
             token: Mutex::default(),
             task: tokio::spawn(connection).abort_handle(),
+            has_ordered_progress: false,
         })
     }
 

@@ -32,6 +32,7 @@ struct Probes {
     pending: VecDeque<(Instant, i64)>,
     last: Option<(Instant, i64)>,
     failure: Option<String>,
+    is_source_fenced: bool,
 }
 
 /// A member's distance from the source.
@@ -42,6 +43,8 @@ pub struct Lag {
     pub time: Duration,
     /// The reason why the source does not respond.
     pub failure: Option<String>,
+    /// Whether the source is a Raft-KV with a fence that is not this cluster's.
+    pub is_source_fenced: bool,
 }
 
 impl Link {
@@ -61,12 +64,16 @@ impl Link {
 
     /// Returns once the source is no longer needed. Calls in flight keep their connection.
     async fn probe(&self, host: &FollowHost<'_>, attempt: u64) -> Result<(), follow::Error> {
-        let (service, source) = (host.service, Arc::new(Source::any(host, attempt).await?));
+        let (service, mut source) = (host.service, Source::any(host, attempt).await?);
+        source.connection.has_ordered_progress = source.has_ordered_progress().await;
+        let source = Arc::new(source);
         while service.needs_source(&service.published.load()) {
             source.require(service.published.load().cluster.following.source)?;
             self.source.send_if_modified(|shared| shared.replace(Arc::clone(&source)).is_none());
             let probe = (Instant::now(), source.revision().await?);
             self.note(probe, service);
+            let is_fenced = source.has_foreign_fence(host).await?;
+            self.lock().is_source_fenced = is_fenced;
             let due = Instant::now() + SOURCE_PROBE_INTERVAL;
             while Instant::now() < due && !source.connection.is_closed() {
                 tokio::time::sleep(SOURCE_PROBE_INTERVAL / 20).await;
@@ -106,6 +113,7 @@ impl Link {
                 .map(|(at, _)| at.elapsed())
                 .unwrap_or_default(),
             failure: probes.failure.clone(),
+            is_source_fenced: probes.is_source_fenced && probes.failure.is_none(),
         }
     }
 

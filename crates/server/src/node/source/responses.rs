@@ -26,10 +26,9 @@ pub struct SourceResponses {
 
 /// Returns the error for a connection that has failed. A write may have been applied.
 pub(super) fn lost(error: h2::Error) -> Status {
-    Status::unavailable(format!(
-        "raft-kv: lost the connection to the source: {}",
-        root_cause(error)
-    ))
+    let is_end = error.get_io().is_some_and(|it| it.kind() == std::io::ErrorKind::UnexpectedEof);
+    let cause = if is_end { "it was closed".to_owned() } else { root_cause(error).to_string() };
+    Status::unavailable(format!("raft-kv: lost the connection to the source: {cause}"))
 }
 
 fn malformed() -> Status {

@@ -18,7 +18,8 @@ const CAUSES: [(&str, &str); 4] = [
     ("disk", "this member's disk was slow to sync the log"),
     (
         "quorum",
-        "it waited for a quorum, or for this member to catch up; see `raft-kv member status`",
+        "it waited for a quorum, for this member to catch up, or for the source that it was relayed \
+         to; see `raft-kv member status`",
     ),
     ("queue", "it waited behind other requests, or for its own client"),
     ("apply", "applying or reading keys took long; look for requests on many keys"),

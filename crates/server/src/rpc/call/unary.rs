@@ -180,11 +180,21 @@ impl Call {
 
     /// Passes the result of work on another thread to `next`, unless the client cancels first.
     pub fn after<T: Send + 'static>(
-        mut self,
+        self,
         result: impl Future<Output = Result<T, Status>> + Send + 'static,
         next: impl FnOnce(Call, T) + Send + 'static,
     ) {
-        self.enter(Stage::Apply);
+        self.after_stage(Stage::Apply, result, next);
+    }
+
+    /// Does the same for a wait with another cause.
+    pub fn after_stage<T: Send + 'static>(
+        mut self,
+        stage: Stage,
+        result: impl Future<Output = Result<T, Status>> + Send + 'static,
+        next: impl FnOnce(Call, T) + Send + 'static,
+    ) {
+        self.enter(stage);
         tokio::spawn(async move {
             match self.unless_cancelled(result).await {
                 Some(Ok(result)) => next(self, result),
