@@ -158,8 +158,8 @@ impl<D: Disk> Wal<D> {
     /// Fails as [`append`](Wal::append) does.
     pub fn end_segment(&mut self) -> io::Result<()> {
         self.reader.with(EntryIndex::check)?;
-        let done = self.meta_files.repair(&self.disk, &self.meta, &mut self.syncs);
-        self.latch(done.map_err(io::Error::other))?;
+        let done = self.repair_meta();
+        self.latch(done)?;
         let ActiveSegment { number, ref file, len, .. } = self.active;
         let is_there = || check_segment(&self.disk, number, file, len).is_ok();
         let done = if self.active.at == 0 && is_there() { Ok(()) } else { self.next_segment(0) };

@@ -8,7 +8,7 @@ use super::{ActiveSegment, Wal, segment_len};
 use crate::Options;
 use crate::disk::Disk;
 use crate::entry_index::EntryIndex;
-use crate::error::is_full;
+use crate::error::{WalError, is_full};
 use crate::reserve::{self, release_reserve};
 use crate::segment;
 use crate::spare_segments::Spare;
@@ -30,17 +30,31 @@ pub struct Space {
     pub reserved_bytes: u64,
 }
 
-/// The cause of the error of a call that could not create a segment.
+/// The cause of the error of a call that could not create a segment, or a copy of META.
 #[derive(Debug)]
 struct NoSpace(io::Error);
 
-/// Returns whether a call of a [`Wal`] failed only because the disk has no space for a new segment.
+/// Returns whether a call of a [`Wal`] failed only because the disk has no space for a new file.
 /// The log is then intact, and the same call may be retried.
 pub fn needs_space(error: &io::Error) -> bool {
     error.get_ref().is_some_and(|cause| cause.is::<NoSpace>())
 }
 
 impl<D: Disk> Wal<D> {
+    /// Rewrites the copies of META that are corrupt or missing. Uses the reserve if the disk is full.
+    pub(super) fn repair_meta(&mut self) -> io::Result<()> {
+        loop {
+            match self.meta_files.repair(&self.disk, &self.meta, &mut self.syncs) {
+                Err(WalError::Io { source, .. }) if is_full(&source) => {
+                    if !release_reserve(&self.disk) {
+                        return Err(io::Error::new(source.kind(), NoSpace(source)));
+                    }
+                }
+                done => return done.map_err(io::Error::other),
+            }
+        }
+    }
+
     /// Restores the [reserve](Options::reserve_bytes) as far as there is space, and returns the
     /// space that the log has.
     ///
