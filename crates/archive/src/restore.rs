@@ -28,6 +28,9 @@ pub enum Point {
     Revision(Revision),
 }
 
+const FIRST_COPY: &str =
+    "the standby had not finished its first copy of the source, so it had no state";
+
 /// A request for a state.
 #[derive(Clone, Copy, Debug)]
 pub struct Query {
@@ -146,9 +149,16 @@ impl History {
             .expect("the entry is in a range");
         let bases =
             catalog.bases.iter().filter(|it| (range.first.index..=index).contains(&it.index));
-        let (mut replay, warnings) = self.load_any_base(bases.rev(), progress).await?;
+        let (mut replay, mut warnings) = self.load_any_base(bases.rev(), progress).await?;
         self.replay(&mut replay, catalog, index, |_, _| ControlFlow::Continue(()), progress)
             .await?;
+        match replay.whole_revision() {
+            Some(0) => return Err(io::Error::new(io::ErrorKind::InvalidInput, FIRST_COPY)),
+            Some(whole) => warnings.push(format!(
+                "the standby was copying its source, so this state has the data of revision {whole}"
+            )),
+            None => {}
+        }
         Ok(Loaded {
             dataset: replay.dataset(),
             second: range.last.second,
@@ -310,7 +320,7 @@ impl RevisionSearch {
     }
 
     fn note_state(&mut self, replay: &Replay) {
-        if replay.revision() == self.revision {
+        if replay.revision() == self.revision && replay.whole_revision().is_none() {
             let state = replay.dataset();
             self.skips_auth_off = !state.auth.is_enabled()
                 && self.found.as_ref().is_some_and(|it| it.auth.is_enabled());
@@ -327,6 +337,12 @@ fn outside(catalog: &Catalog, after: Option<Range>, point: Point) -> io::Error {
         None => format!("{point} is before the oldest state, {}", catalog.ranges[0].first),
         Some((_, Some(gap))) => {
             format!("cannot reach {point}: {gap}. Choose a revision that can be restored")
+        }
+        Some((range, None)) if matches!(point, Point::Revision(it) if it <= range.last.revision) => {
+            format!(
+                "{point} is inside a batch that a standby has copied from its source; choose a \
+                 neighbouring revision or a time"
+            )
         }
         Some((range, None)) => format!("{point} is after the newest state, {}", range.last),
     };

@@ -4,8 +4,7 @@ use std::fmt;
 use tonic::{Code, Status};
 
 /// The end of the text of a call that the source has denied.
-pub(crate) const NEEDS_ROOT: &str =
-    "; --follow-user or --follow-cert must name a user with the role root";
+const NEEDS_ROOT: &str = "; --follow-user or --follow-cert must name a user with the role root";
 
 /// The reason why following or an operation has stopped. The texts name no value.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,9 +34,17 @@ impl Error {
     /// Converts the failure of a call at the source.
     pub fn of_source(status: Status) -> Error {
         let is_denied = matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated)
-            || status.message().starts_with("etcdserver: user name");
+            || ["etcdserver: user name", "etcdserver: authentication failed", "auth: "]
+                .iter()
+                .any(|text| status.message().starts_with(text));
         let action = if is_denied { NEEDS_ROOT } else { "" };
         Error::Obstacle(format!("a call at the source failed: {}{action}", status.message()))
+    }
+
+    /// Returns whether a member of the source runs, and only the credentials keep this cluster out.
+    pub(crate) fn is_of_credentials(&self) -> bool {
+        let text = self.to_string();
+        text.contains(NEEDS_ROOT) || text.to_lowercase().contains("certificate")
     }
 
     /// Converts the failure of a request at this cluster.

@@ -2,7 +2,7 @@
 
 use crate::comparison::compare;
 use crate::download::Download;
-use crate::error::{Error, NEEDS_ROOT};
+use crate::error::Error;
 use crate::host::{Connection, Host, Member, Progress, State, commit, current, report};
 use crate::promotion::first_attempt;
 use crate::settings;
@@ -142,7 +142,7 @@ pub async fn take_over(host: &impl Host, is_dry_run: bool) -> Result<String, Err
 async fn responds(host: &impl Host, cluster: u64) -> bool {
     match Source::any(host, 0).await {
         Ok(source) => source.cluster == cluster && source.revision().await.is_ok(),
-        Err(error) => error.to_string().contains(NEEDS_ROOT),
+        Err(error) => error.is_of_credentials(),
     }
 }
 

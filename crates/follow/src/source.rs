@@ -1,7 +1,7 @@
 //! The calls at one member of the source.
 
 use crate::error::Error;
-use crate::host::{Connection, Host, Member, Stream as _};
+use crate::host::{Connection, Host, Stream as _};
 use bytes::Bytes;
 use prost::Message;
 use proto::etcdserverpb::alarm_request::AlarmAction;
@@ -220,17 +220,18 @@ impl<C: Connection> Source<C> {
         Ok(corrupt.map(|alarm| alarm.member_id).collect())
     }
 
-    /// Returns whether a Raft-KV has a fence that is not from an attempt of this member's cluster.
+    /// Returns the ids of the fences, without etcd's alarms about its own members.
     ///
     /// # Errors
     /// When the source does not respond.
-    pub async fn has_foreign_fence(&self, member: &impl Member) -> Result<bool, Error> {
-        // etcd commits an entry for each look at its alarms.
-        let fences = if self.kind == Kind::RaftKv { self.fences().await? } else { Vec::new() };
-        let cluster = member.state().cluster;
-        // The next attempt too, because this member may not have applied its beginning yet.
-        let own = 0..=cluster.following.attempts;
-        Ok(fences.iter().any(|id| !own.contains(&id.wrapping_sub(cluster.following.first_attempt))))
+    pub async fn followers_fences(&self) -> Result<Vec<u64>, Error> {
+        let mut fences = self.fences().await?;
+        if self.kind != Kind::RaftKv && !fences.is_empty() {
+            let list = self.call("/etcdserverpb.Cluster/MemberList", ()).await;
+            let pb::MemberListResponse { members, .. } = list.map_err(Error::of_source)?;
+            fences.retain(|id| *id != 0 && members.iter().all(|member| member.id != *id));
+        }
+        Ok(fences)
     }
 
     /// Returns whether this member is known to report a watch's progress only after its pending events.

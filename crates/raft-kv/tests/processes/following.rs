@@ -2,5 +2,6 @@
 //! All of them require mutual TLS, and have users.
 
 mod from_etcd;
+mod relay;
 mod site;
 mod standby;

@@ -197,6 +197,38 @@ fn data_moves_from_etcd_and_back() {
 }
 
 #[test]
+#[ignore = "needs Go, to build etcd"]
+fn documented_hash_check_passes_after_a_bump_and_a_compaction_at_the_current_revision() {
+    block_on(async {
+        let mut theirs = Cluster::start(Kind::Etcd, 1, &[]).await;
+        let theirs = &mut theirs.members[0];
+        load(&connect(theirs), 20, 10, 0).await;
+        let file = save(theirs, "");
+        theirs.kill();
+        fs::remove_dir_all(theirs.data_dir()).unwrap();
+        stdout(run(peer::program(), &format!("etcdutl {}", restore_words(theirs, &BUMP)), &file));
+        theirs.start();
+        wait_until_member_serves(theirs).await;
+        let follow = format!("--follow=http://{}", theirs.endpoint());
+        for is_compacted in [false, true] {
+            put(&connect(theirs), "key", 1).await.unwrap();
+            if is_compacted {
+                delete_and_compact(&connect(theirs), "key0000003", "key0000005").await;
+            }
+            let expected = connect(theirs).hash_kv(0).await.unwrap();
+            let mut restored = Cluster::new(Kind::RaftKv, 1, &[]);
+            start_restored(&mut restored.members[0], &save(theirs, ""), &[]);
+            restored.wait_until_serving().await;
+            for ours in [restored, Cluster::start(Kind::RaftKv, 1, &[&follow]).await] {
+                let revision = expected.header.unwrap().revision;
+                let own = connect(&ours.members[0]).hash_kv(revision).await.unwrap();
+                assert_eq!(own.hash, expected.hash, "compacted: {is_compacted}");
+            }
+        }
+    });
+}
+
+#[test]
 #[ignore = "needs Go, and the output of tests/old-etcd/install in RAFT_KV_OLD_ETCD"]
 fn data_moves_from_old_etcd_releases_and_back() {
     let programs = std::env::var("RAFT_KV_OLD_ETCD").expect("RAFT_KV_OLD_ETCD is set");

@@ -132,6 +132,11 @@ impl Replay {
         self.state.store().as_view().retry_lost(&self.lost)
     }
 
+    /// Returns the last revision that a standby had whole, if it is in the middle of a copy; 0 for none.
+    pub fn whole_revision(&self) -> Option<i64> {
+        self.state.cluster().following.partial.map(|partial| partial.whole_revision)
+    }
+
     /// Returns what a restore carries over. It shares the memory of the store.
     pub fn dataset(&self) -> Dataset {
         let auth = Auth::clone(&self.state.cluster().auth);

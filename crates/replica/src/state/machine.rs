@@ -445,9 +445,10 @@ impl StateMachine {
 }
 
 /// Returns whether only a primary applies an entry. A follower's members copy quotas and rates with
-/// the entries of clients.
+/// the entries of clients, and replace the key for tokens after a recovery.
 #[cold]
 fn is_client_write(Header { kind, .. }: Header, entry: &Entry, body: &Bytes) -> bool {
-    let is_limit = matches!(kind, RequestKind::SetQuota | RequestKind::SetRates);
-    kind.is_of_primary() && !(is_limit && Actor::of_entry(&entry.payload, body) == Actor::Member)
+    use RequestKind::{AuthChange, SetQuota, SetRates};
+    let is_setting = matches!(kind, SetQuota | SetRates | AuthChange);
+    kind.is_of_primary() && !(is_setting && Actor::of_entry(&entry.payload, body) == Actor::Member)
 }

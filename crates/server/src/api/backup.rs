@@ -120,7 +120,12 @@ impl Shared {
             Health::Failing(error) => (pb::State::Failing, error),
             Health::Standby => (pb::State::Standby, String::new()),
             Health::Starting => (pb::State::Starting, String::new()),
-            Health::Running => (pb::State::Running, String::new()),
+            Health::Running => match self.copy_fault() {
+                Some(fault) => {
+                    (pb::State::Failing, format!("the archived copy is not current: {fault}"))
+                }
+                None => (pb::State::Running, String::new()),
+            },
         };
         let lag = upload.complete_at.filter(|_| upload.revision < revision).map(|at| at.elapsed());
         let gap = gaps(upload).pop().unwrap_or_default();

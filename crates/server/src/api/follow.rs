@@ -95,6 +95,14 @@ impl Shared {
         status
     }
 
+    /// Returns the reason why a cluster that follows another lacks recent writes, if there is one.
+    pub(super) fn copy_fault(&self) -> Option<String> {
+        let status = self.needs_source(&self.published.load()).then(|| self.follow_status())?;
+        let copying = status.state() == pb::State::Copying;
+        let copying = copying.then(|| "the source is being copied".to_owned());
+        status.obstacles.into_iter().next().or(copying)
+    }
+
     async fn fence(
         self: Arc<Self>,
         request: pb::FenceRequest,

@@ -96,7 +96,14 @@ fn route_while_following(
 ) -> Result<Method<Shared>, Status> {
     let (state, name) = (service.published.load(), path[1..].split('/').next().unwrap_or_default());
     if let Some(method) = relay::method(name, rpc).filter(|_| service.relays(&state)) {
-        return Ok(method);
+        // The source decides about the call. The user counts for its rates and its shares here.
+        return service.admit_caller(caller, Rule::EachRequest).map(|()| method);
+    }
+    // The source's users arrive before its first key. Until then anybody would be an administrator.
+    let is_empty = state.stored().revision().0 == 1
+        && (!state.is_view_whole || state.cluster.following.is_primary());
+    if is_empty && rpc.traits.kind == Kind::Administration && name != "raftkv.follow.v1.Follow" {
+        return Err(status::copying());
     }
     // Operators and followers must log in.
     let is_of_clients = relay::SERVICES.contains(&name) && name != "etcdserverpb.Auth";
@@ -104,8 +111,9 @@ fn route_while_following(
         || name == "raftkv.keys.v1.Keys"
         || ["Snapshot", "HashKV", "Hash"].contains(&rpc.name);
     let is_fenced = service.continuity_of(&state).is_fenced;
-    if is_fenced && is_of_clients && !caller.is_follower() && rpc.traits.kind != Kind::Write {
-        return Err(status::fenced());
+    if is_fenced && is_of_clients && !caller.is_follower() {
+        let is_write = rpc.traits.kind == Kind::Write;
+        return Err(if is_write { status::not_primary() } else { status::fenced() });
     }
     if reads_store && (!state.is_view_whole || state.cluster.following.is_primary()) {
         return Err(status::copying());

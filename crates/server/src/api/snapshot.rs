@@ -44,6 +44,15 @@ impl Shared {
         responses: &mut Responses,
     ) -> Result<(), Status> {
         let _permit = self.resources.snapshots.acquire().await;
+        // This member has acknowledged writes that only the source may have so far.
+        if self.relays(&self.published.load()) {
+            self.key_barrier().await.map_err(|_| {
+                Status::failed_precondition(
+                    "raft-kv: the snapshot would lack relayed writes, because the copy does not reach \
+                     its source's revision; see `raft-kv follow status`",
+                )
+            })?;
+        }
         // A snapshot is most needed after the loss of a quorum, so this is not an error.
         if !self.confirm_state().await {
             warn!("no quorum confirmed this member's state; the snapshot may lack recent writes");

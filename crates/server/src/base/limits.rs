@@ -566,12 +566,18 @@ pub const HUGE_PAGES_LIMIT_MIN: u64 = 1 << 30;
 /// for each.
 pub const DESCRIPTOR_TABLE_LEN: u64 = 16_384;
 
-/// Bytes of a response from a followed cluster that are passed on together.
+/// Bytes of a response from a followed cluster that are passed on together, unless its window is less.
 pub const SOURCE_PIECE_BYTES: usize = 64 << 10;
 /// Bytes that a followed cluster may send ahead on each call of the copy: 50 MB/s across 80 ms.
 pub const FOLLOW_WINDOW_BYTES: u32 = 4 << 20;
-/// The same on each relayed call, which a client may leave unread.
+/// The same on each relayed call with one response, which a client may leave unread.
 pub const RELAY_WINDOW_BYTES: u32 = 128 << 10;
+/// The same on each relayed call that lasts. There are many, and each is charged for it while it is idle.
+pub const RELAY_LASTING_WINDOW_BYTES: u32 = 16 << 10;
+/// Bytes that a relayed watch reserves for the next event of a long response, with its previous value.
+pub const RELAYED_EVENT_BYTES_MAX: usize = 4 << 20;
+/// Time between two looks for the fence of another follower at etcd, which commits an entry for each.
+pub const SOURCE_FENCE_INTERVAL: Duration = Duration::from_secs(10);
 /// Free disk space that the temporary files of following leave.
 pub const FOLLOW_FREE_BYTES_MIN: u64 = 256 << 20;
 /// Time between two reads with which a member measures its lag.

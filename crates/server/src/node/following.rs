@@ -53,8 +53,8 @@ impl Shared {
         if self.is_primary(&self.published.load()) { Ok(()) } else { Err(status::not_primary()) }
     }
 
-    /// Fails if the state of following keeps this member from serving its clients. A source that does
-    /// not respond is no reason, because serializable reads and watches continue.
+    /// Fails if the state of following keeps this member from serving its clients. Without the relay,
+    /// a silent source is no reason, because serializable reads and watches continue.
     ///
     /// # Errors
     /// The error that clients get.
@@ -63,7 +63,14 @@ impl Shared {
         let following = &state.cluster.following;
         match following.phase() {
             Phase::Fenced => Err(status::fenced()),
-            _ if self.is_primary(&state) || self.relays(&state) => Ok(()),
+            _ if self.is_primary(&state) => Ok(()),
+            _ if self.relays(&state) => match self.link.lag(self) {
+                lag if lag.is_source_fenced => Err(status::fenced_source()),
+                lag if lag.failure.is_some() || lag.source_revision == 0 => {
+                    Err(status::silent_source())
+                }
+                _ => Ok(()),
+            },
             _ if !state.is_view_whole || following.source == 0 => Err(status::copying()),
             _ if !following.difference.is_empty() => Err(differs()),
             _ => Ok(()),

@@ -70,6 +70,12 @@ pub fn follow_config(
     {
         return conflict(format!("cannot use --follow: {error}"));
     }
+    let has_tls = identity.is_some() || value("follow-cacert").is_some();
+    if let Some(url) = config.urls.iter().find(|url| has_tls && url.starts_with("http://")) {
+        return conflict(format!(
+            "--follow has {url}, which would not use its TLS flags; write https"
+        ));
+    }
     if let Some(Err(error)) = config.login.as_ref().map(|(_, file)| read_password(file)) {
         return conflict(error);
     }
@@ -80,7 +86,8 @@ pub fn follow_config(
     if config.relays && config.has_certificate && !demands_certificates {
         return conflict(
             "--follow-relay would let clients without a certificate use --follow-cert; set \
-             --client-cert-auth and --trusted-ca-file, and listen for clients with TLS only"
+             --trusted-ca-file, and listen for clients with TLS only. Set --client-cert-auth only if the \
+             source has it"
                 .to_owned(),
         );
     }

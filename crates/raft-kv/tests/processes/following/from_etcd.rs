@@ -3,20 +3,19 @@
 use std::path::Path;
 
 use proto::etcdserverpb as pb;
-use raft_kv_client::{Code, Lock, Watch};
+use raft_kv_client::{Lock, Watch};
 use sim::check::linearizability::{self, Answer, Operation, Request};
 use splitmix64::SplitMix64;
 use store::{Command, Outcome, Revision};
 use tokio::task::LocalSet;
 
-use super::site::{PASSWORD, Site, assert_delivers, put};
+use super::relay::check_rights;
+use super::site::{RELAY, Site, assert_delivers, put};
 use crate::support::archive::{assert_prints, run, stdout};
 use crate::support::cluster::Kind;
 use crate::support::history::Recording;
 use crate::support::store::until;
 use crate::support::{block_on, count_from_env, peer, print_note, seed};
-
-const RELAY: &[&str] = &["--follow-relay"];
 
 /// The members that are killed during a cutover.
 #[derive(Clone, Copy, Debug)]
@@ -148,7 +147,7 @@ fn clients_move_from_current_and_old_etcd_in_spite_of_kills() {
     let mut random = SplitMix64::new(seed("following"));
     for program in old.lines().map(Path::new).chain([peer::program()]) {
         print_note(program.display());
-        block_on(check_rights(Some(program)));
+        block_on(check_rights(Kind::Etcd, Some(program)));
         move_from(Some(program), Victims::None, random.next());
         let first = random.below(5) as usize;
         let kinds = Victims::KILLED.into_iter().cycle().skip(first);
@@ -156,41 +155,6 @@ fn clients_move_from_current_and_old_etcd_in_spite_of_kills() {
             move_from(Some(program), victims, random.next());
         }
     }
-}
-
-async fn check_rights(program: Option<&Path>) {
-    let etcd = Site::source(Kind::Etcd, 1, program).await;
-    put(&etcd.client("root"), "private", "1").await;
-    let own = etcd.start_follower(1, RELAY).await;
-    for user in [own.client("alice"), own.bob()] {
-        put(&user, "key-a", "1").await;
-        assert_eq!(user.get("private").await.unwrap_err().code(), Code::PermissionDenied);
-        assert_eq!(user.put("private", "2").await.unwrap_err().code(), Code::PermissionDenied);
-        assert!(user.watch(Watch::key("private")).await.is_err());
-        assert!(user.user_add("mallory", None).await.is_err());
-        assert!(user.follow_status().await.is_err() && user.fence(0, false).await.is_err());
-    }
-    let forged = own.connections("alice")[0].with_token("forged");
-    let private = pb::RangeRequest { key: "private".into(), ..Default::default() };
-    assert_eq!(forged.range(private).await.unwrap_err().code(), Code::Unauthenticated);
-    let members = own.client("root").member_list(true).await.unwrap().members;
-    assert!(members[0].client_urls[0].ends_with(&own.cluster.members[0].endpoint()));
-
-    // Changes of users count at once or within a second, wherever they are made.
-    let root = own.client("root");
-    root.user_add("carol", Some(PASSWORD)).await.unwrap();
-    etcd.client("root").user_revoke_role("alice", "team").await.unwrap();
-    until("alice is denied", async || own.client("alice").get("key-a").await.is_err()).await;
-    own.succeeds("follow promote --yes").await;
-    root.user_get("carol").await.unwrap();
-    assert!(own.client("alice").get("key-a").await.is_err());
-    put(&own.bob(), "key-a", "2").await;
-}
-
-#[test]
-#[ignore = "needs Go"]
-fn relay_gives_clients_their_own_rights() {
-    block_on(check_rights(None));
 }
 
 #[test]
@@ -245,5 +209,20 @@ fn lifted_fence_is_raised_again_and_clients_can_return_to_etcd() {
 
         assert_eq!(old.get_text("key-a").await.unwrap().unwrap(), "back");
         assert_prints(&own.run("follow verify").await, true, &["equal"]);
+    });
+}
+
+#[test]
+#[ignore = "needs Go"]
+fn etcd_that_another_follower_has_fenced_is_not_served_as_current() {
+    block_on(async {
+        let etcd = Site::source(Kind::Etcd, 1, None).await;
+        let promoted = etcd.start_follower(1, &[]).await;
+        promoted.succeeds("follow promote --yes").await;
+        let mut late = etcd.follower(1, RELAY);
+        late.start();
+        late.until_obstacle("the source is fenced").await;
+        let read = late.connections("root")[0].range(crate::support::store::all_keys()).await;
+        assert!(read.unwrap_err().message().contains("is fenced") && !late.is_ready().await);
     });
 }

@@ -4,6 +4,8 @@ use std::path::Path;
 use std::process::Output;
 use std::rc::Rc;
 
+use proto::health::health_check_response::ServingStatus;
+use proto::health::{HealthCheckRequest, HealthCheckResponse};
 use raft_kv_client::{Client, Get, Options, Permission, PermissionType, Tls, WatchStream};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -16,6 +18,9 @@ use crate::support::store::until;
 
 /// The password of bob. A certificate names alice, and both may use the keys from `key` to `lp`.
 pub const PASSWORD: &str = "secret";
+
+/// The flags of a member that relays.
+pub const RELAY: &[&str] = &["--follow-relay"];
 
 pub struct Site {
     pub cluster: Cluster,
@@ -148,6 +153,19 @@ impl Site {
     /// Returns the output of `follow status`; null if no member responds.
     pub async fn status(&self) -> Value {
         serde_json::from_slice(&self.run("follow status -w json").await.stdout).unwrap_or_default()
+    }
+
+    pub async fn until_obstacle(&self, text: &str) {
+        let has_it = async || self.status().await["obstacles"].to_string().contains(text);
+        until(&format!("an obstacle says {text:?}"), has_it).await;
+    }
+
+    /// Returns whether the first member reports readiness.
+    pub async fn is_ready(&self) -> bool {
+        let request = HealthCheckRequest { service: "readiness".to_owned() };
+        let connection = &self.connections("root")[0];
+        let response = connection.typed("/grpc.health.v1.Health/Check", &request).await;
+        response.is_ok_and(|it: HealthCheckResponse| it.status() == ServingStatus::Serving)
     }
 
     pub async fn until_state(&self, state: &str) {

@@ -1,11 +1,9 @@
 //! A Raft-KV cluster follows another.
 
-use proto::health::health_check_response::ServingStatus;
-use proto::health::{HealthCheckRequest, HealthCheckResponse};
 use raft_kv_client::{Code, Get, Put, Watch};
 
 use super::site::{PASSWORD, Site, assert_delivers, put};
-use crate::support::archive::{assert_prints, stdout};
+use crate::support::archive::{assert_prints, run, stdout};
 use crate::support::block_on;
 use crate::support::cluster::Kind;
 use crate::support::store::until;
@@ -109,10 +107,7 @@ fn promotion_without_the_source_names_the_loss_and_skips_revisions() {
         assert!(put(&standby.bob(), "key-a", "2").await > revision + 1_000_000);
 
         source.start();
-        until("the old source is reported", async || {
-            standby.status().await["obstacles"].to_string().contains("old source")
-        })
-        .await;
+        standby.until_obstacle("old source").await;
         source.kill();
         std::fs::remove_dir_all(source.cluster.members[0].data_dir()).unwrap();
         source.point_at(&standby);
@@ -177,28 +172,60 @@ fn source_with_other_data_breaks_following_and_keeps_the_copy() {
 #[test]
 fn only_clusters_that_serve_are_ready_and_a_fenced_source_is_an_obstacle() {
     block_on(async {
-        let is_ready = async |site: &Site| {
-            let request = HealthCheckRequest { service: "readiness".to_owned() };
-            let connection = &site.connections("root")[0];
-            let response = connection.typed("/grpc.health.v1.Health/Check", &request).await;
-            response.map(|it: HealthCheckResponse| it.status() == ServingStatus::Serving).ok()
-        };
         let mut source = source().await;
         let mut standby = source.follower(1, &[]);
         source.kill();
         standby.start();
         standby.until_state("copying").await;
-        assert_eq!(is_ready(&standby).await, Some(false));
+        assert!(!standby.is_ready().await);
+        assert_prints(
+            &standby.run("move-leader m1 --command-timeout=1s").await,
+            false,
+            &["copying"],
+        );
         source.start();
-        until("the standby is ready", async || is_ready(&standby).await == Some(true)).await;
+        until("the standby is ready", async || standby.is_ready().await).await;
         stdout(source.run("follow fence").await);
-        assert_eq!(is_ready(&source).await, Some(false));
-        until("the fence is an obstacle", async || {
-            standby.status().await["obstacles"].to_string().contains("the source is fenced")
-        })
-        .await;
+        assert!(!source.is_ready().await);
+        standby.until_obstacle("the source is fenced").await;
         standby.succeeds("follow promote --yes").await;
         put(&standby.bob(), "key-a", "1").await;
+    });
+}
+
+#[test]
+fn source_that_refuses_the_password_is_not_lost() {
+    block_on(async {
+        let source = source().await;
+        let (mut standby, file) =
+            (source.follower(1, &["--follow-user=root"]), source.path("password"));
+        std::fs::write(&file, format!("\u{feff}{PASSWORD}\r\n")).unwrap();
+        let member = &mut standby.cluster.members[0];
+        member.set_flag("follow-password-file", &file);
+        member.set_flag("follow-cert", &source.path("client-alice.crt"));
+        member.set_flag("follow-key", &source.path("client-alice.key"));
+        standby.start();
+        standby.until_state("following").await;
+        source.client("root").user_change_password("root", "another").await.unwrap();
+        standby.until_obstacle("authentication failed").await;
+        let output = standby.run("follow promote --source-lost --yes").await;
+        assert_prints(&output, false, &["the source responds"]);
+    });
+}
+
+#[test]
+fn survivor_of_a_standby_is_recovered_and_promoted() {
+    block_on(async {
+        let mut source = source().await;
+        put(&source.bob(), "key-a", "1").await;
+        let mut standby = source.start_follower(1, &[]).await;
+        source.kill();
+        standby.kill();
+        let data = standby.cluster.members[0].data_dir();
+        stdout(run(&[], &format!("recover {} --new-cluster", data.display())).await);
+        standby.start();
+        standby.succeeds("follow promote --source-lost --yes").await;
+        assert_eq!(standby.bob().get_text("key-a").await.unwrap().unwrap(), "1");
     });
 }
 

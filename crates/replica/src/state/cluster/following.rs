@@ -69,6 +69,12 @@ impl Following {
         stands.then(|| self.next_attempt().wrapping_sub(1))
     }
 
+    /// Returns whether a fence is that of an attempt of this cluster. The next one counts, because this
+    /// member may not have applied its beginning yet.
+    pub fn is_own_fence(&self, id: u64) -> bool {
+        self.source != 0 && id.wrapping_sub(self.first_attempt) <= self.attempts
+    }
+
     /// Returns whether an attempt with this id was made, and can no longer make this cluster primary.
     pub fn has_given_up(&self, attempt: u64) -> bool {
         self.follows()

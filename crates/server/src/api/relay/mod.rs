@@ -1,15 +1,18 @@
-//! Sends clients' calls to the source while that still decides. Their bytes pass unchanged, in pieces.
+//! Sends clients' calls to the source while that still decides. Responses pass unchanged, in pieces.
 
+mod authorization;
 mod credentials;
 mod streams;
 mod watches;
 
 use super::router;
 use super::row::Rpc;
-use crate::base::limits::{RELAY_WINDOW_BYTES, SOURCE_PIECE_BYTES};
+use crate::base::limits::{RELAY_LASTING_WINDOW_BYTES, RELAY_WINDOW_BYTES};
 use crate::net::connections::account::Priority;
+use crate::net::connections::charge::Charge;
+use crate::net::connections::shares::Resource;
 use crate::node::shared::{Needs, Shared};
-use crate::node::source::{FollowHost, SourceResponses};
+use crate::node::source::{FollowHost, SourceConnection, SourceResponses, unread_bytes};
 use crate::rpc::auth::TOKEN_SEPARATOR;
 use crate::rpc::call::{
     Call, Caller, LongMessage, Method, Origin, Responses, Stage, decode, status,
@@ -46,7 +49,7 @@ struct Target {
 enum Response {
     Whole(Bytes),
     /// The length, and the call, which needs its connection.
-    Long(usize, SourceResponses, Arc<dyn Send + Sync>),
+    Long(usize, SourceResponses, Arc<SourceConnection>),
 }
 
 /// Returns the handler that relays an RPC, unless this cluster serves it. The members and alarms that
@@ -70,9 +73,10 @@ impl Target {
     }
 }
 
-fn host(service: &Shared) -> Result<FollowHost<'_>, Status> {
+fn host(service: &Shared, lasts: bool) -> Result<FollowHost<'_>, Status> {
     let config = service.config.follow.as_ref().ok_or_else(status::dropped)?;
-    Ok(FollowHost { service, config, window: RELAY_WINDOW_BYTES })
+    let window = if lasts { RELAY_LASTING_WINDOW_BYTES } else { RELAY_WINDOW_BYTES };
+    Ok(FollowHost { service, config, window })
 }
 
 fn unary(service: &Arc<Shared>, caller: &Caller, message: Bytes, call: Call) {
@@ -86,24 +90,28 @@ fn unary(service: &Arc<Shared>, caller: &Caller, message: Bytes, call: Call) {
     let relayed = {
         let (service, message) = (Arc::clone(&service), message.clone());
         async move {
-            let relayed = relay_unary(&service, target, &client, &message);
-            let response = if waits {
-                // A claim is the same if it is made again, so this cluster continues the wait.
-                let lasting = Arc::clone(&service).serve_lasting(share, Needs::NOTHING, relayed);
-                tokio::select! {
-                    response = lasting => response?,
-                    () = streams::until_local(&service) => None,
-                }
-            } else {
-                relayed.await?
+            let relayed = relay_unary(host(&service, waits)?, target, &client, &message);
+            if !waits {
+                let charge =
+                    share.0.acquire(Resource::Results, unread_bytes(RELAY_WINDOW_BYTES)).await;
+                let response = relayed.await?;
+                return Ok((response, Some(charge), client));
+            }
+            // A claim is the same if it is made again, so this cluster continues the wait.
+            let lasting = Arc::clone(&service).serve_lasting(share, Needs::NOTHING, relayed);
+            let response = tokio::select! {
+                response = lasting => response?,
+                () = streams::until_local(&service) => None,
             };
-            Ok((response, client))
+            Ok((response, None, client))
         }
     };
     let start = move |call: Call| {
-        call.after_stage(Stage::Read, relayed, move |call, (response, client)| match response {
-            Some(response) => respond(call, response),
-            None => service.serve_here(target.rpc, client.into_caller(), message, call),
+        call.after_stage(Stage::Read, relayed, move |call, (response, charge, client)| {
+            match response {
+                Some(response) => respond(call, response, charge),
+                None => service.serve_here(target.rpc, client.into_caller(), message, call),
+            }
         });
     };
     // Only a call that waits for others gives up its part in the backpressure of its connection.
@@ -112,24 +120,24 @@ fn unary(service: &Arc<Shared>, caller: &Caller, message: Bytes, call: Call) {
 
 /// Returns the source's response; `None` if this cluster must serve the call.
 async fn relay_unary(
-    service: &Shared,
+    host: FollowHost<'_>,
     target: Target,
     client: &Client,
     message: &Bytes,
 ) -> Result<Option<Response>, Status> {
-    let (host, path, name) = (host(service)?, &target.path(), target.rpc.name);
+    let (service, host, path, name) = (host.service, &host, &target.path(), target.rpc.name);
     let changes_users = target.service == "etcdserverpb.Auth" && !AUTH_READS.contains(&name);
     let send = || async move {
         // From before the source checks the password.
         let cluster = Arc::clone(&service.published.load().cluster);
-        let source = service.link.source(service).await?;
-        let credentials = client.credentials(service, &source, name).await?;
-        credentials.authorize(service, name, message)?;
+        let credentials = client.credentials(service, name).await?;
+        let sent = credentials.authorized(service, name, message.clone()).await?;
+        let source = service.link.for_relay(host).await?;
         let call = (&path[..], client.headers());
-        let request = source.connection.request(call, &credentials.sent, (message, false));
+        let request = source.request(call, &credentials.sent, (&sent, false));
         let mut responses = request.await.map_err(|status| credentials.explained(status))?;
         let len = responses.begin().await?.ok_or_else(status::dropped)?;
-        if len > SOURCE_PIECE_BYTES {
+        if len > responses.piece_bytes {
             return Ok(Response::Long(len, responses, source));
         }
         let mut response = responses.bytes().await?.fields;
@@ -139,7 +147,7 @@ async fn relay_unary(
         }
         Ok(Response::Whole(response))
     };
-    follow::relay(&host, changes_users, send).await
+    follow::relay(host, changes_users, send).await
 }
 
 /// Adds a token of this cluster to the source's. It identifies the client for the calls that are not
@@ -160,16 +168,18 @@ fn with_own_token(
     Ok(response.encode_to_vec().into())
 }
 
-fn respond(call: Call, response: Response) {
+/// Sends a response. `held` is the charge for the bytes that came from the source.
+fn respond(call: Call, response: Response, held: Option<Charge>) {
     match response {
         Response::Whole(bytes) => call.when_charged(bytes.len(), move |call, charge| {
             let mut message = LongMessage::new(charge);
             message.add_bytes(&bytes);
+            drop(held);
             call.send(message.finish());
         }),
         Response::Long(len, mut source, connection) => {
             call.answer_piecewise(move |mut responses| async move {
-                let _connection = connection;
+                let _kept = (connection, held);
                 pass_message(len, &mut source, &mut responses).await?;
                 source.end().await
             });

@@ -5,11 +5,16 @@ use super::watches::Watches;
 use super::{Target, host, pass_message};
 use crate::api::row::Rule;
 use crate::api::watch_access::{denial_reason, refusal};
-use crate::base::limits::{RELAYED_PROGRESS_PAUSE, RELAYED_PROGRESS_TIMEOUT};
+use crate::base::limits::{
+    RELAY_LASTING_WINDOW_BYTES, RELAYED_EVENT_BYTES_MAX, RELAYED_PROGRESS_PAUSE,
+    RELAYED_PROGRESS_TIMEOUT,
+};
+use crate::net::connections::budget::ConnectionBudget;
+use crate::net::connections::charge::Charge;
+use crate::net::connections::shares::Resource;
 use crate::node::shared::{Needs, Shared};
-use crate::node::source::{SourceConnection, SourceRequests, SourceResponses};
-use crate::rpc::call::{Caller, Requests, Responses, StreamingCall, decode};
-use follow::Source;
+use crate::node::source::{SourceConnection, SourceRequests, SourceResponses, unread_bytes};
+use crate::rpc::call::{Caller, Requests, Responses, StreamingCall, decode, status};
 use prost::Message as _;
 use proto::etcdserverpb as pb;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -21,7 +26,7 @@ struct Stream<'a> {
     service: &'a Shared,
     target: Target,
     client: Client,
-    source: Arc<Source<SourceConnection>>,
+    source: Arc<SourceConnection>,
     /// Locked only by the call's task.
     watches: Mutex<Watches>,
 }
@@ -38,17 +43,32 @@ pub(super) fn relay(
     let needs = Needs { leader: caller.requires_leader(), ..Needs::NOTHING };
     Box::pin(Arc::clone(&service).serve_lasting(share, needs, async move {
         let target = Target::of(&service, origin.as_deref())?;
-        let source =
-            follow::relay(&host(&service)?, false, || service.link.source(&service)).await?;
+        // From the budget of watchers, which a member that relays has no other use for.
+        let (budget, bytes) =
+            (Arc::clone(&responses.budget), unread_bytes(RELAY_LASTING_WINDOW_BYTES));
+        if !budget.account.make_room(Resource::Watchers, bytes, priority).await {
+            return Err(status::busy());
+        }
+        let (_charge, host) =
+            (Charge::new(&budget, Resource::Watchers, bytes), host(&service, true)?);
+        let source = follow::relay(&host, false, || service.link.for_relay(&host)).await?;
         let source = source.ok_or_else(promoted)?;
         let stream =
             Stream { service: &service, target, client, source, watches: Mutex::default() };
-        Box::pin(stream.run(requests, responses.lasting())).await
+        tokio::select! {
+            biased;
+            () = budget.account.revocation(Resource::Watchers, priority) => Err(status::revoked()),
+            ended = Box::pin(stream.run(requests, responses.lasting())) => ended,
+        }
     }))
 }
 
 fn promoted() -> Status {
     Status::unavailable("raft-kv: this cluster has taken over from its source; call again")
+}
+
+fn outdated() -> Status {
+    Status::unavailable("raft-kv: the rights or the login of this stream have changed; call again")
 }
 
 /// Waits until this member serves its clients itself.
@@ -59,10 +79,9 @@ pub(super) async fn until_local(service: &Shared) {
 impl Stream<'_> {
     async fn run(self, requests: Requests, mut responses: Responses) -> Result<(), Status> {
         let (service, name) = (self.service, self.target.rpc.name);
-        let credentials = self.client.credentials(service, &self.source, name).await?;
+        let credentials = self.client.credentials(service, name).await?;
         let (mut upstream, received) = self
             .source
-            .connection
             .start(&self.target.path(), &credentials.sent, self.client.headers())
             .await?;
         let (refusals, refused) = channel(1);
@@ -76,7 +95,7 @@ impl Stream<'_> {
         };
         let receiving = async {
             let received = async { received.await.map_err(|it| credentials.explained(it)) };
-            self.pass_responses(received, &mut responses, refused)
+            self.pass_responses(received, &credentials, &mut responses, refused)
                 .await
                 .map_err(|it| credentials.explained(it))
         };
@@ -107,7 +126,7 @@ impl Stream<'_> {
     fn last_revisions(&self) -> (i64, i64) {
         let state = self.service.published.load();
         let last = state.cluster.following.promoted_at;
-        let is_ordered = self.source.connection.has_ordered_progress;
+        let is_ordered = self.source.has_ordered_progress;
         (last, if is_ordered { last } else { state.view.compacted().min(last) })
     }
 
@@ -125,30 +144,25 @@ impl Stream<'_> {
     ) -> Result<(), Status> {
         let (service, name) = (self.service, self.target.rpc.name);
         if self.target.rpc.rule != Rule::EachRequest {
-            let request = requests.only().await?;
-            first.authorize(service, name, &request)?;
-            upstream.send(&request).await;
+            upstream.send(&first.authorized(service, name, requests.only().await?).await?).await;
             return Ok(());
         }
         while let Some(request) = requests.next().await? {
             // A member that is cut off would renew leases at the fenced source after a promotion.
-            follow::relay(&host(service)?, false, || async { Ok(()) })
+            follow::relay(&host(service, true)?, false, || async { Ok(()) })
                 .await?
                 .ok_or_else(promoted)?;
-            let current = self.client.credentials(service, &self.source, name).await?;
-            if !current.is_sent_like(first) {
-                return Err(Status::unavailable(
-                    "raft-kv: the source's authentication has changed; call again",
-                ));
-            }
-            match current.authorize(service, name, &request) {
-                Err(status) if name == "Watch" => {
+            // The same goes for a source that another cluster has fenced.
+            service.link.source(service).await?;
+            self.check_rights(first).await?;
+            let request = match first.authorized(service, name, request).await {
+                Err(status) if name == "Watch" && status::is_denial(&status) => {
                     let header = service.header_of(&service.published.load());
                     let _ = refusals.send(refusal(header, denial_reason(&status))).await;
                     continue;
                 }
                 allowed => allowed?,
-            }
+            };
             if name == "Watch" {
                 self.watches().note_request(decode(request.clone())?);
             }
@@ -157,9 +171,16 @@ impl Stream<'_> {
         Ok(())
     }
 
+    /// Fails if the client's rights are no longer those with which the stream was opened.
+    async fn check_rights(&self, first: &Relayed) -> Result<(), Status> {
+        let current = self.client.credentials(self.service, self.target.rpc.name).await?;
+        if current.is_sent_like(first) { Ok(()) } else { Err(outdated()) }
+    }
+
     async fn pass_responses(
         &self,
         received: impl Future<Output = Result<SourceResponses, Status>>,
+        credentials: &Relayed,
         responses: &mut Responses,
         mut refused: Receiver<pb::WatchResponse>,
     ) -> Result<(), Status> {
@@ -181,8 +202,15 @@ impl Stream<'_> {
             };
             let Some(len) = len else { return Ok(()) };
             responses.room().await?;
+            // After the promotion the source's rights cannot be read, and no longer change.
+            if credentials.is_as_root() && self.service.relays(&self.service.published.load()) {
+                tokio::select! {
+                    checked = self.check_rights(credentials) => checked?,
+                    () = until_local(self.service) => {}
+                }
+            }
             if self.target.rpc.name == "Watch" {
-                self.pass_events(len, &mut source, responses).await?;
+                self.pass_events((len, &mut source), credentials, responses).await?;
             } else {
                 pass_message(len, &mut source, responses).await?;
             }
@@ -192,12 +220,19 @@ impl Stream<'_> {
     /// Sends a watch response, and notes how far it has brought its watcher.
     async fn pass_events(
         &self,
-        len: usize,
-        source: &mut SourceResponses,
+        (len, source): (usize, &mut SourceResponses),
+        credentials: &Relayed,
         responses: &mut Responses,
     ) -> Result<(), Status> {
-        let mut piece = source.fields().await?.ok_or_else(promoted)?;
+        let budget = Arc::clone(&responses.budget);
+        let mut piece = next_events(len, source, &budget).await?;
         let mut head: pb::WatchResponse = decode(piece.fields.clone())?;
+        // The relay's own token has expired, and the client has none to renew.
+        let is_of_token = ["invalid auth token", "revision of auth store is old"];
+        if credentials.is_as_root() && is_of_token.iter().any(|it| head.cancel_reason.contains(it))
+        {
+            return Err(outdated());
+        }
         let last = self.watches().last_responses(&head, self.last_revisions());
         if let Some(last) = last {
             for response in last {
@@ -215,8 +250,23 @@ impl Stream<'_> {
                 self.watches().note_response(&head);
                 return Ok(());
             }
-            piece = source.fields().await?.ok_or_else(promoted)?;
+            piece = next_events(len, source, &budget).await?;
             head.events = decode::<pb::WatchResponse>(piece.fields.clone())?.events;
         }
     }
+}
+
+/// Takes the next piece of a watch response of `len` bytes. An event is read whole, so a long response
+/// first waits for the memory. Sending the piece charges it again.
+async fn next_events(
+    len: usize,
+    source: &mut SourceResponses,
+    budget: &Arc<ConnectionBudget>,
+) -> Result<follow::Piece, Status> {
+    let _charge = if len > source.piece_bytes {
+        Some(Arc::clone(budget).acquire(Resource::Events, len.min(RELAYED_EVENT_BYTES_MAX)).await)
+    } else {
+        None
+    };
+    source.fields().await?.ok_or_else(promoted)
 }

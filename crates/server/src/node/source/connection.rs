@@ -3,6 +3,7 @@
 //! It passes messages on as bytes, in pieces, which the client crate cannot.
 
 use super::responses::{SourceResponses, lost};
+use crate::base::limits::SOURCE_PIECE_BYTES;
 use crate::rpc::call::{FOLLOWER_HEADER, decode, status};
 use crate::settings::follow::{FollowConfig, read_password};
 use bytes::{BufMut as _, Bytes, BytesMut};
@@ -15,7 +16,7 @@ use raft_kv_client::transport::Endpoint;
 use replica::AuthRefusal;
 use std::future::poll_fn;
 use std::path::PathBuf;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use tokio::task::AbortHandle;
 use tonic::Status;
 
@@ -25,11 +26,15 @@ const CONNECTION_WINDOW: u32 = (1 << 31) - 1;
 /// A connection. Dropping it fails its calls.
 pub struct SourceConnection {
     requests: SendRequest<Bytes>,
+    /// The URL in `--follow`.
+    pub(super) url: String,
+    /// The bytes of each call that the source may send before they are read.
+    pub(super) window: u32,
     /// The scheme and the authority.
     origin: String,
     login: Option<(String, PathBuf)>,
     /// The token of that login, once the source has wanted one. Locked for a copy.
-    token: Mutex<Option<HeaderValue>>,
+    token: Arc<Mutex<Option<HeaderValue>>>,
     task: AbortHandle,
     /// Whether the member is known to report a watch's progress only after its pending events.
     pub has_ordered_progress: bool,
@@ -63,10 +68,25 @@ impl SourceConnection {
             requests,
             origin: format!("{}://{}", endpoint.scheme(), endpoint.authority()),
             login: config.login.clone(),
-            token: Mutex::default(),
+            token: Arc::default(),
+            url: url.to_owned(),
+            window,
             task: tokio::spawn(connection).abort_handle(),
             has_ordered_progress: false,
         })
+    }
+
+    /// Opens another connection to the same member, which shares this one's login.
+    pub(super) async fn another(&self, config: &FollowConfig, window: u32) -> Result<Self, Status> {
+        let mut new = SourceConnection::connect(config, &self.url, window).await?;
+        (new.token, new.has_ordered_progress) =
+            (Arc::clone(&self.token), self.has_ordered_progress);
+        Ok(new)
+    }
+
+    /// Returns the number of calls that the source serves at once on a connection.
+    pub(super) fn calls_max(&self) -> usize {
+        self.requests.current_max_send_streams()
     }
 
     /// Fails all calls, also those that are still to come.
@@ -105,8 +125,9 @@ impl SourceConnection {
         let mut ready = self.requests.clone().ready().await.map_err(lost)?;
         let (response, requests): (ResponseFuture, _) =
             ready.send_request(request, false).map_err(lost)?;
-        Ok((SourceRequests(requests), async {
-            response.await.map(SourceResponses::new).map_err(lost)
+        let piece_bytes = piece_bytes(self.window);
+        Ok((SourceRequests(requests), async move {
+            response.await.map(|it| SourceResponses::new(it, piece_bytes)).map_err(lost)
         }))
     }
 
@@ -160,6 +181,16 @@ impl SourceConnection {
         *self.token.lock().unwrap_or_else(PoisonError::into_inner) = token;
         Ok(())
     }
+}
+
+fn piece_bytes(window: u32) -> usize {
+    SOURCE_PIECE_BYTES.min(window as usize / 2)
+}
+
+/// Returns the memory of a call whose responses are not read: its window, a piece, and one frame more.
+pub fn unread_bytes(window: u32) -> usize {
+    const FRAME_BYTES: usize = 16 << 10;
+    window as usize + piece_bytes(window) + FRAME_BYTES
 }
 
 /// Returns whether a call has failed for lack of a valid token. A certificate may name another user.

@@ -1,13 +1,16 @@
-//! The connection to the source that a member's clients share, and the lag that it measures.
+//! The connections to the source that a member's clients share, and the lag that it measures.
 
 use super::{Credentials, FollowHost, SourceConnection};
-use crate::base::limits::{RELAY_WINDOW_BYTES, SOURCE_PROBE_INTERVAL, SOURCE_PROBES_MAX};
+use crate::base::limits::{
+    RELAY_WINDOW_BYTES, SOURCE_FENCE_INTERVAL, SOURCE_PROBE_INTERVAL, SOURCE_PROBES_MAX,
+};
 use crate::node::shared::Shared;
-use crate::rpc::call::decode;
+use crate::rpc::call::{decode, status};
 use crate::settings::follow::FollowConfig;
-use follow::{Member as _, Source};
+use follow::{Kind, Member as _, Source};
 use prost::Message as _;
 use proto::etcdserverpb::{RangeRequest, RangeResponse};
+use replica::ReadState;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -16,10 +19,13 @@ use tonic::Status;
 
 type Connected = Arc<Source<SourceConnection>>;
 
-/// The connection, and what it has found.
+/// The connections, and the findings of the probes.
 #[derive(Default)]
 pub struct Link {
+    /// The connection for probes, and for the other calls of the member itself.
     source: watch::Sender<Option<Connected>>,
+    /// The connections for relayed calls, to the same member. Held while one is added.
+    relayed: tokio::sync::Mutex<Vec<Arc<SourceConnection>>>,
     /// Locked for a copy or one change.
     probes: Mutex<Probes>,
     /// The beginning of the last read for clients, and its result. Held during the next one.
@@ -32,7 +38,7 @@ struct Probes {
     pending: VecDeque<(Instant, i64)>,
     last: Option<(Instant, i64)>,
     failure: Option<String>,
-    is_source_fenced: bool,
+    fences: Vec<u64>,
 }
 
 /// A member's distance from the source.
@@ -43,8 +49,14 @@ pub struct Lag {
     pub time: Duration,
     /// The reason why the source does not respond.
     pub failure: Option<String>,
-    /// Whether the source is a Raft-KV with a fence that is not this cluster's.
+    /// Whether the source has a fence that is not this cluster's.
     pub is_source_fenced: bool,
+}
+
+impl Probes {
+    fn has_foreign_fence(&self, state: &ReadState) -> bool {
+        self.fences.iter().any(|id| !state.cluster.following.is_own_fence(*id))
+    }
 }
 
 impl Link {
@@ -56,6 +68,7 @@ impl Link {
             host.until(|_| service.needs_source(&service.published.load())).await;
             let Err(error) = self.probe(&host, attempt).await else { continue };
             self.source.send_replace(None).inspect(|it| it.connection.close());
+            self.relayed.lock().await.drain(..).for_each(|it| it.close());
             let is_new = self.lock().failure.replace(error.to_string()).is_none();
             tokio::time::sleep(if is_new { Duration::ZERO } else { SOURCE_PROBE_INTERVAL / 5 })
                 .await;
@@ -66,20 +79,26 @@ impl Link {
     async fn probe(&self, host: &FollowHost<'_>, attempt: u64) -> Result<(), follow::Error> {
         let (service, mut source) = (host.service, Source::any(host, attempt).await?);
         source.connection.has_ordered_progress = source.has_ordered_progress().await;
-        let source = Arc::new(source);
+        let (source, mut fences_due) = (Arc::new(source), Instant::now());
         while service.needs_source(&service.published.load()) {
             source.require(service.published.load().cluster.following.source)?;
+            if source.kind == Kind::RaftKv || fences_due <= Instant::now() {
+                let fences = source.followers_fences().await?;
+                if fences.is_empty() {
+                    fences_due = Instant::now() + SOURCE_FENCE_INTERVAL;
+                }
+                self.lock().fences = fences;
+            }
             self.source.send_if_modified(|shared| shared.replace(Arc::clone(&source)).is_none());
             let probe = (Instant::now(), source.revision().await?);
             self.note(probe, service);
-            let is_fenced = source.has_foreign_fence(host).await?;
-            self.lock().is_source_fenced = is_fenced;
             let due = Instant::now() + SOURCE_PROBE_INTERVAL;
             while Instant::now() < due && !source.connection.is_closed() {
                 tokio::time::sleep(SOURCE_PROBE_INTERVAL / 20).await;
             }
         }
         self.source.send_replace(None);
+        self.relayed.lock().await.clear();
         *self.lock() = Probes::default();
         Ok(())
     }
@@ -113,22 +132,58 @@ impl Link {
                 .map(|(at, _)| at.elapsed())
                 .unwrap_or_default(),
             failure: probes.failure.clone(),
-            is_source_fenced: probes.is_source_fenced && probes.failure.is_none(),
+            is_source_fenced: probes.has_foreign_fence(&state) && probes.failure.is_none(),
         }
     }
 
     /// Waits for a connection, for at most a request's time.
     ///
     /// # Errors
-    /// When there is none. Nothing was sent.
+    /// When there is none, or another cluster may have taken the source's place. Nothing was sent.
     pub async fn source(&self, service: &Shared) -> Result<Connected, Status> {
         let (mut source, limit) = (self.source.subscribe(), service.config.request_timeout());
         let is_open =
             |it: &Option<Connected>| it.as_ref().is_some_and(|it| !it.connection.is_closed());
-        let found = tokio::time::timeout(limit, source.wait_for(is_open)).await;
-        found.ok().and_then(Result::ok).and_then(|it| it.clone()).ok_or_else(|| {
-            Status::unavailable("raft-kv: the cluster that this one follows does not respond")
-        })
+        let (mut continuity, relays) = (
+            service.continuity.subscribe(),
+            service.config.follow.as_ref().is_some_and(|it| it.relays),
+        );
+        let found = tokio::select! {
+            biased;
+            found = tokio::time::timeout(limit, source.wait_for(is_open)) => {
+                found.ok().and_then(Result::ok).and_then(|it| it.clone())
+            }
+            // With this refusal, the call is served here instead.
+            _ = continuity.wait_for(|it| !it.relays), if relays => return Err(status::fenced()),
+        };
+        if self.lock().has_foreign_fence(&service.published.load()) {
+            return Err(status::fenced_source());
+        }
+        found.ok_or_else(status::silent_source)
+    }
+
+    /// Returns a connection with this window that can take another relayed call. The caller keeps the
+    /// reference for as long as the call lasts.
+    ///
+    /// # Errors
+    /// As for [`Link::source`].
+    pub async fn for_relay(&self, host: &FollowHost<'_>) -> Result<Arc<SourceConnection>, Status> {
+        let probed = &self.source(host.service).await?.connection;
+        let found = async {
+            let mut all = self.relayed.lock().await;
+            all.retain(|it| !it.is_closed() && it.url == probed.url);
+            let has_room = |it: &Arc<SourceConnection>| {
+                it.window == host.window && Arc::strong_count(it) <= probed.calls_max()
+            };
+            if let Some(found) = all.iter().find(|it| has_room(it)) {
+                return Ok(Arc::clone(found));
+            }
+            let new = Arc::new(probed.another(host.config, host.window).await?);
+            all.push(Arc::clone(&new));
+            Ok(new)
+        };
+        let found = tokio::time::timeout(host.service.config.request_timeout(), found).await;
+        found.unwrap_or_else(|_| Err(status::silent_source()))
     }
 
     /// Returns a revision that the source had after the call began. Concurrent calls share one read.

@@ -6,8 +6,8 @@ mod link;
 mod responses;
 mod rights;
 
-pub use connection::{Credentials, SourceConnection, SourceRequests};
+pub use connection::{Credentials, SourceConnection, SourceRequests, unread_bytes};
 pub use host::FollowHost;
 pub use link::Link;
 pub use responses::SourceResponses;
-pub use rights::{INVALID_TOKEN, SourceRights};
+pub use rights::{INVALID_TOKEN, SourceRights, allow_lease_keys};

@@ -1,6 +1,5 @@
 //! The responses of one gRPC call at the source, read no faster than they are used.
 
-use crate::base::limits::SOURCE_PIECE_BYTES;
 use crate::net::dialer::root_cause;
 use bytes::{Buf as _, Bytes, BytesMut};
 use follow::Piece;
@@ -18,6 +17,8 @@ pub struct SourceResponses {
     /// The status, if the headers had it.
     status: Option<Result<(), Status>>,
     buffer: BytesMut,
+    /// The bytes that are passed on together.
+    pub piece_bytes: usize,
     /// The bytes of the current message that were not taken yet; `None` between messages.
     left: Option<usize>,
     /// The request stream of a call that lasts.
@@ -45,11 +46,18 @@ fn status_in(headers: &HeaderMap) -> Option<Result<(), Status>> {
 }
 
 impl SourceResponses {
-    pub(super) fn new(response: http::Response<RecvStream>) -> SourceResponses {
+    pub(super) fn new(response: http::Response<RecvStream>, piece_bytes: usize) -> SourceResponses {
         let (head, body) = response.into_parts();
         let status =
             status_in(&head.headers).or((!head.status.is_success()).then(|| Err(malformed())));
-        SourceResponses { body, status, buffer: BytesMut::new(), left: None, _requests: None }
+        SourceResponses {
+            body,
+            status,
+            buffer: BytesMut::new(),
+            piece_bytes,
+            left: None,
+            _requests: None,
+        }
     }
 
     /// Returns the bytes that are left of the current message, or else the length of the next one;
@@ -76,7 +84,7 @@ impl SourceResponses {
     /// As for [`SourceResponses::begin`].
     pub async fn bytes(&mut self) -> Result<Piece, Status> {
         let left = self.left.unwrap_or(0);
-        self.fill(left.min(SOURCE_PIECE_BYTES)).await?;
+        self.fill(left.min(self.piece_bytes)).await?;
         Ok(self.take(left.min(self.buffer.len())))
     }
 
@@ -86,8 +94,8 @@ impl SourceResponses {
     /// As for [`SourceResponses::begin`].
     pub async fn fields(&mut self) -> Result<Option<Piece>, Status> {
         let Some(left) = self.begin().await? else { return Ok(None) };
-        let mut end = if left <= SOURCE_PIECE_BYTES { left } else { 0 };
-        while end < left.min(SOURCE_PIECE_BYTES) {
+        let mut end = if left <= self.piece_bytes { left } else { 0 };
+        while end < left.min(self.piece_bytes) {
             // A key and a length have at most 15 bytes.
             self.fill(left.min(end + 15)).await?;
             let len = field_len(&self.buffer[end..self.buffer.len().min(left)]);
@@ -118,7 +126,12 @@ impl SourceResponses {
 
     fn take(&mut self, len: usize) -> Piece {
         self.left = self.left.map(|left| left - len).filter(|left| *left > 0);
-        Piece { fields: self.buffer.split_to(len).freeze(), is_last: self.left.is_none() }
+        let fields = self.buffer.split_to(len).freeze();
+        // The rest would keep the allocation of the piece.
+        if self.buffer.is_empty() || len >= self.piece_bytes {
+            self.buffer = BytesMut::from(&self.buffer[..]);
+        }
+        Piece { fields, is_last: self.left.is_none() }
     }
 
     async fn fill(&mut self, len: usize) -> Result<(), Status> {

@@ -26,7 +26,7 @@ type Rights = Option<Arc<Auth>>;
 pub struct SourceRights(Mutex<HashMap<Bytes, (Instant, Rights)>>);
 
 impl SourceRights {
-    /// Returns the rights of a user.
+    /// Returns the rights of a user. While they stay the same, so does their address.
     ///
     /// # Errors
     /// When the source does not respond.
@@ -36,14 +36,39 @@ impl SourceRights {
         if let Some((_, rights)) = known {
             return Ok(rights);
         }
-        let (began, rights) = (Instant::now(), read_rights(name, source).await?.map(Arc::new));
+        let (began, new) = (Instant::now(), read_rights(name, source).await?);
         let mut all = lock();
+        let old = all.get(name).and_then(|(_, it)| it.clone());
+        let rights = new.map(|new| {
+            old.filter(|old| old.to_etcd() == new.to_etcd()).unwrap_or_else(|| Arc::new(new))
+        });
         if all.len() >= RELAYED_RIGHTS_MAX {
-            all.clear();
+            // Open streams keep theirs.
+            all.retain(|_, (_, it)| it.as_ref().is_some_and(|it| Arc::strong_count(it) > 1));
         }
         all.insert(name.clone(), (began, rights.clone()));
         Ok(rights)
     }
+}
+
+/// Asks `allow` about each key that a lease has at the source. This cluster's copy may lack some.
+///
+/// # Errors
+/// The first denial, or that the source does not respond.
+pub async fn allow_lease_keys(
+    source: &SourceConnection,
+    id: i64,
+    allow: impl Fn(Bytes) -> Result<(), Status>,
+) -> Result<(), Status> {
+    let request = pb::LeaseTimeToLiveRequest { id, keys: true }.encode_to_vec().into();
+    let mut responses = source.open("/etcdserverpb.Lease/LeaseTimeToLive", request, false).await?;
+    while let Some(piece) = responses.fields().await? {
+        decode::<pb::LeaseTimeToLiveResponse>(piece.fields)?
+            .keys
+            .into_iter()
+            .try_for_each(&allow)?;
+    }
+    Ok(())
 }
 
 async fn read_rights(name: &Bytes, source: &SourceConnection) -> Result<Option<Auth>, Status> {

@@ -158,6 +158,16 @@ pub fn fenced() -> Status {
     Status::unavailable("raft-kv: this cluster is fenced; use the one that has taken its place")
 }
 
+/// The error for a call that needs the followed cluster, which does not respond. Nothing was sent.
+pub fn silent_source() -> Status {
+    Status::unavailable("raft-kv: the cluster that this one follows does not respond")
+}
+
+/// The same if another cluster may have taken its place.
+pub fn fenced_source() -> Status {
+    Status::unavailable("raft-kv: the cluster that this one follows is fenced; see `follow status`")
+}
+
 /// The error for a read of a store that is not complete yet, or for a watch that has missed a copy.
 pub fn copying() -> Status {
     Status::unavailable("raft-kv: this cluster is copying its source; retry, or use another member")

@@ -1,0 +1,163 @@
+//! The rights, the memory and the reports of a member that relays.
+
+use std::path::Path;
+
+use bytes::Bytes;
+use prost::Message as _;
+use proto::etcdserverpb as pb;
+use proto::etcdserverpb::watch_request::RequestUnion;
+use raft_kv_client::{Code, Put, Watch};
+use tokio::sync::mpsc::unbounded_channel;
+
+use super::site::{PASSWORD, RELAY, Site, put};
+use crate::support::archive::{assert_prints, stdout};
+use crate::support::cluster::{Cluster, Kind};
+use crate::support::kv::Connection;
+use crate::support::store::{self, until};
+use crate::support::{block_on, run_alone};
+
+fn create_watch(key: &'static str, range_end: &'static str) -> Vec<u8> {
+    let (key, range_end) = (key.into(), range_end.into());
+    let create = pb::WatchCreateRequest { key, range_end, start_revision: 1, ..Default::default() };
+    pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }.encode_to_vec()
+}
+
+/// One decoder merges the two requests into an allowed one, and another keeps only the second.
+async fn assert_repeated_field_reveals_nothing(own: &Site) {
+    let (requests, sent) = unbounded_channel();
+    requests.send([create_watch("key", "lp"), create_watch("", "lp")].concat().into()).unwrap();
+    let connection = &own.connections("alice")[0];
+    let mut responses = connection.stream("/etcdserverpb.Watch/Watch", sent).await.unwrap();
+    loop {
+        let response = pb::WatchResponse::decode(responses.message().await.unwrap().unwrap());
+        if let Some(event) = response.unwrap().events.first() {
+            return assert_eq!(event.kv.as_ref().unwrap().key, "key-a");
+        }
+    }
+}
+
+pub async fn check_rights(kind: Kind, program: Option<&Path>) {
+    let source = Site::source(kind, 1, program).await;
+    put(&source.client("root"), "closed", "1").await;
+    let own = source.start_follower(1, RELAY).await;
+    for user in [own.client("alice"), own.bob()] {
+        put(&user, "key-a", "1").await;
+        assert_eq!(user.get("closed").await.unwrap_err().code(), Code::PermissionDenied);
+        assert_eq!(user.put("closed", "2").await.unwrap_err().code(), Code::PermissionDenied);
+        assert!(user.watch(Watch::key("closed")).await.is_err());
+        assert!(user.user_add("mallory", None).await.is_err());
+        assert!(user.follow_status().await.is_err() && user.fence(0, false).await.is_err());
+    }
+    let forged = own.connections("alice")[0].with_token("forged");
+    let private = pb::RangeRequest { key: "closed".into(), ..Default::default() };
+    assert_eq!(forged.range(private).await.unwrap_err().code(), Code::Unauthenticated);
+    let members = own.client("root").member_list(true).await.unwrap().members;
+    assert!(members[0].client_urls[0].ends_with(&own.cluster.members[0].endpoint()));
+
+    assert_repeated_field_reveals_nothing(&own).await;
+
+    // Changes of users count at once or within a second, wherever they are made.
+    let root = own.client("root");
+    let mut watch = own.client("alice").watch(Watch::key("key-a")).await.unwrap();
+    root.user_add("carol", Some(PASSWORD)).await.unwrap();
+    source.client("root").user_revoke_role("alice", "team").await.unwrap();
+    until("alice is denied", async || own.client("alice").get("key-a").await.is_err()).await;
+    put(&root, "key-a", "hidden").await;
+    assert!(watch.changes().await.is_err());
+    own.succeeds("follow promote --yes").await;
+    root.user_get("carol").await.unwrap();
+    assert!(own.client("alice").get("key-a").await.is_err());
+    put(&own.bob(), "key-a", "2").await;
+}
+
+#[test]
+#[ignore = "needs Go"]
+fn relay_to_etcd_gives_clients_their_own_rights() {
+    block_on(check_rights(Kind::Etcd, None));
+}
+
+#[test]
+fn relay_to_raft_kv_gives_clients_their_own_rights() {
+    block_on(check_rights(Kind::RaftKv, None));
+}
+
+#[test]
+fn outdated_copy_neither_frees_a_lease_nor_passes_as_a_backup() {
+    block_on(async {
+        let (mut source, archive) =
+            (Site::source(Kind::RaftKv, 1, None).await, tempfile::tempdir().unwrap());
+        let backup = format!("--backup-url=file://{}", archive.path().display());
+        let own =
+            source.start_follower(1, &[RELAY[0], &backup, "--quota-backend-bytes=100000"]).await;
+        own.succeeds("backup status").await;
+        let root = own.client("root");
+        until("the copy has no space", async || {
+            root.put("large", vec![0; 200_000]).await.unwrap();
+            !own.run("follow status").await.status.success()
+        })
+        .await;
+        let lease = root.grant_lease(3600).await.unwrap().id;
+        root.put_with(Put::new("closed", "1").lease(lease)).await.unwrap();
+        let alice = own.client("alice");
+        assert_eq!(alice.revoke_lease(lease).await.unwrap_err().code(), Code::PermissionDenied);
+        let attached = alice.put_with(Put::new("key-a", "1").lease(lease)).await;
+        assert_eq!(attached.unwrap_err().code(), Code::PermissionDenied);
+        let allowed = alice.grant_lease(3600).await.unwrap().id;
+        alice.put_with(Put::new("key-a", "1").lease(allowed)).await.unwrap();
+        alice.renew_lease(allowed).await.unwrap();
+
+        assert_prints(&own.run("backup status").await, false, &["not current"]);
+        let saved = own.run(&format!("snapshot save {}", own.path("stale.db"))).await;
+        assert_prints(&saved, false, &["would lack relayed writes"]);
+        assert!(own.is_ready().await);
+        source.kill();
+        until("it is not ready", async || !own.is_ready().await).await;
+    });
+}
+
+async fn relay_to(source: &Cluster, flags: &[&str]) -> Cluster {
+    let follow = format!("--follow=http://{}", source.members[0].endpoint());
+    Cluster::start(Kind::RaftKv, 1, &[&[&*follow], RELAY, flags].concat()).await
+}
+
+#[test]
+fn streams_beyond_the_sources_limit_for_a_connection_block_no_call() {
+    block_on(async {
+        let source = Cluster::start(Kind::RaftKv, 1, &["--max-concurrent-streams=8"]).await;
+        let own = relay_to(&source, &[]).await;
+        let (connection, mut watches) =
+            (crate::support::archive::connect(&own.members[0]), Vec::new());
+        for _ in 0..30 {
+            watches.push(store::Watch::open(&connection).await.unwrap());
+        }
+        stdout(crate::support::archive::client(&own, "put key 1").await);
+        for watch in &mut watches {
+            assert_eq!(watch.next().await.events.len(), 1);
+        }
+    });
+}
+
+#[test]
+fn unread_responses_stay_within_the_memory_limit() {
+    run_alone(async {
+        let source = Cluster::start(Kind::RaftKv, 1, &[]).await;
+        let own = relay_to(&source, &["--memory-limit=192MiB"]).await;
+        let (member, mut calls) = (&own.members[0], tokio::task::JoinSet::new());
+        let other = crate::support::archive::connect(member);
+        store::put(&other, "key", 400_000).await.unwrap();
+        let range = Bytes::from(store::all_keys().encode_to_vec());
+        let kinds = [("KV/Range", range), ("Watch/Watch", create_watch("key", "").into())];
+        let unread = Connection::new(&member.endpoint(), std::time::Duration::from_secs(5));
+        for (method, request) in kinds.iter().cycle().take(3000).cloned() {
+            let (connection, (requests, sent)) = (unread.clone(), unbounded_channel());
+            requests.send(request).unwrap();
+            calls.spawn(async move {
+                connection.stream(&format!("/etcdserverpb.{method}"), sent).await
+            });
+        }
+        // Each call has begun its response, was refused, or has timed out.
+        let _calls = calls.join_all().await;
+        store::put(&other, "other", 1).await.unwrap();
+        assert!(member.peak_memory() < 192 << 20, "{} MiB", member.peak_memory() >> 20);
+    });
+}

@@ -1,0 +1,163 @@
+//! Decides about the requests of a certificate's user, which the relay then sends as root.
+
+use crate::api::kv::steps;
+use crate::base::limits::TXN_STEPS_DECODED_MAX;
+use crate::node::shared::Shared;
+use crate::node::source::allow_lease_keys;
+use crate::rpc::call::{decode, status};
+use bytes::Bytes;
+use prost::Message;
+use proto::{etcdserverpb as pb, v3electionpb, v3lockpb};
+use replica::{Action, Actor, Auth, LeaseChecks};
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use store::{Command, DeleteRange, LeaseId, Op, Span, Txn};
+use tonic::Status;
+
+/// The leases that a request names, each with whether it only lists their keys.
+type Leases = BTreeSet<(LeaseId, bool)>;
+
+/// Returns the request to send, if a user with these rights may make it.
+pub(super) async fn authorized(
+    service: &Shared,
+    (name, auth): (&Bytes, &Auth),
+    method: &str,
+    request: Bytes,
+) -> Result<Bytes, Status> {
+    let actor = Actor::User { name: name.clone(), revision: u64::MAX };
+    let allow = |action: Action<'_>| {
+        let state = service.published.load();
+        auth.authorize(&actor, action, state.stored(), &mut LeaseChecks::default())
+            .map_err(status::denied)
+    };
+    if allow(Action::Administer).is_ok() {
+        return Ok(request);
+    }
+    let (request, leases) = (canonical(method, request)?, RefCell::new(Leases::new()));
+    actions(method, request.clone(), &|action| {
+        note_leases(&action, &mut leases.borrow_mut());
+        allow(action)
+    })?;
+    for (lease, only_lists) in leases.into_inner().into_iter().filter(|(it, _)| it.0 != 0) {
+        let allow_key = |key: Bytes| {
+            if only_lists {
+                return allow(Action::Read(Span::One(&key)));
+            }
+            let delete = DeleteRange { key, range_end: Bytes::new(), prev_kv: false };
+            allow(Action::Command(&Command::DeleteRange(delete)))
+        };
+        let source = service.link.source(service).await?;
+        allow_lease_keys(&source.connection, lease.0, allow_key).await?;
+    }
+    Ok(request)
+}
+
+/// Encodes a request again. Decoders differ about a field that occurs twice, so the source might read
+/// the client's own bytes as another request than the one that was authorized.
+fn canonical(method: &str, request: Bytes) -> Result<Bytes, Status> {
+    fn again<M: Message + Default>(request: Bytes) -> Result<Bytes, Status> {
+        Ok(decode::<M>(request)?.encode_to_vec().into())
+    }
+    match method {
+        "Range" | "RangeStream" => again::<pb::RangeRequest>(request),
+        "Put" => again::<pb::PutRequest>(request),
+        "DeleteRange" => again::<pb::DeleteRangeRequest>(request),
+        "Txn" if steps(&request) > TXN_STEPS_DECODED_MAX => {
+            Err(status::refused(&store::Refusal::TooManyOps))
+        }
+        "Txn" => again::<pb::TxnRequest>(request),
+        "Watch" => again::<pb::WatchRequest>(request),
+        "LeaseRevoke" | "LeaseKeepAlive" => again::<pb::LeaseRevokeRequest>(request),
+        "LeaseTimeToLive" => again::<pb::LeaseTimeToLiveRequest>(request),
+        "UserGet" => again::<pb::AuthUserGetRequest>(request),
+        "RoleGet" => again::<pb::AuthRoleGetRequest>(request),
+        "Lock" => again::<v3lockpb::LockRequest>(request),
+        "Unlock" => again::<v3lockpb::UnlockRequest>(request),
+        "Campaign" => again::<v3electionpb::CampaignRequest>(request),
+        "Proclaim" => again::<v3electionpb::ProclaimRequest>(request),
+        "Resign" => again::<v3electionpb::ResignRequest>(request),
+        "Leader" | "Observe" => again::<v3electionpb::LeaderRequest>(request),
+        // The content of the others does not decide about them.
+        _ => Ok(request),
+    }
+}
+
+fn note_leases(action: &Action<'_>, leases: &mut Leases) {
+    fn of_txn(txn: &Txn, leases: &mut Leases) {
+        for op in txn.success.iter().chain(&txn.failure) {
+            match op {
+                Op::Put(put) => _ = leases.insert((put.lease, false)),
+                Op::Txn(txn) => of_txn(txn, leases),
+                Op::Range(_) | Op::DeleteRange(_) | Op::Empty => {}
+            }
+        }
+    }
+    match action {
+        Action::Command(Command::Put(put)) => _ = leases.insert((put.lease, false)),
+        Action::Txn(txn) => of_txn(txn, leases),
+        Action::ControlLease(lease) => _ = leases.insert((*lease, false)),
+        Action::ReadLease(lease) => _ = leases.insert((*lease, true)),
+        _ => {}
+    }
+}
+
+/// Asks `allow` about everything that a request does.
+fn actions(
+    method: &str,
+    request: Bytes,
+    allow: &dyn Fn(Action<'_>) -> Result<(), Status>,
+) -> Result<(), Status> {
+    let write = |key: Bytes, range_end: Bytes| {
+        allow(Action::Command(&Command::DeleteRange(DeleteRange { key, range_end, prev_kv: true })))
+    };
+    let claims =
+        |name: Bytes| -> [Bytes; 2] { [b"/", b"0"].map(|end| [&name[..], end].concat().into()) };
+    let claim = |name, lease| {
+        let [first, end] = claims(name);
+        write(first, end).and_then(|()| allow(Action::ControlLease(LeaseId(lease))))
+    };
+    match method {
+        "Range" | "RangeStream" => {
+            let range: pb::RangeRequest = decode(request)?;
+            allow(Action::Read(Span::new(&range.key, &range.range_end)))
+        }
+        "Put" => allow(Action::Command(&Command::Put(replica::put(decode(request)?)))),
+        "DeleteRange" => {
+            allow(Action::Command(&Command::DeleteRange(replica::delete_range(decode(request)?))))
+        }
+        "Txn" => allow(Action::Txn(&replica::txn(decode(request)?))),
+        "Watch" => match decode::<pb::WatchRequest>(request)?.request_union {
+            Some(pb::watch_request::RequestUnion::CreateRequest(create)) => {
+                let key = if create.key.is_empty() { &[0] } else { &create.key[..] };
+                allow(Action::Read(Span::new(key, &create.range_end)))
+            }
+            _ => Ok(()),
+        },
+        "LeaseRevoke" | "LeaseKeepAlive" => {
+            allow(Action::ControlLease(LeaseId(decode::<pb::LeaseRevokeRequest>(request)?.id)))
+        }
+        "LeaseTimeToLive" => match decode(request)? {
+            pb::LeaseTimeToLiveRequest { id, keys: true } => allow(Action::ReadLease(LeaseId(id))),
+            pb::LeaseTimeToLiveRequest { .. } => Ok(()),
+        },
+        "LeaseLeases" => allow(Action::ListLeases),
+        "LeaseGrant" | "Status" | "AuthStatus" => Ok(()),
+        "UserGet" => allow(Action::ReadUser(&decode::<pb::AuthUserGetRequest>(request)?.name)),
+        "RoleGet" => allow(Action::ReadRole(&decode::<pb::AuthRoleGetRequest>(request)?.role)),
+        "Lock" => decode(request).and_then(|it: v3lockpb::LockRequest| claim(it.name, it.lease)),
+        "Campaign" => {
+            decode(request).and_then(|it: v3electionpb::CampaignRequest| claim(it.name, it.lease))
+        }
+        "Unlock" => write(decode::<v3lockpb::UnlockRequest>(request)?.key, Bytes::new()),
+        "Proclaim" | "Resign" => {
+            let leader = decode::<v3electionpb::ResignRequest>(request)?.leader.unwrap_or_default();
+            write(leader.key, Bytes::new())
+                .and_then(|()| allow(Action::ControlLease(LeaseId(leader.lease))))
+        }
+        "Leader" | "Observe" => {
+            let [first, end] = claims(decode::<v3electionpb::LeaderRequest>(request)?.name);
+            allow(Action::Read(Span::new(&first, &end)))
+        }
+        _ => allow(Action::Administer),
+    }
+}
