@@ -1,6 +1,6 @@
 //! Follows another cluster, relays clients to it, and takes over from it.
 //!
-//! The *source* is etcd 3.4 or later, or another Raft-KV. The leader [copies](lead) it with ordinary
+//! The *source* is etcd 3.4 or later, or another Raft-KV. The leader [copies](mod@lead) it with ordinary
 //! calls of etcd's API, and proposes each step as an entry; [`replica::Following`] has the rules by
 //! which members apply them. Any member may [verify], [promote] or [resume].
 //!
