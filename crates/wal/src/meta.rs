@@ -288,6 +288,8 @@ pub(crate) fn newest(copies: &[Copy]) -> Result<Meta, WalError> {
 /// The four files, open.
 pub(crate) struct MetaFiles<F> {
     files: Vec<F>,
+    /// Whether a repair has failed, which may have replaced a file or left one unsynced.
+    is_outdated: bool,
 }
 
 impl<F: DiskFile> MetaFiles<F> {
@@ -303,7 +305,7 @@ impl<F: DiskFile> MetaFiles<F> {
         }
         io_context(|| "syncing the data directory".into(), disk.sync_directory())?;
         *syncs += 1;
-        Ok(MetaFiles { files })
+        Ok(MetaFiles { files, is_outdated: false })
     }
 
     /// Opens all copies, makes them equal to the newest, and all of that durable. A copy that was
@@ -351,7 +353,7 @@ impl<F: DiskFile> MetaFiles<F> {
             io_context(|| format!("syncing META.{number}"), file.sync())?;
             *syncs += 1;
         }
-        Ok(MetaFiles { files: files.into_iter().flatten().collect() })
+        Ok(MetaFiles { files: files.into_iter().flatten().collect(), is_outdated: false })
     }
 
     /// Writes anew the copies that do not say `meta`, if there are any.
@@ -362,7 +364,8 @@ impl<F: DiskFile> MetaFiles<F> {
         syncs: &mut u64,
     ) -> Result<(), WalError> {
         let copies = read_copies(disk)?;
-        if copies.iter().any(|copy| *copy != Copy::Whole(*meta)) {
+        self.is_outdated |= copies.iter().any(|copy| *copy != Copy::Whole(*meta));
+        if self.is_outdated {
             *self = MetaFiles::open(disk, &copies, meta, syncs)?;
         }
         Ok(())
