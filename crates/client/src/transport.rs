@@ -30,6 +30,9 @@ const CONNECTION_WINDOW: u32 = (1 << 31) - 1;
 /// Upper bound on the wait for a ping response. With the default keep-alive interval, a dead
 /// connection is then detected before a 10 s lease expires.
 const PING_TIMEOUT: Duration = Duration::from_secs(2);
+/// The idle time before each of TCP's keepalive probes, and their number.
+const TCP_KEEPALIVE_PAUSE: Duration = Duration::from_secs(10);
+const TCP_KEEPALIVE_RETRIES: u32 = 3;
 
 /// The address of one member, and the options for connecting to it.
 #[derive(Clone, Debug)]
@@ -126,6 +129,10 @@ impl Endpoint {
         // Unlike `TcpStream::connect`, this tries a host's other addresses when one hangs.
         let mut tcp = HttpConnector::new();
         tcp.set_nodelay(true);
+        // A stream without HTTP/2's pings must outlast a firewall's idle timeout, or notice its end.
+        tcp.set_keepalive(Some(TCP_KEEPALIVE_PAUSE));
+        tcp.set_keepalive_interval(Some(TCP_KEEPALIVE_PAUSE));
+        tcp.set_keepalive_retries(Some(TCP_KEEPALIVE_RETRIES));
         tcp.set_connect_timeout(Some(self.options.connect_timeout));
         match tcp.call(self.uri.clone()).await {
             Ok(socket) => Ok(Stream(Socket::Tcp(socket.into_inner()))),

@@ -121,10 +121,9 @@ pub async fn take_over(host: &impl Host, is_dry_run: bool) -> Result<String, Err
         Phase::Primary | Phase::Fenced => Some("this cluster does not follow another"),
         Phase::Promoting => Some("a promotion is in progress; retry in a few seconds"),
         _ if kept == 0 => Some("the first copy is incomplete, so there is no state to promote"),
-        Phase::Following
-            if following.difference.is_empty() && responds(host, following.source).await =>
-        {
-            Some("the source responds; promote without --source-lost, which loses nothing")
+        Phase::Following if following.difference.is_empty() => {
+            require_silence(host, following.source).await?;
+            None
         }
         Phase::Following | Phase::TakingOver => None,
     };
@@ -139,10 +138,18 @@ pub async fn take_over(host: &impl Host, is_dry_run: bool) -> Result<String, Err
     Ok(format!("Promoted with the data of revision {kept}. {}", loss(kept)))
 }
 
-async fn responds(host: &impl Host, cluster: u64) -> bool {
+async fn require_silence(host: &impl Host, cluster: u64) -> Result<(), Error> {
     match Source::any(host, 0).await {
-        Ok(source) => source.cluster == cluster && source.revision().await.is_ok(),
-        Err(error) => error.is_of_credentials(),
+        Ok(source) if source.cluster == cluster && source.revision().await.is_ok() => {
+            Err(Error::obstacle(
+                "the source responds; promote without --source-lost, which loses nothing",
+            ))
+        }
+        Err(error) if error.is_of_credentials() => Err(Error::Obstacle(format!(
+            "the source responds, but {error}. Correct that, and promote without --source-lost. If \
+             another server has its address, restart this member with an unused one in --follow"
+        ))),
+        _ => Ok(()),
     }
 }
 

@@ -19,8 +19,8 @@ use wire::log::FollowChange;
 use wire::log::follow_change::Step;
 
 const NO_FLAG: &str = "this member has no --follow; give all members the same";
-const FENCED_SOURCE: &str = "the source is fenced, so it gets no writes. Promote this cluster, or put \
-    the source's successor into --follow and run `raft-kv follow resume`";
+const FENCED_SOURCE: &str = "the source is fenced, so it gets no writes. If an operator fenced it, \
+    promote this cluster. Otherwise put its successor into --follow, and run `raft-kv follow resume`";
 
 /// The RPCs of `raftkv.follow.v1.Follow`.
 pub(super) const RPCS: &[Rpc] = &[

@@ -56,6 +56,7 @@ fn serve<R: PageRequest>(service: &Arc<Shared>, caller: &Caller, message: Bytes,
         Err(status) => return call.refuse(&status),
     };
     let (scope, actor) = (request.scope(), caller.actor.clone());
+    let source_rights = caller.source_rights.clone();
     call.describe(&scope.key, Stage::Read);
     let (is_serializable, length, member) =
         (scope.is_serializable, scope.length, Arc::clone(service));
@@ -66,6 +67,10 @@ fn serve<R: PageRequest>(service: &Arc<Shared>, caller: &Caller, message: Bytes,
         let span =
             if scope.is_prefix { Span::From(first, end.as_deref()) } else { Span::One(first) };
         authorize(&state, &actor, Action::Read(span))?;
+        if let Some(auth) = &source_rights {
+            auth.authorize(&actor, Action::Read(span), &state.view, &mut Default::default())
+                .map_err(status::denied)?;
+        }
         request.read((&state, Some(member.header_of(&state)), is_wanted)).map_err(|error| {
             match error {
                 Error::Refused(refusal) => status::refused(&refusal),

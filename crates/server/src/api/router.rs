@@ -102,14 +102,14 @@ fn route_while_following(
     // The source's users arrive before its first key. Until then anybody would be an administrator.
     let is_empty = state.stored().revision().0 == 1
         && (!state.is_view_whole || state.cluster.following.is_primary());
-    if is_empty && rpc.traits.kind == Kind::Administration && name != "raftkv.follow.v1.Follow" {
+    let administers = rpc.traits.kind == Kind::Administration && rpc.name != "Authenticate";
+    if is_empty && administers && name != "raftkv.follow.v1.Follow" {
         return Err(status::copying());
     }
     // Operators and followers must log in.
-    let is_of_clients = relay::SERVICES.contains(&name) && name != "etcdserverpb.Auth";
-    let reads_store = is_of_clients
-        || name == "raftkv.keys.v1.Keys"
-        || ["Snapshot", "HashKV", "Hash"].contains(&rpc.name);
+    let browses = name == "raftkv.keys.v1.Keys";
+    let is_of_clients = browses || relay::SERVICES.contains(&name) && name != "etcdserverpb.Auth";
+    let reads_store = is_of_clients || ["Snapshot", "HashKV", "Hash"].contains(&rpc.name);
     let is_fenced = service.continuity_of(&state).is_fenced;
     if is_fenced && is_of_clients && !caller.is_follower() {
         let is_write = rpc.traits.kind == Kind::Write;
@@ -117,6 +117,9 @@ fn route_while_following(
     }
     if reads_store && (!state.is_view_whole || state.cluster.following.is_primary()) {
         return Err(status::copying());
+    }
+    if service.relays(&state) && (browses || administers && rpc.rule == Rule::Admin) {
+        return Ok(relay::guard(rpc.rule, rpc.method()));
     }
     Ok(service.guard(caller, rpc.rule, rpc.method()))
 }

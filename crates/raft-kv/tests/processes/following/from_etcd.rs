@@ -183,6 +183,25 @@ fn quiet_watch_outlives_a_compaction_and_the_promotion() {
 
 #[test]
 #[ignore = "needs Go"]
+fn clients_return_to_etcd_before_the_promotion() {
+    block_on(async {
+        let etcd = Site::source(Kind::Etcd, 1, None).await;
+        let mut own = etcd.start_follower(1, RELAY).await;
+        let lease = own.bob().grant_lease(3600).await.unwrap().id;
+        let revision = put(&own.bob(), "key-a", "relayed").await;
+        own.succeeds("follow promote --dry-run").await;
+        own.cluster.members[0].terminate();
+
+        let bob = etcd.bob();
+        assert_eq!(etcd.client("root").alarms().await.unwrap(), []);
+        assert_eq!(bob.get_text("key-a").await.unwrap().unwrap(), "relayed");
+        bob.renew_lease(lease).await.unwrap();
+        assert_eq!(put(&bob, "key-a", "direct").await, revision + 1);
+    });
+}
+
+#[test]
+#[ignore = "needs Go"]
 fn lifted_fence_is_raised_again_and_clients_can_return_to_etcd() {
     block_on(async {
         let mut etcd = Site::source(Kind::Etcd, 1, None).await;

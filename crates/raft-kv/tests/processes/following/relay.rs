@@ -6,11 +6,13 @@ use bytes::Bytes;
 use prost::Message as _;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::watch_request::RequestUnion;
+use proto::keys::ListRequest;
 use raft_kv_client::{Code, Put, Watch};
 use tokio::sync::mpsc::unbounded_channel;
 
 use super::site::{PASSWORD, RELAY, Site, put};
-use crate::support::archive::{assert_prints, stdout};
+use crate::monitoring::sum;
+use crate::support::archive::{assert_prints, client, stdout};
 use crate::support::cluster::{Cluster, Kind};
 use crate::support::kv::Connection;
 use crate::support::store::{self, until};
@@ -34,6 +36,12 @@ async fn assert_repeated_field_reveals_nothing(own: &Site) {
             return assert_eq!(event.kv.as_ref().unwrap().key, "key-a");
         }
     }
+}
+
+/// Returns whether a user may list keys from the member's own copy.
+pub async fn browses(site: &Site, user: &str) -> bool {
+    let request = ListRequest { prefix: "key".into(), serializable: true, ..Default::default() };
+    site.connections(user)[0].typed::<()>("/raftkv.keys.v1.Keys/List", &request).await.is_ok()
 }
 
 pub async fn check_rights(kind: Kind, program: Option<&Path>) {
@@ -62,6 +70,7 @@ pub async fn check_rights(kind: Kind, program: Option<&Path>) {
     root.user_add("carol", Some(PASSWORD)).await.unwrap();
     source.client("root").user_revoke_role("alice", "team").await.unwrap();
     until("alice is denied", async || own.client("alice").get("key-a").await.is_err()).await;
+    assert!(!browses(&own, "alice").await && browses(&own, "root").await);
     put(&root, "key-a", "hidden").await;
     assert!(watch.changes().await.is_err());
     own.succeeds("follow promote --yes").await;
@@ -82,11 +91,12 @@ fn relay_to_raft_kv_gives_clients_their_own_rights() {
 }
 
 #[test]
-fn outdated_copy_neither_frees_a_lease_nor_passes_as_a_backup() {
+fn outdated_copy_neither_gives_rights_nor_passes_as_a_backup() {
     block_on(async {
         let (mut source, archive) =
             (Site::source(Kind::RaftKv, 1, None).await, tempfile::tempdir().unwrap());
         let backup = format!("--backup-url=file://{}", archive.path().display());
+        source.client("root").user_grant_role("bob", "root").await.unwrap();
         let own =
             source.start_follower(1, &[RELAY[0], &backup, "--quota-backend-bytes=100000"]).await;
         own.succeeds("backup status").await;
@@ -105,6 +115,18 @@ fn outdated_copy_neither_frees_a_lease_nor_passes_as_a_backup() {
         let allowed = alice.grant_lease(3600).await.unwrap().id;
         alice.put_with(Put::new("key-a", "1").lease(allowed)).await.unwrap();
         alice.renew_lease(allowed).await.unwrap();
+        assert_eq!(alice.leases().await.unwrap_err().code(), Code::PermissionDenied);
+        root.revoke_lease(lease).await.unwrap();
+        assert_eq!(alice.leases().await.unwrap().leases.len(), 1);
+
+        let bob = own.bob();
+        assert!(browses(&own, "alice").await && bob.hash_kv(0).await.is_ok());
+        source.client("root").user_revoke_role("alice", "team").await.unwrap();
+        source.client("root").user_revoke_role("bob", "root").await.unwrap();
+        until("the source's rights apply", async || {
+            !browses(&own, "alice").await && bob.hash_kv(0).await.is_err()
+        })
+        .await;
 
         assert_prints(&own.run("backup status").await, false, &["not current"]);
         let saved = own.run(&format!("snapshot save {}", own.path("stale.db"))).await;
@@ -112,6 +134,68 @@ fn outdated_copy_neither_frees_a_lease_nor_passes_as_a_backup() {
         assert!(own.is_ready().await);
         source.kill();
         until("it is not ready", async || !own.is_ready().await).await;
+    });
+}
+
+#[test]
+fn flags_that_are_unsafe_or_incomplete_stop_the_start() {
+    block_on(async {
+        let source = Site::new(Kind::RaftKv, 1);
+        let plain = "--listen-client-http-urls=http://127.0.0.1:0";
+        for (flags, removed, text) in [
+            (&[RELAY[0], plain][..], "", "would let clients without a certificate"),
+            (&["--follow-user=root"], "", "need each other"),
+            (&[], "follow-key", "need each other"),
+            (&[], "follow", "needs --follow"),
+            (&["--follow=http://127.0.0.1:1"], "", "would not use its TLS flags"),
+        ] {
+            let mut own = source.follower(1, flags);
+            let member = &mut own.cluster.members[0];
+            member.remove_flag(removed);
+            member.start();
+            assert!(!member.ends().await.success() && member.log().contains(text), "{flags:?}");
+        }
+    });
+}
+
+#[test]
+fn metrics_show_the_source_and_its_failure() {
+    block_on(async {
+        let mut source = Cluster::start(Kind::RaftKv, 1, &[]).await;
+        let own = relay_to(&source, &[]).await;
+        let metric = |name: &str| sum(&own.members[0], &[&format!("raftkv_follow_{name}")]);
+        stdout(client(&own, "put key 1").await);
+        until("it is verified", async || client(&own, "follow verify").await.status.success())
+            .await;
+        until("it has probed", async || metric("source_revision") == 2.0).await;
+        assert_eq!(["verified_revision", "lag_seconds", "obstacles"].map(metric), [2.0, 0.0, 0.0]);
+        source.members[0].kill();
+        until("both rise", async || metric("obstacles") > 0.0 && metric("lag_seconds") > 0.0).await;
+    });
+}
+
+#[test]
+fn streams_of_one_user_share_the_reads_of_its_rights() {
+    block_on(async {
+        let metrics = Cluster::new(Kind::RaftKv, 1, &[]);
+        let mut source = Site::source(Kind::RaftKv, 1, None).await;
+        source.kill();
+        let url = format!("http://{}", metrics.members[0].endpoint());
+        source.cluster.members[0].set_flag("listen-metrics-urls", &url);
+        source.start();
+        let (own, mut watches) = (source.start_follower(1, RELAY).await, Vec::new());
+        for _ in 0..50 {
+            watches.push(own.client("alice").watch(Watch::key("key-a")).await.unwrap());
+        }
+        let reads = || sum(&metrics.members[0], &["grpc_server_started_total", "RoleGet"]);
+        let before = reads();
+        while reads() == before {
+            put(&own.bob(), "key-a", "1").await;
+            for watch in &mut watches {
+                watch.changes().await.unwrap();
+            }
+        }
+        assert!(reads() < before + 10.0, "{}", reads() - before);
     });
 }
 
@@ -130,7 +214,7 @@ fn streams_beyond_the_sources_limit_for_a_connection_block_no_call() {
         for _ in 0..30 {
             watches.push(store::Watch::open(&connection).await.unwrap());
         }
-        stdout(crate::support::archive::client(&own, "put key 1").await);
+        stdout(client(&own, "put key 1").await);
         for watch in &mut watches {
             assert_eq!(watch.next().await.events.len(), 1);
         }

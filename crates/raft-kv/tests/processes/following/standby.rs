@@ -2,6 +2,7 @@
 
 use raft_kv_client::{Code, Get, Put, Watch};
 
+use super::relay::browses;
 use super::site::{PASSWORD, Site, assert_delivers, put};
 use crate::support::archive::{assert_prints, run, stdout};
 use crate::support::block_on;
@@ -72,6 +73,7 @@ fn switchover_loses_nothing_and_can_be_reversed() {
         let before = put(&first.bob(), "key-a", "1").await;
         assert_prints(&second.run("follow promote --yes").await, true, &["Promoted at revision 3"]);
         assert_prints(&first.run("put key-a 2").await, false, &["fenced"]);
+        assert!(!browses(&first, "alice").await && browses(&second, "alice").await);
         second.bob().renew_lease(lease).await.unwrap();
         let after = put(&second.bob(), "key-a", "3").await;
         assert_delivers(&mut watch, before..=after).await;
@@ -178,6 +180,8 @@ fn only_clusters_that_serve_are_ready_and_a_fenced_source_is_an_obstacle() {
         standby.start();
         standby.until_state("copying").await;
         assert!(!standby.is_ready().await);
+        let status = standby.run(&format!("follow status -w json --user=root:{PASSWORD}")).await;
+        assert!(String::from_utf8_lossy(&status.stdout).contains("obstacles"), "{status:?}");
         assert_prints(
             &standby.run("move-leader m1 --command-timeout=1s").await,
             false,
@@ -185,6 +189,9 @@ fn only_clusters_that_serve_are_ready_and_a_fenced_source_is_an_obstacle() {
         );
         source.start();
         until("the standby is ready", async || standby.is_ready().await).await;
+        stdout(source.run("follow fence").await);
+        stdout(source.run("follow unfence --yes").await);
+        put(&source.bob(), "key-a", "0").await;
         stdout(source.run("follow fence").await);
         assert!(!source.is_ready().await);
         standby.until_obstacle("the source is fenced").await;

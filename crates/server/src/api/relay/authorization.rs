@@ -1,21 +1,54 @@
-//! Decides about the requests of a certificate's user, which the relay then sends as root.
+//! Applies the source's rights to the calls that the source cannot decide about: those of a
+//! certificate's user, which the relay sends as root, and those that the relay serves itself.
 
 use crate::api::kv::steps;
+use crate::api::row::Rule;
 use crate::base::limits::TXN_STEPS_DECODED_MAX;
 use crate::node::shared::Shared;
-use crate::node::source::allow_lease_keys;
-use crate::rpc::call::{decode, status};
+use crate::node::source::{allow_lease_keys, lease_ids};
+use crate::rpc::call::{Caller, Method, decode, status};
 use bytes::Bytes;
 use prost::Message;
 use proto::{etcdserverpb as pb, v3electionpb, v3lockpb};
-use replica::{Action, Actor, Auth, LeaseChecks};
+use replica::{Action, Actor, Auth, LeaseChecks, ROOT};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use store::{Command, DeleteRange, LeaseId, Op, Span, Txn};
 use tonic::Status;
 
 /// The leases that a request names, each with whether it only lists their keys.
 type Leases = BTreeSet<(LeaseId, bool)>;
+
+/// Guards a method that the relay serves itself. The users of the copy may be outdated, so those of the
+/// source must allow the call too, while it responds.
+pub(in crate::api) fn guard(rule: Rule, method: Method<Shared>) -> Method<Shared> {
+    Method::Later(Box::new(move |service, mut caller| {
+        Box::pin(async move {
+            if service.admit_caller(&mut caller, rule).is_err() {
+                service.catch_up().await;
+                service.admit_caller(&mut caller, rule)?;
+            }
+            caller.source_rights = rights_of(&service, &caller).await;
+            if let Some(auth) = &caller.source_rights {
+                // The source has enabled authentication, and the copy does not have that yet.
+                if caller.actor == Actor::Anonymous {
+                    return Err(status::copying());
+                }
+                let action = if rule == Rule::Admin { Action::Administer } else { Action::Inspect };
+                let state = service.published.load();
+                auth.authorize(&caller.actor, action, state.stored(), &mut LeaseChecks::default())
+                    .map_err(status::denied)?;
+            }
+            Ok((method, caller))
+        })
+    }))
+}
+
+async fn rights_of(service: &Shared, caller: &Caller) -> Option<Arc<Auth>> {
+    let name = if let Actor::User { name, .. } = &caller.actor { name } else { &ROOT.into() };
+    service.source_rights.of(name, &service.link.responding()?.connection).await.ok()?
+}
 
 /// Returns the request to send, if a user with these rights may make it.
 pub(super) async fn authorized(
@@ -38,7 +71,12 @@ pub(super) async fn authorized(
         note_leases(&action, &mut leases.borrow_mut());
         allow(action)
     })?;
-    for (lease, only_lists) in leases.into_inner().into_iter().filter(|(it, _)| it.0 != 0) {
+    let mut leases = leases.into_inner();
+    if method == "LeaseLeases" {
+        let ids = lease_ids(&service.link.source(service).await?.connection).await?;
+        leases.extend(ids.into_iter().map(|id| (LeaseId(id), true)));
+    }
+    for (lease, only_lists) in leases.into_iter().filter(|(it, _)| it.0 != 0) {
         let allow_key = |key: Bytes| {
             if only_lists {
                 return allow(Action::Read(Span::One(&key)));
@@ -140,8 +178,7 @@ fn actions(
             pb::LeaseTimeToLiveRequest { id, keys: true } => allow(Action::ReadLease(LeaseId(id))),
             pb::LeaseTimeToLiveRequest { .. } => Ok(()),
         },
-        "LeaseLeases" => allow(Action::ListLeases),
-        "LeaseGrant" | "Status" | "AuthStatus" => Ok(()),
+        "LeaseLeases" | "LeaseGrant" | "Status" | "AuthStatus" => Ok(()),
         "UserGet" => allow(Action::ReadUser(&decode::<pb::AuthUserGetRequest>(request)?.name)),
         "RoleGet" => allow(Action::ReadRole(&decode::<pb::AuthRoleGetRequest>(request)?.role)),
         "Lock" => decode(request).and_then(|it: v3lockpb::LockRequest| claim(it.name, it.lease)),

@@ -5,6 +5,8 @@ mod credentials;
 mod streams;
 mod watches;
 
+pub(super) use authorization::guard;
+
 use super::router;
 use super::row::Rpc;
 use crate::base::limits::{RELAY_LASTING_WINDOW_BYTES, RELAY_WINDOW_BYTES};

@@ -16,6 +16,7 @@ use raft_kv_client::transport::Endpoint;
 use replica::AuthRefusal;
 use std::future::poll_fn;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::task::AbortHandle;
 use tonic::Status;
@@ -36,6 +37,8 @@ pub struct SourceConnection {
     /// The token of that login, once the source has wanted one. Locked for a copy.
     token: Arc<Mutex<Option<HeaderValue>>>,
     task: AbortHandle,
+    /// Whether a call could not begin, as after the last stream id. Earlier calls may continue.
+    is_spent: AtomicBool,
     /// Whether the member is known to report a watch's progress only after its pending events.
     pub has_ordered_progress: bool,
 }
@@ -72,6 +75,7 @@ impl SourceConnection {
             url: url.to_owned(),
             window,
             task: tokio::spawn(connection).abort_handle(),
+            is_spent: AtomicBool::new(false),
             has_ordered_progress: false,
         })
     }
@@ -94,9 +98,9 @@ impl SourceConnection {
         self.task.abort();
     }
 
-    /// Returns whether the connection has ended.
+    /// Returns whether the connection takes no more calls.
     pub fn is_closed(&self) -> bool {
-        self.task.is_finished()
+        self.task.is_finished() || self.is_spent.load(Ordering::Relaxed)
     }
 
     /// Begins a call. Its future yields the responses once the first of them, or the status, is due.
@@ -122,9 +126,10 @@ impl SourceConnection {
         let request = Request::post(format!("{}{path}", self.origin)).body(());
         let mut request = request.map_err(|error| Status::internal(error.to_string()))?;
         *request.headers_mut() = headers;
-        let mut ready = self.requests.clone().ready().await.map_err(lost)?;
+        let ready = self.requests.clone().ready().await;
+        let begun = ready.and_then(|mut ready| ready.send_request(request, false));
         let (response, requests): (ResponseFuture, _) =
-            ready.send_request(request, false).map_err(lost)?;
+            begun.inspect_err(|_| self.is_spent.store(true, Ordering::Relaxed)).map_err(lost)?;
         let piece_bytes = piece_bytes(self.window);
         Ok((SourceRequests(requests), async move {
             response.await.map(|it| SourceResponses::new(it, piece_bytes)).map_err(lost)

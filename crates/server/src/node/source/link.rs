@@ -136,6 +136,11 @@ impl Link {
         }
     }
 
+    /// Returns the connection, if the source has responded to the last probe.
+    pub fn responding(&self) -> Option<Connected> {
+        self.source.borrow().clone()
+    }
+
     /// Waits for a connection, for at most a request's time.
     ///
     /// # Errors

@@ -10,4 +10,4 @@ pub use connection::{Credentials, SourceConnection, SourceRequests, unread_bytes
 pub use host::FollowHost;
 pub use link::Link;
 pub use responses::SourceResponses;
-pub use rights::{INVALID_TOKEN, SourceRights, allow_lease_keys};
+pub use rights::{INVALID_TOKEN, SourceRights, allow_lease_keys, lease_ids};

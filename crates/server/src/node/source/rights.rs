@@ -1,4 +1,4 @@
-//! The rights that the source gives the user of a certificate. This cluster's copy may be minutes old.
+//! The rights that the source gives a user. This cluster's copy may be minutes old.
 
 use super::{Credentials, SourceConnection};
 use crate::base::limits::{RELAYED_RIGHTS_MAX, RELAYED_RIGHTS_TIME};
@@ -20,35 +20,65 @@ pub const INVALID_TOKEN: HeaderValue = HeaderValue::from_static("none");
 /// The source's users, as far as they concern one of them; `None` while they do not apply.
 type Rights = Option<Arc<Auth>>;
 
-/// The rights of the users that certificates have named lately, with the times of their reads. Locked
-/// for a look-up or an insertion.
+/// The last read of a user's rights, with its beginning. Held during the next one.
+type LastRead = Arc<tokio::sync::Mutex<Option<(Instant, Rights)>>>;
+
+/// The rights of the users that have called lately. Locked for a look-up or an insertion.
 #[derive(Default)]
-pub struct SourceRights(Mutex<HashMap<Bytes, (Instant, Rights)>>);
+pub struct SourceRights(Mutex<HashMap<Bytes, LastRead>>);
 
 impl SourceRights {
-    /// Returns the rights of a user. While they stay the same, so does their address.
+    /// Returns the rights of a user. While they stay the same, so does their address. Concurrent calls
+    /// share one read, for which etcd commits entries.
     ///
     /// # Errors
     /// When the source does not respond.
     pub async fn of(&self, name: &Bytes, source: &SourceConnection) -> Result<Rights, Status> {
-        let lock = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = lock().get(name).filter(|(at, _)| at.elapsed() < RELAYED_RIGHTS_TIME).cloned();
-        if let Some((_, rights)) = known {
-            return Ok(rights);
-        }
-        let (began, new) = (Instant::now(), read_rights(name, source).await?);
-        let mut all = lock();
-        let old = all.get(name).and_then(|(_, it)| it.clone());
+        let (arrived, last) = (Instant::now(), self.last_read(name));
+        let mut last = last.lock().await;
+        let old = match &*last {
+            Some((began, rights)) if arrived < *began + RELAYED_RIGHTS_TIME => {
+                return Ok(rights.clone());
+            }
+            old => old.as_ref().and_then(|(_, rights)| rights.clone()),
+        };
+        let (began, new) = (Instant::now(), read_rights(name, source).await.map_err(retryable)?);
         let rights = new.map(|new| {
             old.filter(|old| old.to_etcd() == new.to_etcd()).unwrap_or_else(|| Arc::new(new))
         });
-        if all.len() >= RELAYED_RIGHTS_MAX {
-            // Open streams keep theirs.
-            all.retain(|_, (_, it)| it.as_ref().is_some_and(|it| Arc::strong_count(it) > 1));
-        }
-        all.insert(name.clone(), (began, rights.clone()));
-        Ok(rights)
+        Ok(last.insert((began, rights)).1.clone())
     }
+
+    fn last_read(&self, name: &Bytes) -> LastRead {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if all.len() >= RELAYED_RIGHTS_MAX && !all.contains_key(name) {
+            // Calls in flight and open streams keep theirs.
+            all.retain(|_, last| {
+                Arc::get_mut(last).is_none_or(
+                    |last| matches!(last.get_mut(), Some((_, Some(it))) if Arc::strong_count(it) > 1),
+                )
+            });
+        }
+        Arc::clone(all.entry(name.clone()).or_default())
+    }
+}
+
+/// The relay's own calls require a leader. etcd's client would end its watches at that error.
+fn retryable(status: Status) -> Status {
+    if status.message() == status::no_leader().message() { status::silent_source() } else { status }
+}
+
+/// Lists the leases of the source.
+///
+/// # Errors
+/// When the source does not respond.
+pub async fn lease_ids(source: &SourceConnection) -> Result<Vec<i64>, Status> {
+    let responses = source.open("/etcdserverpb.Lease/LeaseLeases", Bytes::new(), false).await;
+    let (mut responses, mut ids) = (responses.map_err(retryable)?, Vec::new());
+    while let Some(piece) = responses.fields().await? {
+        ids.extend(decode::<pb::LeaseLeasesResponse>(piece.fields)?.leases.iter().map(|it| it.id));
+    }
+    Ok(ids)
 }
 
 /// Asks `allow` about each key that a lease has at the source. This cluster's copy may lack some.
@@ -61,7 +91,8 @@ pub async fn allow_lease_keys(
     allow: impl Fn(Bytes) -> Result<(), Status>,
 ) -> Result<(), Status> {
     let request = pb::LeaseTimeToLiveRequest { id, keys: true }.encode_to_vec().into();
-    let mut responses = source.open("/etcdserverpb.Lease/LeaseTimeToLive", request, false).await?;
+    let responses = source.open("/etcdserverpb.Lease/LeaseTimeToLive", request, false).await;
+    let mut responses = responses.map_err(retryable)?;
     while let Some(piece) = responses.fields().await? {
         decode::<pb::LeaseTimeToLiveResponse>(piece.fields)?
             .keys

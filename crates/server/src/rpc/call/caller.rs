@@ -54,6 +54,8 @@ pub struct Caller {
     pub rpc: Option<Arc<RpcRecorder>>,
     /// The rates of the user, until the call has passed them.
     pub rate: Option<Arc<RateLimit>>,
+    /// The user's rights at the source of a member that relays, which limit the keys that it browses.
+    pub source_rights: Option<Arc<replica::Auth>>,
 }
 
 impl Caller {
@@ -65,6 +67,7 @@ impl Caller {
             actor: Actor::Anonymous,
             rpc: None,
             rate: None,
+            source_rights: None,
         }
     }
 
