@@ -1,5 +1,7 @@
 //! Stores that exceed the memory limit, and whose values therefore come from the disk.
 
+mod commands;
+
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 
@@ -195,10 +197,17 @@ async fn use_everything(data: Data, limit: &str, program: Option<PathBuf>) -> us
     data.assert_ranges(&connect(&cluster.members[2])).await;
     data.assert_writes(&connect(&cluster.members[0])).await;
     data.assert_history(&cluster.members[1]).await;
+    let metric = |name| sum(&cluster.members[1], &[name]) as usize;
+    assert!(metric("raftkv_value_disk_reads_total") > data.keys / 2);
+    assert!(
+        (1..=metric("raftkv_value_cache_capacity")).contains(&metric("raftkv_value_cache_bytes"))
+    );
+    assert!((data.keys * 10..data.keys * data.value_bytes / 10).contains(&metric("store_memory")));
     assert!(stdout(client(&cluster, "find -v <0000777>").await).contains("key0000777"));
 
     let (file, endpoint) = (folder.path().join("snapshot.db"), cluster.members[0].endpoint());
-    let run = async |words: String| crate::support::archive::run(&[], &words).await;
+    let meter = commands::Meter::new(program.clone());
+    let run = async |words: String| meter.run(&words).await;
     stdout(run(format!("snapshot save {} --endpoints={endpoint}", file.display())).await);
     delete_and_compact(&connect(&cluster.members[0]), "key0000500", "kez").await;
     // The deletions at the compacted revision stay.
@@ -219,7 +228,7 @@ async fn use_everything(data: Data, limit: &str, program: Option<PathBuf>) -> us
     member.start();
     assert_eq!(hash(member, revision).await, expected);
     data.assert_ranges(&connect(member)).await;
-    peak.max(member.peak_memory())
+    peak.max(member.peak_memory()).max(meter.peak.get())
 }
 
 #[test]
@@ -231,7 +240,7 @@ fn store_beyond_the_memory_limit_serves_every_feature() {
 }
 
 #[test]
-#[ignore = "takes minutes and 40 GB; `.ci/nightly space` runs it with a release build"]
+#[ignore = "takes minutes and 40 GB; `.ci/nightly large` runs it with a release build"]
 fn store_ten_times_the_memory_limit_stays_within_it() {
     run_alone(async {
         let program = std::env::var_os("RAFT_KV_BINARY").expect("this test needs RAFT_KV_BINARY");
@@ -243,7 +252,7 @@ fn store_ten_times_the_memory_limit_stays_within_it() {
 }
 
 #[test]
-fn archive_beyond_the_memory_of_its_commands_is_verified_restored_and_undeleted() {
+fn archive_beyond_the_cache_of_its_commands_is_verified_restored_and_undeleted() {
     block_on(async {
         let (folder, data) =
             (tempfile::tempdir().unwrap(), Data { keys: 700, value_bytes: 64 << 10 });
@@ -309,6 +318,7 @@ fn corrupt_value_is_served_and_repaired_from_a_peer() {
         assert!(connect(member).range(get(70)).await.unwrap().kvs[0].value == data.value(70));
         until("the file is rewritten", async || doctor(member).await.status.success()).await;
         assert_eq!(sum(member, &["raftkv_values_lost"]), 0.0);
+        assert!(sum(member, &["raftkv_values_fetched_total"]) >= 1.0);
     });
 }
 
@@ -340,6 +350,8 @@ fn value_that_no_member_has_fails_only_its_own_reads_until_it_is_overwritten() {
             sum(&cluster.members[0], &["raftkv_values_lost"]) == 1.0
         })
         .await;
+
+        assert!(sum(&cluster.members[0], &["raftkv_value_read_failures_total"]) >= 1.0);
 
         let joiner = cluster.add();
         joiner.start();

@@ -123,6 +123,21 @@ fn kept_value_counts_as_written_and_a_lower_rate_keeps_the_debt() {
 }
 
 #[test]
+fn metrics_show_only_the_fullest_quotas() {
+    block_on(async {
+        let cluster = teams::start(&[]).await;
+        put(&login(&cluster.members[0], "a").await, "/a/24/key", 1).await.unwrap();
+        for number in 0..25 {
+            as_root(&cluster, &format!("quota set /a/{number}/ --keys=2")).await;
+        }
+        let page =
+            crate::support::http1::Http::new(&cluster.members[0].endpoint()).get("/metrics").1;
+        assert_eq!(page.matches("\nraftkv_prefix_quota_usage_ratio{").count(), 20);
+        assert!(page.contains("{prefix=\"/a/24/\"} 0.5") && page.contains("prefix_quotas 25"));
+    });
+}
+
+#[test]
 fn rate_that_is_not_reached_keeps_the_backpressure_of_a_connection() {
     run_alone(async {
         let cluster = teams::start(&["--memory-limit=256MiB"]).await;

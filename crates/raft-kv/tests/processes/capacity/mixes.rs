@@ -24,7 +24,8 @@ const KEYS: usize = 315_000;
 /// A call: its method below `/`, its path below `/v3/` unless it has none, and its request.
 type Call = (&'static str, &'static str, Value);
 
-/// Returns a call of each RPC that leaves the member running, with the costliest requests.
+/// Returns the costliest requests of the RPCs. Left out are those that change members, authentication or
+/// following, and the changes of roles and users, for which `UserAdd` stands.
 #[rustfmt::skip]
 fn calls(random: &mut SplitMix64) -> Vec<Call> {
     let end = base64(format!("key{:07}", random.pick(&[100, 900, 20_000, KEYS])));
@@ -59,9 +60,17 @@ fn calls(random: &mut SplitMix64) -> Vec<Call> {
         ("etcdserverpb.Maintenance/Status", "maintenance/status", none.clone()),
         ("etcdserverpb.Maintenance/HashKV", "maintenance/hashkv", none.clone()),
         ("etcdserverpb.Maintenance/Snapshot", "maintenance/snapshot", none.clone()),
+        ("etcdserverpb.Maintenance/Hash", "maintenance/hash", none.clone()),
+        ("etcdserverpb.Maintenance/Defragment", "maintenance/defragment", none.clone()),
+        ("etcdserverpb.Maintenance/Alarm", "maintenance/alarm", none.clone()),
+        ("etcdserverpb.Auth/Authenticate", "auth/authenticate", json!({"name": "u", "password": "p"})),
+        ("etcdserverpb.Auth/UserList", "auth/user/list", none.clone()),
+        ("etcdserverpb.Auth/RoleList", "auth/role/list", none.clone()),
         ("etcdserverpb.Auth/UserAdd", "auth/user/add", json!({"name": "u", "password": "p"})),
         ("v3lockpb.Lock/Lock", "lock/lock", json!({"name": base64("lock")})),
         ("v3electionpb.Election/Campaign", "election/campaign", name),
+        ("v3lockpb.Lock/Unlock", "lock/unlock", json!({"key": base64("lock/1")})),
+        ("v3electionpb.Election/Leader", "election/leader", json!({"name": base64("lock")})),
         ("v3electionpb.Election/Observe", "election/observe", json!({"name": base64("lock")})),
         ("raftkv.keys.v1.Keys/List", "raftkv/keys/list", prefix.clone()),
         ("raftkv.keys.v1.Keys/Usage", "raftkv/keys/usage", prefix),
@@ -69,6 +78,12 @@ fn calls(random: &mut SplitMix64) -> Vec<Call> {
         ("raftkv.keys.v1.Keys/History", "raftkv/keys/history", json!({"key": base64("large")})),
         ("raftkv.monitor.v1.Monitor/Overview", "raftkv/monitor/overview", none.clone()),
         ("raftkv.monitor.v1.Monitor/Top", "raftkv/monitor/top", none.clone()),
+        ("raftkv.monitor.v1.Monitor/Events", "raftkv/monitor/events", none.clone()),
+        ("raftkv.members.v1.Members/Status", "raftkv/members/status", none.clone()),
+        ("raftkv.follow.v1.Follow/Status", "raftkv/follow/status", none.clone()),
+        ("raftkv.backup.v1.Archive/Coverage", "raftkv/backup/coverage", none.clone()),
+        ("raftkv.sharing.v1.Sharing/QuotaList", "raftkv/sharing/quota/list", none.clone()),
+        ("raftkv.sharing.v1.Sharing/RatesList", "raftkv/sharing/rates/list", none.clone()),
         ("raftkv.sharing.v1.Sharing/Holders", "raftkv/sharing/holders", none),
     ]
 }
@@ -151,6 +166,14 @@ fn start_group(
     }
     let transport = if is_http { "HTTP".to_owned() } else { format!("{calls} gRPC calls") };
     format!("{connections} x {transport} of {method} ({} bytes), pausing {pause:?}", message.len())
+}
+
+#[test]
+fn each_call_of_the_mixes_is_valid() {
+    for (method, _, request) in calls(&mut SplitMix64::new(0)) {
+        let rpc = proto_json::Rpc::find(&format!("/{method}")).expect(method);
+        rpc.request_from_json(request.to_string().as_bytes()).expect(method);
+    }
 }
 
 #[test]

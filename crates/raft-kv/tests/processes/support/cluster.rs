@@ -179,11 +179,7 @@ impl Member {
 
     /// Peak of the process's resident memory, in bytes.
     pub fn peak_memory(&self) -> usize {
-        let status =
-            std::fs::read_to_string(format!("/proc/{}/status", self.process_id())).unwrap();
-        let line = status.lines().find(|line| line.starts_with("VmHWM:")).unwrap();
-        let kilobytes: usize = line.split_whitespace().nth(1).unwrap().parse().unwrap();
-        kilobytes << 10
+        peak_memory(self.process_id()).unwrap()
     }
 
     fn signal(&self, signal: Signal) {
@@ -361,4 +357,11 @@ impl Drop for Cluster {
             print_note(format!("--- logs and data are kept in {}", folder.keep().display()));
         }
     }
+}
+
+/// Returns the highest resident memory of a process so far, in bytes; `None` once it has ended.
+pub fn peak_memory(process_id: u32) -> Option<usize> {
+    let status = std::fs::read_to_string(format!("/proc/{process_id}/status")).ok()?;
+    let line = status.lines().find(|line| line.starts_with("VmHWM:"))?;
+    Some(line.split_whitespace().nth(1)?.parse::<usize>().ok()? << 10)
 }
