@@ -249,7 +249,8 @@ fn limit_and_quota_follow_a_cgroup_that_is_resized() {
         cluster.members[0].start();
         cluster.wait_until_serving().await;
         let (member, connection) = (&cluster.members[0], connect(&cluster.members[0]));
-        load(&connection, 20, 1_000_000, 0).await;
+        // Short values, which stay in memory.
+        load(&connection, 40_000, 500, 0).await;
         for (mib, has_space) in [(64, false), (1024, true)] {
             resize(mib);
             let limit = Some((mib * MIB) as f64);
