@@ -4,9 +4,11 @@
 FROM rust:1-bookworm AS build
 WORKDIR /source
 COPY . .
-RUN cargo build --release --locked && strip target/release/raft-kv
+# Without llvm-tools the binary would be built without a profile.
+RUN rustup component add llvm-tools
+RUN cargo xtask binary && strip target/dist/raft-kv
 RUN cargo xtask licences >target/licences
-RUN packaging/container/make-root target/release/raft-kv target/licences /image
+RUN packaging/container/make-root target/dist/raft-kv target/licences /image
 
 FROM scratch
 COPY --from=build /image/ /

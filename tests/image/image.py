@@ -11,10 +11,11 @@ from pathlib import Path
 
 from members import output_of, run, spawn, wait_until
 
-# Stands in for cargo in the first stage, with the results of the host's cargo.
+# Stands in for cargo and rustup in the first stage, with the results of the host's cargo.
 CARGO = """#!/bin/sh
 case "$*" in
-    "build --release --locked") install -D /prebuilt/raft-kv target/release/raft-kv ;;
+    "xtask binary") install -D /prebuilt/raft-kv target/dist/raft-kv ;;
+    "component add llvm-tools") ;;
     "xtask licences") cat /prebuilt/licences ;;
     *) echo "tests/image/image.py does not know: cargo $*" >&2; exit 1 ;;
 esac
@@ -51,6 +52,7 @@ class Image:
         shutil.copy("/etc/ssl/certs/ca-certificates.crt", root / "etc/ssl/certs")
         (root / "opt/cargo").write_text(CARGO)
         (root / "opt/cargo").chmod(0o755)
+        (root / "opt/rustup").symlink_to("cargo")
         run(*self.buildah, "config", "--env=PATH=/opt:/usr/bin", container)
         run(*self.buildah, "commit", "--quiet", container, "builder")
 

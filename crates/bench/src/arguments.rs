@@ -20,6 +20,8 @@ pub enum Command {
     Compare(Compare),
     /// Measure two builds of Raft-KV in turn, and fail if CPU time grew by more than 10 %
     Regression(Regression),
+    /// Run a short mix of loads on an instrumented build; `cargo xtask dist` does this
+    Train(Setup),
     /// A server that answers with constants; `compare` starts it
     #[command(hide = true)]
     NullServer {
@@ -101,7 +103,7 @@ pub struct Regression {
     pub setup: Setup,
 }
 
-/// The options that `compare` and `regression` share.
+/// The options that `compare`, `regression` and `train` share.
 #[derive(Args, Clone)]
 pub struct Setup {
     /// Fewer rows and short windows; this is the default

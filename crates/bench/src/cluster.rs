@@ -66,6 +66,8 @@ pub struct Testbed {
     pub data: tempfile::TempDir,
     /// The disk that `data` is on.
     pub device: Option<String>,
+    /// Whether members get SIGTERM at the end. An instrumented one writes its counts when it exits.
+    pub lets_members_exit: bool,
     first_port: u16,
     next_port: std::cell::Cell<u16>,
 }
@@ -80,7 +82,8 @@ impl Testbed {
         let data = tempfile::Builder::new().prefix("compare-data-").tempdir_in(&below);
         let data = data.context(below.display())?;
         let (device, first_port) = (block_device::device_of(data.path()), setup.first_port);
-        Ok(Testbed { programs, data, device, first_port, next_port: first_port.into() })
+        let next_port = first_port.into();
+        Ok(Testbed { programs, data, device, lets_members_exit: false, first_port, next_port })
     }
 
     /// Finds a port that is free on loopback; reuses one only when all others were given out.
@@ -141,8 +144,16 @@ impl Testbed {
         let members = locals.iter().map(member).collect();
         let options = certificates.as_ref().map_or_else(Options::default, Certificates::options);
         let client_flags = certificates.as_ref().map_or_else(Vec::new, Certificates::client_flags);
-        let mut cluster =
-            Cluster { system, options, client_flags, wait_limit: START_LIMIT, members, folder };
+        let (wait_limit, lets_members_exit) = (START_LIMIT, self.lets_members_exit);
+        let mut cluster = Cluster {
+            system,
+            options,
+            client_flags,
+            wait_limit,
+            lets_members_exit,
+            members,
+            folder,
+        };
         cluster.members.iter_mut().try_for_each(MemberProcess::start)?;
         Ok(cluster)
     }
@@ -285,6 +296,7 @@ pub struct Cluster {
     pub client_flags: Vec<String>,
     /// Timeout for members to serve, to elect a leader, and to join or leave.
     pub wait_limit: Duration,
+    lets_members_exit: bool,
     members: Vec<MemberProcess>,
     folder: tempfile::TempDir,
 }
@@ -456,6 +468,12 @@ pub fn other_pids(clusters: &[Cluster], n: usize) -> Vec<u32> {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
+        if self.lets_members_exit {
+            self.members.iter().for_each(|member| _ = member.signal(Signal::TERM));
+            for process in self.members.iter_mut().filter_map(|member| member.process.as_mut()) {
+                let _ = interrupt::wait(process, START_LIMIT, "a member");
+            }
+        }
         // All at once: waiting for one by one would give the others time to elect.
         for process in self.members.iter_mut().filter_map(|member| member.process.as_mut()) {
             let _ = process.kill();

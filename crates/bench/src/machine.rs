@@ -10,7 +10,7 @@ use crate::cluster::Testbed;
 use crate::error::{Error, Result};
 use crate::findings::Machine;
 use crate::proc;
-use crate::programs::{root, version};
+use crate::programs::{root, version, version_and_build};
 
 /// File systems in memory, where a sync does nothing.
 const IN_MEMORY: [&str; 2] = ["tmpfs", "ramfs"];
@@ -26,7 +26,7 @@ pub fn look(testbed: &Testbed) -> Machine {
         ("memory", memory()),
         ("kernel", line("/proc/sys/kernel/osrelease")),
         ("disk", disk(testbed)),
-        ("raft-kv", version(&raft_kv, "--version")),
+        ("raft-kv", version_and_build(&raft_kv)),
         ("commit", commit()),
         ("etcd", version(&programs.etcd, "--version")),
         ("date", date(SystemTime::now())),

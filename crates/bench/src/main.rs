@@ -42,7 +42,9 @@ mod scenario;
 mod selection;
 mod settings;
 mod site;
+mod subject;
 mod system;
+mod training;
 mod watch_load;
 mod watches;
 
@@ -61,6 +63,7 @@ fn main() -> ExitCode {
     let outcome = match Program::parse().command {
         Command::Compare(options) => compare::run(&options),
         Command::Regression(options) => regression::run(&options),
+        Command::Train(setup) => training::run(&setup),
         Command::NullServer { listen } => limits::null_server::serve(listen),
         Command::BareLog(options) => limits::bare_log::serve(&options),
     };

@@ -56,6 +56,11 @@ impl Programs {
         if cfg!(debug_assertions) || !this()?.with_file_name("").ends_with("release") {
             warn_of_slow_build(&this()?);
         }
+        Programs::of(raft_kv)
+    }
+
+    /// Returns the programs for this `raft-kv` binary.
+    pub fn of(raft_kv: PathBuf) -> Result<Programs> {
         let raft_kv_server = server_command(&raft_kv);
         Ok(Programs { this: this()?, raft_kv, raft_kv_server, etcd: Vec::new() })
     }
@@ -135,6 +140,13 @@ fn build(what: &str, command: &mut Command) -> Result {
 /// The first line that a program prints about its version.
 pub fn version(words: &[String], flag: &str) -> String {
     printed(words, flag).lines().next().unwrap_or("unknown").to_owned()
+}
+
+/// Returns the version of a `raft-kv` binary, and the kind of its build unless that is the usual one.
+pub fn version_and_build(raft_kv: &[String]) -> String {
+    let text = printed(raft_kv, "--version");
+    let build = text.lines().find_map(|line| line.strip_prefix("build: "));
+    version(raft_kv, "--version") + &build.map(|it| format!(", {it}")).unwrap_or_default()
 }
 
 /// Returns the standard output of a program with one flag; empty if it cannot be started.

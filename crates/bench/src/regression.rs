@@ -7,23 +7,13 @@ use crate::arguments::Regression;
 use crate::cluster::Testbed;
 use crate::error::{Error, Result};
 use crate::findings::{Figure, median};
-use crate::number_format::{bytes, micros, short};
+use crate::interrupt;
 use crate::programs::{Programs, existing, server_command};
-use crate::row::Row;
-use crate::scenario::{self, Scenario};
 use crate::settings::Settings;
-use crate::system::System;
-use crate::{interrupt, measure, restart};
+use crate::subject::Subject;
 
 /// The highest median ratio of CPU time that passes.
 const CPU_RATIO_MAX: f64 = 1.10;
-
-/// A measurement that can be repeated on one build.
-enum Subject {
-    Row(Row),
-    Scenario(Scenario),
-    Restart,
-}
 
 /// The figures of one round: those of the measured build, then those of the baseline.
 type Pair = [Vec<Figure>; 2];
@@ -58,54 +48,6 @@ pub fn run(options: &Regression) -> Result {
     }
 }
 
-impl Subject {
-    fn named(name: &str) -> Result<Subject> {
-        let row = Row::all().into_iter().find(|row| row.name() == name).map(Subject::Row);
-        row.or(Scenario::named(name).map(Subject::Scenario))
-            .or((name == "restart").then_some(Subject::Restart))
-            .ok_or_else(|| Error(format!("there is no measurement called {name}: see --help")))
-    }
-
-    fn measure(&self, testbed: &Testbed, settings: &Settings) -> Result<Vec<Figure>> {
-        let system = System::RaftKv;
-        match self {
-            Subject::Row(row) => measure_row(testbed, settings, row),
-            Subject::Scenario(scenario) => {
-                Ok(scenario::at_system(testbed, &settings.scenarios, *scenario, system)?.figures)
-            }
-            Subject::Restart => {
-                let found = restart::restarts(testbed, settings, system, settings.restart_keys)?;
-                Ok(vec![
-                    Figure::new("time to the first read", found.median() * 1e6, micros),
-                    Figure::new("memory beforehand", found.running_bytes as f64, bytes),
-                    Figure::new("peak memory of a start", found.peak_bytes as f64, bytes),
-                ])
-            }
-        }
-    }
-}
-
-fn measure_row(testbed: &Testbed, settings: &Settings, row: &Row) -> Result<Vec<Figure>> {
-    let mut cluster = testbed.start(System::RaftKv)?;
-    measure::fill(testbed, &mut cluster)?;
-    let found = measure::measure(testbed, row, &mut cluster, &[], settings.windows)?;
-    let report = &found.load_report;
-    // A rejected request is cheap, and would hide a regression.
-    if let Some(error) = report.errors.keys().next() {
-        let build = &testbed.programs.raft_kv_server[0];
-        return Err(Error(format!("{}: a request to {build} failed: {error}", row.name())));
-    }
-    Ok(vec![
-        Figure::new("CPU µs per request", found.cpu_micros_each(), short),
-        Figure::rate("requests/s", report.per_second),
-        Figure::new("p50", report.latency[0] as f64, micros),
-        Figure::new("p99", report.latency[1] as f64, micros),
-        Figure::new("context switches per request", found.each(found.usage.switches), short),
-        Figure::new("bytes written per request", found.each(found.usage.written_bytes), bytes),
-        Figure::new("cores used by other processes", found.usage.noisy_cores(), short),
-    ])
-}
-
 /// Returns the ratio of the nth figure in each round.
 fn ratios(pairs: &[Pair], n: usize) -> impl Iterator<Item = f64> {
     pairs.iter().map(move |[new, old]| new[n].value / old[n].value)
@@ -134,6 +76,7 @@ fn regressed(pairs: &[Pair]) -> impl Iterator<Item = String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::number_format::short;
 
     fn verdict(rounds: &[[f64; 2]]) -> Vec<String> {
         let figures =

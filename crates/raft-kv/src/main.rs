@@ -99,6 +99,8 @@ Examples:
 fn version() -> String {
     let commit = COMMIT.map(|commit| format!("\ncommit: {commit}")).unwrap_or_default();
     let build = SLOW_PROFILE.map(|profile| format!("\nbuild: {profile}, not fully optimised"));
+    let build =
+        build.or(option_env!("RAFT_KV_GUIDED").map(|_| "\nbuild: profile-guided".to_owned()));
     format!("{}{commit}{}", env!("CARGO_PKG_VERSION"), build.unwrap_or_default())
 }
 
