@@ -23,7 +23,7 @@ pub struct ValueThreads {
     /// The request that is being read, for the entry with this index.
     requests: std::collections::VecDeque<(Index, ValueRequest)>,
     /// The view of a slow reader.
-    held: Option<View>,
+    pub(crate) held: Option<View>,
 }
 
 /// The members that a read can ask.

@@ -60,6 +60,9 @@ impl Cluster {
         // A file that a view has needed goes at the next tick.
         let end = self.events.now() + self.good_time();
         for id in self.ids() {
+            if let Some(process) = &mut self.machine(id).process {
+                process.values.held = None;
+            }
             while let Some((files, needed)) = self.unneeded_files(id) {
                 let is_early = self.events.now() < end;
                 assert!(is_early, "n{id} keeps {files} files of checkpoints, and needs {needed}");
