@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::{Data, MIB, data_files, get, hash, until_at_last};
 use crate::monitoring::sum;
 use crate::support::archive::{assert_prints, connect, stdout, until_archived};
-use crate::support::cluster::{Cluster, Kind, Member, peak_memory};
+use crate::support::cluster::{Cluster, Kind, Member, peak_memory, wait_until_member_serves};
 use crate::support::store::delete_and_compact;
 use crate::support::{print_note, run_alone};
 
@@ -122,9 +122,9 @@ fn store_ten_times_the_memory_limit_is_backed_up_and_repaired_within_it() {
         let restore = format!("backup restore {archive} {}", member.restore_flags().join(" "));
         stdout(meter.run(&restore).await);
         member.start();
-        cluster.wait_until_serving().await;
-        data.assert_ranges(&connect(&cluster.members[0])).await;
-        meter.note("the restored member", cluster.members[0].peak_memory());
+        wait_until_member_serves(member).await;
+        data.assert_ranges(&connect(member)).await;
+        meter.note("the restored member", member.peak_memory());
         assert!(meter.peak.get() < 256 * MIB);
     });
 }
