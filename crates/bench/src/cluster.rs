@@ -67,7 +67,7 @@ pub struct Testbed {
     /// The disk that `data` is on.
     pub device: Option<String>,
     /// Whether members get SIGTERM at the end. An instrumented one writes its counts when it exits.
-    pub lets_members_exit: bool,
+    lets_members_exit: bool,
     first_port: u16,
     next_port: std::cell::Cell<u16>,
 }
@@ -75,15 +75,33 @@ pub struct Testbed {
 impl Testbed {
     /// Creates the directory for the members' data, which is deleted when the value is dropped.
     pub fn new(programs: Programs, setup: &Setup) -> Result<Testbed> {
+        Testbed::create(programs, setup, false)
+    }
+
+    /// Does the same for an instrumented build, on any file system.
+    pub fn for_training(programs: Programs, setup: &Setup) -> Result<Testbed> {
+        Testbed::create(programs, setup, true)
+    }
+
+    fn create(programs: Programs, setup: &Setup, is_training: bool) -> Result<Testbed> {
         let below = setup.data.clone().unwrap_or(target()?);
         let below = std::path::absolute(&below).context(below.display())?;
-        machine::is_on_disk(&below)?;
+        if !is_training {
+            machine::is_on_disk(&below)?;
+        }
         std::fs::create_dir_all(&below).context(below.display())?;
         let data = tempfile::Builder::new().prefix("compare-data-").tempdir_in(&below);
         let data = data.context(below.display())?;
         let (device, first_port) = (block_device::device_of(data.path()), setup.first_port);
         let next_port = first_port.into();
-        Ok(Testbed { programs, data, device, lets_members_exit: false, first_port, next_port })
+        Ok(Testbed {
+            programs,
+            data,
+            device,
+            lets_members_exit: is_training,
+            first_port,
+            next_port,
+        })
     }
 
     /// Finds a port that is free on loopback; reuses one only when all others were given out.
@@ -187,7 +205,13 @@ pub fn command(words: &[String]) -> Command {
     } else {
         Command::new(&words[0])
     };
-    command.args(&words[1..]).process_group(0).stdin(Stdio::null()).env_remove("ETCDCTL_API");
+    command.args(&words[1..]).process_group(0).stdin(Stdio::null());
+    // These could lead a member or a client to real data.
+    for (name, _) in std::env::vars_os() {
+        if ["ETCD", "RAFTKV_"].iter().any(|it| name.to_string_lossy().starts_with(it)) {
+            command.env_remove(name);
+        }
+    }
     command
 }
 

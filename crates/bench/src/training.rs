@@ -60,8 +60,7 @@ pub fn run(setup: &Setup) -> Result {
     interrupt::listen()?;
     let missing = || Error("name the instrumented build with --raft-kv".to_owned());
     let programs = Programs::of(existing(setup.raft_kv.as_ref().ok_or_else(missing)?)?)?;
-    let mut testbed = Testbed::new(programs, setup)?;
-    testbed.lets_members_exit = true;
+    let testbed = Testbed::for_training(programs, setup)?;
     for (done, name) in MIX.into_iter().enumerate() {
         eprintln!("training {} of {}: {name}", done + 1, MIX.len());
         Subject::named(name)?.measure(&testbed, &SETTINGS)?;
