@@ -1,6 +1,7 @@
 //! The Alarm method of `etcdserverpb.Maintenance`.
 
 use super::access::authorize;
+use super::relay::authorize_at_source;
 use crate::node::shared::Shared;
 use crate::node::space::alarm_type;
 use crate::node::threads::pending_requests;
@@ -9,7 +10,7 @@ use prost::Message as _;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{self as pb, AlarmType};
 use raft::NodeId;
-use replica::{Action, Actor, Alarm, AlarmCause, AlarmKind, Input, Reply, RequestKind};
+use replica::{Action, Actor, Alarm, AlarmCause, AlarmKind, Auth, Input, Reply, RequestKind};
 use std::sync::Arc;
 use tonic::Status;
 use wire::log::AlarmChange;
@@ -17,11 +18,13 @@ use wire::log::AlarmChange;
 impl Shared {
     pub(super) async fn alarm(
         self: Arc<Self>,
-        actor: Actor,
+        (actor, source_rights): (Actor, Option<Arc<Auth>>),
         request: pb::AlarmRequest,
     ) -> Result<pb::AlarmResponse, Status> {
         if request.action() != AlarmAction::Get {
             self.confirmed(|state| authorize(state, &actor, Action::Administer)).await?;
+            let state = self.published.load();
+            authorize_at_source(source_rights.as_deref(), &state, &actor, Action::Administer)?;
         }
         let cause = match request.alarm() {
             AlarmType::None => None,

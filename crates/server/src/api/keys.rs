@@ -1,6 +1,7 @@
 //! The service `raftkv.keys.v1.Keys`. The crate [`browse`] reads each page, on a reader thread.
 
 use super::access::authorize;
+use super::relay::authorize_at_source;
 use super::row::{Rpc, Rule};
 use super::subjects;
 use crate::base::workers::Length;
@@ -67,10 +68,7 @@ fn serve<R: PageRequest>(service: &Arc<Shared>, caller: &Caller, message: Bytes,
         let span =
             if scope.is_prefix { Span::From(first, end.as_deref()) } else { Span::One(first) };
         authorize(&state, &actor, Action::Read(span))?;
-        if let Some(auth) = &source_rights {
-            auth.authorize(&actor, Action::Read(span), &state.view, &mut Default::default())
-                .map_err(status::denied)?;
-        }
+        authorize_at_source(source_rights.as_deref(), &state, &actor, Action::Read(span))?;
         request.read((&state, Some(member.header_of(&state)), is_wanted)).map_err(|error| {
             match error {
                 Error::Refused(refusal) => status::refused(&refusal),

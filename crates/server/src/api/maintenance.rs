@@ -24,8 +24,9 @@ pub(super) const RPCS: &[Rpc] = &[
         call.answer_in_task(message, |request| Arc::clone(service).status(request));
     }),
     Rpc::unary("Alarm", Rule::User, &["maintenance/alarm"], |service, caller, message, call| {
-        let (service, actor) = (Arc::clone(service), caller.actor.clone());
-        call.answer_in_task(message, |request| service.alarm(actor, request));
+        let (service, by) =
+            (Arc::clone(service), (caller.actor.clone(), caller.source_rights.clone()));
+        call.answer_in_task(message, |request| service.alarm(by, request));
     })
     .about(Kind::Administration, subjects::alarm),
     Rpc::unary(

@@ -95,7 +95,11 @@ fn route_while_following(
     rpc: &Rpc,
 ) -> Result<Method<Shared>, Status> {
     let (state, name) = (service.published.load(), path[1..].split('/').next().unwrap_or_default());
-    if let Some(method) = relay::method(name, rpc).filter(|_| service.relays(&state)) {
+    // An operator must log in to promote without the source.
+    let logs_in_here = rpc.name == "Authenticate" && service.link.is_lost();
+    if let Some(method) =
+        relay::method(name, rpc).filter(|_| service.relays(&state) && !logs_in_here)
+    {
         // The source decides about the call. The user counts for its rates and its shares here.
         return service.admit_caller(caller, Rule::EachRequest).map(|()| method);
     }
@@ -118,8 +122,10 @@ fn route_while_following(
     if reads_store && (!state.is_view_whole || state.cluster.following.is_primary()) {
         return Err(status::copying());
     }
-    if service.relays(&state) && (browses || administers && rpc.rule == Rule::Admin) {
-        return Ok(relay::guard(rpc.rule, rpc.method()));
+    if service.relays(&state) && (browses || administers) {
+        // The audit log names the user of a call that is denied.
+        let _ = service.admit_caller(caller, rpc.rule);
+        return Ok(relay::guard(rpc.rule, reads_store, rpc.method()));
     }
     Ok(service.guard(caller, rpc.rule, rpc.method()))
 }

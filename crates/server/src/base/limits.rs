@@ -590,6 +590,10 @@ pub const FOLLOW_PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 pub const FOLLOW_RESPONSE_INTERVAL: Duration = Duration::from_millis(200);
 /// Time for which a relay uses the rights that it has read for a certificate's user.
 pub const RELAYED_RIGHTS_TIME: Duration = Duration::from_secs(1);
+/// Time for such a read, if the relay serves the call itself.
+pub const GUARD_RIGHTS_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time without the source after which a relay serves logins itself. A change of members takes less.
+pub const SOURCE_LOST_TIME: Duration = Duration::from_secs(3);
 /// Users whose rights a relay remembers. Beyond it, all are forgotten.
 pub const RELAYED_RIGHTS_MAX: usize = 1024;
 /// Time between two requests for the progress of a relayed watch that is ending, and for all of them.

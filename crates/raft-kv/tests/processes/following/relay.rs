@@ -127,6 +127,9 @@ fn outdated_copy_neither_gives_rights_nor_passes_as_a_backup() {
             !browses(&own, "alice").await && bob.hash_kv(0).await.is_err()
         })
         .await;
+        let alarm = pb::AlarmMember { member_id: 7, alarm: pb::AlarmType::Corrupt.into() };
+        assert_eq!(bob.disarm(alarm).await.unwrap_err().code(), Code::PermissionDenied);
+        bob.alarms().await.unwrap();
 
         assert_prints(&own.run("backup status").await, false, &["not current"]);
         let saved = own.run(&format!("snapshot save {}", own.path("stale.db"))).await;
@@ -135,6 +138,27 @@ fn outdated_copy_neither_gives_rights_nor_passes_as_a_backup() {
         source.kill();
         until("it is not ready", async || !own.is_ready().await).await;
     });
+}
+
+#[test]
+fn operator_with_a_password_promotes_without_the_source() {
+    for flags in [RELAY, &[]] {
+        block_on(async {
+            let mut source = Site::source(Kind::RaftKv, 1, None).await;
+            put(&source.bob(), "key-a", "1").await;
+            let own = source.start_follower(1, flags).await;
+            source.kill();
+            let promote = format!("follow promote --source-lost --yes --user=root:{PASSWORD}");
+            // A call that arrives before the source counts as lost waits for it.
+            let promote = format!("{promote} --command-timeout=2s");
+            until("it is promoted", async || {
+                own.run(&promote).await.status.success()
+                    || own.status().await["state"] == "promoted"
+            })
+            .await;
+            put(&own.bob(), "key-a", "2").await;
+        });
+    }
 }
 
 #[test]

@@ -3,14 +3,14 @@
 
 use crate::api::kv::steps;
 use crate::api::row::Rule;
-use crate::base::limits::TXN_STEPS_DECODED_MAX;
+use crate::base::limits::{GUARD_RIGHTS_TIMEOUT, TXN_STEPS_DECODED_MAX};
 use crate::node::shared::Shared;
 use crate::node::source::{allow_lease_keys, lease_ids};
-use crate::rpc::call::{Caller, Method, decode, status};
+use crate::rpc::call::{Method, decode, status};
 use bytes::Bytes;
 use prost::Message;
 use proto::{etcdserverpb as pb, v3electionpb, v3lockpb};
-use replica::{Action, Actor, Auth, LeaseChecks, ROOT};
+use replica::{Action, Actor, Auth, LeaseChecks, ROOT, ReadState};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,33 +21,57 @@ use tonic::Status;
 type Leases = BTreeSet<(LeaseId, bool)>;
 
 /// Guards a method that the relay serves itself. The users of the copy may be outdated, so those of the
-/// source must allow the call too, while it responds.
-pub(in crate::api) fn guard(rule: Rule, method: Method<Shared>) -> Method<Shared> {
+/// source must allow the call too. The copy alone decides while there is no connection, and, unless the
+/// method `reads_store`, if the rights cannot be read.
+pub(in crate::api) fn guard(
+    rule: Rule,
+    reads_store: bool,
+    method: Method<Shared>,
+) -> Method<Shared> {
     Method::Later(Box::new(move |service, mut caller| {
         Box::pin(async move {
             if service.admit_caller(&mut caller, rule).is_err() {
                 service.catch_up().await;
                 service.admit_caller(&mut caller, rule)?;
             }
-            caller.source_rights = rights_of(&service, &caller).await;
-            if let Some(auth) = &caller.source_rights {
-                // The source has enabled authentication, and the copy does not have that yet.
-                if caller.actor == Actor::Anonymous {
-                    return Err(status::copying());
-                }
-                let action = if rule == Rule::Admin { Action::Administer } else { Action::Inspect };
-                let state = service.published.load();
-                auth.authorize(&caller.actor, action, state.stored(), &mut LeaseChecks::default())
-                    .map_err(status::denied)?;
+            caller.source_rights = match rights_of(&service, &caller.actor).await {
+                Err(_) if !reads_store => None,
+                rights => rights?,
+            };
+            if rule == Rule::Admin {
+                let (rights, state) = (caller.source_rights.as_deref(), service.published.load());
+                authorize_at_source(rights, &state, &caller.actor, Action::Administer)?;
             }
             Ok((method, caller))
         })
     }))
 }
 
-async fn rights_of(service: &Shared, caller: &Caller) -> Option<Arc<Auth>> {
-    let name = if let Actor::User { name, .. } = &caller.actor { name } else { &ROOT.into() };
-    service.source_rights.of(name, &service.link.responding()?.connection).await.ok()?
+async fn rights_of(service: &Shared, actor: &Actor) -> Result<Option<Arc<Auth>>, Status> {
+    let Some(source) = service.link.responding() else { return Ok(None) };
+    let name = if let Actor::User { name, .. } = actor { name } else { &ROOT.into() };
+    let read = service.source_rights.of(name, &source.connection);
+    let rights = tokio::time::timeout(GUARD_RIGHTS_TIMEOUT, read).await;
+    rights.unwrap_or_else(|_| Err(status::silent_source()))
+}
+
+/// Decides about an action with the rights that [`guard`] has read, if any.
+pub(in crate::api) fn authorize_at_source(
+    rights: Option<&Auth>,
+    state: &ReadState,
+    actor: &Actor,
+    action: Action<'_>,
+) -> Result<(), Status> {
+    match rights {
+        Some(_) if *actor == Actor::Anonymous => Err(Status::unavailable(
+            "raft-kv: the source has enabled authentication, which this cluster has not copied; retry, \
+             or restart this member without --follow-relay",
+        )),
+        Some(auth) => auth
+            .authorize(actor, action, state.stored(), &mut LeaseChecks::default())
+            .map_err(status::denied),
+        None => Ok(()),
+    }
 }
 
 /// Returns the request to send, if a user with these rights may make it.
@@ -72,7 +96,7 @@ pub(super) async fn authorized(
         allow(action)
     })?;
     let mut leases = leases.into_inner();
-    if method == "LeaseLeases" {
+    if method == "LeaseLeases" && allow(Action::Read(Span::From(&[0], None))).is_err() {
         let ids = lease_ids(&service.link.source(service).await?.connection).await?;
         leases.extend(ids.into_iter().map(|id| (LeaseId(id), true)));
     }

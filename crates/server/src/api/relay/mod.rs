@@ -5,7 +5,7 @@ mod credentials;
 mod streams;
 mod watches;
 
-pub(super) use authorization::guard;
+pub(super) use authorization::{authorize_at_source, guard};
 
 use super::router;
 use super::row::Rpc;

@@ -2,7 +2,8 @@
 
 use super::{Credentials, FollowHost, SourceConnection};
 use crate::base::limits::{
-    RELAY_WINDOW_BYTES, SOURCE_FENCE_INTERVAL, SOURCE_PROBE_INTERVAL, SOURCE_PROBES_MAX,
+    RELAY_WINDOW_BYTES, SOURCE_FENCE_INTERVAL, SOURCE_LOST_TIME, SOURCE_PROBE_INTERVAL,
+    SOURCE_PROBES_MAX,
 };
 use crate::node::shared::Shared;
 use crate::rpc::call::{decode, status};
@@ -38,6 +39,7 @@ struct Probes {
     pending: VecDeque<(Instant, i64)>,
     last: Option<(Instant, i64)>,
     failure: Option<String>,
+    failing_since: Option<Instant>,
     fences: Vec<u64>,
 }
 
@@ -69,6 +71,7 @@ impl Link {
             let Err(error) = self.probe(&host, attempt).await else { continue };
             self.source.send_replace(None).inspect(|it| it.connection.close());
             self.relayed.lock().await.drain(..).for_each(|it| it.close());
+            self.lock().failing_since.get_or_insert_with(Instant::now);
             let is_new = self.lock().failure.replace(error.to_string()).is_none();
             tokio::time::sleep(if is_new { Duration::ZERO } else { SOURCE_PROBE_INTERVAL / 5 })
                 .await;
@@ -110,7 +113,7 @@ impl Link {
     fn note(&self, probe: (Instant, i64), service: &Shared) {
         self.lag(service);
         let probes = &mut *self.lock();
-        (probes.last, probes.failure) = (Some(probe), None);
+        (probes.last, probes.failure, probes.failing_since) = (Some(probe), None, None);
         if probes.pending.len() < SOURCE_PROBES_MAX {
             probes.pending.push_back(probe);
         }
@@ -134,6 +137,11 @@ impl Link {
             failure: probes.failure.clone(),
             is_source_fenced: probes.has_foreign_fence(&state) && probes.failure.is_none(),
         }
+    }
+
+    /// Returns whether all probes have failed for a while.
+    pub fn is_lost(&self) -> bool {
+        self.lock().failing_since.is_some_and(|since| since.elapsed() >= SOURCE_LOST_TIME)
     }
 
     /// Returns the connection, if the source has responded to the last probe.

@@ -54,7 +54,7 @@ pub struct Caller {
     pub rpc: Option<Arc<RpcRecorder>>,
     /// The rates of the user, until the call has passed them.
     pub rate: Option<Arc<RateLimit>>,
-    /// The user's rights at the source of a member that relays, which limit the keys that it browses.
+    /// The user's rights at the source of a member that relays, if the member serves the call itself.
     pub source_rights: Option<Arc<replica::Auth>>,
 }
 
