@@ -76,6 +76,12 @@ impl Cluster {
         // Where one clock is fast and the others are slow, all time is over before anybody campaigns.
         let has_failed = has_failed && !(leader_changed.is_some() && self.clocks_differ(130));
         let has_failed = has_failed && !self.lags(id) && !self.installs_now(id);
+        // With room for one value, a member applies a put per checkpoint, and may fall behind a leader
+        // that has more.
+        let is_overloaded = self.scenario.members.has_small_caches
+            && matches!(reply, Reply::TimedOut)
+            && self.oracle.seen(id).is_some_and(|it| it.applied < it.commit);
+        let has_failed = has_failed && !is_overloaded;
         // A write that hung when the faults ended may last longer.
         let quiet_from = self.faults.disturbed_until + self.scenario.members.election();
         let is_quiet = self.events.now() > quiet_from;

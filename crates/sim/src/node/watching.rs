@@ -134,7 +134,7 @@ impl Cluster {
         let Limits { work_max, fragment_bytes, response_bytes, .. } = *limits;
         let (model, overlooked) = (self.oracle.model(), *overlooked);
         let has_installed = process.installed.is_some();
-        let source = Source {
+        let mut source = Source {
             member: id,
             view,
             model,
@@ -151,7 +151,13 @@ impl Cluster {
                 Next::Working => return true,
                 Next::Idle => None,
                 Next::Response(response) => Some(response.decode()),
-                Next::Unread(response) => Some(read_and_decode(response, hub, (stream.id, view))),
+                Next::Unread(response) => {
+                    // A low disk removes compacted values, although their records are still there.
+                    if self.faults.has_filled_a_disk {
+                        source.overlooked = view.compacted();
+                    }
+                    Some(read_and_decode(response, hub, (stream.id, view)))
+                }
                 Next::Long(response) => match response.decode() {
                     Ok(messages) => Some(messages),
                     // A message that has begun cannot end otherwise.
