@@ -41,7 +41,7 @@ pub enum Command {
 
 Names for --only:
   rows       put, get, sget, range, count, txn, mixed, each also with its clients (put-64);
-             put-64-16k
+             put-64-2k, put-64-16k
   scenarios  kubernetes, one-client, memory, watch-prefix, watch-one-key, watch-own-keys,
              watch-idle, watch-late, watch-stalled, lease-renewals, lease-expiry, lease-revoke,
              member-join, member-replace, member-restart

@@ -7,8 +7,8 @@ const CLIENTS: [u32; 5] = [1, 16, 64, 256, 1000];
 /// A fixed rate that both systems can sustain, and the most requests in flight meanwhile.
 const RATE: u32 = 2000;
 const RATE_CLIENTS: u32 = 256;
-/// Bytes of the values of `put-64-16k`.
-const LARGE_VALUE_BYTES: u32 = 16 << 10;
+/// Sizes of the values of `put-64-2k` and `put-64-16k`, in KiB.
+const LARGE_VALUE_KIB: [u32; 2] = [2, 16];
 
 /// The members that connections go to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,14 +39,19 @@ impl Row {
         row
     }
 
-    fn large_values() -> Row {
+    fn large_values(kib: u32) -> Row {
         let mut row = Row::spread(LoadKind::Put, 64);
-        row.load.value_bytes = LARGE_VALUE_BYTES;
+        row.load.value_bytes = kib << 10;
         row
     }
 
     pub fn has_large_values(&self) -> bool {
-        self.load.value_bytes == LARGE_VALUE_BYTES
+        self.value_kib() > 0
+    }
+
+    /// Returns the size of the values in whole KiB.
+    pub fn value_kib(&self) -> u32 {
+        self.load.value_bytes >> 10
     }
 
     pub fn name(&self) -> String {
@@ -54,7 +59,9 @@ impl Row {
         match (self.load.rate, self.target) {
             (Some(rate), _) => format!("{kind}-rate-{rate}"),
             (None, Target::Leader) => format!("{kind}-{}-leader", self.load.clients),
-            _ if self.has_large_values() => format!("{kind}-{}-16k", self.load.clients),
+            _ if self.has_large_values() => {
+                format!("{kind}-{}-{}k", self.load.clients, self.value_kib())
+            }
             (None, Target::Spread) => format!("{kind}-{}", self.load.clients),
         }
     }
@@ -75,8 +82,8 @@ impl Row {
         let after_puts = CLIENTS.len();
         let more = [Row::leader(64), Row::leader(256), Row::fixed_rate()];
         rows.splice(after_puts..after_puts, more);
-        // Last, because the checkpoints of its data would disturb later rows.
-        rows.push(Row::large_values());
+        // Last, because the checkpoints of their data would disturb later rows.
+        rows.extend(LARGE_VALUE_KIB.map(Row::large_values));
         rows
     }
 
@@ -104,12 +111,13 @@ mod tests {
         let names: BTreeSet<String> = rows.iter().map(Row::name).collect();
         assert_eq!(names.len(), rows.len());
         assert!(names.contains("put-256-leader") && names.contains("put-rate-2000"));
+        assert!(names.contains("put-64-2k") && names.contains("put-64-16k"));
     }
 
     #[test]
     fn a_quick_run_has_every_load() {
         let few = Row::few();
         assert!(LoadKind::ALL.iter().all(|kind| few.iter().any(|row| row.load.kind == *kind)));
-        assert!(few.len() <= 14, "{}", few.len());
+        assert!(few.len() <= 15, "{}", few.len());
     }
 }

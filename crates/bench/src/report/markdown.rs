@@ -105,7 +105,9 @@ fn label(row: &Row) -> String {
     match (row.load.rate, row.target) {
         (Some(rate), _) => format!("{}/s, at a fixed rate", count(f64::from(rate))),
         (None, Target::Leader) => format!("{}, all at the leader", row.load.clients),
-        _ if row.has_large_values() => format!("{}, values of 16 KiB", row.load.clients),
+        _ if row.has_large_values() => {
+            format!("{}, values of {} KiB", row.load.clients, row.value_kib())
+        }
         (None, Target::Spread) => row.load.clients.to_string(),
     }
 }

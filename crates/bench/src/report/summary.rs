@@ -160,7 +160,9 @@ pub fn load_title(row: &Row) -> String {
     match (row.load.rate, row.target) {
         (Some(rate), _) => format!("{kind}, at a fixed {}/s", count(f64::from(rate))),
         (None, Target::Leader) => format!("{kind}, {clients} clients at the leader"),
-        _ if row.has_large_values() => format!("{kind} of 16 KiB, {clients} clients"),
+        _ if row.has_large_values() => {
+            format!("{kind} of {} KiB, {clients} clients", row.value_kib())
+        }
         (None, Target::Spread) if clients == 1 => format!("{kind}, 1 client"),
         (None, Target::Spread) => format!("{kind}, {clients} clients"),
     }
