@@ -44,7 +44,7 @@ Names for --only:
              put-64-2k, put-64-16k
   scenarios  kubernetes, one-client, memory, watch-prefix, watch-one-key, watch-own-keys,
              watch-idle, watch-late, watch-stalled, lease-renewals, lease-expiry, lease-revoke,
-             member-join, member-replace, member-restart
+             member-join, member-replace, member-restart, steady-200, steady-2000
   costs      cost-users, cost-quotas, cost-lists, cost-gateway, cost-backup, cost-snapshot; they
              run only when they are named
   following  follow-etcd, follow-large, follow-standby; they run only when they are named

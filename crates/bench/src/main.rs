@@ -42,6 +42,7 @@ mod scenario;
 mod selection;
 mod settings;
 mod site;
+mod steady_rate;
 mod subject;
 mod system;
 mod training;

@@ -13,7 +13,9 @@ use crate::number_format::{bytes, count};
 use crate::settings::{ScenarioSizes, Settings};
 use crate::site::{Site, block_on};
 use crate::system::{BOTH, System};
-use crate::{kubernetes, large_store, leases, members, memory, one_client, report, watches};
+use crate::{
+    kubernetes, large_store, leases, members, memory, one_client, report, steady_rate, watches,
+};
 
 /// A load or a change of members, with figures of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,6 +34,8 @@ pub enum Scenario {
     Replace,
     RollingRestart,
     OneClient,
+    Steady200,
+    Steady2000,
     Memory,
     LargeStore,
     Cost(Cost),
@@ -40,7 +44,7 @@ pub enum Scenario {
 
 impl Scenario {
     /// The scenarios of a run without `--only`: all but the costs, `large-store` and following.
-    pub const ALL: [Scenario; 15] = [
+    pub const ALL: [Scenario; 17] = [
         Scenario::OneKey,
         Scenario::OwnKeys,
         Scenario::IdleWatchers,
@@ -55,6 +59,8 @@ impl Scenario {
         Scenario::Replace,
         Scenario::RollingRestart,
         Scenario::OneClient,
+        Scenario::Steady200,
+        Scenario::Steady2000,
         Scenario::Memory,
     ];
 
@@ -87,6 +93,8 @@ impl Scenario {
             Scenario::Replace => "member-replace",
             Scenario::RollingRestart => "member-restart",
             Scenario::OneClient => "one-client",
+            Scenario::Steady200 => "steady-200",
+            Scenario::Steady2000 => "steady-2000",
             Scenario::Memory => "memory",
             Scenario::LargeStore => "large-store",
             Scenario::Cost(cost) => cost.name(),
@@ -133,6 +141,8 @@ impl Scenario {
             }
             Scenario::Cost(cost) => cost.title(sizes),
             Scenario::Follow(follow) => follow.title(sizes),
+            Scenario::Steady200 => "Puts of 2 KiB at a steady 200/s".to_owned(),
+            Scenario::Steady2000 => "Puts of 2 KiB at a steady 2,000/s".to_owned(),
             Scenario::Replace => "Replacing each member in turn".to_owned(),
             Scenario::RollingRestart => "Rolling restart".to_owned(),
             Scenario::OneClient => {
@@ -157,6 +167,8 @@ impl Scenario {
             Scenario::Replace => members::replace(site),
             Scenario::RollingRestart => members::restart(site),
             Scenario::OneClient => block_on(one_client::measure(site)),
+            Scenario::Steady200 => steady_rate::measure(site, 200),
+            Scenario::Steady2000 => steady_rate::measure(site, 2000),
             Scenario::Memory => block_on(memory::measure(site)),
             Scenario::LargeStore => large_store::measure(site),
             Scenario::Cost(cost) => cost.measure(site),

@@ -130,6 +130,7 @@ fn every_scenario_has_figures_of_both_systems() {
         "member-replace",
         "member-restart",
         "one-client",
+        "steady-200",
     ];
     let found = compare(&[&["--smoke", "--only"], &names[..], &more].concat());
     let scenarios = found["scenarios"].as_array().unwrap();
