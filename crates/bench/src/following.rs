@@ -2,16 +2,15 @@
 //!
 //! The site's cluster is the source, and each scenario starts its own followers.
 
-mod delay;
 mod steady;
 
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use self::delay::DelayProxy;
 use self::steady::{Put, Puts, put_and_watch, put_during, sleep};
 use crate::cluster::{Cluster, Layout, MEMBERS, run};
 use crate::costs::{STEP_LIMIT, drive, request, words};
+use crate::delay_proxy::DelayProxy;
 use crate::error::{Context, Error, Result};
 use crate::findings::Figure;
 use crate::generator::End;
@@ -179,7 +178,7 @@ fn copy(site: &Site<'_>) -> Result<Vec<Figure>> {
 fn standby(site: &mut Site<'_>) -> Result<Vec<Figure>> {
     measure::fill(site.testbed, &mut site.cluster)?;
     let proxy = DelayProxy::start(&site.endpoints[0], DELAY)?;
-    let standby = start_follower(site, std::slice::from_ref(&proxy.endpoint), 1, &|_| Vec::new())?;
+    let standby = start_follower(site, &[proxy.address.to_string()], 1, &|_| Vec::new())?;
     let (window, watched) = (site.sizes.follow_window, standby.endpoint(0));
     let (puts, lags) = block_on(put_and_watch(&site.endpoints, STANDBY_RATE, window, &watched))?;
     let third = lags.len() / 3;

@@ -10,6 +10,7 @@ mod cluster;
 mod compare;
 mod connection;
 mod costs;
+mod delay_proxy;
 mod error;
 mod failover;
 mod findings;
