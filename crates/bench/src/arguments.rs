@@ -31,6 +31,12 @@ pub enum Command {
     /// One process of a replicated log without anything around it; `compare` starts it
     #[command(hide = true)]
     BareLog(BareLog),
+    /// The FUSE server below a disk with slow syncs; `compare` starts it
+    #[command(hide = true)]
+    DelayedFile {
+        #[arg(long)]
+        sync_micros: u64,
+    },
 }
 
 #[derive(Args, Clone)]
@@ -46,6 +52,8 @@ Names for --only:
              watch-idle, watch-late, watch-stalled, lease-renewals, lease-expiry, lease-revoke,
              member-join, member-replace, member-restart, steady-200, steady-2000
   costs      cost-users, cost-quotas, cost-lists, cost-gateway, cost-backup, cost-snapshot; they
+             run only when they are named
+  cloud      cloud-zones-3, cloud-zones-5 (both need root), cloud-regions-3, cloud-regions-5; they
              run only when they are named
   following  follow-etcd, follow-large, follow-standby; they run only when they are named
   others     limits, keys, values, failover, overwrites, restart, restart-1m, restart-10m;

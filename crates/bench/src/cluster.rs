@@ -3,6 +3,7 @@
 
 mod certificates;
 mod changes;
+mod delayed_disk;
 
 use std::fs::File;
 use std::io::Seek;
@@ -19,7 +20,9 @@ use rustix::process::{Pid, Signal, kill_process};
 use server::settings::LocalMember;
 
 use self::certificates::Certificates;
+pub use self::delayed_disk::DelayedDisk;
 use crate::arguments::Setup;
+use crate::delay_proxy::DelayProxy;
 use crate::error::{Context, Error, Result};
 use crate::programs::{Programs, target};
 use crate::system::System;
@@ -46,18 +49,32 @@ pub enum Transport {
     MutualTls,
 }
 
+/// The time that is added to the members' network and disks. Clients are never delayed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Delays {
+    /// Added to a round trip between two members.
+    pub round_trip: Option<Duration>,
+    /// The time of a sync. Each member then has a [`DelayedDisk`] of its own.
+    pub sync: Option<Duration>,
+}
+
 /// The size and the settings of a new cluster.
 pub struct Layout<'a> {
     pub members: usize,
     pub transport: Transport,
+    pub delays: Delays,
     /// Returns more flags for the member with this data directory.
     pub flags: &'a dyn Fn(&Path) -> Vec<String>,
 }
 
 impl Layout<'_> {
     /// Three members in plain text.
-    pub const USUAL: Layout<'static> =
-        Layout { members: MEMBERS, transport: Transport::Plain, flags: &|_| Vec::new() };
+    pub const USUAL: Layout<'static> = Layout {
+        members: MEMBERS,
+        transport: Transport::Plain,
+        delays: Delays { round_trip: None, sync: None },
+        flags: &|_| Vec::new(),
+    };
 }
 
 /// Everything that clusters are made from: programs, a directory on a disk, and ports.
@@ -142,15 +159,22 @@ impl Testbed {
         let certificates = (layout.transport == Transport::MutualTls)
             .then(|| Certificates::create(&self.programs.raft_kv, folder.path()))
             .transpose()?;
-        let mut locals = Vec::new();
+        let (mut locals, mut proxies, mut disks) = (Vec::new(), Vec::new(), Vec::new());
         for n in 1..=layout.members {
             let (name, host) = (format!("m{n}"), "127.0.0.1".to_owned());
             let (client_port, peer_port) = (self.port()?, self.port()?);
+            if let Some(round_trip) = layout.delays.round_trip {
+                proxies.push(DelayProxy::start(&format!("{host}:{peer_port}"), round_trip / 2)?);
+            }
+            if let Some(sync) = layout.delays.sync {
+                disks.push(DelayedDisk::mount(self, &folder.path().join(&name), sync)?);
+            }
             locals.push(LocalMember { name, host, client_port, peer_port });
         }
-        let member = |local: &LocalMember| {
+        let member = |(n, local): (usize, &LocalMember)| {
             let data_dir = folder.path().join(&local.name);
-            let flags = [local.flags(&data_dir, &locals), (layout.flags)(&data_dir)].concat();
+            let flags = member_flags(&locals, &proxies, n, &data_dir);
+            let flags = [flags, (layout.flags)(&data_dir)].concat();
             let command = match (system, &certificates) {
                 (System::Empty, _) => self.empty(local.client_port),
                 (_, Some(certificates)) => self.member(system, certificates.secure(&flags)),
@@ -159,7 +183,7 @@ impl Testbed {
             let log = folder.path().join(format!("{}.log", local.name));
             MemberProcess::new(local.client_port, command, log)
         };
-        let members = locals.iter().map(member).collect();
+        let members = locals.iter().enumerate().map(member).collect();
         let options = certificates.as_ref().map_or_else(Options::default, Certificates::options);
         let client_flags = certificates.as_ref().map_or_else(Vec::new, Certificates::client_flags);
         let (wait_limit, lets_members_exit) = (START_LIMIT, self.lets_members_exit);
@@ -170,6 +194,8 @@ impl Testbed {
             wait_limit,
             lets_members_exit,
             members,
+            _proxies: proxies,
+            disks,
             folder,
         };
         cluster.members.iter_mut().try_for_each(MemberProcess::start)?;
@@ -191,6 +217,23 @@ impl Testbed {
         let this = self.programs.this.display().to_string();
         vec![this, "null-server".to_owned(), format!("--listen=127.0.0.1:{port}")]
     }
+}
+
+/// Returns the flags of the nth member. With `proxies`, each member advertises its proxy's port.
+fn member_flags(
+    locals: &[LocalMember],
+    proxies: &[DelayProxy],
+    n: usize,
+    data_dir: &Path,
+) -> Vec<String> {
+    let mut advertised = locals.to_vec();
+    for (member, proxy) in advertised.iter_mut().zip(proxies) {
+        member.peer_port = proxy.address.port();
+    }
+    let mut flags = advertised[n].flags(data_dir, &advertised);
+    flags.retain(|flag| !flag.starts_with("--listen-peer-urls="));
+    flags.push(format!("--listen-peer-urls={}", locals[n].peer_url()));
+    flags
 }
 
 /// Prepares a command that the kernel kills if this process is killed, where there is `setpriv`. It
@@ -322,6 +365,9 @@ pub struct Cluster {
     pub wait_limit: Duration,
     lets_members_exit: bool,
     members: Vec<MemberProcess>,
+    _proxies: Vec<DelayProxy>,
+    /// Mounted in `folder`, so they must be dropped first.
+    disks: Vec<DelayedDisk>,
     folder: tempfile::TempDir,
 }
 
@@ -329,6 +375,11 @@ impl Cluster {
     /// Process ids of the members that run.
     pub fn pids(&self) -> Vec<u32> {
         self.members.iter().filter_map(|member| Some(member.process.as_ref()?.id())).collect()
+    }
+
+    /// Process ids of the servers of delayed disks, whose CPU time is not noise.
+    pub fn disk_pids(&self) -> Vec<u32> {
+        self.disks.iter().flat_map(DelayedDisk::pids).collect()
     }
 
     /// Client address of member `n`.

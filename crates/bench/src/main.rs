@@ -6,11 +6,13 @@
 
 mod arguments;
 mod block_device;
+mod cloud;
 mod cluster;
 mod compare;
 mod connection;
 mod costs;
 mod delay_proxy;
+mod delayed_file;
 mod error;
 mod failover;
 mod findings;
@@ -51,6 +53,7 @@ mod watch_load;
 mod watches;
 
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::Parser;
 
@@ -68,6 +71,9 @@ fn main() -> ExitCode {
         Command::Train(setup) => training::run(&setup),
         Command::NullServer { listen } => limits::null_server::serve(listen),
         Command::BareLog(options) => limits::bare_log::serve(&options),
+        Command::DelayedFile { sync_micros } => {
+            delayed_file::serve(Duration::from_micros(sync_micros))
+        }
     };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,

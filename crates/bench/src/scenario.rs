@@ -3,6 +3,7 @@
 
 use std::path::Path;
 
+use crate::cloud::Cloud;
 use crate::cluster::{Layout, Testbed, Transport};
 use crate::costs::Cost;
 use crate::error::{Error, Result};
@@ -40,10 +41,12 @@ pub enum Scenario {
     LargeStore,
     Cost(Cost),
     Follow(Follow),
+    Cloud(Cloud),
 }
 
 impl Scenario {
-    /// The scenarios of a run without `--only`: all but the costs, `large-store` and following.
+    /// The scenarios of a run without `--only`: all but the costs, `large-store`, following and
+    /// the cloud.
     pub const ALL: [Scenario; 17] = [
         Scenario::OneKey,
         Scenario::OwnKeys,
@@ -74,7 +77,9 @@ impl Scenario {
     /// Returns all scenarios, including those that run only when they are named.
     pub fn with_optional() -> impl Iterator<Item = Scenario> {
         let costs = Scenario::ALL.into_iter().chain(Cost::ALL.map(Scenario::Cost));
-        costs.chain([Scenario::LargeStore]).chain(Follow::ALL.map(Scenario::Follow))
+        let others =
+            Follow::ALL.map(Scenario::Follow).into_iter().chain(Cloud::ALL.map(Scenario::Cloud));
+        costs.chain([Scenario::LargeStore]).chain(others)
     }
 
     pub fn name(self) -> &'static str {
@@ -99,6 +104,7 @@ impl Scenario {
             Scenario::LargeStore => "large-store",
             Scenario::Cost(cost) => cost.name(),
             Scenario::Follow(follow) => follow.name(),
+            Scenario::Cloud(cloud) => cloud.name,
         }
     }
 
@@ -141,6 +147,7 @@ impl Scenario {
             }
             Scenario::Cost(cost) => cost.title(sizes),
             Scenario::Follow(follow) => follow.title(sizes),
+            Scenario::Cloud(cloud) => cloud.title(),
             Scenario::Steady200 => "Puts of 2 KiB at a steady 200/s".to_owned(),
             Scenario::Steady2000 => "Puts of 2 KiB at a steady 2,000/s".to_owned(),
             Scenario::Replace => "Replacing each member in turn".to_owned(),
@@ -173,6 +180,7 @@ impl Scenario {
             Scenario::LargeStore => large_store::measure(site),
             Scenario::Cost(cost) => cost.measure(site),
             Scenario::Follow(follow) => follow.measure(site),
+            Scenario::Cloud(cloud) => cloud.measure(site),
         }
     }
 
@@ -196,6 +204,7 @@ impl Scenario {
             | Scenario::Follow(Follow::Large | Follow::Standby) => {
                 Layout { members: 1, ..Layout::USUAL }
             }
+            Scenario::Cloud(cloud) => cloud.layout(),
             _ => Layout::USUAL,
         }
     }

@@ -1,5 +1,6 @@
 //! Resolves the names of `--only` to measurements.
 
+use crate::cloud::Cloud;
 use crate::costs::Cost;
 use crate::error::{Error, Result};
 use crate::load::LoadKind;
@@ -57,6 +58,9 @@ impl Selection {
         if names.contains(&"costs") {
             names.extend(Cost::ALL.map(Cost::name));
         }
+        if names.contains(&"cloud") {
+            names.extend(Cloud::ALL.map(|cloud| cloud.name));
+        }
         let rows = Row::all().into_iter().filter(|row| {
             names.contains(&row.name().as_str())
                 || names.contains(&row.load.kind.name()) && usual.contains(row)
@@ -84,7 +88,7 @@ impl Selection {
 }
 
 fn is_known(name: &str) -> bool {
-    ["headline", "costs"].contains(&name)
+    ["headline", "costs", "cloud"].contains(&name)
         || LoadKind::ALL.iter().any(|kind| kind.name() == name)
         || Row::all().iter().any(|row| row.name() == name)
         || Scenario::named(name).is_some()
@@ -128,6 +132,15 @@ mod tests {
             scenarios.iter().filter(|(it, _)| matches!(it, Scenario::Cost(_))).count()
         };
         assert_eq!([costs(&[]), costs(&["cost-backup"]), costs(&["costs"])], [0, 1, 6]);
+    }
+
+    #[test]
+    fn cloud_scenarios_are_measured_only_if_they_are_named() {
+        let clouds = |only| {
+            let scenarios = selection(only, &QUICK).unwrap().scenarios;
+            scenarios.iter().filter(|(it, _)| matches!(it, Scenario::Cloud(_))).count()
+        };
+        assert_eq!([clouds(&[]), clouds(&["cloud-zones-5"]), clouds(&["cloud"])], [0, 1, 4]);
     }
 
     #[test]

@@ -38,7 +38,11 @@ impl Site<'_> {
     }
 
     pub fn sample(&self) -> Result<Sample> {
-        Sample::take(&self.cluster.pids(), &[], self.testbed.device.as_deref())
+        Sample::take(
+            &self.cluster.pids(),
+            &self.cluster.disk_pids(),
+            self.testbed.device.as_deref(),
+        )
     }
 
     /// Returns the leader's resident memory.

@@ -3,6 +3,7 @@
 use std::fs;
 
 use super::{plots, summary};
+use crate::cloud::Cloud;
 use crate::costs::Cost;
 use crate::error::{Context, Error, Result};
 use crate::findings::Findings;
@@ -48,7 +49,7 @@ pub fn summary(findings: &Findings) -> String {
 /// Returns the names of the scenarios that have a section of their own.
 fn sections() -> impl Iterator<Item = &'static str> {
     let others = Follow::ALL.map(Follow::name).into_iter().chain([Scenario::LargeStore.name()]);
-    Cost::ALL.map(Cost::name).into_iter().chain(others)
+    Cost::ALL.map(Cost::name).into_iter().chain(others).chain(Cloud::ALL.map(|cloud| cloud.name))
 }
 
 /// Returns the marks around the figures of a section, or around all others.

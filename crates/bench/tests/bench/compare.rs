@@ -176,6 +176,19 @@ fn following_has_figures_and_no_put_fails_during_cutover() {
 }
 
 #[test]
+#[ignore = "needs root, builds etcd with Go, and measures for half a minute"]
+fn cloud_delays_reach_both_systems() {
+    let found = compare(&["--smoke", "--only", "cloud-zones-3", "cloud-regions-5"]);
+    for (n, put_micros_min) in [3000.0, 30_000.0].into_iter().enumerate() {
+        for system in ["raft-kv", "etcd"] {
+            let result = &found["scenarios"][n]["systems"][system];
+            let put_micros = result["figures"]["put at the leader, p50"]["value"].as_f64();
+            assert!(put_micros >= Some(put_micros_min), "{result}");
+        }
+    }
+}
+
+#[test]
 #[ignore = "builds etcd with Go, and measures for two minutes"]
 fn headline_measures_each_round_and_no_kubernetes_request_fails() {
     let found = compare(&["--smoke", "--rounds", "2", "--only", "headline"]);
