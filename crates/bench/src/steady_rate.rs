@@ -10,7 +10,7 @@ use crate::number_format::{micros, short};
 use crate::site::Site;
 
 /// Maximum number of puts in flight.
-const CLIENTS: u32 = 64;
+const CLIENTS: u32 = 256;
 const VALUE_BYTES: u32 = 2 << 10;
 /// The share of the rate that the members must sustain.
 const RATE_SHARE_MIN: f64 = 0.9;
