@@ -31,6 +31,10 @@ impl Hasher {
 
     /// Hashes bytes as little-endian words, the last one filled up with zeros, then their number.
     pub fn bytes(&mut self, bytes: &[u8]) -> &mut Hasher {
+        self.words(bytes).word(bytes.len() as u64)
+    }
+
+    fn words(&mut self, bytes: &[u8]) -> &mut Hasher {
         let mut words = bytes.chunks_exact(8);
         for word in &mut words {
             self.word(u64::from_le_bytes(word.try_into().expect("chunks of eight bytes")));
@@ -41,7 +45,27 @@ impl Hasher {
             word[..rest.len()].copy_from_slice(rest);
             self.word(u64::from_le_bytes(word));
         }
-        self.word(bytes.len() as u64)
+        self
+    }
+
+    /// Hashes bytes into each of several hashers, with the result of [`Hasher::bytes`].
+    ///
+    /// Each step of a hash waits for the previous one, so a processor advances four in the time of one.
+    pub fn bytes_of_each<const N: usize>(
+        mut hashers: [Hasher; N],
+        bytes: [&[u8]; N],
+    ) -> [Hasher; N] {
+        let common = bytes.iter().map(|bytes| bytes.len() / 8).min().unwrap_or(0);
+        let words = bytes.map(|bytes| &bytes.as_chunks::<8>().0[..common]);
+        for nth in 0..common {
+            for (hasher, words) in hashers.iter_mut().zip(words) {
+                hasher.word(u64::from_le_bytes(words[nth]));
+            }
+        }
+        for (hasher, bytes) in hashers.iter_mut().zip(bytes) {
+            hasher.words(&bytes[8 * common..]).word(bytes.len() as u64);
+        }
+        hashers
     }
 
     /// Returns the hash of everything so far.
@@ -61,6 +85,18 @@ mod tests {
     fn hash_is_part_of_the_format() {
         assert_eq!(Hasher::new(0).finish(), 0x5ced6319b40ec42);
         assert_eq!(Hasher::new(1).word(2).bytes(b"raft-kv wal").finish(), 0xfcb10e48cd6d0fec);
+    }
+
+    #[test]
+    fn hashes_in_step_equal_single_ones() {
+        let bytes: Vec<u8> = (0..100).collect();
+        for len in 0..50 {
+            let parts = [&bytes[..len], &bytes[3..20], &bytes[len..], &bytes[1..33]];
+            let together = Hasher::bytes_of_each([0, 1, 2, 3].map(Hasher::new), parts);
+            for (seed, (hasher, part)) in (0..).zip(together.iter().zip(parts)) {
+                assert_eq!(hasher.finish(), Hasher::new(seed).bytes(part).finish(), "{len}");
+            }
+        }
     }
 
     #[test]

@@ -12,6 +12,8 @@ use hash64::Hasher;
 pub(crate) const HEAD: usize = 104;
 /// Bytes of a row of the table.
 pub(crate) const ROW: usize = 24;
+/// Entries whose payloads are hashed at the same time.
+const HASHED_TOGETHER: usize = 4;
 
 pub(crate) const HEAD_MAGIC: u64 = u64::from_le_bytes(*b"RKVBATCH");
 pub(crate) const TRAILER_MAGIC: u64 = u64::from_le_bytes(*b"RKVTRAIL");
@@ -146,15 +148,6 @@ pub(crate) struct Row {
 }
 
 impl Row {
-    pub(crate) fn of(entry: &Entry) -> Row {
-        Row {
-            term: entry.id.term,
-            checksum: entry_checksum(entry.id, entry.kind, &entry.payload),
-            len: entry.payload.len() as u32,
-            kind: entry.kind,
-        }
-    }
-
     pub(crate) fn encode(&self) -> [u8; ROW] {
         let mut bytes = [0; ROW];
         bytes[..8].copy_from_slice(&self.term.to_le_bytes());
@@ -174,9 +167,29 @@ impl Row {
     }
 }
 
+/// Returns the table of a batch with these entries.
+pub(crate) fn table_of(entries: &[Entry]) -> Vec<u8> {
+    let mut table = Vec::with_capacity(ROW * entries.len());
+    for group in entries.chunks(HASHED_TOGETHER) {
+        // A short group repeats entries, which takes no longer.
+        let lanes: [&Entry; HASHED_TOGETHER] = std::array::from_fn(|nth| &group[nth % group.len()]);
+        let hashers = lanes.map(|entry| entry_hasher(entry.id, entry.kind));
+        let hashers = Hasher::bytes_of_each(hashers, lanes.map(|entry| &entry.payload[..]));
+        for (Entry { id, kind, payload }, hasher) in group.iter().zip(hashers) {
+            let (checksum, len) = (hasher.finish(), payload.len() as u32);
+            table.extend_from_slice(&Row { term: id.term, checksum, len, kind: *kind }.encode());
+        }
+    }
+    table
+}
+
 /// Returns the checksum of an entry: over its id, kind and payload.
 pub(crate) fn entry_checksum(id: EntryId, kind: u8, payload: &[u8]) -> u64 {
-    Hasher::new(id.index).word(id.term).word(u64::from(kind)).bytes(payload).finish()
+    entry_hasher(id, kind).bytes(payload).finish()
+}
+
+fn entry_hasher(id: EntryId, kind: u8) -> Hasher {
+    Hasher::new(id.index).word(id.term).word(u64::from(kind)).clone()
 }
 
 /// Returns the number of sectors of a batch: whole blocks, with the trailer's first byte in another

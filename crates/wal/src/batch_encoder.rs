@@ -1,6 +1,6 @@
 //! Encodes batches for the disk.
 
-use crate::batch::{Chain, HEAD, HEAD_MAGIC, Head, ROW, Row, TRAILER_MAGIC, sectors_for};
+use crate::batch::{Chain, HEAD, HEAD_MAGIC, Head, TRAILER_MAGIC, sectors_for, table_of};
 use crate::block_buffer::BlockBuffer;
 use crate::sector::{BLOCK, CONTENT, SECTOR, Salt, scatter, scatter_zeros, seal};
 use crate::segment_header::SegmentHeader;
@@ -63,10 +63,9 @@ impl<'a> BatchEncoder<'a> {
 
     /// Fills in all contents: nothing shows of what the sectors held before.
     fn fill(&self, log: &LogState, wal_id: u64, sectors: &mut [u8]) -> Head {
-        let mut table = Vec::with_capacity(ROW * self.entries.len());
-        let mut at = HEAD + ROW * self.entries.len();
+        let table = table_of(self.entries);
+        let mut at = HEAD + table.len();
         for entry in self.entries {
-            table.extend_from_slice(&Row::of(entry).encode());
             scatter(sectors, at, &entry.payload);
             at += entry.payload.len();
         }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 
-use crate::batch::{Chain, Head, ROW, Row};
+use crate::batch::{Chain, Head, ROW, table_of};
 use crate::batch_decoder;
 use crate::batch_encoder::{BatchEncoder, LogState};
 use crate::block_buffer::BlockBuffer;
@@ -154,7 +154,7 @@ impl CorruptBatch {
             encoder.encode(&log, segment.salt, slot as u64, segment.bytes.len() as u64, &mut buffer)
         };
         let template = encode(HardState::default(), 0);
-        let table: Vec<u8> = entries.iter().flat_map(|entry| Row::of(entry).encode()).collect();
+        let table = table_of(&entries);
         let heads = self.commits.clone().rev().take(COMMIT_GUESSES_MAX).flat_map(|commit| {
             self.hard_states.iter().map(move |&hard_state| Head { hard_state, commit, ..template })
         });
