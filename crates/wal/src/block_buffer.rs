@@ -42,10 +42,12 @@ impl BlockBuffer {
             let mut larger = BlockBuffer::default();
             larger.set_len(len);
             larger[..self.len].copy_from_slice(self);
-            *self = BlockBuffer { len: self.len, ..larger };
+            // New memory has zeros already.
+            *self = larger;
+        } else {
+            let old = std::mem::replace(&mut self.len, len);
+            self[old..].fill(0);
         }
-        let old = std::mem::replace(&mut self.len, len);
-        self[old..].fill(0);
     }
 
     /// Frees the memory if it is more than `bytes`.

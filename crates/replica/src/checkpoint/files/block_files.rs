@@ -4,6 +4,7 @@ use crate::checkpoint::files::loader::malformed;
 use crate::checkpoint::files::value_files::digest_of_blocks;
 use crate::checkpoint::files::{CheckpointFiles, UNFINISHED, data_name};
 use crate::checkpoint::work::Pace;
+use bytes::Bytes;
 use std::io;
 use store::{Checkpoint, CheckpointBlock, Moves, ReadError};
 use wal::{CheckedWriter, ContentId, Disk};
@@ -92,10 +93,11 @@ impl<D: Disk> CheckpointFiles<D> {
         let [_, name, _] = UNFINISHED;
         self.draw_on_reserve(0, purpose);
         let mut writer = CheckedWriter::new(self.disk.create(name)?);
-        let mut write = |bytes: &[u8]| {
-            self.draw_on_reserve((writer.buffered() + bytes.len()) as u64, purpose);
-            writer.write(bytes)?;
-            pace(bytes.len()).map(|is_behind| is_behind.then(|| writer.hurry()))
+        let mut write = |parts: &[&[u8]]| {
+            let len = parts.iter().map(|part| part.len()).sum();
+            self.draw_on_reserve((writer.buffered() + len) as u64, purpose);
+            parts.iter().try_for_each(|part| writer.write(part))?;
+            pace(len).map(|is_behind| is_behind.then(|| writer.hurry()))
         };
         let (mut file, mut encoded) = (DataFile::default(), Vec::new());
         let has_values = blocks.iter().any(|block| block.value_bytes() > 0);
@@ -107,13 +109,13 @@ impl<D: Disk> CheckpointFiles<D> {
             if !block.is_intact() {
                 return Ok(Some(Abort::MemoryChanged));
             }
-            write(&encoded[start..])?;
+            write(&[&encoded[start..]])?;
             file.blocks.push(block.number());
             file.reachable.push(block.reachable());
         }
         for block in blocks.iter().filter(|block| block.value_bytes() > 0) {
             match values_of(block, purpose, &mut file.lost)? {
-                Ok(values) => write(&values)?,
+                Ok(values) => write(&Vec::from_iter(values.iter().map(|value| &value[..])))?,
                 Err(abort) => return Ok(Some(abort)),
             };
         }
@@ -134,17 +136,17 @@ fn values_of(
     block: &CheckpointBlock<'_>,
     purpose: Purpose,
     lost: &mut Vec<u64>,
-) -> io::Result<Result<Vec<u8>, Abort>> {
+) -> io::Result<Result<Vec<Bytes>, Abort>> {
     let Some(values) = block.read_values() else { return Ok(Err(Abort::MemoryChanged)) };
-    let mut all = Vec::with_capacity(block.value_bytes() as usize);
+    let mut all = Vec::with_capacity(values.len());
     for (value, found) in values {
         match found {
-            Ok(bytes) => all.extend_from_slice(&bytes),
+            Ok(bytes) => all.push(bytes),
             Err(error) if !matches!(error.error, ReadError::Corrupt | ReadError::Lost) => {
                 return Err(error.into());
             }
             Err(_) if purpose == Purpose::Repair || value.is_known_lost() => {
-                all.resize(all.len() + value.stub.len as usize, 0);
+                all.push(vec![0; value.stub.len as usize].into());
                 lost.push(value.address);
             }
             Err(error) => {

@@ -248,6 +248,7 @@ impl Buffer {
             return;
         }
         if self.joined.is_empty() {
+            self.joined.reserve(self.first.len() + part.len());
             self.joined.extend_from_slice(&std::mem::take(&mut self.first));
         }
         self.joined.extend_from_slice(&part);
