@@ -44,6 +44,8 @@ pub struct Coalescing<S> {
     sent: usize,
     /// Whether anything is held back at all.
     holds: bool,
+    /// Whether the socket was full at the last attempt to send everything.
+    is_blocked: bool,
     /// First bytes of the peer, which the connection reads again.
     early: Vec<u8>,
     /// Bytes of the last write, until the socket was flushed. With TLS it may still have them.
@@ -61,6 +63,7 @@ impl<S> Coalescing<S> {
             held: Vec::new(),
             sent: 0,
             holds: true,
+            is_blocked: false,
             early: Vec::new(),
             unflushed: 0,
             turn_bytes: (0, usize::MAX),
@@ -78,7 +81,17 @@ impl<S> Coalescing<S> {
         Arc::clone(&self.gauge)
     }
 
-    fn note_taken(&mut self, bytes: usize) {
+    /// Notes that the socket has taken `bytes`, of which the first `of_held` were held back.
+    fn note_sent(&mut self, of_held: usize, bytes: usize) {
+        self.sent += of_held;
+        if self.sent == self.held.len() {
+            self.held.clear();
+            self.sent = 0;
+            // A burst does not hold its memory for the connection's life.
+            if self.held.capacity() > IDLE_BYTES {
+                self.held = Vec::new();
+            }
+        }
         self.gauge.taken.store(self.gauge.taken.load(Relaxed) + bytes as u64, Relaxed);
         self.turn_bytes.0 = self.turn_bytes.0.saturating_add(bytes);
         self.unflushed = bytes;
@@ -141,21 +154,12 @@ impl<S: AsyncRead + Unpin> Coalescing<S> {
 impl<S: AsyncWrite + Unpin> Coalescing<S> {
     /// Sends the bytes that are held back.
     fn poll_drain(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        while self.sent < self.held.len() {
+        while !self.held.is_empty() {
             let rest = &self.held[self.sent..];
-            let n = ready!(Pin::new(&mut self.socket).poll_write(context, rest))?;
-            if n == 0 {
-                return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
+            match ready!(Pin::new(&mut self.socket).poll_write(context, rest))? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                n => self.note_sent(n, n),
             }
-            self.sent += n;
-            self.note_taken(n);
-        }
-        self.held.clear();
-        self.sent = 0;
-        // A burst does not hold its memory for the connection's life.
-        if self.held.capacity() > IDLE_BYTES {
-            self.held = Vec::new();
-            self.note_buffered();
         }
         Poll::Ready(Ok(()))
     }
@@ -171,20 +175,29 @@ impl<S: AsyncWrite + Unpin> Coalescing<S> {
         Poll::Ready(Ok(()))
     }
 
-    /// Makes room for `bytes` more; returns whether they can be held back at all.
-    fn poll_room(&mut self, context: &mut Context<'_>, bytes: usize) -> Poll<io::Result<bool>> {
-        let held_bytes_max = self.gauge.held_bytes_max.load(Relaxed);
-        if self.holds && self.held.len() + bytes <= held_bytes_max {
-            return Poll::Ready(Ok(true));
+    /// Sends as much as the socket takes. If that is not all, the socket wakes the task later.
+    fn send_what_fits(&mut self, context: &mut Context<'_>) -> io::Result<()> {
+        self.is_blocked = self.poll_send_all(context)?.is_pending();
+        Ok(())
+    }
+
+    /// Sends the bytes that are held back and the start of `slices` together. Returns how many of the
+    /// latter were sent.
+    fn poll_send_with(
+        &mut self,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        loop {
+            let rest = &self.held[self.sent..];
+            let all = [&[IoSlice::new(rest)], slices].concat();
+            let n = ready!(Pin::new(&mut self.socket).poll_write_vectored(context, &all))?;
+            let of_held = n.min(rest.len());
+            self.note_sent(of_held, n);
+            if n > of_held || n == 0 {
+                return Poll::Ready(Ok(n - of_held));
+            }
         }
-        ready!(self.poll_drain(context))?;
-        if self.turn_bytes.0 >= self.turn_bytes.1 {
-            self.turn_bytes.0 = 0;
-            // Unlike a task that wakes itself, this one runs only after the runtime has polled the
-            // other sockets.
-            ready!(pin!(tokio::task::yield_now()).poll(context));
-        }
-        Poll::Ready(Ok(self.holds && bytes <= held_bytes_max))
     }
 }
 
@@ -194,10 +207,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Coalescing<S> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        // If the socket takes no more now, it wakes us; meanwhile reading goes on.
-        if let Poll::Ready(Err(error)) = self.poll_send_all(context) {
-            return Poll::Ready(Err(error));
-        }
+        self.send_what_fits(context)?;
         if !self.early.is_empty() {
             let n = self.early.len().min(buffer.remaining());
             buffer.put_slice(&self.early[..n]);
@@ -214,17 +224,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Coalescing<S> {
 
 impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Coalescing<S> {
     fn poll_write(
-        mut self: Pin<&mut Self>,
+        self: Pin<&mut Self>,
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        if ready!(self.poll_room(context, bytes.len()))? {
-            self.hold(bytes);
-            return Poll::Ready(Ok(bytes.len()));
-        }
-        let n = ready!(Pin::new(&mut self.socket).poll_write(context, bytes))?;
-        self.note_taken(n);
-        Poll::Ready(Ok(n))
+        self.poll_write_vectored(context, &[IoSlice::new(bytes)])
     }
 
     fn poll_write_vectored(
@@ -233,15 +237,17 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Coalescing<S> {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let bytes = slices.iter().map(|slice| slice.len()).sum();
-        if ready!(self.poll_room(context, bytes))? {
-            for slice in slices {
-                self.hold(slice);
-            }
+        if self.holds && self.held.len() + bytes <= self.gauge.held_bytes_max.load(Relaxed) {
+            slices.iter().for_each(|slice| self.hold(slice));
             return Poll::Ready(Ok(bytes));
         }
-        let n = ready!(Pin::new(&mut self.socket).poll_write_vectored(context, slices))?;
-        self.note_taken(n);
-        Poll::Ready(Ok(n))
+        if self.turn_bytes.0 >= self.turn_bytes.1 {
+            self.turn_bytes.0 = 0;
+            // Unlike a task that wakes itself, this one runs only after the runtime has polled the
+            // other sockets.
+            ready!(pin!(tokio::task::yield_now()).poll(context));
+        }
+        self.poll_send_with(context, slices)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -249,13 +255,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Coalescing<S> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if self.holds {
-            if !self.held.is_empty() {
-                context.waker().wake_by_ref();
-            }
-            return Poll::Ready(Ok(()));
+        if !self.holds {
+            return self.poll_send_all(context);
         }
-        self.poll_send_all(context)
+        // A task that woke itself for a full socket would spin until the peer reads.
+        if self.held.is_empty() || self.is_blocked {
+            return Poll::Ready(self.send_what_fits(context));
+        }
+        context.waker().wake_by_ref();
+        Poll::Ready(Ok(()))
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -296,6 +304,56 @@ mod tests {
             let mut byte = [0; 1];
             assert!(pending(near.read(&mut byte)).await);
             assert_eq!(far.read(&mut buffer).await.unwrap(), 900);
+        });
+    }
+
+    #[test]
+    fn held_bytes_leave_with_a_long_write() {
+        run(async {
+            let (near, mut far) = tokio::io::duplex(100);
+            let mut near = Coalescing::new(near, 50);
+            near.write_all(&[1; 30]).await.unwrap();
+            assert_eq!(near.write(&[2; 200]).await.unwrap(), 70);
+            let mut buffer = [0; 200];
+            assert_eq!(far.read(&mut buffer).await.unwrap(), 100);
+            assert_eq!(buffer[29..31], [1, 2]);
+            assert_eq!(near.gauge().taken.load(Relaxed), 100);
+        });
+    }
+
+    #[test]
+    fn task_sleeps_while_the_peer_reads_nothing() {
+        struct Wakes(AtomicUsize);
+        impl std::task::Wake for Wakes {
+            fn wake(self: Arc<Self>) {
+                self.0.fetch_add(1, Relaxed);
+            }
+        }
+        let wakes = Arc::new(Wakes(0.into()));
+        let waker = Arc::clone(&wakes).into();
+        let context = &mut Context::from_waker(&waker);
+        let (near, mut far) = tokio::io::duplex(100);
+        let mut near = Coalescing::new(near, HELD_BYTES_MAX);
+        assert!(pin!(near.write_all(&[7; 150])).poll(context).is_ready());
+        for _ in 0..5 {
+            assert!(pin!(near.flush()).poll(context).is_ready());
+            assert!(pin!(near.read(&mut [0])).poll(context).is_pending());
+        }
+        assert_eq!(wakes.0.load(Relaxed), 1);
+        assert!(pin!(far.read_exact(&mut [0; 100])).poll(context).is_ready());
+        assert_eq!(wakes.0.load(Relaxed), 2);
+        assert!(pin!(near.flush()).poll(context).is_ready());
+        assert!(pin!(far.read_exact(&mut [0; 50])).poll(context).is_ready());
+    }
+
+    #[test]
+    fn sent_bytes_are_not_counted_after_a_flush() {
+        run(async {
+            let (near, _far) = tokio::io::duplex(1 << 20);
+            let mut near = Coalescing::new(near, 100);
+            near.write_all(&[7; 5000]).await.unwrap();
+            near.flush().await.unwrap();
+            assert_eq!(near.gauge().buffered_bytes.load(Relaxed), 0);
         });
     }
 
