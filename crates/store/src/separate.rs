@@ -180,18 +180,20 @@ impl Warming {
         let is_live =
             |it: &Record<'_>| view.tree.get(history, it.key).is_some_and(|n| n.at() == it.at);
         let records = records.filter(|it| it.is_separate && is_live(it) == is_for_live);
-        let values: Vec<Value> = records.map(|record| record.value()).collect();
-        let unread: Vec<&ValueRef> = values.iter().filter_map(Value::unread).collect();
-        for value in unread.iter().filter(|_| !is_for_live) {
+        let records: Vec<Record<'_>> = records.collect();
+        for value in records.iter().filter(|_| !is_for_live).filter_map(Record::reference) {
             value.block.supersede(Address(value.address).index());
         }
+        let values: Vec<Value> = records.iter().map(Record::value).collect();
+        let unread: Vec<&ValueRef> = values.iter().filter_map(Value::unread).collect();
         let bytes: u64 = unread.iter().map(|value| u64::from(value.stub.len)).sum();
-        let fits = bytes <= view.cache().free_bytes();
+        let fits = bytes <= view.cache().free_bytes(is_for_live);
         if fits {
             // A value that cannot be read is reported, and repaired, like any other.
             values::read(&unread, Purpose::Scan);
         }
-        fits
+        // History that stayed unmarked would displace live values once somebody reads it.
+        fits || !is_for_live
     }
 }
 

@@ -8,6 +8,7 @@ use crate::cache::{Cache, Queue};
 use crate::lock;
 use bytes::Bytes;
 use std::ops::Range;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::{fmt, io};
 
@@ -66,6 +67,8 @@ struct Slots {
     used: u64,
     /// Overwritten or deleted, so that only reads of the past need them.
     superseded: u64,
+    /// Counted in the cache's bytes of history.
+    counted: u64,
     /// Whether the block is in each [`Queue`].
     is_queued: [bool; 2],
 }
@@ -113,6 +116,7 @@ impl BlockValues {
         let slots = Mutex::new(Slots { values, present: records, superseded, ..Slots::default() });
         let (cache, successor) = (Arc::clone(cache), OnceLock::new());
         let block = Arc::new(BlockValues { cache, layout, place: None, successor, slots });
+        block.count_history(&mut lock(&block.slots));
         block.cache.note_unwritten(&block);
         block
     }
@@ -206,6 +210,11 @@ impl BlockValues {
         Some((place, place.offset + range.start..place.offset + range.end))
     }
 
+    /// Returns the free bytes of the cache for a record's value.
+    pub(crate) fn free_bytes_for(self: &Arc<Self>, index: usize) -> u64 {
+        self.cache.free_bytes(self.lock_holder(index).1.superseded & bit(index) == 0)
+    }
+
     /// Caches a value that was read, unless only old views can reach it.
     pub(crate) fn insert(self: &Arc<Self>, index: usize, value: Bytes) {
         let (block, mut slots) = self.lock_holder(index);
@@ -265,10 +274,22 @@ impl BlockValues {
             slots.values.shrink_to_fit();
         }
         self.cache.subtract(self.place.is_some(), freed);
+        self.count_history(slots);
+    }
+
+    /// Updates the cache's bytes of history after a change of the slots.
+    fn count_history(&self, slots: &mut Slots) {
+        let now = slots.present & slots.superseded;
+        let before = std::mem::replace(&mut slots.counted, now);
+        if now != before {
+            let added = self.bytes_of(now & !before).wrapping_sub(self.bytes_of(before & !now));
+            self.cache.history.fetch_add(added, Relaxed);
+        }
     }
 
     /// Enters the queues for which the block has values to evict.
     fn enqueue(self: &Arc<Self>, slots: &mut Slots) {
+        self.count_history(slots);
         let evictable = if self.place.is_some() { slots.present } else { 0 };
         let superseded = evictable & slots.superseded;
         for (queue, values) in [(Queue::Cached, evictable), (Queue::Superseded, superseded)] {
@@ -281,7 +302,9 @@ impl BlockValues {
 
 impl Drop for BlockValues {
     fn drop(&mut self) {
-        self.cache.subtract(self.place.is_some(), lock(&self.slots).values.iter().map(cost).sum());
+        let slots = lock(&self.slots);
+        self.cache.subtract(self.place.is_some(), slots.values.iter().map(cost).sum());
+        self.cache.history.fetch_sub(self.bytes_of(slots.counted), Relaxed);
     }
 }
 

@@ -1,7 +1,7 @@
 //! The memory of a member's separate values, and their eviction.
 //!
-//! Nothing is evicted while everything fits. Beyond that, superseded values go first, so that history
-//! never displaces live data. Live values get a second chance if they were read.
+//! No live value is evicted while everything fits. Beyond that, superseded values go first, so that
+//! history never displaces live data. Live values get a second chance if they were read.
 
 use crate::block_values::BlockValues;
 use crate::lock;
@@ -16,12 +16,20 @@ use std::sync::{Arc, Mutex, OnceLock, Weak};
 /// Blocks that one call of [`Cache::trim`] looks at, so that no thread is held up for long.
 const TRIMMED_BLOCKS_MAX: usize = 64;
 
+/// Bytes of superseded values that a bounded history keeps in memory. Watchers and paged lists read
+/// only recent ones, and reusing the memory of the rest spares each new value its page faults.
+/// This is twice the interval between checkpoints, because it includes the unwritten ones.
+pub(crate) const HISTORY_BYTES_MAX: u64 = if cfg!(test) { 3000 } else { 128 << 20 };
+
 /// The state that all separate values of a member share. The default is unbounded.
 pub struct Cache {
     /// The bound of `unwritten` and `cached` together. All three count bytes of memory.
     capacity: AtomicU64,
     unwritten: AtomicU64,
     cached: AtomicU64,
+    /// The bytes of the superseded values among both.
+    pub(crate) history: AtomicU64,
+    is_history_bounded: AtomicBool,
     /// The blocks of each [`Queue`]. Taken by any thread, for one push or pop.
     queues: Mutex<[VecDeque<Weak<BlockValues>>; 2]>,
     pub(crate) peers: OnceLock<Box<dyn Peers>>,
@@ -82,6 +90,11 @@ impl Cache {
         self.trim();
     }
 
+    /// Sets whether older superseded values are evicted although memory is free.
+    pub fn bound_history(&self, is_bounded: bool) {
+        self.is_history_bounded.store(is_bounded, Relaxed);
+    }
+
     /// Returns the figures.
     pub fn usage(&self) -> Usage {
         Usage {
@@ -94,9 +107,11 @@ impl Cache {
         }
     }
 
-    /// Returns the bytes that can be cached without an eviction.
-    pub fn free_bytes(&self) -> u64 {
-        self.capacity.load(Relaxed).saturating_sub(self.used())
+    /// Returns the bytes of live or of superseded values that can be cached without an eviction.
+    pub fn free_bytes(&self, is_live: bool) -> u64 {
+        let free = self.capacity.load(Relaxed).saturating_sub(self.used());
+        let for_history = self.history_max().saturating_sub(self.history.load(Relaxed));
+        if is_live { free } else { free.min(for_history) }
     }
 
     /// Takes one line for each file in which reads have found corruption since the last call.
@@ -137,17 +152,17 @@ impl Cache {
         }
     }
 
-    /// Evicts values while the capacity is exceeded, from a bounded number of blocks.
+    /// Evicts values while a bound is exceeded, from a bounded number of blocks.
     pub(crate) fn trim(&self) {
         for _ in 0..TRIMMED_BLOCKS_MAX {
-            if self.used() <= self.capacity.load(Relaxed) {
+            let is_full = self.used() > self.capacity.load(Relaxed);
+            if !is_full && self.history.load(Relaxed) <= self.history_max() {
                 return;
             }
             let mut queues = lock(&self.queues);
             let mut pop = |queue| Some((queue, queues[queue as usize].pop_front()?));
-            let Some((queue, block)) = pop(Queue::Superseded).or_else(|| pop(Queue::Cached)) else {
-                return;
-            };
+            let next = pop(Queue::Superseded).or_else(|| is_full.then(|| pop(Queue::Cached))?);
+            let Some((queue, block)) = next else { return };
             drop(queues);
             block.upgrade().inspect(|block| block.evict(queue));
         }
@@ -171,6 +186,10 @@ impl Cache {
         if is_written { &self.cached } else { &self.unwritten }.fetch_sub(bytes, Relaxed);
     }
 
+    fn history_max(&self) -> u64 {
+        if self.is_history_bounded.load(Relaxed) { HISTORY_BYTES_MAX } else { u64::MAX }
+    }
+
     fn used(&self) -> u64 {
         self.unwritten.load(Relaxed) + self.cached.load(Relaxed)
     }
@@ -178,13 +197,15 @@ impl Cache {
 
 impl Default for Cache {
     fn default() -> Cache {
-        let [unwritten, cached, disk_reads, fetched, failed] = Default::default();
+        let [unwritten, cached, history, disk_reads, fetched, failed] = Default::default();
         let (queues, peers, corrupt, lost, origins, has_released_file, scratch, unspilled) =
             Default::default();
         Cache {
             capacity: u64::MAX.into(),
             unwritten,
             cached,
+            history,
+            is_history_bounded: false.into(),
             queues,
             peers,
             corrupt,

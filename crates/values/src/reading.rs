@@ -207,7 +207,7 @@ fn report(value: &ValueRef, why: &str, purpose: Purpose) {
 fn keep(value: &ValueRef, bytes: &Bytes, is_whole: bool, purpose: Purpose) {
     let is_kept = match purpose {
         Purpose::Get | Purpose::Recovery => true,
-        Purpose::Scan => value.block.cache.free_bytes() >= 2 * bytes.len() as u64,
+        Purpose::Scan => value.block.free_bytes_for(value.index()) >= 2 * bytes.len() as u64,
         Purpose::Rewrite | Purpose::Peer => false,
     };
     if is_kept {

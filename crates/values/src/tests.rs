@@ -160,3 +160,24 @@ fn spill_keeps_a_store_without_checkpoints_within_its_capacity() {
     assert_eq!((cache.usage().unwritten, cache.usage().cached), (4 * COST, 0));
     assert!(blocks.iter().all(|block| get(block, &[2], Purpose::Rewrite) == [Ok(value(2))]));
 }
+
+#[test]
+fn old_history_is_evicted_although_memory_is_free() {
+    let cache = Arc::<Cache>::default();
+    let (old, new) = (unwritten(&cache), unwritten(&cache));
+    let present = |block: &BlockValues| [0, 1, 2, 3].map(|index| block.get(index).is_some());
+    write(&old, &[0, 1, 2, 3]);
+    (0..3).for_each(|index| old.supersede(index));
+    assert!(cache.free_bytes(false) > cache::HISTORY_BYTES_MAX);
+    cache.bound_history(true);
+    cache.resize(u64::MAX);
+    assert_eq!((present(&old), cache.free_bytes(false)), ([true; 4], 0));
+    (0..4).for_each(|index| new.supersede(index));
+    cache.resize(u64::MAX);
+    assert_eq!(present(&old), [false, false, false, true], "a live value stays");
+    assert_eq!(present(&new), [true; 4], "no file has these");
+    assert_eq!(get(&old, &[1], Purpose::Scan), [Ok(value(1))]);
+    write(&new, &[2, 3]);
+    drop((old, new));
+    assert_eq!(cache.free_bytes(false), cache::HISTORY_BYTES_MAX);
+}

@@ -69,6 +69,8 @@ impl Replica {
         }
         if let Some(bytes) = self.space.limits.cache_bytes {
             let for_values = bytes.saturating_sub(store.memory());
+            // Without peers, only memory can replace a value that the disk has corrupted.
+            store.as_view().cache().bound_history(!self.context.node.is_alone());
             store.as_view().cache().resize(for_values);
             self.checkpoints.unwritten.bytes_max = for_values.max(bytes / UNWRITTEN_PART_MIN);
         }

@@ -140,3 +140,34 @@ fn log_of_single_entries_is_cut_soon() {
         assert!(found.base.index > 0);
     }
 }
+
+#[test]
+fn history_that_did_not_fit_at_a_start_is_evicted_before_live_values() {
+    use store::{HasValues, Purpose};
+    let (mut cluster, member) = Cluster::led(1, 1);
+    cluster.tick(2);
+    for number in 0..320 {
+        cluster.put(member, &format!("{:02}", number.min(63)), &"v".repeat(1000));
+        cluster.settle();
+    }
+    cluster.crash(member, || true);
+    cluster.start(member);
+    cluster.elect();
+    cluster.tick(20);
+    let view = cluster.life(member).published.view.clone();
+    let read = |key: &'static str, range_end: &'static str, revision| {
+        let (key, range_end) = (key.into(), range_end.into());
+        let range = store::Range { key, range_end, revision, ..Default::default() };
+        view.range(&range).unwrap().read_values(Purpose::Scan).unwrap();
+    };
+    view.cache().resize(200_000);
+    let mut warming = store::Warming::default();
+    while warming.step(&view) {}
+    view.cache().resize(u64::MAX);
+    (66..321).for_each(|revision| read("63", "", revision));
+    view.cache().resize(200_000);
+    let disk_reads = view.cache().usage().disk_reads;
+    read("00", "99", 0);
+    assert!(disk_reads > 0);
+    assert_eq!(view.cache().usage().disk_reads, disk_reads);
+}
