@@ -1,4 +1,4 @@
-//! Measures the latency of one client at members whose network and disks are as slow as a cloud's.
+//! Measures the latency of requests at members whose network and disks are as slow as a cloud's.
 
 mod minimum;
 
@@ -24,6 +24,8 @@ const REGIONS: Delays = Delays { round_trip: Some(Duration::from_millis(30)), sy
 struct Case {
     kind: LoadKind,
     is_at_follower: bool,
+    /// Requests a second, which may overlap. Without it, one client sends one after the other.
+    rate: Option<u32>,
     names: [&'static str; 4],
 }
 
@@ -39,12 +41,19 @@ macro_rules! names {
 }
 
 /// The puts come first, because they write the key that the gets read.
-const CASES: [Case; 4] = [
-    Case { kind: LoadKind::Put, is_at_follower: false, names: names!("put at the leader") },
-    Case { kind: LoadKind::Put, is_at_follower: true, names: names!("put at a follower") },
-    Case { kind: LoadKind::Get, is_at_follower: false, names: names!("get at the leader") },
-    Case { kind: LoadKind::Get, is_at_follower: true, names: names!("get at a follower") },
+const CASES: [Case; 5] = [
+    Case::new(LoadKind::Put, false, names!("put at the leader")),
+    Case::new(LoadKind::Put, true, names!("put at a follower")),
+    Case::new(LoadKind::Get, false, names!("get at the leader")),
+    Case::new(LoadKind::Get, true, names!("get at a follower")),
+    Case { rate: Some(400), ..Case::new(LoadKind::Get, true, names!("400 gets/s at a follower")) },
 ];
+
+impl Case {
+    const fn new(kind: LoadKind, is_at_follower: bool, names: [&'static str; 4]) -> Case {
+        Case { kind, is_at_follower, rate: None, names }
+    }
+}
 
 /// A cluster with delays. Each has a section of its own in docs/performance.md.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,13 +102,14 @@ impl Cloud {
     }
 }
 
-/// Returns the p50 and the p99 of one client's requests, in microseconds.
+/// Returns the p50 and the p99 of a case's requests, in microseconds.
 fn latency(site: &Site<'_>, case: &Case) -> Result<[f64; 2]> {
     // One key, because filling the usual 10,000 would take longer than the measurement.
-    let load = Load { keys: 1, ..Load::new(case.kind, 1) };
+    let load = Load { keys: 1, ..Load::new(case.kind, if case.rate.is_some() { 64 } else { 1 }) };
     let endpoint = std::slice::from_ref(&site.endpoints[usize::from(case.is_at_follower)]);
     let (raft_kv, end) = (&site.testbed.programs.raft_kv, End::After(site.sizes.window));
-    let flags = ["--warm-up=200ms".to_owned()];
+    let mut flags = vec!["--warm-up=200ms".to_owned()];
+    flags.extend(case.rate.map(|rate| format!("--rate={rate}")));
     let report = generator::start_with(&load, raft_kv, endpoint, end, &flags)?.wait()?;
     let [p50, p99, _] = without_errors(report)?.latency;
     Ok([p50 as f64, p99 as f64])

@@ -11,7 +11,7 @@ use crate::lineage::Mark;
 use crate::membership::Membership;
 use crate::message::Body;
 use crate::progress::Progress;
-use crate::reads::{ReadId, Reads, Waiter};
+use crate::reads::{READ_ROUNDS_MAX, ReadId, Reads, Waiter};
 use crate::ready::{Notice, Ticket};
 use crate::replication::{announce_commit, append, replicate};
 use crate::transition::Transition;
@@ -317,7 +317,7 @@ impl Leader {
         self.append_admission(core);
         // Those who have answered may be a quorum by now, with other voters or this member admitted, and nobody else may ever answer.
         self.answer_own_round(core);
-        self.begin_reads(core);
+        self.begin_reads(core, 1);
         for (id, progress) in &mut self.progress {
             replicate(core, progress, *id);
             announce_commit(core, progress, *id);
@@ -396,17 +396,26 @@ impl Leader {
         self.progress.iter().map(|(id, progress)| (*id, progress))
     }
 
-    /// Begins a round for the reads that wait, unless one is under way. Not before an entry of this
-    /// term is committed: earlier leaders may have committed more than this one knows.
-    fn begin_reads(&mut self, core: &mut Core) {
-        if self.reads.is_due() && core.log.committed() >= self.term_start {
+    /// Returns the number of the latest round of reads.
+    pub(crate) fn read_round(&self) -> u64 {
+        self.reads.round()
+    }
+
+    pub(crate) fn may_overlap_reads(&self) -> bool {
+        self.reads.is_due(READ_ROUNDS_MAX)
+    }
+
+    /// Begins a round for the reads that wait, unless `rounds_max` are in flight. Not before an entry of
+    /// this term is committed: earlier leaders may have committed more than this one knows.
+    pub(crate) fn begin_reads(&mut self, core: &mut Core, rounds_max: usize) {
+        if self.reads.is_due(rounds_max) && core.log.committed() >= self.term_start {
             self.reads.begin(core.log.committed());
             self.heartbeat(core);
             self.answer_own_round(core);
         }
     }
 
-    /// Counts this member for the round that is under way, if there is one.
+    /// Counts this member for the rounds that are in flight.
     fn answer_own_round(&mut self, core: &mut Core) {
         if self.reads.is_under_way() && core.is_admitted() {
             self.confirm_reads(core, core.config.id, self.reads.round());
@@ -414,14 +423,15 @@ impl Leader {
     }
 
     fn confirm_reads(&mut self, core: &mut Core, from: NodeId, round: u64) {
-        let confirmed = self.reads.confirm(from, round, core.membership());
-        let Some((index, waiters)) = confirmed else { return };
-        for Waiter { member, id } in waiters {
-            if member == core.config.id {
-                core.read_ready(id, index);
-            } else {
-                let mark = core.log.lineage().at(index);
-                core.send(member, Body::ReadReply { id, index, mark });
+        self.reads.count(from, round);
+        while let Some((index, waiters)) = self.reads.take_confirmed(core.membership()) {
+            for Waiter { member, id } in waiters {
+                if member == core.config.id {
+                    core.read_ready(id, index);
+                } else {
+                    let mark = core.log.lineage().at(index);
+                    core.send(member, Body::ReadReply { id, index, mark });
+                }
             }
         }
     }

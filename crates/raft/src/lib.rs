@@ -82,6 +82,6 @@ pub use lineage::{LINEAGE_MARKS_MAX, Lineage, Mark};
 pub use membership::{Membership, VoteResult, decode_membership, encode_membership};
 pub use message::{Body, Message};
 pub use node::Node;
-pub use reads::{ReadId, ReadReady};
+pub use reads::{READ_ROUNDS_MAX, ReadId, ReadReady};
 pub use ready::{Fetch, FetchFor, Notice, Persist, Ready, Ticket};
 pub use status::{RoleName, Status};

@@ -10,7 +10,7 @@ use crate::invariants::Invariants;
 use crate::lineage::Lineage;
 use crate::membership::Membership;
 use crate::message::Message;
-use crate::reads::ReadId;
+use crate::reads::{READ_ROUNDS_MAX, ReadId};
 use crate::ready::{Fetch, FetchFor, Notice, Ready, Ticket};
 use crate::role::Role;
 use crate::status::Status;
@@ -92,6 +92,25 @@ impl Node {
         }
         self.check();
         Ok(())
+    }
+
+    /// Returns the number of the latest round of reads in this term, if this member leads.
+    pub fn read_round(&self) -> Option<u64> {
+        let Role::Leader(leader) = &self.role else { return None };
+        Some(leader.read_round())
+    }
+
+    /// Returns whether this member leads, and has reads for [`Node::overlap_reads`].
+    pub fn may_overlap_reads(&self) -> bool {
+        matches!(&self.role, Role::Leader(leader) if leader.may_overlap_reads())
+    }
+
+    /// Lets a leader begin a round for the reads that wait, although others are in flight.
+    pub fn overlap_reads(&mut self) {
+        if let Role::Leader(leader) = &mut self.role {
+            leader.begin_reads(&mut self.core, READ_ROUNDS_MAX);
+            self.check();
+        }
     }
 
     /// Records that the write of `ticket` and all before it are on disk.

@@ -3,16 +3,20 @@
 //! A leader may serve a read if, at some moment after the read arrived, it was still the leader. To
 //! know, it asks all members in a *round*. The leader numbers its rounds and never uses a number
 //! twice in its term; every heartbeat carries the number of the latest round, and its answer
-//! repeats it. A quorum of answers to round r proves that this was the leader when r began. So r
-//! confirms the reads that had arrived *before* it began, with the commit index of that moment.
-//! Reads that arrive during a round wait for the next one, all of them together.
+//! repeats it. A quorum of answers to round r, or to later ones, proves that this was the leader when
+//! r began. So r confirms the reads that had arrived *before* it began, with the commit index of that
+//! moment. Reads that arrive during a round wait for the next one, all of them together. That begins
+//! when no other is in flight, or earlier if the driver finds the rounds slow.
 //!
 //! Answers to an older round confirm nothing, however late they come. A number that the reader
 //! chose, or that a retry used again, would let them.
 
 use crate::entry::{Index, NodeId};
 use crate::membership::Membership;
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
+
+/// The most rounds in flight, which bounds the heartbeats to peers that do not respond.
+pub const READ_ROUNDS_MAX: usize = 32;
 
 /// The id of a read at the member that asks for it. Never used twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -33,7 +37,8 @@ pub struct ReadReady {
 pub(crate) struct Reads {
     /// The number of the latest round.
     round: u64,
-    current: Option<Round>,
+    /// The unconfirmed rounds, up to the latest.
+    in_flight: VecDeque<Round>,
     waiting: Vec<Waiter>,
 }
 
@@ -46,6 +51,7 @@ pub(crate) struct Waiter {
 
 #[derive(Clone, Debug, Hash)]
 struct Round {
+    number: u64,
     index: Index,
     waiters: Vec<Waiter>,
     confirmed_by: BTreeSet<NodeId>,
@@ -59,12 +65,12 @@ impl Reads {
 
     /// Returns whether a round waits for answers.
     pub(crate) fn is_under_way(&self) -> bool {
-        self.current.is_some()
+        !self.in_flight.is_empty()
     }
 
-    /// Returns whether a round should begin.
-    pub(crate) fn is_due(&self) -> bool {
-        self.current.is_none() && !self.waiting.is_empty()
+    /// Returns whether a round should begin, if so many may be in flight.
+    pub(crate) fn is_due(&self, rounds_max: usize) -> bool {
+        self.in_flight.len() < rounds_max && !self.waiting.is_empty()
     }
 
     /// Adds a read that waits for the next round.
@@ -74,33 +80,29 @@ impl Reads {
 
     /// Begins a round for all reads that wait; `index` is the current commit index.
     pub(crate) fn begin(&mut self, index: Index) {
-        assert!(self.current.is_none(), "one round at a time");
         self.round += 1;
-        let waiters = std::mem::take(&mut self.waiting);
-        self.current = Some(Round { index, waiters, confirmed_by: BTreeSet::new() });
+        let (number, waiters) = (self.round, std::mem::take(&mut self.waiting));
+        self.in_flight.push_back(Round { number, index, waiters, confirmed_by: BTreeSet::new() });
     }
 
-    /// Counts an answer. Returns the confirmed reads and their index if it completes the round.
-    pub(crate) fn confirm(
-        &mut self,
-        from: NodeId,
-        round: u64,
-        membership: &Membership,
-    ) -> Option<(Index, Vec<Waiter>)> {
-        if round != self.round {
-            return None;
+    /// Counts an answer for its round and the earlier ones.
+    pub(crate) fn count(&mut self, from: NodeId, round: u64) {
+        // No member can have heard of a round that has not begun.
+        let round = if round > self.round { 0 } else { round };
+        for answered in self.in_flight.iter_mut().filter(|it| it.number <= round) {
+            answered.confirmed_by.insert(from);
         }
-        let current = self.current.as_mut()?;
-        current.confirmed_by.insert(from);
-        if !membership.is_quorum(|id| current.confirmed_by.contains(&id)) {
-            return None;
-        }
-        self.current.take().map(|done| (done.index, done.waiters))
+    }
+
+    /// Takes the index and the reads of the oldest round, if a quorum has answered it.
+    pub(crate) fn take_confirmed(&mut self, members: &Membership) -> Option<(Index, Vec<Waiter>)> {
+        let has_quorum = |it: &mut Round| members.is_quorum(|id| it.confirmed_by.contains(&id));
+        self.in_flight.pop_front_if(has_quorum).map(|done| (done.index, done.waiters))
     }
 
     /// Takes all reads that wait, in whatever round.
     pub(crate) fn abandon(&mut self) -> impl Iterator<Item = Waiter> + use<> {
-        let current = self.current.take().map(|round| round.waiters).unwrap_or_default();
-        current.into_iter().chain(std::mem::take(&mut self.waiting))
+        let in_flight = std::mem::take(&mut self.in_flight).into_iter();
+        in_flight.flat_map(|round| round.waiters).chain(std::mem::take(&mut self.waiting))
     }
 }

@@ -203,7 +203,10 @@ impl EventLoop {
     pub fn wake_at(&self) -> Duration {
         let until = self.batching.until();
         let sweep_at = self.replica.is_sweeping().then_some(self.sweep_at);
-        until.into_iter().chain(sweep_at).fold(self.next_tick, Duration::min)
+        [until, sweep_at, self.replica.reads_due_at()]
+            .into_iter()
+            .flatten()
+            .fold(self.next_tick, Duration::min)
     }
 
     /// Whether the member's other tasks should run before the next turn: because they may add to it, or

@@ -187,6 +187,12 @@ impl Replica {
     /// it was read.
     pub fn set_time(&mut self, now: Duration) {
         self.leases.clock.set(now);
+        self.reads.set_time(now);
+    }
+
+    /// Returns the time at which waiting reads need a round of [`Replica::handle`], if any do.
+    pub fn reads_due_at(&self) -> Option<Duration> {
+        self.reads.due_at(&self.context.node)
     }
 
     /// Proposes no revocations of expired leases for now, or goes on with them.
@@ -485,8 +491,8 @@ impl Replica {
             self.raise_feature_level();
             self.checkpoints.propose_if_needed(&mut self.context);
             self.propose(outbox);
-            self.ask_for_reads();
             self.measure_lag();
+            self.reads.ask(&mut self.context.node);
             self.leases.tend(&mut self.context, outbox);
             // No more than what is applied soon is taken out of the log.
             self.context.node.pause_apply(!self.committed.is_empty());
@@ -542,14 +548,6 @@ impl Replica {
             .is_ok()
         {
             self.context.supported_levels.note_proposed(applied.term, FeatureLevel(level));
-        }
-    }
-
-    fn ask_for_reads(&mut self) {
-        if let Some(id) = self.reads.next_to_ask()
-            && self.context.node.read(id).is_ok()
-        {
-            self.reads.asked(id);
         }
     }
 

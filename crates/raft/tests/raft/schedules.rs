@@ -95,6 +95,9 @@ fn random_step(cluster: &mut Cluster, rng: &mut SplitMix64, faults: &mut Faults,
         15 => propose(cluster, rng, step),
         16 if runs => {
             let _ = cluster.read(id, step);
+            if step.is_multiple_of(2) {
+                cluster.with(id, |node| node.overlap_reads());
+            }
         }
         17 if !runs => cluster.restart(id),
         18 if runs && rng.one_in(faults.crashes / 10) => {

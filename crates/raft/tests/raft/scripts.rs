@@ -41,7 +41,8 @@ type Outcome = Result<(), Box<dyn Error>>;
 ///   `incarnations=true`: members name their logs, and admit those of others.
 /// - `lead ID`: makes a member the leader, everything delivered.
 /// - `tick ID [N]`, `campaign ID` (ticks until it asks or campaigns), `propose ID WORD...`,
-///   `read ID N`, `transfer ID [TO]`, `disconnect ID PEER`, `connect ID PEER`, `contact ID PEER`.
+///   `read ID N`, `overlap ID`, `transfer ID [TO]`,
+///   `disconnect ID PEER`, `connect ID PEER`, `contact ID PEER`.
 /// - `join ID`: starts a new member; `change ID VOTER... [learners=ID,...]`: asks a leader for these
 ///   members; `members [ID]`: who they are, as each log says.
 /// - `deliver [FILTER]`: what is on its way now; `stabilize`: until nothing is on its way.
@@ -183,6 +184,10 @@ impl Script {
                 self.cluster.propose(id, &command).err()
             }
             "read" => self.cluster.read(id, act.number(1, 1)?).err(),
+            "overlap" => {
+                self.cluster.with(id, Node::overlap_reads);
+                None
+            }
             "transfer" => {
                 let to = (act.words.len() > 1).then(|| act.id(1)).transpose()?;
                 self.cluster.with(id, |node| node.transfer(to)).and_then(Result::err)

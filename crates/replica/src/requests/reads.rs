@@ -1,8 +1,14 @@
 //! Reads that must see what is current: what waits for a confirmation, and for an index.
 
 use crate::reply::RequestId;
-use raft::{Index, ReadId, ReadReady};
+use raft::{Index, Node, READ_ROUNDS_MAX, ReadId, ReadReady};
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// The time for which new reads wait behind a confirmation, in order to share the next one. Between
+/// distant members, waiting for its end would add up to a round trip, and as much again at the leader.
+/// Between close ones, even a busy cluster confirms sooner, so it sends no more heartbeats for this.
+const SHARING_TIME: Duration = Duration::from_millis(5);
 
 /// A read, and the tick after which nobody waits for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -11,13 +17,17 @@ struct Waiter {
     deadline: u64,
 }
 
-/// All reads of this member. One confirmation is under way at a time; those that arrive meanwhile
-/// share the next one.
+/// All reads of this member. Those that arrive during a confirmation share the next one.
 #[derive(Debug, Default)]
 pub(crate) struct Reads {
+    now: Duration,
     last_id: u64,
     waiting: Vec<Waiter>,
-    asked: Option<(ReadId, Vec<Waiter>)>,
+    asked: BTreeMap<ReadId, Vec<Waiter>>,
+    /// The time of the newest confirmation in `asked`.
+    asked_at: Duration,
+    /// The latest round of this leader, and the time at which it began.
+    round: (Option<u64>, Duration),
     /// Confirmed, but not applied that far yet.
     confirmed: BTreeMap<Index, Vec<Waiter>>,
 }
@@ -27,30 +37,47 @@ impl Reads {
         self.waiting.push(Waiter { request, deadline });
     }
 
-    /// A new id, if there is anything to ask for.
-    pub(crate) fn next_to_ask(&mut self) -> Option<ReadId> {
-        if self.asked.is_some() || self.waiting.is_empty() {
-            return None;
-        }
-        self.last_id += 1;
-        Some(ReadId(self.last_id))
+    pub(crate) fn set_time(&mut self, now: Duration) {
+        self.now = now;
     }
 
-    /// All that wait were asked for under this id.
-    pub(crate) fn asked(&mut self, id: ReadId) {
-        self.asked = Some((id, std::mem::take(&mut self.waiting)));
+    /// Asks consensus to confirm the reads that wait, unless they should wait for more.
+    pub(crate) fn ask(&mut self, node: &mut Node) {
+        let is_slow = |since: Duration| self.now >= since + SHARING_TIME;
+        let may_overlap = is_slow(self.asked_at) && self.asked.len() < READ_ROUNDS_MAX;
+        let id = ReadId(self.last_id + 1);
+        if !self.waiting.is_empty()
+            && (self.asked.is_empty() || may_overlap)
+            && node.read(id).is_ok()
+        {
+            (self.last_id, self.asked_at) = (id.0, self.now);
+            self.asked.insert(id, std::mem::take(&mut self.waiting));
+        }
+        if self.round.0 != node.read_round() {
+            self.round = (node.read_round(), self.now);
+        } else if is_slow(self.round.1) {
+            node.overlap_reads();
+        }
+    }
+
+    /// Returns the time at which reads stop waiting for more, if that is still to come.
+    pub(crate) fn due_at(&self, node: &Node) -> Option<Duration> {
+        let own = (!self.waiting.is_empty()).then_some(self.asked_at);
+        let as_leader = node.may_overlap_reads().then_some(self.round.1);
+        let due = own.into_iter().chain(as_leader).map(|since| since + SHARING_TIME);
+        due.filter(|at| *at > self.now).min()
     }
 
     /// A confirmation came in.
     pub(crate) fn confirmed(&mut self, ready: ReadReady) {
-        if let Some((_, waiters)) = self.asked.take_if(|(id, _)| *id == ready.id) {
+        if let Some(waiters) = self.asked.remove(&ready.id) {
             self.confirmed.entry(ready.index).or_default().extend(waiters);
         }
     }
 
     /// Notes that a confirmation will never come: its reads ask again, ahead of later ones.
     pub(crate) fn lost(&mut self, lost: ReadId) {
-        if let Some((_, mut waiters)) = self.asked.take_if(|(id, _)| *id == lost) {
+        if let Some(mut waiters) = self.asked.remove(&lost) {
             waiters.append(&mut self.waiting);
             self.waiting = waiters;
         }
@@ -76,13 +103,13 @@ impl Reads {
     }
 
     pub(crate) fn len(&self) -> usize {
-        let asked = self.asked.as_ref().map_or(0, |(_, waiters)| waiters.len());
-        self.waiting.len() + asked + self.confirmed.values().map(Vec::len).sum::<usize>()
+        let lists = self.asked.values().chain(self.confirmed.values());
+        self.waiting.len() + lists.map(Vec::len).sum::<usize>()
     }
 
     fn take_if(&mut self, is_over: impl Fn(&Waiter) -> bool) -> Vec<RequestId> {
         let mut over = Vec::new();
-        let asked = self.asked.iter_mut().map(|(_, waiters)| waiters);
+        let asked = self.asked.values_mut();
         for list in asked.chain(self.confirmed.values_mut()).chain([&mut self.waiting]) {
             over.extend(list.extract_if(.., |waiter| is_over(waiter)).map(|w| w.request));
         }

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use raft::{Body, Entry, EntryKind, HardState, Index, Persist, Position, Term, Ticket};
 use replica::{Input, PeerMessage, Proposal, Reply, RequestId, RequestKind};
+use std::time::Duration;
 use wire::log::MemberAttributes;
 
 use crate::cluster::{Cluster, compact, id, put_at};
@@ -114,6 +115,29 @@ fn reads_that_wait_share_one_round() {
     cluster.tick(4);
     for request in ids.iter().chain(&late) {
         assert_eq!(cluster.reply(*request), Some(&Reply::Readable));
+    }
+}
+
+#[test]
+fn reads_do_not_wait_for_a_slow_confirmation() {
+    for is_at_leader in [true, false] {
+        let (mut cluster, leader) = Cluster::led(3, 4);
+        let at = if is_at_leader { leader } else { cluster.follower() };
+        let is_reply = |message: &PeerMessage| matches!(message, PeerMessage::Raft(it) if matches!(it.body, Body::HeartbeatReply { .. }));
+        let first = cluster.read(at);
+        while !cluster.network.iter().all(|envelope| is_reply(&envelope.message)) {
+            let others = cluster.take(|envelope| !is_reply(&envelope.message));
+            others.into_iter().for_each(|envelope| cluster.deliver(envelope));
+        }
+        cluster.network.clear();
+        assert_eq!(cluster.life(at).replica.reads_due_at(), None);
+        let second = cluster.read(at);
+        assert!(cluster.network.is_empty() && cluster.life(at).replica.reads_due_at().is_some());
+        cluster.pass_time(Duration::from_millis(5));
+        cluster.round(at, Vec::new());
+        assert_eq!((cluster.reply(first), cluster.life(at).replica.reads_due_at()), (None, None));
+        cluster.settle();
+        assert_eq!([first, second].map(|it| cluster.reply(it)), [Some(&Reply::Readable); 2]);
     }
 }
 

@@ -379,6 +379,14 @@ impl Cluster {
         panic!("the cluster does not settle");
     }
 
+    /// Advances all clocks without a tick.
+    pub fn pass_time(&mut self, time: Duration) {
+        for life in self.slots.values_mut().filter_map(|slot| slot.life.as_mut()) {
+            life.time += time;
+            life.replica.set_time(life.time);
+        }
+    }
+
     pub fn tick(&mut self, ticks: u32) {
         for _ in 0..ticks {
             for member in self.alive() {
