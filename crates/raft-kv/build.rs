@@ -1,5 +1,5 @@
 //! Sets `RAFT_KV_COMMIT` for `--version` when the source is a git checkout and `git` is installed,
-//! `RAFT_KV_SLOW_PROFILE` unless the build is fully optimised, and `RAFT_KV_GUIDED` if it has a profile.
+//! `RAFT_KV_SLOW_PROFILE` unless the build is fully optimised, and `RAFT_KV_BUILD`, the kind of build.
 
 use std::path::Path;
 use std::process::Command;
@@ -9,12 +9,17 @@ const ROOT: &str = "../..";
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
-    if let Some(profile) = slow_profile() {
-        println!("cargo::rustc-env=RAFT_KV_SLOW_PROFILE={profile}");
-    }
-    if std::env::var("CARGO_ENCODED_RUSTFLAGS").is_ok_and(|flags| flags.contains("profile-use")) {
-        println!("cargo::rustc-env=RAFT_KV_GUIDED=1");
-    }
+    let is_guided =
+        std::env::var("CARGO_ENCODED_RUSTFLAGS").is_ok_and(|flags| flags.contains("profile-use"));
+    let build = match slow_profile() {
+        Some(profile) => {
+            println!("cargo::rustc-env=RAFT_KV_SLOW_PROFILE={profile}");
+            format!("{profile}, not fully optimised")
+        }
+        None if is_guided => "profile-guided".to_owned(),
+        None => String::new(),
+    };
+    println!("cargo::rustc-env=RAFT_KV_BUILD={build}");
     // An unpacked archive may lie inside an unrelated repository, which git would find.
     if !Path::new(ROOT).join(".git").exists() {
         return;

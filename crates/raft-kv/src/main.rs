@@ -98,10 +98,12 @@ Examples:
 /// Returns the text that `--version` prints after the program's name.
 fn version() -> String {
     let commit = COMMIT.map(|commit| format!("\ncommit: {commit}")).unwrap_or_default();
-    let build = SLOW_PROFILE.map(|profile| format!("\nbuild: {profile}, not fully optimised"));
-    let build =
-        build.or(option_env!("RAFT_KV_GUIDED").map(|_| "\nbuild: profile-guided".to_owned()));
-    format!("{}{commit}{}", env!("CARGO_PKG_VERSION"), build.unwrap_or_default())
+    // Opaque, so that this function is the same in the build that makes a profile and the one that uses it.
+    let build = match std::hint::black_box(env!("RAFT_KV_BUILD")) {
+        "" => String::new(),
+        build => format!("\nbuild: {build}"),
+    };
+    format!("{}{commit}{build}", env!("CARGO_PKG_VERSION"))
 }
 
 /// Warns before a measurement with a build that would distort it.
