@@ -6,6 +6,7 @@ use super::{
     maintenance, members, monitor, relay, sharing, watch,
 };
 use crate::node::shared::Shared;
+use crate::rpc::auth::TOKEN_SEPARATOR;
 use crate::rpc::call::audit::Kind;
 use crate::rpc::call::{Call, CallRecorder, Caller, Method, RpcRecorder, status};
 use bytes::Bytes;
@@ -100,8 +101,12 @@ fn route_while_following(
     if let Some(method) =
         relay::method(name, rpc).filter(|_| service.relays(&state) && !logs_in_here)
     {
-        // The source decides about the call. The user counts for its rates and its shares here.
-        return service.admit_caller(caller, Rule::EachRequest).map(|()| method);
+        // The source decides about the call. The user counts for its rates, its shares and the audit log
+        // here. The source's half of a token may outlive this cluster's, so only a refusal renews that.
+        let has_own_token = caller.token().is_some_and(|it| it.contains(&TOKEN_SEPARATOR));
+        let is_checked = has_own_token && matches!(rpc.rule, Rule::User | Rule::Admin);
+        let rule = if is_checked { Rule::User } else { Rule::EachRequest };
+        return Ok(service.guard(caller, rule, method));
     }
     // The source's users arrive before its first key. Until then anybody would be an administrator.
     let is_empty = state.stored().revision().0 == 1
@@ -122,12 +127,11 @@ fn route_while_following(
     if reads_store && (!state.is_view_whole || state.cluster.following.is_primary()) {
         return Err(status::copying());
     }
-    if service.relays(&state) && (browses || administers) {
-        // The audit log names the user of a call that is denied.
-        let _ = service.admit_caller(caller, rpc.rule);
-        return Ok(relay::guard(rpc.rule, reads_store, rpc.method()));
-    }
-    Ok(service.guard(caller, rpc.rule, rpc.method()))
+    let method = match service.relays(&state) && (browses || administers) {
+        true => relay::guard(rpc.rule, reads_store, rpc.method()),
+        false => rpc.method(),
+    };
+    Ok(service.guard(caller, rpc.rule, method))
 }
 
 impl Shared {

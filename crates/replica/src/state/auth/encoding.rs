@@ -46,11 +46,26 @@ impl Auth {
         pb::Auth { token_key, ..stored }.encode_to_vec().into()
     }
 
-    /// Returns the users of such bytes, with the rates that they have here; `None` without any.
+    /// Returns the users of such bytes, with the rates that they have here; `None` without any. The
+    /// tokens of unchanged users stay valid.
     pub(crate) fn replaced_by(&self, copy: &[u8]) -> Option<Auth> {
         let mut new = Auth::decode(&pb::Auth::decode(copy).ok().filter(|it| it.revision > 0)?);
+        let continues =
+            !self.token_key.is_empty() && new.is_enabled() && self.revision <= new.revision;
+        if continues {
+            (new.enabled_at, new.token_key) = (self.enabled_at, self.token_key.clone());
+        }
         for (name, user) in &mut new.users {
-            Arc::make_mut(user).rates = self.user(name).map(|own| own.rates).unwrap_or_default();
+            let Some(own) = self.user(name) else { continue };
+            let user = Arc::make_mut(user);
+            user.rates = own.rates;
+            if continues && user.password_hash == own.password_hash {
+                user.password_revision = own.password_revision;
+                let is_unchanged = |role| self.roles.get(role) == new.roles.get(role);
+                if user.roles == own.roles && own.roles.iter().all(is_unchanged) {
+                    user.rights_revision = own.rights_revision;
+                }
+            }
         }
         Some(new)
     }

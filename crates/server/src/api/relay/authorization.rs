@@ -20,9 +20,9 @@ use tonic::Status;
 /// The leases that a request names, each with whether it only lists their keys.
 type Leases = BTreeSet<(LeaseId, bool)>;
 
-/// Guards a method that the relay serves itself. The users of the copy may be outdated, so those of the
-/// source must allow the call too. The copy alone decides while there is no connection, and, unless the
-/// method `reads_store`, if the rights cannot be read.
+/// Guards a method that the relay serves itself, for an admitted caller. The users of the copy may be
+/// outdated, so those of the source must allow the call too. The copy alone decides while there is no
+/// connection, and, unless the method `reads_store`, if the rights cannot be read.
 pub(in crate::api) fn guard(
     rule: Rule,
     reads_store: bool,
@@ -30,10 +30,6 @@ pub(in crate::api) fn guard(
 ) -> Method<Shared> {
     Method::Later(Box::new(move |service, mut caller| {
         Box::pin(async move {
-            if service.admit_caller(&mut caller, rule).is_err() {
-                service.catch_up().await;
-                service.admit_caller(&mut caller, rule)?;
-            }
             caller.source_rights = match rights_of(&service, &caller.actor).await {
                 Err(_) if !reads_store => None,
                 rights => rights?,

@@ -14,9 +14,10 @@ use crate::net::connections::charge::Charge;
 use crate::net::connections::shares::Resource;
 use crate::node::shared::{Needs, Shared};
 use crate::node::source::{SourceConnection, SourceRequests, SourceResponses, unread_bytes};
-use crate::rpc::call::{Caller, Requests, Responses, StreamingCall, decode, status};
+use crate::rpc::call::{Caller, Origin, Requests, Responses, StreamingCall, decode, status};
 use prost::Message as _;
 use proto::etcdserverpb as pb;
+use proto::etcdserverpb::watch_request::RequestUnion;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tonic::Status;
@@ -26,6 +27,7 @@ struct Stream<'a> {
     service: &'a Shared,
     target: Target,
     client: Client,
+    origin: Option<Arc<Origin>>,
     source: Arc<SourceConnection>,
     /// Locked only by the call's task.
     watches: Mutex<Watches>,
@@ -53,8 +55,8 @@ pub(super) fn relay(
             (Charge::new(&budget, Resource::Watchers, bytes), host(&service, true)?);
         let source = follow::relay(&host, false, || service.link.for_relay(&host)).await?;
         let source = source.ok_or_else(promoted)?;
-        let stream =
-            Stream { service: &service, target, client, source, watches: Mutex::default() };
+        let watches = Mutex::default();
+        let stream = Stream { service: &service, target, client, origin, source, watches };
         tokio::select! {
             biased;
             () = budget.account.revocation(Resource::Watchers, priority) => Err(status::revoked()),
@@ -106,8 +108,7 @@ impl Stream<'_> {
             () = until_local(service) => {}
         }
         // The source is fenced, so its response to this follows all events.
-        let progress =
-            pb::watch_request::RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
+        let progress = RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
         let progress = pb::WatchRequest { request_union: Some(progress) }.encode_to_vec();
         let asking = async {
             while name == "Watch" && self.watches().is_behind(self.last_revisions().1) {
@@ -134,6 +135,12 @@ impl Stream<'_> {
         self.watches.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn audit(&self, create: &pb::WatchCreateRequest, result: Result<(), &Status>) {
+        if let Some(origin) = &self.origin {
+            origin.audit_read("watch", [&create.key, &create.range_end], result);
+        }
+    }
+
     /// Sends the client's requests until it has finished.
     async fn send_requests(
         &self,
@@ -155,8 +162,12 @@ impl Stream<'_> {
             // The same goes for a source that another cluster has fenced.
             service.link.source(service).await?;
             self.check_rights(first).await?;
-            let request = match first.authorized(service, name, request).await {
+            let request = match first.authorized(service, name, request.clone()).await {
                 Err(status) if name == "Watch" && status::is_denial(&status) => {
+                    let pb::WatchRequest { request_union } = decode(request)?;
+                    if let Some(RequestUnion::CreateRequest(create)) = request_union {
+                        self.audit(&create, Err(&status));
+                    }
                     let header = service.header_of(&service.published.load());
                     let _ = refusals.send(refusal(header, denial_reason(&status))).await;
                     continue;
@@ -232,6 +243,11 @@ impl Stream<'_> {
         if credentials.is_as_root() && is_of_token.iter().any(|it| head.cancel_reason.contains(it))
         {
             return Err(outdated());
+        }
+        if let Some(create) = self.watches().creating.front().filter(|_| head.created) {
+            let text = head.cancel_reason.rsplit("desc = ").next().unwrap_or_default();
+            let denial = Some(Status::permission_denied(text)).filter(status::is_denial);
+            self.audit(create, denial.as_ref().map_or(Ok(()), Err));
         }
         let last = self.watches().last_responses(&head, self.last_revisions());
         if let Some(last) = last {

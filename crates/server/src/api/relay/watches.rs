@@ -6,7 +6,7 @@
 //! events, so with those it names only the compacted revision.
 
 use proto::etcdserverpb::watch_request::RequestUnion;
-use proto::etcdserverpb::{ResponseHeader, WatchRequest, WatchResponse};
+use proto::etcdserverpb::{ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse};
 use std::collections::{BTreeMap, VecDeque};
 
 /// The id in a response that is about all watchers.
@@ -14,8 +14,8 @@ const ALL: i64 = -1;
 
 #[derive(Default)]
 pub(super) struct Watches {
-    /// The start revisions of the watchers whose creation has no response yet.
-    starts: VecDeque<i64>,
+    /// The watchers whose creation has no response yet.
+    pub(super) creating: VecDeque<WatchCreateRequest>,
     /// The last revision that each watcher has seen.
     seen: BTreeMap<i64, i64>,
     /// Whether the relay itself asks for progress.
@@ -25,14 +25,15 @@ pub(super) struct Watches {
 impl Watches {
     pub(super) fn note_request(&mut self, request: WatchRequest) {
         if let Some(RequestUnion::CreateRequest(create)) = request.request_union {
-            self.starts.push_back(create.start_revision);
+            self.creating.push_back(create);
         }
     }
 
     /// Notes a response that the client has got. Its last event may stand for all.
     pub(super) fn note_response(&mut self, response: &WatchResponse) {
         let revision = response.header.unwrap_or_default().revision;
-        let start = response.created.then(|| self.starts.pop_front().unwrap_or(0));
+        let start =
+            response.created.then(|| self.creating.pop_front().unwrap_or_default().start_revision);
         let last_event = response.events.last().and_then(|event| event.kv.as_ref());
         match (start, self.seen.get_mut(&response.watch_id)) {
             (Some(_), _) if response.canceled => {}
@@ -81,7 +82,6 @@ impl Watches {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use proto::etcdserverpb::WatchCreateRequest;
     use proto::mvccpb::{Event, KeyValue};
 
     fn response(watch_id: i64, revision: i64) -> WatchResponse {

@@ -130,6 +130,8 @@ impl Identifier {
         (last, token): (&LastSession, &[u8]),
         auth: &Auth,
     ) -> Result<Actor, Status> {
+        // Only this part is verified, so only this part may be remembered.
+        let token = token.rsplit(|byte| *byte == TOKEN_SEPARATOR).next().unwrap_or_default();
         let mut last = last.0.lock().unwrap_or_else(PoisonError::into_inner);
         if !last.as_ref().is_some_and(|it| *it.token == *token && self.has_current_keys(it)) {
             *last = self.session(token, auth, now);
@@ -176,17 +178,16 @@ impl Identifier {
     }
 
     fn verify(&self, token: &[u8], auth: &Auth, now: u64) -> Option<Session> {
-        let own = token.rsplit(|byte| *byte == TOKEN_SEPARATOR).next()?;
         let (name, revision, ends, keys) = match &self.keys {
             TokenKeys::Nothing => return None,
             TokenKeys::Simple => {
                 let SimpleToken { name, revision, issued } =
-                    SimpleToken::verify(auth.token_key(), own)?;
+                    SimpleToken::verify(auth.token_key(), token)?;
                 (name, revision, issued.saturating_add(self.ttl_millis()), None)
             }
             TokenKeys::Jwt(keys) => {
                 let keys = keys.current();
-                let claims = jwt::verify(&keys, own).filter(|it| it.not_before <= now / 1000)?;
+                let claims = jwt::verify(&keys, token).filter(|it| it.not_before <= now / 1000)?;
                 let is_foreign = claims.epoch.is_some_and(|it| it != jwt::epoch(auth.token_key()));
                 // An outdated token stays so, and the caller refuses it with etcd's error.
                 if is_foreign && auth.user_as_of(claims.name.as_bytes(), claims.revision).is_ok() {
@@ -241,5 +242,11 @@ mod tests {
                 .is_ok()
         };
         assert_eq!([99, 198, 297, 397, 398].map(is_valid), [true, true, true, false, false]);
+
+        for prefix in ["a", "b"] {
+            let joined = format!("{prefix}~{token}");
+            member.identify_at(0, (&LastSession::default(), joined.as_bytes()), &auth).unwrap();
+        }
+        assert_eq!(member.sessions.lock().unwrap().by_token.len(), 1, "prefixes take no memory");
     }
 }
