@@ -156,6 +156,43 @@ fn revocations_apply_beside_a_refused_certificate_and_spare_the_root() {
         let Leaf { certificate, key } = ca.sign(&fields("m1", 7));
         let files = [("own.crt", certificate.as_bytes()), ("own.key", key.as_bytes())];
         replace(member, &files, ("is revoked (not in use: the new --peer-cert-file", 1)).await;
+        let intermediate = ca.intermediate(7);
+        let Leaf { certificate, key } = intermediate.sign(&fields("m1", 8));
+        let chain = certificate + &intermediate.pem();
+        let files = [("own.crt", chain.as_bytes()), ("own.key", key.as_bytes())];
+        replace(member, &files, ("intermediate\" with serial 07 is revoked (not in use", 1)).await;
+    });
+}
+
+#[test]
+fn revocation_beside_a_missing_key_ends_a_connection_that_is_not_read() {
+    block_on(async {
+        let ca = Ca::new();
+        let mut cluster = secured(&ca, 1, &[]);
+        let member = &mut cluster.members[0];
+        fs::write(member.folder.join("crl"), ca.revoke(&[]).der()).unwrap();
+        member.set_flag("client-crl-file", &member.folder.join("crl").to_string_lossy());
+        start(&mut cluster).await;
+        let member = &cluster.members[0];
+        let Leaf { certificate, key } = ca.sign(&fields("client", 2));
+        let chain = vec![CertificateDer::from_pem_slice(certificate.as_bytes()).unwrap()];
+        let config = client_config(&ca, &rustls::version::TLS13)
+            .with_client_auth_cert(chain, PemObject::from_pem_slice(key.as_bytes()).unwrap());
+        let mut stream = open_stream(config.unwrap(), &member.endpoint());
+        let post = |path: &str, body: &str| {
+            format!(
+                "POST {path} HTTP/1.1\r\nhost: x\r\ncontent-length: {}\r\n\r\n{body}",
+                body.len()
+            )
+        };
+        // The member stops reading while the second request waits behind the watch.
+        let watch = post("/v3/watch", r#"{"create_request": {"key": "aw=="}}"#);
+        stream.write_all((watch + &post("/v3/kv/put", &" ".repeat(32_000))).as_bytes()).unwrap();
+        stream.read_exact(&mut [0; 12]).unwrap();
+        fs::remove_file(member.folder.join("own.key")).unwrap();
+        replace(member, &[("crl", ca.revoke(&[2]).der())], ("reloaded TLS files", 1)).await;
+        let end = stream.read_to_end(&mut Vec::new()).map_err(|error| error.kind());
+        assert_ne!(end, Err(std::io::ErrorKind::WouldBlock));
     });
 }
 
@@ -346,20 +383,33 @@ fn livez(
     port: u16,
     version: &'static rustls::SupportedProtocolVersion,
 ) -> Result<String, String> {
-    let mut roots = rustls::RootCertStore::empty();
-    roots.add(CertificateDer::from_pem_slice(ca.pem().as_bytes()).unwrap()).unwrap();
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let config = rustls::ClientConfig::builder_with_provider(provider);
-    let config = config.with_protocol_versions(&[version]).unwrap();
-    let config = Arc::new(config.with_root_certificates(roots).with_no_client_auth());
-    let client = rustls::ClientConnection::new(config, "127.0.0.1".try_into().unwrap()).unwrap();
-    let socket = TcpStream::connect(("127.0.0.1", port)).unwrap();
-    socket.set_read_timeout(Some(START_LIMIT)).unwrap();
-    let (mut stream, mut status) = (rustls::StreamOwned::new(client, socket), [0; 12]);
+    let config = client_config(ca, version).with_no_client_auth();
+    let (mut stream, mut status) = (open_stream(config, &format!("127.0.0.1:{port}")), [0; 12]);
     let sent = stream.write_all(b"GET /livez HTTP/1.1\r\nhost: x\r\n\r\n");
     sent.and_then(|()| stream.read_exact(&mut status)).map_err(|error| error.to_string())?;
     assert_eq!(&status, b"HTTP/1.1 200");
     Ok(format!("{:?}", stream.conn.negotiated_cipher_suite().unwrap().suite()))
+}
+
+fn client_config(
+    ca: &Ca,
+    version: &'static rustls::SupportedProtocolVersion,
+) -> rustls::ConfigBuilder<rustls::ClientConfig, rustls::client::WantsClientCert> {
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_slice(ca.pem().as_bytes()).unwrap()).unwrap();
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let config = rustls::ClientConfig::builder_with_provider(provider);
+    config.with_protocol_versions(&[version]).unwrap().with_root_certificates(roots)
+}
+
+fn open_stream(
+    config: rustls::ClientConfig,
+    endpoint: &str,
+) -> rustls::StreamOwned<rustls::ClientConnection, TcpStream> {
+    let client = rustls::ClientConnection::new(Arc::new(config), "127.0.0.1".try_into().unwrap());
+    let socket = TcpStream::connect(endpoint).unwrap();
+    socket.set_read_timeout(Some(START_LIMIT)).unwrap();
+    rustls::StreamOwned::new(client.unwrap(), socket)
 }
 
 #[test]

@@ -5,7 +5,7 @@ use crate::api;
 use crate::api::http::{http1, pages, serve_stream};
 use crate::base::limits::{
     CLIENT_HANDSHAKE_TIMEOUT, CLIENT_HELD_BYTES_MAX, CLIENT_UNSENT_BYTES_MAX, CONNECTION_BYTES,
-    PEER_URLS_BYTES_MAX, REQUEST_SLACK_BYTES,
+    DISTRUST_GRACE, PEER_URLS_BYTES_MAX, REQUEST_SLACK_BYTES,
 };
 use crate::base::os::open_files::ConnectionPermit;
 use crate::net::connections::accept::LimitedListener;
@@ -24,6 +24,7 @@ use crate::rpc::grpc;
 use crate::rpc::http2::{self, ConnectionLimits};
 use bytes::Bytes;
 use coalescing_socket::Coalescing;
+use futures_util::FutureExt as _;
 use h2::RecvStream;
 use h2::server::SendResponse;
 use http::{Request, Response};
@@ -79,8 +80,12 @@ pub async fn serve(
             tokio::spawn(async move {
                 let protocols = security.protocols;
                 let served = async {
-                    if let Some(socket) = security.open(socket).await {
-                        connection(service, (socket, protocols), Arc::clone(&budget), stop).await;
+                    let Some(socket) = security.open(socket).await else { return };
+                    // The socket itself fails only reads, and a connection may make none.
+                    let cutoff = socket.distrusted().then(|()| tokio::time::sleep(DISTRUST_GRACE));
+                    tokio::select! {
+                        () = connection(service, (socket, protocols), Arc::clone(&budget), stop) => {}
+                        () = cutoff => {}
                     }
                 };
                 tokio::select! {

@@ -2,7 +2,7 @@
 
 use crate::base::key_files::jwt_keys::JwtSettings;
 use crate::base::key_files::{Reloadable, Watched};
-use crate::net::tls::{Certificate, Credentials};
+use crate::net::tls::{Certificate, Credentials, SourceCertificates};
 use crate::settings::Config;
 use crate::settings::auth::TokenKind;
 use std::sync::Arc;
@@ -13,6 +13,7 @@ pub struct KeyMaterial {
     pub client_tls: Option<Arc<Credentials>>,
     /// The certificates of the peer ports, and of connections to peers.
     pub peer_tls: Option<Arc<Credentials>>,
+    source: Option<Arc<Reloadable<SourceCertificates>>>,
     pub tokens: TokenKeys,
     pub backup: archive::Keys,
 }
@@ -32,7 +33,9 @@ impl KeyMaterial {
     /// The first file that cannot be used, and why.
     pub fn load(config: &Config) -> Result<KeyMaterial, String> {
         let key_file = config.backup.as_ref().and_then(|backup| backup.key_file.as_deref());
+        let source = config.follow.as_ref().map(|it| it.certificate_files.clone());
         Ok(KeyMaterial {
+            source: source.map(SourceCertificates).map(Reloadable::load).transpose()?,
             peer_tls: config.peer_tls.clone().map(Credentials::new).transpose()?,
             client_tls: config.client_tls.clone().map(Credentials::new).transpose()?,
             tokens: match &config.auth.tokens {
@@ -51,12 +54,13 @@ impl KeyMaterial {
             TokenKeys::Jwt(keys) => Some(Arc::clone(keys) as _),
             TokenKeys::Nothing | TokenKeys::Simple => None,
         };
-        tls.chain(jwt).collect()
+        tls.chain(jwt).chain(self.source.clone().map(|it| it as _)).collect()
     }
 
     /// Returns each certificate in use, with its flag.
     pub fn certificates(&self) -> Vec<(&'static str, Certificate)> {
-        self.client_tls.iter().chain(&self.peer_tls).flat_map(|side| side.certificates()).collect()
+        let own = self.client_tls.iter().chain(&self.peer_tls).flat_map(|side| side.certificates());
+        own.chain(self.source.iter().flat_map(|it| it.current().certificates.clone())).collect()
     }
 
     /// Returns a warning if a client's certificate is enough to act as a member.

@@ -25,7 +25,9 @@ pub struct FollowConfig {
     pub urls: Vec<String>,
     /// The TLS of the connections.
     pub options: Options,
-    /// Whether they present a certificate, which may name a user.
+    /// The files with certificates, by flag.
+    pub certificate_files: Vec<(&'static str, PathBuf)>,
+    /// Whether the connections present a certificate, which may name a user.
     pub has_certificate: bool,
     /// The user, and the file with its password.
     pub login: Option<(String, PathBuf)>,
@@ -62,6 +64,10 @@ pub fn follow_config(
     let config = FollowConfig {
         urls: list.split(',').map(|url| url.trim().to_owned()).collect(),
         options: tls.into_iter().fold(Options::default(), Options::tls),
+        certificate_files: ["follow-cert", "follow-cacert"]
+            .into_iter()
+            .filter_map(|flag| Some((flag, value(flag)?.into())))
+            .collect(),
         has_certificate: identity.is_some(),
         login: login.map(|(user, file)| (user.to_owned(), file.into())),
         relays: given.is_on("follow-relay"),

@@ -40,6 +40,13 @@ impl Ca {
         Ca(CertifiedIssuer::self_signed(fields, KeyPair::generate().unwrap()).unwrap())
     }
 
+    /// Returns an intermediate CA that this one has signed.
+    pub fn intermediate(&self, serial: u64) -> Ca {
+        let mut fields = fields("intermediate", serial);
+        fields.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        Ca(CertifiedIssuer::signed_by(fields, KeyPair::generate().unwrap(), &self.0).unwrap())
+    }
+
     /// Returns a certificate with the same name and key that is valid from now on.
     pub fn renewed(&self) -> String {
         let mut fields = fields("etcd-ca", 2);

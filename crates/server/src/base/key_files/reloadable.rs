@@ -117,8 +117,14 @@ impl<S: FromFiles> Reloadable<S> {
 
     /// Returns whether a new value is in use.
     fn replace_if_changed(&self, is_requested: bool) -> Result<bool, String> {
-        let files = Files::read(self.settings.paths())?;
         let (used, seen) = &mut *self.files.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut files = used.clone();
+        for path in self.settings.paths() {
+            match Files::read(vec![path]) {
+                Ok(one) => files.0.extend(one.0),
+                Err(why) => warn_rate_limited(format!("keeping the previous {}: {why}", S::WHAT)),
+            }
+        }
         // The first half of a bundle that is being written would be valid too.
         let is_stable = std::mem::replace(seen, files.clone()) == files;
         if files == *used || !(is_stable || is_requested) {

@@ -85,7 +85,7 @@ impl Credentials {
 
     /// Returns each certificate in use, with its flag.
     pub fn certificates(&self) -> Vec<(&'static str, Certificate)> {
-        self.files.current().expiring.clone()
+        self.files.current().expiring.certificates.clone()
     }
 
     /// Returns whether this side takes certificates that the other side's CAs sign, whatever their

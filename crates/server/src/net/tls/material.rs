@@ -1,19 +1,18 @@
 //! One valid set of a side's certificates, keys, authorities and revocations.
 
 use crate::base::key_files::{Files, FromFiles, pem};
-use crate::base::limits::{CERTIFICATE_WARNING_INTERVAL, CERTIFICATE_WARNING_TIME};
+use crate::net::tls::expiry::Expiring;
 use crate::net::tls::failures::describe;
 use crate::net::tls::revocations::Revocations;
 use crate::net::tls::trust::Trust;
 use crate::settings::tls::{Side, TlsSettings};
-use cert_path::{Authorities, Certificate, Presenter, Refusal, date, handshake};
+use cert_path::{Authorities, Certificate, Presenter, Refusal, handshake};
 use rustls::client::Resumption;
 use rustls::pki_types::UnixTime;
 use rustls::server::NoServerSessionStorage;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ServerConfig};
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex};
 use tracing::warn;
 
@@ -31,12 +30,9 @@ pub struct Material {
     trust_files: [Option<Vec<u8>>; 2],
     /// The certificates with which the member accepts and dials.
     own: [Arc<CertifiedKey>; 2],
-    /// The certificates whose expiry is announced, with their flags.
-    pub(super) expiring: Vec<(&'static str, Certificate)>,
+    pub(super) expiring: Expiring,
     /// The reason why peers with the same files would refuse this member, until it is logged.
     flaw: Mutex<Option<String>>,
-    /// The Unix time from which the next warning may be logged.
-    warn_from: AtomicI64,
 }
 
 impl FromFiles for TlsSettings {
@@ -78,7 +74,6 @@ impl FromFiles for TlsSettings {
             dialling: Arc::new(self.dialling(dialling, &trust)?),
             expiring: self.expiring(files),
             flaw: Mutex::new(flaw),
-            warn_from: AtomicI64::new(0),
             trust,
             trust_files,
             own: pairs,
@@ -93,26 +88,7 @@ impl FromFiles for TlsSettings {
         if let Some(why) = current.flaw.lock().ok().and_then(|mut flaw| flaw.take()) {
             warn!("peers with the same CA bundle and flags will refuse this member: {why}");
         }
-        let now = UnixTime::now().as_secs().cast_signed();
-        if now < current.warn_from.load(Ordering::Relaxed) {
-            return;
-        }
-        for (flag, certificate) in &current.expiring {
-            let Certificate { subject, valid: (from, until), .. } = certificate;
-            // Tools that renew certificates do so with a third of the lifetime left.
-            let notice = ((until - from) / 5).min(CERTIFICATE_WARNING_TIME.as_secs().cast_signed());
-            match certificate.check_validity(now) {
-                Err(why) => warn!("--{flag}: {why}"),
-                Ok(()) if until - now > notice => continue,
-                Ok(()) => warn!(
-                    "--{flag}: the certificate {subject:?} expires at {}; replace the file, which \
-                     needs no restart",
-                    date(*until)
-                ),
-            }
-            let interval = CERTIFICATE_WARNING_INTERVAL.as_secs().cast_signed();
-            current.warn_from.store(now + interval, Ordering::Relaxed);
-        }
+        current.expiring.warn();
     }
 }
 
@@ -152,11 +128,12 @@ impl TlsSettings {
                     Err(format!("the certificate is for {:?}, not for {host:?}", leaf.hosts()))
                 }
             };
+            let sent = pair.cert.iter().filter_map(|der| Certificate::parse(der).ok());
             let all = [
                 path(None),
                 path(Some(UnixTime::now())),
                 trust.allowed.check(&leaf),
-                revocations.check(&leaf),
+                revocations.check_chain(sent.collect(), authorities),
             ];
             let all = all.into_iter().chain(hosts.iter().map(covers));
             checks.extend(all.map(|check| check.map_err(|why| files.blame(flag, &why))));
@@ -266,14 +243,10 @@ impl TlsSettings {
     }
 
     /// Lists the certificates in the files that flags name; those of the system are left out.
-    fn expiring(&self, files: &Files) -> Vec<(&'static str, Certificate)> {
+    fn expiring(&self, files: &Files) -> Expiring {
         let flags = self.side.flags();
         let ca = self.requires_certificate.then_some(flags.ca);
-        let of_flag = |flag| {
-            let all = files.parse(flag, pem::certificates).ok().flatten().unwrap_or_default();
-            all.into_iter().filter_map(move |der| Some((flag, Certificate::parse(&der).ok()?)))
-        };
         let named = [Some(flags.cert), flags.dial.map(|(cert, _)| cert), ca];
-        named.into_iter().flatten().flat_map(of_flag).collect()
+        Expiring::of(files, named.into_iter().flatten())
     }
 }

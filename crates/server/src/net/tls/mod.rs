@@ -1,6 +1,7 @@
 //! TLS on the client, peer and metrics ports, and towards peers.
 
 mod credentials;
+mod expiry;
 mod failures;
 mod material;
 mod revocations;
@@ -10,5 +11,6 @@ mod trust;
 
 pub use cert_path::Certificate;
 pub use credentials::{Credentials, Protocols};
+pub use expiry::SourceCertificates;
 pub use revocations::Revocations;
 pub use socket::TlsSocket;

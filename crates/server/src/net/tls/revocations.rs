@@ -1,7 +1,7 @@
 //! Certificate revocation lists.
 
 use crate::base::key_files::pem;
-use cert_path::Certificate;
+use cert_path::{Authorities, Certificate};
 use rustls::pki_types::CertificateRevocationListDer;
 use std::collections::{BTreeMap, BTreeSet};
 use x509_parser::prelude::{CertificateRevocationList, FromDer as _};
@@ -35,8 +35,25 @@ impl Revocations {
         }
     }
 
-    /// Fails for a certificate that a list names.
-    pub(super) fn check(&self, certificate: &Certificate) -> Result<(), String> {
+    /// Fails if a list names a certificate of a chain, or an intermediate CA above it in the bundle.
+    pub(super) fn check_chain(
+        &self,
+        mut chain: Vec<Certificate>,
+        authorities: &Authorities,
+    ) -> Result<(), String> {
+        // A root cannot revoke itself, and may share its serial number with a certificate that it has revoked.
+        let mut intermediates: Vec<_> =
+            authorities.fields().filter(|it| it.subject != it.issuer).collect();
+        while let Some(certificate) = chain.pop() {
+            self.check(&certificate)?;
+            chain.extend(
+                intermediates.extract_if(.., |it| it.subject == certificate.issuer).cloned(),
+            );
+        }
+        Ok(())
+    }
+
+    fn check(&self, certificate: &Certificate) -> Result<(), String> {
         let Certificate { subject, issuer, serial, .. } = certificate;
         if self.0.get(issuer).is_some_and(|serials| serials.contains(serial)) {
             let serial: String = serial.iter().map(|byte| format!("{byte:02X}")).collect();

@@ -34,19 +34,9 @@ impl Trust {
         let leaf = Certificate::parse(chain.0)?;
         let Some(authorities) = &self.authorities else { return Ok(leaf) };
         authorities.verify(chain, presenter, now)?;
-        self.revocations.check(&leaf).map_err(refusal)?;
-        let mut above = vec![leaf.issuer.clone()];
-        for certificate in chain.1 {
-            let certificate = Certificate::parse(certificate)?;
-            self.revocations.check(&certificate).map_err(refusal)?;
-            above.push(certificate.issuer);
-        }
-        // A client may leave out an intermediate that is in the bundle. A root cannot revoke itself,
-        // and may share its serial number with a certificate that it has revoked.
-        let intermediates = authorities.fields().filter(|it| it.subject != it.issuer);
-        for issuer in intermediates.filter(|it| above.contains(&it.subject)) {
-            self.revocations.check(issuer).map_err(refusal)?;
-        }
+        let sent = chain.1.iter().map(|it| Certificate::parse(it)).chain([Ok(leaf.clone())]);
+        let sent = sent.collect::<Result<_, _>>()?;
+        self.revocations.check_chain(sent, authorities).map_err(refusal)?;
         self.allowed.check(&leaf).map_err(refusal)?;
         Ok(leaf)
     }

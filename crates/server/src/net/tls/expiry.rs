@@ -1,0 +1,74 @@
+//! Warnings about certificates that expire.
+
+use crate::base::key_files::{Files, FromFiles, pem};
+use crate::base::limits::{CERTIFICATE_WARNING_INTERVAL, CERTIFICATE_WARNING_TIME};
+use cert_path::{Certificate, date};
+use rustls::pki_types::UnixTime;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicI64, Ordering};
+use tracing::warn;
+
+/// The certificates whose expiry is announced.
+pub struct Expiring {
+    /// Each certificate, with its flag.
+    pub certificates: Vec<(&'static str, Certificate)>,
+    /// The Unix time from which the next warning may be logged.
+    warn_from: AtomicI64,
+}
+
+/// The files of `--follow-cert` and `--follow-cacert`, by flag. Each new connection to the source reads
+/// them itself, so they are watched only for their expiry.
+pub struct SourceCertificates(pub Vec<(&'static str, PathBuf)>);
+
+impl Expiring {
+    /// Lists the certificates in the files of these flags.
+    pub(super) fn of(files: &Files, flags: impl Iterator<Item = &'static str>) -> Expiring {
+        let of_flag = |flag| {
+            let all = files.parse(flag, pem::certificates).ok().flatten().unwrap_or_default();
+            all.into_iter().filter_map(move |der| Some((flag, Certificate::parse(&der).ok()?)))
+        };
+        Expiring { certificates: flags.flat_map(of_flag).collect(), warn_from: AtomicI64::new(0) }
+    }
+
+    /// Logs the certificates that are invalid or about to expire, unless that was done lately.
+    pub(super) fn warn(&self) {
+        let now = UnixTime::now().as_secs().cast_signed();
+        if now < self.warn_from.load(Ordering::Relaxed) {
+            return;
+        }
+        for (flag, certificate) in &self.certificates {
+            let Certificate { subject, valid: (from, until), .. } = certificate;
+            // Tools that renew certificates do so with a third of the lifetime left.
+            let notice = ((until - from) / 5).min(CERTIFICATE_WARNING_TIME.as_secs().cast_signed());
+            match certificate.check_validity(now) {
+                Err(why) => warn!("--{flag}: {why}"),
+                Ok(()) if until - now > notice => continue,
+                Ok(()) => warn!(
+                    "--{flag}: the certificate {subject:?} expires at {}; replace the file, which \
+                     needs no restart",
+                    date(*until)
+                ),
+            }
+            let interval = CERTIFICATE_WARNING_INTERVAL.as_secs().cast_signed();
+            self.warn_from.store(now + interval, Ordering::Relaxed);
+        }
+    }
+}
+
+impl FromFiles for SourceCertificates {
+    type Value = Expiring;
+    const WHAT: &str = "certificates for the source";
+
+    fn paths(&self) -> Vec<(String, PathBuf)> {
+        self.0.iter().map(|(flag, path)| ((*flag).to_owned(), path.clone())).collect()
+    }
+
+    fn build(&self, files: &Files, _: Option<&Expiring>) -> Result<Expiring, String> {
+        self.0.iter().try_for_each(|(flag, _)| files.parse(flag, pem::certificates).map(drop))?;
+        Ok(Expiring::of(files, self.0.iter().map(|(flag, _)| *flag)))
+    }
+
+    fn warn(&self, current: &Expiring) {
+        current.warn();
+    }
+}
