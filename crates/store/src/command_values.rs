@@ -5,6 +5,7 @@
 //! compares, and returns their results instead of the bytes. They stay with the command, so that no
 //! eviction can starve it.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
@@ -23,6 +24,8 @@ use crate::view::{View, holds_for, satisfies};
 #[derive(Debug, Default)]
 pub struct CommandValues {
     source: Source,
+    /// Whether the command must be applied, and can no longer be refused.
+    is_committed: bool,
     /// The compares that are false, by version and operand.
     failed: BTreeMap<(Address, Bytes), Vec<CompareResult>>,
     kept: BTreeMap<Address, Bytes>,
@@ -68,7 +71,16 @@ impl CommandValues {
             {
                 result == CompareResult::NotEqual
             }
-            (value, _) => satisfies(self.read(value)?.cmp(given), result),
+            (value, _) => {
+                // Once no member has the bytes, the checksum must do, or no later entry is ever applied.
+                let is_given =
+                    self.is_committed && value.unread().is_some_and(|it| it.stub.matches(given));
+                let order = match self.read(value) {
+                    Err(lost) if is_given && lost.error == ReadError::Lost => Ordering::Equal,
+                    read => read?.cmp(given),
+                };
+                satisfies(order, result)
+            }
         };
         if !holds && self.source == Source::Disk {
             self.failed.entry((record.at, given.clone())).or_default().push(result);
@@ -104,12 +116,16 @@ impl ValueRequest {
         ValueRequest(Box::new((view, command)))
     }
 
-    /// Reads what the command needs, and no more than its limits allow. This may wait for the disk.
+    /// Reads what a committed command needs, within its limits. This may wait for the disk.
     ///
     /// # Errors
     /// When a value cannot be read.
     pub fn read(&self) -> Result<CommandValues, Unreadable> {
-        let ((view, command), mut values) = (&*self.0, CommandValues::from_disk());
+        self.read_into(CommandValues { is_committed: true, ..CommandValues::from_disk() })
+    }
+
+    fn read_into(&self, mut values: CommandValues) -> Result<CommandValues, Unreadable> {
+        let (view, command) = &*self.0;
         match view.preflight(command, &mut CostMeter::new(view.cost_limits), &mut values) {
             Err(Refusal::Unreadable(value)) => return Err(*value),
             Err(refusal) => {
@@ -133,7 +149,7 @@ impl ValueRequest {
         if let Command::Txn(txn) = command {
             view.charge_compared(txn, &mut { CostLimits::COMPARED_BYTES_MAX })?;
         }
-        self.read()?;
+        self.read_into(CommandValues::from_disk())?;
         Ok(view.read_single_keys(command, Source::Disk).map(drop)?)
     }
 }

@@ -113,8 +113,8 @@ pub use selection::{SORTED_KEY_BYTES, Selection};
 pub use separate::{Moves, ValueSection, Warming, block_of, stored_versions};
 pub use span::Span;
 pub use values::{
-    Cache, HasValues, PeerValues, Peers, Purpose, ReadError, Scratch, Unreadable, Usage, Value,
-    ValueFile, ValueRef,
+    Cache, HasValues, PeerValues, Peers, Purpose, ReadError, Scratch, Stub, Unreadable, Usage,
+    Value, ValueFile, ValueRef,
 };
 pub use view::{Tally, View};
 

@@ -79,6 +79,14 @@ impl Value {
         self.len() == 0
     }
 
+    /// Returns the length and the checksum, without reading the value.
+    pub fn stub(&self) -> Stub {
+        match self {
+            Value::Read(bytes) => Stub::of(bytes),
+            Value::Unread(value) => value.stub,
+        }
+    }
+
     /// Returns the reference, unless the value was read.
     pub fn unread(&self) -> Option<&ValueRef> {
         match self {

@@ -214,7 +214,8 @@ impl<D: Disk> CheckpointFiles<D> {
         incoming.bytes = Vec::new();
         // Durable before its state is made, beside the one in use: a member that has not enough memory for both
         // starts again from this one.
-        let manifest = Manifest { is_received: true, ..manifest };
+        let mut manifest = Manifest { is_received: true, ..manifest };
+        self.keep_lost_values(&mut manifest, &own);
         self.write_manifest(&manifest)?;
         if !self.fits_beside(&manifest, own.memory()) {
             return Ok(CheckpointEvent::Misfit(Misfit::MemoryForBoth));
@@ -235,6 +236,18 @@ impl<D: Disk> CheckpointFiles<D> {
                 }
             }
         }
+    }
+
+    /// Keeps this member's copies of the values that a peer's checkpoint lacks: the files that have
+    /// them, and the bytes of those that no file has yet.
+    fn keep_lost_values(&mut self, manifest: &mut Manifest, own: &store::View) {
+        manifest.files.iter_mut().for_each(|file| self.note_origins(file));
+        let files = self.kept.last().into_iter().flat_map(|newest| &newest.files);
+        let written = files.flat_map(|file| file.blocks.iter().copied()).max();
+        let lost = manifest.files.iter().flat_map(|file| &file.lost);
+        let unwritten = lost.filter(|at| Some(store::block_of(**at)) > written);
+        self.unwritten_lost
+            .extend(unwritten.filter_map(|at| own.values_for_peer(&[*at])).flatten());
     }
 
     /// Looks for data files that were here and are damaged. Returns whether there are any.

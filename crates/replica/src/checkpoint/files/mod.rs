@@ -81,6 +81,8 @@ pub struct CheckpointFiles<D: Disk> {
     spares_views: bool,
     /// The blocks whose values have moved since the last checkpoint that was reported.
     moved: Vec<u64>,
+    /// The values that a received checkpoint lacks, and that this member had only in memory, by address.
+    unwritten_lost: BTreeMap<u64, bytes::Bytes>,
 }
 
 /// The checkpoints in a member's directory, what was made of the newest that can be read, and a line for each that cannot.
@@ -123,6 +125,7 @@ impl<D: Disk> CheckpointFiles<D> {
             values: ValueFiles::new(disk.clone()),
             spares_views: true,
             moved: Vec::new(),
+            unwritten_lost: BTreeMap::new(),
             disk,
             cluster,
             file_bytes,
@@ -168,11 +171,16 @@ impl<D: Disk> CheckpointFiles<D> {
         &self.values.cache
     }
 
-    fn note_lost(&self) {
+    fn note_lost(&mut self) {
         let files = self.kept.last().into_iter().flat_map(|newest| &newest.files);
-        let origins = files.clone().flat_map(|file| &file.origins).cloned().collect();
-        let origins = Arc::new(Origins { disk: self.disk.clone(), files: origins });
-        self.cache().set_lost(files.flat_map(|file| &file.lost).copied().collect(), origins);
+        let lost: Vec<u64> = files.clone().flat_map(|file| &file.lost).copied().collect();
+        self.unwritten_lost.retain(|address, _| lost.contains(address));
+        let origins = Origins {
+            disk: self.disk.clone(),
+            files: files.flat_map(|file| &file.origins).cloned().collect(),
+            unwritten: self.unwritten_lost.clone(),
+        };
+        self.cache().set_lost(lost, Arc::new(origins));
     }
 
     /// Renames the manifests that cannot be used. Until the next checkpoint removes them,

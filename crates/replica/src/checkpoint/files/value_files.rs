@@ -3,6 +3,7 @@
 use crate::checkpoint::files::{
     check_file, damaged, data_name, in_file, read_data_file, read_unless_removed,
 };
+use bytes::Bytes;
 use hash64::Hasher;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -96,6 +97,8 @@ impl<D: Disk> Drop for Handle<D> {
 pub(super) struct Origins<D: Disk> {
     pub(super) disk: D,
     pub(super) files: Vec<DataFile>,
+    /// The lost values that are in memory, by address.
+    pub(super) unwritten: BTreeMap<u64, Bytes>,
 }
 
 impl<D: Disk> Peers for Origins<D> {
@@ -103,7 +106,9 @@ impl<D: Disk> Peers for Origins<D> {
         let has_block = |file: &&DataFile| {
             addresses.iter().any(|at| file.blocks.contains(&store::block_of(*at)))
         };
-        Box::new(self.files.iter().filter(has_block).map(|file| {
+        let in_memory =
+            addresses.iter().filter_map(|at| Some((*at, self.unwritten.get(at)?.clone())));
+        let in_files = self.files.iter().filter(has_block).map(|file| {
             let versions = stored_versions(&self.disk, file).unwrap_or_default().into_iter();
             let wanted =
                 versions.map(|(value, _)| value).filter(|it| addresses.contains(&it.address));
@@ -112,7 +117,8 @@ impl<D: Disk> Peers for Origins<D> {
                     .filter_map(|it| Some((it.address, it.read(Purpose::Rewrite).ok()?)))
                     .collect(),
             )
-        }))
+        });
+        Box::new([Some(in_memory.collect())].into_iter().chain(in_files))
     }
 }
 

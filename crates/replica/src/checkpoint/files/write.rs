@@ -160,7 +160,7 @@ impl<D: Disk> CheckpointFiles<D> {
     }
 
     /// Names the files that had the lost values of a new one, so that they stay.
-    fn note_origins(&self, file: &mut DataFile) {
+    pub(super) fn note_origins(&self, file: &mut DataFile) {
         let before = self.kept.last().map_or(&[][..], |manifest| &manifest.files);
         for old in before.iter().filter(|_| !file.lost.is_empty()) {
             let lost: Vec<&u64> =
@@ -170,6 +170,8 @@ impl<D: Disk> CheckpointFiles<D> {
             file.origins
                 .extend(old.origins.iter().filter(|_| !lost.is_empty()).cloned().chain(own));
         }
+        let mut seen = BTreeSet::new();
+        file.origins.retain(|origin| seen.insert(origin.digest));
     }
 
     /// Puts a checkpoint that was just written in the place of older ones.

@@ -97,7 +97,11 @@ impl Peers for OtherMembers {
         let others = state.known_members.all.iter().filter(|peer| peer.id != state.status.id);
         let mut others: Vec<Member> = others.cloned().collect();
         others.sort_by_key(|peer| !state.connected.contains(&peer.id));
-        Box::new(others.into_iter().map(move |peer| fetch(&member, &peer, addresses)))
+        // On a thread of its own, because a runtime cannot begin within the caller's.
+        Box::new(others.into_iter().map(move |peer| {
+            let (thread, call) = (Builder::new(), || fetch(&member, &peer, addresses));
+            std::thread::scope(|scope| thread.spawn_scoped(scope, call).ok()?.join().ok()?)
+        }))
     }
 }
 
