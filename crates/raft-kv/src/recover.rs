@@ -1,8 +1,6 @@
 //! Combines the surviving data directories of a cluster, and creates a new cluster from the most
 //! up-to-date one.
 
-mod values;
-
 use replica::{CorruptValues, corrupt_values};
 use replica::{Diagnosis, StorageError, combine, diagnose, readable_after};
 use server::PeerAddresses;
@@ -47,6 +45,8 @@ struct Survivor<'a> {
     is_excluded: bool,
     /// The data files with corrupt values, which a start does not read.
     values: Vec<CorruptValues>,
+    /// The number of values that are corrupt even with the pieces of the others.
+    lost_values: usize,
 }
 
 /// Prints how far each log reaches and what may be lost. With `--new-cluster`, creates the cluster.
@@ -80,7 +80,7 @@ fn recover(options: &Options) -> Result<(), String> {
         .rev()
         .max_by_key(|one| {
             let is_intact = !one.is_completed && one.values.is_empty();
-            (one.diagnosis.has, one.diagnosis.is_whole(), is_intact, Reverse(one.values.len()))
+            (one.diagnosis.has, one.diagnosis.is_whole(), is_intact, Reverse(one.lost_values))
         })
         .expect("one is required");
     let path = best.path.display();
@@ -90,8 +90,7 @@ fn recover(options: &Options) -> Result<(), String> {
     if let Some(warning) = server::unchecked_members(&best.cluster, &PeerAddresses::default()) {
         print(format!("Warning: {warning}."));
     }
-    let others = disks_except(&survivors, best.path);
-    let discarded = [readable_data_lost(best, &survivors)?, values::lost(&best.values, &others)];
+    let discarded = [readable_data_lost(best, &survivors)?, values_lost(best)];
     let discarded = discarded.into_iter().flatten().reduce(|one, other| format!("{one}\n{other}"));
     if !options.new_cluster {
         discarded.into_iter().for_each(print);
@@ -125,7 +124,6 @@ fn force(
     }
     let (others, mut cluster) = (disks_except(survivors, best.path), best.cluster.clone());
     let report = &mut |piece| print(format!("restored {piece}"));
-    values::restore(&best.values, best.locked.disk(), &others, &print)?;
     server::force_new_cluster(&best.locked, &others, report, &mut cluster)
 }
 
@@ -182,6 +180,19 @@ fn readable_data_lost(
     Ok(None)
 }
 
+/// Describes the values that a new cluster from `best` would lack, if there are any.
+fn values_lost(best: &Survivor<'_>) -> Option<String> {
+    (best.lost_values > 0).then(|| {
+        format!(
+            "{} of its values are corrupt, and no other directory has them intact in the same file; \
+             `raft-kv doctor` lists them. Pass the directories of more members, or leave this one \
+             out. To accept the loss, add --discard-readable-data. If a write since the last \
+             checkpoint needs such a value, that write and all later ones are lost too.",
+            best.lost_values
+        )
+    })
+}
+
 impl Survivor<'_> {
     fn read(path: &Path, may_write: bool) -> Result<Survivor<'_>, Box<dyn std::error::Error>> {
         let dir = server::DataDir::existing(path)?;
@@ -190,18 +201,34 @@ impl Survivor<'_> {
         let diagnosis = diagnose(locked.disk())?;
         let is_excluded = server::exclusion(&dir).is_some();
         let mut progress = cli::Progress::new("checking values");
-        // The diagnosis has the cause if this fails.
-        let values = corrupt_values(locked.disk(), &mut |done, total| progress.set(done, total));
-        let mut values = values.unwrap_or_default();
+        let mut values =
+            corrupt_values(locked.disk(), &mut |done, total| progress.set(done, total))
+                // The diagnosis has the cause if its checkpoint cannot be read.
+                .or_else(|error| if diagnosis.is_whole() { Err(error) } else { Ok(Vec::new()) })?;
         values.retain(|file| !file.versions.is_empty());
-        Ok(Survivor { path, locked, cluster, diagnosis, is_completed: false, is_excluded, values })
+        let (is_completed, lost_values) = Default::default();
+        Ok(Survivor {
+            path,
+            locked,
+            cluster,
+            diagnosis,
+            is_completed,
+            is_excluded,
+            values,
+            lost_values,
+        })
     }
 
     /// Diagnoses the directory as it would be with the pieces of the `others`. Changes no file.
     fn predict(&mut self, others: &[FileDisk]) -> Result<(), StorageError> {
+        if !self.diagnosis.needs_others && self.values.is_empty() {
+            return Ok(());
+        }
+        let overlay = OverlayDisk::new(self.locked.disk().clone());
+        combine(&overlay, others, &mut drop)?;
+        let left = corrupt_values(&overlay, &mut |_, _| {}).unwrap_or_default();
+        self.lost_values = left.iter().map(|file| file.versions.len()).sum();
         if self.diagnosis.needs_others {
-            let overlay = OverlayDisk::new(self.locked.disk().clone());
-            combine(&overlay, others, &mut drop)?;
             let damages = std::mem::take(&mut self.diagnosis.damages);
             self.diagnosis = Diagnosis { damages, ..diagnose(&overlay)? };
             self.is_completed = !self.diagnosis.needs_others;
@@ -265,8 +292,11 @@ fn what_may_be_lost(best: &Survivor<'_>, survivors: &[Survivor<'_>]) -> String {
     let missing: Vec<String> =
         voters.clone().filter(|id| !is_whole(*id)).map(|id| label(members, id)).collect();
     if 2 * missing.len() < voters.clone().count() {
-        return "These directories hold a majority of the voters in its member list, so start them \
-                normally. No new cluster is needed, and no data is lost.".to_owned();
+        let loss = if best.lost_values == 0 { ", and no data is lost" } else { "" };
+        return format!(
+            "These directories hold a majority of the voters in its member list, so start them \
+             normally. No new cluster is needed{loss}."
+        );
     }
     if voters.count() == 1 && best.diagnosis.needs_others {
         return format!("Any writes after index {} are lost.", best.diagnosis.has.index);

@@ -16,7 +16,7 @@ use crate::state::schedule::Schedule;
 use raft::{Index, Lineage, LogBase, Membership, Position, Term};
 use std::io;
 use std::sync::Arc;
-use store::Revision;
+use store::{ReadError, Revision, Unreadable};
 use wal::{Disk, Identity, LockedDisk, Options, Wal};
 
 /// Bytes of the log that are read at once.
@@ -24,7 +24,8 @@ const READ_BYTES: usize = 4 << 20;
 
 /// Makes `own` the only member of a new cluster, durably, and returns the new list and the revision of its store. `first`
 /// are the members with which its log begins, and `draw` is a number that nobody has drawn before. Of a damaged log all
-/// is given up that follows the first damage. The new cluster begins in `term_min` or later.
+/// is given up that follows the first damage, or an entry that needs a lost value: the caller must have
+/// had that accepted. The new cluster begins in `term_min` or later.
 ///
 /// # Errors
 /// The disk's, and those of [`Storage::start`].
@@ -51,14 +52,10 @@ pub fn force_new_cluster<D: Disk>(
     let Started { storage, mut checkpoints, restored: Restored { log, state, cache, .. }, .. } =
         started.map_err(io::Error::other)?;
     let mut state = state.unwrap_or_else(|| StateMachine::new(first, &cache));
-    while state.applied().index.0 < last.index {
-        for entry in reader.read(state.applied().index.next().0, last.index, READ_BYTES)? {
-            state.replay(&from_wal(entry)?)?;
-        }
-    }
+    replay(&mut state, &reader, last.index)?;
     let term = log.hard_state.term.next().max(term_min);
     let base = LogBase {
-        position: Position::new(term, state.applied().index.next()),
+        position: Position::new(term, state.applied().index.max(Index(last.index)).next()),
         admitted: [(own.id, log.incarnation)].into(),
         history: draw.max(1),
         lineage: Lineage::default(),
@@ -87,6 +84,23 @@ pub fn force_new_cluster<D: Disk>(
     // The log begins anew after it.
     start().map_err(io::Error::other)?;
     Ok((members, revision))
+}
+
+/// Applies the log up to the entry `last`, or up to the first one that needs a lost value.
+fn replay<D: Disk>(state: &mut StateMachine, log: &wal::Reader<D>, last: u64) -> io::Result<()> {
+    let is_of_lost_value = |error: &io::Error| {
+        let value = error.get_ref().and_then(|it| it.downcast_ref::<Unreadable>());
+        value.is_some_and(|it| it.error == ReadError::Lost)
+    };
+    while state.applied().index.0 < last {
+        for entry in log.read(state.applied().index.next().0, last, READ_BYTES)? {
+            match state.replay(&from_wal(entry)?) {
+                Err(error) if is_of_lost_value(&error) => return Ok(()),
+                replayed => replayed?,
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Returns the list in which all members but this one are gone.

@@ -41,8 +41,12 @@ pub fn force_new_cluster(
     };
     let own = cluster.known.get(cluster.own.into()).ok_or_else(was_removed)?;
     let draw = random_u64()?;
-    if is_damaged(data_dir).map_err(at)? {
+    let is_damaged = is_damaged(data_dir).map_err(at)?;
+    if is_damaged {
         keep_copy(data_dir, &data_dir.join(format!("damaged-{draw:x}"))).map_err(at)?;
+    }
+    // The others may have values that are corrupt here.
+    if is_damaged || !others.is_empty() {
         let combined = replica::combine(locked.disk(), others, report);
         combined.map_err(|error| StartError::Storage { path: data_dir.to_owned(), error })?;
     }
@@ -79,6 +83,12 @@ pub(super) fn follow_flag(
         return Err(at(io::Error::other(
             "its log is corrupt; run `raft-kv recover` to see what can be recovered",
         )));
+    }
+    let corrupt = replica::corrupt_values(locked.disk(), &mut |_, _| {}).map_err(at)?;
+    if let count @ 1.. = corrupt.iter().map(|file| file.versions.len()).sum::<usize>() {
+        return Err(at(io::Error::other(format!(
+            "{count} of its values are corrupt; pass the directories of all members to `raft-kv recover`"
+        ))));
     }
     if let Some(warning) = unchecked_members(cluster, addresses) {
         warn!("{warning}");
