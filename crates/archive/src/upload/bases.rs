@@ -51,7 +51,7 @@ impl<M: Member> Uploader<'_, M> {
         let Some(base) = tail.usable_base() else { return Ok(Some(tail.unbroken_after)) };
         let age = Duration::from_secs(self.member.unix_time().as_secs().abs_diff(base.second));
         let is_old = age >= self.schedule.base_interval().max(Duration::from_secs(2));
-        if tail.revision > base.revision && is_old || self.has_old_key.get() {
+        if tail.revision > base.revision && is_old || self.is_base_outdated.get() {
             return Ok(Some(tail.index));
         }
         // So many entries bring a checkpoint by themselves.
@@ -98,7 +98,7 @@ impl<M: Member> Uploader<'_, M> {
             }
             sleep(POLL).await;
         };
-        self.refuse_lost(manifest.files().iter().map(|file| file.lost.len()).sum())?;
+        self.refuse_lost(lost_values(&manifest))?;
         // Or a new leader would continue after this base, and leave a gap before it. The first base
         // waits for a segment, so that every later leader finds the history and begins no other.
         while self.tail().index < name.index || self.tail().end() == Index(0) {
@@ -118,8 +118,8 @@ impl<M: Member> Uploader<'_, M> {
             return Ok(());
         }
         Err(io::Error::other(format!(
-            "no base is uploaded while the cluster has lost {values} values, so that the archive keeps \
-             them; new writes are still archived. Overwrite or delete their keys, and compact"
+            "no base is uploaded while the cluster has lost {values} values, which an earlier base may \
+             have; new writes are still archived. Overwrite or delete their keys, and compact"
         )))
     }
 
@@ -134,7 +134,7 @@ impl<M: Member> Uploader<'_, M> {
         }
         self.base_bytes.set(Some(data_bytes(manifest.files())));
         self.entry_bytes.set(0);
-        self.has_old_key.set(false);
+        self.is_base_outdated.set(lost_values(manifest) > 0);
         self.change_tail(|tail| tail.base = tail.base.max(Some(name)));
         if is_full {
             self.reporter
@@ -189,4 +189,9 @@ impl<M: Member> Uploader<'_, M> {
 
 pub(super) fn data_bytes(files: &[DataFile]) -> u64 {
     files.iter().fold(0, |sum, file| file.len.saturating_add(sum))
+}
+
+/// Returns the number of values that a checkpoint lacks.
+pub(super) fn lost_values(manifest: &CheckpointManifest) -> usize {
+    manifest.files().iter().map(|file| file.lost.len()).sum()
 }

@@ -3,6 +3,7 @@
 //! The leader's clock alone never expires a base. The store's modification times must agree, or the
 //! leader's monotonic clock.
 
+use super::bases::lost_values;
 use super::member::{Member, confirm_leadership};
 use super::uploader::Uploader;
 use crate::keys::lacks_key;
@@ -86,6 +87,10 @@ impl<M: Member> Uploader<'_, M> {
             let Some(base) = if_intact(self.history.get_base(name).await)? else {
                 return Ok(false);
             };
+            // Only earlier objects have those values.
+            if lost_values(&base.manifest) > 0 {
+                return Ok(false);
+            }
             let present = self.data_objects().await?;
             for file in base.files {
                 if !present.contains(&file) || self.fault_of_file(file).await?.is_some() {

@@ -1,7 +1,7 @@
 //! Lists the whole history from time to time: finds missing data files and the restorable ranges,
 //! and then expires and merges objects.
 
-use super::bases::data_bytes;
+use super::bases::{data_bytes, lost_values};
 use super::member::Member;
 use super::retention::Ages;
 use super::status::Task;
@@ -68,7 +68,8 @@ impl<M: Member> Uploader<'_, M> {
             }
         }
         if self.tail().base == Some(name) {
-            self.has_old_key.set(base.key != self.history.key());
+            self.is_base_outdated
+                .set(base.key != self.history.key() || lost_values(&base.manifest) > 0);
             self.base_bytes.set(Some(data_bytes(base.manifest.files())));
             self.change_tail(|_| {});
         }

@@ -29,8 +29,8 @@ pub(super) struct Uploader<'a, M> {
     pub(super) base_bytes: Cell<Option<u64>>,
     /// The length of the entries that this leader has uploaded since.
     pub(super) entry_bytes: Cell<u64>,
-    /// Whether the newest base has another key than new objects.
-    pub(super) has_old_key: Cell<bool>,
+    /// Whether the newest base has another key than new objects, or lacks values.
+    pub(super) is_base_outdated: Cell<bool>,
     /// The data files that are corrupt, and that the member no longer has.
     pub(super) corrupt: RefCell<BTreeSet<DataName>>,
     /// The data files that were read in the current or last pass of the scrub.
@@ -70,7 +70,7 @@ impl<'a, M: Member> Uploader<'a, M> {
             tail: Cell::new(tail),
             base_bytes: Cell::default(),
             entry_bytes: Cell::default(),
-            has_old_key: Cell::default(),
+            is_base_outdated: Cell::default(),
             corrupt: RefCell::default(),
             verified: RefCell::default(),
             survey_due: Notify::new(),

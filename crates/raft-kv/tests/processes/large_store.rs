@@ -1,18 +1,16 @@
 //! Stores that exceed the memory limit, and whose values therefore come from the disk.
 
 mod commands;
+mod corruption;
 
-use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 
 use bytes::Bytes;
-use prost::Message as _;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use proto::etcdserverpb::request_op::Request;
 use raft_kv_client::{Client, Event, Watch};
 use splitmix64::SplitMix64;
-use tonic::Code;
 
 use crate::monitoring::sum;
 use crate::support::archive::{
@@ -275,173 +273,5 @@ fn archive_beyond_the_cache_of_its_commands_is_verified_restored_and_undeleted()
         cluster.members[0].start();
         cluster.wait_until_serving().await;
         data.assert_ranges(&connect(&cluster.members[0])).await;
-    });
-}
-
-/// Starts a cluster whose values are all in data files.
-async fn start_with_files(size: usize, data: Data) -> Cluster {
-    let cluster = Cluster::start(Kind::RaftKv, size, &[]).await;
-    let revision = data.fill(&cluster.members[0]).await;
-    for member in &cluster.members {
-        hash(member, revision).await;
-        let defragment = pb::DefragmentRequest {}.encode_to_vec().into();
-        connect(member).call("/etcdserverpb.Maintenance/Defragment", defragment).await.unwrap();
-    }
-    cluster
-}
-
-/// Stops a member, and flips a bit of a value in its data files.
-fn corrupt(member: &mut Member, value: &[u8]) {
-    member.terminate();
-    let position =
-        |path: &PathBuf| std::fs::read(path).unwrap().windows(9).position(|it| it == &value[..9]);
-    let (path, at) =
-        data_files(member).into_iter().find_map(|it| position(&it).map(|at| (it, at))).unwrap();
-    let file = std::fs::File::options().write(true).open(path).unwrap();
-    file.write_all_at(&[value[100] ^ 1], at as u64 + 100).unwrap();
-}
-
-async fn doctor(member: &Member) -> std::process::Output {
-    crate::support::archive::run(&[], &format!("doctor {}", member.data_dir().display())).await
-}
-
-#[test]
-fn corrupt_value_is_served_and_repaired_from_a_peer() {
-    block_on(async {
-        let data = Data { keys: 200, value_bytes: 4096 };
-        let mut cluster = start_with_files(3, data).await;
-        let member = &mut cluster.members[1];
-        corrupt(member, &data.value(70));
-        assert_prints(&doctor(member).await, false, &["\"key0000070\"", "from the other members"]);
-        member.start();
-        wait_until_member_serves(member).await;
-        assert!(connect(member).range(get(70)).await.unwrap().kvs[0].value == data.value(70));
-        until("the file is rewritten", async || doctor(member).await.status.success()).await;
-        assert_eq!(sum(member, &["raftkv_values_lost"]), 0.0);
-        assert!(sum(member, &["raftkv_values_fetched_total"]) >= 1.0);
-    });
-}
-
-#[test]
-fn value_that_no_member_has_fails_only_its_own_reads_until_it_is_overwritten() {
-    block_on(async {
-        let data = Data { keys: 200, value_bytes: 4096 };
-        let mut cluster = start_with_files(1, data).await;
-        corrupt(&mut cluster.members[0], &data.value(70));
-        cluster.members[0].start();
-        cluster.wait_until_serving().await;
-        let connection = connect(&cluster.members[0]);
-        let compare = vec![value_compare((70, Bytes::new()), CompareResult::Equal, data.value(70))];
-        let put = pb::PutRequest { key: key(70), value: data.value(70), ..Default::default() };
-        let txn = pb::TxnRequest {
-            compare,
-            success: vec![op(Request::RequestPut(put.clone()))],
-            failure: vec![],
-        };
-        for error in
-            [connection.range(get(70)).await.unwrap_err(), connection.txn(txn).await.unwrap_err()]
-        {
-            assert!(
-                error.code() == Code::DataLoss && error.message().contains("key0000070"),
-                "{error}"
-            );
-        }
-        until("the loss is reported", async || {
-            sum(&cluster.members[0], &["raftkv_values_lost"]) == 1.0
-        })
-        .await;
-
-        assert!(sum(&cluster.members[0], &["raftkv_value_read_failures_total"]) >= 1.0);
-
-        let joiner = cluster.add();
-        joiner.start();
-        wait_until_member_serves(joiner).await;
-        assert!(connect(joiner).range(get(71)).await.unwrap().kvs[0].value == data.value(71));
-        let revision = connection.put(put).await.unwrap().header.unwrap().revision;
-        stdout(client(&cluster, &format!("compact {revision}")).await);
-        stdout(client(&cluster, "defrag").await);
-        assert_eq!(connection.range(all_keys()).await.unwrap().kvs.len(), 200);
-        assert_eq!(sum(&cluster.members[0], &["raftkv_values_lost"]), 0.0);
-    });
-}
-
-#[test]
-fn recovery_takes_a_corrupt_value_from_another_directory() {
-    block_on(async {
-        let data = Data { keys: 200, value_bytes: 4096 };
-        let mut cluster = start_with_files(2, data).await;
-        corrupt(&mut cluster.members[0], &data.value(70));
-        cluster.members[1].kill();
-        let [bad, good] = [0, 1].map(|n| cluster.members[n].data_dir().display().to_string());
-        let recover = async |directories: &str| {
-            crate::support::archive::run(&[], &format!("recover {directories} --new-cluster")).await
-        };
-        assert_prints(&recover(&bad).await, false, &["1 of its values are corrupt"]);
-        let printed = stdout(recover(&format!("{bad} {good}")).await);
-        let chosen = usize::from(printed.contains(&format!("{good} is the most up to date")));
-        let member = &mut cluster.members[chosen];
-        member.start();
-        wait_until_member_serves(member).await;
-        assert!(connect(member).range(get(70)).await.unwrap().kvs[0].value == data.value(70));
-    });
-}
-
-#[test]
-fn archive_keeps_a_value_that_the_cluster_has_lost() {
-    block_on(async {
-        let (folder, data) = (tempfile::tempdir().unwrap(), Data { keys: 200, value_bytes: 4096 });
-        let archive = Archive::in_directory(folder.path());
-        let mut cluster = archive.start_cluster(1).await;
-        until_archived(&cluster, data.fill(&cluster.members[0]).await, "").await;
-        stdout(client(&cluster, "defrag").await);
-        corrupt(&mut cluster.members[0], &data.value(70));
-        cluster.members[0].start();
-        cluster.wait_until_serving().await;
-        let member = &cluster.members[0];
-        connect(member).range(get(70)).await.unwrap_err();
-        until("the loss is reported", async || sum(member, &["raftkv_values_lost"]) == 1.0).await;
-        assert_prints(&client(&cluster, "backup now").await, false, &["no base is uploaded"]);
-        let revision = put(&cluster, "later 1").await;
-        until("the write is archived", async || {
-            crate::support::archive::status(&cluster, "").await["archivedRevision"] == revision
-        })
-        .await;
-        cluster.members[0].kill();
-        stdout(archive.restore(&cluster.members[0], "").await);
-        cluster.members[0].start();
-        cluster.wait_until_serving().await;
-        let restored = connect(&cluster.members[0]).range(get(70)).await.unwrap();
-        assert!(restored.kvs[0].value == data.value(70));
-    });
-}
-
-#[test]
-fn values_of_a_file_that_was_missing_for_a_while_come_back() {
-    block_on(async {
-        // The newest values are in the manifest or fill the cache, so the oldest file is not cached.
-        let data = Data { keys: 400, value_bytes: 64 << 10 };
-        let mut cluster = start_with_files(1, data).await;
-        let member = &mut cluster.members[0];
-        member.terminate();
-        member.flags.push("--memory-limit=64MiB".to_owned());
-        member.start();
-        wait_until_member_serves(member).await;
-        let has_first =
-            |path: &PathBuf| std::fs::read(path).unwrap().windows(9).any(|it| it == b"<0000000>");
-        let (path, away) = (
-            data_files(member).into_iter().find(has_first).unwrap(),
-            member.files_dir().join("away"),
-        );
-        std::fs::rename(&path, &away).unwrap();
-        assert_eq!(connect(member).range(get(0)).await.unwrap_err().code(), Code::DataLoss);
-        until("the loss is recorded", async || sum(member, &["raftkv_values_lost"]) > 0.0).await;
-        std::fs::rename(&away, &path).unwrap();
-        assert!(connect(member).range(get(0)).await.unwrap().kvs[0].value == data.value(0));
-        member.terminate();
-        member.start();
-        wait_until_member_serves(member).await;
-        until("the values are stored again", async || sum(member, &["raftkv_values_lost"]) == 0.0)
-            .await;
-        assert_prints(&doctor(member).await, true, &[]);
     });
 }

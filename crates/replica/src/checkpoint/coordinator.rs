@@ -319,12 +319,17 @@ impl Checkpoints {
             CheckpointEvent::Written(Written { at, repairs: true, .. }, _) => {
                 self.writing.end();
                 self.note_checkpoint(context, at.index);
+                // An intact log stays for the archive, which may lack its last entries.
+                let removable = match self.repair.suspects_log {
+                    true => at.index,
+                    false => self.retention.removable(at.index, context.now),
+                };
                 if let Some(later) =
                     self.repair.on_written(at.index, context.node.status().last.index)
                 {
                     self.on_damage(context, later);
                 }
-                cut_log(context, at.index, outbox);
+                cut_log(context, removable, outbox);
             }
             CheckpointEvent::Written(written, _) if self.reclaiming.is_running() => {
                 self.on_reclaimed(context, &written, outbox);

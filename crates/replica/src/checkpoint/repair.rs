@@ -19,6 +19,8 @@ pub(super) struct Repair {
     files: BTreeMap<u64, String>,
     /// The files that the last attempt has covered.
     attempted: BTreeSet<u64>,
+    /// Whether corruption was reported elsewhere than in a data file, so that the log must go.
+    pub(super) suspects_log: bool,
 }
 
 /// `last` is the last entry of the segment that was ended. All times are ticks.
@@ -40,6 +42,7 @@ impl Repair {
     /// Starts a repair, unless the one in progress has yet to write its checkpoint and therefore
     /// covers this corruption too.
     pub(super) fn report(&mut self, damage: String, timeout: u64) {
+        self.suspects_log |= data_file_in(&damage).is_none();
         self.files.extend(data_file_in(&damage).map(|file| (file, damage.clone())));
         if matches!(self.stage, Stage::Idle | Stage::Waiting { written: Some(_), .. }) {
             (self.damage, self.stage) = (damage, Stage::Reported { timeout });
@@ -98,6 +101,7 @@ impl Repair {
             }
             _ => Stage::Idle,
         };
+        self.suspects_log &= !matches!(self.stage, Stage::Idle);
         self.files.retain(|file, _| !self.attempted.contains(file));
         self.files.values().next().cloned()
     }

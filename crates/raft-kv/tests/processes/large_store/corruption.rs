@@ -1,0 +1,332 @@
+//! Values that are corrupt on the disk: their repair, their loss, and recovery.
+
+use std::os::unix::fs::FileExt as _;
+
+use prost::Message as _;
+use tonic::Code;
+
+use super::*;
+use crate::support::archive::{run, status};
+
+/// Starts a cluster whose values are all in data files.
+async fn start_with_files(size: usize, data: Data) -> Cluster {
+    let cluster = Cluster::start(Kind::RaftKv, size, &[]).await;
+    let revision = data.fill(&cluster.members[0]).await;
+    for member in &cluster.members {
+        hash(member, revision).await;
+        defragment(member).await;
+    }
+    cluster
+}
+
+async fn defragment(member: &Member) {
+    let request = pb::DefragmentRequest {}.encode_to_vec().into();
+    connect(member).call("/etcdserverpb.Maintenance/Defragment", request).await.unwrap();
+}
+
+async fn until_lost(member: &Member, count: f64) {
+    until("the loss is as expected", async || sum(member, &["raftkv_values_lost"]) == count).await;
+}
+
+async fn assert_has(member: &Member, data: Data, number: usize) {
+    assert!(connect(member).range(get(number)).await.unwrap().kvs[0].value == data.value(number));
+}
+
+/// Stops a member, and flips a bit of a value in its data files.
+fn corrupt(member: &mut Member, value: &[u8]) {
+    member.terminate();
+    flip(member, value);
+}
+
+fn flip(member: &Member, value: &[u8]) {
+    let position =
+        |path: &PathBuf| std::fs::read(path).unwrap().windows(9).position(|it| it == &value[..9]);
+    let (path, at) =
+        data_files(member).into_iter().find_map(|it| position(&it).map(|at| (it, at))).unwrap();
+    let file = std::fs::File::options().write(true).open(path).unwrap();
+    file.write_all_at(&[value[100] ^ 1], at as u64 + 100).unwrap();
+}
+
+async fn doctor(member: &Member) -> std::process::Output {
+    run(&[], &format!("doctor {}", member.data_dir().display())).await
+}
+
+#[test]
+fn corrupt_value_is_served_and_repaired_from_a_peer() {
+    block_on(async {
+        let data = Data { keys: 200, value_bytes: 4096 };
+        let mut cluster = start_with_files(3, data).await;
+        let member = &mut cluster.members[1];
+        corrupt(member, &data.value(70));
+        assert_prints(&doctor(member).await, false, &["\"key0000070\"", "from the other members"]);
+        member.start();
+        wait_until_member_serves(member).await;
+        assert!(connect(member).range(get(70)).await.unwrap().kvs[0].value == data.value(70));
+        until("the file is rewritten", async || doctor(member).await.status.success()).await;
+        assert_eq!(sum(member, &["raftkv_values_lost"]), 0.0);
+        assert!(sum(member, &["raftkv_values_fetched_total"]) >= 1.0);
+    });
+}
+
+#[test]
+fn value_that_no_member_has_fails_only_its_own_reads_until_it_is_overwritten() {
+    block_on(async {
+        let data = Data { keys: 200, value_bytes: 4096 };
+        let mut cluster = start_with_files(1, data).await;
+        corrupt(&mut cluster.members[0], &data.value(70));
+        cluster.members[0].start();
+        cluster.wait_until_serving().await;
+        let connection = connect(&cluster.members[0]);
+        let compare = vec![value_compare((70, Bytes::new()), CompareResult::Equal, data.value(70))];
+        let put = pb::PutRequest { key: key(70), value: data.value(70), ..Default::default() };
+        let txn = pb::TxnRequest {
+            compare,
+            success: vec![op(Request::RequestPut(put.clone()))],
+            failure: vec![],
+        };
+        for error in
+            [connection.range(get(70)).await.unwrap_err(), connection.txn(txn).await.unwrap_err()]
+        {
+            assert!(
+                error.code() == Code::DataLoss && error.message().contains("key0000070"),
+                "{error}"
+            );
+        }
+        until("the loss is reported", async || {
+            sum(&cluster.members[0], &["raftkv_values_lost"]) == 1.0
+        })
+        .await;
+
+        assert!(sum(&cluster.members[0], &["raftkv_value_read_failures_total"]) >= 1.0);
+
+        let joiner = cluster.add();
+        joiner.start();
+        wait_until_member_serves(joiner).await;
+        assert!(connect(joiner).range(get(71)).await.unwrap().kvs[0].value == data.value(71));
+        let revision = connection.put(put).await.unwrap().header.unwrap().revision;
+        stdout(client(&cluster, &format!("compact {revision}")).await);
+        stdout(client(&cluster, "defrag").await);
+        assert_eq!(connection.range(all_keys()).await.unwrap().kvs.len(), 200);
+        assert_eq!(sum(&cluster.members[0], &["raftkv_values_lost"]), 0.0);
+    });
+}
+
+#[test]
+fn recovery_takes_a_corrupt_value_from_another_directory() {
+    block_on(async {
+        let data = Data { keys: 200, value_bytes: 4096 };
+        let mut cluster = start_with_files(2, data).await;
+        corrupt(&mut cluster.members[0], &data.value(70));
+        corrupt(&mut cluster.members[1], &data.value(100));
+        let member = &mut cluster.members[0];
+        member.flags.push("--force-new-cluster".to_owned());
+        member.start();
+        assert!(!member.ends().await.success() && member.log().contains("values are corrupt"));
+        member.flags.pop();
+        let [bad, good] = [0, 1].map(|n| cluster.members[n].data_dir().display().to_string());
+        let recover = async |directories: &str| {
+            run(&[], &format!("recover {directories} --new-cluster")).await
+        };
+        assert_prints(&recover(&bad).await, false, &["1 of its values are corrupt"]);
+        let printed = stdout(recover(&format!("{bad} {good}")).await);
+        let chosen = usize::from(printed.contains(&format!("{good} is the most up to date")));
+        let member = &mut cluster.members[chosen];
+        member.start();
+        wait_until_member_serves(member).await;
+        assert_has(member, data, 70).await;
+        assert_has(member, data, 100).await;
+    });
+}
+
+#[test]
+fn log_that_needs_a_lost_value_leaves_the_other_keys_available() {
+    block_on(async {
+        let data = Data { keys: 200, value_bytes: 4096 };
+        let mut cluster = start_with_files(1, data).await;
+        let member = &mut cluster.members[0];
+        let compare = vec![value_compare((70, Bytes::new()), CompareResult::Equal, data.value(70))];
+        let put = pb::PutRequest { key: key(70), value: data.value(7), ..Default::default() };
+        let success = vec![op(Request::RequestPut(put))];
+        connect(member).txn(pb::TxnRequest { compare, success, failure: vec![] }).await.unwrap();
+        let keep = pb::PutRequest { key: key(80), ignore_value: true, ..Default::default() };
+        connect(member).put(keep).await.unwrap();
+        corrupt(member, &data.value(70));
+        flip(member, &data.value(80));
+        let directory = member.data_dir();
+        let recover = format!("recover {} --new-cluster", directory.display());
+        assert_prints(&run(&[], &recover).await, false, &["all later ones are lost"]);
+        stdout(run(&[], &format!("{recover} --discard-readable-data")).await);
+        member.start();
+        wait_until_member_serves(member).await;
+        assert!(connect(member).range(get(70)).await.unwrap().kvs[0].value == data.value(7));
+        assert_has(member, data, 71).await;
+    });
+}
+
+#[test]
+fn returning_member_supplies_the_values_that_the_others_have_lost() {
+    block_on(async {
+        let data = Data { keys: 400, value_bytes: 2000 };
+        let mut cluster = start_with_files(3, data).await;
+        // The third member has this one only in its log.
+        let put = pb::PutRequest { key: key(1), value: data.value(1000), ..Default::default() };
+        connect(&cluster.members[2]).put(put).await.unwrap();
+        let revision = self::put(&cluster, "later 1").await;
+        hash(&cluster.members[2], revision).await;
+        cluster.members[2].terminate();
+        cluster.members[0].says("lost the connection to a peer", 0).await;
+        for number in 0..64 {
+            self::put(&cluster, &format!("other {number}")).await;
+        }
+        delete_and_compact(&connect(&cluster.members[0]), "key0000050", "kez").await;
+        for member in &cluster.members[..2] {
+            defragment(member).await;
+        }
+        for member in &mut cluster.members[..2] {
+            corrupt(member, &data.value(5));
+            flip(member, &data.value(1000));
+        }
+        cluster.members[..2].iter_mut().for_each(Member::start);
+        for member in &mut cluster.members[..2] {
+            wait_until_member_serves(member).await;
+            until_lost(member, 2.0).await;
+        }
+        cluster.members[2].start();
+        let connection = connect(&cluster.members[0]);
+        for (number, value) in [(5, data.value(5)), (1, data.value(1000))] {
+            let has_it = async || {
+                // A read finds the value sooner than the periodic search does.
+                let _ = connect(&cluster.members[2]).range(get(number)).await;
+                connection.range(get(number)).await.is_ok_and(|it| it.kvs[0].value == value)
+            };
+            until("the value is back", has_it).await;
+        }
+        assert!(sum(&cluster.members[2], &["raftkv_checkpoints_installed_total"]) >= 1.0);
+    });
+}
+
+#[test]
+fn standby_follows_beyond_a_lost_value_and_names_it() {
+    block_on(async {
+        let data = Data { keys: 128, value_bytes: 4096 };
+        let source = start_with_files(1, data).await;
+        let follow = format!("--follow=http://{}", source.members[0].endpoint());
+        let mut standby = Cluster::start(Kind::RaftKv, 2, &[&follow]).await;
+        for member in &standby.members {
+            hash(member, 2).await;
+            defragment(member).await;
+        }
+        standby.members.iter_mut().for_each(|member| corrupt(member, &data.value(1)));
+        standby.members.iter_mut().for_each(Member::start);
+        let revision = put(&source, "later 1").await;
+        standby.wait_until_serving().await;
+        assert_prints(&client(&standby, "follow verify").await, false, &["key0000001"]);
+        for member in &standby.members {
+            hash(member, revision).await;
+        }
+    });
+}
+
+#[test]
+fn archive_keeps_a_value_that_the_cluster_has_lost() {
+    block_on(async {
+        let (folder, data) = (tempfile::tempdir().unwrap(), Data { keys: 200, value_bytes: 4096 });
+        let archive = Archive::in_directory(folder.path());
+        let mut cluster = archive.start_cluster(1).await;
+        until_archived(&cluster, data.fill(&cluster.members[0]).await, "").await;
+        stdout(client(&cluster, "defrag").await);
+        corrupt(&mut cluster.members[0], &data.value(70));
+        cluster.members[0].start();
+        cluster.wait_until_serving().await;
+        let member = &cluster.members[0];
+        connect(member).range(get(70)).await.unwrap_err();
+        until("the loss is reported", async || sum(member, &["raftkv_values_lost"]) == 1.0).await;
+        assert_prints(&client(&cluster, "backup now").await, false, &["no base is uploaded"]);
+        let revision = put(&cluster, "later 1").await;
+        until("the write is archived", async || {
+            status(&cluster, "").await["archivedRevision"] == revision
+        })
+        .await;
+        cluster.members[0].kill();
+        stdout(archive.restore(&cluster.members[0], "").await);
+        cluster.members[0].start();
+        cluster.wait_until_serving().await;
+        let restored = connect(&cluster.members[0]).range(get(70)).await.unwrap();
+        assert!(restored.kvs[0].value == data.value(70));
+    });
+}
+
+#[test]
+fn repair_of_a_data_file_leaves_no_gap_in_the_archive() {
+    block_on(async {
+        let (folder, data) =
+            (tempfile::tempdir().unwrap(), Data { keys: 400, value_bytes: 64 << 10 });
+        let archive = Archive::in_directory(folder.path());
+        let mut cluster = archive.start_cluster(1).await;
+        until_archived(&cluster, data.fill(&cluster.members[0]).await, "").await;
+        let member = &mut cluster.members[0];
+        defragment(member).await;
+        member.terminate();
+        // The oldest values are then not cached, and a write waits for its upload.
+        member.set_flag("memory-limit", "64MiB");
+        member.set_flag("backup-interval", "3s");
+        member.start();
+        cluster.wait_until_serving().await;
+        until_archived(&cluster, put(&cluster, "first 1").await, "").await;
+        let (member, revision) = (&cluster.members[0], put(&cluster, "second 1").await);
+        flip(member, &data.value(0));
+        connect(member).range(get(0)).await.unwrap_err();
+        until_lost(member, 1.0).await;
+        until_archived(&cluster, revision, "").await;
+        assert_eq!(archive.histories().await[0]["gaps"], serde_json::json!([]));
+    });
+}
+
+#[test]
+fn backup_fails_while_its_only_base_lacks_a_value() {
+    block_on(async {
+        let (folder, data) = (tempfile::tempdir().unwrap(), Data { keys: 200, value_bytes: 4096 });
+        let mut cluster = start_with_files(1, data).await;
+        let member = &mut cluster.members[0];
+        corrupt(member, &data.value(70));
+        member.start();
+        wait_until_member_serves(member).await;
+        until_lost(member, 1.0).await;
+        member.terminate();
+        member.set_flag("backup-url", &Archive::in_directory(folder.path()).url);
+        member.start();
+        let names_it = async || status(&cluster, "").await["error"].to_string().contains("lost 1");
+        until("the status names the loss", names_it).await;
+    });
+}
+
+#[test]
+fn values_of_a_file_that_was_missing_for_a_while_come_back() {
+    block_on(async {
+        // The newest values are in the manifest or fill the cache, so the oldest file is not cached.
+        let data = Data { keys: 400, value_bytes: 64 << 10 };
+        let mut cluster = start_with_files(1, data).await;
+        let member = &mut cluster.members[0];
+        member.terminate();
+        member.flags.push("--memory-limit=64MiB".to_owned());
+        member.start();
+        wait_until_member_serves(member).await;
+        let has_first =
+            |path: &PathBuf| std::fs::read(path).unwrap().windows(9).any(|it| it == b"<0000000>");
+        let (path, away) = (
+            data_files(member).into_iter().find(has_first).unwrap(),
+            member.files_dir().join("away"),
+        );
+        std::fs::rename(&path, &away).unwrap();
+        assert_eq!(connect(member).range(get(0)).await.unwrap_err().code(), Code::DataLoss);
+        until("the loss is recorded", async || sum(member, &["raftkv_values_lost"]) > 0.0).await;
+        std::fs::rename(&away, &path).unwrap();
+        assert!(connect(member).range(get(0)).await.unwrap().kvs[0].value == data.value(0));
+        member.terminate();
+        member.start();
+        wait_until_member_serves(member).await;
+        until("the values are stored again", async || sum(member, &["raftkv_values_lost"]) == 0.0)
+            .await;
+        assert_prints(&doctor(member).await, true, &[]);
+    });
+}
