@@ -6,9 +6,9 @@ use crate::history::{History, Progress};
 use crate::keys::lacks_key;
 use crate::names::BaseName;
 use crate::objects::is_fault_of_object;
-use crate::times::{Candidate, ambiguous};
+use crate::times::{Candidate, ambiguous, refuse_overtaken};
 use raft::{Entry, Index};
-use replica::{Dataset, Replay, changes_dataset, time_record};
+use replica::{Dataset, Replay, Times, changes_dataset, time_record};
 use std::ops::ControlFlow;
 use std::{fmt, io};
 use store::{Revision, Unreadable};
@@ -55,6 +55,7 @@ pub struct Loaded {
     pub warnings: Vec<String>,
     /// The values that no member had when the base was taken.
     pub lost: Vec<Unreadable>,
+    times: Times,
 }
 
 /// The states with one revision that a replay has passed.
@@ -101,7 +102,7 @@ impl History {
         progress: Progress<'_>,
     ) -> io::Result<Loaded> {
         let (newest, mut warnings) = (self.newest_range(catalog)?, Vec::new());
-        let mut is_open = false;
+        let (mut is_open, mut stamp) = (false, None);
         let (index, second) = match point {
             Point::Revision(revision) => {
                 return self.load_revision(catalog, revision, progress).await;
@@ -111,14 +112,14 @@ impl History {
             }
             Point::Latest => (newest.last.index, newest.last.second),
             Point::Time(second) => match self.state_at(catalog, second, now).await? {
-                Candidate::Proven(state) => (state.index, second),
+                Candidate::Proven(state) => (stamp.insert(state).index, second),
                 Candidate::Last(state) => {
                     is_open = true;
                     warnings.push(format!(
                         "the archive's last record of the time is before the requested time {point}, \
                          and this state is {state}. Writes that were not uploaded are missing"
                     ));
-                    (state.index, second)
+                    (stamp.insert(state).index, second)
                 }
                 Candidate::Missing(after) => return Err(outside(catalog, after, point)),
                 between @ Candidate::Between(..) => {
@@ -131,6 +132,7 @@ impl History {
             warnings.push(format!("the archive ends in the future, at {}; check the clocks of the leader and of this machine", newest.last));
         }
         let mut loaded = self.load_index(catalog, index, progress).await?;
+        stamp.map_or(Ok(()), |stamp| refuse_overtaken(stamp, &loaded.times, second, now))?;
         loaded.warnings.extend(warnings);
         Ok(Loaded { second, is_open, ..loaded })
     }
@@ -165,6 +167,7 @@ impl History {
             is_open: false,
             warnings,
             lost: replay.lost_values(),
+            times: replay.times(),
         })
     }
 
@@ -250,6 +253,7 @@ impl History {
             is_open: false,
             warnings,
             lost: replay.lost_values(),
+            times: replay.times(),
         })
     }
 

@@ -11,7 +11,7 @@ use crate::history::History;
 use crate::keys::lacks_key;
 use crate::objects::is_fault_of_object;
 use raft::{Entry, Index};
-use replica::{changes_dataset, plausible_seconds, time_record};
+use replica::{Times, changes_dataset, plausible_seconds, time_record};
 use std::io;
 use std::ops::{ControlFlow, RangeInclusive};
 use store::Revision;
@@ -203,6 +203,29 @@ impl Window {
                 Candidate::Last(state)
             })
         })
+    }
+}
+
+/// Fails if the stamp that was found for a second is below one of the `earlier` records. The second may
+/// then belong to a state before that step backwards, which the archive need not have any more.
+pub(crate) fn refuse_overtaken(
+    stamp: Bound,
+    earlier: &Times,
+    second: u64,
+    now: u64,
+) -> io::Result<()> {
+    let records = earlier.iter().filter(|it| plausible_seconds(now).contains(&it.second));
+    match records.max_by_key(|it| it.second).filter(|it| stamp.second < it.second) {
+        Some(highest) if second < highest.second || highest.revision < stamp.revision => {
+            Err(io::Error::other(format!(
+                "{} is ambiguous, because the clock of a leader was wrong: it may be {stamp}, or an \
+                 earlier state, because revision {} has the later time {}. Choose a revision",
+                format_time(second),
+                highest.revision,
+                format_time(highest.second)
+            )))
+        }
+        _ => Ok(()),
     }
 }
 

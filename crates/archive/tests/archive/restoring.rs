@@ -146,3 +146,21 @@ async fn time_that_two_clocks_have_recorded_names_both_candidates_even_in_a_back
     let names = |revision| error.contains(&format!("revision {revision} ("));
     assert!(error.contains("clock") && names(first[&second]) && names(again), "{error}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn idle_time_before_a_slow_clock_never_has_a_later_state() {
+    let node = Node::new().await;
+    let scenario = async {
+        node.run(30, 1).await;
+        node.run(50, 0).await;
+        let idle = node.unix_time().as_secs() - 1;
+        node.skew.set(-86_400);
+        node.run(20, 1).await;
+        node.skew.set(0);
+        node.run(20, 1).await;
+        node.drain().await;
+        let error = node.restore(Point::Time(idle)).await.unwrap_err().to_string();
+        assert!(error.contains("the clock of a leader was wrong"), "{error}");
+    };
+    node.upload(SCHEDULE, scenario).await;
+}

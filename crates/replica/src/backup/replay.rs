@@ -6,6 +6,7 @@ use crate::checkpoint::files::damaged;
 use crate::checkpoint::files::loader::Loader;
 use crate::checkpoint::work::RestoredState;
 use crate::state::auth::Auth;
+use crate::state::cluster::times::Times;
 use crate::state::command::parse;
 use crate::state::entry::Header;
 use crate::state::feature_level::FeatureLevel;
@@ -130,6 +131,11 @@ impl Replay {
     /// Returns the values that the cluster had lost before the checkpoint, and that the state needs.
     pub fn lost_values(&self) -> Vec<Unreadable> {
         self.state.store().as_view().retry_lost(&self.lost)
+    }
+
+    /// Returns the time records up to the last applied entry, including those of expired states.
+    pub fn times(&self) -> Times {
+        self.state.cluster().times.clone()
     }
 
     /// Returns the last revision that a standby had whole, if it is in the middle of a copy; 0 for none.

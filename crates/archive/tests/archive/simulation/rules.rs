@@ -59,7 +59,6 @@ impl Rules {
     async fn check_times(&self, cluster: &Cluster, history: &History) {
         let now = true_time().as_secs();
         let ranges = history.catalog(&mut |_, _, _| {}).await.unwrap().ranges;
-        let began = cluster.seconds.keys().next().map_or(0, |second| second - 1);
         for (&second, index) in &cluster.seconds {
             // Only a later record shows that a clock was ahead.
             let is_recorded =
@@ -68,10 +67,6 @@ impl Rules {
                 continue;
             }
             if second + 20 < now && below(8) != 0 || is_beside_wrong_clock(cluster, second) {
-                continue;
-            }
-            // The state has expired, and with it the step back to a wrong clock's record.
-            if ranges.first().is_some_and(|it| *index < it.first.index && it.first.second < began) {
                 continue;
             }
             let Ok(loaded) = load(history, Point::Time(second)).await else { continue };

@@ -52,16 +52,21 @@ impl Times {
         let (plausible, mut found) = (plausible_seconds(now), Vec::new());
         // The last plausible sample if it is not later, and the last implausible one after it.
         let (mut current, mut undated) = (None, None);
+        // The latest of those before it. That one lasts too, if the clock then went back.
+        let mut highest = None::<TimeSample>;
         for sample in self.iter() {
             if !plausible.contains(&sample.second) {
                 undated = current.filter(|it: &TimeSample| it.second < second).and(Some(sample));
             } else if sample.second <= second {
+                highest = highest.filter(|it| it.second > sample.second).or(Some(sample));
                 (current, undated) = (Some(sample), None);
             } else {
-                found.extend(current.take().into_iter().chain(undated.take()));
+                found
+                    .extend([highest.take(), current.take(), undated.take()].into_iter().flatten());
             }
         }
-        found.extend(current.into_iter().chain(undated));
+        found.extend([highest, current, undated].into_iter().flatten());
+        found.dedup();
         if let [only] = found[..]
             && only.second < second
             && !self.may_be_thinned_after(only)
@@ -213,7 +218,7 @@ mod tests {
             (99, &[]),
             (102, &[1]),
             (110, &[1, 3]),
-            (112, &[3]),
+            (112, &[2, 3]),
             (116, &[4]),
             (120, &[4, 5]),
             (135, &[6, 7]),
