@@ -1,7 +1,7 @@
 //! Brings the store up to a snapshot of the source: at first, and whenever events cannot.
 //!
-//! The store only grows meanwhile. So its last whole state stays readable, and a promotion without the
-//! source can return to it. An interrupted copy continues with another snapshot.
+//! The store only grows during the copy. So its last whole state stays readable, and a promotion without
+//! the source can return to it. An interrupted copy continues with another snapshot.
 
 use crate::batches::{Batch, copied};
 use crate::comparison::{Absent, Compared, KeySet, compare};
@@ -9,9 +9,12 @@ use crate::download::Download;
 use crate::error::Error;
 use crate::host::{Host, Member, Progress};
 use crate::settings;
-use crate::source::Source;
+use crate::source::{Kind, Source};
 use snapshot::Reader;
 use wire::log::{CopiedSettings, CopiedVersion};
+
+/// The gap that counts as a restore of a release which keeps no record of it: half of its default bump.
+const BUMP_MIN: i64 = 500_000_000;
 
 /// Copies everything that the store lacks.
 pub(crate) async fn copy<H: Host>(
@@ -23,13 +26,25 @@ pub(crate) async fn copy<H: Host>(
     let mut snapshot = Download::begin(source).await?.finish(host, progress).await?;
     let state = host.state();
     let (revision, compacted) = (state.store.revision().0, snapshot.compacted);
-    let Compared { next, bump_revision, kept, .. } =
+    let Compared { next, bump_revision, mut kept, .. } =
         compare(&mut snapshot, &state, progress).await?;
+    // After a restore that has raised the revision, the keys that the source has lost look deleted.
+    let is_restored = bump_revision > revision
+        || source.kind == Kind::OldRaftKv && compacted - revision > BUMP_MIN;
+    let has_had_copy = state.following().partial.is_none_or(|it| it.whole_revision > 0);
+    if let Some(kept) = kept.as_mut().filter(|_| is_restored && has_had_copy)
+        && let Some(key) = Absent::new(kept, state.store.clone(), 0).next().await.first()
+    {
+        return Err(Error::of_key(key, revision, "is missing at the restored source"));
+    }
     // The users come first, so that no key is ever here without its protection.
     let users = settings::changed_users(host, &snapshot.auth)?;
     let leases = settings::changed_leases(&state.store, std::mem::take(&mut snapshot.leases));
     drop(state);
-    settings::commit(host, session, CopiedSettings { users, leases, ..Default::default() }).await?;
+    // The copy needs the space of the history that the source has compacted.
+    let compacted_here = compacted.min(revision).max(0);
+    let first = CopiedSettings { users, leases, compacted: compacted_here, ..Default::default() };
+    settings::commit(host, session, first).await?;
 
     let batch = Batch::new(session, Some(compacted));
     let mut copying = Copying { snapshot, next, batch, bump_revision, progress };

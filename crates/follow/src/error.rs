@@ -41,10 +41,13 @@ impl Error {
         Error::Obstacle(format!("a call at the source failed: {}{action}", status.message()))
     }
 
-    /// Returns whether a member of the source runs, and only the credentials keep this cluster out.
-    pub(crate) fn is_of_credentials(&self) -> bool {
+    /// Returns whether a process at the source's address has responded, if only to refuse this member.
+    /// etcd refuses a revoked certificate by closing the connection.
+    pub(crate) fn is_of_response(&self) -> bool {
         let text = self.to_string();
-        text.contains(NEEDS_ROOT) || text.to_lowercase().contains("certificate")
+        let closed = ["TLS handshake failed: the ", "lost the connection to the source"];
+        [NEEDS_ROOT, "too many requests"].iter().chain(&closed).any(|it| text.contains(it))
+            || text.to_lowercase().contains("certificate")
     }
 
     /// Converts the failure of a request at this cluster.

@@ -12,7 +12,7 @@ use proto::mvccpb::KeyValue;
 use proto::mvccpb::event::EventType;
 use std::collections::BTreeSet;
 use std::convert::Infallible;
-use store::{Change, LeaseId, Purpose, View};
+use store::{Change, LeaseId, Stub, View};
 use wire::log::{CopiedLease, CopiedVersion};
 
 /// The events that follow a whole store.
@@ -26,18 +26,14 @@ pub(crate) struct Events {
 
 impl Events {
     /// Expects a watch from the store's revision, or from an earlier one.
-    pub(crate) fn new(store: &View, session: u64) -> Result<Events, Error> {
+    pub(crate) fn new(store: &View, session: u64) -> Events {
         let (revision, mut puts) = (store.revision(), BTreeSet::new());
         for change in store.changes(revision).into_iter().flatten() {
             if let Change::Put(kv) = change {
-                puts.insert(hash(&kv.key, kv.version, &kv.value.read(Purpose::Scan)?));
+                puts.insert(hash(&kv.key, kv.version, kv.value.stub()));
             }
         }
-        Ok(Events {
-            first: (revision.0, puts),
-            revision: revision.0,
-            batch: Batch::new(session, None),
-        })
+        Events { first: (revision.0, puts), revision: revision.0, batch: Batch::new(session, None) }
     }
 
     /// Commits everything that has arrived, again and again.
@@ -91,7 +87,7 @@ impl Events {
             // nothing, because old releases of etcd omit those at a compacted revision.
             if mod_revision == self.first.0
                 && is_put
-                && !self.first.1.contains(&hash(&key, version, &value))
+                && !self.first.1.contains(&hash(&key, version, Stub::of(&value)))
             {
                 return Err(Error::of_key(&key, mod_revision, "differs"));
             }
@@ -113,6 +109,7 @@ impl Events {
     }
 }
 
-fn hash(key: &[u8], version: i64, value: &[u8]) -> u64 {
-    Hasher::new(version as u64).bytes(key).bytes(value).finish()
+/// Hashes a put without reading its value, which may be lost here until a later event replaces it.
+fn hash(key: &[u8], version: i64, Stub { len, crc }: Stub) -> u64 {
+    Hasher::new(version as u64).bytes(key).word(len.into()).word(crc.into()).finish()
 }

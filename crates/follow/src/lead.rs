@@ -140,7 +140,7 @@ async fn stay_current<H: Host>(
     session: u64,
 ) -> Result<Infallible, Error> {
     let state = host.state();
-    let (events, revision) = (Events::new(&state.store, session)?, state.store.revision().0);
+    let (events, revision) = (Events::new(&state.store, session), state.store.revision().0);
     drop(state);
     let recovered = async {
         // Not before the session has shown that it works, or a lasting obstacle would come and go.

@@ -139,17 +139,23 @@ pub async fn take_over(host: &impl Host, is_dry_run: bool) -> Result<String, Err
 }
 
 async fn require_silence(host: &impl Host, cluster: u64) -> Result<(), Error> {
-    match Source::any(host, 0).await {
-        Ok(source) if source.cluster == cluster && source.revision().await.is_ok() => {
-            Err(Error::obstacle(
-                "the source responds; promote without --source-lost, which loses nothing",
-            ))
-        }
-        Err(error) if error.is_of_credentials() => Err(Error::Obstacle(format!(
+    let is_serving = async |url: &String| match Source::at(host, url).await? {
+        source if source.cluster == cluster => source.revision().await.map(|_| true),
+        _ => Ok(false),
+    };
+    let results = futures_util::future::join_all(host.urls().iter().map(is_serving)).await;
+    if results.contains(&Ok(true)) {
+        return Err(Error::obstacle(
+            "the source responds; promote without --source-lost, which loses nothing",
+        ));
+    }
+    match results.into_iter().filter_map(Result::err).find(Error::is_of_response) {
+        Some(error) => Err(Error::Obstacle(format!(
             "the source responds, but {error}. Correct that, and promote without --source-lost. If \
-             another server has its address, restart this member with an unused one in --follow"
+             another server or a proxy has its address, restart this member with an unused one in \
+             --follow"
         ))),
-        _ => Ok(()),
+        None => Ok(()),
     }
 }
 

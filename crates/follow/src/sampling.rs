@@ -68,12 +68,16 @@ async fn compare_page(
     }
 }
 
-fn require_same(own: KeyValue, theirs: Option<mvccpb::KeyValue>, at: i64) -> Result<(), Error> {
+fn require_same(mut own: KeyValue, theirs: Option<mvccpb::KeyValue>, at: i64) -> Result<(), Error> {
     let Some(theirs) = theirs.filter(|theirs| theirs.key <= own.key) else {
         return Err(Error::of_key(&own.key, at, "is missing at the source"));
     };
     let mvccpb::KeyValue { ref key, create_revision, mod_revision, version, ref value, lease } =
         theirs;
+    // The scrub verifies the bytes on the disk, and a lost value must not end each session.
+    if own.value.unread().is_some_and(|it| it.stub.matches(value)) {
+        own.value = value.clone().into();
+    }
     let value = value[..].into();
     let theirs =
         Version { key, value, mod_revision, sub_revision: 0, create_revision, version, lease };

@@ -205,7 +205,11 @@ impl<C: Connection> Source<C> {
         self.call(FOLLOW_STATUS, StatusRequest::default()).await.map_err(Error::of_source)
     }
 
-    pub(crate) async fn alarms(&self) -> Result<Vec<pb::AlarmMember>, Error> {
+    /// Returns the active alarms, including etcd's fences.
+    ///
+    /// # Errors
+    /// When the source does not respond.
+    pub async fn alarms(&self) -> Result<Vec<pb::AlarmMember>, Error> {
         let response = self.call::<pb::AlarmResponse>(ALARM, pb::AlarmRequest::default()).await;
         Ok(response.map_err(Error::of_source)?.alarms)
     }

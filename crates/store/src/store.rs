@@ -175,6 +175,10 @@ impl Store {
         let revision = self.view.revision.checked_add_unsigned(revisions);
         self.view.revision = revision.filter(|revision| *revision <= i64::MAX / 2)?;
         self.view.compacted = self.view.revision;
+        // As etcd does. A standby tells by it that keys were lost, and not deleted.
+        if revisions > 0 {
+            self.view.bump_revision = self.view.revision;
+        }
         self.invariants = Invariants::new(&self.view);
         while self.sweep(usize::MAX) {}
         Some(self)
