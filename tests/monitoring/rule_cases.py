@@ -21,14 +21,6 @@ FOLLOW_STATES = ("primary", "copying", "following", "broken", "promoting", "prom
 Series = dict[str, str | float]
 
 
-def voters(total: int, working: int, learners: int = 0) -> Series:
-    series: Series = {"raftkv_voters": total}
-    for number in range(working + learners):
-        series[f"etcd_server_has_leader@{number}"] = 1
-        series[f"etcd_server_is_learner@{number}"] = int(number >= working)
-    return series
-
-
 def ailment(name: str, minutes: int) -> tuple[int, list[Series], list[Series]]:
     """Returns the cases of an alert on a lasting ailment. A brief or another one stays quiet."""
     own, other = (f'raftkv_member_ailment{{ailment="{it}"}}' for it in (name, "stopping"))
@@ -113,8 +105,8 @@ CASES: dict[str, tuple[int, list[Series], list[Series]]] = {
     ),
     "NoQuorumMargin": (
         16,
-        [voters(3, 2), voters(3, 2, learners=1), voters(4, 3), voters(5, 3)],
-        [voters(1, 1), voters(2, 2), voters(3, 3), voters(5, 4)],
+        [tolerated(3, 0, 0, 0), tolerated(3, 0, 0, -1), tolerated(4, 0), tolerated(5, 0)],
+        [tolerated(1, 0), tolerated(2, 0), tolerated(3, 1, -1), tolerated(5, 1)],
     ),
     "FrequentElections": (15, [{ELECTIONS: "1+1x15"}], [{ELECTIONS: "1x8 2 3 4 5 6 6 6"}]),
     "MemberLagging": (15, [lag("9000000"), lag("7000000+600000x60")], [lag("8700000+600000x60")]),

@@ -83,6 +83,8 @@ pub enum Input {
         /// The new [`Config::admitted_bytes_max`](crate::Config::admitted_bytes_max).
         admitted_bytes_max: usize,
     },
+    /// This member's part in following another cluster has changed.
+    Following(crate::FollowingVitals),
     /// The files of checkpoints have changed.
     Checkpoints(CheckpointEvent),
     /// Something on this member's disk is damaged, as this line says. It is rewritten from memory,

@@ -104,7 +104,7 @@ pub use event_loop::{
 };
 pub use health::cluster::{ClusterHealth, MemberHealth, Observations};
 pub use health::member::Ailment;
-pub use health::vitals::Vitals;
+pub use health::vitals::{FollowingVitals, Vitals};
 pub use input::Input;
 pub use leases::{
     LeaseAge, LeaseAges, LeaseAgesRequest, Relay, Remembers, Renew, RenewalId, Renewed,

@@ -323,6 +323,7 @@ impl Replica {
             }
             Input::Resized { space, admitted_bytes_max } => self.resize(space, admitted_bytes_max),
             Input::DiskSpace(space) => self.on_disk_space(space),
+            Input::Following(vitals) => self.health.following = vitals,
             Input::Stopping => self.on_stopping(outbox),
             Input::Checkpoints(event) => self.on_checkpoint_event(event, outbox),
             Input::Damaged(what) => self.checkpoints.on_damage(&self.context, what),

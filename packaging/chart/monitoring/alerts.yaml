@@ -76,15 +76,12 @@ groups:
       # A cluster of one or two voters never has a margin.
       - alert: RaftKvNoQuorumMargin
         expr: |
-          count by (job) (
-            etcd_server_is_learner{job=~".*raft-kv.*"} == 0
-            and etcd_server_has_leader{job=~".*raft-kv.*"} == 1
-          )
-          <= floor((max by (job) (raftkv_voters{job=~".*raft-kv.*"}) > 2) / 2) + 1
+          max by (job) (raftkv_tolerated_failures{job=~".*raft-kv.*"}) == 0
+          and max by (job) (raftkv_voters{job=~".*raft-kv.*"}) > 2
         for: 15m
         labels: {severity: critical}
         annotations:
-          summary: '{{ $labels.job }} has {{ $value }} working voters, and cannot lose another.'
+          summary: '{{ $labels.job }} cannot lose another voter.'
           runbook: docs/monitoring.md#alerts
 
       # A rolling restart of five members can change the leader five times.

@@ -15,7 +15,7 @@ use crate::support::store::{Watch, all_keys, put, puts, until};
 use crate::support::teams::{self, PASSWORD, as_root, login, metric, run_as};
 
 /// Waits for a record with this text, and returns all records.
-async fn records_until(path: &Path, text: &str) -> Vec<Value> {
+pub async fn records_until(path: &Path, text: &str) -> Vec<Value> {
     let read = || fs::read_to_string(path).unwrap_or_default();
     until(text, async || read().rsplit_once('\n').is_some_and(|it| it.0.contains(text))).await;
     read().lines().map(|line| line.parse().unwrap()).collect()

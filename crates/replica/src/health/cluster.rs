@@ -1,7 +1,7 @@
 //! The verdict on the cluster, from the vitals that one member has received.
 
 use super::member::Ailment;
-use super::vitals::Vitals;
+use super::vitals::{FollowingVitals, Vitals};
 use crate::state::cluster::members::Members;
 use raft::{Index, Membership, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,6 +15,15 @@ pub struct Observations {
     pub peers: BTreeMap<NodeId, Option<Vitals>>,
     /// The members that consensus counts now.
     pub membership: Membership,
+}
+
+impl Observations {
+    /// Returns a member's part in following, as far as the observer knows it.
+    pub fn following_of(&self, observer: NodeId, member: NodeId) -> FollowingVitals {
+        let of_peer = self.peers.get(&member).and_then(Option::as_ref);
+        let vitals = if member == observer { Some(&self.own) } else { of_peer };
+        vitals.map(|it| it.following).unwrap_or_default()
+    }
 }
 
 /// The verdict on the cluster.

@@ -1,4 +1,4 @@
-//! Decides when a leader hands over to a member with a higher `--leader-priority`.
+//! Decides when a leader hands over to a member of a higher rank, such as by `--leader-priority`.
 
 use super::Times;
 use raft::NodeId;
@@ -20,14 +20,14 @@ pub(crate) struct Priorities {
 }
 
 impl Priorities {
-    /// Returns the member that should get the leadership now. `fit` has the priorities of those
+    /// Returns the member that should get the leadership now. `fit` has the ranks of those
     /// that outrank this member and could take over, and is empty unless this member leads.
     /// `is_ready` must hold only at the transfer, because under load it lapses for a distant member.
     pub(crate) fn tick(
         &mut self,
         now: u64,
         times: Times,
-        fit: &BTreeMap<NodeId, u32>,
+        fit: &BTreeMap<NodeId, u64>,
         is_ready: impl Fn(NodeId) -> bool,
     ) -> Option<NodeId> {
         self.transfers.retain(|_, (at, _)| now < *at + times.ticks(MEMORY));

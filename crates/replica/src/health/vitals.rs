@@ -16,11 +16,28 @@ pub struct Vitals {
     pub reached: Index,
     /// The member's `--leader-priority`.
     pub priority: u32,
+    /// The member's part in following another cluster.
+    pub following: FollowingVitals,
     /// The peers whose vitals the member receives, with the last `reached` of each.
     pub heard: BTreeMap<NodeId, Index>,
 }
 
+/// The faults of a member whose cluster follows another. They are no ailments, because the member still
+/// counts for the quorum.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct FollowingVitals {
+    /// Whether the member has no complete copy to serve, or relays to a source that does not respond.
+    pub refuses_clients: bool,
+    /// Whether the member does not reach the source, so that nothing is copied while it leads.
+    pub lacks_source: bool,
+}
+
 impl Vitals {
+    /// Returns the member's claim to leadership. Reaching the source counts more than any priority.
+    pub(crate) fn rank(&self) -> u64 {
+        u64::from(!self.following.lacks_source) << 32 | u64::from(self.priority)
+    }
+
     /// Returns an upper bound of the encoded length.
     pub(crate) fn bytes(&self) -> usize {
         20 * self.heard.len() + 64
@@ -33,12 +50,15 @@ impl Vitals {
             lacks_quorum: self.lacks_quorum,
             reached: self.reached.0,
             priority: self.priority,
+            refuses_clients: self.following.refuses_clients,
+            lacks_source: self.following.lacks_source,
             heard,
             heard_reached,
         }
     }
 
     pub(crate) fn decode(vitals: pb::Vitals) -> Vitals {
+        let pb::Vitals { refuses_clients, lacks_source, .. } = vitals;
         let known = Ailment::OWN.into_iter().find(|ailment| *ailment as u32 == vitals.ailment);
         let heard = vitals.heard.into_iter().zip(vitals.heard_reached).take(crate::MEMBERS_MAX * 2);
         Vitals {
@@ -46,6 +66,7 @@ impl Vitals {
             lacks_quorum: vitals.lacks_quorum,
             reached: Index(vitals.reached),
             priority: vitals.priority,
+            following: FollowingVitals { refuses_clients, lacks_source },
             heard: heard.map(|(id, index)| (NodeId(id), Index(index))).collect(),
         }
     }

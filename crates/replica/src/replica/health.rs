@@ -7,7 +7,7 @@ use crate::health::lag::Lag;
 use crate::health::member::{Ailment, Symptoms, judge_member};
 use crate::health::pacing::Pacing;
 use crate::health::priority::Priorities;
-use crate::health::vitals::Vitals;
+use crate::health::vitals::{FollowingVitals, Vitals};
 use crate::outbox::Outbox;
 use crate::peer::message::PeerMessage;
 use crate::read_state::LeaderContact;
@@ -24,6 +24,7 @@ use std::sync::Arc;
 pub(super) struct Health {
     times: Times,
     priority: u32,
+    pub(super) following: FollowingVitals,
     is_stopping: bool,
     pub(super) lag: Lag,
     pub(super) pacing: Pacing,
@@ -52,6 +53,7 @@ impl Health {
         Health {
             times,
             priority,
+            following: FollowingVitals::default(),
             is_stopping: false,
             lag: Lag::default(),
             pacing: Pacing::default(),
@@ -142,10 +144,10 @@ impl Replica {
         let behind = peers.filter(|(_, (_, vitals))| vitals.ailment == Some(Ailment::Behind));
         let behind = behind.map(|(id, (_, vitals))| (*id, vitals.reached)).collect();
         self.health.pacing.tick(now, times, status, &behind);
-        let is_outranked =
-            self.health.peers.values().any(|(_, it)| it.priority > self.health.priority);
+        let own_rank = self.health.seen.own.rank();
+        let is_outranked = self.health.peers.values().any(|(_, it)| it.rank() > own_rank);
         let mut fit = if is_outranked { self.fit_to_lead() } else { BTreeMap::new() };
-        fit.retain(|_, priority| *priority > self.health.priority);
+        fit.retain(|_, rank| *rank > own_rank);
         let is_ready = |id| self.transfer.is_none() && self.context.node.keeps_up(id);
         if let Some(to) = self.health.priorities.tick(now, times, &fit, is_ready) {
             // It fails only for a member that is no voter, and those are not fit.
@@ -153,17 +155,17 @@ impl Replica {
         }
     }
 
-    /// Returns the member that should follow this leader, unless priorities make no difference.
+    /// Returns the member that should follow this leader, unless ranks make no difference.
     pub(super) fn preferred_successor(&self) -> Option<NodeId> {
         let mut fit = self.fit_to_lead();
         fit.retain(|id, _| self.context.node.keeps_up(*id));
-        let (best, highest) = fit.iter().max_by_key(|(_, priority)| **priority)?;
-        self.health.peers.values().any(|(_, it)| it.priority < *highest).then_some(*best)
+        let (best, highest) = fit.iter().max_by_key(|(_, rank)| **rank)?;
+        self.health.peers.values().any(|(_, it)| it.rank() < *highest).then_some(*best)
     }
 
-    /// Returns the priority of each peer that could take over from this leader, and would reach
+    /// Returns the rank of each peer that could take over from this leader, and would reach
     /// every member that this one reaches.
-    pub(super) fn fit_to_lead(&self) -> BTreeMap<NodeId, u32> {
+    pub(super) fn fit_to_lead(&self) -> BTreeMap<NodeId, u64> {
         let (node, peers) = (&self.context.node, &self.health.peers);
         let leads = node.status().leader == Some(self.context.id);
         let hears = |one: &Vitals, other: NodeId| one.heard.contains_key(&other);
@@ -181,7 +183,7 @@ impl Replica {
                 && reaches_all(id, vitals)
         };
         let fit = peers.iter().filter(|(id, (_, vitals))| leads && is_fit(**id, vitals));
-        fit.map(|(id, (_, vitals))| (*id, vitals.priority)).collect()
+        fit.map(|(id, (_, vitals))| (*id, vitals.rank())).collect()
     }
 
     /// Judges this member. Sends and publishes the result at each interval, and when it changes.
@@ -190,6 +192,7 @@ impl Replica {
         let (ailment, lacks_quorum) = (judge_member(symptoms), symptoms.lacks_quorum);
         let peers = &self.health.peers;
         let has_news = (ailment, lacks_quorum) != (seen.own.ailment, seen.own.lacks_quorum)
+            || self.health.following != seen.own.following
             || !peers.keys().eq(seen.own.heard.keys());
         let is_due = has_news || self.health.send_at <= now;
         let was_seen = |(id, (_, vitals)): (&NodeId, &(u64, Vitals))| {
@@ -200,7 +203,8 @@ impl Replica {
         }
         let heard = peers.iter().map(|(id, (_, vitals))| (*id, vitals.reached)).collect();
         let (reached, priority) = (self.reached(), self.health.priority);
-        let own = Vitals { ailment, lacks_quorum, reached, priority, heard };
+        let following = self.health.following;
+        let own = Vitals { ailment, lacks_quorum, reached, priority, following, heard };
         let reported = peers.iter().map(|(id, (_, vitals))| (*id, Some(vitals.clone())));
         let peers = self.older_peers().map(|id| (id, None)).chain(reported).collect();
         if is_due {

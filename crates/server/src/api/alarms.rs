@@ -26,6 +26,16 @@ impl Shared {
             let state = self.published.load();
             authorize_at_source(source_rights.as_deref(), &state, &actor, Action::Administer)?;
         }
+        let mut of_source = self.link.alarms();
+        of_source.retain(|it| [AlarmType::None, it.alarm()].contains(&request.alarm()));
+        if request.action() == AlarmAction::Deactivate
+            && of_source.iter().any(|it| it.member_id == request.member_id)
+        {
+            return Err(Status::failed_precondition(
+                "raft-kv: this alarm is the source's; disarm it at a URL in --follow",
+            ));
+        }
+        of_source.retain(|_| request.action() == AlarmAction::Get);
         let cause = match request.alarm() {
             AlarmType::None => None,
             AlarmType::Nospace => Some(AlarmCause::ManualNoSpace),
@@ -52,7 +62,10 @@ impl Shared {
             alarm: alarm_type(alarm).into(),
         };
         let header = Some(self.header_of(&self.published.load()));
-        Ok(pb::AlarmResponse { header, alarms: alarms.iter().map(member).collect() })
+        Ok(pb::AlarmResponse {
+            header,
+            alarms: alarms.iter().map(member).chain(of_source).collect(),
+        })
     }
 
     /// Lists the alarms. Without a leader, lists those that this member knows: an operator needs

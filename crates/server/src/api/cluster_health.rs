@@ -65,6 +65,9 @@ fn report(state: &ReadState, since: Index) -> HealthReport {
         member.name = state.known_members.get(id).map(|it| it.name.clone()).unwrap_or_default();
         if let Some(description) = verdict.ailment.map(describe) {
             (member.ailment, member.cause) = (description.name.into(), description.cause.into());
+        } else if state.health.following_of(state.status.id, id).refuses_clients {
+            member.ailment = "refuses_clients".into();
+            member.cause = "it serves no clients; see `raft-kv follow status`".into();
         }
         member.is_unreported = verdict.is_unreported;
         member.cut_off_from = verdict.cut_off_from.iter().map(|id| id.0).collect();

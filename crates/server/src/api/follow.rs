@@ -19,6 +19,7 @@ use wire::log::FollowChange;
 use wire::log::follow_change::Step;
 
 const NO_FLAG: &str = "this member has no --follow; give all members the same";
+const LEADER_LACKS_SOURCE: &str = "the leader does not reach the source, so nothing is copied; give all members the same --follow";
 const FENCED_SOURCE: &str = "the source is fenced, so it gets no writes. If an operator fenced it, \
     promote this cluster. Otherwise put its successor into --follow, and run `raft-kv follow resume`";
 
@@ -88,6 +89,10 @@ impl Shared {
             status.obstacles.extend(lag.failure.filter(|it| *it != following.obstacle));
             status.obstacles.extend(lag.is_source_fenced.then(|| FENCED_SOURCE.to_owned()));
             status.obstacles.extend(config.is_none().then(|| NO_FLAG.to_owned()));
+            let lacks_source = |id| state.health.following_of(state.status.id, id).lacks_source;
+            if status.obstacles.is_empty() && state.status.leader.is_some_and(lacks_source) {
+                status.obstacles.push(LEADER_LACKS_SOURCE.to_owned());
+            }
             if !state.has_quorum {
                 status.obstacles.push("this member has no leader; start a majority".to_owned());
             }

@@ -84,6 +84,7 @@ pub(super) fn start(
     let accept_tasks =
         serve_early(&control, control_handle, listeners.early_pages, &files, &service)?;
     control.spawn(crate::node::resources::follow(Arc::clone(&service), inbox.clone()));
+    control.spawn(Arc::clone(&service).report_following(inbox.clone()));
     let running = Running {
         service,
         outgoing,

@@ -1,8 +1,11 @@
 //! The calls that a member may serve while its cluster follows another, or is fenced.
 
+use crate::base::limits::SPACE_INTERVAL;
 use crate::node::shared::Shared;
+use crate::node::threads::inbox::NodeInbox;
 use crate::rpc::call::status;
-use replica::ReadState;
+use replica::{FollowingVitals, Input, NodeEvent, ReadState};
+use std::sync::Arc;
 use tonic::Status;
 use tracing::info;
 use wire::checkpoint::following::Phase;
@@ -74,6 +77,26 @@ impl Shared {
             _ if !state.is_view_whole || following.source == 0 => Err(status::copying()),
             _ if !following.difference.is_empty() => Err(differs()),
             _ => Ok(()),
+        }
+    }
+
+    /// Reports this member's faults to the node whenever they change. A fenced or broken cluster has
+    /// none, because its members must be restarted in turn.
+    pub async fn report_following(self: Arc<Self>, inbox: NodeInbox) {
+        let mut reported = FollowingVitals::default();
+        loop {
+            let state = self.published.load_full();
+            let follows =
+                self.needs_source(&state) && state.cluster.following.difference.is_empty();
+            drop(state);
+            let vitals = FollowingVitals {
+                refuses_clients: follows && self.check_following().is_err(),
+                lacks_source: follows && (self.config.follow.is_none() || self.link.is_lost()),
+            };
+            if std::mem::replace(&mut reported, vitals) != vitals {
+                let _ = inbox.send(NodeEvent::Inputs(vec![Input::Following(vitals)]).into());
+            }
+            tokio::time::sleep(SPACE_INTERVAL).await;
         }
     }
 

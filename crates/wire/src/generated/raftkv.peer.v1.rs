@@ -259,6 +259,12 @@ pub struct Vitals {
     pub heard: ::prost::alloc::vec::Vec<u64>,
     #[prost(uint64, repeated, tag = "6")]
     pub heard_reached: ::prost::alloc::vec::Vec<u64>,
+    /// The sender's cluster follows another, and the sender serves no clients.
+    #[prost(bool, tag = "7")]
+    pub refuses_clients: bool,
+    /// The sender's cluster follows another, and the sender could not copy it.
+    #[prost(bool, tag = "8")]
+    pub lacks_source: bool,
 }
 /// From the leader to a member that has no vote, or that is leaving.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

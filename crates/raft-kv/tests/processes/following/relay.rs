@@ -11,9 +11,11 @@ use raft_kv_client::{Code, Put, Watch};
 use tokio::sync::mpsc::unbounded_channel;
 
 use super::site::{PASSWORD, RELAY, Site, put};
+use crate::audit::records_until;
 use crate::monitoring::sum;
 use crate::support::archive::{assert_prints, client, stdout};
 use crate::support::cluster::{Cluster, Kind};
+use crate::support::http1::Http;
 use crate::support::kv::Connection;
 use crate::support::store::{self, until};
 use crate::support::{block_on, run_alone};
@@ -162,6 +164,47 @@ fn operator_with_a_password_promotes_without_the_source() {
 }
 
 #[test]
+fn tokens_outlast_changes_of_other_users_and_the_audit_log_names_their_users() {
+    block_on(async {
+        let source = Site::source(Kind::RaftKv, 1, None).await;
+        let log = source.path("audit");
+        let own = source.start_follower(1, &[RELAY[0], &format!("--audit-log={log}")]).await;
+        let (connection, root) = (&own.connections("alice")[0], source.client("root"));
+        let bob = connection.with_token(&connection.login("bob", PASSWORD).await.unwrap());
+        root.user_add("carol", Some(PASSWORD)).await.unwrap();
+        own.succeeds("follow verify").await;
+        store::put(&bob, "key-a", 1).await.unwrap();
+        for user in [own.client("alice"), own.bob()] {
+            assert!(user.watch(Watch::key("closed")).await.is_err());
+        }
+        put(&own.client("root"), "last", "1").await;
+        let records = records_until(Path::new(&log), "\"last\"").await;
+        let users_of = |text: &str| -> Vec<_> {
+            let found = records.iter().filter(|it| it.to_string().contains(text));
+            found.map(|it| it["user"].clone()).collect()
+        };
+        assert_eq!(users_of("key-a"), ["bob"]);
+        assert_eq!(users_of("closed"), ["alice", "bob"]);
+    });
+}
+
+#[test]
+fn alarm_of_the_source_fails_the_probes_of_a_relay() {
+    block_on(async {
+        let source = Cluster::start(Kind::RaftKv, 1, &["--quota-backend-bytes=100000"]).await;
+        let own = relay_to(&source, &[]).await;
+        until("it is healthy", async || client(&own, "endpoint health").await.status.success())
+            .await;
+        let connection = crate::support::archive::connect(&own.members[0]);
+        while store::put(&connection, "key", 60_000).await.is_ok() {}
+        until("it lists the alarm", async || !store::alarms(&connection).await.is_empty()).await;
+        assert_prints(&client(&own, "endpoint health").await, false, &["NOSPACE"]);
+        assert_prints(&client(&own, "alarm disarm").await, false, &["is the source's"]);
+        assert_eq!(Http::new(&own.members[0].endpoint()).get("/health").0, 503);
+    });
+}
+
+#[test]
 fn flags_that_are_unsafe_or_incomplete_stop_the_start() {
     block_on(async {
         let source = Site::new(Kind::RaftKv, 1);
@@ -195,6 +238,10 @@ fn metrics_show_the_source_and_its_failure() {
         assert_eq!(["verified_revision", "lag_seconds", "obstacles"].map(metric), [2.0, 0.0, 0.0]);
         source.members[0].kill();
         until("both rise", async || metric("obstacles") > 0.0 && metric("lag_seconds") > 0.0).await;
+        until("the gates of a restart see it", async || {
+            stdout(client(&own, "member status").await).contains("serves no clients")
+        })
+        .await;
     });
 }
 

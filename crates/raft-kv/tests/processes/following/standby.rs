@@ -7,6 +7,7 @@ use super::site::{PASSWORD, Site, assert_delivers, put};
 use crate::support::archive::{assert_prints, run, stdout};
 use crate::support::block_on;
 use crate::support::cluster::Kind;
+use crate::support::pki::{Ca, fields};
 use crate::support::store::until;
 
 async fn source() -> Site {
@@ -168,6 +169,95 @@ fn source_with_other_data_breaks_following_and_keeps_the_copy() {
         }
         assert_prints(&standby.run("get key-a --consistency=s").await, true, &["copied"]);
         assert_prints(&standby.run("get key-a").await, false, &["differs from its source"]);
+    });
+}
+
+#[test]
+fn source_that_is_restored_with_a_raised_revision_deletes_no_key_of_the_copy() {
+    block_on(async {
+        let mut source = source().await;
+        let file = source.path("earlier.db");
+        source.succeeds("put key-a 1").await;
+        source.succeeds(&format!("snapshot save {file}")).await;
+        source.succeeds("put key-b only-here").await;
+        let standby = source.start_follower(1, &[]).await;
+        source.kill();
+        let member = &source.cluster.members[0];
+        std::fs::remove_dir_all(member.data_dir()).unwrap();
+        let flags = member.restore_flags().join(" ");
+        let restore =
+            format!("snapshot restore {file} --bump-revision=100 --mark-compacted {flags}");
+        stdout(run(&[], &restore).await);
+        source.start();
+        standby.until_obstacle("key-b").await;
+        assert_prints(&standby.run("get key-b --consistency=s").await, true, &["only-here"]);
+    });
+}
+
+#[test]
+fn second_copy_has_the_space_of_the_history_that_the_source_has_compacted() {
+    block_on(async {
+        let source = source().await;
+        let (root, value) = (source.client("root"), "v".repeat(50_000));
+        for _ in 0..13 {
+            put(&root, "key-a", &value).await;
+        }
+        let mut standby = source.start_follower(1, &["--quota-backend-bytes=1000000"]).await;
+        standby.kill();
+        put(&root, "key-a", "1").await;
+        root.compact(put(&root, "key-a", "2").await, true).await.unwrap();
+        for _ in 0..9 {
+            put(&root, "key-a", &value).await;
+        }
+        standby.start();
+        standby.succeeds("follow verify").await;
+        standby.assert_same(&source, 0).await;
+    });
+}
+
+#[test]
+fn member_that_cannot_copy_the_source_hands_over_whatever_its_priority() {
+    block_on(async {
+        let source = source().await;
+        let mut standby = source.start_follower(2, &[]).await;
+        let member = &mut standby.cluster.members[0];
+        member.terminate();
+        member.flags.retain(|flag| !flag.starts_with("--follow"));
+        member.flags.push("--leader-priority=200".to_owned());
+        standby.start();
+        standby.succeeds("move-leader m1").await;
+        until("the other one leads again", async || standby.leader().await == 1).await;
+        let revision = put(&source.bob(), "key-a", "1").await;
+        until("it is copied", async || standby.status().await["revision"] == revision).await;
+    });
+}
+
+#[test]
+fn source_that_closes_connections_is_not_lost() {
+    block_on(async {
+        let source = source().await;
+        let mut standby = source.start_follower(1, &[]).await;
+        standby.kill();
+        let member = &mut standby.cluster.members[0];
+        member.flags.retain(|flag| !flag.starts_with("--follow"));
+        member.set_flag("follow", &format!("http://{}", source.cluster.endpoints()[0]));
+        standby.start();
+        standby.until_obstacle("a call at the source failed").await;
+        let output = standby.run("follow promote --source-lost --yes").await;
+        assert_prints(&output, false, &["the source responds"]);
+    });
+}
+
+#[test]
+fn certificate_for_the_source_is_watched_for_expiry() {
+    block_on(async {
+        let source = Site::new(Kind::RaftKv, 1);
+        let mut standby = source.follower(1, &[]);
+        let mut expired = fields("root", 2);
+        expired.not_after = time::OffsetDateTime::now_utc() - time::Duration::HOUR;
+        Ca::new().sign(&expired).write(source.path("client-root").as_ref());
+        standby.start();
+        standby.cluster.members[0].says("--follow-cert: ", 0).await;
     });
 }
 

@@ -10,7 +10,8 @@ use crate::node::space::alarm_type;
 use crate::rpc::http_response::{JSON, TEXT, response};
 use bytes::Bytes;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, header};
-use replica::{Ailment, Alarm, AlarmCause, AlarmKind};
+use proto::etcdserverpb::AlarmType;
+use replica::{Ailment, Alarm, AlarmCause};
 use serde::Serializer as _;
 use serde_json::Value;
 use std::fmt::Write as _;
@@ -47,12 +48,10 @@ impl Check {
 
     async fn run(self, service: &Shared) -> Result<(), Status> {
         match self {
-            Check::DataCorruption => {
-                match find_alarm(service, |it| it.cause.kind() == AlarmKind::Corrupt) {
-                    Some(_) => Err(Status::data_loss("alarm activated: CORRUPT")),
-                    None => Ok(()),
-                }
-            }
+            Check::DataCorruption => match find_alarm(service, |it| *it == AlarmType::Corrupt) {
+                Some(_) => Err(Status::data_loss("alarm activated: CORRUPT")),
+                None => Ok(()),
+            },
             // A learner serves all requests, but a rolling update must not count on its vote.
             Check::NonLearner => {
                 let published = service.published.load();
@@ -81,12 +80,14 @@ impl Check {
     }
 }
 
-/// Finds an alarm that concerns this member. Another member's self-repair does not.
-fn find_alarm(service: &Shared, is_wanted: impl Fn(&Alarm) -> bool) -> Option<Alarm> {
+/// Finds an alarm that concerns this member, or the source to which it relays. Another member's
+/// self-repair does not.
+fn find_alarm(service: &Shared, is_wanted: impl Fn(&AlarmType) -> bool) -> Option<AlarmType> {
     let published = service.published.load();
     let concerns =
         |alarm: &Alarm| alarm.cause != AlarmCause::Outvoted || alarm.member == published.status.id;
-    published.cluster.alarms.iter().filter(concerns).find(is_wanted)
+    let own = published.cluster.alarms.iter().filter(concerns).map(|alarm| alarm_type(&alarm));
+    own.chain(service.link.alarms().iter().map(|it| it.alarm())).find(is_wanted)
 }
 
 /// Reads one key from the published state.
@@ -297,7 +298,7 @@ fn version(build: Build) -> Response<Bytes> {
 }
 
 async fn health(service: &Shared, query: &Query<'_>) -> Response<Bytes> {
-    let name = |alarm: &Alarm| alarm_type(alarm).as_str_name();
+    let name = AlarmType::as_str_name;
     let reason = if let Some(alarm) = find_alarm(service, |it| !query.exclude.contains(&name(it))) {
         Some(format!("ALARM {}", name(&alarm)))
     } else if let Some(ailment) = service.ailment().filter(|_| !query.serializable) {

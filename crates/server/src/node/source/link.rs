@@ -10,7 +10,7 @@ use crate::rpc::call::{decode, status};
 use crate::settings::follow::FollowConfig;
 use follow::{Kind, Member as _, Source};
 use prost::Message as _;
-use proto::etcdserverpb::{RangeRequest, RangeResponse};
+use proto::etcdserverpb::{AlarmMember, AlarmType, RangeRequest, RangeResponse};
 use replica::ReadState;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -41,6 +41,8 @@ struct Probes {
     failure: Option<String>,
     failing_since: Option<Instant>,
     fences: Vec<u64>,
+    /// The source's alarms that refuse the writes which this member relays.
+    alarms: Vec<AlarmMember>,
 }
 
 /// A member's distance from the source.
@@ -90,7 +92,17 @@ impl Link {
                 if fences.is_empty() {
                     fences_due = Instant::now() + SOURCE_FENCE_INTERVAL;
                 }
-                self.lock().fences = fences;
+                let mut alarms =
+                    if host.config.relays { source.alarms().await? } else { Vec::new() };
+                // A fence is no fault. Raft-KV's CORRUPT may concern only a member that repairs itself.
+                alarms.retain(|it| {
+                    let following = &service.published.load().cluster.following;
+                    let is_fence =
+                        fences.contains(&it.member_id) || following.is_own_fence(it.member_id);
+                    it.alarm() == AlarmType::Nospace || source.kind == Kind::Etcd && !is_fence
+                });
+                let probes = &mut *self.lock();
+                (probes.fences, probes.alarms) = (fences, alarms);
             }
             self.source.send_if_modified(|shared| shared.replace(Arc::clone(&source)).is_none());
             let probe = (Instant::now(), source.revision().await?);
@@ -137,6 +149,11 @@ impl Link {
             failure: probes.failure.clone(),
             is_source_fenced: probes.has_foreign_fence(&state) && probes.failure.is_none(),
         }
+    }
+
+    /// Returns the source's alarms that refuse the writes which this member relays.
+    pub fn alarms(&self) -> Vec<AlarmMember> {
+        self.lock().alarms.clone()
     }
 
     /// Returns whether all probes have failed for a while.
