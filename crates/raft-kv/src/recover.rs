@@ -103,7 +103,8 @@ fn recover(options: &Options) -> Result<(), String> {
     if let Some(why) = discarded.filter(|_| !options.discard_readable_data) {
         return Err(format!("{why} Nothing was changed."));
     }
-    let revision = force(best, &survivors, print).map_err(|error| error.to_string())?;
+    let revision = force(best, &survivors, options.discard_readable_data, print)
+        .map_err(|error| error.to_string())?;
     print(format!(
         "{path} is now the only member of a new cluster, at revision {revision}. Start it with its \
          usual flags, then start the other members with an empty --data-dir and --join. Restart \
@@ -115,6 +116,7 @@ fn recover(options: &Options) -> Result<(), String> {
 fn force(
     best: &Survivor<'_>,
     survivors: &[Survivor<'_>],
+    accepts_loss: bool,
     print: impl Fn(String),
 ) -> Result<store::Revision, server::StartError> {
     if let Some(why) =
@@ -124,7 +126,11 @@ fn force(
     }
     let (others, mut cluster) = (disks_except(survivors, best.path), best.cluster.clone());
     let report = &mut |piece| print(format!("restored {piece}"));
-    server::force_new_cluster(&best.locked, &others, report, &mut cluster)
+    let on_loss = |index: raft::Index| {
+        print(format!("discarded entry {index} and all later ones, because it needs a lost value"));
+    };
+    let on_loss = accepts_loss.then_some(&on_loss as _);
+    server::force_new_cluster(&best.locked, &others, report, &mut cluster, on_loss)
 }
 
 fn check_same_cluster(survivors: &[Survivor<'_>]) -> Result<(), String> {

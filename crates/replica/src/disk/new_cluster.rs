@@ -24,8 +24,8 @@ const READ_BYTES: usize = 4 << 20;
 
 /// Makes `own` the only member of a new cluster, durably, and returns the new list and the revision of its store. `first`
 /// are the members with which its log begins, and `draw` is a number that nobody has drawn before. Of a damaged log all
-/// is given up that follows the first damage, or an entry that needs a lost value: the caller must have
-/// had that accepted. The new cluster begins in `term_min` or later.
+/// is given up that follows the first damage, and with `on_loss` also the entries from the first one
+/// that needs a lost value; it gets that index. The new cluster begins in `term_min` or later.
 ///
 /// # Errors
 /// The disk's, and those of [`Storage::start`].
@@ -35,6 +35,7 @@ pub fn force_new_cluster<D: Disk>(
     (first, own): (Vec<Member>, &Member),
     draw: u64,
     term_min: Term,
+    on_loss: Option<&dyn Fn(Index)>,
 ) -> io::Result<(Members, Revision)> {
     let disk = locked.disk();
     let start = || Storage::start(locked.clone(), identity, options.clone(), draw);
@@ -52,7 +53,12 @@ pub fn force_new_cluster<D: Disk>(
     let Started { storage, mut checkpoints, restored: Restored { log, state, cache, .. }, .. } =
         started.map_err(io::Error::other)?;
     let mut state = state.unwrap_or_else(|| StateMachine::new(first, &cache));
-    replay(&mut state, &reader, last.index)?;
+    match (replay(&mut state, &reader, last.index), on_loss) {
+        (Err(error), Some(on_loss)) if is_of_lost_value(&error) => {
+            on_loss(state.applied().index.next())
+        }
+        (replayed, _) => replayed?,
+    }
     let term = log.hard_state.term.next().max(term_min);
     let base = LogBase {
         position: Position::new(term, state.applied().index.max(Index(last.index)).next()),
@@ -86,21 +92,19 @@ pub fn force_new_cluster<D: Disk>(
     Ok((members, revision))
 }
 
-/// Applies the log up to the entry `last`, or up to the first one that needs a lost value.
+/// Applies the log up to the entry `last`.
 fn replay<D: Disk>(state: &mut StateMachine, log: &wal::Reader<D>, last: u64) -> io::Result<()> {
-    let is_of_lost_value = |error: &io::Error| {
-        let value = error.get_ref().and_then(|it| it.downcast_ref::<Unreadable>());
-        value.is_some_and(|it| it.error == ReadError::Lost)
-    };
     while state.applied().index.0 < last {
         for entry in log.read(state.applied().index.next().0, last, READ_BYTES)? {
-            match state.replay(&from_wal(entry)?) {
-                Err(error) if is_of_lost_value(&error) => return Ok(()),
-                replayed => replayed?,
-            }
+            state.replay(&from_wal(entry)?)?;
         }
     }
     Ok(())
+}
+
+fn is_of_lost_value(error: &io::Error) -> bool {
+    let value = error.get_ref().and_then(|it| it.downcast_ref::<Unreadable>());
+    value.is_some_and(|it| it.error == ReadError::Lost)
 }
 
 /// Returns the list in which all members but this one are gone.

@@ -416,7 +416,8 @@ fn a_crash_while_a_new_cluster_is_forced_leaves_the_old_or_the_new_one() {
         disk.schedule_fault(operations, wal::Fault::PowerLoss);
         let locked = wal::Lockable::locked(disk.clone()).unwrap();
         let is_done =
-            force_new_cluster(&locked, (identity, options), (first, &own), 2, Term(1000)).is_ok();
+            force_new_cluster(&locked, (identity, options), (first, &own), 2, Term(1000), None)
+                .is_ok();
         drop(locked);
         disk.cancel_fault();
         cluster.crash(left, || operations % 2 == 0);
@@ -515,7 +516,7 @@ fn whole_state_digests_agree_after_an_upgrade_and_after_a_forced_new_cluster() {
     let identity = wal::Identity { cluster: CLUSTER, member: left.0 };
     let options = wal::Options { segment_bytes: 16 << 10, ..wal::Options::default() };
     let locked = wal::Lockable::locked(cluster.slots[&left].disk.clone()).unwrap();
-    force_new_cluster(&locked, (identity, options), (first, &own), 2, Term(1000)).unwrap();
+    force_new_cluster(&locked, (identity, options), (first, &own), 2, Term(1000), None).unwrap();
     drop(locked);
     cluster.start(left);
     cluster.elect();

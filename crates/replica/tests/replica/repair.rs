@@ -149,6 +149,7 @@ fn new_cluster(cluster: &mut Cluster, member: NodeId, disk: &MemoryDisk) -> i64 
         (first, &own),
         1,
         Term(0),
+        None,
     )
     .unwrap()
     .1

@@ -26,7 +26,7 @@ impl Shared {
             let state = self.published.load();
             authorize_at_source(source_rights.as_deref(), &state, &actor, Action::Administer)?;
         }
-        let mut of_source = self.link.alarms();
+        let mut of_source = self.source_alarms();
         of_source.retain(|it| [AlarmType::None, it.alarm()].contains(&request.alarm()));
         if request.action() == AlarmAction::Deactivate
             && of_source.iter().any(|it| it.member_id == request.member_id)

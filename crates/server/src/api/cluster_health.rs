@@ -24,7 +24,8 @@ impl Shared {
         request: HealthRequest,
     ) -> Result<HealthReport, Status> {
         let since = if request.verify { self.test_cluster().await } else { Index(0) };
-        Ok(report(&self.published.load(), since))
+        let state = self.published.load();
+        Ok(report(&state, since, self.needs_source(&state)))
     }
 
     /// Commits a test entry, and waits until the members have reported it to each other. Returns an
@@ -52,7 +53,8 @@ impl Shared {
     }
 }
 
-fn report(state: &ReadState, since: Index) -> HealthReport {
+/// A promotion clears `follows` at once, whereas the members' vitals change a little later.
+fn report(state: &ReadState, since: Index, follows: bool) -> HealthReport {
     let health = state.cluster_health(since);
     let mut report = HealthReport::default();
     report.member_id = state.status.id.0;
@@ -65,7 +67,7 @@ fn report(state: &ReadState, since: Index) -> HealthReport {
         member.name = state.known_members.get(id).map(|it| it.name.clone()).unwrap_or_default();
         if let Some(description) = verdict.ailment.map(describe) {
             (member.ailment, member.cause) = (description.name.into(), description.cause.into());
-        } else if state.health.following_of(state.status.id, id).refuses_clients {
+        } else if follows && state.health.following_of(state.status.id, id).refuses_clients {
             member.ailment = "refuses_clients".into();
             member.cause = "it serves no clients; see `raft-kv follow status`".into();
         }

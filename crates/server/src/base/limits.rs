@@ -598,4 +598,6 @@ pub const SOURCE_LOST_TIME: Duration = Duration::from_secs(3);
 pub const RELAYED_RIGHTS_MAX: usize = 1024;
 /// Time between two requests for the progress of a relayed watch that is ending, and for all of them.
 pub const RELAYED_PROGRESS_PAUSE: Duration = Duration::from_millis(20);
+/// Watchers of one relayed stream whose creation awaits its response. Further requests wait.
+pub const RELAYED_CREATIONS_MAX: usize = 16;
 pub const RELAYED_PROGRESS_TIMEOUT: Duration = Duration::from_secs(2);

@@ -22,7 +22,8 @@ use wal::{FileDisk, LockedDisk};
 
 /// Makes the member of this directory the only one of a new cluster, and returns the revision of
 /// its store. A corrupt directory is first copied to its subdirectory `damaged-...`, and then
-/// completed with pieces of the `others`. Call [`check_all_stopped`] first.
+/// completed with pieces of the `others`. `on_loss` is that of [`replica::force_new_cluster`]. Call
+/// [`check_all_stopped`] first.
 ///
 /// # Errors
 /// When the directory cannot be used.
@@ -31,6 +32,7 @@ pub fn force_new_cluster(
     others: &[FileDisk],
     report: Report<'_>,
     cluster: &mut Cluster,
+    on_loss: Option<&dyn Fn(raft::Index)>,
 ) -> Result<Revision, StartError> {
     let data_dir = locked.disk().path();
     let at = |error| StartError::DataDir { path: data_dir.to_owned(), error };
@@ -51,9 +53,15 @@ pub fn force_new_cluster(
         combined.map_err(|error| StartError::Storage { path: data_dir.to_owned(), error })?;
     }
     let log = (cluster.identity(), wal::Options::default());
-    let (members, revision) =
-        replica::force_new_cluster(locked, log, (cluster.first.clone(), own), draw, first_term())
-            .map_err(at)?;
+    let (members, revision) = replica::force_new_cluster(
+        locked,
+        log,
+        (cluster.first.clone(), own),
+        draw,
+        first_term(),
+        on_loss,
+    )
+    .map_err(at)?;
     cluster.known = members;
     text_files::write_members(data_dir, cluster).map_err(at)?;
     exclusion::clear(data_dir).map_err(at)?;
@@ -93,7 +101,7 @@ pub(super) fn follow_flag(
     if let Some(warning) = unchecked_members(cluster, addresses) {
         warn!("{warning}");
     }
-    let revision = force_new_cluster(locked, &[], &mut drop, cluster)?.0;
+    let revision = force_new_cluster(locked, &[], &mut drop, cluster, None)?.0;
     let recorded = fs::write(data_dir.join(FORCED), "");
     recorded.and_then(|()| fs::File::open(data_dir)?.sync_all()).map_err(at)?;
     warn!(revision, "forced a new cluster with this member as its only member");

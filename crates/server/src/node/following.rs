@@ -4,7 +4,8 @@ use crate::base::limits::SPACE_INTERVAL;
 use crate::node::shared::Shared;
 use crate::node::threads::inbox::NodeInbox;
 use crate::rpc::call::status;
-use replica::{FollowingVitals, Input, NodeEvent, ReadState};
+use proto::etcdserverpb::AlarmMember;
+use replica::{AlarmKind, FollowingVitals, Input, NodeEvent, ReadState};
 use std::sync::Arc;
 use tonic::Status;
 use tracing::info;
@@ -80,17 +81,24 @@ impl Shared {
         }
     }
 
-    /// Reports this member's faults to the node whenever they change. A fenced or broken cluster has
-    /// none, because its members must be restarted in turn.
+    /// Returns the source's alarms that refuse the writes which this member relays.
+    pub fn source_alarms(&self) -> Vec<AlarmMember> {
+        if self.relays(&self.published.load()) { self.link.alarms() } else { Vec::new() }
+    }
+
+    /// Reports this member's faults to the node whenever they change. A cluster that is fenced, broken
+    /// or full holds up no restart, because only a restart of all its members may help.
     pub async fn report_following(self: Arc<Self>, inbox: NodeInbox) {
         let mut reported = FollowingVitals::default();
         loop {
             let state = self.published.load_full();
             let follows =
                 self.needs_source(&state) && state.cluster.following.difference.is_empty();
+            let is_full =
+                state.cluster.alarms.iter().any(|it| it.cause.kind() == AlarmKind::NoSpace);
             drop(state);
             let vitals = FollowingVitals {
-                refuses_clients: follows && self.check_following().is_err(),
+                refuses_clients: follows && !is_full && self.check_following().is_err(),
                 lacks_source: follows && (self.config.follow.is_none() || self.link.is_lost()),
             };
             if std::mem::replace(&mut reported, vitals) != vitals {

@@ -151,7 +151,7 @@ impl<'a> World<'a> {
         self.restart(&[id], "force a new cluster of", |machine| {
             let locked = machine.disk.clone().locked().expect("the member is stopped");
             let (log, members) = ((identity(id), options()), (founders.clone(), &own));
-            let forced = replica::force_new_cluster(&locked, log, members, draw, term);
+            let forced = replica::force_new_cluster(&locked, log, members, draw, term, None);
             machine.members = forced.expect("the disk is sound").0;
         });
         // Forcing commits the rest of the log, which no leader may have applied before.

@@ -185,13 +185,21 @@ fn tokens_outlast_changes_of_other_users_and_the_audit_log_names_their_users() {
         };
         assert_eq!(users_of("key-a"), ["bob"]);
         assert_eq!(users_of("closed"), ["alice", "bob"]);
+
+        let (requests, sent) = unbounded_channel();
+        (0..50).for_each(|_| requests.send(create_watch("key-b", "").into()).unwrap());
+        let mut responses = bob.stream("/etcdserverpb.Watch/Watch", sent).await.unwrap();
+        for _ in 0..50 {
+            let response = responses.message().await.unwrap().unwrap();
+            assert!(pb::WatchResponse::decode(response).unwrap().created);
+        }
     });
 }
 
 #[test]
 fn alarm_of_the_source_fails_the_probes_of_a_relay() {
     block_on(async {
-        let source = Cluster::start(Kind::RaftKv, 1, &["--quota-backend-bytes=100000"]).await;
+        let mut source = Cluster::start(Kind::RaftKv, 1, &["--quota-backend-bytes=100000"]).await;
         let own = relay_to(&source, &[]).await;
         until("it is healthy", async || client(&own, "endpoint health").await.status.success())
             .await;
@@ -201,6 +209,9 @@ fn alarm_of_the_source_fails_the_probes_of_a_relay() {
         assert_prints(&client(&own, "endpoint health").await, false, &["NOSPACE"]);
         assert_prints(&client(&own, "alarm disarm").await, false, &["is the source's"]);
         assert_eq!(Http::new(&own.members[0].endpoint()).get("/health").0, 503);
+        source.members[0].kill();
+        stdout(client(&own, "follow promote --source-lost --yes").await);
+        stdout(client(&own, "endpoint health").await);
     });
 }
 

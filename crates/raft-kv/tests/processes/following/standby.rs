@@ -1,5 +1,6 @@
 //! A Raft-KV cluster follows another.
 
+use proto::etcdserverpb::RangeRequest;
 use raft_kv_client::{Code, Get, Put, Watch};
 
 use super::relay::browses;
@@ -229,6 +230,30 @@ fn member_that_cannot_copy_the_source_hands_over_whatever_its_priority() {
         until("the other one leads again", async || standby.leader().await == 1).await;
         let revision = put(&source.bob(), "key-a", "1").await;
         until("it is copied", async || standby.status().await["revision"] == revision).await;
+    });
+}
+
+#[test]
+fn tokens_end_with_their_password_and_with_authentication() {
+    block_on(async {
+        let source = source().await;
+        let mut standby = source.start_follower(1, &[]).await;
+        let (connection, root) = (standby.connections("alice").remove(0), source.client("root"));
+        let read = || RangeRequest { key: "key".into(), ..Default::default() };
+        let alice = connection.with_token(&connection.login("alice", PASSWORD).await.unwrap());
+        let bob = connection.with_token(&connection.login("bob", PASSWORD).await.unwrap());
+        root.user_change_password("alice", "another").await.unwrap();
+        standby.succeeds("follow verify").await;
+        assert_eq!(alice.range(read()).await.unwrap_err().code(), Code::Unauthenticated);
+        bob.range(read()).await.unwrap();
+        standby.kill();
+        root.auth_disable().await.unwrap();
+        root.auth_enable().await.unwrap();
+        standby.start();
+        standby.succeeds("follow verify").await;
+        let has_ended =
+            async || bob.range(read()).await.is_err_and(|it| it.code() == Code::Unauthenticated);
+        until("the token has ended", has_ended).await;
     });
 }
 

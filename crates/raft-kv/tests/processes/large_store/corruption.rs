@@ -155,7 +155,8 @@ fn log_that_needs_a_lost_value_leaves_the_other_keys_available() {
         let directory = member.data_dir();
         let recover = format!("recover {} --new-cluster", directory.display());
         assert_prints(&run(&[], &recover).await, false, &["all later ones are lost"]);
-        stdout(run(&[], &format!("{recover} --discard-readable-data")).await);
+        let forced = run(&[], &format!("{recover} --discard-readable-data")).await;
+        assert_prints(&forced, true, &["because it needs a lost value"]);
         member.start();
         wait_until_member_serves(member).await;
         assert!(connect(member).range(get(70)).await.unwrap().kvs[0].value == data.value(7));

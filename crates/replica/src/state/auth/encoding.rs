@@ -1,6 +1,6 @@
 //! Users and roles in a checkpoint's manifest.
 
-use super::{Auth, Cached, Permission, Rates, Role, User};
+use super::{Auth, Cached, EtcdAuth, Permission, Rates, Role, User};
 use bytes::Bytes;
 use prost::Message as _;
 use std::sync::Arc;
@@ -50,8 +50,13 @@ impl Auth {
     /// tokens of unchanged users stay valid.
     pub(crate) fn replaced_by(&self, copy: &[u8]) -> Option<Auth> {
         let mut new = Auth::decode(&pb::Auth::decode(copy).ok().filter(|it| it.revision > 0)?);
-        let continues =
-            !self.token_key.is_empty() && new.is_enabled() && self.revision <= new.revision;
+        // Disabling and enabling authentication leaves no other trace than a higher revision.
+        let was_reset = self.revision < new.revision
+            && EtcdAuth { revision: new.revision, ..self.to_etcd() } == new.to_etcd();
+        let continues = !was_reset
+            && !self.token_key.is_empty()
+            && new.is_enabled()
+            && self.revision <= new.revision;
         if continues {
             (new.enabled_at, new.token_key) = (self.enabled_at, self.token_key.clone());
         }

@@ -87,7 +87,7 @@ fn find_alarm(service: &Shared, is_wanted: impl Fn(&AlarmType) -> bool) -> Optio
     let concerns =
         |alarm: &Alarm| alarm.cause != AlarmCause::Outvoted || alarm.member == published.status.id;
     let own = published.cluster.alarms.iter().filter(concerns).map(|alarm| alarm_type(&alarm));
-    own.chain(service.link.alarms().iter().map(|it| it.alarm())).find(is_wanted)
+    own.chain(service.source_alarms().iter().map(|it| it.alarm())).find(is_wanted)
 }
 
 /// Reads one key from the published state.

@@ -6,8 +6,8 @@ use super::{Target, host, pass_message};
 use crate::api::row::Rule;
 use crate::api::watch_access::{denial_reason, refusal};
 use crate::base::limits::{
-    RELAY_LASTING_WINDOW_BYTES, RELAYED_EVENT_BYTES_MAX, RELAYED_PROGRESS_PAUSE,
-    RELAYED_PROGRESS_TIMEOUT,
+    RELAY_LASTING_WINDOW_BYTES, RELAYED_CREATIONS_MAX, RELAYED_EVENT_BYTES_MAX,
+    RELAYED_PROGRESS_PAUSE, RELAYED_PROGRESS_TIMEOUT,
 };
 use crate::net::connections::budget::ConnectionBudget;
 use crate::net::connections::charge::Charge;
@@ -15,10 +15,12 @@ use crate::net::connections::shares::Resource;
 use crate::node::shared::{Needs, Shared};
 use crate::node::source::{SourceConnection, SourceRequests, SourceResponses, unread_bytes};
 use crate::rpc::call::{Caller, Origin, Requests, Responses, StreamingCall, decode, status};
+use bytes::Bytes;
 use prost::Message as _;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::sync::Semaphore;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tonic::Status;
 
@@ -31,6 +33,8 @@ struct Stream<'a> {
     source: Arc<SourceConnection>,
     /// Locked only by the call's task.
     watches: Mutex<Watches>,
+    /// A permit for each creation of a watcher that may await its response.
+    creations: Semaphore,
 }
 
 pub(super) fn relay(
@@ -55,14 +59,22 @@ pub(super) fn relay(
             (Charge::new(&budget, Resource::Watchers, bytes), host(&service, true)?);
         let source = follow::relay(&host, false, || service.link.for_relay(&host)).await?;
         let source = source.ok_or_else(promoted)?;
-        let watches = Mutex::default();
-        let stream = Stream { service: &service, target, client, origin, source, watches };
+        let (watches, creations) = (Mutex::default(), Semaphore::new(RELAYED_CREATIONS_MAX));
+        let stream =
+            Stream { service: &service, target, client, origin, source, watches, creations };
         tokio::select! {
             biased;
             () = budget.account.revocation(Resource::Watchers, priority) => Err(status::revoked()),
             ended = Box::pin(stream.run(requests, responses.lasting())) => ended,
         }
     }))
+}
+
+fn creation(request: &Bytes) -> Result<Option<pb::WatchCreateRequest>, Status> {
+    Ok(match decode::<pb::WatchRequest>(request.clone())?.request_union {
+        Some(RequestUnion::CreateRequest(create)) => Some(create),
+        _ => None,
+    })
 }
 
 fn promoted() -> Status {
@@ -164,18 +176,18 @@ impl Stream<'_> {
             self.check_rights(first).await?;
             let request = match first.authorized(service, name, request.clone()).await {
                 Err(status) if name == "Watch" && status::is_denial(&status) => {
-                    let pb::WatchRequest { request_union } = decode(request)?;
-                    if let Some(RequestUnion::CreateRequest(create)) = request_union {
-                        self.audit(&create, Err(&status));
-                    }
+                    creation(&request)?.inspect(|create| self.audit(create, Err(&status)));
                     let header = service.header_of(&service.published.load());
                     let _ = refusals.send(refusal(header, denial_reason(&status))).await;
                     continue;
                 }
                 allowed => allowed?,
             };
-            if name == "Watch" {
-                self.watches().note_request(decode(request.clone())?);
+            if name == "Watch"
+                && let Some(create) = creation(&request)?
+            {
+                self.creations.acquire().await.map_err(|_| status::dropped())?.forget();
+                self.watches().note_creation(&create);
             }
             upstream.send(&request).await;
         }
@@ -248,6 +260,7 @@ impl Stream<'_> {
             let text = head.cancel_reason.rsplit("desc = ").next().unwrap_or_default();
             let denial = Some(Status::permission_denied(text)).filter(status::is_denial);
             self.audit(create, denial.as_ref().map_or(Ok(()), Err));
+            self.creations.add_permits(1);
         }
         let last = self.watches().last_responses(&head, self.last_revisions());
         if let Some(last) = last {

@@ -5,8 +5,9 @@
 //! notification. It names the source's last revision. Old releases of etcd report progress before pending
 //! events, so with those it names only the compacted revision.
 
-use proto::etcdserverpb::watch_request::RequestUnion;
-use proto::etcdserverpb::{ResponseHeader, WatchCreateRequest, WatchRequest, WatchResponse};
+use crate::base::limits::AUDIT_TEXT_BYTES_MAX;
+use bytes::Bytes;
+use proto::etcdserverpb::{ResponseHeader, WatchCreateRequest, WatchResponse};
 use std::collections::{BTreeMap, VecDeque};
 
 /// The id in a response that is about all watchers.
@@ -23,10 +24,19 @@ pub(super) struct Watches {
 }
 
 impl Watches {
-    pub(super) fn note_request(&mut self, request: WatchRequest) {
-        if let Some(RequestUnion::CreateRequest(create)) = request.request_union {
-            self.creating.push_back(create);
-        }
+    /// Notes a creation, with as much of its keys as the audit log shows.
+    pub(super) fn note_creation(&mut self, create: &WatchCreateRequest) {
+        // A slice would keep the whole request.
+        let start =
+            |key: &Bytes| Bytes::copy_from_slice(&key[..key.len().min(AUDIT_TEXT_BYTES_MAX + 1)]);
+        let (key, range_end) = (start(&create.key), start(&create.range_end));
+        let start_revision = create.start_revision;
+        self.creating.push_back(WatchCreateRequest {
+            key,
+            range_end,
+            start_revision,
+            ..Default::default()
+        });
     }
 
     /// Notes a response that the client has got. Its last event may stand for all.
@@ -96,9 +106,7 @@ mod tests {
             [(0, 0, 10), (1, 0, 10), (2, 0, 70), (3, 5, 70), (4, 90, 70)]
         {
             let create = WatchCreateRequest { start_revision, ..Default::default() };
-            watches.note_request(WatchRequest {
-                request_union: Some(RequestUnion::CreateRequest(create)),
-            });
+            watches.note_creation(&create);
             watches.note_response(&WatchResponse { created: true, ..response(id, created_at) });
         }
         let kv = Some(KeyValue { mod_revision: 60, ..Default::default() });

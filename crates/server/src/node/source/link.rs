@@ -151,7 +151,7 @@ impl Link {
         }
     }
 
-    /// Returns the source's alarms that refuse the writes which this member relays.
+    /// Returns the source's alarms as of the last successful probe.
     pub fn alarms(&self) -> Vec<AlarmMember> {
         self.lock().alarms.clone()
     }
