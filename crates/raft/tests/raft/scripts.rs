@@ -179,10 +179,7 @@ impl Script {
                 self.campaign(id)?;
                 None
             }
-            "propose" => {
-                let command = act.words[1..].join(" ");
-                self.cluster.propose(id, &command).err()
-            }
+            "propose" => self.cluster.propose(id, &act.words[1..].join(" ")).err(),
             "read" => self.cluster.read(id, act.number(1, 1)?).err(),
             "overlap" => {
                 self.cluster.with(id, Node::overlap_reads);

@@ -317,19 +317,7 @@ impl Checkpoints {
         self.unwritten.on_event(context, &event);
         match event {
             CheckpointEvent::Written(Written { at, repairs: true, .. }, _) => {
-                self.writing.end();
-                self.note_checkpoint(context, at.index);
-                // An intact log stays for the archive, which may lack its last entries.
-                let removable = match self.repair.suspects_log {
-                    true => at.index,
-                    false => self.retention.removable(at.index, context.now),
-                };
-                if let Some(later) =
-                    self.repair.on_written(at.index, context.node.status().last.index)
-                {
-                    self.on_damage(context, later);
-                }
-                cut_log(context, removable, outbox);
+                self.on_repaired(context, at.index, outbox);
             }
             CheckpointEvent::Written(written, _) if self.reclaiming.is_running() => {
                 self.on_reclaimed(context, &written, outbox);
@@ -371,6 +359,18 @@ impl Checkpoints {
             }
         }
         None
+    }
+
+    fn on_repaired(&mut self, context: &mut Context, at: Index, outbox: &mut Outbox) {
+        self.writing.end();
+        self.note_checkpoint(context, at);
+        // An intact log stays for the archive, which may lack its last entries.
+        let removable =
+            if self.repair.suspects_log { at } else { self.retention.removable(at, context.now) };
+        if let Some(later) = self.repair.on_written(at, context.node.status().last.index) {
+            self.on_damage(context, later);
+        }
+        cut_log(context, removable, outbox);
     }
 
     /// Notes that the received checkpoint has replaced this member's state.

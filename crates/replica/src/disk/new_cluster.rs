@@ -68,15 +68,7 @@ pub fn force_new_cluster<D: Disk>(
         membership: Some(Membership::new([own.id])),
     };
     let members = alone(state.member_list(), own);
-    let mut frozen = FrozenState { schedule: Schedule::default(), ..state.freeze_at(base) };
-    let cluster = Arc::make_mut(&mut frozen.cluster);
-    cluster.members = members.clone();
-    cluster.alarms.forget_removed(&members);
-    cluster.archived = Index(0);
-    if cluster.feature_level >= FeatureLevel::AUTH {
-        cluster.auth = Arc::new(cluster.auth.for_new_history());
-    }
-    cluster.feature_level = cluster.feature_level.max(FeatureLevel::MEMBERS);
+    let frozen = freeze_for(&members, &mut state, base);
     // As a repair, which leaves no earlier checkpoint.
     let written = checkpoints
         .carry_out(CheckpointWork::Repair(frozen, String::new(), [].into()), &mut |_| Ok(false))?;
@@ -90,6 +82,20 @@ pub fn force_new_cluster<D: Disk>(
     // The log begins anew after it.
     start().map_err(io::Error::other)?;
     Ok((members, revision))
+}
+
+/// Returns the first state of the new cluster, without what belongs to the old one.
+fn freeze_for(members: &Members, state: &mut StateMachine, base: LogBase) -> FrozenState {
+    let mut frozen = FrozenState { schedule: Schedule::default(), ..state.freeze_at(base) };
+    let cluster = Arc::make_mut(&mut frozen.cluster);
+    cluster.members = members.clone();
+    cluster.alarms.forget_removed(members);
+    cluster.archived = Index(0);
+    if cluster.feature_level >= FeatureLevel::AUTH {
+        cluster.auth = Arc::new(cluster.auth.for_new_history());
+    }
+    cluster.feature_level = cluster.feature_level.max(FeatureLevel::MEMBERS);
+    frozen
 }
 
 /// Applies the log up to the entry `last`.
