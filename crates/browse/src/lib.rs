@@ -3,7 +3,7 @@
 //! A page ends at its limit of entries, or after a bounded amount of work. The caller adds the
 //! header and the times of versions, and authorizes the request.
 //!
-//! **Never**: does IO, or reads a clock.
+//! **Never**: writes, or reads a clock. The store may read an uncached value from the disk for it.
 
 mod find;
 mod history;

@@ -51,7 +51,7 @@ pub const PING_INTERVAL_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 /// requests, too.
 pub const NETWORK_THREADS_MAX: u64 = 255;
 
-// Space. The memory budgets below are maxima; `config::memory` scales them to the memory limit.
+// Space. The memory budgets below are maxima; `settings::memory` scales them to the memory limit.
 
 /// The smallest `--memory-limit`.
 pub const MEMORY_LIMIT_MIN: u64 = 64 << 20;
@@ -594,10 +594,10 @@ pub const RELAYED_RIGHTS_TIME: Duration = Duration::from_secs(1);
 pub const GUARD_RIGHTS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time without the source after which a relay serves logins itself. A change of members takes less.
 pub const SOURCE_LOST_TIME: Duration = Duration::from_secs(3);
-/// Users whose rights a relay remembers. Beyond it, all are forgotten.
+/// Users whose rights a relay remembers. Beyond it, those without an open call are forgotten.
 pub const RELAYED_RIGHTS_MAX: usize = 1024;
 /// Time between two requests for the progress of a relayed watch that is ending, and for all of them.
 pub const RELAYED_PROGRESS_PAUSE: Duration = Duration::from_millis(20);
+pub const RELAYED_PROGRESS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Watchers of one relayed stream whose creation awaits its response. Further requests wait.
 pub const RELAYED_CREATIONS_MAX: usize = 16;
-pub const RELAYED_PROGRESS_TIMEOUT: Duration = Duration::from_secs(2);
