@@ -9,6 +9,7 @@ use crate::net::connections::budget::ConnectionBudget;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The reading of one connection. A *round* is one run of the connection's task.
@@ -33,16 +34,25 @@ impl Intake {
 
     /// Runs the future that reads the connection, with a new round for each poll.
     pub(super) async fn run(&self, mut reading: Pin<&mut impl Future<Output = ()>>) {
-        poll_fn(|context| {
-            *self.round() = Round::default();
-            let polled = reading.as_mut().poll(context);
-            if self.round().bytes >= INTAKE_BYTES_MIN {
-                // This queues the task behind the calls that the bytes have woken.
-                context.waker().wake_by_ref();
-            }
-            polled
-        })
-        .await;
+        while poll_fn(|context| self.poll_round(reading.as_mut(), context)).await {
+            // The calls run first, and then the runtime polls its sockets and the tasks that have
+            // yielded. It would put those off for dozens of rounds while this task is ready, and a
+            // yield of this task itself would end at any wake-up.
+            let _ = tokio::spawn(tokio::task::yield_now()).await;
+        }
+    }
+
+    /// Runs one round. Ready with true if it has read much, and with false if the reading has ended.
+    fn poll_round(
+        &self,
+        reading: Pin<&mut impl Future<Output = ()>>,
+        context: &mut Context<'_>,
+    ) -> Poll<bool> {
+        *self.round() = Round::default();
+        match reading.poll(context) {
+            Poll::Pending if self.round().bytes >= INTAKE_BYTES_MIN => Poll::Ready(true),
+            polled => polled.map(|()| false),
+        }
     }
 
     /// Returns whether this round may read more. If not, [`Intake::run`] schedules the next one.
@@ -64,5 +74,30 @@ impl Intake {
 
     fn round(&self) -> MutexGuard<'_, Round> {
         self.round.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::pin::pin;
+
+    #[test]
+    fn connection_that_always_has_more_lets_yielded_tasks_run() {
+        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let rounds = runtime.spawn(async {
+            let (intake, mut rounds) = (Intake::new(&ConnectionBudget::alone()), 0);
+            let other = tokio::spawn(tokio::task::yield_now());
+            let reading = poll_fn(|context| {
+                rounds += 1;
+                intake.note_read(INTAKE_BYTES_MAX);
+                context.waker().wake_by_ref();
+                if other.is_finished() { Poll::Ready(()) } else { Poll::Pending }
+            });
+            intake.run(pin!(reading)).await;
+            rounds
+        });
+        let rounds = runtime.block_on(rounds).unwrap();
+        assert!(rounds <= 3, "the other task ran after {rounds} rounds");
     }
 }
