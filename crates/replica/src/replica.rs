@@ -173,7 +173,8 @@ impl Replica {
         self.sweep(outbox);
         self.tend_values(outbox);
         outbox.more = self.wants_to_sweep() || self.can_apply() || self.leases.more;
-        self.checkpoints.dispatch(&mut self.context, &self.space.disk, outbox);
+        let uploaded = self.time_records.archived;
+        self.checkpoints.dispatch(&mut self.context, &self.space.disk, uploaded, outbox);
         self.publish(outbox);
         self.check();
     }
@@ -326,7 +327,7 @@ impl Replica {
             Input::Following(vitals) => self.health.following = vitals,
             Input::Stopping => self.on_stopping(outbox),
             Input::Checkpoints(event) => self.on_checkpoint_event(event, outbox),
-            Input::Damaged(what) => self.checkpoints.on_damage(&self.context, what),
+            Input::Damaged(what) => self.checkpoints.on_damage(&mut self.context, what),
             Input::ValuesRead(entry, values) => self.on_values_read(entry, values),
             Input::ChunkRead(peer, chunk) => outbox.peers.push((peer, PeerMessage::Chunk(chunk))),
             Input::Transfer { request, to } => self.on_transfer(request, to, outbox),
@@ -381,7 +382,7 @@ impl Replica {
         for (fetch, entries) in self.fetches.tick() {
             self.context.node.fetched(fetch, entries);
         }
-        self.checkpoints.tick(&self.context, outbox);
+        self.checkpoints.tick(&mut self.context, outbox);
         self.tick_values(outbox);
         self.tend_space(outbox);
         self.tend_health(outbox);

@@ -175,7 +175,7 @@ impl View {
         let is_of_range =
             |it: &&Compare| it.target == CompareTarget::Value && !it.range_end.is_empty();
         for compare in txn.compare.iter().filter(is_of_range) {
-            let orders = matches!(compare.result, CompareResult::Greater | CompareResult::Less);
+            let orders = orders(compare);
             let given = if let Operand::Value(given) = &compare.operand { given.len() } else { 0 };
             self.scan_live(&Span::new(&compare.key, &compare.range_end), &mut |record| {
                 let len = record.value_len();
@@ -239,20 +239,33 @@ impl View {
 impl Command {
     /// Returns whether applying the command may need the bytes of a stored value.
     pub(crate) fn needs_values(&self) -> bool {
+        self.needs_values_for(|_| true)
+    }
+
+    /// Returns the same, but not for compares that a value's length and checksum can decide.
+    pub(crate) fn needs_more_than_checksums(&self) -> bool {
+        self.needs_values_for(orders)
+    }
+
+    fn needs_values_for(&self, counts: fn(&Compare) -> bool) -> bool {
         match self {
             Command::Put(put) => put.ignore_value,
-            Command::Txn(txn) => txn.needs_values(),
+            Command::Txn(txn) => txn.needs_values_for(counts),
             _ => false,
         }
     }
 }
 
+fn orders(compare: &Compare) -> bool {
+    matches!(compare.result, CompareResult::Greater | CompareResult::Less)
+}
+
 impl Txn {
-    fn needs_values(&self) -> bool {
-        self.compare.iter().any(|compare| compare.target == CompareTarget::Value)
+    fn needs_values_for(&self, counts: fn(&Compare) -> bool) -> bool {
+        self.compare.iter().any(|compare| compare.target == CompareTarget::Value && counts(compare))
             || self.success.iter().chain(&self.failure).any(|op| match op {
                 Op::Put(put) => put.ignore_value,
-                Op::Txn(txn) => txn.needs_values(),
+                Op::Txn(txn) => txn.needs_values_for(counts),
                 Op::Range(_) | Op::DeleteRange(_) | Op::Empty => false,
             })
     }

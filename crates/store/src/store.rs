@@ -33,6 +33,8 @@ pub struct Store {
     swept: Address,
     /// See [`Store::total_cost`].
     total_cost: u64,
+    /// See [`Store::take_reliance_on_values`].
+    relies_on_values: bool,
     unfinished: Option<Box<Unfinished>>,
     /// The blocks whose values have moved to another file, and that still keep the old one.
     moved: Vec<u64>,
@@ -165,7 +167,16 @@ impl Store {
         let swept = view.history.find(view.compacted.saturating_add(1));
         let invariants = Invariants::new(&view);
         let (unfinished, moved, moved_unswept) = Default::default();
-        Store { view, swept, total_cost: 0, unfinished, moved, moved_unswept, invariants }
+        Store {
+            view,
+            swept,
+            total_cost: 0,
+            relies_on_values: false,
+            unfinished,
+            moved,
+            moved_unswept,
+            invariants,
+        }
     }
 
     /// Raises the revision without a change, and compacts the whole history, so that a restored
@@ -242,7 +253,15 @@ impl Store {
     ) -> Result<Option<Outcome>, Refusal> {
         assert!(self.unfinished.is_none(), "commands are applied one after the other");
         self.count(command);
+        self.relies_on_values |=
+            self.view.history.sizes().separate > 0 && command.needs_more_than_checksums();
         self.attempt(command, wants_result, CommandValues::default())
+    }
+
+    /// Returns whether a command has begun since the last call that could not be applied again
+    /// after the loss of a separate value.
+    pub fn take_reliance_on_values(&mut self) -> bool {
+        std::mem::take(&mut self.relies_on_values)
     }
 
     /// Applies a command in one step, or else makes it the unfinished one. The choice between one

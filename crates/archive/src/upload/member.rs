@@ -39,8 +39,6 @@ pub trait Member {
     fn catch_up(&self) -> impl Future<Output = ()>;
     /// Passes an input to its replica.
     fn send(&self, input: Input);
-    /// Repairs its corrupt files. That discards its log, so it first lets another member lead.
-    fn repair(&self, damage: String);
     /// Returns the entry after which an operator wants a full base, once for each request.
     fn take_base_request(&self) -> Option<Index>;
     /// Returns the Unix time.
@@ -106,7 +104,7 @@ pub(super) fn own_file<T>(member: &impl Member, read: io::Result<T>) -> io::Resu
         Ok(read) => Ok(Some(read)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) if wal::is_damage(&error) => {
-            member.repair(error.to_string());
+            member.send(Input::Damaged(error.to_string()));
             Err(io::Error::other(format!("this member is repairing its data directory: {error}")))
         }
         Err(error) => Err(io::Error::other(format!("cannot read the data directory: {error}"))),

@@ -363,10 +363,6 @@ impl archive::Member for Node {
         self.handle(input);
     }
 
-    fn repair(&self, damage: String) {
-        self.handle(Input::Damaged(damage));
-    }
-
     fn take_base_request(&self) -> Option<Index> {
         self.base_request.take()
     }

@@ -8,7 +8,7 @@ use crate::support::archive::{
     Archive, assert_prints, client, connect, put, status, stdout, until_archived,
 };
 use crate::support::block_on;
-use crate::support::cluster::Cluster;
+use crate::support::cluster::{Cluster, Kind, Member};
 use crate::support::store::until;
 
 async fn restart_with(cluster: &mut Cluster, nth: usize, flag: &str) {
@@ -159,20 +159,51 @@ fn corrupt_entry_in_the_leaders_log_is_repaired_and_leaves_no_gap() {
         fs::rename(&path, &away).unwrap();
         put(&cluster, "key needle").await;
         let leader = &cluster.members[cluster.leader().await];
-        let files = fs::read_dir(leader.files_dir()).unwrap().map(|file| file.unwrap().path());
-        let log = files.filter(|it| it.extension().is_some_and(|it| it == "wal")).min().unwrap();
-        let log = fs::File::options().read(true).write(true).open(log).unwrap();
-        until("the entry is on the leader's disk", async || {
-            let mut head = vec![0; 1 << 20];
-            let len = log.read_at(&mut head, 0).unwrap();
-            let found = head[..len].windows(6).position(|it| it == b"needle");
-            found.inspect(|at| log.write_all_at(b"X", *at as u64).unwrap()).is_some()
-        })
-        .await;
+        until("the entry is on the leader's disk", async || corrupt_needle(leader)).await;
         let last = put(&cluster, "later value").await;
         fs::rename(&away, &path).unwrap();
         until_archived(&cluster, last, "").await;
         assert_eq!(archive.histories().await[0]["gaps"], serde_json::json!([]));
         until("the log is repaired", async || leader.log().contains("rewriting its data")).await;
     });
+}
+
+#[test]
+fn corruption_that_the_leaders_scrub_finds_leaves_no_gap() {
+    for size in [1, 3] {
+        block_on(async {
+            let folder = tempfile::tempdir().unwrap();
+            let archive = Archive::in_directory(folder.path());
+            let url = format!("--backup-url={}", archive.url);
+            let flags = [
+                &url,
+                "--backup-interval=1s",
+                "--corrupt-check-time=1s",
+                "--election-timeout=5000",
+            ];
+            let cluster = Cluster::start(Kind::RaftKv, size, &flags).await;
+            until_archived(&cluster, put(&cluster, "key needle").await, "").await;
+            let leader = &cluster.members[cluster.leader().await];
+            put(&cluster, "later value").await;
+            until("the entry is on the leader's disk", async || corrupt_needle(leader)).await;
+            until("the log is repaired", async || {
+                put(&cluster, "later value").await;
+                leader.log().contains("rewriting its data")
+            })
+            .await;
+            until_archived(&cluster, put(&cluster, "last value").await, "").await;
+            assert_eq!(archive.histories().await[0]["gaps"], serde_json::json!([]), "{size}");
+        });
+    }
+}
+
+/// Changes a byte of the word in a member's first segment, if it is there.
+fn corrupt_needle(member: &Member) -> bool {
+    let files = fs::read_dir(member.files_dir()).unwrap().map(|file| file.unwrap().path());
+    let log = files.filter(|it| it.extension().is_some_and(|it| it == "wal")).min().unwrap();
+    let log = fs::File::options().read(true).write(true).open(log).unwrap();
+    let mut head = vec![0; 1 << 20];
+    let len = log.read_at(&mut head, 0).unwrap();
+    let found = head[..len].windows(6).position(|it| it == b"needle");
+    found.inspect(|at| log.write_all_at(b"X", *at as u64).unwrap()).is_some()
 }

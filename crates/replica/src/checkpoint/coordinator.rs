@@ -32,6 +32,9 @@ const HOLD_ELECTIONS: u64 = 2;
 /// Election timeouts until a checkpoint for which the disk is too small is requested again.
 const MISFIT_RETRY_ELECTIONS: u64 = 2;
 
+/// Election timeouts for which a sole voter's log may have entries that need stored values.
+const RELIANCE_ELECTIONS: u64 = 5;
+
 /// The node thread's side of a member's checkpoints.
 #[derive(Debug)]
 pub(crate) struct Checkpoints {
@@ -49,6 +52,9 @@ pub(crate) struct Checkpoints {
     due_at: u64,
     /// Whether the leader should request a checkpoint although the log has not grown.
     is_wanted: bool,
+    /// The tick at which a sole voter wants a checkpoint, because it could not replay its log if a
+    /// stored value became corrupt.
+    reliance_ends_at: Option<u64>,
     /// Whether the files of released segments are removed after the next checkpoint.
     frees_spares: bool,
     /// A cut of the log that waits for peers, and the tick until which it does.
@@ -76,6 +82,7 @@ impl Checkpoints {
             unwritten: Unwritten::default(),
             due_at: 0,
             is_wanted: false,
+            reliance_ends_at: None,
             frees_spares: false,
             pending_cut: None,
             log_growth: LogGrowth::after_start(on_disk.log_after_checkpoint),
@@ -132,6 +139,7 @@ impl Checkpoints {
             self.frees_spares =
                 self.sizes.has_shrunk(store_bytes, interval) && self.log_growth.is_idle(interval);
             self.sizes.note_frozen(store_bytes, false);
+            self.reliance_ends_at = None;
             (self.log_growth, self.due_at, self.is_wanted) =
                 (LogGrowth::default(), context.now, false);
         }
@@ -165,10 +173,12 @@ impl Checkpoints {
     }
 
     /// Gives the checkpoint thread its next write, at the end of a round. A repair comes first.
+    /// `uploaded` is the last entry that this member knows to be in the archive.
     pub(crate) fn dispatch(
         &mut self,
         context: &mut Context,
         disk: &DiskPressure,
+        uploaded: Index,
         outbox: &mut Outbox,
     ) {
         let raft::Status { durable, last, applied, .. } = context.status();
@@ -183,6 +193,7 @@ impl Checkpoints {
         if self.repair.is_due(context.now, applied, last.index, self.writing.has_queued())
             && self.writing.is_idle()
             && applied <= durable
+            && !(self.repair.waits_for_archive(context.now, uploaded) && self.uploads(context))
         {
             self.writing.begin();
             let (damage, files) =
@@ -300,10 +311,20 @@ impl Checkpoints {
     }
 
     /// Starts to rewrite the disk from memory, because a file is corrupt.
-    pub(crate) fn on_damage(&mut self, context: &Context, damage: String) {
-        if context.state.applied().index > Index(0) {
-            self.repair.report(damage, context.after_elections(1));
+    pub(crate) fn on_damage(&mut self, context: &mut Context, damage: String) {
+        if context.state.applied().index == Index(0) {
+            return;
         }
+        self.repair.report(damage, context.after_elections(1));
+        // The repair discards this log, so another member continues the archive from its own.
+        if self.repair.suspects_log && self.uploads(context) {
+            let _ = context.node.transfer(None);
+        }
+    }
+
+    /// Returns whether this member is the one that uploads to the archive.
+    fn uploads(&self, context: &Context) -> bool {
+        self.is_archived && context.status().leader == Some(context.id)
     }
 
     /// Handles a result of the checkpoint thread. Returns a received state, which the caller
@@ -364,9 +385,9 @@ impl Checkpoints {
     fn on_repaired(&mut self, context: &mut Context, at: Index, outbox: &mut Outbox) {
         self.writing.end();
         self.note_checkpoint(context, at);
-        // An intact log stays for the archive, which may lack its last entries.
-        let removable =
-            if self.repair.suspects_log { at } else { self.retention.removable(at, context.now) };
+        // The intact part of the log stays for the archive, which may lack its last entries.
+        let suspected = self.repair.suspected_end().unwrap_or_default().min(at);
+        let removable = self.retention.removable(at, context.now).max(suspected);
         if let Some(later) = self.repair.on_written(at, context.node.status().last.index) {
             self.on_damage(context, later);
         }
@@ -406,7 +427,7 @@ impl Checkpoints {
     }
 
     /// Repeats the offers of a checkpoint, and retries a chunk that timed out.
-    pub(crate) fn tick(&mut self, context: &Context, outbox: &mut Outbox) {
+    pub(crate) fn tick(&mut self, context: &mut Context, outbox: &mut Outbox) {
         if context.now.is_multiple_of(context.limits.election_ticks_max / 4 + 1) {
             self.offer(context, outbox);
         }
@@ -418,6 +439,12 @@ impl Checkpoints {
             && self.sizes.has_shrunk(store_bytes, context.limits.checkpoint_bytes)
         {
             self.request_after(1, context);
+        }
+        if context.state.store_mut().take_reliance_on_values() && context.node.is_alone() {
+            self.reliance_ends_at.get_or_insert(context.after_elections(RELIANCE_ELECTIONS));
+        }
+        if self.reliance_ends_at.is_some_and(|at| at <= context.now) {
+            self.request_after(0, context);
         }
     }
 

@@ -75,6 +75,20 @@ impl Repair {
         }
     }
 
+    /// Returns whether the repair should wait, because it would discard entries after `archived`.
+    pub(super) fn waits_for_archive(&self, now: u64, archived: Index) -> bool {
+        matches!(self.stage, Stage::Waiting { last, timeout, .. }
+            if self.suspects_log && archived < last && now < timeout)
+    }
+
+    /// Returns the entry up to which the log must be discarded, if the log is suspected.
+    pub(super) fn suspected_end(&self) -> Option<Index> {
+        let (Stage::Waiting { last, .. } | Stage::Attempted { last, .. }) = self.stage else {
+            return None;
+        };
+        self.suspects_log.then_some(last)
+    }
+
     /// Returns whether the repair needs a checkpoint that it has not requested yet.
     pub(super) fn is_waiting(&self) -> bool {
         matches!(self.stage, Stage::Reported { .. } | Stage::Waiting { .. })

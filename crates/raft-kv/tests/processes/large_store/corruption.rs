@@ -165,6 +165,24 @@ fn log_that_needs_a_lost_value_leaves_the_other_keys_available() {
 }
 
 #[test]
+fn sole_voter_soon_needs_no_value_that_a_write_has_kept() {
+    block_on(async {
+        let data = Data { keys: 200, value_bytes: 4096 };
+        let mut cluster = start_with_files(1, data).await;
+        let member = &mut cluster.members[0];
+        let checkpoints = || member.log().matches("wrote a checkpoint").count();
+        let (key, before) = (key(80), checkpoints());
+        let keep = pb::PutRequest { key, ignore_value: true, ..Default::default() };
+        connect(member).put(keep).await.unwrap();
+        until("a checkpoint covers the put", async || checkpoints() > before).await;
+        corrupt(member, &data.value(80));
+        member.start();
+        wait_until_member_serves(member).await;
+        assert_has(member, data, 81).await;
+    });
+}
+
+#[test]
 fn returning_member_supplies_the_values_that_the_others_have_lost() {
     block_on(async {
         let data = Data { keys: 400, value_bytes: 2000 };

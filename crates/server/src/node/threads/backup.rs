@@ -117,17 +117,8 @@ impl archive::Member for Member {
     }
 
     fn send(&self, input: Input) {
-        send(&self.inbox, input);
-    }
-
-    fn repair(&self, damage: String) {
-        let inbox = self.inbox.clone();
-        // In a task, because the uploader ends with the leadership.
-        tokio::spawn(async move {
-            pending_requests::submit_and_wait(|request| Input::Transfer { request, to: None })
-                .await;
-            send(&inbox, Input::Damaged(damage));
-        });
+        // The node ends only when the member stops.
+        let _ = self.inbox.send(NodeEvent::Inputs(vec![input]).into());
     }
 
     fn take_base_request(&self) -> Option<Index> {
@@ -141,9 +132,4 @@ impl archive::Member for Member {
     fn report(&self, status: &UploadStatus) {
         self.service.upload.send_replace(status.clone());
     }
-}
-
-fn send(inbox: &NodeInbox, input: Input) {
-    // The node ends only when the member stops.
-    let _ = inbox.send(NodeEvent::Inputs(vec![input]).into());
 }
