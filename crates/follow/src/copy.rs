@@ -9,12 +9,9 @@ use crate::download::Download;
 use crate::error::Error;
 use crate::host::{Host, Member, Progress};
 use crate::settings;
-use crate::source::{Kind, Source};
+use crate::source::Source;
 use snapshot::Reader;
 use wire::log::{CopiedSettings, CopiedVersion};
-
-/// The gap that counts as a restore of a release which keeps no record of it: half of its default bump.
-const BUMP_MIN: i64 = 500_000_000;
 
 /// Copies everything that the store lacks.
 pub(crate) async fn copy<H: Host>(
@@ -29,8 +26,7 @@ pub(crate) async fn copy<H: Host>(
     let Compared { next, bump_revision, mut kept, .. } =
         compare(&mut snapshot, &state, progress).await?;
     // After a restore that has raised the revision, the keys that the source has lost look deleted.
-    let is_restored = bump_revision > revision
-        || source.kind == Kind::OldRaftKv && compacted - revision > BUMP_MIN;
+    let is_restored = bump_revision > revision || source.has_skipped(compacted - revision).await?;
     let has_had_copy = state.following().partial.is_none_or(|it| it.whole_revision > 0);
     if let Some(kept) = kept.as_mut().filter(|_| is_restored && has_had_copy)
         && let Some(key) = Absent::new(kept, state.store.clone(), 0).next().await.first()

@@ -148,6 +148,17 @@ impl<C: Connection> Source<C> {
         Ok(revision)
     }
 
+    /// Returns whether a release that keeps no record of a raised revision cannot have written so
+    /// many revisions. Each needs an entry, and its restore begins a new log.
+    pub(crate) async fn has_skipped(&self, revisions: i64) -> Result<bool, Error> {
+        if self.kind != Kind::OldRaftKv {
+            return Ok(false);
+        }
+        let status = self.call("/etcdserverpb.Maintenance/Status", ()).await;
+        let pb::StatusResponse { raft_index, .. } = status.map_err(Error::of_source)?;
+        Ok(u64::try_from(revisions).is_ok_and(|revisions| revisions > raft_index))
+    }
+
     /// Reads keys; `None` if their revision is compacted.
     pub(crate) async fn range(
         &self,

@@ -4,4 +4,4 @@
 mod from_etcd;
 mod relay;
 mod site;
-mod standby;
+pub mod standby;

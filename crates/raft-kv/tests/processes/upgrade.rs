@@ -51,6 +51,12 @@ fn release_53932d2a_refuses_a_new_directory_and_reopens_its_own() {
 
 #[test]
 #[ignore = "needs a binary of commit 53932d2a in RAFT_KV_BINARY_53932D2A"]
+fn source_of_53932d2a_with_a_raised_revision_deletes_no_key_of_the_copy() {
+    run_alone(crate::following::standby::check_raised_revision(Some(&binary("53932d2a"))));
+}
+
+#[test]
+#[ignore = "needs a binary of commit 53932d2a in RAFT_KV_BINARY_53932D2A"]
 fn rolling_upgrade_from_53932d2a_loses_nothing() {
     run_alone(upgrade_from(&binary("53932d2a"), FeatureLevel(11)));
 }
