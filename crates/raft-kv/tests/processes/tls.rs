@@ -13,10 +13,10 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use time::{Duration, OffsetDateTime};
 
-use crate::support::block_on;
 use crate::support::cluster::{Cluster, Kind, Member, START_LIMIT, free_port};
 use crate::support::pki::{Ca, Leaf, fields};
 use crate::support::store::until;
+use crate::support::{block_on, http2};
 
 /// Prepares a cluster with mutual TLS. The serial number of member `n`, from 0, is `100 + n`.
 pub fn secured(ca: &Ca, size: usize, flags: &[&str]) -> Cluster {
@@ -164,21 +164,53 @@ fn revocations_apply_beside_a_refused_certificate_and_spare_the_root() {
     });
 }
 
+/// Starts a member with an empty revocation list, and connects with the serial number 2.
+async fn revocable(ca: &Ca) -> (Cluster, impl Read + Write + use<>) {
+    let mut cluster = secured(ca, 1, &[]);
+    let member = &mut cluster.members[0];
+    fs::write(member.folder.join("crl"), ca.revoke(&[]).der()).unwrap();
+    member.set_flag("client-crl-file", &member.folder.join("crl").to_string_lossy());
+    start(&mut cluster).await;
+    let Leaf { certificate, key } = ca.sign(&fields("client", 2));
+    let chain = vec![CertificateDer::from_pem_slice(certificate.as_bytes()).unwrap()];
+    let config = client_config(ca, &rustls::version::TLS13)
+        .with_client_auth_cert(chain, PemObject::from_pem_slice(key.as_bytes()).unwrap());
+    let stream = open_stream(config.unwrap(), &cluster.members[0].endpoint());
+    (cluster, stream)
+}
+
+#[test]
+fn revoked_client_that_ignores_the_shutdown_starts_no_call() {
+    block_on(async {
+        let ca = Ca::new();
+        let (cluster, mut stream) = revocable(&ca).await;
+        let member = &cluster.members[0];
+        let put = |stream, key: u8| {
+            let head = http2::block(&http2::fields("/etcdserverpb.KV/Put"));
+            let body = http2::framed(0, &[0x0a, 1, key]);
+            let head = http2::frame(http2::HEADERS, http2::END_HEADERS, stream, &head);
+            [head, http2::frame(http2::DATA, http2::END_STREAM, stream, &body)].concat()
+        };
+        stream
+            .write_all(&[http2::PREFACE, &http2::frame(http2::SETTINGS, 0, 0, &[])].concat())
+            .unwrap();
+        stream.write_all(&put(1, b'a')).unwrap();
+        while http2::read_frame(&mut stream).unwrap().kind != http2::DATA {}
+        replace(member, &[("crl", ca.revoke(&[2]).der())], ("reloaded TLS files", 1)).await;
+        while http2::read_frame(&mut stream).unwrap().kind != http2::GOAWAY {}
+        let _ = stream.write_all(&put(3, b'b'));
+        while http2::read_frame(&mut stream).is_ok_and(|frame| frame.stream != 3) {}
+        let other = ca.sign(&fields("client", 3)).client(member, "other");
+        assert!(other.get("b").await.unwrap().kvs.is_empty());
+    });
+}
+
 #[test]
 fn revocation_beside_a_missing_key_ends_a_connection_that_is_not_read() {
     block_on(async {
         let ca = Ca::new();
-        let mut cluster = secured(&ca, 1, &[]);
-        let member = &mut cluster.members[0];
-        fs::write(member.folder.join("crl"), ca.revoke(&[]).der()).unwrap();
-        member.set_flag("client-crl-file", &member.folder.join("crl").to_string_lossy());
-        start(&mut cluster).await;
+        let (cluster, mut stream) = revocable(&ca).await;
         let member = &cluster.members[0];
-        let Leaf { certificate, key } = ca.sign(&fields("client", 2));
-        let chain = vec![CertificateDer::from_pem_slice(certificate.as_bytes()).unwrap()];
-        let config = client_config(&ca, &rustls::version::TLS13)
-            .with_client_auth_cert(chain, PemObject::from_pem_slice(key.as_bytes()).unwrap());
-        let mut stream = open_stream(config.unwrap(), &member.endpoint());
         let post = |path: &str, body: &str| {
             format!(
                 "POST {path} HTTP/1.1\r\nhost: x\r\ncontent-length: {}\r\n\r\n{body}",

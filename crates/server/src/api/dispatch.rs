@@ -29,6 +29,7 @@ use h2::RecvStream;
 use h2::server::SendResponse;
 use http::{Request, Response};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 use tokio::sync::watch;
 use tracing::debug;
@@ -179,15 +180,22 @@ async fn connection(
         budget,
         service,
     });
+    let is_distrusted = AtomicBool::new(false);
     let stop = async {
         tokio::select! {
             _ = stop.wait_for(|stop| *stop) => {}
-            () = distrusted => {}
+            () = distrusted => is_distrusted.store(true, Ordering::Relaxed),
             () = server.budget.account.closing.notified() => {}
         }
     };
     if is_http2 {
-        let serve_request = |request, respond| serve_request(&server, &client, request, respond);
+        // HTTP/2 itself takes new requests until the client has acknowledged the shutdown.
+        let serve_request = |request, mut respond: SendResponse<Bytes>| {
+            if is_distrusted.load(Ordering::Relaxed) {
+                return respond.send_reset(h2::Reason::REFUSED_STREAM);
+            }
+            serve_request(&server, &client, request, respond);
+        };
         http2::serve(socket, limits, stop, &server.budget, serve_request).await;
     } else {
         http1::serve_client(&server, &client, socket, stop).await;

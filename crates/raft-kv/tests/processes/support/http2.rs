@@ -15,12 +15,12 @@ use h2::client::SendRequest;
 use http::HeaderMap;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-const PREFACE_BYTES: usize = 24;
+pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const HEADER_BYTES: usize = 9;
 pub const DATA: u8 = 0;
 pub const HEADERS: u8 = 1;
 pub const RST_STREAM: u8 = 3;
-const SETTINGS: u8 = 4;
+pub const SETTINGS: u8 = 4;
 pub const GOAWAY: u8 = 7;
 const WINDOW_UPDATE: u8 = 8;
 const CONTINUATION: u8 = 9;
@@ -182,7 +182,7 @@ async fn replace(
     mut to: impl AsyncWriteExt + Unpin,
     blocks: Arc<Mutex<VecDeque<Vec<u8>>>>,
 ) -> std::io::Result<()> {
-    let mut preface = [0; PREFACE_BYTES];
+    let mut preface = [0; PREFACE.len()];
     from.read_exact(&mut preface).await?;
     to.write_all(&preface).await?;
     loop {
@@ -237,6 +237,15 @@ pub struct Received {
     pub payload: Vec<u8>,
 }
 
+pub fn read_frame(from: &mut impl Read) -> std::io::Result<Received> {
+    let mut header = [0; HEADER_BYTES];
+    from.read_exact(&mut header)?;
+    let [a, b, c, kind, flags, stream @ ..] = header;
+    let mut payload = vec![0; u32::from_be_bytes([0, a, b, c]) as usize];
+    from.read_exact(&mut payload)?;
+    Ok(Received { kind, flags, stream: u32::from_be_bytes(stream), payload })
+}
+
 /// A connection on which every frame is written by hand.
 pub struct Frames(TcpStream);
 
@@ -246,7 +255,7 @@ impl Frames {
         let mut socket = TcpStream::connect(endpoint).unwrap();
         socket.set_nodelay(true).unwrap();
         socket.set_read_timeout(Some(LIMIT)).unwrap();
-        socket.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").unwrap();
+        socket.write_all(PREFACE).unwrap();
         socket.write_all(&frame(SETTINGS, 0, 0, &[])).unwrap();
         socket.write_all(&frame(WINDOW_UPDATE, 0, 0, &0x7000_0000_u32.to_be_bytes())).unwrap();
         let mut frames = Frames(socket);
@@ -275,12 +284,7 @@ impl Frames {
 
     /// Reads the next frame; panics if none comes.
     pub fn next(&mut self) -> Received {
-        let mut header = [0; HEADER_BYTES];
-        self.0.read_exact(&mut header).expect("a frame in time");
-        let [a, b, c, kind, flags, stream @ ..] = header;
-        let mut payload = vec![0; u32::from_be_bytes([0, a, b, c]) as usize];
-        self.0.read_exact(&mut payload).unwrap();
-        Received { kind, flags, stream: u32::from_be_bytes(stream), payload }
+        read_frame(&mut self.0).expect("a frame in time")
     }
 
     /// Waits until this stream has ended without an error.
