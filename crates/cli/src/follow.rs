@@ -21,7 +21,7 @@ use crate::stdio::print_error;
 pub enum FollowCommand {
     /// Show the state, the lag and the obstacles; fails if there is an obstacle
     Status,
-    /// Compare all keys, their history, the leases and the users with the source's
+    /// Compare all keys and their history with the source's, and update the leases and users
     Verify,
     /// Fence the source, and accept writes in its place
     Promote {

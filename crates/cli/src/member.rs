@@ -57,8 +57,7 @@ pub(crate) async fn move_leader(session: &Session, member: &str) -> Result<(), F
     let others = members.iter().flat_map(|member| &member.client_urls);
     for endpoint in session.endpoints.iter().chain(others) {
         let Ok(asked) = session.client_of(endpoint) else { continue };
-        let Ok(pb::StatusResponse { header, leader, .. }) = asked.status().await else { continue };
-        if header.is_some_and(|header| header.member_id == leader) {
+        if let Some(leader) = id_if_leader(&asked).await {
             let response = asked.move_leader(target).await?;
             return session.print(match session.format {
                 Format::Json => json::to_line(&json::Object::default()).into(),
@@ -68,6 +67,17 @@ pub(crate) async fn move_leader(session: &Session, member: &str) -> Result<(), F
         }
     }
     Err(Failure::arguments(format!("no leader endpoint given at {:?}", session.endpoints)))
+}
+
+/// Returns the id of a client's endpoint, if that leads. A relay's status would be its source's.
+async fn id_if_leader(client: &Client) -> Option<u64> {
+    let (id, leader) = match crate::observers::report_of(client, false).await.ok()? {
+        Some(report) => (report.member_id, report.leader),
+        None => {
+            client.status().await.ok().and_then(|it| Some((it.header?.member_id, it.leader)))?
+        }
+    };
+    (id == leader).then_some(id)
 }
 
 async fn add(

@@ -18,7 +18,7 @@ use crate::support::store::until;
 use crate::support::{block_on, run_alone};
 
 /// Stalls the disk's thread of an idle member without root: its next probe opens a named pipe.
-fn freeze(member: &Member) {
+pub fn freeze(member: &Member) {
     let (lock, pipe) = (member.files_dir().join("LOCK"), member.folder.join("pipe"));
     assert!(Command::new("mkfifo").arg(&pipe).status().unwrap().success());
     fs::rename(pipe, lock).unwrap();

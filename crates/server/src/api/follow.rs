@@ -36,12 +36,14 @@ pub(super) const RPCS: &[Rpc] = &[
     .about(Kind::Other, |_, _| ()),
     Rpc::unary("Fence", Rule::Admin, &[], |service, _, message, call| {
         call.answer_in_task(message, |request| Arc::clone(service).fence(request));
-    }),
+    })
+    .about(Kind::Administration, super::subjects::fence),
     Rpc::streaming("Run", Rule::Admin, &[], |service, _, requests, responses| {
         let share = (Arc::clone(&responses.budget), Priority::Normal);
         let run = Arc::clone(&service).run_operation(requests, responses);
         Box::pin(service.serve_lasting(share, Needs::NOTHING, run))
-    }),
+    })
+    .about(Kind::Administration, super::subjects::follow_operation),
 ];
 
 impl Shared {

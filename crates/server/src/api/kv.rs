@@ -64,6 +64,15 @@ impl Shared {
         })
     }
 
+    /// Does the same for a range request that the source would serve.
+    pub(super) fn failed_relayed_probe(&self, message: &Bytes) -> Option<Status> {
+        self.ailment()?;
+        match checked_range(message.clone()).ok()? {
+            (range, Consistency::Linearizable) => self.failed_probe(&range),
+            _ => None,
+        }
+    }
+
     fn put(self: &Arc<Self>, caller: &Caller, mut message: Bytes, mut call: Call) {
         let checked = decode_sound(&mut message).map(replica::put).and_then(|put| {
             call.describe(&put.key, Stage::Write);

@@ -78,12 +78,46 @@ pub fn route(service: &Shared, caller: &mut Caller, path: &str) -> Result<Method
         .and_then(|()| found.ok_or_else(|| status::unimplemented(path)))
         .and_then(|(_, rpc)| match service.is_primary(&service.published.load()) {
             true => Ok(service.guard(caller, rpc.rule, rpc.method())),
-            false => route_while_following(service, caller, path, rpc),
+            false => route_while_following(service, caller, Scope::of(path), rpc),
         })
         .map(|method| require_leader(service, caller, method))
         .inspect_err(
             |status| debug!(client = %caller, path, reason = status.message(), "rejected a call"),
         )
+}
+
+/// Decides where an RPC is served while the cluster follows another, or is fenced.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    /// Keys and leases: relayed, and refused at a fenced cluster.
+    Data,
+    /// As `Data`, but a relay serves it from its copy.
+    Browsing,
+    /// Relayed, and served at a fenced cluster.
+    Source,
+    /// As `Source`, but served here once the source is lost, so that an operator can promote.
+    Login,
+    /// Reads the whole copy, also at a fenced cluster.
+    Store,
+    /// Served even before the source's users have arrived.
+    Following,
+    /// Concerns this cluster. Clients that saw the source's members would return to it.
+    Own,
+}
+
+impl Scope {
+    fn of(path: &str) -> Scope {
+        match path[1..].split_once('/').unwrap_or_default() {
+            ("etcdserverpb.KV" | "etcdserverpb.Watch" | "etcdserverpb.Lease", _)
+            | ("v3lockpb.Lock" | "v3electionpb.Election", _) => Scope::Data,
+            ("raftkv.keys.v1.Keys", _) => Scope::Browsing,
+            ("etcdserverpb.Auth", "Authenticate") => Scope::Login,
+            ("etcdserverpb.Auth", _) | ("etcdserverpb.Maintenance", "Status") => Scope::Source,
+            ("etcdserverpb.Maintenance", "Snapshot" | "Hash" | "HashKV") => Scope::Store,
+            ("raftkv.follow.v1.Follow", _) => Scope::Following,
+            _ => Scope::Own,
+        }
+    }
 }
 
 /// Finds the handler while the cluster follows another, or is fenced. Writes and renewals are refused
@@ -92,42 +126,36 @@ pub fn route(service: &Shared, caller: &mut Caller, path: &str) -> Result<Method
 fn route_while_following(
     service: &Shared,
     caller: &mut Caller,
-    path: &str,
+    scope: Scope,
     rpc: &Rpc,
 ) -> Result<Method<Shared>, Status> {
-    let (state, name) = (service.published.load(), path[1..].split('/').next().unwrap_or_default());
-    // An operator must log in to promote without the source.
-    let logs_in_here = rpc.name == "Authenticate" && service.link.is_lost();
-    if let Some(method) =
-        relay::method(name, rpc).filter(|_| service.relays(&state) && !logs_in_here)
-    {
+    use Scope::{Browsing, Data, Following, Login, Source, Store};
+    let state = service.published.load();
+    let relays = service.relays(&state);
+    if relays && (matches!(scope, Data | Source) || scope == Login && !service.link.is_lost()) {
         // The source decides about the call. The user counts for its rates, its shares and the audit log
         // here. The source's half of a token may outlive this cluster's, so only a refusal renews that.
         let has_own_token = caller.token().is_some_and(|it| it.contains(&TOKEN_SEPARATOR));
         let is_checked = has_own_token && matches!(rpc.rule, Rule::User | Rule::Admin);
         let rule = if is_checked { Rule::User } else { Rule::EachRequest };
-        return Ok(service.guard(caller, rule, method));
+        return Ok(service.guard(caller, rule, relay::method(rpc)));
     }
+    let lacks_copy = !state.is_view_whole || state.cluster.following.is_primary();
+    let administers = rpc.traits.kind == Kind::Administration && scope != Login;
     // The source's users arrive before its first key. Until then anybody would be an administrator.
-    let is_empty = state.stored().revision().0 == 1
-        && (!state.is_view_whole || state.cluster.following.is_primary());
-    let administers = rpc.traits.kind == Kind::Administration && rpc.name != "Authenticate";
-    if is_empty && administers && name != "raftkv.follow.v1.Follow" {
+    if administers && scope != Following && lacks_copy && state.stored().revision().0 == 1 {
         return Err(status::copying());
     }
-    // Operators and followers must log in.
-    let browses = name == "raftkv.keys.v1.Keys";
-    let is_of_clients = browses || relay::SERVICES.contains(&name) && name != "etcdserverpb.Auth";
-    let reads_store = is_of_clients || ["Snapshot", "HashKV", "Hash"].contains(&rpc.name);
     let is_fenced = service.continuity_of(&state).is_fenced;
-    if is_fenced && is_of_clients && !caller.is_follower() {
+    if is_fenced && matches!(scope, Data | Browsing) && !caller.is_follower() {
         let is_write = rpc.traits.kind == Kind::Write;
         return Err(if is_write { status::not_primary() } else { status::fenced() });
     }
-    if reads_store && (!state.is_view_whole || state.cluster.following.is_primary()) {
+    let reads_store = matches!(scope, Data | Browsing | Store);
+    if reads_store && lacks_copy {
         return Err(status::copying());
     }
-    let method = match service.relays(&state) && (browses || administers) {
+    let method = match relays && (scope == Browsing || administers) {
         true => relay::guard(rpc.rule, reads_store, rpc.method()),
         false => rpc.method(),
     };

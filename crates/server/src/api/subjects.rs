@@ -9,7 +9,7 @@ use crate::rpc::call::decode;
 use bytes::Bytes;
 use prost::Message;
 use proto::etcdserverpb::request_op::Request;
-use proto::{etcdserverpb as pb, sharing, v3electionpb, v3lockpb};
+use proto::{etcdserverpb as pb, follow, sharing, v3electionpb, v3lockpb};
 
 /// Decodes a request. One that is malformed names nothing, and its call fails.
 fn read<M: Message + Default>(request: Bytes) -> M {
@@ -44,6 +44,18 @@ pub(super) fn put(request: Bytes, subject: &mut Subject) {
 fn add_put(subject: &mut Subject, put: pb::PutRequest) {
     subject.kept_values.extend(put.ignore_value.then(|| put.key.clone()));
     add_key(subject, "put", put.key);
+}
+
+pub(super) fn fence(request: Bytes, subject: &mut Subject) {
+    let request: follow::FenceRequest = read(request);
+    add_id(subject, "fence", request.id);
+    add_number(subject, "lifts", request.lifts);
+}
+
+pub(super) fn follow_operation(request: Bytes, subject: &mut Subject) {
+    let request: follow::RunRequest = read(request);
+    subject.details.push(("operation", request.operation().as_str_name().into()));
+    add_number(subject, "dry_run", request.is_dry_run);
 }
 
 pub(super) fn range(request: Bytes, subject: &mut Subject) {

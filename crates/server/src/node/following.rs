@@ -91,7 +91,7 @@ impl Shared {
     pub async fn report_following(self: Arc<Self>, inbox: NodeInbox) {
         let mut reported = FollowingVitals::default();
         loop {
-            let state = self.published.load_full();
+            let (changed, state) = (self.following_changed.notified(), self.published.load_full());
             let follows =
                 self.needs_source(&state) && state.cluster.following.difference.is_empty();
             let is_full =
@@ -104,7 +104,7 @@ impl Shared {
             if std::mem::replace(&mut reported, vitals) != vitals {
                 let _ = inbox.send(NodeEvent::Inputs(vec![Input::Following(vitals)]).into());
             }
-            tokio::time::sleep(SPACE_INTERVAL).await;
+            if follows { tokio::time::sleep(SPACE_INTERVAL).await } else { changed.await }
         }
     }
 

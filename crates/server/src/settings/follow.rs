@@ -27,12 +27,17 @@ pub struct FollowConfig {
     pub options: Options,
     /// The files with certificates, by flag.
     pub certificate_files: Vec<(&'static str, PathBuf)>,
-    /// Whether the connections present a certificate, which may name a user.
-    pub has_certificate: bool,
     /// The user, and the file with its password.
     pub login: Option<(String, PathBuf)>,
     /// Whether the source serves this member's clients until the promotion.
     pub relays: bool,
+}
+
+impl FollowConfig {
+    /// Returns whether the connections present a certificate, which may name a user.
+    pub fn has_certificate(&self) -> bool {
+        self.certificate_files.iter().any(|(flag, _)| *flag == "follow-cert")
+    }
 }
 
 /// Reads the flags; `None` without `--follow`.
@@ -68,7 +73,6 @@ pub fn follow_config(
             .into_iter()
             .filter_map(|flag| Some((flag, value(flag)?.into())))
             .collect(),
-        has_certificate: identity.is_some(),
         login: login.map(|(user, file)| (user.to_owned(), file.into())),
         relays: given.is_on("follow-relay"),
     };
@@ -89,7 +93,7 @@ pub fn follow_config(
     listened.extend(urls(given, "listen-client-http-urls")?);
     let demands_certificates = client_tls.is_some_and(|tls| tls.requires_certificate)
         && listened.iter().all(|url| url.is_tls());
-    if config.relays && config.has_certificate && !demands_certificates {
+    if config.relays && config.has_certificate() && !demands_certificates {
         return conflict(
             "--follow-relay would let clients without a certificate use --follow-cert; set \
              --trusted-ca-file, and listen for clients with TLS only. Set --client-cert-auth only if the \

@@ -13,7 +13,7 @@ use tokio::sync::mpsc::unbounded_channel;
 use super::site::{PASSWORD, RELAY, Site, put};
 use crate::audit::records_until;
 use crate::monitoring::sum;
-use crate::support::archive::{assert_prints, client, stdout};
+use crate::support::archive::{assert_prints, client, run, stdout};
 use crate::support::cluster::{Cluster, Kind};
 use crate::support::http1::Http;
 use crate::support::kv::Connection;
@@ -325,5 +325,38 @@ fn unread_responses_stay_within_the_memory_limit() {
         let _calls = calls.join_all().await;
         store::put(&other, "other", 1).await.unwrap();
         assert!(member.peak_memory() < 192 << 20, "{} MiB", member.peak_memory() >> 20);
+    });
+}
+
+#[test]
+fn operators_see_the_relays_own_leader_operations_and_disk() {
+    block_on(async {
+        let source = Site::source(Kind::RaftKv, 1, None).await;
+        let mut own = source.follower(2, RELAY);
+        let log = source.path("audit");
+        own.cluster.members[0].set_flag("audit-log", &log);
+        own.start();
+        own.until_state("following").await;
+        for name in ["m2", "m1"] {
+            own.succeeds(&format!("move-leader {name}")).await;
+        }
+
+        let first = &own.cluster.members[0];
+        let words = format!("--endpoints={} {}", first.endpoint(), own.root_flags());
+        run(&[], &format!("{words} follow promote --dry-run")).await;
+        let records = records_until(Path::new(&log), "PROMOTE").await;
+        assert!(records.iter().any(|it| it["operation"] == "PROMOTE" && it["dry_run"] == "true"));
+
+        let (connection, key) = (&own.connections("root")[0], "health".into());
+        let probe = pb::RangeRequest { key, ..Default::default() };
+        connection.range(probe.clone()).await.unwrap();
+        crate::health::freeze(first);
+        until("the probe of etcdctl fails", async || {
+            connection
+                .range(probe.clone())
+                .await
+                .is_err_and(|it| it.message().contains("unhealthy"))
+        })
+        .await;
     });
 }

@@ -26,16 +26,6 @@ use proto::etcdserverpb::{AuthenticateRequest, AuthenticateResponse};
 use std::sync::Arc;
 use tonic::Status;
 
-/// The services that the source serves.
-pub(super) const SERVICES: [&str; 6] = [
-    "etcdserverpb.KV",
-    "etcdserverpb.Watch",
-    "etcdserverpb.Lease",
-    "etcdserverpb.Auth",
-    "v3lockpb.Lock",
-    "v3electionpb.Election",
-];
-
 /// The methods of `etcdserverpb.Auth` that change nothing.
 const AUTH_READS: [&str; 6] =
     ["Authenticate", "AuthStatus", "UserGet", "UserList", "RoleGet", "RoleList"];
@@ -54,14 +44,12 @@ enum Response {
     Long(usize, SourceResponses, Arc<SourceConnection>),
 }
 
-/// Returns the handler that relays an RPC, unless this cluster serves it. The members and alarms that
-/// clients see must be this cluster's, or they would return to the source.
-pub(super) fn method(service: &str, rpc: &Rpc) -> Option<Method<Shared>> {
-    let is_status = (service, rpc.name) == ("etcdserverpb.Maintenance", "Status");
-    (is_status || SERVICES.contains(&service)).then(|| match rpc.method() {
+/// Returns the handler that relays an RPC.
+pub(super) fn method(rpc: &Rpc) -> Method<Shared> {
+    match rpc.method() {
         Method::Unary(_) => Method::Unary(unary),
         _ => Method::Streaming(streams::relay),
-    })
+    }
 }
 
 impl Target {
@@ -86,6 +74,11 @@ fn unary(service: &Arc<Shared>, caller: &Caller, message: Bytes, call: Call) {
         Ok(target) => target,
         Err(status) => return call.refuse(&status),
     };
+    if target.rpc.name == "Range"
+        && let Some(status) = service.failed_relayed_probe(&message)
+    {
+        return call.refuse(&status);
+    }
     let (service, client) = (Arc::clone(service), Client::of(caller));
     let share = (Arc::clone(&call.budget), Priority::Normal);
     let waits = ["Lock", "Campaign"].contains(&target.rpc.name);
