@@ -15,4 +15,8 @@ fn the_client_library_can_be_packaged() {
         .expect("cargo runs");
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "cargo package: {said}");
+    // Programs that were written against a release depend on `0.1`.
+    for name in ["raft-kv-proto", "raft-kv-client"] {
+        assert!(said.contains(&format!("{name} v0.1.")), "{said}");
+    }
 }

@@ -19,7 +19,7 @@ const ADOPTED_BLOCKS_MAX: usize = 256;
 /// Unwritten values may take at least the cache's memory divided by this, however many keys there are.
 const UNWRITTEN_PART_MIN: u64 = 4;
 
-/// Election timeouts of waiting after which a leader transfers its leadership.
+/// Longest election timeouts, each twice the configured one, after which a leader transfers its leadership.
 const TRANSFER_ELECTIONS: u64 = 1;
 
 /// The current wait of the next entry. Times are ticks.
