@@ -25,7 +25,7 @@ pub(super) struct Health {
     times: Times,
     priority: u32,
     pub(super) following: FollowingVitals,
-    is_stopping: bool,
+    pub(super) is_stopping: bool,
     pub(super) lag: Lag,
     pub(super) pacing: Pacing,
     priorities: Priorities,
@@ -223,8 +223,8 @@ impl Replica {
         let is_behind = self.health.lag.is_behind(now, self.health.times);
         let lacks_leader = match self.leader_contact() {
             LeaderContact::Present => false,
-            // A quick election is no ailment.
-            LeaderContact::Electing => is_behind,
+            // A quick election is no ailment, unless the quorum was missing before it.
+            LeaderContact::Electing => is_behind || self.health.seen.own.lacks_quorum,
             LeaderContact::Absent | LeaderContact::LongAbsent => true,
         };
         let alarm = self.context.state.cluster().alarms.get(self.context.id, AlarmKind::Corrupt);

@@ -44,6 +44,28 @@ fn verified(cluster: &mut Cluster, observer: NodeId) -> ClusterHealth {
 }
 
 #[test]
+fn leader_without_a_quorum_stays_unhealthy_when_it_steps_down() {
+    for disconnects in [false, true] {
+        let (mut cluster, leader, followers) = healthy(3);
+        cluster.put(leader, "key", "value");
+        for follower in followers {
+            cluster.crash(follower, || true);
+            if disconnects {
+                cluster.round(leader, vec![Input::Disconnected(follower)]);
+            }
+        }
+        let mut was_unhealthy = false;
+        for tick in 0..4 * DETECTION {
+            cluster.tick(1);
+            let is_unhealthy = ailment(&cluster, leader).is_some();
+            assert!(is_unhealthy || !was_unhealthy, "healthy again at tick {tick}");
+            was_unhealthy = is_unhealthy;
+        }
+        assert!(was_unhealthy);
+    }
+}
+
+#[test]
 fn busy_or_idle_cluster_stays_healthy_through_a_transfer() {
     let (mut cluster, leader, followers) = healthy(3);
     for tick in 0..200 {
