@@ -27,7 +27,7 @@ pub struct Options {
     /// Make the most up-to-date member the only member of a new cluster; this cannot be undone
     #[arg(long)]
     new_cluster: bool,
-    /// Create the new cluster even if that discards readable data behind the corruption
+    /// Create the new cluster even if that discards corrupt values, or readable data behind corruption
     #[arg(long, requires = "new_cluster")]
     discard_readable_data: bool,
 }

@@ -139,6 +139,27 @@ fn recovery_takes_a_corrupt_value_from_another_directory() {
 }
 
 #[test]
+fn recovery_takes_a_lost_value_from_a_directory_that_is_behind() {
+    block_on(async {
+        let data = Data { keys: 200, value_bytes: 4096 };
+        let mut cluster = start_with_files(3, data).await;
+        cluster.members[2].terminate();
+        put(&cluster, "later 1").await;
+        cluster.members[..2].iter_mut().for_each(|member| corrupt(member, &data.value(70)));
+        cluster.members[..2].iter_mut().for_each(Member::start);
+        wait_until_member_serves(&mut cluster.members[0]).await;
+        until_lost(&cluster.members[0], 1.0).await;
+        cluster.members[..2].iter_mut().for_each(Member::kill);
+        let [ahead, behind] = [0, 2].map(|n| cluster.members[n].data_dir().display().to_string());
+        stdout(run(&[], &format!("recover {ahead} {behind} --new-cluster")).await);
+        let member = &mut cluster.members[0];
+        member.start();
+        wait_until_member_serves(member).await;
+        assert_has(member, data, 70).await;
+    });
+}
+
+#[test]
 fn log_that_needs_a_lost_value_leaves_the_other_keys_available() {
     block_on(async {
         let data = Data { keys: 200, value_bytes: 4096 };
@@ -165,7 +186,7 @@ fn log_that_needs_a_lost_value_leaves_the_other_keys_available() {
 }
 
 #[test]
-fn sole_voter_soon_needs_no_value_that_a_write_has_kept() {
+fn sole_voter_writes_a_checkpoint_after_a_write_that_keeps_a_value() {
     block_on(async {
         let data = Data { keys: 200, value_bytes: 4096 };
         let mut cluster = start_with_files(1, data).await;

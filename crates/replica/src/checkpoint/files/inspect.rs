@@ -3,8 +3,9 @@
 use crate::checkpoint::files::value_files::stored_versions;
 use crate::checkpoint::files::{check_file, data_name, manifest, newest_readable_manifest};
 use bytes::Bytes;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use store::{Purpose, ValueRef};
 use wal::{Disk, Fact, Finding};
 use wire::checkpoint::{DataFile, Manifest, Store};
 
@@ -38,7 +39,14 @@ pub fn corrupt_values<D: Disk>(
             && (!file.lost.is_empty() || check_file(disk, &name, &mut buffer).is_err())
             && let Some(mut versions) = stored_versions(disk, file)
         {
-            versions.retain(|(value, _)| value.read(store::Purpose::Rewrite).is_err());
+            let is_readable = |value: &ValueRef| value.read(Purpose::Rewrite).is_ok();
+            versions.retain(|(value, _)| !is_readable(value));
+            // A member reads lost values from their origins again.
+            for old in file.origins.iter().filter_map(|it| stored_versions(disk, it)) {
+                let intact = old.iter().map(|(value, _)| value).filter(|it| is_readable(it));
+                let intact: BTreeSet<u64> = intact.map(|value| value.address).collect();
+                versions.retain(|(value, _)| !intact.contains(&value.address));
+            }
             let versions =
                 versions.into_iter().map(|(value, revision)| (value.key, revision)).collect();
             corrupt.push(CorruptValues { file: name, versions });

@@ -111,6 +111,14 @@ impl<'a, D: Disk> DataFileFetcher<'a, D> {
                 self.is_intact.insert(file.digest, is_intact);
             }
         }
+        // Values that this member has lost may be intact in a source's copy of their old file.
+        for origin in manifest.files.iter().flat_map(|file| &file.origins) {
+            if self.checks_values
+                && check_file(self.disk, &data_name(origin.digest), &mut buffer).is_err()
+            {
+                self.fetch(origin, report)?;
+            }
+        }
         Ok(manifest.files.iter().all(|file| self.is_intact[&file.digest]))
     }
 
