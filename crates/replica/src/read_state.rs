@@ -45,6 +45,8 @@ pub struct ReadState {
     pub shortage: Option<Shortage>,
     /// This member's verdict on itself, and the vitals of its peers.
     pub health: Arc<Observations>,
+    /// Whether this leader's log is about to be discarded, so that it should be uploaded at once.
+    pub repair_waits_for_archive: bool,
     /// Whether this leader slows its writers, so that a member can catch up.
     pub is_pacing: bool,
     /// The reason why this member must stop at once, before this state reaches any reader.

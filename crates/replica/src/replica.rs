@@ -173,7 +173,7 @@ impl Replica {
         self.sweep(outbox);
         self.tend_values(outbox);
         outbox.more = self.wants_to_sweep() || self.can_apply() || self.leases.more;
-        let uploaded = self.time_records.archived;
+        let uploaded = self.uploaded();
         self.checkpoints.dispatch(&mut self.context, &self.space.disk, uploaded, outbox);
         self.publish(outbox);
         self.check();
@@ -327,7 +327,7 @@ impl Replica {
             Input::Following(vitals) => self.health.following = vitals,
             Input::Stopping => self.on_stopping(outbox),
             Input::Checkpoints(event) => self.on_checkpoint_event(event, outbox),
-            Input::Damaged(what) => self.checkpoints.on_damage(&mut self.context, what),
+            Input::Damaged(what) => self.checkpoints.on_damage(&self.context, what),
             Input::ValuesRead(entry, values) => self.on_values_read(entry, values),
             Input::ChunkRead(peer, chunk) => outbox.peers.push((peer, PeerMessage::Chunk(chunk))),
             Input::Transfer { request, to } => self.on_transfer(request, to, outbox),
@@ -384,6 +384,7 @@ impl Replica {
         }
         self.checkpoints.tick(&mut self.context, outbox);
         self.tick_values(outbox);
+        self.tend_archive();
         self.tend_space(outbox);
         self.tend_health(outbox);
     }
@@ -662,6 +663,7 @@ impl Replica {
             disk: self.space.disk.level(),
             shortage: self.shortage(),
             health: Arc::clone(&self.health.seen),
+            repair_waits_for_archive: self.time_records.repair_waits,
             is_pacing: self.health.pacing.is_active(),
             exclusion: self.histories.exclusion,
             cluster: Arc::clone(self.context.state.cluster()),

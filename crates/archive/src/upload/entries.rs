@@ -11,9 +11,10 @@ use bytes::Bytes;
 use raft::{Entry, Index};
 use replica::time_record;
 use std::io;
+use std::pin::pin;
 use std::time::Duration;
 use store::Revision;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::warn;
 use wire::log::TimeRecord;
 
@@ -22,6 +23,8 @@ use wire::log::TimeRecord;
 const QUIET_MAX: Duration = Duration::from_secs(3);
 /// The time between two looks whether the member's disk has the applied entries.
 const DISK_POLL: Duration = Duration::from_millis(2);
+/// The time between two looks whether a repair is about to discard the log.
+const REPAIR_POLL: Duration = Duration::from_millis(250);
 
 impl<M: Member> Uploader<'_, M> {
     /// Returns when the history is gone, or is no longer this cluster's alone.
@@ -56,10 +59,18 @@ impl<M: Member> Uploader<'_, M> {
                 Ok(Some(upload_at.min(checked_at + self.schedule.check_interval())))
             };
             let Some(next) = self.reporter.retry(Task::Entries, attempt).await else { return };
-            if timeout_at(next, self.upload_due.notified()).await.is_ok() {
+            if timeout_at(next, self.until_urgent()).await.is_ok() {
                 upload_at = Instant::now();
             }
         }
+    }
+
+    /// Waits until an upload is due before its interval has ended.
+    async fn until_urgent(&self) {
+        let mut requested = pin!(self.upload_due.notified());
+        while timeout(REPAIR_POLL, &mut requested).await.is_err()
+            && !self.member.state().repair_waits_for_archive
+        {}
     }
 
     /// Uploads the entries that are applied now.

@@ -177,12 +177,19 @@ fn corruption_that_the_leaders_scrub_finds_leaves_no_gap() {
             let url = format!("--backup-url={}", archive.url);
             let flags = [
                 &url,
-                "--backup-interval=1s",
+                "--backup-interval=5m",
                 "--corrupt-check-time=1s",
                 "--election-timeout=5000",
             ];
             let cluster = Cluster::start(Kind::RaftKv, size, &flags).await;
-            until_archived(&cluster, put(&cluster, "key needle").await, "").await;
+            let upload = async |revision| {
+                until("a base is uploaded", async || {
+                    client(&cluster, "backup now").await.status.success()
+                })
+                .await;
+                until_archived(&cluster, revision, "").await;
+            };
+            upload(put(&cluster, "key needle").await).await;
             let leader = &cluster.members[cluster.leader().await];
             put(&cluster, "later value").await;
             until("the entry is on the leader's disk", async || corrupt_needle(leader)).await;
@@ -191,7 +198,7 @@ fn corruption_that_the_leaders_scrub_finds_leaves_no_gap() {
                 leader.log().contains("rewriting its data")
             })
             .await;
-            until_archived(&cluster, put(&cluster, "last value").await, "").await;
+            upload(put(&cluster, "last value").await).await;
             assert_eq!(archive.histories().await[0]["gaps"], serde_json::json!([]), "{size}");
         });
     }

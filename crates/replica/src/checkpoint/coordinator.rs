@@ -52,7 +52,7 @@ pub(crate) struct Checkpoints {
     due_at: u64,
     /// Whether the leader should request a checkpoint although the log has not grown.
     is_wanted: bool,
-    /// The tick at which a sole voter wants a checkpoint, because it could not replay its log if a
+    /// The tick at which a sole voter requests a checkpoint, because it could not replay its log if a
     /// stored value became corrupt.
     reliance_ends_at: Option<u64>,
     /// Whether the files of released segments are removed after the next checkpoint.
@@ -95,7 +95,9 @@ impl Checkpoints {
     pub(crate) fn note_write(&mut self, entries: &[Entry]) {
         let bytes = entries.iter().map(Entry::bytes).sum();
         self.sizes.note_write(bytes as u64);
-        self.reclaiming.note_write(self.log_growth.note(bytes) as u64);
+        let padded = self.log_growth.note(bytes) as u64;
+        self.reclaiming.note_write(padded);
+        self.retention.note_write(padded);
     }
 
     /// Returns an upper bound of the disk space that the next checkpoint needs, in bytes.
@@ -172,13 +174,13 @@ impl Checkpoints {
             && self.requested <= state.applied()
     }
 
-    /// Gives the checkpoint thread its next write, at the end of a round. A repair comes first.
-    /// `uploaded` is the last entry that this member knows to be in the archive.
+    /// Gives the checkpoint thread its next write, at the end of a round. A repair comes first,
+    /// unless it waits for the archive.
     pub(crate) fn dispatch(
         &mut self,
         context: &mut Context,
         disk: &DiskPressure,
-        uploaded: Index,
+        uploaded: Option<Index>,
         outbox: &mut Outbox,
     ) {
         let raft::Status { durable, last, applied, .. } = context.status();
@@ -193,7 +195,7 @@ impl Checkpoints {
         if self.repair.is_due(context.now, applied, last.index, self.writing.has_queued())
             && self.writing.is_idle()
             && applied <= durable
-            && !(self.repair.waits_for_archive(context.now, uploaded) && self.uploads(context))
+            && !self.waits_for_archive(context, uploaded)
         {
             self.writing.begin();
             let (damage, files) =
@@ -311,20 +313,17 @@ impl Checkpoints {
     }
 
     /// Starts to rewrite the disk from memory, because a file is corrupt.
-    pub(crate) fn on_damage(&mut self, context: &mut Context, damage: String) {
-        if context.state.applied().index == Index(0) {
-            return;
-        }
-        self.repair.report(damage, context.after_elections(1));
-        // The repair discards this log, so another member continues the archive from its own.
-        if self.repair.suspects_log && self.uploads(context) {
-            let _ = context.node.transfer(None);
+    pub(crate) fn on_damage(&mut self, context: &Context, damage: String) {
+        if context.state.applied().index > Index(0) {
+            self.repair.report(damage, context.after_elections(1));
         }
     }
 
-    /// Returns whether this member is the one that uploads to the archive.
-    fn uploads(&self, context: &Context) -> bool {
-        self.is_archived && context.status().leader == Some(context.id)
+    /// Returns whether a repair waits, because it would discard entries that the archive lacks.
+    /// `uploaded` is the archive's last entry, while this member would upload more.
+    pub(crate) fn waits_for_archive(&self, context: &Context, uploaded: Option<Index>) -> bool {
+        self.is_archived
+            && uploaded.is_some_and(|it| self.repair.waits_for_archive(context.now, it))
     }
 
     /// Handles a result of the checkpoint thread. Returns a received state, which the caller

@@ -18,6 +18,10 @@ const KEPT_PART_OF_CHECKPOINT: usize = 4;
 pub(super) struct Retention {
     /// The indexes of the newest checkpoints, oldest first.
     recent: VecDeque<Index>,
+    /// The checkpoints of as much log as `recent` has at the usual interval, each with the value of
+    /// `log_bytes` at its time. Frequent checkpoints thus do not shorten the archive's backlog.
+    backlog: VecDeque<(Index, u64)>,
+    log_bytes: u64,
     holds: BTreeMap<NodeId, Hold>,
     /// The entry after which the backup archive needs the log, if it is kept for that.
     pub(super) archived: Option<Index>,
@@ -35,7 +39,18 @@ impl Retention {
     /// Creates the retention of a member that starts with the state after this entry.
     pub(super) fn new(applied: Index) -> Retention {
         let recent = (applied > Index(0)).then_some(applied);
-        Retention { recent: recent.into_iter().collect(), holds: BTreeMap::new(), archived: None }
+        Retention {
+            recent: recent.into_iter().collect(),
+            backlog: recent.map(|index| (index, 0)).into_iter().collect(),
+            log_bytes: 0,
+            holds: BTreeMap::new(),
+            archived: None,
+        }
+    }
+
+    /// Notes a write of the log.
+    pub(super) fn note_write(&mut self, bytes: u64) {
+        self.log_bytes += bytes;
     }
 
     /// Notes a checkpoint of `bytes` that is on disk. One is due every `interval_bytes` of entries.
@@ -47,6 +62,10 @@ impl Retention {
         let log_bytes = bytes as usize / KEPT_PART_OF_CHECKPOINT;
         let kept = KEPT_FOR_RECEIVERS.max(log_bytes / interval_bytes.max(1));
         self.recent.drain(..self.recent.len().saturating_sub(kept));
+        self.backlog.push_back((index, self.log_bytes));
+        let oldest =
+            self.log_bytes.saturating_sub((kept - 1).saturating_mul(interval_bytes) as u64);
+        while self.backlog.pop_front_if(|(_, log_bytes)| *log_bytes < oldest).is_some() {}
     }
 
     /// Returns the index of the newest checkpoint.
@@ -79,7 +98,27 @@ impl Retention {
     /// Returns the last entry that may be removed, if this member needs those after `own`.
     pub(super) fn removable(&mut self, own: Index, now: u64) -> Index {
         self.holds.retain(|_, hold| hold.until > now);
-        let held = self.holds.values().map(|hold| hold.after).chain(self.archived).min();
-        held.map_or(own, |held| own.min(held.max(self.recent[0])))
+        let peers = self.holds.values().map(|hold| hold.after.max(self.recent[0]));
+        let archive = self.archived.map(|it| it.max(self.recent[0].min(self.backlog[0].0)));
+        peers.chain(archive).fold(own, Index::min)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn backlog_of_the_archive_is_bounded_by_bytes_however_frequent_checkpoints_are() {
+        const INTERVAL: usize = 1 << 20;
+        for (written, removable) in [(4096, 1), (INTERVAL as u64, 85)] {
+            let mut retention = Retention::new(Index(1));
+            retention.archived = Some(Index(1));
+            for index in 2..=100 {
+                retention.note_write(written);
+                retention.note_checkpoint(Index(index), 0, INTERVAL);
+            }
+            assert_eq!(retention.removable(Index(100), 0), Index(removable));
+        }
     }
 }

@@ -1,4 +1,5 @@
-//! The leader's records of the time: one entry for each second in which anything was applied.
+//! The leader's records of the time: one entry for each second in which anything was applied. They
+//! also carry the end of the archive.
 
 use super::Replica;
 use crate::space::disk::DiskLevel;
@@ -15,6 +16,8 @@ pub(super) struct TimeRecords {
     covered: Index,
     /// The last entry that this member has uploaded to the backup archive, or found there.
     pub(super) archived: Index,
+    /// See [`crate::ReadState::repair_waits_for_archive`].
+    pub(super) repair_waits: bool,
     /// The second of Unix time that begins next; 0 if it is unknown.
     next_second: u64,
     /// See [`crate::ReadState::dated`].
@@ -25,6 +28,24 @@ impl Replica {
     /// Takes the second of Unix time that begins next.
     pub fn set_next_second(&mut self, second: u64) {
         self.time_records.next_second = second;
+    }
+
+    /// Returns the archive's last entry, unless this member is in no position to upload more.
+    pub(super) fn uploaded(&self) -> Option<Index> {
+        let uploads = self.status().leader == Some(self.context.id) && !self.health.is_stopping;
+        uploads.then_some(self.time_records.archived)
+    }
+
+    /// Runs at each tick. Before a repair discards entries that the archive lacks, the uploader is
+    /// told, and another member takes over with its own log.
+    pub(super) fn tend_archive(&mut self) {
+        let waits = self.checkpoints.waits_for_archive(&self.context, self.uploaded());
+        if std::mem::replace(&mut self.time_records.repair_waits, waits) != waits {
+            self.published = None;
+            if waits && self.transfer.is_none() {
+                let _ = self.context.node.transfer(self.preferred_successor());
+            }
+        }
     }
 
     /// Notes the time of the entries that this round has applied. Only their leader does, because

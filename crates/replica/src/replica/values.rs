@@ -92,9 +92,7 @@ impl Replica {
         }
         // The files that are arriving replace all others, which may be gone already.
         if !self.checkpoints.receiving.is_needed(&self.context) {
-            for damage in Vec::from_iter(cache.take_corruption()) {
-                self.checkpoints.on_damage(&mut self.context, damage);
-            }
+            cache.take_corruption().for_each(|it| self.checkpoints.on_damage(&self.context, it));
         }
         self.give_way_if_stalled();
         // The peers may have compacted the value. Their next checkpoint leads past this entry.
