@@ -26,7 +26,7 @@ pub(crate) async fn copy<H: Host>(
     let Compared { next, bump_revision, mut kept, .. } =
         compare(&mut snapshot, &state, progress).await?;
     // After a restore that has raised the revision, the keys that the source has lost look deleted.
-    let is_restored = bump_revision > revision || source.has_skipped(compacted - revision).await?;
+    let is_restored = bump_revision > revision || source.has_skipped(revision).await?;
     let has_had_copy = state.following().partial.is_none_or(|it| it.whole_revision > 0);
     if let Some(kept) = kept.as_mut().filter(|_| is_restored && has_had_copy)
         && let Some(key) = Absent::new(kept, state.store.clone(), 0).next().await.first()

@@ -41,12 +41,18 @@ impl Error {
         Error::Obstacle(format!("a call at the source failed: {}{action}", status.message()))
     }
 
+    /// Returns whether the source has refused this member's user.
+    pub fn is_denial(&self) -> bool {
+        matches!(self, Error::Obstacle(text) if text.contains(NEEDS_ROOT))
+    }
+
     /// Returns whether a process at the source's address has responded, if only to refuse this member.
     /// etcd refuses a revoked certificate by closing the connection.
     pub(crate) fn is_of_response(&self) -> bool {
         let text = self.to_string();
         let closed = ["TLS handshake failed: the ", "lost the connection to the source"];
-        [NEEDS_ROOT, "too many requests"].iter().chain(&closed).any(|it| text.contains(it))
+        self.is_denial()
+            || ["too many requests"].iter().chain(&closed).any(|it| text.contains(it))
             || text.to_lowercase().contains("certificate")
     }
 

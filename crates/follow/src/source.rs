@@ -148,14 +148,15 @@ impl<C: Connection> Source<C> {
         Ok(revision)
     }
 
-    /// Returns whether a release that keeps no record of a raised revision cannot have written so
-    /// many revisions. Each needs an entry, and its restore begins a new log.
-    pub(crate) async fn has_skipped(&self, revisions: i64) -> Result<bool, Error> {
+    /// Returns whether a release that keeps no record of a raised revision cannot have written all
+    /// revisions after `own`. Each needs an entry, and its restore begins a new log.
+    pub(crate) async fn has_skipped(&self, own: i64) -> Result<bool, Error> {
         if self.kind != Kind::OldRaftKv {
             return Ok(false);
         }
         let status = self.call("/etcdserverpb.Maintenance/Status", ()).await;
-        let pb::StatusResponse { raft_index, .. } = status.map_err(Error::of_source)?;
+        let pb::StatusResponse { header, raft_index, .. } = status.map_err(Error::of_source)?;
+        let revisions = header.unwrap_or_default().revision.saturating_sub(own);
         Ok(u64::try_from(revisions).is_ok_and(|revisions| revisions > raft_index))
     }
 

@@ -80,7 +80,8 @@ impl Shared {
             ));
         }
         // Nothing clears the finding about an old source, but the removal of the flag.
-        let is_current = config.is_some() || following.follows();
+        let is_current =
+            (config.is_some() || following.follows()) && following.difference.is_empty();
         status
             .obstacles
             .extend(Some(following.obstacle.clone()).filter(|it| is_current && !it.is_empty()));

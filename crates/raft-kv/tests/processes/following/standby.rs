@@ -187,7 +187,8 @@ pub async fn check_raised_revision(program: Option<&Path>) {
     source.succeeds("put key-a 1").await;
     source.succeeds(&format!("snapshot save {file}")).await;
     source.succeeds("put key-b only-here").await;
-    let standby = source.start_follower(1, &[]).await;
+    let mut standby = source.start_follower(1, &[]).await;
+    standby.kill();
     source.kill();
     let member = &source.cluster.members[0];
     std::fs::remove_dir_all(member.data_dir()).unwrap();
@@ -195,6 +196,12 @@ pub async fn check_raised_revision(program: Option<&Path>) {
     restore.args(["snapshot", "restore", &file, "--bump-revision=100", "--mark-compacted"]);
     stdout(restore.args(member.restore_flags()).output().unwrap());
     source.start();
+    source.succeeds("get key-a").await;
+    let root = source.client("root");
+    for _ in 0..110 {
+        put(&root, "key-c", "1").await;
+    }
+    standby.start();
     standby.until_obstacle("key-b").await;
     assert_prints(&standby.run("get key-b --consistency=s").await, true, &["only-here"]);
 }

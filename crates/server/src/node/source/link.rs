@@ -75,8 +75,9 @@ impl Link {
             self.relayed.lock().await.drain(..).for_each(|it| it.close());
             self.lock().failing_since.get_or_insert_with(Instant::now);
             let is_new = self.lock().failure.replace(error.to_string()).is_none();
-            tokio::time::sleep(if is_new { Duration::ZERO } else { SOURCE_PROBE_INTERVAL / 5 })
-                .await;
+            // Each login costs the source a password check.
+            let pause = SOURCE_PROBE_INTERVAL / 5 * if error.is_denial() { 10 } else { 1 };
+            tokio::time::sleep(if is_new { Duration::ZERO } else { pause }).await;
         }
     }
 
