@@ -26,6 +26,9 @@ const VOLATILE_FIELDS: [&str; 4] = ["raft_term", "clientURLs", "Endpoint", "ttl"
 /// The administrator of the fixtures that have users. The other fixtures ignore it.
 const ROOT: &str = "--user=root:secret";
 
+/// The releases that have a snapshot and an archive.
+const WITH_BACKUPS: [&str; 2] = ["53932d2a", "0.2.0"];
+
 #[test]
 fn data_directory_of_dc088a5_keeps_its_contents() {
     block_on(open_write_and_restart("dc088a5"));
@@ -42,49 +45,60 @@ fn data_directory_of_53932d2a_keeps_its_contents() {
 }
 
 #[test]
-fn snapshot_of_53932d2a_restores_keys_leases_and_users() {
+fn data_directory_of_0_2_0_keeps_its_contents() {
+    block_on(open_write_and_restart("0.2.0"));
+}
+
+#[test]
+fn snapshots_restore_keys_leases_and_users() {
     block_on(async {
-        let mut cluster = Cluster::new(Kind::RaftKv, 1, &[]);
-        let member = &mut cluster.members[0];
-        let file = tempfile::NamedTempFile::new().unwrap();
-        fs::write(&file, gunzip(fixture("53932d2a/snapshot.db.gz"))).unwrap();
-        let mut args = vec!["snapshot", "restore", file.path().to_str().unwrap()];
-        args.extend(member.restore_flags());
-        stdout(run(member, &args));
-        start(member).await;
-        assert_state(member, RecordedArchive::copy("53932d2a/archive").newest());
-        assert_leases_and_users(member);
+        for release in WITH_BACKUPS {
+            let mut cluster = Cluster::new(Kind::RaftKv, 1, &[]);
+            let member = &mut cluster.members[0];
+            let file = tempfile::NamedTempFile::new().unwrap();
+            fs::write(&file, gunzip(fixture(&format!("{release}/snapshot.db.gz")))).unwrap();
+            let mut args = vec!["snapshot", "restore", file.path().to_str().unwrap()];
+            args.extend(member.restore_flags());
+            stdout(run(member, &args));
+            start(member).await;
+            assert_state(member, RecordedArchive::copy(&format!("{release}/archive")).newest());
+            assert_leases_and_users(member);
+        }
     });
 }
 
 #[test]
-fn archive_of_53932d2a_lists_verifies_and_restores() {
+fn archives_list_verify_and_restore() {
     block_on(async {
-        let recorded = RecordedArchive::copy("53932d2a/archive");
-        recorded.assert_unbroken_until(&recorded.newest()["revision"]).await;
-        assert_leases_and_users(&recorded.assert_restores("", recorded.newest()).await.members[0]);
-        recorded.assert_restores_each_point().await;
+        for release in WITH_BACKUPS {
+            let recorded = RecordedArchive::copy(&format!("{release}/archive"));
+            recorded.assert_unbroken_until(&recorded.newest()["revision"]).await;
+            let restored = recorded.assert_restores("", recorded.newest()).await;
+            assert_leases_and_users(&restored.members[0]);
+            recorded.assert_restores_each_point().await;
+        }
     });
 }
 
 #[test]
-fn archive_of_53932d2a_is_continued_without_a_gap() {
+fn archives_are_continued_without_a_gap() {
     block_on(async {
-        let recorded = RecordedArchive::copy("53932d2a/archive");
-        let url = format!("--backup-url=file://{}", recorded.folder.path().display());
-        // Any other retention would one day expire the recorded states.
-        let flags = [&url, "--backup-interval=20ms", "--backup-retention=0"];
-        let mut cluster = Cluster::new(Kind::RaftKv, 1, &flags);
-        install(&fixture("53932d2a"), &mut cluster.members[0]);
-        start(&mut cluster.members[0]).await;
-        let revision = put(&cluster, &format!("{ROOT} key new")).await;
-        until_archived(&cluster, revision, ROOT).await;
-        let newest = state(&cluster.members[0]);
-        cluster.members[0].kill();
+        for release in WITH_BACKUPS {
+            let recorded = RecordedArchive::copy(&format!("{release}/archive"));
+            let mut cluster = recorded.archive.cluster(1);
+            // Any other retention would one day expire the recorded states.
+            cluster.members[0].set_flag("backup-retention", "0");
+            install(&fixture(release), &mut cluster.members[0]);
+            start(&mut cluster.members[0]).await;
+            let revision = put(&cluster, &format!("{ROOT} key new")).await;
+            until_archived(&cluster, revision, ROOT).await;
+            let newest = state(&cluster.members[0]);
+            cluster.members[0].kill();
 
-        recorded.assert_unbroken_until(&revision.into()).await;
-        assert_leases_and_users(&recorded.assert_restores("", &newest).await.members[0]);
-        recorded.assert_restores_each_point().await;
+            recorded.assert_unbroken_until(&revision.into()).await;
+            assert_leases_and_users(&recorded.assert_restores("", &newest).await.members[0]);
+            recorded.assert_restores_each_point().await;
+        }
     });
 }
 
@@ -96,7 +110,7 @@ fn archive_of_53932d2a_with_stale_stamp_restores_the_successors_writes() {
 
 /// A copy of a release's archive.
 struct RecordedArchive {
-    folder: TempDir,
+    _folder: TempDir,
     archive: Archive,
     /// The history as the release listed it.
     history: Value,
@@ -110,9 +124,13 @@ impl RecordedArchive {
         copy_tree(&fixture(name), folder.path());
         let description = gunzip(fixture(&format!("{name}.json.gz")));
         let description: Value = serde_json::from_slice(&description).unwrap();
+        let mut archive = Archive::in_directory(folder.path());
+        if let Some(key) = Some(fixture(&format!("{name}.key"))).filter(|it| it.exists()) {
+            archive = archive.with_variable("ETCD_BACKUP_KEY_FILE", key.to_str().unwrap());
+        }
         RecordedArchive {
-            archive: Archive::in_directory(folder.path()),
-            folder,
+            archive,
+            _folder: folder,
             history: description["history"].clone(),
             points: description["points"].as_array().unwrap().clone(),
         }
@@ -176,7 +194,7 @@ fn assert_state(member: &Member, expected: &Value) {
     assert_eq!(found["kvs"], expected["kvs"]);
 }
 
-/// Asserts that a member has the last leases, passwords and permissions of the fixture `53932d2a`.
+/// Asserts that a member has the last leases, passwords and permissions of a fixture with backups.
 fn assert_leases_and_users(member: &Member) {
     assert_eq!(query(member, &[ROOT, "lease", "list"])["leases"].as_array().unwrap().len(), 4);
     for name in ["first", "second"] {
@@ -219,20 +237,27 @@ async fn open_write_and_restart(release: &str) {
 
 /// Gives a member the fixture's data directory and the flags that determine its identity.
 fn install(fixture: &Path, member: &mut Member) {
-    fs::create_dir(member.data_dir()).unwrap();
-    for packed in fs::read_dir(fixture.join("data")).unwrap() {
-        let packed = packed.unwrap();
-        let mut bytes = gunzip(packed.path());
-        for at in SECTOR..bytes.len() {
-            bytes[at] ^= bytes[at - SECTOR];
-        }
-        let name = packed.file_name().into_string().unwrap();
-        fs::write(member.data_dir().join(name.strip_suffix(".xor.gz").unwrap()), bytes).unwrap();
-    }
+    unpack(&fixture.join("data"), &member.data_dir());
     for recorded in fs::read_to_string(fixture.join("flags")).unwrap().lines() {
         let name = recorded.split_inclusive('=').next().unwrap();
         member.flags.retain(|flag| !flag.starts_with(name));
         member.flags.push(recorded.to_owned());
+    }
+}
+
+fn unpack(from: &Path, to: &Path) {
+    fs::create_dir(to).unwrap();
+    for packed in fs::read_dir(from).unwrap().map(Result::unwrap) {
+        let name = packed.file_name().into_string().unwrap();
+        let Some(name) = name.strip_suffix(".xor.gz") else {
+            unpack(&packed.path(), &to.join(name));
+            continue;
+        };
+        let mut bytes = gunzip(packed.path());
+        for at in SECTOR..bytes.len() {
+            bytes[at] ^= bytes[at - SECTOR];
+        }
+        fs::write(to.join(name), bytes).unwrap();
     }
 }
 
