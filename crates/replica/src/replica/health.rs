@@ -247,8 +247,12 @@ impl Replica {
         let (health, own, now) = (&self.health, self.context.id, self.context.now);
         let Some(leader) = self.status().leader else { return false };
         if leader != own {
-            // A new leader's last vitals may date from the election.
-            let reports = |it: &Vitals| it.lacks_quorum && it.ailment != Some(Ailment::NoLeader);
+            // A new leader's last vitals may date from the election. One that has stepped down
+            // sends the same, but has lacked its quorum before.
+            let has_lacked = health.seen.own.ailment == Some(Ailment::CannotCommit);
+            let reports = |it: &Vitals| {
+                it.lacks_quorum && (has_lacked || it.ailment != Some(Ailment::NoLeader))
+            };
             return health.peers.get(&leader).is_some_and(|(_, vitals)| reports(vitals));
         }
         let acknowledges = |id: NodeId| match health.peers.get(&id) {

@@ -44,24 +44,29 @@ fn verified(cluster: &mut Cluster, observer: NodeId) -> ClusterHealth {
 }
 
 #[test]
-fn leader_without_a_quorum_stays_unhealthy_when_it_steps_down() {
+fn members_without_a_quorum_stay_unhealthy_when_the_leader_steps_down() {
     for disconnects in [false, true] {
-        let (mut cluster, leader, followers) = healthy(3);
+        let (mut cluster, leader, followers) = healthy(5);
+        let survivors = [leader, followers[0]];
         cluster.put(leader, "key", "value");
-        for follower in followers {
-            cluster.crash(follower, || true);
-            if disconnects {
-                cluster.round(leader, vec![Input::Disconnected(follower)]);
-            }
+        followers[1..].iter().for_each(|dead| cluster.crash(*dead, || true));
+        for member in survivors.into_iter().filter(|_| disconnects) {
+            cluster
+                .round(member, followers[1..].iter().copied().map(Input::Disconnected).collect());
         }
-        let mut was_unhealthy = false;
+        let mut were_unhealthy = [false; 2];
         for tick in 0..4 * DETECTION {
             cluster.tick(1);
-            let is_unhealthy = ailment(&cluster, leader).is_some();
-            assert!(is_unhealthy || !was_unhealthy, "healthy again at tick {tick}");
-            was_unhealthy = is_unhealthy;
+            for (member, was_unhealthy) in survivors.into_iter().zip(&mut were_unhealthy) {
+                let is_unhealthy = ailment(&cluster, member).is_some();
+                assert!(
+                    is_unhealthy || !*was_unhealthy,
+                    "{member} is healthy again at tick {tick}"
+                );
+                *was_unhealthy = is_unhealthy;
+            }
         }
-        assert!(was_unhealthy);
+        assert_eq!(were_unhealthy, [true; 2]);
     }
 }
 
