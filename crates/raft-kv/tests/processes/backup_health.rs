@@ -150,7 +150,13 @@ fn corrupt_entry_in_the_leaders_log_is_repaired_and_leaves_no_gap() {
         let folder = tempfile::tempdir().unwrap();
         let [path, away] = ["archive", "away"].map(|name| folder.path().join(name));
         let archive = Archive::in_directory(&path);
-        let cluster = archive.start_cluster(3).await;
+        let mut cluster = archive.cluster(3);
+        for member in &mut cluster.members {
+            // The repair waits for the transfer of leadership for two of these.
+            member.set_flag("election-timeout", "5000");
+            member.start();
+        }
+        cluster.wait_until_serving().await;
         until_archived(&cluster, 1, "").await;
         // A probe that is written after the rename would create the directory again.
         let history = archive.histories().await[0]["name"].as_str().unwrap().to_owned();

@@ -32,7 +32,7 @@ const HOLD_ELECTIONS: u64 = 2;
 /// Election timeouts until a checkpoint for which the disk is too small is requested again.
 const MISFIT_RETRY_ELECTIONS: u64 = 2;
 
-/// Election timeouts for which a sole voter's log may have entries that need stored values.
+/// Longest election timeouts for which a sole voter's log may have entries that need stored values.
 const RELIANCE_ELECTIONS: u64 = 5;
 
 /// The node thread's side of a member's checkpoints.

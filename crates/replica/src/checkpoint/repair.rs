@@ -20,7 +20,7 @@ pub(super) struct Repair {
     /// The files that the last attempt has covered.
     attempted: BTreeSet<u64>,
     /// Whether corruption was reported elsewhere than in a data file, so that the log must go.
-    pub(super) suspects_log: bool,
+    suspects_log: bool,
 }
 
 /// `last` is the last entry of the segment that was ended. All times are ticks.

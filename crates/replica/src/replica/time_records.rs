@@ -42,9 +42,9 @@ impl Replica {
         let waits = self.checkpoints.waits_for_archive(&self.context, self.uploaded());
         if std::mem::replace(&mut self.time_records.repair_waits, waits) != waits {
             self.published = None;
-            if waits && self.transfer.is_none() {
-                let _ = self.context.node.transfer(self.preferred_successor());
-            }
+        }
+        if waits && self.transfer.is_none() {
+            let _ = self.context.node.transfer(self.preferred_successor());
         }
     }
 

@@ -349,7 +349,10 @@ fn operators_see_the_relays_own_leader_operations_and_disk() {
 
         let (connection, key) = (&own.connections("root")[0], "health".into());
         let probe = pb::RangeRequest { key, ..Default::default() };
-        connection.range(probe.clone()).await.unwrap();
+        until("the probe of etcdctl passes", async || {
+            connection.range(probe.clone()).await.is_ok()
+        })
+        .await;
         crate::health::freeze(first);
         until("the probe of etcdctl fails", async || {
             connection

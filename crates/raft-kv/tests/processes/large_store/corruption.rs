@@ -191,7 +191,7 @@ fn sole_voter_writes_a_checkpoint_after_a_write_that_keeps_a_value() {
         let data = Data { keys: 200, value_bytes: 4096 };
         let mut cluster = start_with_files(1, data).await;
         let member = &mut cluster.members[0];
-        let checkpoints = || member.log().matches("wrote a checkpoint").count();
+        let checkpoints = || sum(member, &["raftkv_checkpoints_total"]);
         let (key, before) = (key(80), checkpoints());
         let keep = pb::PutRequest { key, ignore_value: true, ..Default::default() };
         connect(member).put(keep).await.unwrap();
