@@ -8,7 +8,7 @@ use super::{
 use crate::node::shared::Shared;
 use crate::rpc::auth::TOKEN_SEPARATOR;
 use crate::rpc::call::audit::Kind;
-use crate::rpc::call::{Call, CallRecorder, Caller, Method, RpcRecorder, status};
+use crate::rpc::call::{Call, CallRecorder, Caller, Method, RpcRecorder, metadata_value, status};
 use bytes::Bytes;
 use replica::{Actor, LeaderContact};
 use std::sync::Arc;
@@ -48,9 +48,12 @@ pub fn recorders(calls: &Arc<CallRecorder>) -> Vec<Arc<RpcRecorder>> {
 
 /// Finds the RPC of `/package.Service/Method`, and its place among [`rpcs`].
 fn find(path: &str) -> Option<(usize, &'static Rpc)> {
-    let (wanted, name) = path.strip_prefix('/')?.split_once('/')?;
-    let found =
-        rpcs().enumerate().find(|(_, (service, rpc))| rpc.name == name && *service == wanted);
+    let path = path.strip_prefix('/')?;
+    let is_named = |service: &str, rpc: &Rpc| {
+        path.len() == service.len() + 1 + rpc.name.len()
+            && path.strip_prefix(service).and_then(|it| it.strip_prefix('/')) == Some(rpc.name)
+    };
+    let found = rpcs().enumerate().find(|(_, (service, rpc))| is_named(service, rpc));
     found.map(|(place, (_, rpc))| (place, rpc))
 }
 
@@ -206,7 +209,7 @@ pub fn route_on_peer_port(
 
 /// Refuses calls that etcd refuses whatever their method is.
 fn admit(service: &Shared, caller: &Caller) -> Result<(), Status> {
-    if let Some(version) = caller.metadata.get("client-api-version")
+    if let Some(version) = metadata_value(&caller.metadata, "client-api-version")
         && std::str::from_utf8(version.as_bytes()).is_err()
     {
         return Err(Status::invalid_argument("etcdserver: invalid client api version"));

@@ -73,18 +73,19 @@ impl Caller {
 
     /// Returns whether the client wants the call to fail when the member has no leader.
     pub fn requires_leader(&self) -> bool {
-        self.metadata.get("hasleader").is_some_and(|value| value == "true")
+        metadata_value(&self.metadata, "hasleader").is_some_and(|value| value == "true")
     }
 
     /// Returns whether the client says that it follows this cluster. It then reads even behind a fence,
     /// with the rights that it has.
     pub fn is_follower(&self) -> bool {
-        self.metadata.contains_key(FOLLOWER_HEADER)
+        metadata_value(&self.metadata, FOLLOWER_HEADER).is_some()
     }
 
     /// Returns the call's token, if it has one.
     pub fn token(&self) -> Option<&[u8]> {
-        let value = self.metadata.get("token").or_else(|| self.metadata.get(AUTHORIZATION))?;
+        let value =
+            metadata_value(&self.metadata, "token").or_else(|| self.metadata.get(AUTHORIZATION))?;
         Some(value.as_bytes().strip_prefix(b"Bearer ").unwrap_or(value.as_bytes()))
     }
 
@@ -108,6 +109,13 @@ impl fmt::Display for Client {
             None => formatter.write_str("local"),
         }
     }
+}
+
+/// Returns the first value of a lowercase name. A call has few fields, so comparing all names costs
+/// less than parsing and hashing this one.
+#[inline]
+pub fn metadata_value<'a>(metadata: &'a HeaderMap, name: &str) -> Option<&'a HeaderValue> {
+    metadata.get(metadata.keys().find(|it| it.as_str() == name)?)
 }
 
 /// Returns the total length of all names and values.

@@ -30,7 +30,7 @@ mod unary;
 mod wire_types;
 
 pub use backlog::Backlog;
-pub use caller::{Caller, Client, FOLLOWER_HEADER, metadata_bytes};
+pub use caller::{Caller, Client, FOLLOWER_HEADER, metadata_bytes, metadata_value};
 pub use deadline::within;
 pub use load::LoadTable;
 pub use message::{Encoded, LongMessage, PREFIX_BYTES, decode, decode_sound};

@@ -4,7 +4,7 @@ use crate::base::limits::{INLINE_CONVERSION_BYTES_MAX, STREAM_WINDOW_BYTES};
 use crate::base::workers::Length;
 use crate::net::connections::budget::ConnectionBudget;
 use crate::net::connections::request_budget::RequestCharge;
-use crate::rpc::call::{Backlog, PREFIX_BYTES, RequestSource, status};
+use crate::rpc::call::{Backlog, PREFIX_BYTES, RequestSource, metadata_value, status};
 use crate::rpc::grpc::frame::{COMPRESSED, PLAIN, prefix, too_large};
 use crate::rpc::grpc::gzip::{self, TooLong};
 use bytes::{Bytes, BytesMut};
@@ -305,7 +305,7 @@ pub enum Encoding {
 impl Encoding {
     /// Reads the encoding from the headers of a request.
     pub fn of(headers: &HeaderMap) -> Encoding {
-        match headers.get(gzip::ENCODING) {
+        match metadata_value(headers, gzip::ENCODING) {
             None => Encoding::Plain,
             Some(name) if name.is_empty() || name == "identity" => Encoding::Plain,
             Some(name) if name == gzip::NAME => Encoding::Gzip,

@@ -1,5 +1,6 @@
 //! The `grpc-timeout` header.
 
+use crate::rpc::call::metadata_value;
 use http::HeaderMap;
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use std::time::Duration;
 /// # Errors
 /// With the text of grpc-go, when the header is malformed.
 pub fn timeout(headers: &HeaderMap) -> Result<Option<Duration>, String> {
-    let Some(value) = headers.get("grpc-timeout") else { return Ok(None) };
+    let Some(value) = metadata_value(headers, "grpc-timeout") else { return Ok(None) };
     let text = String::from_utf8_lossy(value.as_bytes());
     let malformed = |what: &str| Err(format!("transport: timeout {what}: {text:?}"));
     if text.len() < 2 {

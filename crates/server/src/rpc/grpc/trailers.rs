@@ -2,8 +2,10 @@
 
 use bytes::Bytes;
 use h2::server::SendResponse;
-use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
 use tonic::Status;
+
+const STATUS: HeaderName = HeaderName::from_static("grpc-status");
 
 /// Answers a request with an error and nothing else. Goes nowhere if the client is gone.
 pub fn refuse(respond: &mut SendResponse<Bytes>, status: &Status) {
@@ -21,21 +23,21 @@ pub fn reject(respond: &mut SendResponse<Bytes>, http_status: StatusCode, status
 /// Creates the head of an answer.
 pub fn head() -> Response<()> {
     let mut response = Response::new(());
-    let kind = HeaderValue::from_static("application/grpc");
+    let kind = const { HeaderValue::from_static("application/grpc") };
     response.headers_mut().insert(header::CONTENT_TYPE, kind);
     response
 }
 
 pub fn success() -> HeaderMap {
     let mut trailers = HeaderMap::with_capacity(1);
-    trailers.insert("grpc-status", HeaderValue::from_static("0"));
+    trailers.insert(STATUS, const { HeaderValue::from_static("0") });
     trailers
 }
 
 pub fn trailers(status: &Status) -> HeaderMap {
     let mut trailers = HeaderMap::new();
     if status.add_header(&mut trailers).is_err() {
-        trailers.insert("grpc-status", HeaderValue::from_static("13"));
+        trailers.insert(STATUS, HeaderValue::from_static("13"));
     }
     trailers
 }

@@ -150,7 +150,7 @@ fn poll_all(
 ) -> Poll<bool> {
     loop {
         match connection.poll_accept(context) {
-            Poll::Ready(Some(Ok(request))) => waiting.arrived.push(request),
+            Poll::Ready(Some(Ok(request))) => waiting.push(request),
             Poll::Ready(Some(Err(error))) => {
                 debug!(%error, "client connection failed");
                 return Poll::Ready(false);

@@ -14,12 +14,17 @@ const PSEUDO_NAMES_HUFFMAN: [&[u8]; 3] =
     [b"\xb9\x49\x53\x39\xe4", b"\xb9\x58\xd3\x3f", b"\xb8\x82\x4e\x5a\x4b"];
 /// The number of the newest entry in the dynamic table.
 const NEWEST_INDEX: usize = 62;
+/// Lengths of the values that are worth remembering: longer than a timeout, and as long as a path.
+const REMEMBERED_BYTES: Range<usize> = 10..64;
 
 /// The entries of the client's table that the library's table lacks. Bit 0 is the newest entry; a table of
 /// 4096 bytes has at most 128.
 #[derive(Default)]
 pub struct Table {
     dropped: u128,
+    /// The last Huffman-coded value of [`REMEMBERED_BYTES`] that was valid. Some clients send the path
+    /// of each call anew.
+    valid: Vec<u8>,
 }
 
 impl Table {
@@ -77,7 +82,7 @@ impl Table {
         Some(Some(byte - if newer == 0 { 0 } else { newer.count_ones() as u8 }))
     }
 
-    fn field(&self, bytes: &[u8]) -> Option<Field> {
+    fn field(&mut self, bytes: &[u8]) -> Option<Field> {
         let first = *bytes.first()?;
         // How many bits of the first byte belong to the number, and how many texts follow.
         let (prefix, is_literal) = match first {
@@ -117,8 +122,11 @@ impl Table {
             field.bytes += len;
             if !is_huffman {
                 field.value = field.bytes - value.len()..field.bytes;
-            } else if !field.is_dropped {
+            } else if !field.is_dropped && value != self.valid {
                 field.is_dropped = !huffman::is_value(value);
+                if !field.is_dropped && REMEMBERED_BYTES.contains(&value.len()) {
+                    value.clone_into(&mut self.valid);
+                }
             }
         }
         Some(field)

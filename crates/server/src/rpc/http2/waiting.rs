@@ -14,6 +14,7 @@ use bytes::Bytes;
 use h2::RecvStream;
 use h2::server::SendResponse;
 use http::{Request, StatusCode};
+use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::task::{Context, Waker};
@@ -67,6 +68,14 @@ impl Waiting {
         self.queue.is_empty()
     }
 
+    /// Adds a request that has just arrived.
+    pub(super) fn push(&mut self, request: ReceivedRequest) {
+        if self.arrived.capacity() == 0 {
+            self.arrived = SPARE.take();
+        }
+        self.arrived.push(request);
+    }
+
     /// Takes requests while there is room, so that the responses to those that arrived together
     /// leave together. Queues the others, unless they exceed the client's share.
     pub(super) fn take(&mut self, budget: &Arc<ConnectionBudget>, take: impl Fn(ReceivedRequest)) {
@@ -93,8 +102,10 @@ impl Waiting {
                 .retain_mut(|((_, respond), _)| respond.poll_reset(&mut context).is_pending());
             self.purge_at = WAITING_CALLS_MIN.max(2 * self.queue.len());
         }
-        // A burst does not hold its memory for the connection's life.
-        self.arrived.shrink_to(KEPT_REQUESTS);
+        if self.arrived.capacity() > 0 {
+            self.arrived.shrink_to(SPARE_REQUESTS);
+            SPARE.set(std::mem::take(&mut self.arrived));
+        }
         if self.queue.is_empty() {
             self.queue.shrink_to(0);
         }
@@ -143,8 +154,13 @@ impl Waiting {
     }
 }
 
-/// The requests of one turn for which an idle connection keeps space.
-const KEPT_REQUESTS: usize = 8;
+/// The requests of one turn for which a thread keeps space.
+const SPARE_REQUESTS: usize = 256;
+
+thread_local! {
+    /// The empty list that the connections of a thread use in turn, so that an idle one has none.
+    static SPARE: Cell<Vec<ReceivedRequest>> = const { Cell::new(Vec::new()) };
+}
 
 /// Charges the memory of a queued request. Refuses the request and returns false if it is too much.
 fn charge_or_refuse((request, respond): &mut ReceivedRequest, charge: &mut RequestCharge) -> bool {
