@@ -16,6 +16,9 @@ const PSEUDO_NAMES_HUFFMAN: [&[u8]; 3] =
 const NEWEST_INDEX: usize = 62;
 /// Lengths of the values that are worth remembering: longer than a timeout, and as long as a path.
 const REMEMBERED_BYTES: Range<usize> = 10..64;
+/// A string that stands for a value which the library might refuse. Without its field, a call with an
+/// invalid token would count as one without a token.
+const SUBSTITUTE: &[u8] = b"\x01_";
 
 /// The entries of the client's table that the library's table lacks. Bit 0 is the newest entry; a table of
 /// 4096 bytes has at most 128.
@@ -51,10 +54,15 @@ impl Table {
             if !field.is_dropped {
                 sanitize_name(&mut block[taken..][field.name.clone()]);
                 sanitize_value(&mut block[taken..][field.value.clone()]);
+                let mut len = field.bytes;
+                if let Some(at) = field.substitute_at {
+                    len = at + SUBSTITUTE.len();
+                    block[taken + at..taken + len].copy_from_slice(SUBSTITUTE);
+                }
                 // The number may take fewer bytes than before, never more.
                 kept += write_number(&mut block[kept..], field.first, field.prefix, field.index);
-                block.copy_within(taken + field.number_bytes..taken + field.bytes, kept);
-                kept += field.bytes - field.number_bytes;
+                block.copy_within(taken + field.number_bytes..taken + len, kept);
+                kept += len - field.number_bytes;
             }
             taken += field.bytes;
         }
@@ -101,6 +109,7 @@ impl Table {
             bytes: number_bytes,
             name: 0..0,
             value: 0..0,
+            substitute_at: None,
             enters_table: prefix == 6,
             is_dropped: DROPPED_INDICES.contains(&index) && prefix != 5,
         };
@@ -123,8 +132,10 @@ impl Table {
             if !is_huffman {
                 field.value = field.bytes - value.len()..field.bytes;
             } else if !field.is_dropped && value != self.valid {
-                field.is_dropped = !huffman::is_value(value);
-                if !field.is_dropped && REMEMBERED_BYTES.contains(&value.len()) {
+                if !huffman::is_value(value) {
+                    // An empty value is valid, so there is space.
+                    field.substitute_at = Some(field.bytes - len);
+                } else if REMEMBERED_BYTES.contains(&value.len()) {
                     value.clone_into(&mut self.valid);
                 }
             }
@@ -191,6 +202,8 @@ struct Field {
     /// Ranges of name and value, if they are literal and not Huffman-coded.
     name: Range<usize>,
     value: Range<usize>,
+    /// The start of a value that is replaced by [`SUBSTITUTE`].
+    substitute_at: Option<usize>,
     enters_table: bool,
     is_dropped: bool,
 }
@@ -277,6 +290,32 @@ mod tests {
             sanitize_value(&mut value);
             assert!(http::HeaderName::from_lowercase(&name).is_ok(), "{byte}");
             assert!(HeaderValue::from_bytes(&value).is_ok(), "{byte}");
+        }
+    }
+
+    #[test]
+    fn a_field_with_a_substitute_keeps_its_name_and_its_entry() {
+        let mut table = Table::default();
+        // A backslash, and the shortest invalid value; then each entry by its name and by its number.
+        let block = b"\x40\x05token\x83\xff\xfe\x1f\x40\x01a\x81\xff\x7f\x00\x01t\xbf\xc0";
+        let passed = b"\x40\x05token\x01_\x40\x01a\x01_\x7f\x00\x01t\xbf\xc0";
+        assert_eq!(stripped(&mut table, block), passed);
+    }
+
+    #[test]
+    fn a_remembered_value_admits_no_other() {
+        // `www.example.com`, Huffman-coded; and as many bytes that begin with a line break.
+        let valid = b"\x00\x01a\x8c\xf1\xe3\xc2\xe5\xf2\x3a\x6b\xa0\xab\x90\xf4\xff";
+        let invalid = b"\x00\x01a\x8c\xff\xff\xff\xf0\x00\x00\x00\x00\x00\x00\x00\x00";
+        let mut table = Table::default();
+        for _ in 0..2 {
+            assert_eq!(stripped(&mut table, invalid), b"\x00\x01a\x01_");
+            assert_eq!(stripped(&mut table, invalid), b"\x00\x01a\x01_", "it is not remembered");
+            assert_eq!(stripped(&mut table, valid), valid);
+            assert_eq!(table.valid, valid[4..]);
+            assert_eq!(stripped(&mut table, valid), valid);
+            let authority = [b"\x01", &valid[3..]].concat();
+            assert_eq!(stripped(&mut table, &authority), b"", "the name still counts");
         }
     }
 
