@@ -10,8 +10,8 @@
 //! the numbers of older entries are lowered. The library's table holds less than the client's, and thus
 //! gives up entries later, never earlier.
 //!
-//! Names and values that would end the connection are corrected on the way, or dropped if they are
-//! Huffman-coded.
+//! Names and values that would end the connection are corrected on the way. If they are Huffman-coded,
+//! such a value is replaced, and the field of such a name is dropped.
 //!
 //! The filter also reports short DATA frames, whose number the library does not reveal, and stops
 //! reading when the [`Intake`] requires that.
@@ -96,6 +96,7 @@ impl<S: AsyncRead + Unpin> HeaderFilter<S> {
         if more.filled().is_empty() {
             return Poll::Ready(Ok(false));
         }
+        self.intake.note_read(more.filled().len());
         self.held.extend_from_slice(more.filled());
         let Passed { taken, kept } = self.frames.pass(&mut self.held);
         self.passed = Bytes::copy_from_slice(&self.held[..kept]);
@@ -123,10 +124,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for HeaderFilter<S> {
             context.waker().wake_by_ref();
             return Poll::Pending;
         }
-        if !this.intake.may_read() {
-            return Poll::Pending;
-        }
-        loop {
+        while this.intake.may_read() {
             let start = buffer.filled().len();
             if !this.passed.is_empty() || !this.held.is_empty() {
                 if !this.passed.is_empty() {
@@ -149,6 +147,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for HeaderFilter<S> {
                 buffer.set_filled(start);
                 return read;
             }
+            this.intake.note_read(buffer.filled().len() - start - this.held.len());
             if !this.held.is_empty() {
                 this.held.clear();
                 this.charge = None;
@@ -164,10 +163,10 @@ impl<S: AsyncRead + Unpin> AsyncRead for HeaderFilter<S> {
             }
             buffer.set_filled(start + kept);
             if kept > 0 {
-                this.intake.note_read(kept);
                 return Poll::Ready(Ok(()));
             }
         }
+        Poll::Pending
     }
 }
 
@@ -390,7 +389,9 @@ fn frame_header(len: usize, kind: u8, flags: u8, stream: [u8; 4]) -> [u8; FRAME_
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::base::limits::INTAKE_BYTES_MAX;
     use http::{HeaderMap, HeaderValue, Request};
+    use std::task::Waker;
 
     /// The fields of request `n`: some stay, some change, some are too long for the table.
     fn headers(n: usize) -> HeaderMap {
@@ -453,6 +454,32 @@ mod tests {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         for pipe_bytes in [1 << 20, 1000, 10] {
             runtime.block_on(requests_arrive(pipe_bytes));
+        }
+    }
+
+    #[test]
+    fn dropped_fields_and_long_blocks_count_as_read() {
+        // A value of 15,000 bytes, for `user-agent` and for `accept`.
+        for (name, frames) in [(b"\x0f\x2b", 1), (b"\x0f\x04", 8)] {
+            let field = [&name[..], b"\x7f\x99\x74", &[b'a'; 15_000]].concat();
+            let mut sent = vec![0; PREFACE_BYTES];
+            for n in 0..400 {
+                let kind = if n % frames == 0 { HEADERS } else { CONTINUATION };
+                let flags = if (n + 1) % frames == 0 { END_HEADERS } else { 0 };
+                sent.extend(frame_header(field.len(), kind, flags, [0, 0, 0, 1]));
+                sent.extend(&field);
+            }
+            let budget = ConnectionBudget::alone();
+            let mut filter = HeaderFilter::new(&sent[..], &budget, &Intake::new(&budget));
+            let (mut context, mut bytes) = (Context::from_waker(Waker::noop()), [0; 16 << 10]);
+            while Pin::new(&mut filter)
+                .poll_read(&mut context, &mut ReadBuf::new(&mut bytes))
+                .is_ready()
+            {
+                assert!(!filter.socket.is_empty(), "one round has read everything");
+            }
+            let read = sent.len() - filter.socket.len();
+            assert!(read <= INTAKE_BYTES_MAX + bytes.len(), "{read} bytes in one round");
         }
     }
 

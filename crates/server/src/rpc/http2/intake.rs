@@ -67,7 +67,7 @@ impl Intake {
         round.permit.is_some() && round.bytes < INTAKE_BYTES_MAX
     }
 
-    /// Counts bytes that were passed to the HTTP/2 library.
+    /// Counts bytes that were read from the socket.
     pub(super) fn note_read(&self, bytes: usize) {
         self.round().bytes += bytes;
     }
