@@ -1,6 +1,7 @@
 //! One member: inputs in, effects out.
 
 mod applying;
+mod archiving;
 mod health;
 mod histories;
 mod member_changes;
@@ -43,6 +44,7 @@ use std::time::Duration;
 use store::Revision;
 
 use applying::Waiter;
+use archiving::Archiving;
 use health::Health;
 use histories::Histories;
 use member_changes::MemberChanges;
@@ -80,6 +82,7 @@ pub struct Replica {
     histories: Histories,
     space: Space,
     time_records: TimeRecords,
+    archiving: Archiving,
     value_wait: ValueWait,
     /// Set once this release cannot follow the log. Nothing is applied or written afterwards.
     unsupported: Option<Unsupported>,
@@ -138,6 +141,7 @@ impl Replica {
             histories: Histories::default(),
             space: Space::new(config.space, config.tick),
             time_records: TimeRecords::default(),
+            archiving: Archiving::default(),
             value_wait: ValueWait::default(),
             members_changed: true,
             unsupported,
@@ -279,7 +283,7 @@ impl Replica {
         match input {
             Input::Tick => self.tick(outbox),
             Input::Second(second) => self.record_time(second),
-            Input::Archived(index) => self.time_records.archived = index,
+            Input::Archived(index) => self.archiving.archived = index,
             Input::CheckpointWanted => self.checkpoints.request_after(0, &self.context),
             Input::Peer(from, message) => self.on_peer(from, message, outbox),
             Input::Disconnected(peer) => {
@@ -663,7 +667,7 @@ impl Replica {
             disk: self.space.disk.level(),
             shortage: self.shortage(),
             health: Arc::clone(&self.health.seen),
-            repair_waits_for_archive: self.time_records.repair_waits,
+            repair_waits_for_archive: self.archiving.repair_waits,
             is_pacing: self.health.pacing.is_active(),
             exclusion: self.histories.exclusion,
             cluster: Arc::clone(self.context.state.cluster()),

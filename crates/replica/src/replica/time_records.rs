@@ -14,10 +14,6 @@ use wire::log::TimeRecord;
 pub(super) struct TimeRecords {
     /// The last entry that needs no further record from this member.
     covered: Index,
-    /// The last entry that this member has uploaded to the backup archive, or found there.
-    pub(super) archived: Index,
-    /// See [`crate::ReadState::repair_waits_for_archive`].
-    pub(super) repair_waits: bool,
     /// The second of Unix time that begins next; 0 if it is unknown.
     next_second: u64,
     /// See [`crate::ReadState::dated`].
@@ -28,24 +24,6 @@ impl Replica {
     /// Takes the second of Unix time that begins next.
     pub fn set_next_second(&mut self, second: u64) {
         self.time_records.next_second = second;
-    }
-
-    /// Returns the archive's last entry, unless this member is in no position to upload more.
-    pub(super) fn uploaded(&self) -> Option<Index> {
-        let uploads = self.status().leader == Some(self.context.id) && !self.health.is_stopping;
-        uploads.then_some(self.time_records.archived)
-    }
-
-    /// Runs at each tick. Before a repair discards entries that the archive lacks, the uploader is
-    /// told, and another member takes over with its own log.
-    pub(super) fn tend_archive(&mut self) {
-        let waits = self.checkpoints.waits_for_archive(&self.context, self.uploaded());
-        if std::mem::replace(&mut self.time_records.repair_waits, waits) != waits {
-            self.published = None;
-        }
-        if waits && self.transfer.is_none() {
-            let _ = self.context.node.transfer(self.preferred_successor());
-        }
     }
 
     /// Notes the time of the entries that this round has applied. Only their leader does, because
@@ -62,10 +40,9 @@ impl Replica {
     /// applied anything since its last record.
     pub(super) fn record_time(&mut self, second: u64) {
         let (context, records) = (&mut self.context, &mut self.time_records);
-        let applied = context.state.applied();
+        let (applied, archived) = (context.state.applied(), self.archiving.archived);
         // The other members check their archive once they know of the first upload.
-        let has_begun_backup =
-            records.archived > Index(0) && context.state.cluster().archived == Index(0);
+        let has_begun_backup = archived > Index(0) && context.state.cluster().archived == Index(0);
         if applied.index <= records.covered && !has_begun_backup
             || !context.leads(applied.term)
             || context.state.feature_level() < FeatureLevel::TIMES
@@ -77,7 +54,7 @@ impl Replica {
             second,
             revision: context.state.revision().0,
             index: applied.index.0,
-            archived: records.archived.0,
+            archived: archived.0,
         };
         let entry = Proposal::new(RequestKind::TimeRecord, &record);
         if context.node.propose(vec![entry.encode(context.proposals.next_origin())]).is_ok() {
