@@ -42,8 +42,8 @@ pub(super) const RPCS: &[Rpc] = &[
 impl Shared {
     fn range(self: &Arc<Self>, caller: &Caller, message: Bytes, call: Call) {
         match checked_range(message) {
-            Ok((range, Consistency::Linearizable))
-                if let Some(status) = self.failed_probe(&range) =>
+            Ok((range, consistency))
+                if let Some(status) = self.failed_probe(&range, &consistency) =>
             {
                 call.refuse(&status);
             }
@@ -56,8 +56,10 @@ impl Shared {
 
     /// Fails the read with which `etcdctl endpoint health` tests that a member can commit writes. In
     /// etcd all linearizable reads fail then, but here they need no disk.
-    fn failed_probe(&self, range: &Range) -> Option<Status> {
-        let is_probe = range.key == "health" && range.range_end.is_empty();
+    fn failed_probe(&self, range: &Range, consistency: &Consistency) -> Option<Status> {
+        let is_probe = range.key == "health"
+            && range.range_end.is_empty()
+            && matches!(consistency, Consistency::Linearizable);
         let ailment = is_probe.then(|| self.ailment())??;
         matches!(ailment, Ailment::DiskStalled | Ailment::CannotCommit).then(|| {
             Status::unavailable(format!("the member is unhealthy: {}", describe(ailment).cause))
@@ -67,10 +69,8 @@ impl Shared {
     /// Does the same for a range request that the source would serve.
     pub(super) fn failed_relayed_probe(&self, message: &Bytes) -> Option<Status> {
         self.ailment()?;
-        match checked_range(message.clone()).ok()? {
-            (range, Consistency::Linearizable) => self.failed_probe(&range),
-            _ => None,
-        }
+        let (range, consistency) = checked_range(message.clone()).ok()?;
+        self.failed_probe(&range, &consistency)
     }
 
     fn put(self: &Arc<Self>, caller: &Caller, mut message: Bytes, mut call: Call) {
