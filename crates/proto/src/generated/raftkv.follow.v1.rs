@@ -128,7 +128,7 @@ impl State {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum Operation {
-    /// Compares all keys, their history, the leases and the users with the source's.
+    /// Compares all keys and their history with the source's, and updates the leases and users.
     Verify = 0,
     /// Fences the source, and accepts writes in its place.
     Promote = 1,
