@@ -4,8 +4,9 @@
 use std::time::{Duration, Instant};
 
 use crate::cluster::{Cluster, MEMBERS, Testbed};
+use crate::costs::without_errors;
 use crate::error::{Error, Result};
-use crate::findings::{CatchUpRound, Findings, Latencies, LoadReport, Overwrites};
+use crate::findings::{CatchUpRound, Findings, Latencies, Overwrites};
 use crate::generator::{self, End};
 use crate::interrupt::{self, failure_as_text};
 use crate::load::{Load, LoadKind};
@@ -206,14 +207,6 @@ impl Run<'_> {
             }
         }
         Ok(())
-    }
-}
-
-/// Returns the report of a load, if all its puts succeeded.
-fn without_errors(report: LoadReport) -> Result<LoadReport> {
-    match report.errors.keys().next() {
-        Some(error) => Err(Error(format!("a put failed: {error}"))),
-        None => Ok(report),
     }
 }
 

@@ -50,9 +50,13 @@ impl Error {
     /// etcd refuses a revoked certificate by closing the connection.
     pub(crate) fn is_of_response(&self) -> bool {
         let text = self.to_string();
-        let closed = ["TLS handshake failed: the ", "lost the connection to the source"];
+        let refusals = [
+            "too many requests",
+            "TLS handshake failed: the ",
+            "lost the connection to the source",
+        ];
         self.is_denial()
-            || ["too many requests"].iter().chain(&closed).any(|it| text.contains(it))
+            || refusals.iter().any(|it| text.contains(it))
             || text.to_lowercase().contains("certificate")
     }
 

@@ -227,13 +227,13 @@ fn comparisons(bytes_max: u64) -> Vec<(&'static str, Command)> {
     ]
 }
 
-/// Prints what a command takes, wanted and unwanted, and to be refused.
+/// Prints what a command takes, with and without a response.
 fn measured(
     name: &str,
     store: &mut Store,
     command: &dyn Fn(u64) -> Command,
 ) -> Result<(), Refusal> {
-    let mut least = [u64::MAX; 3];
+    let mut least = [u64::MAX; 2];
     for round in 0..3 {
         for (kind, least) in least.iter_mut().enumerate() {
             let command = &command(3 * round + kind as u64);
@@ -241,20 +241,14 @@ fn measured(
             let start = processor_nanoseconds();
             match kind {
                 0 => drop(black_box(store.apply(command)?)),
-                1 => store.apply_unanswered(command)?,
-                _ => {
-                    command.check(&Limits { txn_ops_max: usize::MAX })?;
-                    view.check_cost(command)?;
-                }
+                _ => store.apply_unanswered(command)?,
             }
             *least = (*least).min(processor_nanoseconds() - start);
             drop(view);
         }
     }
-    let [answered, unanswered, checked] = least.map(|time| time as f64 / 1e6);
-    println!(
-        "{name:>38}: {answered:>6.1} ms, unanswered {unanswered:>6.1}, checked {checked:>6.1}"
-    );
+    let [answered, unanswered] = least.map(|time| time as f64 / 1e6);
+    println!("{name:>38}: {answered:>6.1} ms, unanswered {unanswered:>6.1}");
     Ok(())
 }
 

@@ -17,24 +17,6 @@ use crate::view::{View, has_filters, holds_for};
 pub(crate) type Path = VecDeque<bool>;
 
 impl View {
-    /// Checks whether a command can be applied in one step. Visits at most
-    /// [`CostLimits::keys_max`] keys.
-    ///
-    /// # Errors
-    /// [`Refusal::TooManyKeys`] or [`Refusal::TooManyBytes`].
-    pub fn check_cost(&self, command: &Command) -> Result<(), Refusal> {
-        match self.preflight(
-            command,
-            &mut CostMeter::new(self.cost_limits),
-            &mut CommandValues::default(),
-        ) {
-            Err(refusal @ (Refusal::TooManyKeys { .. } | Refusal::TooManyBytes { .. })) => {
-                Err(refusal)
-            }
-            _ => Ok(()),
-        }
-    }
-
     /// Refuses a well-formed command for whatever depends on the state, or returns the branches that
     /// it takes. Adds up its cost, and collects the `values` that it keeps.
     pub(crate) fn preflight<'a>(

@@ -134,11 +134,6 @@ impl Proposal {
         self.kind
     }
 
-    /// Whether its answer waits for what it compacts to be gone.
-    pub fn is_physical(&self) -> bool {
-        self.physical
-    }
-
     /// Bytes of the entry's payload.
     pub fn bytes(&self) -> usize {
         self.buffer.len()

@@ -194,7 +194,7 @@ impl AuthModel {
         let check = Check { auth: self, user, store };
         let is_allowed = match action {
             _ if self.has_role(user, ROOT) => true,
-            Action::Inspect | Action::Command(Command::LeaseGrant(_)) => true,
+            Action::Command(Command::LeaseGrant(_)) => true,
             Action::Read(span) => check.covers(Type::Read, span),
             Action::Txn(txn) | Action::Command(Command::Txn(txn)) => check.txn(txn),
             Action::Command(Command::Put(put)) => check.put(put),

@@ -109,7 +109,6 @@ impl Run {
             Action::ListLeases,
             Action::ReadUser(user),
             Action::ReadRole(role),
-            Action::Inspect,
             Action::Administer,
         ] {
             _ = self.check(&actor, action);

@@ -52,17 +52,15 @@ fn then(success: Vec<Op>) -> Command {
     Command::Txn(Txn { success, ..Txn::default() })
 }
 
-/// Checks that a command is refused, also by the check before it is proposed, and changes nothing.
+/// Checks that a command is refused, and changes nothing.
 fn refused(store: &mut Store, command: &Command, why: Refusal) {
     let before = store.revision();
-    assert_eq!(store.view().check_cost(command), Err(why.clone()));
     assert_eq!(store.apply(command), Err(why.clone()));
     assert_eq!(store.apply_unanswered(command), Err(why));
     assert_eq!(store.revision(), before);
 }
 
 fn accepted(store: &mut Store, command: &Command) {
-    assert_eq!(store.view().check_cost(command), Ok(()));
     store.apply(command).unwrap();
 }
 

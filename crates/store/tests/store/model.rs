@@ -223,25 +223,17 @@ struct Stores {
     unswept: Store,
     unanswered: Store,
     model: Model,
-    is_sliced: bool,
 }
 
 impl Stores {
     fn new(cost_limits: CostLimits) -> Stores {
         let store = || Store::with_cost_limits(cost_limits);
-        let (model, is_sliced) =
-            (Model::with_cost_limits(cost_limits), cost_limits.scans_max.is_some());
-        Stores { swept: store(), unswept: store(), unanswered: store(), model, is_sliced }
+        let model = Model::with_cost_limits(cost_limits);
+        Stores { swept: store(), unswept: store(), unanswered: store(), model }
     }
 
     fn apply(&mut self, command: &Command) -> Result<Outcome, Refusal> {
         let expected = self.model.apply(command);
-        let may_be_long = self.is_sliced || matches!(command, Command::LeaseRevoke(_));
-        if !may_be_long && command.check(&Limits { txn_ops_max: usize::MAX }).is_ok() {
-            let costs = expected.as_ref().err().filter(|refusal| is_for_cost(refusal));
-            let said = self.swept.view().check_cost(command);
-            assert_eq!(said.err().as_ref(), costs, "{command:?}");
-        }
         assert_eq!(self.swept.apply(command), expected, "{command:?}");
         assert_eq!(self.unswept.apply(command), expected, "{command:?}");
         let unanswered = self.unanswered.apply_unanswered(command);

@@ -31,8 +31,6 @@ pub enum Action<'a> {
     ReadUser(&'a str),
     /// To read the permissions of a role.
     ReadRole(&'a str),
-    /// To see the state of the cluster, which any identified client may.
-    Inspect,
     /// Anything else, which needs the role `root`.
     Administer,
 }
@@ -100,7 +98,7 @@ impl Auth {
             Action::ListLeases => view.leases().all(|lease| check.reads(lease.id)),
             Action::ReadUser(other) if name == other => true,
             Action::ReadRole(role) if user.is_some_and(|user| user.roles.contains(role)) => true,
-            Action::Inspect | Action::Command(Command::LeaseGrant(_)) => true,
+            Action::Command(Command::LeaseGrant(_)) => true,
             Action::Administer
             | Action::ReadUser(_)
             | Action::ReadRole(_)
