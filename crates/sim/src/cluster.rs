@@ -263,6 +263,8 @@ impl Cluster {
         if until <= self.events.now() {
             return Ok(());
         }
+        // The event stays that late even if the pause is cut short.
+        self.network.last_arrival = self.network.last_arrival.max(until);
         self.events.add_at(until, event);
         Err(())
     }

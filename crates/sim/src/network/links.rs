@@ -32,7 +32,7 @@ pub struct Network {
     resets: BTreeMap<Link, Micros>,
     /// The number of streams so far.
     streams: u64,
-    /// The latest arrival of any message so far.
+    /// The latest arrival of any message so far, including its wait for a paused member.
     pub last_arrival: Micros,
     /// Whether the ages of leases are lost, so that no new leader completes its recovery.
     pub drops_lease_ages: bool,
