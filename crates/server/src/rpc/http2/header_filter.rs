@@ -11,7 +11,7 @@
 //! gives up entries later, never earlier.
 //!
 //! Names and values that would end the connection are corrected on the way. If they are Huffman-coded,
-//! such a value is replaced, and the field of such a name is dropped.
+//! such a value is replaced, and the field of a name with forbidden characters is dropped.
 //!
 //! The filter also reports short DATA frames, whose number the library does not reveal, and stops
 //! reading when the [`Intake`] requires that.

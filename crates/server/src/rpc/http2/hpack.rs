@@ -61,8 +61,14 @@ impl Table {
                 }
                 // The number may take fewer bytes than before, never more.
                 kept += write_number(&mut block[kept..], field.first, field.prefix, field.index);
-                block.copy_within(taken + field.number_bytes..taken + len, kept);
-                kept += len - field.number_bytes;
+                let mut copied = field.number_bytes;
+                if let Some((name, end)) = &field.lowercase_name {
+                    kept += write_number(&mut block[kept..], 0x80, 7, name.len());
+                    block[kept..kept + name.len()].copy_from_slice(name);
+                    (kept, copied) = (kept + name.len(), *end);
+                }
+                block.copy_within(taken + copied..taken + len, kept);
+                kept += len - copied;
             }
             taken += field.bytes;
         }
@@ -109,6 +115,7 @@ impl Table {
             bytes: number_bytes,
             name: 0..0,
             value: 0..0,
+            lowercase_name: None,
             substitute_at: None,
             enters_table: prefix == 6,
             is_dropped: DROPPED_INDICES.contains(&index) && prefix != 5,
@@ -125,6 +132,11 @@ impl Table {
                 field.bytes += len;
                 if !is_huffman {
                     field.name = field.bytes - name.len()..field.bytes;
+                } else if field.is_dropped
+                    && let Some(name) = huffman::lowercase(name)
+                {
+                    field.is_dropped = is_dropped(true, &name);
+                    field.lowercase_name = Some((name, field.bytes));
                 }
             }
             let (is_huffman, value, len) = text(&bytes[field.bytes..])?;
@@ -202,6 +214,8 @@ struct Field {
     /// Ranges of name and value, if they are literal and not Huffman-coded.
     name: Range<usize>,
     value: Range<usize>,
+    /// The replacement of a Huffman-coded name with capitals, and the end of that name.
+    lowercase_name: Option<(Vec<u8>, usize)>,
     /// The start of a value that is replaced by [`SUBSTITUTE`].
     substitute_at: Option<usize>,
     enters_table: bool,
@@ -300,6 +314,14 @@ mod tests {
         let block = b"\x40\x05token\x83\xff\xfe\x1f\x40\x01a\x81\xff\x7f\x00\x01t\xbf\xc0";
         let passed = b"\x40\x05token\x01_\x40\x01a\x01_\x7f\x00\x01t\xbf\xc0";
         assert_eq!(stripped(&mut table, block), passed);
+    }
+
+    #[test]
+    fn coded_names_are_read_in_any_case() {
+        let mut table = Table::default();
+        // `TOKEN`, whose code is longer than that of `token`; `Te`; and both by their numbers.
+        let block = b"\x40\x85\xdf\xab\x36\x0d\x3f\x01t\x40\x82\xde\x5f\x01x\xbe\xbf";
+        assert_eq!(stripped(&mut table, block), b"\x40\x84\x49\xfa\x96\xaf\x01t\xbe");
     }
 
     #[test]

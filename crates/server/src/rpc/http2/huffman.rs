@@ -3,6 +3,8 @@
 //!
 //! Shorter codes are smaller, read from their first bit on. So comparisons tell the symbol of a code.
 
+use std::sync::LazyLock;
+
 /// Lengths of codes. A code and the bits after it, 16 in all, are below the number beside the length, and
 /// not below the one before. Longer codes are control characters, a backslash, and characters beyond ASCII.
 const BITS: [(u32, u32); 10] = [
@@ -17,6 +19,43 @@ const BITS: [(u32, u32); 10] = [
     (0xfff8, 14),
     (0xfffe, 15),
 ];
+
+/// The symbols whose codes have at most eight bits, in the order of their codes.
+const SHORT_SYMBOLS: &[u8] =
+    b"012aceiost %-./3456789=A_bdfghlmnpru:BCDEFGHIJKLMNOPQRSTUVWYjkqvwxyz&*,;XZ";
+
+/// For eight bits that begin with such a code: the code of that symbol in lowercase, and its length.
+static LOWERCASE: LazyLock<Vec<(u32, u32)>> = LazyLock::new(|| {
+    let mut symbols = Vec::new();
+    for symbol in SHORT_SYMBOLS {
+        let len = code_length((symbols.len() as u32) << 8).expect("the code is short");
+        symbols.extend(std::iter::repeat_n((*symbol, len), 1 << (8 - len)));
+    }
+    let lowercase = |(symbol, _): &(u8, u32)| {
+        let first = symbols.iter().position(|it| it.0 == symbol.to_ascii_lowercase());
+        let first = first.expect("all letters have short codes");
+        let len = symbols[first].1;
+        (first as u32 >> (8 - len), len)
+    };
+    symbols.iter().map(lowercase).collect()
+});
+
+/// Returns a string in lowercase, unless it has a code of more than eight bits. The result is never
+/// longer, because no capital has a shorter code than its small letter.
+pub fn lowercase(encoded: &[u8]) -> Option<Vec<u8>> {
+    let (mut bytes, mut bits, mut count) = (Vec::new(), 0_u32, 0);
+    let is_short = all(encoded, |code| {
+        let Some((code, len)) = LOWERCASE.get(code as usize >> 8) else { return false };
+        (bits, count) = (bits << len | code, count + len);
+        if count >= 8 {
+            count -= 8;
+            bytes.push((bits >> count) as u8);
+        }
+        true
+    });
+    bytes.extend((count > 0).then(|| !(!bits << (8 - count)) as u8));
+    is_short.then_some(bytes)
+}
 
 /// Returns whether a string may be a name: small letters, digits, and the signs that have short codes.
 pub fn is_name(encoded: &[u8]) -> bool {
@@ -34,7 +73,7 @@ pub fn is_value(encoded: &[u8]) -> bool {
 }
 
 /// Returns whether all codes are short and accepted by `is_good`, and the padding is valid.
-fn all(encoded: &[u8], is_good: impl Fn(u32) -> bool) -> bool {
+fn all(encoded: &[u8], mut is_good: impl FnMut(u32) -> bool) -> bool {
     let mut rest = encoded.iter();
     let (mut bits, mut count) = (0_u32, 0);
     loop {
@@ -49,16 +88,31 @@ fn all(encoded: &[u8], is_good: impl Fn(u32) -> bool) -> bool {
         if count < 8 && code == 0xffff {
             return true;
         }
-        match BITS.iter().find(|(limit, _)| code < *limit) {
-            Some((_, len)) if *len <= count && is_good(code) => count -= len,
+        match code_length(code) {
+            Some(len) if len <= count && is_good(code) => count -= len,
             _ => return false,
         }
     }
 }
 
+/// Returns the length of the code with which 16 bits begin, unless it is longer than that.
+fn code_length(code: u32) -> Option<u32> {
+    BITS.iter().find(|(limit, _)| code < *limit).map(|(_, len)| *len)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn capitals_become_small_letters() {
+        // The alphabet, and `-09`.
+        let capitals = b"\x86\xed\xeb\xf8\x30\xe2\xc7\x93\x2e\x6c\xfa\x34\xea\xd7\xb3\x6e\xed\xfc\x38\xf2\xfc\xe7\xfa\xb0\x1f";
+        let small = b"\x1c\x64\x90\xb2\xcd\x39\xba\x75\xa2\x9a\x8f\x5f\x6b\x10\x9b\x7b\xf8\xf3\xeb\xda\xc0\x7f";
+        assert_eq!(lowercase(capitals).unwrap(), small);
+        assert_eq!(lowercase(small).unwrap(), small);
+        assert_eq!(lowercase(b"\xfe\x3f"), None, "an exclamation mark");
+    }
 
     #[test]
     fn texts_that_fields_may_have_are_told_from_others() {
