@@ -17,13 +17,13 @@ jobs:
   nightly:
     # The tests need etcdctl 3.4, which later releases of Ubuntu do not have.
     runs-on: ubuntu-24.04
-    timeout-minutes: 45
+    timeout-minutes: 90
     strategy:
       fail-fast: false
       matrix:
-        part: [sim, consensus, models, faults, drills, planted, fuzz, upgrade, snapshots, following,
-          backup, clients, patroni, kubernetes, chart, image, packages, guided, console, monitoring,
-          etcd-common, etcd-e2e, space, large, release, bench, deps]
+        part: [sim, consensus, models, faults, conformance, drills, planted, fuzz, upgrade, snapshots,
+          following, backup, clients, patroni, kubernetes, chart, image, packages, guided, console,
+          monitoring, etcd-common, etcd-e2e, space, large, release, bench, deps]
     steps:
       - uses: actions/checkout@v4
         with:
