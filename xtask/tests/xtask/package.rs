@@ -1,4 +1,4 @@
-//! Crates that users depend on can be packaged for a registry. Nothing is published.
+//! Checks on what is packaged. Nothing is published.
 
 use std::process::Command;
 
@@ -19,4 +19,12 @@ fn the_client_library_can_be_packaged() {
     for name in ["raft-kv-proto", "raft-kv-client"] {
         assert!(said.contains(&format!("{name} v0.1.")), "{said}");
     }
+}
+
+/// Every operator has edited this file. If ours changes too, dpkg asks which one to keep: that fails an
+/// unattended upgrade, and one answer discards the settings.
+#[test]
+fn the_settings_file_of_the_debian_package_is_unchanged() {
+    let read = |path| std::fs::read_to_string(xtask::root().join(path)).expect("the file exists");
+    assert_eq!(read("packaging/systemd/raft-kv.env"), read("tests/released/53932d2a/raft-kv.env"));
 }
