@@ -37,9 +37,10 @@ fn encrypted_archive_is_exported_and_undeleted_only_with_its_key() {
         for (path, is_new) in [(&key, true), (&other, true), (&key, false)] {
             assert_prints(&archive.command(&format!("keygen {path}")).await, is_new, &[path]);
         }
-        let (mut cluster, flag) =
-            (archive.start_cluster(1).await, format!("--backup-key-file={key}"));
-        restart_with(&mut cluster, 0, &flag).await;
+        let (mut cluster, flag) = (archive.cluster(1), format!("--backup-key-file={key}"));
+        cluster.members[0].flags.push(flag.clone());
+        cluster.members[0].start();
+        cluster.wait_until_serving().await;
         let revision = put(&cluster, "app/key Xq7-the-secret").await;
         let hash = connect(&cluster.members[0]).hash_kv(0).await.unwrap().hash;
         let mut counts = Vec::new();
