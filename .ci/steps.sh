@@ -33,15 +33,17 @@ step() {
     return "$status"
 }
 
-# start_beside PROGRAM...: runs a program in the CPU time that the next steps leave unused.
+# start_beside COMMAND...: runs a program or a function in the CPU time that the next steps leave unused.
 start_beside() {
     rm -f target/ci/beside.status
-    nice -n 19 timeout 20m bash -c '"$@"; echo $? >target/ci/beside.status' beside "$@" \
+    export -f $(compgen -A function)
+    nice -n 19 timeout 25m \
+        bash -c '(set -euo pipefail; "$@"); echo $? >target/ci/beside.status' beside "$@" \
         </dev/null >target/ci/beside.log 2>&1 &
     export beside=$!
 }
 
-# Waits for that program, prints its output, and fails unless it has succeeded.
+# Waits for that command, prints its output, and fails unless it has succeeded.
 finish_beside() {
     tail --pid="$beside" --follow --lines=+1 target/ci/beside.log
     [ "$(cat target/ci/beside.status)" = 0 ]
