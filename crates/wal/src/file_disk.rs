@@ -19,10 +19,10 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-#[cfg(target_os = "linux")]
 use rustix::fs::{Timespec, Timestamps, UTIME_NOW, futimens};
 use rustix::io::Errno;
 
+#[cfg(target_os = "linux")]
 use crate::block_buffer::is_aligned;
 use crate::disk::{Disk, DiskFile, Job, Rest};
 
