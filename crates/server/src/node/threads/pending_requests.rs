@@ -53,10 +53,10 @@ impl ReplyRouter {
     }
 }
 
-/// The most items for which a batch has space in advance.
+/// The maximum initial capacity of a batch.
 const BATCH_CAPACITY_MAX: usize = 128;
 
-/// Takes a batch, and leaves space for a similar one, which would otherwise be copied as it grows.
+/// Takes a batch, and leaves an empty one of similar capacity, because growing copies the items.
 fn take_batch<T>(batch: &mut Vec<T>) -> Vec<T> {
     let capacity = batch.len().next_power_of_two().min(BATCH_CAPACITY_MAX);
     std::mem::replace(batch, Vec::with_capacity(capacity))

@@ -391,8 +391,8 @@ impl OpenCall {
         });
     }
 
-    /// Like [`OpenCall::answer_in_task`], for a method that has charged its result. The charge lasts while
-    /// the result waits for the client.
+    /// Like [`OpenCall::answer_in_task`], for a method that has charged its result. The charge lasts
+    /// while the result waits for the client.
     pub fn answer_charged_in_task<Q, A, F>(
         mut self: Box<Self>,
         message: Bytes,

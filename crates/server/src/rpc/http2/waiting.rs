@@ -31,7 +31,7 @@ const UNQUEUED_PATHS: [&str; 8] = [
     "/readyz",
 ];
 
-/// A request and its response, boxed so that the lists do not copy their hundreds of bytes.
+/// A request and the handle for its response, boxed because they take hundreds of bytes.
 pub(super) type ReceivedRequest = Box<(Request<RecvStream>, SendResponse<Bytes>)>;
 
 /// The requests that no handler has taken.
@@ -142,7 +142,7 @@ impl Waiting {
     }
 }
 
-/// The requests of one turn for which a connection keeps space.
+/// The capacity that the list of arrived requests keeps between turns.
 const SPARE_REQUESTS: usize = 16;
 
 /// Charges the memory of a queued request. Refuses the request and returns false if it is too much.
