@@ -33,7 +33,7 @@ step() {
     return "$status"
 }
 
-# start_beside COMMAND...: runs a program or a function in the CPU time that the next steps leave unused.
+# start_beside COMMAND...: runs a program or a function in the CPU time that later steps leave idle.
 start_beside() {
     rm -f target/ci/beside.status
     export -f $(compgen -A function)
@@ -46,6 +46,7 @@ start_beside() {
 # Waits for that command, prints its output, and fails unless it has succeeded.
 finish_beside() {
     tail --pid="$beside" --follow --lines=+1 target/ci/beside.log
+    [ -e target/ci/beside.status ] || { echo "the command timed out or was killed"; return 1; }
     [ "$(cat target/ci/beside.status)" = 0 ]
 }
 
