@@ -48,7 +48,7 @@ impl Shared {
                 call.refuse(&status);
             }
             Ok((range, consistency)) => {
-                self.start_read(call, caller, Box::new(Read::Range(range)), consistency)
+                self.start_read(call, caller, Read::Range(range), consistency)
             }
             Err(status) => call.refuse(&status),
         }
@@ -140,7 +140,7 @@ impl Shared {
         if !call.add_request_bytes(txn.steps() * size_of::<store::Op>()) {
             return call.refuse(&status::busy());
         }
-        self.start_read(call, caller, Box::new(Read::Txn(txn)), consistency);
+        self.start_read(call, caller, Read::Txn(txn), consistency);
     }
 
     fn checked_txn(&self, message: &mut Bytes) -> Result<(Txn, Consistency), Status> {
@@ -244,7 +244,7 @@ impl Shared {
         self: &Arc<Self>,
         mut call: Call,
         caller: &Caller,
-        read: Box<Read>,
+        read: Read,
         consistency: Consistency,
     ) {
         let actor = caller.actor.clone();

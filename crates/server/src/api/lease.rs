@@ -14,7 +14,7 @@ use crate::node::shared::{Needs, Shared};
 use crate::node::threads::pending_requests::submit_and_wait;
 use crate::rpc::auth::ClientCredentials;
 use crate::rpc::call::audit::Kind;
-use crate::rpc::call::{Call, Caller, LongMessage, OpenCall, decode, decode_sound, status};
+use crate::rpc::call::{Call, Caller, LongMessage, decode, decode_sound, status};
 use bytes::Bytes;
 use prost::Message;
 use proto::etcdserverpb as pb;
@@ -216,11 +216,7 @@ impl Shared {
                 response.add(&pb::LeaseLeasesResponse { header: None, leases: part });
             }
         };
-        call.after_reader(
-            if is_admin { Length::Medium } else { Length::Long },
-            encode,
-            OpenCall::send,
-        );
+        call.after_reader(if is_admin { Length::Medium } else { Length::Long }, encode, Call::send);
     }
 
     /// Refuses what needs leases while a member runs a release without them.

@@ -60,19 +60,19 @@ pub(super) fn first_key(txn: &Txn) -> &[u8] {
 
 impl Shared {
     /// Reads the published state once the client has room for the answer.
-    pub(super) fn read(self: &Arc<Self>, call: Call, actor: Actor, read: Box<Read>) {
+    pub(super) fn read(self: &Arc<Self>, call: Call, actor: Actor, read: Read) {
         self.setup.metrics.clients.reads.inc();
         let service = Arc::clone(self);
         call.when_room(move |call| service.read_now(call, actor, read));
     }
 
-    fn read_now(self: &Arc<Self>, call: Call, actor: Actor, read: Box<Read>) {
+    fn read_now(self: &Arc<Self>, call: Call, actor: Actor, read: Read) {
         let published = self.published.load();
         if let Err(status) = authorize(&published, &actor, read.action()) {
             return call.refuse(&status);
         }
         let (header, view) = (Some(self.header_of(&published)), &published.view);
-        let short = match &*read {
+        let short = match &read {
             Read::Range(range) => short_range(view, range).map(|found| found.map(Found::Range)),
             Read::Txn(txn) if is_short_txn(view, txn) => {
                 view.txn_in_memory(txn).map(|found| found.map(Found::Txn))
@@ -81,7 +81,7 @@ impl Shared {
         };
         match short {
             Some(Ok(found)) if call.prefers_pieces(found.payload_bytes()) => {
-                self.read_piecewise(call, actor, *read, Length::Medium);
+                self.read_piecewise(call, actor, read, Length::Medium);
             }
             Some(Ok(Found::Range(found))) => {
                 with_values(call, found, move |call, found| {
@@ -94,7 +94,7 @@ impl Shared {
                 });
             }
             Some(Err(refusal)) => call.refuse(&status::refused(&refusal)),
-            None => match (estimate(view, &read), *read) {
+            None => match (estimate(view, &read), read) {
                 ((length, bytes), Read::Range(range))
                     if !call.prefers_pieces(bytes)
                         && view.selection_bytes(&range) <= INLINE_ANSWER_BYTES_MAX =>

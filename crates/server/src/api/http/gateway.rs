@@ -2,7 +2,7 @@
 
 use crate::api::router;
 use crate::node::shared::Shared;
-use crate::rpc::call::{Caller, Client, OpenCall, Origin, Transport};
+use crate::rpc::call::{Call, Caller, Client, Origin, Transport};
 use crate::rpc::gateway::{JsonBody, JsonSource, RequestBody, error_response};
 use crate::rpc::grpc;
 use crate::rpc::http_response::{Body, whole};
@@ -54,7 +54,7 @@ pub async fn serve(
     let budget = &server.budget;
     let source = JsonSource::new((body, length), &route.rpc, server.message_bytes_max, budget);
     let (sink, response) = JsonBody::new(&route.rpc, budget);
-    let call = OpenCall::new(Transport::Json(sink), budget, deadline);
+    let call = Call::new(Transport::Json(sink), budget, deadline);
     server.start(&route.grpc_path, Caller::new(client, metadata(head.headers)), source, call);
     response.into_response().await
 }

@@ -47,19 +47,10 @@ impl ReplyRouter {
         for (sender, answers) in &mut self.routes {
             if !answers.is_empty() {
                 // A thread that has ended waits for nothing.
-                let _ = sender.send(take_batch(answers));
+                let _ = sender.send(std::mem::take(answers));
             }
         }
     }
-}
-
-/// The maximum initial capacity of a batch.
-const BATCH_CAPACITY_MAX: usize = 128;
-
-/// Takes a batch, and leaves an empty one of similar capacity, because growing copies the items.
-fn take_batch<T>(batch: &mut Vec<T>) -> Vec<T> {
-    let capacity = batch.len().next_power_of_two().min(BATCH_CAPACITY_MAX);
-    std::mem::replace(batch, Vec::with_capacity(capacity))
 }
 
 /// The end of a thread that takes requests: to be installed there.
@@ -145,7 +136,7 @@ pub fn install(handle: PendingHandle) {
                 // Other tasks that are ready to run may add to the batch.
                 tokio::task::yield_now().await;
             }
-            let batch = with(|pending| take_batch(&mut pending.outgoing));
+            let batch = with(|pending| std::mem::take(&mut pending.outgoing));
             if inbox.send(NodeEvent::Inputs(batch).into()).is_err() {
                 return; // The node is gone: the process ends.
             }

@@ -1,6 +1,6 @@
 //! A transport over channels, which lets tests call handlers without HTTP/2 or gRPC.
 
-use super::{Caller, Closed, Converter, Method, OpenCall, RequestSource, ResponseSink, Transport};
+use super::{Call, Caller, Closed, Converter, Method, RequestSource, ResponseSink, Transport};
 use crate::net::connections::budget::ConnectionBudget;
 use crate::net::connections::request_budget::RequestCharge;
 use bytes::Bytes;
@@ -47,7 +47,7 @@ impl MemoryClient {
             status: status_sender,
             window: Arc::clone(&window),
         };
-        let call = OpenCall::new(Transport::Memory(sink), budget, None);
+        let call = Call::new(Transport::Memory(sink), budget, None);
         method.start(service, caller, MemorySource(source), call);
         MemoryClient { requests, output, unread: Vec::new(), window, status }
     }

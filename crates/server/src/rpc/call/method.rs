@@ -10,7 +10,7 @@ use crate::rpc::call::requests::{RequestSource, Requests, only_message};
 use crate::rpc::call::responses::{Responses, SharedResponse};
 use crate::rpc::call::slow::Stage;
 use crate::rpc::call::status;
-use crate::rpc::call::unary::{Call, OpenCall};
+use crate::rpc::call::unary::Call;
 use bytes::Bytes;
 use replica::Actor;
 use std::future::poll_fn;
@@ -85,7 +85,7 @@ impl<S: Send + Sync + 'static> Method<S> {
                         Method::Streaming(handler).start_charged(&service, caller, source, call);
                     }));
                 }
-                let OpenCall { response, budget, request, deadline, .. } = *call;
+                let Call { response, budget, request, deadline, .. } = call;
                 let responses = Responses::new(response, request, Arc::clone(&budget));
                 let requests = Requests::new(source, &budget, responses.origin());
                 let response = responses.response();

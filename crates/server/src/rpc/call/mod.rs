@@ -42,4 +42,4 @@ pub use requests::{RequestSource, Requests};
 pub use responses::Responses;
 pub use sink::{Closed, Converter, ResponseSink, Transport};
 pub use slow::Stage;
-pub use unary::{Call, OpenCall};
+pub use unary::Call;

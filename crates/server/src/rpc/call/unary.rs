@@ -34,12 +34,7 @@ use tonic::Status;
 
 /// A call that has not been answered yet. If it is dropped, the client gets [`status::dropped`]. A
 /// response to a client that is gone is discarded.
-///
-/// It is boxed because it moves through many functions and callbacks, each of which would copy it.
-pub type Call = Box<OpenCall>;
-
-/// The state of a [`Call`].
-pub struct OpenCall {
+pub struct Call {
     pub(super) response: Response,
     /// The budget of the call's connection.
     pub budget: Arc<ConnectionBudget>,
@@ -50,8 +45,7 @@ pub struct OpenCall {
     pub deadline: Option<Instant>,
 }
 
-#[expect(clippy::boxed_local, reason = "taking the state out of its box would copy it")]
-impl OpenCall {
+impl Call {
     /// Creates a call whose response goes to `transport` and is charged to `budget`.
     pub fn new(
         transport: Transport,
@@ -59,13 +53,13 @@ impl OpenCall {
         deadline: Option<Instant>,
     ) -> Call {
         let request = RequestCharge::new(budget);
-        Box::new(OpenCall {
+        Call {
             response: Response::new(transport),
             budget: Arc::clone(budget),
             result: None,
             request,
             deadline,
-        })
+        }
     }
 
     /// Begins to record the call for the metrics, if the router has found its method.
@@ -110,7 +104,7 @@ impl OpenCall {
 
     /// Calls `next` once the client has taken enough earlier answers. A call whose client has given up by
     /// then is dropped.
-    pub fn when_room(mut self: Box<Self>, next: impl FnOnce(Call) + Send + 'static) {
+    pub fn when_room(mut self, next: impl FnOnce(Call) + Send + 'static) {
         self.request.end_progress();
         if self.budget.has_room() && !self.budget.has_waiting() {
             return next(self);
@@ -128,7 +122,7 @@ impl OpenCall {
     }
 
     /// Answers with a message, or with an error.
-    pub fn answer(self: Box<Self>, result: Result<impl Message + 'static, Status>) {
+    pub fn answer(self, result: Result<impl Message + 'static, Status>) {
         let message = match result {
             Ok(message) => message,
             Err(status) => return self.refuse(&status),
@@ -141,11 +135,7 @@ impl OpenCall {
     }
 
     /// Calls `next` with the charge for an answer of so many bytes, once they fit.
-    pub fn when_charged(
-        mut self: Box<Self>,
-        bytes: usize,
-        next: impl FnOnce(Call, Charge) + Send + 'static,
-    ) {
+    pub fn when_charged(mut self, bytes: usize, next: impl FnOnce(Call, Charge) + Send + 'static) {
         // An answer as small as this has waited for room before its work began.
         if bytes <= SHARE_BYTES_MIN || self.budget.fits(Resource::Responses, bytes) {
             let charge = self.charge(bytes);
@@ -163,12 +153,12 @@ impl OpenCall {
         });
     }
 
-    fn encode(self: Box<Self>, message: impl Message + 'static, len: usize, charge: Charge) {
+    fn encode(self, message: impl Message + 'static, len: usize, charge: Charge) {
         if len <= INLINE_ANSWER_BYTES_MAX {
             return self.send(Encoded::new(&message, len, charge));
         }
         let length = if len > MEDIUM_ANSWER_BYTES_MAX { Length::Long } else { Length::Medium };
-        self.after_reader(length, move |_| Ok(Encoded::new(&message, len, charge)), OpenCall::send);
+        self.after_reader(length, move |_| Ok(Encoded::new(&message, len, charge)), Call::send);
     }
 
     /// Charges an answer of so many bytes to the call's connection.
@@ -179,7 +169,7 @@ impl OpenCall {
     /// Runs `work` on a reader thread, and passes its result to `next`. If the client cancels first,
     /// the work is cancelled too.
     pub fn after_reader<T: Send + 'static>(
-        self: Box<Self>,
+        self,
         length: Length,
         work: impl FnOnce(&dyn Fn() -> bool) -> Result<T, Status> + Send + 'static,
         next: impl FnOnce(Call, T) + Send + 'static,
@@ -190,7 +180,7 @@ impl OpenCall {
 
     /// Passes the result of work on another thread to `next`, unless the client cancels first.
     pub fn after<T: Send + 'static>(
-        self: Box<Self>,
+        self,
         result: impl Future<Output = Result<T, Status>> + Send + 'static,
         next: impl FnOnce(Call, T) + Send + 'static,
     ) {
@@ -199,7 +189,7 @@ impl OpenCall {
 
     /// Does the same for a wait with another cause.
     pub fn after_stage<T: Send + 'static>(
-        mut self: Box<Self>,
+        mut self,
         stage: Stage,
         result: impl Future<Output = Result<T, Status>> + Send + 'static,
         next: impl FnOnce(Call, T) + Send + 'static,
@@ -217,7 +207,7 @@ impl OpenCall {
     /// Responds with the result of `work` on a reader thread, once the client has taken enough
     /// earlier responses.
     pub fn answer_on_reader<M: Message + 'static>(
-        self: Box<Self>,
+        self,
         length: Length,
         work: impl FnOnce(&dyn Fn() -> bool) -> Result<M, Status> + Send + 'static,
     ) {
@@ -243,7 +233,7 @@ impl OpenCall {
     }
 
     /// Answers with one message that `send` encodes piece by piece, as fast as the client takes it.
-    pub fn answer_piecewise<F>(mut self: Box<Self>, send: impl FnOnce(Responses) -> F)
+    pub fn answer_piecewise<F>(mut self, send: impl FnOnce(Responses) -> F)
     where
         F: Future<Output = Result<(), Status>> + Send + 'static,
     {
@@ -323,7 +313,7 @@ impl OpenCall {
     }
 
     /// Sends a message and success. Converts the message first, if the transport requires that.
-    pub fn send(mut self: Box<Self>, message: Encoded) {
+    pub fn send(mut self, message: Encoded) {
         self.origin().inspect(|origin| origin.note_revision(|| message.revision()));
         match self.response.sink().converter() {
             None => self.finish(message.0),
@@ -331,33 +321,29 @@ impl OpenCall {
         }
     }
 
-    fn send_converted(self: Box<Self>, message: Encoded, converter: Converter) {
+    fn send_converted(self, message: Encoded, converter: Converter) {
         let (len, charge) = (message.0.len(), self.charge(0));
         if len <= INLINE_CONVERSION_BYTES_MAX {
             return self.finish(message.convert(converter, charge));
         }
         let length = if len <= MEDIUM_ANSWER_BYTES_MAX { Length::Medium } else { Length::Long };
-        self.after_reader(
-            length,
-            move |_| Ok(message.convert(converter, charge)),
-            OpenCall::finish,
-        );
+        self.after_reader(length, move |_| Ok(message.convert(converter, charge)), Call::finish);
     }
 
-    fn finish(mut self: Box<Self>, bytes: Bytes) {
+    fn finish(mut self, bytes: Bytes) {
         self.with_record(|record| record.sent_bytes = bytes.len());
         self.response.sink().send(bytes);
         self.response.end(Ok(()));
     }
 
     /// Answers with an error.
-    pub fn refuse(self: Box<Self>, status: &Status) {
+    pub fn refuse(self, status: &Status) {
         self.response.end(Err(status));
     }
 
     /// Answers with the result of an async method, in a task of its own, unless the client gives up before.
     /// For calls that need not be cheap.
-    pub fn answer_in_task<Q, A, F>(self: Box<Self>, message: Bytes, method: impl FnOnce(Q) -> F)
+    pub fn answer_in_task<Q, A, F>(self, message: Bytes, method: impl FnOnce(Q) -> F)
     where
         Q: Message + Default,
         A: Message + 'static,
@@ -369,7 +355,7 @@ impl OpenCall {
     /// Does the same for a method that only reads, and whose result may be long. If the result does
     /// not fit, it is dropped, and `method` runs again once it does.
     pub fn answer_read_in_task<Q, A, F>(
-        self: Box<Self>,
+        self,
         message: Bytes,
         method: impl Fn(Q) -> F + Send + 'static,
     ) where
@@ -391,13 +377,10 @@ impl OpenCall {
         });
     }
 
-    /// Like [`OpenCall::answer_in_task`], for a method that has charged its result. The charge lasts
-    /// while the result waits for the client.
-    pub fn answer_charged_in_task<Q, A, F>(
-        mut self: Box<Self>,
-        message: Bytes,
-        method: impl FnOnce(Q) -> F,
-    ) where
+    /// Like [`Call::answer_in_task`], for a method that has charged its result. The charge lasts while
+    /// the result waits for the client.
+    pub fn answer_charged_in_task<Q, A, F>(mut self, message: Bytes, method: impl FnOnce(Q) -> F)
+    where
         Q: Message + Default,
         A: Message + 'static,
         F: Future<Output = Result<(A, Option<Charge>), Status>> + Send + 'static,

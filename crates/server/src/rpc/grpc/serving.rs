@@ -1,7 +1,7 @@
 //! Turns an HTTP/2 request into a call.
 
 use crate::net::connections::budget::ConnectionBudget;
-use crate::rpc::call::{Call, Caller, Client, Method, OpenCall, RequestSource, Transport, status};
+use crate::rpc::call::{Call, Caller, Client, Method, RequestSource, Transport, status};
 use crate::rpc::grpc::requests::{Encoding, GrpcSource};
 use crate::rpc::grpc::response::GrpcSink;
 use crate::rpc::grpc::timeout::timeout;
@@ -46,7 +46,7 @@ impl<S: Send + Sync + 'static> Server<S> {
         };
         let encoding = Encoding::of(&head.headers);
         let sink = GrpcSink::new(respond, encoding.compresses_responses(&head.headers));
-        let call = OpenCall::new(Transport::Grpc(sink), &self.budget, deadline);
+        let call = Call::new(Transport::Grpc(sink), &self.budget, deadline);
         let source = GrpcSource::new(body, encoding, self.message_bytes_max, &self.budget);
         self.start(head.uri.path(), Caller::new(client, head.headers), source, call);
     }

@@ -76,9 +76,9 @@ async fn take_requests(
     let mut is_shutting_down = false;
     let pings = connection.ping_pong().expect("it is asked for once");
     let mut keep_alive = KeepAlive::new(pings, limits.keepalive_interval, limits.keepalive_timeout);
-    let take = |mut received: ReceivedRequest| match refusal(&received.0, budget) {
-        Some(status) => refuse(&received.0, &mut received.1, &status),
-        None => serve_request(received.0, received.1),
+    let take = |(request, mut respond): ReceivedRequest| match refusal(&request, budget) {
+        Some(status) => refuse(&request, &mut respond, &status),
+        None => serve_request(request, respond),
     };
     let (mut stall, mut waiting) = (Stall::new(Arc::clone(&gauge), budget), Waiting::new(budget));
     let (mut more, mut window) = (true, CONNECTION_WINDOW_BYTES);
@@ -150,7 +150,7 @@ fn poll_all(
 ) -> Poll<bool> {
     loop {
         match connection.poll_accept(context) {
-            Poll::Ready(Some(Ok(request))) => waiting.arrived.push(Box::new(request)),
+            Poll::Ready(Some(Ok(request))) => waiting.push(request),
             Poll::Ready(Some(Err(error))) => {
                 debug!(%error, "client connection failed");
                 return Poll::Ready(false);

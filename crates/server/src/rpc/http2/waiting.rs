@@ -14,6 +14,7 @@ use bytes::Bytes;
 use h2::RecvStream;
 use h2::server::SendResponse;
 use http::{Request, StatusCode};
+use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::task::{Context, Waker};
@@ -31,8 +32,7 @@ const UNQUEUED_PATHS: [&str; 8] = [
     "/readyz",
 ];
 
-/// A request and the handle for its response, boxed because they take hundreds of bytes.
-pub(super) type ReceivedRequest = Box<(Request<RecvStream>, SendResponse<Bytes>)>;
+pub(super) type ReceivedRequest = (Request<RecvStream>, SendResponse<Bytes>);
 
 /// The requests that no handler has taken.
 pub(super) struct Waiting {
@@ -68,6 +68,14 @@ impl Waiting {
         self.queue.is_empty()
     }
 
+    /// Adds a request that has just arrived.
+    pub(super) fn push(&mut self, request: ReceivedRequest) {
+        if self.arrived.capacity() == 0 {
+            self.arrived = SPARE.take();
+        }
+        self.arrived.push(request);
+    }
+
     /// Takes requests while there is room, so that the responses to those that arrived together
     /// leave together. Queues the others, unless they exceed the client's share.
     pub(super) fn take(&mut self, budget: &Arc<ConnectionBudget>, take: impl Fn(ReceivedRequest)) {
@@ -90,10 +98,14 @@ impl Waiting {
         }
         if self.queue.len() > self.purge_at {
             let mut context = Context::from_waker(Waker::noop());
-            self.queue.retain_mut(|(request, _)| request.1.poll_reset(&mut context).is_pending());
+            self.queue
+                .retain_mut(|((_, respond), _)| respond.poll_reset(&mut context).is_pending());
             self.purge_at = WAITING_CALLS_MIN.max(2 * self.queue.len());
         }
-        self.arrived.shrink_to(SPARE_REQUESTS);
+        if self.arrived.capacity() > 0 {
+            self.arrived.shrink_to(SPARE_REQUESTS);
+            SPARE.set(std::mem::take(&mut self.arrived));
+        }
         if self.queue.is_empty() {
             self.queue.shrink_to(0);
         }
@@ -118,13 +130,13 @@ impl Waiting {
         }
         // Requests wait in the order of their streams.
         let first = self.queue.front().map(|(request, _)| request).or(self.arrived.first());
-        let first = first.map_or(u32::MAX, |request| request.1.stream_id().as_u32());
+        let first = first.map_or(u32::MAX, |(_, respond)| respond.stream_id().as_u32());
         let (of_stream, sum) = &mut self.short_frames;
         while let Some(started) = of_stream.first_entry().filter(|it| *it.key() < first) {
             *sum -= started.remove();
         }
         let unread = *sum + streams.len();
-        let id = |request: &ReceivedRequest| request.1.stream_id().as_u32();
+        let id = |(_, respond): &ReceivedRequest| respond.stream_id().as_u32();
         for stream in streams {
             if self.queue.binary_search_by_key(&stream, |(request, _)| id(request)).is_ok()
                 || self.arrived.binary_search_by_key(&stream, id).is_ok()
@@ -142,12 +154,16 @@ impl Waiting {
     }
 }
 
-/// The capacity that the list of arrived requests keeps between turns.
-const SPARE_REQUESTS: usize = 16;
+/// The requests of one turn for which a thread keeps space.
+const SPARE_REQUESTS: usize = 256;
+
+thread_local! {
+    /// The empty list that the connections of a thread use in turn, so that an idle one has none.
+    static SPARE: Cell<Vec<ReceivedRequest>> = const { Cell::new(Vec::new()) };
+}
 
 /// Charges the memory of a queued request. Refuses the request and returns false if it is too much.
-fn charge_or_refuse(received: &mut ReceivedRequest, charge: &mut RequestCharge) -> bool {
-    let (request, respond) = &mut **received;
+fn charge_or_refuse((request, respond): &mut ReceivedRequest, charge: &mut RequestCharge) -> bool {
     let metadata = metadata_bytes(request.headers());
     let body = request.body_mut().flow_control().used_capacity();
     let fits =
