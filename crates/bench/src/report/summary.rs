@@ -40,7 +40,9 @@ impl Line {
     /// Returns the heading of the table that this line belongs in.
     fn section(&self) -> Option<&'static str> {
         let [ours, theirs] = self.values();
-        let is_behind = if self.higher_is_better { self.ratio() < 1.0 } else { self.ratio() > 1.0 };
+        let is_worse = if self.higher_is_better { self.ratio() < 1.0 } else { self.ratio() > 1.0 };
+        // Rounds of two zeros have no ratio, so a few others could outweigh them.
+        let is_behind = is_worse && ours != theirs;
         match (ours.is_nan(), theirs.is_nan()) {
             (true, true) => None,
             (true, false) | (false, true) => Some(ONE_SYSTEM),
@@ -294,6 +296,13 @@ bench compare
     }
 
     #[test]
+    fn equal_medians_are_level() {
+        let rounds = vec![[0.0, 0.0], [0.5, 0.0], [0.0, 0.0]];
+        let line = Line { rounds, ..Line::new(String::new(), bytes, |_| None) };
+        assert_eq!(line.section(), Some(AHEAD));
+    }
+
+    #[test]
     fn brief_summary_has_only_measured_figures() {
         assert!(!has_figures(&Findings::new(false, Machine(Vec::new()))));
         let text = render_briefly(&with_row(measured(3.0, 1, 0.0), measured(1.0, 1, 0.0)), "");
@@ -310,7 +319,7 @@ bench compare
         let text = render(&findings, "");
         assert!(text.contains("| Puts, 64 clients: requests/s | 200 | 100 | 3.00× |"), "{text}");
         assert!(
-            text.contains("| Puts, 64 clients | 0.250× of 800 | 1.00× of 50.0 | – |"),
+            text.contains("| Puts, 64 clients | 0.125× of 800 | 1.00× of 50.0 | – |"),
             "{text}"
         );
         assert_eq!(headline(&findings), None);
