@@ -14,12 +14,22 @@ use std::hash::{Hash, Hasher};
 #[derive(Clone, Debug)]
 pub(crate) struct Candidate {
     phase: Phase,
-    /// The answers of this phase, none from an earlier one.
-    votes: BTreeMap<NodeId, bool>,
+    /// The responses to the current requests for pre-votes.
+    pre_votes: BTreeMap<NodeId, bool>,
+    /// The election of the current term, if this member has begun it. It stays open during the
+    /// pre-votes for the next one, because a vote from a slow disk may take several timeouts.
+    election: Option<Election>,
     elapsed: u32,
     election_timeout: u32,
     /// The value of `elapsed` at which unanswered pre-vote requests are repeated.
     repeat_at: Option<u32>,
+}
+
+#[derive(Clone, Debug, Default, Hash)]
+struct Election {
+    votes: BTreeMap<NodeId, bool>,
+    /// The ticks that this member's own vote took to reach the disk.
+    write_ticks: u32,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -33,19 +43,24 @@ enum Phase {
 /// See [`crate::Node`].
 impl Hash for Candidate {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        let Candidate { phase, votes, elapsed, election_timeout: _, repeat_at } = self;
-        (phase, votes, elapsed, repeat_at).hash(state);
+        let Candidate { phase, pre_votes, election, elapsed, election_timeout: _, repeat_at } =
+            self;
+        (phase, pre_votes, election, elapsed, repeat_at).hash(state);
     }
 }
 
 impl Candidate {
-    /// Asks all peers for pre-votes.
-    pub(crate) fn pre_campaign(core: &mut Core) -> (Candidate, Transition) {
-        let mut candidate = Candidate::new(core, Phase::PreVote);
+    /// Asks all peers for pre-votes, and keeps the election of the `previous` candidate open.
+    pub(crate) fn pre_campaign(
+        core: &mut Core,
+        previous: Option<&Candidate>,
+    ) -> (Candidate, Transition) {
+        let election = previous.and_then(|it| it.election.clone());
+        let mut candidate = Candidate { election, ..Candidate::new(core, Phase::PreVote) };
         candidate.ask_for_pre_votes(core);
         // The own pre-vote needs no disk: it binds nobody.
         let next = if core.is_admitted() {
-            candidate.count(core, core.config.id, true)
+            candidate.on_pre_vote_reply(core, core.config.id, true)
         } else {
             Transition::Stay
         };
@@ -63,7 +78,7 @@ impl Candidate {
         for peer in core.peers() {
             core.promise(peer, Body::Vote { last, transfer, is_in_every_quorum });
         }
-        Candidate::new(core, Phase::Vote)
+        Candidate { election: Some(Election::default()), ..Candidate::new(core, Phase::Vote) }
     }
 
     pub(crate) fn is_pre_candidate(&self) -> bool {
@@ -71,16 +86,18 @@ impl Candidate {
     }
 
     pub(crate) fn on_tick(&mut self, core: &mut Core) -> Transition {
+        if let Some(election) = self.election.as_mut().filter(|_| core.is_writing_vote()) {
+            election.write_ticks += 1;
+            return Transition::Stay;
+        }
         self.elapsed += 1;
         if self.repeat_at.take_if(|at| *at <= self.elapsed).is_some() && core.may_campaign() {
             self.ask_for_pre_votes(core);
         }
         if self.elapsed < self.election_timeout || !core.may_campaign() {
             Transition::Stay
-        } else if core.config.pre_vote {
-            Transition::PreCampaign
         } else {
-            Transition::Campaign { transfer: false }
+            core.next_election()
         }
     }
 
@@ -88,7 +105,7 @@ impl Candidate {
     /// now. Otherwise the election would wait for another timeout. Members repeat in turn, by id,
     /// because two that did so at once would split the vote.
     pub(crate) fn on_connected(&mut self, core: &Core, peer: NodeId) {
-        if self.is_pre_candidate() && !self.votes.contains_key(&peer) {
+        if self.is_pre_candidate() && !self.pre_votes.contains_key(&peer) {
             let earlier = core.membership().voters().filter(|voter| *voter < core.config.id);
             let ticks = 1 + Follower::turn(&core.config) * earlier.count() as u32;
             self.repeat_at.get_or_insert(self.elapsed + ticks);
@@ -99,7 +116,7 @@ impl Candidate {
     fn ask_for_pre_votes(&self, core: &mut Core) {
         let (last, is_in_every_quorum) = (core.log.last(), core.is_in_every_quorum());
         let term = core.hard_state.term.next();
-        for peer in core.peers().into_iter().filter(|peer| !self.votes.contains_key(peer)) {
+        for peer in core.peers().into_iter().filter(|peer| !self.pre_votes.contains_key(peer)) {
             core.send_in(term, peer, Body::PreVote { last, is_in_every_quorum });
         }
     }
@@ -113,7 +130,7 @@ impl Candidate {
         if self.phase != Phase::PreVote {
             return Transition::Stay;
         }
-        self.count(core, from, granted)
+        count(core, &mut self.pre_votes, (from, granted), Transition::Campaign { transfer: false })
     }
 
     /// Counts a vote, if it is for this log. One that was promised to another incarnation of it
@@ -127,10 +144,10 @@ impl Candidate {
         candidate: Incarnation,
     ) -> Transition {
         let is_for_us = (last, candidate) == (core.log.last(), core.incarnation);
-        if self.phase != Phase::Vote || !is_for_us {
+        if !is_for_us {
             return Transition::Stay;
         }
-        self.count(core, from, granted)
+        self.count_vote(core, from, granted)
     }
 
     /// Counts the own vote when it is on disk, like any other. Else this member could forget it,
@@ -139,25 +156,35 @@ impl Candidate {
         if self.phase != Phase::Vote || !core.has_own_vote_on_disk() || !core.is_admitted() {
             return Transition::Stay;
         }
-        self.count(core, core.config.id, true)
+        self.count_vote(core, core.config.id, true)
     }
 
     fn new(core: &mut Core, phase: Phase) -> Candidate {
         let range = core.config.election_ticks;
         let election_timeout = range + core.random_ticks(range);
-        Candidate { phase, votes: BTreeMap::new(), elapsed: 0, election_timeout, repeat_at: None }
+        let (pre_votes, election) = Default::default();
+        Candidate { phase, pre_votes, election, elapsed: 0, election_timeout, repeat_at: None }
     }
 
-    /// Counts the first answer of a voter; later ones are copies.
-    fn count(&mut self, core: &Core, from: NodeId, granted: bool) -> Transition {
-        self.votes.entry(from).or_insert(granted);
-        match core.membership().vote_result(&self.votes) {
-            VoteResult::Pending => Transition::Stay,
-            VoteResult::Won if self.phase == Phase::PreVote => {
-                Transition::Campaign { transfer: false }
-            }
-            VoteResult::Won => Transition::Lead,
-            VoteResult::Lost => Transition::Follow { term: core.hard_state.term, leader: None },
-        }
+    fn count_vote(&mut self, core: &Core, from: NodeId, granted: bool) -> Transition {
+        let Some(Election { votes, write_ticks }) = &mut self.election else {
+            return Transition::Stay;
+        };
+        count(core, votes, (from, granted), Transition::Lead { write_ticks: *write_ticks })
+    }
+}
+
+/// Counts the first response of a voter; later ones are copies.
+fn count(
+    core: &Core,
+    votes: &mut BTreeMap<NodeId, bool>,
+    (from, granted): (NodeId, bool),
+    won: Transition,
+) -> Transition {
+    votes.entry(from).or_insert(granted);
+    match core.membership().vote_result(votes) {
+        VoteResult::Pending => Transition::Stay,
+        VoteResult::Won => won,
+        VoteResult::Lost => Transition::Follow { term: core.hard_state.term, leader: None },
     }
 }

@@ -210,6 +210,24 @@ impl Core {
             && self.durable_hard_state.vote == Some(self.config.id)
     }
 
+    /// Returns whether this member's vote is on its way to the disk. That time counts for no election
+    /// timeout, and no new election is encouraged meanwhile, which would void the vote.
+    pub(crate) fn is_writing_vote(&self) -> bool {
+        self.hard_state.vote.is_some() && self.durable_hard_state != self.hard_state
+    }
+
+    /// Returns the way in which this member begins an election. One that may still be open is never
+    /// ended without pre-votes, because only they show whether a slow disk is writing a vote.
+    pub(crate) fn next_election(&self) -> Transition {
+        let HardState { term, vote } = self.hard_state;
+        let is_open = vote.is_some() && self.log.last().term < term;
+        if self.config.pre_vote || is_open {
+            Transition::PreCampaign
+        } else {
+            Transition::Campaign { transfer: false }
+        }
+    }
+
     /// Returns whether this member may campaign: not before its term and vote are on disk. Until
     /// then it could not win, and its new terms would keep others from winning.
     ///

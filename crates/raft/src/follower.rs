@@ -90,17 +90,13 @@ impl Follower {
     }
 
     pub(crate) fn on_tick(&mut self, core: &mut Core) -> Transition {
-        self.elapsed += 1;
+        self.elapsed += u32::from(self.leader.is_some() || !core.is_writing_vote());
         let election_timeout = self.early_timeout.unwrap_or(self.election_timeout);
         if self.elapsed >= election_timeout
             && self.elapsed >= election_timeout + core.campaign_delay()
             && core.may_campaign()
         {
-            return if core.config.pre_vote {
-                Transition::PreCampaign
-            } else {
-                Transition::Campaign { transfer: false }
-            };
+            return core.next_election();
         }
         self.retry_reads(core);
         Transition::Stay

@@ -18,6 +18,9 @@ use crate::transition::Transition;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
+/// A write that begins a new file of the log takes about as long as this many others.
+const SYNCS_PER_WRITE_MAX: u32 = 6;
+
 /// The state of a leader.
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct Leader {
@@ -45,6 +48,11 @@ pub(crate) struct Leader {
 struct DiskWatch {
     oldest_write: Option<Ticket>,
     elapsed: u32,
+    /// The ticks of the fastest write since the election. A member that has won with a slow disk is
+    /// not stuck at that pace, or slow members would pass the leadership around for ever.
+    usual_ticks: u32,
+    /// The last durable entry at the last tick.
+    durable: Index,
     /// The commit index and the applied index at the last tick.
     reached: (Index, Index),
     reading_elapsed: u32,
@@ -63,7 +71,7 @@ impl Leader {
     /// Begins the term with its mark, and an admission if one is due. Nothing of earlier
     /// terms can be committed before an entry of this one is (section 5.4.2), and no read may be
     /// served before that (section 8).
-    pub(crate) fn new(core: &mut Core) -> Leader {
+    pub(crate) fn new(core: &mut Core, write_ticks: u32) -> Leader {
         let last = core.log.last().index;
         let progress = core.peers().into_iter().map(|id| (id, Progress::new(last))).collect();
         let mut entries = vec![(EntryKind::Noop, core.mark_of_term().map(Mark::encode))];
@@ -87,7 +95,7 @@ impl Leader {
             heartbeat_elapsed: 0,
             quorum_elapsed: 0,
             checked_commit: term_start,
-            disk: DiskWatch::default(),
+            disk: DiskWatch { usual_ticks: write_ticks, durable: last, ..DiskWatch::default() },
         }
     }
 
@@ -123,13 +131,18 @@ impl Leader {
         let peer_waits = self.progress.values().any(|progress| progress.fetching.is_some());
         let disk = &mut self.disk;
         let is_writing = oldest_write.is_some() && oldest_write == disk.oldest_write;
+        if std::mem::replace(&mut disk.durable, log.durable()) < log.durable() {
+            disk.usual_ticks = disk.usual_ticks.min(disk.elapsed);
+        }
         disk.elapsed = if is_writing { disk.elapsed + 1 } else { 0 };
         // A leader that takes no more writes has none under way, and may still be of no use.
         let is_reading = (peer_waits || core.is_reading_for_apply()) && reached == disk.reached;
         disk.reading_elapsed = if is_reading { disk.reading_elapsed + 1 } else { 0 };
         (disk.oldest_write, disk.reached) = (oldest_write, reached);
         let election_timeout = core.config.election_ticks;
-        let elapsed = disk.elapsed.max(disk.reading_elapsed);
+        let overdue =
+            disk.elapsed.saturating_sub(disk.usual_ticks.saturating_mul(SYNCS_PER_WRITE_MAX));
+        let elapsed = overdue.max(disk.reading_elapsed);
         if elapsed < election_timeout {
             return Transition::Stay;
         }

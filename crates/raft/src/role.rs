@@ -116,6 +116,8 @@ impl Role {
             self.transition(core, Transition::Follow { term, leader: Some(from) });
         }
         match (body, &mut *self) {
+            // A refusal could make the sender abandon the election that this vote is for.
+            (Body::PreVote { .. }, _) if core.is_writing_vote() => Transition::Stay,
             (Body::PreVote { last, is_in_every_quorum }, _) => {
                 self.on_pre_vote(core, from, term, core.is_up_to_date(last, is_in_every_quorum))
             }
@@ -236,7 +238,8 @@ impl Role {
             }
             Transition::PreCampaign => {
                 self.abandon_reads(core);
-                let (candidate, next) = Candidate::pre_campaign(core);
+                let previous = if let Role::Candidate(it) = &*self { Some(it) } else { None };
+                let (candidate, next) = Candidate::pre_campaign(core, previous);
                 *self = Role::Candidate(candidate);
                 next
             }
@@ -246,9 +249,9 @@ impl Role {
                 *self = Role::Candidate(Candidate::campaign(core, transfer));
                 Transition::Stay
             }
-            Transition::Lead => {
+            Transition::Lead { write_ticks } => {
                 core.known_leader = Some((core.hard_state.term, core.config.id));
-                *self = Role::Leader(Leader::new(core));
+                *self = Role::Leader(Leader::new(core, write_ticks));
                 Transition::Stay
             }
         };

@@ -18,5 +18,8 @@ pub(crate) enum Transition {
     Campaign {
         transfer: bool,
     },
-    Lead,
+    Lead {
+        /// The ticks that the winner's own vote took to reach the disk.
+        write_ticks: u32,
+    },
 }
