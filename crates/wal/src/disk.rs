@@ -127,6 +127,15 @@ pub trait DiskFile: Send + Sync + 'static {
     /// no free space. Only called on a file just created.
     fn overwrite_in_place(&self) {}
 
+    /// Writes `bytes` at the start of two files, durably, and at the same time if the disk can. Until
+    /// it has returned, a crash may tear both.
+    fn write_pair(pair: &[Self; 2], bytes: &[u8]) -> io::Result<()>
+    where
+        Self: Sized,
+    {
+        pair.iter().try_for_each(|file| file.write_durably(bytes, 0))
+    }
+
     /// Makes all bytes written up to now, and the length, durable.
     fn sync(&self) -> io::Result<()>;
 

@@ -171,11 +171,32 @@ impl std::error::Error for WalError {
     }
 }
 
-/// Returns whether the error of a read says that something is damaged: a checksum does not match, or the disk
-/// gives a sector no more.
+/// Returns whether the error of a read says that the file is bad, and should be replaced.
+///
+/// Devices and file systems report that with many codes, such as EIO, ENODATA, EBADMSG and EUCLEAN.
+/// So every error of the system counts, except those that describe the process or the whole volume.
 pub fn is_damage(error: &io::Error) -> bool {
+    use rustix::io::Errno;
+    const OTHER: [Errno; 10] = [
+        Errno::NOENT,
+        Errno::INTR,
+        Errno::AGAIN,
+        Errno::MFILE,
+        Errno::NFILE,
+        Errno::NOMEM,
+        Errno::NOBUFS,
+        Errno::NOSPC,
+        Errno::DQUOT,
+        Errno::ROFS,
+    ];
     error.kind() == io::ErrorKind::InvalidData
-        || error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error())
+        || is_inaccessible(error)
+        || Errno::from_io_error(error).is_some_and(|errno| !OTHER.contains(&errno))
+}
+
+/// Returns whether a file hangs or may not be read, so that its bytes may well be intact.
+pub fn is_inaccessible(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::TimedOut | io::ErrorKind::PermissionDenied)
 }
 
 /// Returns whether an error says that the file system, or the user's share of it, is full.

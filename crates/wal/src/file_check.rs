@@ -40,6 +40,7 @@ pub(crate) fn check_segment<D: Disk>(
     let name = segment::name(number);
     let fault = match disk.open(&name) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => "is missing",
+        Err(error) if crate::is_damage(&error) => &format!("cannot be opened: {error}"),
         Err(error) => return Err(error),
         Ok(named) if named.identity()? != open.identity()? => "was replaced by another file",
         Ok(named) if named.len()? != len => "has the wrong length",

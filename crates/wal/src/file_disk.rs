@@ -8,8 +8,10 @@
 //! system supports that. Reads always go through the page cache: the kernel flushes and drops its
 //! copy of a block before a direct write to it.
 
+mod deadlines;
 #[cfg(target_os = "linux")]
 mod linux;
+mod reading;
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{self, Read};
@@ -25,6 +27,8 @@ use rustix::io::Errno;
 #[cfg(target_os = "linux")]
 use crate::block_buffer::is_aligned;
 use crate::disk::{Disk, DiskFile, Job, Rest};
+use deadlines::Deadlines;
+use reading::{PATIENCE, pieces};
 
 /// Name of the file that carries the lock. It stays empty.
 const LOCK_NAME: &str = "LOCK";
@@ -63,6 +67,10 @@ struct Directory {
     freeing: Mutex<()>,
     /// Maximum number of threads that run jobs.
     job_threads_max: AtomicUsize,
+    deadlines: Deadlines,
+    /// Whether the file system can refuse a read that would wait, as far as is known.
+    #[cfg(target_os = "linux")]
+    reads_without_waiting: std::sync::atomic::AtomicBool,
 }
 
 /// The system calls that the files of a directory use.
@@ -133,23 +141,40 @@ impl FileDisk {
         let calls = calls(&path, read_only);
         let (freeing, job_threads_max) = (Mutex::new(()), AtomicUsize::new(JOB_THREADS_MAX));
         let locked_inode = AtomicU64::new(0);
-        let directory =
-            Directory { path, handle, locked_inode, read_only, calls, freeing, job_threads_max };
+        let directory = Directory {
+            path,
+            handle,
+            locked_inode,
+            read_only,
+            calls,
+            freeing,
+            job_threads_max,
+            deadlines: Deadlines::default(),
+            #[cfg(target_os = "linux")]
+            reads_without_waiting: matches!(calls, Calls::Linux { .. }).into(),
+        };
         Ok(FileDisk { directory: Arc::new(directory) })
     }
 
     /// Opens a file with these options, and a second time for direct writes if they are supported.
     fn open_file(&self, name: &str, options: &OpenOptions) -> io::Result<DiskFileHandle> {
         let path = self.file_path(name)?;
-        let file = options.open(&path)?;
+        let file = Arc::new(options.open(&path)?);
         let calls = match self.directory.calls {
             Calls::Portable => FileCalls::Portable,
             #[cfg(target_os = "linux")]
             Calls::Linux { is_direct } => FileCalls::Linux {
-                direct: is_direct.then(|| linux::open_direct(&path)).transpose()?,
+                direct: is_direct.then(|| linux::open_direct(&path).map(Arc::new)).transpose()?,
             },
         };
-        Ok(DiskFileHandle { file, calls })
+        Ok(DiskFileHandle { file, calls, disk: self.clone(), name: name.to_owned() })
+    }
+
+    /// Removes a name, and returns its file unless that cannot be opened or hangs.
+    fn open_and_remove(&self, name: &str) -> io::Result<Option<File>> {
+        let path = self.file_path(name)?;
+        let file = self.within(PATIENCE, name, || OpenOptions::new().write(true).open(path));
+        self.remove(name).map(|()| file.ok())
     }
 
     /// Returns the directory's path, unless that now names another directory, or holds the files of
@@ -260,29 +285,29 @@ impl Disk for FileDisk {
     }
 
     fn open(&self, name: &str) -> io::Result<DiskFileHandle> {
-        self.open_file(name, OpenOptions::new().read(true).write(!self.directory.read_only))
+        let (disk, owned, writes) = (self.clone(), name.to_owned(), !self.directory.read_only);
+        self.within(PATIENCE, name, move || {
+            disk.open_file(&owned, OpenOptions::new().read(true).write(writes))
+        })
     }
 
     fn read_at(&self, name: &str, buffer: &mut [u8], offset: u64) -> io::Result<()> {
-        use rustix::fs::{Mode, OFlags, openat};
-        let flags = OFlags::RDONLY | OFlags::CLOEXEC;
-        let file = File::from(openat(&self.directory.handle, name, flags, Mode::empty())?);
-        read_in_pieces(&file, buffer, offset, READ_AT_ONCE)
+        self.read_named(name, buffer, offset)
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         std::fs::rename(self.file_path(from)?, self.file_path(to)?)
+            .map(|()| self.directory.deadlines.forget(to))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        std::fs::remove_file(self.file_path(name)?)
+        std::fs::remove_file(self.file_path(name)?).map(|()| self.directory.deadlines.forget(name))
     }
 
     fn remove_in_background(&self, name: &str) -> io::Result<()> {
-        let file = OpenOptions::new().write(true).open(self.file_path(name)?);
-        self.remove(name)?;
+        let file = self.open_and_remove(name)?;
         // Whatever fails, the system frees the rest when the file is closed.
-        let Ok(file) = file else { return Ok(()) };
+        let Some(file) = file else { return Ok(()) };
         let directory = Arc::clone(&self.directory);
         let _ = std::thread::Builder::new().name("free".to_owned()).spawn(move || {
             let _turn = directory.freeing.lock();
@@ -297,8 +322,7 @@ impl Disk for FileDisk {
     }
 
     fn remove_in_steps(&self, name: &str, rest: Rest<'_>) -> io::Result<()> {
-        let file = OpenOptions::new().write(true).open(self.file_path(name)?);
-        self.remove(name)?;
+        let file = self.open_and_remove(name)?;
         file.map_or(Ok(()), |file| free(file, rest))
     }
 
@@ -356,16 +380,14 @@ fn free(file: File, rest: Rest<'_>) -> io::Result<()> {
     rest().map(drop)
 }
 
-fn read_in_pieces(file: &File, buffer: &mut [u8], offset: u64, piece_len: usize) -> io::Result<()> {
-    let mut pieces = buffer.chunks_mut(piece_len).zip((offset..).step_by(piece_len));
-    pieces.try_for_each(|(piece, offset)| file.read_exact_at(piece, offset))
-}
-
 /// An open file of a [`FileDisk`].
 #[derive(Debug)]
 pub struct DiskFileHandle {
-    file: File,
+    file: Arc<File>,
     calls: FileCalls,
+    disk: FileDisk,
+    /// The name under which it was opened.
+    name: String,
 }
 
 /// The [`Calls`] of one open file.
@@ -375,7 +397,7 @@ enum FileCalls {
     /// `direct` is the same file, opened for direct IO if the file system supports them.
     #[cfg(target_os = "linux")]
     Linux {
-        direct: Option<File>,
+        direct: Option<Arc<File>>,
     },
 }
 
@@ -389,14 +411,21 @@ impl DiskFile for DiskFileHandle {
     }
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
-        read_in_pieces(&self.file, buffer, offset, READ_AT_ONCE)
+        for (piece, offset) in pieces(buffer, offset, READ_AT_ONCE) {
+            if !self.disk.read_cached(&self.name, Some(&self.file), piece, offset) {
+                self.disk.read_open(&self.name, &self.file, piece, offset)?;
+            }
+        }
+        Ok(())
     }
 
     fn read_once_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         match &self.calls {
             #[cfg(target_os = "linux")]
             FileCalls::Linux { direct: Some(direct) } if is_aligned(buffer, offset) => {
-                read_in_pieces(direct, buffer, offset, DIRECT_READ_AT_ONCE)
+                pieces(buffer, offset, DIRECT_READ_AT_ONCE).try_for_each(|(piece, offset)| {
+                    self.disk.read_open(&self.name, direct, piece, offset)
+                })
             }
             _ => self.read_at(buffer, offset),
         }
@@ -438,6 +467,16 @@ impl DiskFile for DiskFileHandle {
             FileCalls::Linux { .. } => linux::disable_copy_on_write(&self.file),
             FileCalls::Portable => {}
         }
+    }
+
+    fn write_pair([first, second]: &[Self; 2], bytes: &[u8]) -> io::Result<()> {
+        let write = |file: &Self| file.write_at(bytes, 0).and_then(|()| file.sync());
+        std::thread::scope(|scope| {
+            let thread = std::thread::Builder::new().name("file".to_owned());
+            let beside = thread.spawn_scoped(scope, || write(second));
+            write(first)?;
+            beside.map_or_else(|_| write(second), |it| it.join().expect("a write never panics"))
+        })
     }
 
     fn sync(&self) -> io::Result<()> {

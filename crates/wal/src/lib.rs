@@ -75,7 +75,7 @@ pub use crate::checked_file::{
 };
 pub use crate::disk::{Disk, DiskFile, Job};
 pub use crate::entry_index::Reader;
-pub use crate::error::{WalError, is_damage, is_full};
+pub use crate::error::{WalError, is_damage, is_full, is_inaccessible};
 pub use crate::file_disk::{DiskFileHandle, FileDisk};
 pub use crate::inspect::{Fact, Finding, Outlook, Verdict, examine, incarnation, inspect, owner};
 pub use crate::last_held::{UNKNOWN_END, lacks_entries, lost_by_starting_over};

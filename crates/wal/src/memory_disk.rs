@@ -42,6 +42,20 @@ impl MemoryDisk {
         self.state().read_faults = vec![fault; count];
     }
 
+    /// Fails every read of a file with this error number of the system, until the file is removed.
+    pub fn make_unreadable(&self, name: &str, errno: i32) {
+        let mut state = self.state();
+        if let Ok(file) = state.file(name) {
+            state.unreadable.insert(file, errno);
+        }
+    }
+
+    /// Returns the number of syncs so far, of which simultaneous ones count once.
+    pub fn consecutive_syncs(&self) -> u64 {
+        let state = self.state();
+        state.syncs - state.overlapped_syncs
+    }
+
     /// Lets `operations` more operations succeed and the next one fail.
     pub fn schedule_fault(&self, operations: usize, fault: Fault) {
         let mut state = self.state();
@@ -169,7 +183,15 @@ impl MemoryDisk {
     pub fn copy(&self) -> MemoryDisk {
         let contents = self.state().clone();
         let (locked, reads_hang, fault) = (false, false, None);
-        MemoryDisk::with(State { locked, reads_hang, fault, operations: 0, syncs: 0, ..contents })
+        MemoryDisk::with(State {
+            locked,
+            reads_hang,
+            fault,
+            operations: 0,
+            syncs: 0,
+            overlapped_syncs: 0,
+            ..contents
+        })
     }
 
     /// Returns all files by name, as they can be read now.
@@ -237,6 +259,7 @@ impl MemoryDisk {
         let files: BTreeSet<usize> =
             state.names.values().chain(state.synced_names.values()).copied().collect();
         state.damages.iter().any(|damage| files.contains(&damage.file))
+            || state.unreadable.keys().any(|file| files.contains(file))
     }
 
     /// Repairs everything that was damaged and not written since. What was written and not synced
@@ -372,6 +395,9 @@ impl DiskFile for MemoryFile {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         let state = self.disk.reads_go_on.wait_while(self.disk.state(), |state| state.reads_hang);
         let state = state.unwrap_or_else(PoisonError::into_inner);
+        if let Some(errno) = state.unreadable.get(&self.file) {
+            return Err(io::Error::from_raw_os_error(*errno));
+        }
         let range = offset as usize..offset as usize + buffer.len();
         let found = state.files[self.file].bytes.get(range);
         buffer.copy_from_slice(found.ok_or(io::ErrorKind::UnexpectedEof)?);
@@ -402,6 +428,13 @@ impl DiskFile for MemoryFile {
         state.files[self.file].bytes.resize(len as usize, 0);
         state.dirty.insert(self.file);
         failure.map_or(Ok(()), Err)
+    }
+
+    fn write_pair(pair: &[Self; 2], bytes: &[u8]) -> io::Result<()> {
+        pair.iter().try_for_each(|file| file.write_at(bytes, 0))?;
+        pair.iter().try_for_each(MemoryFile::sync)?;
+        pair[0].disk.state().overlapped_syncs += 1;
+        Ok(())
     }
 
     fn sync(&self) -> io::Result<()> {

@@ -67,7 +67,11 @@ pub(crate) struct State {
     /// Reads of open files wait.
     pub(crate) reads_hang: bool,
     pub(crate) read_faults: Vec<ReadFault>,
+    /// The files whose reads fail for good, each with its error number.
+    pub(crate) unreadable: BTreeMap<usize, i32>,
     pub(crate) syncs: u64,
+    /// The syncs that ran at the same time as another.
+    pub(crate) overlapped_syncs: u64,
     pub(crate) number: u64,
     /// The damaged sectors.
     pub(crate) damages: Vec<Damage>,

@@ -1,11 +1,11 @@
 //! META: term, vote, identity and incarnation, four times.
 //!
-//! Each copy is one block in a file of its own. An update writes and syncs one copy after the
-//! other: whatever a crash does to the block being written, at least three copies are whole.
+//! Each copy is one block in a file of its own. An update writes two copies at a time, so that a vote
+//! waits for two syncs: whatever a crash does to the pair being written, the other pair is whole.
 
 use crate::batch::Chain;
 use crate::disk::{Disk, DiskFile};
-use crate::error::{WalError, io_context};
+use crate::error::{WalError, io_context, is_damage};
 use crate::sector::{BLOCK, Salt, word32, word64};
 use crate::segment_header::SegmentHeader;
 use crate::{EntryId, HardState, Identity, Incarnation};
@@ -194,18 +194,24 @@ pub(crate) fn read_copy<D: Disk>(disk: &D, copy: usize) -> Result<Copy, WalError
     let file = match disk.open(&name) {
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Copy::Missing),
+        Err(error) if is_damage(&error) && can_open_any(disk) => return Ok(Copy::Missing),
         Err(source) => return Err(WalError::Io { what: format!("opening {name}"), source }),
     };
     let mut block = vec![0; BLOCK];
-    // A copy that cannot be read, or is cut short, is a damaged copy: there are three more.
-    if file.read_at(&mut block, 0).is_err() {
-        return Ok(Copy::Damaged);
+    if let Err(error) = file.read_at(&mut block, 0) {
+        // A missing copy gets a new file, and so other sectors.
+        return Ok(if is_damage(&error) { Copy::Missing } else { Copy::Damaged });
     }
     Ok(match Meta::decode(&block) {
         Ok(meta) => Copy::Whole(meta),
         Err(Some(version)) => Copy::Version(version),
         Err(None) => Copy::Damaged,
     })
+}
+
+/// Returns false if the fault is not that of single files, but for example a wrong owner.
+fn can_open_any<D: Disk>(disk: &D) -> bool {
+    (0..COPIES).any(|copy| disk.open(&Meta::name(copy)).is_ok())
 }
 
 /// Reads all copies.
@@ -371,13 +377,12 @@ impl<F: DiskFile> MetaFiles<F> {
         Ok(())
     }
 
-    /// Makes all copies say `meta`, one after the other, durably.
+    /// Makes all copies say `meta`, one pair after the other, durably.
     pub(crate) fn update(&self, meta: &Meta, syncs: &mut u64) -> io::Result<()> {
         let block = meta.encode();
-        for file in &self.files {
-            file.write_at(&block, 0)?;
-            file.sync()?;
-            *syncs += 1;
+        for pair in self.files.as_chunks().0 {
+            F::write_pair(pair, &block)?;
+            *syncs += 2;
         }
         Ok(())
     }

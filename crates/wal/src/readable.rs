@@ -168,7 +168,14 @@ impl SegmentBytes {
     pub(crate) fn read<D: Disk>(disk: &D, meta: &Meta, number: u64) -> Result<Self, WalError> {
         let name = segment::name(number);
         let read = || -> io::Result<Vec<u8>> {
-            let file = disk.open(&name)?;
+            let file = match disk.open(&name) {
+                Err(error)
+                    if is_damage(&error) && error.kind() != io::ErrorKind::PermissionDenied =>
+                {
+                    return Ok(Vec::new());
+                }
+                opened => opened?,
+            };
             let mut bytes = vec![0; file.len()? as usize / BLOCK * BLOCK];
             if file.read_at(&mut bytes, 0).is_err() {
                 for (block, offset) in bytes.chunks_exact_mut(BLOCK).zip((0..).step_by(BLOCK)) {

@@ -249,7 +249,13 @@ impl<'a, D: Disk> Recovery<'a, D> {
 
     /// Returns the file of a segment and its length.
     fn open(&self, name: &str) -> Result<(D::File, u64), WalError> {
-        let file = io_context(|| format!("opening {name}"), self.disk.open(name))?;
+        let file = match self.disk.open(name) {
+            // No log is given up for a wrong owner.
+            Err(source) if source.kind() == io::ErrorKind::PermissionDenied => {
+                return Err(WalError::Io { what: format!("opening {name}"), source });
+            }
+            opened => self.checked(name, opened)?,
+        };
         let len = io_context(|| format!("reading the length of {name}"), file.len())?;
         Ok((file, len))
     }

@@ -1,14 +1,15 @@
 //! System calls that only Linux has. They make the log faster; its durability does not need them.
 
 use std::fs::{File, OpenOptions};
-use std::io::{self, IoSlice};
+use std::io::{self, IoSlice, IoSliceMut};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use rustix::fs::{
-    Advice, FallocateFlags, IFlags, OFlags, fadvise, fallocate, ioctl_getflags, ioctl_setflags,
+    Advice, FallocateFlags, IFlags, Mode, OFlags, ResolveFlags, fadvise, fallocate, ioctl_getflags,
+    ioctl_setflags, openat, openat2,
 };
-use rustix::io::{Errno, ReadWriteFlags, pwritev2};
+use rustix::io::{Errno, ReadWriteFlags, preadv2, pwritev2};
 
 use crate::block_buffer::BlockBuffer;
 use crate::sector::BLOCK;
@@ -66,4 +67,23 @@ pub(super) fn disable_copy_on_write(file: &File) {
 pub(super) fn forget_cached(file: &File) {
     // After a failure, the next read comes from the cache once more.
     let _ = fadvise(file, 0, None, Advice::DontNeed);
+}
+
+/// Fills `buffer` from the page cache, and returns false if that would have to wait for the disk.
+pub(super) fn read_cached(file: &File, buffer: &mut [u8], offset: u64) -> Result<bool, Errno> {
+    let len = buffer.len();
+    Ok(preadv2(file, &mut [IoSliceMut::new(buffer)], offset, ReadWriteFlags::NOWAIT)? == len)
+}
+
+/// Opens a file for reading, unless that would have to wait for the disk or for another process.
+pub(super) fn open_cached(directory: &File, name: &str) -> Result<File, Errno> {
+    let flags = OFlags::RDONLY | OFlags::CLOEXEC | OFlags::NONBLOCK;
+    match openat2(directory, name, flags, Mode::empty(), ResolveFlags::CACHED) {
+        // Kernels before 5.12 and some sandboxes lack it. Then only an uncached inode can wait.
+        Err(Errno::NOSYS | Errno::INVAL | Errno::PERM) => {
+            openat(directory, name, flags, Mode::empty())
+        }
+        opened => opened,
+    }
+    .map(File::from)
 }
