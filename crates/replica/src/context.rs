@@ -58,11 +58,11 @@ impl Context {
         }
     }
 
-    /// Proposes a write of this member itself, like a client's. It may be lost, so the caller
+    /// Proposes a write of this member itself, ahead of its clients'. It may be lost, so the caller
     /// proposes it again if the state does not show its effect.
     pub(crate) fn propose_own(&mut self, proposal: Proposal) {
         self.has_own_proposal = true;
         self.invariants.taken += 1;
-        self.proposals.push(RequestId::OWN, proposal, self.deadline());
+        self.proposals.push_first(RequestId::OWN, proposal, self.deadline());
     }
 }

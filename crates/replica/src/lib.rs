@@ -103,6 +103,7 @@ pub use event_loop::{
     EventLoop, NodeEvent, Ports, SWEEP_TURN_MAX, TURN_EVENTS_MAX, TURN_MAX, Watched,
 };
 pub use health::cluster::{ClusterHealth, MemberHealth, Observations};
+pub use health::impairment::{Impairment, Impairments};
 pub use health::member::Ailment;
 pub use health::vitals::{FollowingVitals, Vitals};
 pub use input::Input;

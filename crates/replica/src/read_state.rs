@@ -49,6 +49,8 @@ pub struct ReadState {
     pub repair_waits_for_archive: bool,
     /// Whether this leader slows its writers, so that a member can catch up.
     pub is_pacing: bool,
+    /// The term and the target of this member's last transfer to a member of a higher rank.
+    pub last_handover: Option<(raft::Term, NodeId)>,
     /// The reason why this member must stop at once, before this state reaches any reader.
     pub exclusion: Option<Exclusion>,
 }

@@ -1,5 +1,6 @@
 //! One member: inputs in, effects out.
 
+mod admitting;
 mod applying;
 mod archiving;
 mod health;
@@ -132,7 +133,7 @@ impl Replica {
             transfer: None,
             member_changes: MemberChanges::new(config.known_members),
             readiness: ReadinessChecks::default(),
-            health: Health::new(times, config.leader_priority),
+            health: Health::new(times, election, config.leader_priority),
             waiter: None,
             sweep_until: Some(i64::MAX),
             led_at: 0,
@@ -193,6 +194,7 @@ impl Replica {
     pub fn set_time(&mut self, now: Duration) {
         self.leases.clock.set(now);
         self.reads.set_time(now);
+        self.health.disk_speed.now = now;
     }
 
     /// Returns the time at which waiting reads need a round of [`Replica::handle`], if any do.
@@ -328,6 +330,7 @@ impl Replica {
             }
             Input::Resized { space, admitted_bytes_max } => self.resize(space, admitted_bytes_max),
             Input::DiskSpace(space) => self.on_disk_space(space),
+            Input::DiskProbed(took) => self.health.disk_speed.note(took),
             Input::Following(vitals) => self.health.following = vitals,
             Input::Stopping => self.on_stopping(outbox),
             Input::Checkpoints(event) => self.on_checkpoint_event(event, outbox),
@@ -564,7 +567,7 @@ impl Replica {
         if let Some(persist) = ready.persist {
             self.checkpoints.note_write(&persist.entries);
             self.leases.durable.note_write(&persist);
-            self.health.on_write(persist.ticket, self.context.now);
+            self.health.on_write(&persist, self.context.now);
             outbox.persists.push(persist);
         }
         outbox.fetches.extend(ready.fetches.into_iter().map(FetchThrottle::shorten));
@@ -668,6 +671,7 @@ impl Replica {
             shortage: self.shortage(),
             health: Arc::clone(&self.health.seen),
             repair_waits_for_archive: self.archiving.repair_waits,
+            last_handover: self.health.last_handover,
             is_pacing: self.health.pacing.is_active(),
             exclusion: self.histories.exclusion,
             cluster: Arc::clone(self.context.state.cluster()),

@@ -49,6 +49,10 @@ pub struct Cluster {
     pub(crate) trace: Trace,
     /// Whether no fault is active while clients go on with their requests.
     pub(crate) is_healthy: bool,
+    /// Whether clients continue with their requests beside faults that last.
+    pub(crate) is_loaded: bool,
+    /// Whether members need true verdicts on health, which cost many events.
+    pub(crate) needs_health: bool,
     /// The checker gave up on the clients' history.
     pub(crate) is_undecided: bool,
 }
@@ -65,6 +69,8 @@ pub(crate) enum Event {
     ArrivePart(Link, Sent),
     /// The disk thread has finished a write.
     Written(NodeId, u64),
+    /// A slow disk has completed the syncs of that write.
+    Synced(NodeId, u64, Box<replica::Persisted>),
     /// The thread that reads its disk has done what it was at.
     ReadBack(NodeId, u64),
     /// The thread that owns the checkpoints has done what it was at.
@@ -157,6 +163,10 @@ impl Cluster {
             marks: Marks::default(),
             trace,
             is_healthy: false,
+            is_loaded: false,
+            needs_health: scenario.has_priorities
+                || scenario.is_lasting
+                || scenario.churn.is_some(),
             is_undecided: false,
             scenario,
         }
@@ -210,6 +220,7 @@ impl Cluster {
                 }
             }
             Event::Written(id, boot) => self.on_written(id, boot),
+            Event::Synced(id, boot, persisted) => self.on_synced(id, boot, *persisted),
             Event::ReadBack(id, boot) => self.on_read_back(id, boot),
             Event::Checkpointed(id, boot) => self.on_checkpointed(id, boot),
             Event::ValuesRead(id, boot) => self.on_values_read(id, boot),

@@ -53,6 +53,9 @@ struct Flags {
     /// Use longer runs, more faults, and more clients that send requests in bursts.
     #[arg(long)]
     heavy: bool,
+    /// Give every run faults that last, as one in eight has by default.
+    #[arg(long)]
+    lasting: bool,
     /// Fail if any rare state (mark) was reached by no run.
     #[arg(long)]
     require_marks: bool,
@@ -66,6 +69,7 @@ fn main() -> ExitCode {
         clients: flags.clients,
         fault_time: flags.fault_ms.map(|ms| ms * 1000),
         is_heavy: flags.heavy,
+        is_lasting: flags.lasting,
     };
     if flags.regression_seeds {
         println!("commit {}, seeds of seeds.txt", commit());

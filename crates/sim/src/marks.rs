@@ -113,6 +113,12 @@ pub enum Mark {
     ValueFetched,
     /// A checkpoint lacks a value that no member could supply.
     ValueLost,
+    /// All disks are slow for good.
+    AllDisksSlow,
+    /// Puts that keep a value fill a volume.
+    FilledByKeptValues,
+    /// A sole member serves a value whose file is bad.
+    SoleMemberKeepsValue,
     /// An entry waits for the values that it compares or keeps.
     EntryWaitsForValues,
     /// These cannot be read.
@@ -271,7 +277,7 @@ pub enum Mark {
 
 impl Mark {
     /// All marks. Every one of them is required of a set of runs.
-    pub const ALL: [Mark; 132] = [
+    pub const ALL: [Mark; 135] = [
         Mark::OldTail,
         Mark::Conflict,
         Mark::LongConflict,
@@ -327,6 +333,9 @@ impl Mark {
         Mark::ValueReadFromDisk,
         Mark::ValueFetched,
         Mark::ValueLost,
+        Mark::AllDisksSlow,
+        Mark::FilledByKeptValues,
+        Mark::SoleMemberKeepsValue,
         Mark::EntryWaitsForValues,
         Mark::EntryLacksValue,
         Mark::WatchWaitsForValues,

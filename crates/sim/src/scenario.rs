@@ -22,6 +22,8 @@ pub struct Scenario {
     pub churn: Option<usize>,
     /// Whether members with higher ids are preferred as leaders.
     pub has_priorities: bool,
+    /// Whether the run has faults that last, in place of those that end.
+    pub is_lasting: bool,
     /// The time during which faults happen.
     pub fault_time: Micros,
     /// Members' clocks, limits and timeouts.
@@ -113,11 +115,43 @@ pub struct Overrides {
     pub fault_time: Option<Micros>,
     /// More faults, for longer, and more clients that act in bursts.
     pub is_heavy: bool,
+    /// Every run has faults that last.
+    pub is_lasting: bool,
 }
 
 impl Scenario {
     /// Draws the scenario of a seed.
     pub fn of(seed: u64, overrides: &Overrides) -> Scenario {
+        let (scenario, rng) =
+            (Scenario::draw(seed, overrides), Rng::new(seed, RngStream::Scenario));
+        if overrides.is_lasting || rng.fork(1).one_in(8) { scenario.lasting() } else { scenario }
+    }
+
+    /// Removes the faults that end, and the limits with which a slow disk could not keep up.
+    fn lasting(self) -> Scenario {
+        let members = MemberSettings {
+            append_bytes_max: 1 << 20,
+            inflight_bytes_max: 1 << 20,
+            admitted_bytes_max: 1 << 20,
+            segment_bytes: 64 << 10,
+            cost_limits: CostLimits { separate_bytes_min: Some(16), ..self.members.cost_limits },
+            reserve_bytes: 256 << 10,
+            checkpoint_bytes: self.members.checkpoint_bytes.clamp(20_000, 200_000),
+            request_ticks_max: 30 * self.members.election_ticks,
+            ..self.members
+        };
+        let load = Load {
+            timeout: members.request(),
+            watching: 0,
+            leasing: 0,
+            has_auth: false,
+            has_quotas: false,
+            ..self.load
+        };
+        Scenario { is_lasting: true, churn: None, rates: [0; _], members, load, ..self }
+    }
+
+    fn draw(seed: u64, overrides: &Overrides) -> Scenario {
         let mut rng = Rng::new(seed, RngStream::Scenario);
         let size = rng.pick(&[1, 3, 3, 3, 3, 5, 5]);
         let members = MemberSettings::draw(&mut rng);
@@ -159,6 +193,7 @@ impl Scenario {
             size,
             churn,
             has_priorities,
+            is_lasting: false,
             fault_time,
             members,
             load,
@@ -287,6 +322,9 @@ impl fmt::Display for Scenario {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let seconds = self.fault_time as f64 / SECOND as f64;
         let (size, Load { clients, watching, leasing, .. }) = (self.size, &self.load);
+        if self.is_lasting {
+            return write!(f, "{size} members, {clients} clients, faults that last");
+        }
         let churn = if self.churn.is_some() { " that come and go" } else { "" };
         write!(f, "{size} members{churn}, {clients} clients, {watching} that watch, ")?;
         let auth = if self.load.has_auth { "users and roles, " } else { "" };
@@ -310,6 +348,9 @@ impl fmt::Display for Overrides {
         }
         if let Some(fault_time) = self.fault_time {
             write!(f, " --fault-ms {}", fault_time / 1000)?;
+        }
+        if self.is_lasting {
+            f.write_str(" --lasting")?;
         }
         if self.is_heavy {
             f.write_str(" --heavy")?;

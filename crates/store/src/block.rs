@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use hash64::Hasher;
-use values::{BlockValues, Cache, Stub};
+use values::{BlockValues, Cache, Value, ValueRef};
 
 use crate::record::{self, Address, NewRecord};
 
@@ -47,7 +47,8 @@ pub(crate) struct Tail {
 /// The separate values of a tail.
 #[derive(Clone, Debug, Default)]
 struct Separate {
-    values: Vec<Bytes>,
+    /// An unread one is [missing](ValueRef::missing).
+    values: Vec<Value>,
     bytes: usize,
     /// Bit i is set if record i has one of them.
     records: u64,
@@ -105,9 +106,9 @@ impl Home<'_> {
 }
 
 impl Separate {
-    fn push(&mut self, at: Address, value: &[u8]) {
-        self.values.push(Bytes::copy_from_slice(value));
+    fn push(&mut self, at: Address, value: Value) {
         self.bytes += value.len();
+        self.values.push(value);
         self.records |= bit(at.index());
     }
 }
@@ -138,6 +139,7 @@ impl Tail {
         (bytes, mut values): (&[u8], &[u8]),
         ends: impl Iterator<Item = usize>,
         reachable: u64,
+        cache: &Arc<Cache>,
     ) -> Option<Tail> {
         let mut tail = Tail { reachable, ..Tail::default() };
         let mut start = 0;
@@ -148,8 +150,13 @@ impl Tail {
                 return None;
             }
             if let Some(stub) = record::stub(at, &bytes[start..end]) {
-                let value = values.split_off(..stub.len as usize);
-                tail.separate.push(at, value.filter(|value| stub.matches(value))?);
+                let key = || Bytes::copy_from_slice(record::key(&bytes[start..end]));
+                let value = match values.split_off(..stub.len as usize)? {
+                    value if stub.matches(value) => Bytes::copy_from_slice(value).into(),
+                    value if value.iter().any(|byte| *byte != 0) => return None,
+                    _ => Value::Unread(Box::new(ValueRef::missing(cache, at.0, stub, key()))),
+                };
+                tail.separate.push(at, value);
             }
             tail.bytes.extend_from_slice(&bytes[start..end]);
             tail.parity.add(start, &bytes[start..end]);
@@ -177,12 +184,12 @@ impl Tail {
     }
 
     /// Returns the separate values, in the order of their records.
-    pub(crate) fn values(&self) -> &[Bytes] {
-        &self.separate.values
+    pub(crate) fn values(&self) -> impl Iterator<Item = Value> {
+        self.separate.values.iter().cloned().map(Value::refreshed)
     }
 
     /// Returns the separate value of a record.
-    pub(crate) fn value(&self, at: Address) -> &Bytes {
+    pub(crate) fn value(&self, at: Address) -> &Value {
         let before = self.separate.records & (bit(at.index()) - 1);
         &self.separate.values[before.count_ones() as usize]
     }
@@ -209,7 +216,12 @@ impl Tail {
         }
         new.write(at, &mut self.bytes);
         if let Some(min) = new.separate_bytes_min.filter(|_| new.is_separate()) {
-            self.separate.push(at, new.value);
+            let value = match new.kept {
+                Some(Value::Unread(kept)) => Value::Unread(Box::new(kept.inherited_by(at.0))),
+                Some(kept) => kept.clone(),
+                None => Bytes::copy_from_slice(new.value).into(),
+            };
+            self.separate.push(at, value);
             self.separate.is_full = self.separate.bytes >= min * SEPARATE_FACTOR;
         }
         self.parity.add(start, &self.bytes[start..]);
@@ -236,7 +248,7 @@ impl Tail {
     pub(crate) fn are_values_intact(&self, number: u64) -> bool {
         let addresses = (0..self.records()).map(|index| Address::new(number, index));
         let stubs = addresses.filter_map(|at| record::stub(at, self.bytes_of(at)?));
-        stubs.eq(self.separate.values.iter().map(|value| Stub::of(value)))
+        stubs.eq(self.values().map(|value| value.stub()))
     }
 
     pub(crate) fn is_full(&self) -> bool {

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use hash64::Hasher;
-use values::Cache;
+use values::{Cache, Value};
 
 use crate::block::{Block, EncodedBlock, Home, Tail};
 use crate::command::{LeaseGrant, LeaseId};
@@ -74,7 +74,10 @@ pub struct Remainder {
     /// The end of each of these records.
     pub record_ends: Vec<u32>,
     /// The separate values of these records, one after the other: less than 256 KiB.
+    /// A missing one is zeros.
     pub values: Bytes,
+    /// The addresses of the missing values that are still needed.
+    pub lost: Vec<u64>,
     /// The reachable ones among these records: bit i stands for record i.
     pub reachable: u64,
     /// All leases, ascending by id, with the time-to-live of each in seconds.
@@ -178,6 +181,16 @@ impl Checkpoint {
         let history = &self.0.history;
         let (next_block, tail) = history.tail();
         let (records, ends) = tail.parts();
+        let (mut values, mut lost) = (Vec::new(), Vec::new());
+        for value in tail.values() {
+            match value {
+                Value::Read(bytes) => values.extend_from_slice(&bytes),
+                Value::Unread(missing) => {
+                    values.resize(values.len() + missing.stub.len as usize, 0);
+                    lost.extend(history.get(Address(missing.address)).map(|it| it.at.0));
+                }
+            }
+        }
         Remainder {
             revision: self.0.revision,
             compacted: self.0.compacted,
@@ -187,7 +200,8 @@ impl Checkpoint {
             next_block,
             records: Bytes::copy_from_slice(records),
             record_ends: ends.iter().map(|&end| end as u32).collect(),
-            values: tail.values().concat().into(),
+            values: values.into(),
+            lost,
             reachable: tail.reachable(),
             leases: self.0.leases().map(|lease| (lease.id, lease.ttl)).collect(),
             quotas: self.0.quotas().map(|(quota, used)| (quota.clone(), used)).collect(),
@@ -286,8 +300,13 @@ impl Restore {
         let Remainder { revision, compacted, deletions, next_block, reachable, .. } = *remainder;
         let first = Address(remainder.first_change);
         let ends = remainder.record_ends.iter().map(|&end| end as usize);
-        let tail =
-            Tail::restore(next_block, (&remainder.records, &remainder.values), ends, reachable);
+        let tail = Tail::restore(
+            next_block,
+            (&remainder.records, &remainder.values),
+            ends,
+            reachable,
+            cache,
+        );
         let tail = tail.filter(|_| {
             revision >= 1
                 && compacted <= revision

@@ -4,6 +4,9 @@
 //! The writer never waits for a disk. If one of them is not in memory, another thread evaluates the
 //! compares, and returns their results instead of the bytes. They stay with the command, so that no
 //! eviction can starve it.
+//!
+//! A committed command does without a value whose file is bad. A version that keeps it is missing too,
+//! until a copy is found. A compare is decided by the checksum, or by the [`Orders`] in its entry.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -16,6 +19,7 @@ use crate::command::{
     Command, Compare, CompareResult, CompareTarget, Op, Operand, Put, Refusal, Txn,
 };
 use crate::cost_limits::{CostLimits, CostMeter};
+use crate::orders::Orders;
 use crate::record::{Address, Record};
 use crate::span::Span;
 use crate::view::{View, holds_for, satisfies};
@@ -24,11 +28,22 @@ use crate::view::{View, holds_for, satisfies};
 #[derive(Debug, Default)]
 pub struct CommandValues {
     source: Source,
-    /// Whether the command must be applied, and can no longer be refused.
-    is_committed: bool,
+    stage: Stage,
+    orders: Orders,
     /// The compares that are false, by version and operand.
     failed: BTreeMap<(Address, Bytes), Vec<CompareResult>>,
-    kept: BTreeMap<Address, Bytes>,
+    kept: BTreeMap<Address, Value>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Stage {
+    /// Needs every value.
+    #[default]
+    Evaluating,
+    /// Does too, and collects the orders for a proposal.
+    Proposing,
+    /// Must be applied, and may use those orders.
+    Committed,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -42,7 +57,7 @@ enum Source {
 
 /// Work for a thread that may wait for the disk.
 #[derive(Debug)]
-pub struct ValueRequest(Box<(View, Command)>);
+pub struct ValueRequest(Box<(View, Command, Orders)>);
 
 impl CommandValues {
     pub(crate) fn from_disk() -> CommandValues {
@@ -65,40 +80,64 @@ impl CommandValues {
             return Ok(failed.is_none_or(|failed| !failed.contains(&result)));
         }
         let holds = match (record.value(), result) {
+            (_, CompareResult::Unknown(_)) => true,
             // Another length or checksum proves that values differ. Equal ones prove nothing.
             (Value::Unread(value), CompareResult::Equal | CompareResult::NotEqual)
                 if !value.stub.matches(given) =>
             {
                 result == CompareResult::NotEqual
             }
-            (value, _) => {
-                // Once no member has the bytes, the checksum must do, or no later entry is ever applied.
-                let is_given =
-                    self.is_committed && value.unread().is_some_and(|it| it.stub.matches(given));
-                let order = match self.read(value) {
-                    Err(lost) if is_given && lost.error == ReadError::Lost => Ordering::Equal,
-                    read => read?.cmp(given),
-                };
-                satisfies(order, result)
-            }
+            (value, _) => satisfies(self.order(record, value, (result, given))?, result),
         };
-        if !holds && self.source == Source::Disk {
+        if !holds && self.stage == Stage::Committed {
             self.failed.entry((record.at, given.clone())).or_default().push(result);
         }
         Ok(holds)
     }
 
+    fn order(
+        &mut self,
+        record: &Record<'_>,
+        value: Value,
+        (result, given): (CompareResult, &Bytes),
+    ) -> Result<Ordering, Unreadable> {
+        let stub = record.stub().expect("the value is separate");
+        let pair = (record.key, stub, &given[..]);
+        let order = match self.read(value) {
+            Err(error) if self.does_without(&error) => return self.orders.get(pair).ok_or(error),
+            read => read?.cmp(given),
+        };
+        if self.stage == Stage::Proposing
+            && order.is_ne()
+            && (orders(result) || stub.matches(given))
+        {
+            self.orders.insert(pair, order);
+        }
+        Ok(order)
+    }
+
     /// Holds on to a record's value, for [`CommandValues::kept`].
     pub(crate) fn keep(&mut self, record: &Record<'_>) -> Result<(), Unreadable> {
         if record.is_separate && !self.kept.contains_key(&record.at) {
-            self.kept.insert(record.at, self.read(record.value())?);
+            let value = match self.read(record.value()) {
+                Err(error) if self.does_without(&error) => record.value(),
+                read => Value::Read(read?),
+            };
+            // A check covers all branches, which together may keep more than fits into memory.
+            if self.stage != Stage::Proposing {
+                self.kept.insert(record.at, value);
+            }
         }
         Ok(())
     }
 
     /// Returns the value of a record that was kept, or that the command itself has written.
-    pub(crate) fn kept(&self, record: &Record<'_>) -> Bytes {
-        self.kept.get(&record.at).cloned().unwrap_or_else(|| record.value().into_bytes())
+    pub(crate) fn kept(&self, record: &Record<'_>) -> Value {
+        self.kept.get(&record.at).cloned().unwrap_or_else(|| record.value())
+    }
+
+    fn does_without(&self, value: &Unreadable) -> bool {
+        self.stage == Stage::Committed && value.error.is_of_bad_file()
     }
 
     fn read(&self, value: Value) -> Result<Bytes, Unreadable> {
@@ -113,54 +152,60 @@ impl CommandValues {
 
 impl ValueRequest {
     pub(crate) fn new(view: View, command: Command) -> ValueRequest {
-        ValueRequest(Box::new((view, command)))
+        ValueRequest(Box::new((view, command, Orders::default())))
+    }
+
+    /// Adds the orders that the command's entry has.
+    pub fn with_orders(mut self, orders: Orders) -> ValueRequest {
+        self.0.2 = orders;
+        self
     }
 
     /// Reads what a committed command needs, within its limits. This may wait for the disk.
     ///
     /// # Errors
-    /// When a value cannot be read.
+    /// When a retry may succeed, or the order of an unreadable value is unknown.
     pub fn read(&self) -> Result<CommandValues, Unreadable> {
-        self.read_into(CommandValues { is_committed: true, ..CommandValues::from_disk() })
-    }
-
-    fn read_into(&self, mut values: CommandValues) -> Result<CommandValues, Unreadable> {
-        let (view, command) = &*self.0;
-        match view.preflight(command, &mut CostMeter::new(view.cost_limits), &mut values) {
-            Err(Refusal::Unreadable(value)) => return Err(*value),
-            Err(refusal) => {
-                if let (Command::Txn(txn), Ok(_)) = (command, view.long_command(command, refusal)) {
-                    view.read_path(txn, &mut values)?;
-                }
-            }
-            Ok(_) => {}
-        }
+        let (stage, orders) = (Stage::Committed, self.0.2.clone());
+        let mut values = CommandValues { stage, orders, ..CommandValues::from_disk() };
+        self.read_into(&mut values)?;
         Ok(CommandValues { source: Source::Complete, ..values })
     }
 
-    /// Checks, before the command is proposed, that no member will have to wait for a lost value. Other
-    /// writes may come first, so this also reads the single keys of the branches that are not taken now.
+    fn read_into(&self, values: &mut CommandValues) -> Result<(), Unreadable> {
+        let (view, command, _) = &*self.0;
+        match view.preflight(command, &mut CostMeter::new(view.cost_limits), values) {
+            Err(Refusal::Unreadable(value)) => Err(*value),
+            Err(refusal) => match (command, view.long_command(command, refusal)) {
+                (Command::Txn(txn), Ok(_)) => view.read_path(txn, values),
+                _ => Ok(()),
+            },
+            Ok(_) => Ok(()),
+        }
+    }
+
+    /// Reads a command's values before it is proposed, and returns the orders for its entry. Other writes
+    /// may come first, so this covers every compare and kept value in every branch.
     ///
     /// # Errors
     /// When a value cannot be read, or the compares may read more than
     /// [`CostLimits::COMPARED_BYTES_MAX`]. All writes would wait for those reads at every member.
-    pub fn check(&self) -> Result<(), Refusal> {
-        let (view, command) = &*self.0;
+    pub fn check(&self) -> Result<Orders, Refusal> {
+        let (view, command, _) = &*self.0;
         if let Command::Txn(txn) = command {
             view.charge_compared(txn, &mut { CostLimits::COMPARED_BYTES_MAX })?;
         }
-        self.read_into(CommandValues::from_disk())?;
-        Ok(view.read_single_keys(command, Source::Disk).map(drop)?)
+        Ok(view.orders_of(command, Source::Disk)?)
     }
 }
 
 impl View {
     /// Returns the request that [checks](ValueRequest::check) a well-formed command, unless all
-    /// values that it may need are known to be in memory. Never waits.
+    /// values that it may need are known to be in memory, and it has no orders. Never waits.
     pub fn value_check(&self, command: &Command) -> Option<ValueRequest> {
         let is_needed = self.history.sizes().separate > 0
             && command.needs_values()
-            && self.read_single_keys(command, Source::Memory) != Ok(true);
+            && !self.orders_of(command, Source::Memory).is_ok_and(|orders| orders.is_empty());
         is_needed.then(|| ValueRequest::new(self.clone(), command.clone()))
     }
 
@@ -175,7 +220,7 @@ impl View {
         let is_of_range =
             |it: &&Compare| it.target == CompareTarget::Value && !it.range_end.is_empty();
         for compare in txn.compare.iter().filter(is_of_range) {
-            let orders = orders(compare);
+            let orders = orders(compare.result);
             let given = if let Operand::Value(given) = &compare.operand { given.len() } else { 0 };
             self.scan_live(&Span::new(&compare.key, &compare.range_end), &mut |record| {
                 let len = record.value_len();
@@ -208,64 +253,73 @@ impl View {
         prev.map_or(Ok(()), |prev| values.keep(&prev))
     }
 
-    /// Reads the values of the single keys that a command needs in any of its branches. Returns
-    /// whether it needs no others.
-    fn read_single_keys(&self, command: &Command, source: Source) -> Result<bool, Unreadable> {
-        let values = || CommandValues { source, ..CommandValues::default() };
-        let mut are_all = true;
-        let txn = match command {
-            Command::Put(put) => return self.read_kept(put, &mut values()).map(|()| true),
-            Command::Txn(txn) => txn,
-            _ => return Ok(true),
-        };
-        let mut txns = vec![txn];
-        while let Some(txn) = txns.pop() {
-            for compare in txn.compare.iter().filter(|it| it.target == CompareTarget::Value) {
-                are_all &= compare.range_end.is_empty();
-                holds_for(compare, self.live_version(&compare.key).as_ref(), &mut values())?;
+    /// Reads the values that a command needs in any of its branches, and returns their orders.
+    fn orders_of(&self, command: &Command, source: Source) -> Result<Orders, Unreadable> {
+        let mut values =
+            CommandValues { source, stage: Stage::Proposing, ..CommandValues::default() };
+        command.puts().try_for_each(|put| self.read_kept(put, &mut values))?;
+        let compares = command.txns().flat_map(|txn| &txn.compare);
+        for compare in compares.filter(|it| it.target == CompareTarget::Value) {
+            // A range takes too long for a caller that must not wait.
+            if source == Source::Memory && !compare.range_end.is_empty() {
+                return Err(Unreadable { key: compare.key.clone(), error: ReadError::NotInMemory });
             }
-            for op in txn.success.iter().chain(&txn.failure) {
-                match op {
-                    Op::Put(put) => self.read_kept(put, &mut values())?,
-                    Op::Txn(txn) => txns.push(txn),
-                    Op::Range(_) | Op::DeleteRange(_) | Op::Empty => {}
-                }
-            }
+            let mut read = Ok(true);
+            self.scan_live(&Span::new(&compare.key, &compare.range_end), &mut |record| {
+                read = holds_for(compare, Some(&record), &mut values);
+                if read.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            });
+            read?;
         }
-        Ok(are_all)
+        Ok(values.orders)
     }
 }
 
 impl Command {
     /// Returns whether applying the command may need the bytes of a stored value.
     pub(crate) fn needs_values(&self) -> bool {
-        self.needs_values_for(|_| true)
-    }
-
-    /// Returns the same, but not for compares that a value's length and checksum can decide.
-    pub(crate) fn needs_more_than_checksums(&self) -> bool {
-        self.needs_values_for(orders)
-    }
-
-    fn needs_values_for(&self, counts: fn(&Compare) -> bool) -> bool {
         match self {
             Command::Put(put) => put.ignore_value,
-            Command::Txn(txn) => txn.needs_values_for(counts),
+            Command::Txn(txn) => txn.needs_values(),
             _ => false,
         }
     }
+
+    /// Iterates over the puts in all branches.
+    pub fn puts(&self) -> impl Iterator<Item = &Put> {
+        let own = if let Command::Put(put) = self { Some(put) } else { None };
+        let ops = self.txns().flat_map(Txn::ops);
+        own.into_iter()
+            .chain(ops.filter_map(|op| if let Op::Put(put) = op { Some(put) } else { None }))
+    }
+
+    /// Iterates over the command's transaction, and all nested ones.
+    fn txns(&self) -> impl Iterator<Item = &Txn> {
+        let mut txns = if let Command::Txn(txn) = self { vec![txn] } else { Vec::new() };
+        std::iter::from_fn(move || {
+            let txn = txns.pop()?;
+            txns.extend(
+                txn.ops().filter_map(|op| if let Op::Txn(txn) = op { Some(txn) } else { None }),
+            );
+            Some(txn)
+        })
+    }
 }
 
-fn orders(compare: &Compare) -> bool {
-    matches!(compare.result, CompareResult::Greater | CompareResult::Less)
+fn orders(result: CompareResult) -> bool {
+    matches!(result, CompareResult::Greater | CompareResult::Less)
 }
 
 impl Txn {
-    fn needs_values_for(&self, counts: fn(&Compare) -> bool) -> bool {
-        self.compare.iter().any(|compare| compare.target == CompareTarget::Value && counts(compare))
-            || self.success.iter().chain(&self.failure).any(|op| match op {
+    fn ops(&self) -> impl Iterator<Item = &Op> {
+        self.success.iter().chain(&self.failure)
+    }
+
+    fn needs_values(&self) -> bool {
+        self.compare.iter().any(|compare| compare.target == CompareTarget::Value)
+            || self.ops().any(|op| match op {
                 Op::Put(put) => put.ignore_value,
-                Op::Txn(txn) => txn.needs_values_for(counts),
+                Op::Txn(txn) => txn.needs_values(),
                 Op::Range(_) | Op::DeleteRange(_) | Op::Empty => false,
             })
     }

@@ -238,7 +238,7 @@ impl History {
         let at = self.end();
         let tail = Arc::make_mut(&mut self.tail);
         tail.push(at, new);
-        self.reachable.add(Sizes::new(new.key.len(), new.value.len(), new.is_separate()));
+        self.reachable.add(Sizes::new(new.key.len(), new.value_len(), new.is_separate()));
         self.deletions += u64::from(new.version == 0);
         if tail.is_full() {
             let block = tail.seal(self.deletions, &self.cache);

@@ -67,6 +67,7 @@ mod lazy;
 mod leases;
 mod long_command;
 mod model;
+mod orders;
 mod outcome;
 mod prefix_quotas;
 mod preflight;
@@ -106,6 +107,7 @@ pub use lazy::{LazyKeys, LazyOutcome};
 pub use leases::Lease;
 pub use long_command::LongOutcome;
 pub use model::{Model, Savepoint};
+pub use orders::Orders;
 pub use outcome::{Change, OpOutcome, Outcome, RangeResult, TxnOutcome};
 pub use prefix_quotas::{Amount, QUOTA_PREFIX_BYTES_MAX, QUOTAS_MAX, Quota};
 pub use record::Address;
@@ -113,8 +115,8 @@ pub use selection::{SORTED_KEY_BYTES, Selection};
 pub use separate::{Moves, ValueSection, Warming, block_of, stored_versions};
 pub use span::Span;
 pub use values::{
-    Cache, HasValues, PeerValues, Peers, Purpose, ReadError, Scratch, Stub, Unreadable, Usage,
-    Value, ValueFile, ValueRef,
+    Cache, HasValues, LocalCopies, PeerValues, Peers, Purpose, ReadError, Scratch, Stub,
+    Unreadable, Usage, Value, ValueFile, ValueRef,
 };
 pub use view::{Tally, View};
 

@@ -99,7 +99,7 @@ impl LongCommand {
                     return Err(Refusal::TooManyKeys { max });
                 }
                 let max = CostLimits::KEPT_BYTES_MAX;
-                if view.cost_limits.separate_bytes_min.is_some() && kept_bytes(view, txn) > max {
+                if view.cost_limits.separate_bytes_min.is_some() && view.kept_bytes(command) > max {
                     return Err(Refusal::TooManyBytes { max });
                 }
                 Step::Compare(txn.clone(), 0, None)
@@ -325,16 +325,4 @@ fn scanned_keys(view: &View, txn: &Txn) -> u64 {
     };
     let compared: u64 = txn.compare.iter().map(|it| keys_in(&it.key, &it.range_end)).sum();
     compared + txn.success.iter().map(of_op).sum::<u64>().max(txn.failure.iter().map(of_op).sum())
-}
-
-/// Adds up the values that the puts of a transaction's larger branch keep.
-fn kept_bytes(view: &View, txn: &Txn) -> u64 {
-    let of_op = |op: &Op| match op {
-        Op::Put(put) if put.ignore_value => {
-            view.live_version(&put.key).map_or(0, |it| it.value_len() as u64)
-        }
-        Op::Txn(txn) => kept_bytes(view, txn),
-        Op::Put(_) | Op::Range(_) | Op::DeleteRange(_) | Op::Empty => 0,
-    };
-    txn.success.iter().map(of_op).sum::<u64>().max(txn.failure.iter().map(of_op).sum())
 }

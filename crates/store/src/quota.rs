@@ -1,6 +1,7 @@
 //! The bytes that commands count against a quota, by etcd's rules.
 
 use crate::command::{Command, Op, Put, Txn};
+use crate::view::View;
 
 /// Bytes that a put counts beside its key and value.
 pub const PUT_QUOTA_BYTES: u64 = 256;
@@ -12,7 +13,7 @@ impl Command {
     pub fn quota_bytes(&self) -> u64 {
         match self {
             Command::Put(put) => of_put(put),
-            Command::Txn(txn) => of_txn(txn),
+            Command::Txn(txn) => of_txn(txn, &of_put),
             Command::LeaseGrant(_) => LEASE_QUOTA_BYTES,
             Command::DeleteRange(_)
             | Command::Compact(_)
@@ -22,14 +23,35 @@ impl Command {
     }
 }
 
+impl View {
+    /// Returns the bytes of the values that a command's puts keep, which its request does not show.
+    /// A transaction counts its larger branch.
+    pub fn kept_bytes(&self, command: &Command) -> u64 {
+        let kept = |put: &Put| {
+            let prev = put.ignore_value.then(|| self.live_version(&put.key)).flatten();
+            prev.map_or(0, |prev| prev.value_len() as u64)
+        };
+        match command {
+            Command::Put(put) => kept(put),
+            Command::Txn(txn) => of_txn(txn, &kept),
+            _ => 0,
+        }
+    }
+
+    /// Returns the bytes of the keys and values of all versions.
+    pub fn payload_bytes(&self) -> u64 {
+        self.history.bytes()
+    }
+}
+
 fn of_put(put: &Put) -> u64 {
     PUT_QUOTA_BYTES + (put.key.len() + put.value.len()) as u64
 }
 
-fn of_txn(txn: &Txn) -> u64 {
+fn of_txn(txn: &Txn, of_put: &impl Fn(&Put) -> u64) -> u64 {
     let of_op = |op: &Op| match op {
         Op::Put(put) => of_put(put),
-        Op::Txn(txn) => of_txn(txn),
+        Op::Txn(txn) => of_txn(txn, of_put),
         Op::Range(_) | Op::DeleteRange(_) | Op::Empty => 0,
     };
     txn.success.iter().map(of_op).sum::<u64>().max(txn.failure.iter().map(of_op).sum())

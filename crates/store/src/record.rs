@@ -51,6 +51,8 @@ pub(crate) struct Record<'a> {
 pub(crate) struct NewRecord<'a> {
     pub(crate) key: &'a [u8],
     pub(crate) value: &'a [u8],
+    /// The separate value of the previous version, if the record keeps that in place of `value`.
+    pub(crate) kept: Option<&'a values::Value>,
     /// The length from which the value is separate.
     pub(crate) separate_bytes_min: Option<usize>,
     pub(crate) mod_revision: i64,
@@ -111,6 +113,7 @@ impl<'a> NewRecord<'a> {
         NewRecord {
             key,
             value,
+            kept: None,
             separate_bytes_min,
             mod_revision,
             sub_revision,
@@ -122,7 +125,11 @@ impl<'a> NewRecord<'a> {
     }
 
     pub(crate) fn is_separate(&self) -> bool {
-        self.separate_bytes_min.is_some_and(|min| self.value.len() >= min.max(1))
+        self.separate_bytes_min.is_some_and(|min| self.value_len() >= min.max(1))
+    }
+
+    pub(crate) fn value_len(&self) -> usize {
+        self.kept.map_or(self.value.len(), values::Value::len)
     }
 
     /// Returns the bytes of the value that are part of the record.
@@ -161,7 +168,8 @@ impl<'a> NewRecord<'a> {
             }
         }
         if self.is_separate() {
-            let Stub { len, crc } = Stub::of(self.value);
+            let Stub { len, crc } =
+                self.kept.map_or_else(|| Stub::of(self.value), values::Value::stub);
             write(block, len.into());
             block.extend_from_slice(&crc.to_le_bytes());
         } else {
@@ -343,6 +351,7 @@ mod tests {
                 for (create_revision, link) in [(i64::MAX, None), (300, Some(link))] {
                     let (key, value) = (vec![7; len], vec![9; len - 1]);
                     let new = NewRecord {
+                        kept: None,
                         key: &key,
                         value: &value,
                         separate_bytes_min: None,

@@ -1,5 +1,6 @@
 //! Separate values as a checkpoint writes them, and as a member reads them for its cache and its peers.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use values::{
 };
 
 use crate::block::{EncodedBlock, Home, RECORDS_MAX};
-use crate::checkpoint::{Checkpoint, CheckpointBlock, Malformed};
+use crate::checkpoint::{Checkpoint, CheckpointBlock, Malformed, Remainder};
 use crate::record::{self, Address, Record};
 use crate::view::View;
 
@@ -55,6 +56,32 @@ impl ValueSection {
         let end = section.range.start.checked_add(layout.bytes());
         section.range.start = end.filter(|end| *end <= section.range.end).ok_or(Malformed)?;
         Ok(Some(BlockValues::written(cache, layout, place)))
+    }
+}
+
+impl Checkpoint {
+    /// Searches for the missing values of the [`Remainder`], and returns whether it has all values now.
+    /// This may wait for the disk and for peers.
+    pub fn complete_remainder(&self) -> bool {
+        self.0.history.tail().1.values().filter_map(|it| it.read(Purpose::Rewrite).err()).count()
+            == 0
+    }
+}
+
+impl Remainder {
+    /// Returns the key and the revision of each lost value.
+    pub fn lost_versions(&self) -> Vec<(Bytes, i64)> {
+        let version = |at: Address| {
+            let end = *self.record_ends.get(at.index())?;
+            let start = at.index().checked_sub(1).map_or(0, |before| self.record_ends[before]);
+            let bytes = self
+                .records
+                .get(start as usize..end as usize)
+                .filter(|it| record::is_valid(at, it))?;
+            let record = Record::read(at, bytes, Home::Nowhere);
+            Some((Bytes::copy_from_slice(record.key), record.mod_revision))
+        };
+        self.lost.iter().copied().map(Address).filter_map(version).collect()
     }
 }
 
@@ -199,33 +226,38 @@ impl Warming {
 
 impl View {
     /// Reads separate values for a peer, as far as they are intact here: those of one block at most.
-    /// Returns `None` if this view is too old to have them all, or a retry may succeed. This may wait for the disk.
+    /// Returns `None` if it has none, unless all are corrupt: a value that this view has compacted, or
+    /// does not have yet, is not lost. This may wait for the disk.
     pub fn values_for_peer(&self, addresses: &[u64]) -> Option<Vec<(u64, Bytes)>> {
         let block = Address(*addresses.first()?).block();
         let of_block = (0..RECORDS_MAX as u64).map(|index| Address::new(block, index));
         let records =
             of_block.filter(|at| addresses.contains(&at.0)).filter_map(|at| self.history.get(at));
-        let mut found = Vec::new();
+        let (mut found, mut lost) = (Vec::new(), 0);
         for record in records.filter(|record| record.is_separate) {
             match record.value().read(Purpose::Peer) {
                 Ok(value) => found.push((record.at.0, value)),
-                Err(Unreadable { error: ReadError::Disk(_), .. }) => return None,
-                Err(_) => {}
+                Err(unreadable) => lost += usize::from(unreadable.error == ReadError::Lost),
             }
         }
-        addresses.iter().all(|at| Address(*at) < self.end()).then_some(found)
+        (!found.is_empty() || lost == BTreeSet::from_iter(addresses).len()).then_some(found)
     }
 
     /// Asks the peers again for [lost](Cache::lost) values, until one does not respond. A value that
-    /// arrives is reported, so that a repair stores it. Returns those that remain lost.
+    /// is found or was compacted is reported, so that a checkpoint records that.
+    /// Returns those that remain lost.
     pub fn retry_lost(&self, addresses: &[u64]) -> Vec<Unreadable> {
+        let is_compacted = |at: Address| at < self.end() && self.history.get(at).is_none();
+        if addresses.iter().copied().map(Address).any(is_compacted) {
+            self.cache().note_changed_losses();
+        }
         let mut lost = Vec::new();
         for block in addresses.chunk_by(|a, b| Address(*a).block() == Address(*b).block()) {
             let records = block.iter().filter_map(|at| self.history.get(Address(*at)));
             let values: Vec<ValueRef> = records.filter_map(|record| record.reference()).collect();
             let found = values::read(&values.iter().collect::<Vec<_>>(), Purpose::Recovery);
             lost.extend(found.into_iter().filter_map(Result::err));
-            if lost.last().is_some_and(|it| it.error != ReadError::Lost) {
+            if lost.last().is_some_and(|it| it.error == ReadError::Corrupt) {
                 break;
             }
         }

@@ -12,6 +12,7 @@ use crate::history::{History, RECORD_BYTES};
 use crate::invariants::Invariants;
 use crate::leases::{Lease, Leases};
 use crate::long_command::{LongCommand, LongOutcome};
+use crate::orders::Orders;
 use crate::outcome::Outcome;
 use crate::prefix_quotas::Quotas;
 use crate::preflight::Path;
@@ -33,8 +34,7 @@ pub struct Store {
     swept: Address,
     /// See [`Store::total_cost`].
     total_cost: u64,
-    /// See [`Store::take_reliance_on_values`].
-    relies_on_values: bool,
+
     unfinished: Option<Box<Unfinished>>,
     /// The blocks whose values have moved to another file, and that still keep the old one.
     moved: Vec<u64>,
@@ -167,16 +167,7 @@ impl Store {
         let swept = view.history.find(view.compacted.saturating_add(1));
         let invariants = Invariants::new(&view);
         let (unfinished, moved, moved_unswept) = Default::default();
-        Store {
-            view,
-            swept,
-            total_cost: 0,
-            relies_on_values: false,
-            unfinished,
-            moved,
-            moved_unswept,
-            invariants,
-        }
+        Store { view, swept, total_cost: 0, unfinished, moved, moved_unswept, invariants }
     }
 
     /// Raises the revision without a change, and compacts the whole history, so that a restored
@@ -253,15 +244,7 @@ impl Store {
     ) -> Result<Option<Outcome>, Refusal> {
         assert!(self.unfinished.is_none(), "commands are applied one after the other");
         self.count(command);
-        self.relies_on_values |=
-            self.view.history.sizes().separate > 0 && command.needs_more_than_checksums();
         self.attempt(command, wants_result, CommandValues::default())
-    }
-
-    /// Returns whether a command has begun since the last call that could not be applied again
-    /// after the loss of a separate value.
-    pub fn take_reliance_on_values(&mut self) -> bool {
-        std::mem::take(&mut self.relies_on_values)
     }
 
     /// Applies a command in one step, or else makes it the unfinished one. The choice between one
@@ -364,9 +347,10 @@ impl Store {
     ///
     /// # Errors
     /// When one cannot be read. The command is then dropped.
-    pub fn supply_now(&mut self) -> Result<(), Unreadable> {
+    pub fn supply_now(&mut self, orders: Orders) -> Result<(), Unreadable> {
         if let Some(request) = self.take_request() {
-            let values = request.read().inspect_err(|_| self.unfinished = None)?;
+            let values =
+                request.with_orders(orders).read().inspect_err(|_| self.unfinished = None)?;
             self.supply(Some(values));
         }
         Ok(())
@@ -374,7 +358,7 @@ impl Store {
 
     fn finish(&mut self) -> Result<LongOutcome, Refusal> {
         loop {
-            self.supply_now()?;
+            self.supply_now(Orders::default())?;
             if let Some(result) = self.resume() {
                 return result;
             }
@@ -741,7 +725,7 @@ pub(crate) mod tests {
                     count
                 ];
             let txn = Txn { compare, success: vec![Op::Put(put("z"))], ..Txn::default() };
-            store.view.value_check(&Command::Txn(txn)).unwrap().check()
+            store.view.value_check(&Command::Txn(txn)).unwrap().check().map(drop)
         };
         assert_eq!(
             check(CompareResult::Greater, 64),

@@ -39,9 +39,13 @@ impl<'a> Record<'a> {
         }
     }
 
-    /// Returns the reference to a separate value in a full block.
+    /// Returns the reference to a separate value in a full block, or to one that was missing.
     pub(crate) fn reference(&self) -> Option<ValueRef> {
-        let Home::Block(head) = self.home else { return None };
+        let head = match self.home {
+            Home::Block(head) => head,
+            Home::Tail(tail) if self.is_separate => return tail.value(self.at).unread().cloned(),
+            Home::Tail(_) | Home::Nowhere => return None,
+        };
         let (stub, block) = (self.stub()?, Arc::clone(head.values.as_ref()?));
         Some(ValueRef { block, address: self.at.0, stub, key: self.share_key() })
     }
@@ -49,7 +53,7 @@ impl<'a> Record<'a> {
     fn separate_value(&self) -> Value {
         count_read();
         let in_memory = match self.home {
-            Home::Tail(tail) => Some(tail.value(self.at).clone()),
+            Home::Tail(tail) => return tail.value(self.at).clone().refreshed(),
             Home::Block(head) => head.values.as_ref().and_then(|it| it.get(self.at.index())),
             Home::Nowhere => None,
         };

@@ -3,6 +3,7 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use values::Value;
 
 use crate::command::{DeleteRange, KeyValue, LeaseId, Op, Put, Revision, Txn};
 use crate::command_values::CommandValues;
@@ -84,7 +85,8 @@ impl<'a> WriteTxn<'a> {
         let linked = before.filter(|before| !is_compacted(before));
         let new = NewRecord {
             key: &put.key,
-            value: kept.as_deref().unwrap_or(&put.value),
+            value: if let Some(Value::Read(kept)) = &kept { kept } else { &put.value },
+            kept: kept.as_ref().filter(|_| prev.is_some_and(|prev| prev.is_separate)),
             separate_bytes_min: cost_limits.separate_bytes_min,
             mod_revision: self.revision,
             sub_revision,
@@ -93,7 +95,7 @@ impl<'a> WriteTxn<'a> {
             lease,
             link: linked.map(|before| history.link(&before, *compacted)),
         };
-        quotas.note(new.key, prev.map(|prev| prev.value_len()), Some(new.value.len()));
+        quotas.note(new.key, prev.map(|prev| prev.value_len()), Some(new.value_len()));
         if let Some(at) = prev.filter(|prev| prev.is_separate).map(|prev| prev.at) {
             history.supersede(at);
         }

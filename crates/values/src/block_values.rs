@@ -6,6 +6,7 @@
 
 use crate::cache::{Cache, Queue};
 use crate::lock;
+use crate::value::Value;
 use bytes::Bytes;
 use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
@@ -24,6 +25,7 @@ pub trait ValueFile: Send + Sync {
     ///
     /// # Errors
     /// [`io::ErrorKind::InvalidData`] if the bytes are corrupt or missing;
+    /// [`io::ErrorKind::TimedOut`] or [`io::ErrorKind::PermissionDenied`] if they may be intact;
     /// [`io::ErrorKind::NotFound`] if the file was removed to free space; any other if a retry may succeed.
     fn read(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
 }
@@ -100,20 +102,29 @@ impl Layout {
 }
 
 impl BlockValues {
-    /// Creates the values of a block that was just filled: one for each bit of `records`.
+    /// Creates the values of a block that was just filled: one for each bit of `records`. An unread
+    /// one is [missing](crate::ValueRef::missing).
     ///
     /// # Panics
     /// If they take 4 GiB or more.
     pub fn unwritten(
         cache: &Arc<Cache>,
         records: u64,
-        values: Vec<Bytes>,
+        values: Vec<Value>,
         superseded: u64,
     ) -> Arc<BlockValues> {
         let lens = indexes(records).zip(&values).map(|(index, value)| (index, value.len() as u32));
         let layout = Layout::new(lens).expect("a block ends with its first long value");
-        cache.add(false, values.iter().map(cost).sum());
-        let slots = Mutex::new(Slots { values, present: records, superseded, ..Slots::default() });
+        let mut slots =
+            Slots { values: Vec::with_capacity(values.len()), superseded, ..Slots::default() };
+        for (index, value) in indexes(records).zip(values) {
+            if let Value::Read(bytes) = value.refreshed() {
+                slots.values.push(bytes);
+                slots.present |= bit(index);
+            }
+        }
+        cache.add(false, slots.values.iter().map(cost).sum());
+        let slots = Mutex::new(slots);
         let (cache, successor) = (Arc::clone(cache), OnceLock::new());
         let block = Arc::new(BlockValues { cache, layout, place: None, successor, slots });
         block.count_history(&mut lock(&block.slots));
@@ -123,8 +134,16 @@ impl BlockValues {
 
     /// Creates the values of a block in a file. None of them is cached.
     pub fn written(cache: &Arc<Cache>, layout: Layout, place: Place) -> Arc<BlockValues> {
+        BlockValues::uncached(cache, layout, Some(place))
+    }
+
+    pub(crate) fn uncached(
+        cache: &Arc<Cache>,
+        layout: Layout,
+        place: Option<Place>,
+    ) -> Arc<BlockValues> {
         let (cache, (successor, slots)) = (Arc::clone(cache), Default::default());
-        Arc::new(BlockValues { cache, layout, place: Some(place), successor, slots })
+        Arc::new(BlockValues { cache, layout, place, successor, slots })
     }
 
     /// Returns a record's value if it is in memory.
@@ -219,7 +238,7 @@ impl BlockValues {
     pub(crate) fn insert(self: &Arc<Self>, index: usize, value: Bytes) {
         let (block, mut slots) = self.lock_holder(index);
         if slots.present & bit(index) == 0 && !block.has_successor() {
-            block.cache.add(true, cost(&value));
+            block.cache.add(block.place.is_some(), cost(&value));
             let nth = rank(slots.present, index);
             slots.values.insert(nth, value);
             slots.present |= bit(index);
@@ -240,10 +259,11 @@ impl BlockValues {
         self.enqueue(&mut slots);
     }
 
-    /// Returns the layout and the bytes of all values, unless they were written.
+    /// Returns the layout and the bytes of all values, unless they were written or one is missing.
     pub(crate) fn unwritten_values(&self) -> Option<(Layout, Vec<u8>)> {
         let slots = lock(&self.slots);
-        (!self.has_successor()).then(|| (self.layout.clone(), slots.values.concat()))
+        (!self.has_successor() && slots.present == self.layout.records)
+            .then(|| (self.layout.clone(), slots.values.concat()))
     }
 
     fn successor_with(&self, records: u64) -> Option<&Arc<BlockValues>> {

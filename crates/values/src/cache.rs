@@ -4,8 +4,8 @@
 //! history never displaces live data. Live values get a second chance if they were read.
 
 use crate::block_values::BlockValues;
+use crate::copies::{LocalCopies, Peers};
 use crate::lock;
-use crate::reading::Peers;
 use crate::scratch::Scratch;
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -37,8 +37,11 @@ pub struct Cache {
     pub(crate) corrupt: Mutex<BTreeMap<String, String>>,
     /// See [`Cache::lost`]. Taken for a copy.
     lost: Mutex<Vec<u64>>,
-    /// The files that had the lost values. Taken for a copy.
-    pub(crate) origins: Mutex<Option<Arc<dyn Peers>>>,
+    /// Taken for a copy.
+    pub(crate) local_copies: Mutex<Option<Arc<dyn LocalCopies>>>,
+    /// See [`Cache::source_of`]. Taken for one look-up or insertion.
+    inherited: Mutex<BTreeMap<u64, u64>>,
+    has_changed_losses: AtomicBool,
     has_released_file: AtomicBool,
     pub(crate) scratch: Option<Box<dyn Scratch>>,
     /// The blocks that may go to `scratch`, oldest first. Taken for one push or pop.
@@ -125,10 +128,40 @@ impl Cache {
         lock(&self.lost).clone()
     }
 
-    /// Replaces those addresses. Reads try the `origins` of these values before they ask a peer.
-    pub fn set_lost(&self, addresses: Vec<u64>, origins: Arc<dyn Peers>) {
-        *lock(&self.origins) = Some(origins);
+    /// Returns whether there are any.
+    pub fn has_lost(&self) -> bool {
+        !lock(&self.lost).is_empty()
+    }
+
+    /// Replaces those addresses, and the other copies on this member's disk.
+    pub fn set_lost(&self, addresses: Vec<u64>, copies: Arc<dyn LocalCopies>) {
+        *lock(&self.local_copies) = Some(copies);
         *lock(&self.lost) = addresses;
+    }
+
+    /// Notes that a new checkpoint would lack other values than the newest one.
+    pub fn note_changed_losses(&self) {
+        self.has_changed_losses.store(true, Relaxed);
+    }
+
+    /// Returns whether that was noted since the last call.
+    pub fn take_changed_losses(&self) -> bool {
+        self.has_changed_losses.swap(false, Relaxed)
+    }
+
+    /// Notes that the record at `address` has kept the unreadable value of the one at `source`.
+    pub fn note_inherited(&self, address: u64, source: u64) {
+        lock(&self.inherited).insert(address, source);
+    }
+
+    /// Returns the addresses of all such records.
+    pub fn inherited(&self) -> Vec<u64> {
+        lock(&self.inherited).keys().copied().collect()
+    }
+
+    /// Returns that source, under whose address a copy may still be found.
+    pub fn source_of(&self, address: u64) -> Option<u64> {
+        lock(&self.inherited).get(&address).copied()
     }
 
     /// Notes that the last view has let go of a file that no checkpoint needs.
@@ -198,7 +231,7 @@ impl Cache {
 impl Default for Cache {
     fn default() -> Cache {
         let [unwritten, cached, history, disk_reads, fetched, failed] = Default::default();
-        let (queues, peers, corrupt, lost, origins, has_released_file, scratch, unspilled) =
+        let (queues, peers, corrupt, lost, local_copies, has_released_file, scratch, unspilled) =
             Default::default();
         Cache {
             capacity: u64::MAX.into(),
@@ -210,7 +243,9 @@ impl Default for Cache {
             peers,
             corrupt,
             lost,
-            origins,
+            local_copies,
+            inherited: Mutex::default(),
+            has_changed_losses: false.into(),
             has_released_file,
             scratch,
             unspilled,

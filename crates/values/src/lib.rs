@@ -13,11 +13,12 @@
 //!
 //! # Never
 //!
-//! This crate never reads a clock, spawns, or does IO other than through [`ValueFile`], [`Scratch`]
-//! and [`Peers`]. No lock is held during those calls.
+//! This crate never reads a clock, spawns, or does IO other than through [`ValueFile`], [`Scratch`],
+//! [`LocalCopies`] and [`Peers`]. No lock is held during those calls.
 
 mod block_values;
 mod cache;
+mod copies;
 mod reading;
 mod scratch;
 #[cfg(test)]
@@ -26,7 +27,8 @@ mod value;
 
 pub use block_values::{BlockValues, Layout, Place, ValueFile};
 pub use cache::{Cache, Usage};
-pub use reading::{PeerValues, Peers, Purpose, ReadError, Unreadable, read};
+pub use copies::{LocalCopies, PeerValues, Peers};
+pub use reading::{Purpose, ReadError, Unreadable, read};
 pub use scratch::Scratch;
 pub use value::{HasValues, Stub, Value, ValueRef};
 

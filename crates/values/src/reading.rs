@@ -1,7 +1,8 @@
-//! Reads separate values: from memory, else from their file, else from a peer.
+//! Reads separate values: from memory, else from their file, else from another copy.
 
 use crate::block_values::{BlockValues, Place, bit};
 use crate::cache::Cache;
+use crate::copies::search;
 use crate::lock;
 use crate::value::ValueRef;
 use bytes::Bytes;
@@ -9,16 +10,6 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::{fmt, io};
-
-/// The values that a peer has supplied, by address; `None` if it has not responded, or has not
-/// applied those records yet.
-pub type PeerValues = Option<Vec<(u64, Bytes)>>;
-
-/// The other members of the cluster.
-pub trait Peers: Send + Sync {
-    /// Requests values of one block from one member after the other, as the iterator advances.
-    fn fetch<'a>(&'a self, addresses: &'a [u64]) -> Box<dyn Iterator<Item = PeerValues> + 'a>;
-}
 
 /// The reason for a read, which decides its effect on the cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,10 +44,19 @@ pub enum ReadError {
     Compacted,
     /// The disk has failed as this text says, and a retry may succeed.
     Disk(String),
-    /// This member's copy is corrupt, and a member that may have another has not responded.
+    /// The file hangs or may not be read, and no other copy was found. It may be intact.
+    Inaccessible,
+    /// This member's copy is corrupt, and a peer has not responded or has compacted the value.
     Corrupt,
     /// No member has an intact copy.
     Lost,
+}
+
+impl ReadError {
+    /// Returns whether the value's file is at fault, so that waiting for a retry may never end.
+    pub fn is_of_bad_file(&self) -> bool {
+        matches!(self, ReadError::Inaccessible | ReadError::Corrupt | ReadError::Lost)
+    }
 }
 
 /// Reads values, and returns a result for each. This may wait for the disk and for peers.
@@ -85,14 +85,15 @@ fn read_block(
         let results = together.chain(std::iter::repeat(None)).zip(run);
         found.extend(results.map(|(bytes, value)| bytes.map_or_else(|| retry(value, purpose), Ok)));
     }
-    if purpose != Purpose::Peer && found.contains(&Err(ReadError::Corrupt)) {
-        fetch_corrupt(cache, values, &mut found, purpose);
+    if found.iter().any(Result::is_err) {
+        read_copies(cache, values, &mut found, purpose);
     }
     for (value, found) in values.iter().zip(&found) {
         match (found, purpose) {
             (Ok(_), Purpose::Recovery) if value.is_known_lost() => {
                 report(value, "a lost value was found", purpose);
             }
+            (Ok(_), Purpose::Recovery) if locate(value).is_none() => cache.note_changed_losses(),
             (Err(_), Purpose::Get | Purpose::Scan) => _ = cache.failed.fetch_add(1, Relaxed),
             _ => {}
         }
@@ -143,49 +144,39 @@ fn read_run(run: &[&ValueRef], purpose: Purpose) -> io::Result<Vec<Option<Bytes>
 
 /// Reads a value whose first read has failed, and reports corruption.
 fn retry(value: &ValueRef, purpose: Purpose) -> Result<Bytes, ReadError> {
-    let why = match read_run(&[value], purpose).map(|mut found| found.remove(0)) {
+    let (why, error) = match read_run(&[value], purpose).map(|mut found| found.remove(0)) {
         Ok(Some(bytes)) => return Ok(bytes),
-        Ok(None) => "a value is corrupt (checksum mismatch)".to_owned(),
-        Err(error) if error.kind() == io::ErrorKind::InvalidData => error.to_string(),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(ReadError::Compacted),
-        Err(error) => return Err(ReadError::Disk(error.to_string())),
+        Ok(None) => ("a value is corrupt (checksum mismatch)".to_owned(), ReadError::Corrupt),
+        Err(error) => match error.kind() {
+            io::ErrorKind::InvalidData => (error.to_string(), ReadError::Corrupt),
+            io::ErrorKind::TimedOut | io::ErrorKind::PermissionDenied => {
+                (error.to_string(), ReadError::Inaccessible)
+            }
+            io::ErrorKind::NotFound => return Err(ReadError::Compacted),
+            _ => return Err(ReadError::Disk(error.to_string())),
+        },
     };
     if !value.is_known_lost() && !holder(value).has_successor() {
         report(value, &why, purpose);
     }
-    Err(ReadError::Corrupt)
+    Err(error)
 }
 
-/// Asks the peers for the corrupt ones among these values.
-fn fetch_corrupt(
+/// Replaces the failed reads of these values by other copies, as far as there are any.
+fn read_copies(
     cache: &Cache,
     values: &[&ValueRef],
     found: &mut [Result<Bytes, ReadError>],
     purpose: Purpose,
 ) {
-    let mut corrupt: Vec<_> =
-        values.iter().zip(found).filter(|(_, it)| **it == Err(ReadError::Corrupt)).collect();
-    let addresses: Vec<u64> = corrupt.iter().map(|(value, _)| value.address).collect();
-    let origins = lock(&cache.origins).clone();
-    let sources = origins.as_deref().into_iter().chain(cache.peers.get().map(Box::as_ref));
-    let mut responses = sources.flat_map(|source| source.fetch(&addresses));
-    let mut have_all_responded = true;
-    while !corrupt.is_empty()
-        && let Some(response) = responses.next()
-    {
-        have_all_responded &= response.is_some();
-        let supplied = response.unwrap_or_default();
-        corrupt.retain_mut(|(value, found)| {
-            let is_it = |it: &&(u64, Bytes)| it.0 == value.address && value.stub.matches(&it.1);
-            let Some((_, bytes)) = supplied.iter().find(is_it) else { return true };
+    let mut wanted: Vec<_> = values.iter().copied().zip(found).collect();
+    wanted.retain(|(_, found)| !matches!(found, Ok(_) | Err(ReadError::Compacted)));
+    search(cache, &mut wanted, purpose);
+    for (value, found) in wanted {
+        if let Ok(bytes) = found {
             cache.fetched.fetch_add(1, Relaxed);
             keep(value, bytes, false, purpose);
-            **found = Ok(bytes.clone());
-            false
-        });
-    }
-    if have_all_responded {
-        corrupt.into_iter().for_each(|(_, found)| *found = Err(ReadError::Lost));
+        }
     }
 }
 
@@ -193,6 +184,11 @@ impl ValueRef {
     /// Returns whether the value could not be read when its file was written.
     pub fn is_known_lost(&self) -> bool {
         locate(self).is_some_and(|(place, _)| place.lost & bit(self.index()) != 0)
+    }
+
+    /// Returns whether the value was written to a file, so that a failed read means new corruption.
+    pub fn is_in_file(&self) -> bool {
+        locate(self).is_some() && !self.is_known_lost()
     }
 }
 
@@ -203,14 +199,15 @@ fn report(value: &ValueRef, why: &str, purpose: Purpose) {
     }
 }
 
-/// Caches a value if the purpose says so. Unless it `is_whole`, it would keep a larger buffer alive.
+/// Caches a value if the purpose says so, or if it was missing.
+/// Unless it `is_whole`, it would keep a larger buffer alive.
 fn keep(value: &ValueRef, bytes: &Bytes, is_whole: bool, purpose: Purpose) {
     let is_kept = match purpose {
         Purpose::Get | Purpose::Recovery => true,
         Purpose::Scan => value.block.free_bytes_for(value.index()) >= 2 * bytes.len() as u64,
         Purpose::Rewrite | Purpose::Peer => false,
     };
-    if is_kept {
+    if is_kept || locate(value).is_none() {
         let own = if is_whole { bytes.clone() } else { Bytes::copy_from_slice(bytes) };
         value.block.insert(value.index(), own);
     }
@@ -225,7 +222,8 @@ impl fmt::Display for Unreadable {
             ReadError::NotInMemory => f.write_str("it is not in memory"),
             ReadError::Compacted => f.write_str("it was compacted, and the disk is low; retry"),
             ReadError::Disk(why) => write!(f, "{why}; retry, or use another member"),
-            ReadError::Corrupt => f.write_str(
+            ReadError::Inaccessible => f.write_str("its file hangs or may not be read; check the disk and the file's owner, then retry"),
+ReadError::Corrupt => f.write_str(
                 "this member's copy is corrupt, and no reachable member has it; retry when all \
                  members run",
             ),

@@ -1,6 +1,7 @@
 //! A value in a result: its bytes, or a reference to them.
 
-use crate::block_values::BlockValues;
+use crate::block_values::{BlockValues, Layout};
+use crate::cache::Cache;
 use crate::reading::{Purpose, Unreadable, read};
 use bytes::Bytes;
 use std::fmt;
@@ -16,7 +17,7 @@ pub enum Value {
 }
 
 /// The part of a record that stands for a separate value.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Stub {
     /// The length of the value, in bytes.
     pub len: u32,
@@ -87,6 +88,11 @@ impl Value {
         }
     }
 
+    /// Returns the bytes in place of a reference, if they are in memory by now.
+    pub fn refreshed(self) -> Value {
+        self.unread().and_then(|it| it.block.get(it.index())).map_or(self, Value::Read)
+    }
+
     /// Returns the reference, unless the value was read.
     pub fn unread(&self) -> Option<&ValueRef> {
         match self {
@@ -129,6 +135,21 @@ impl Stub {
 }
 
 impl ValueRef {
+    /// Creates a *missing* value: neither memory nor a file has it, so reads search for a copy.
+    pub fn missing(cache: &Arc<Cache>, address: u64, stub: Stub, key: Bytes) -> ValueRef {
+        let layout = Layout::new([(index_of(address), stub.len)].into_iter());
+        let block = BlockValues::uncached(cache, layout.expect("one length fits"), None);
+        ValueRef { block, address, stub, key }
+    }
+
+    /// Returns the missing value of a new record that keeps this unreadable one.
+    pub fn inherited_by(&self, address: u64) -> ValueRef {
+        let cache = &self.block.cache;
+        cache.note_inherited(address, cache.source_of(self.address).unwrap_or(self.address));
+        cache.note_changed_losses();
+        ValueRef::missing(cache, address, self.stub, Bytes::copy_from_slice(&self.key))
+    }
+
     /// Returns the bytes. This may wait for the disk and for peers.
     ///
     /// # Errors
@@ -138,8 +159,12 @@ impl ValueRef {
     }
 
     pub(crate) fn index(&self) -> usize {
-        (self.address % u64::from(u64::BITS)) as usize
+        index_of(self.address)
     }
+}
+
+fn index_of(address: u64) -> usize {
+    (address % u64::from(u64::BITS)) as usize
 }
 
 impl HasValues for Value {

@@ -193,5 +193,5 @@ pub(super) fn data_bytes(files: &[DataFile]) -> u64 {
 
 /// Returns the number of values that a checkpoint lacks.
 pub(super) fn lost_values(manifest: &CheckpointManifest) -> usize {
-    manifest.files().iter().map(|file| file.lost.len()).sum()
+    manifest.lost().count()
 }

@@ -74,7 +74,7 @@ impl ReplayStart<'_> {
     pub fn finish(self) -> io::Result<Replay> {
         let RestoredState { state, base, .. } =
             self.loader.finish(&self.manifest.decoded, &store::run_in_order)?;
-        let lost = self.manifest.files().iter().flat_map(|file| &file.lost).copied().collect();
+        let lost = self.manifest.lost().collect();
         Ok(Replay { state, lost, membership: base.membership, mark: self.manifest.mark() })
     }
 }
@@ -130,7 +130,8 @@ impl Replay {
 
     /// Returns the values that the cluster had lost before the checkpoint, and that the state needs.
     pub fn lost_values(&self) -> Vec<Unreadable> {
-        self.state.store().as_view().retry_lost(&self.lost)
+        let view = self.state.store().as_view();
+        view.retry_lost(&[self.lost.clone(), view.cache().inherited()].concat())
     }
 
     /// Returns the time records up to the last applied entry, including those of expired states.

@@ -104,6 +104,11 @@ impl CheckpointManifest {
         Revision(self.decoded.store.as_ref().map_or(0, |store| store.revision))
     }
 
+    /// Iterates over the addresses of the values that the checkpoint lacks.
+    pub fn lost(&self) -> impl Iterator<Item = u64> {
+        manifest::lost(&self.decoded)
+    }
+
     /// Returns the data files.
     pub fn files(&self) -> &[DataFile] {
         &self.decoded.files

@@ -32,9 +32,6 @@ const HOLD_ELECTIONS: u64 = 2;
 /// Election timeouts until a checkpoint for which the disk is too small is requested again.
 const MISFIT_RETRY_ELECTIONS: u64 = 2;
 
-/// Longest election timeouts for which a sole voter's log may have entries that need stored values.
-const RELIANCE_ELECTIONS: u64 = 5;
-
 /// The node thread's side of a member's checkpoints.
 #[derive(Debug)]
 pub(crate) struct Checkpoints {
@@ -52,9 +49,10 @@ pub(crate) struct Checkpoints {
     due_at: u64,
     /// Whether the leader should request a checkpoint although the log has not grown.
     is_wanted: bool,
-    /// The tick at which a sole voter requests a checkpoint, because it could not replay its log if a
-    /// stored value became corrupt.
-    reliance_ends_at: Option<u64>,
+    /// The error of the last checkpoint, if it has failed.
+    pub(crate) failure: Option<std::io::ErrorKind>,
+    /// Whether the last checkpoint has left sparse files to the next one.
+    could_free_more: bool,
     /// Whether the files of released segments are removed after the next checkpoint.
     frees_spares: bool,
     /// A cut of the log that waits for peers, and the tick until which it does.
@@ -82,7 +80,8 @@ impl Checkpoints {
             unwritten: Unwritten::default(),
             due_at: 0,
             is_wanted: false,
-            reliance_ends_at: None,
+            failure: None,
+            could_free_more: false,
             frees_spares: false,
             pending_cut: None,
             log_growth: LogGrowth::after_start(on_disk.log_after_checkpoint),
@@ -98,6 +97,18 @@ impl Checkpoints {
         let padded = self.log_growth.note(bytes) as u64;
         self.reclaiming.note_write(padded);
         self.retention.note_write(padded);
+    }
+
+    /// Notes bytes that an entry has added to the store beyond its own: kept values, or deleted keys.
+    pub(crate) fn note_added(&mut self, bytes: u64) {
+        self.sizes.note_write(bytes);
+    }
+
+    /// Returns whether the disk counts as full, because entries would wait for a checkpoint that has
+    /// failed. After any other error than a lack of space, the peers serve without this member.
+    pub(crate) fn lacks_space(&self, context: &Context) -> bool {
+        self.failure.is_some_and(|kind| wal::is_full(&kind.into()) || context.node.is_alone())
+            && self.unwritten.is_exceeded(&context.state)
     }
 
     /// Returns an upper bound of the disk space that the next checkpoint needs, in bytes.
@@ -141,7 +152,7 @@ impl Checkpoints {
             self.frees_spares =
                 self.sizes.has_shrunk(store_bytes, interval) && self.log_growth.is_idle(interval);
             self.sizes.note_frozen(store_bytes, false);
-            self.reliance_ends_at = None;
+
             (self.log_growth, self.due_at, self.is_wanted) =
                 (LogGrowth::default(), context.now, false);
         }
@@ -205,7 +216,7 @@ impl Checkpoints {
             return;
         }
         let is_idle = self.writing.is_idle() && !self.writing.has_queued();
-        if is_idle && self.unwritten.begins_own_checkpoint(context) {
+        if is_idle && self.unwritten.begins_own_checkpoint(context, self.failure.is_some()) {
             self.writing.push(context.state.freeze_now(&context.node));
             self.sizes.note_frozen(context.state.store_bytes(), false);
         }
@@ -319,6 +330,12 @@ impl Checkpoints {
         }
     }
 
+    /// Starts a repair if a value went missing, or a lost one was found or compacted.
+    pub(crate) fn record_changed_losses(&mut self, context: &Context) {
+        let cache = context.state.store().as_view().cache();
+        self.repair.begin_if(context.after_elections(1), || cache.take_changed_losses());
+    }
+
     /// Returns whether a repair waits, because it would discard entries that the archive lacks.
     /// `uploaded` is the archive's last entry, while this member would upload more.
     pub(crate) fn waits_for_archive(&self, context: &Context, uploaded: Option<Index>) -> bool {
@@ -335,6 +352,7 @@ impl Checkpoints {
         outbox: &mut Outbox,
     ) -> Option<RestoredState> {
         self.unwritten.on_event(context, &event);
+        self.note_failure(&event);
         match event {
             CheckpointEvent::Written(Written { at, repairs: true, .. }, _) => {
                 self.on_repaired(context, at.index, outbox);
@@ -367,7 +385,7 @@ impl Checkpoints {
                 self.receiving.end(context.after_elections(elections));
                 self.trim_log(context, outbox);
             }
-            CheckpointEvent::GivenUp => {
+            CheckpointEvent::GivenUp | CheckpointEvent::Failed(_) => {
                 // The event does not say whether a write or a transfer failed. The leader repeats
                 // its offer, but the cause, such as a full disk, may last a while.
                 if !self.writing.is_idle() {
@@ -381,12 +399,25 @@ impl Checkpoints {
         None
     }
 
+    fn note_failure(&mut self, event: &CheckpointEvent) {
+        match event {
+            CheckpointEvent::Failed(kind) if !self.writing.is_idle() => self.failure = Some(*kind),
+            // A write is given up if the disk has that state already.
+            CheckpointEvent::Written(..)
+            | CheckpointEvent::Received(_)
+            | CheckpointEvent::GivenUp => self.failure = None,
+            _ => {}
+        }
+    }
+
     fn on_repaired(&mut self, context: &mut Context, at: Index, outbox: &mut Outbox) {
         self.writing.end();
         self.note_checkpoint(context, at);
         // The intact part of the log stays for the archive, which may lack its last entries.
         let suspected = self.repair.suspected_end().unwrap_or_default().min(at);
-        let removable = self.retention.removable(at, context.now).max(suspected);
+        // So it does for lost values, because their entries may have been unreadable only for a while.
+        let own = if context.state.store().as_view().cache().has_lost() { suspected } else { at };
+        let removable = self.retention.removable(own, context.now).max(suspected);
         if let Some(later) = self.repair.on_written(at, context.node.status().last.index) {
             self.on_damage(context, later);
         }
@@ -439,12 +470,6 @@ impl Checkpoints {
         {
             self.request_after(1, context);
         }
-        if context.state.store_mut().take_reliance_on_values() && context.node.is_alone() {
-            self.reliance_ends_at.get_or_insert(context.after_elections(RELIANCE_ELECTIONS));
-        }
-        if self.reliance_ends_at.is_some_and(|at| at <= context.now) {
-            self.request_after(0, context);
-        }
     }
 
     /// Offers the newest checkpoint to the peers that need one.
@@ -494,7 +519,11 @@ impl Checkpoints {
         if std::mem::take(&mut self.frees_spares) {
             outbox.release(Release { frees_spares: true, ..Release::default() });
         }
-        if written.can_free_more && context.state.feature_level() >= FeatureLevel::SEPARATE_VALUES {
+        // After the last rewrite, the older checkpoint still has the sparse files.
+        let has_freed = std::mem::replace(&mut self.could_free_more, written.can_free_more);
+        if (written.can_free_more || has_freed)
+            && context.state.feature_level() >= FeatureLevel::SEPARATE_VALUES
+        {
             self.request_after(0, context);
         }
         // No other member has a digest to compare with it.

@@ -42,10 +42,21 @@ impl Repair {
     /// Starts a repair, unless the one in progress has yet to write its checkpoint and therefore
     /// covers this corruption too.
     pub(super) fn report(&mut self, damage: String, timeout: u64) {
+        if self.damage.is_empty() {
+            self.damage.clone_from(&damage);
+        }
         self.suspects_log |= data_file_in(&damage).is_none();
         self.files.extend(data_file_in(&damage).map(|file| (file, damage.clone())));
         if matches!(self.stage, Stage::Idle | Stage::Waiting { written: Some(_), .. }) {
             (self.damage, self.stage) = (damage, Stage::Reported { timeout });
+        }
+    }
+
+    /// Starts a repair without new corruption, if none is in progress and it `is_wanted`.
+    pub(super) fn begin_if(&mut self, timeout: u64, is_wanted: impl FnOnce() -> bool) {
+        if matches!(self.stage, Stage::Idle) && is_wanted() {
+            self.damage.clear();
+            self.stage = Stage::Reported { timeout };
         }
     }
 

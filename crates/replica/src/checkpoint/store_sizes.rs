@@ -9,7 +9,8 @@ const FREED_PART_OF_INTERVAL: u64 = 4;
 pub(super) struct StoreSizes {
     /// The peak size between the older and the newest checkpoint, and since the newest.
     peaks: [u64; 2],
-    /// Entries that were written since a state was last frozen.
+    /// Entries that were written since a state was last frozen, and the bytes that they have added
+    /// beyond their own.
     unfrozen: u64,
     /// Entries of frozen states that are not on the disk yet.
     unwritten: u64,

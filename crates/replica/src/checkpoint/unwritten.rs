@@ -8,6 +8,9 @@ use crate::context::Context;
 use crate::state::machine::StateMachine;
 use raft::Index;
 
+/// Longest election timeouts until a failed checkpoint is retried although nothing waits for it.
+const RETRY_ELECTIONS: u64 = 30;
+
 /// Amounts are [sealed values](store::Store::sealed_value_bytes), in bytes.
 #[derive(Debug)]
 pub(crate) struct Unwritten {
@@ -53,8 +56,11 @@ impl Unwritten {
     }
 
     /// Returns whether a member with no checkpoint in progress must freeze its state now.
-    pub(super) fn begins_own_checkpoint(&mut self, context: &Context) -> bool {
-        let is_due = self.is_exceeded(&context.state) && context.now >= self.retry_at;
+    pub(super) fn begins_own_checkpoint(&mut self, context: &Context, has_failed: bool) -> bool {
+        let is_due = self.is_exceeded(&context.state) && context.now >= self.retry_at
+            || has_failed
+                && context.now
+                    >= self.retry_at + RETRY_ELECTIONS * context.limits.election_ticks_max;
         if is_due {
             self.own = Some(context.state.applied().index);
             self.note_frozen(&context.state);
@@ -77,7 +83,7 @@ impl Unwritten {
                 context.state.store_mut().note_moved(&written.moved);
             }
             CheckpointEvent::Received(state) => self.received = self.received.max(state.at().index),
-            CheckpointEvent::GivenUp | CheckpointEvent::Damaged(_) => {
+            CheckpointEvent::GivenUp | CheckpointEvent::Failed(_) | CheckpointEvent::Damaged(_) => {
                 self.retry_at = context.after_elections(1);
             }
             _ => {}

@@ -22,7 +22,8 @@ pub enum CheckpointWork {
     Write(FrozenState, Vec<Index>),
     /// Stops throttling the current write, because another checkpoint or a repair is queued.
     Hurry,
-    /// Writes one that needs nothing which is damaged on the disk: see the line. The
+    /// Writes one that needs nothing which is damaged on the disk: see the line, which is empty if only
+    /// the lost values have changed. The
     /// values are verified only in the data files with these digests.
     Repair(FrozenState, String, BTreeSet<u64>),
     /// Writes one as `Write` does, and removes all others. It may use the disk's reserve.
@@ -69,6 +70,8 @@ pub enum CheckpointEvent {
     Misfit(Misfit),
     /// The work cannot be done now.
     GivenUp,
+    /// The work has failed with an error of this kind.
+    Failed(io::ErrorKind),
 }
 
 /// The reason why another member's checkpoint cannot be installed. Sizes are in bytes.

@@ -25,7 +25,8 @@ const READ_BYTES: usize = 4 << 20;
 /// Makes `own` the only member of a new cluster, durably, and returns the new list and the revision of its store. `first`
 /// are the members with which its log begins, and `draw` is a number that nobody has drawn before. Of a damaged log all
 /// is given up that follows the first damage, and with `on_loss` also the entries from the first one
-/// that needs a lost value; it gets that index. The new cluster begins in `term_min` or later.
+/// that compares the unrecorded order of a lost value;
+/// it gets that index. The new cluster begins in `term_min` or later.
 ///
 /// # Errors
 /// The disk's, and those of [`Storage::start`].
@@ -95,6 +96,9 @@ fn freeze_for(members: &Members, state: &mut StateMachine, base: LogBase) -> Fro
         cluster.auth = Arc::new(cluster.auth.for_new_history());
     }
     cluster.feature_level = cluster.feature_level.max(FeatureLevel::MEMBERS);
+    if !state.store().as_view().cache().inherited().is_empty() {
+        cluster.feature_level = cluster.feature_level.max(FeatureLevel::MISSING_VALUES);
+    }
     frozen
 }
 

@@ -1,5 +1,6 @@
 //! The verdict on the cluster, from the vitals that one member has received.
 
+use super::impairment::Impairments;
 use super::member::Ailment;
 use super::vitals::{FollowingVitals, Vitals};
 use crate::state::cluster::members::Members;
@@ -35,11 +36,29 @@ pub struct ClusterHealth {
     pub tolerated_failures: Option<usize>,
 }
 
+impl ClusterHealth {
+    /// Returns whether a quorum of these voters is healthy and connected, and `keeps_up`.
+    pub(crate) fn has_quorum_of(
+        &self,
+        voters: &BTreeSet<NodeId>,
+        keeps_up: impl Fn(NodeId) -> bool,
+    ) -> bool {
+        let working = ids(&self.members, |id, it| {
+            it.ailment.is_none() && voters.contains(&id) && keeps_up(id)
+        });
+        !working.is_empty()
+            && spare_voters(&Membership::new(voters.iter().copied()), working, &self.members)
+                .is_some()
+    }
+}
+
 /// The verdict on one member, as part of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberHealth {
     /// The reason why the member is unhealthy, if it is.
     pub ailment: Option<Ailment>,
+    /// The faults with which the member still serves.
+    pub impairments: Impairments,
     /// Whether the member runs a release that sends no vitals. It counts as healthy while it is
     /// connected, except for `can_stop`.
     pub is_unreported: bool,
@@ -69,7 +88,13 @@ pub fn judge_cluster(
             Some(None) => None,
             Some(Some(it)) => it.ailment.or((it.reached < since).then_some(Ailment::Unconfirmed)),
         };
-        MemberHealth { ailment, is_unreported: vitals(id) == Some(None), ..MemberHealth::default() }
+        let impairments = vitals(id).flatten().map(|it| it.impairments).unwrap_or_default();
+        MemberHealth {
+            ailment,
+            impairments,
+            is_unreported: vitals(id) == Some(None),
+            ..MemberHealth::default()
+        }
     };
     let mut members: BTreeMap<_, _> = list.present().map(|it| (it.id, judge(it.id))).collect();
     let reporting = ids(&members, |_, it| it.ailment.is_none() && !it.is_unreported);

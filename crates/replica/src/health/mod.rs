@@ -2,6 +2,8 @@
 //! judges the cluster from theirs. Every probe, command and metric reports these two verdicts.
 
 pub(crate) mod cluster;
+pub(crate) mod disk_speed;
+pub(crate) mod impairment;
 pub(crate) mod lag;
 pub(crate) mod member;
 pub(crate) mod pacing;

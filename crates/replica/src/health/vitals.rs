@@ -1,5 +1,6 @@
 //! The report that each member sends to all of its peers several times a second.
 
+use super::impairment::Impairments;
 use super::member::Ailment;
 use raft::{Index, NodeId};
 use std::collections::BTreeMap;
@@ -10,6 +11,8 @@ use wire::peer as pb;
 pub struct Vitals {
     /// The member's verdict on itself; `None` if it is healthy.
     pub ailment: Option<Ailment>,
+    /// The faults with which the member still serves.
+    pub impairments: Impairments,
     /// Whether the member has no leader, or one that cannot commit. Another ailment may hide that.
     pub lacks_quorum: bool,
     /// The last entry that the member has both applied and synced.
@@ -47,6 +50,7 @@ impl Vitals {
         let (heard, heard_reached) = self.heard.iter().map(|(id, index)| (id.0, index.0)).unzip();
         pb::Vitals {
             ailment: self.ailment.map_or(0, |ailment| ailment as u32),
+            impairments: self.impairments.0,
             lacks_quorum: self.lacks_quorum,
             reached: self.reached.0,
             priority: self.priority,
@@ -63,6 +67,7 @@ impl Vitals {
         let heard = vitals.heard.into_iter().zip(vitals.heard_reached).take(crate::MEMBERS_MAX * 2);
         Vitals {
             ailment: (vitals.ailment != 0).then(|| known.unwrap_or(Ailment::Unknown)),
+            impairments: Impairments(vitals.impairments),
             lacks_quorum: vitals.lacks_quorum,
             reached: Index(vitals.reached),
             priority: vitals.priority,

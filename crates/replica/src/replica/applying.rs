@@ -31,8 +31,14 @@ impl Replica {
             room.entries -= 1;
             room.bytes = room.bytes.saturating_sub(entry.bytes());
             let before = self.context.state.total_cost();
+            let stored =
+                self.context.state.store().as_view().payload_bytes() + entry.bytes() as u64;
             match self.apply(&entry) {
-                Ok(Some(effect)) => self.on_applied(&entry, effect, outbox),
+                Ok(Some(effect)) => {
+                    let now = self.context.state.store().as_view().payload_bytes();
+                    self.checkpoints.note_added(now.saturating_sub(stored));
+                    self.on_applied(&entry, effect, outbox);
+                }
                 // A slice of a long command fills a round.
                 Ok(None) => {
                     self.committed.put_back(entry);

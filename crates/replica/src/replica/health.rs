@@ -2,7 +2,9 @@
 
 use super::Replica;
 use crate::health::Times;
-use crate::health::cluster::Observations;
+use crate::health::cluster::{ClusterHealth, Observations, judge_cluster};
+use crate::health::disk_speed::DiskSpeed;
+use crate::health::impairment::{Impairment, Impairments};
 use crate::health::lag::Lag;
 use crate::health::member::{Ailment, Symptoms, judge_member};
 use crate::health::pacing::Pacing;
@@ -15,9 +17,10 @@ use crate::reply::AlarmKind;
 use crate::space::disk::DiskLevel;
 use crate::state::cluster::alarms::{Alarm, AlarmCause};
 use crate::state::feature_level::FeatureLevel;
-use raft::{Index, NodeId, Ticket};
+use raft::{Index, NodeId, Persist, Term, Ticket};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Everything about health that a member tracks. Times are ticks.
 #[derive(Debug)]
@@ -29,6 +32,8 @@ pub(super) struct Health {
     pub(super) lag: Lag,
     pub(super) pacing: Pacing,
     priorities: Priorities,
+    pub(super) last_handover: Option<(Term, NodeId)>,
+    pub(super) disk_speed: DiskSpeed,
     /// The last report of the disk's thread, which measures the space several times a second.
     disk_heard_at: u64,
     /// The last write in flight, and the time since which no write has completed.
@@ -43,7 +48,7 @@ pub(super) struct Health {
 }
 
 impl Health {
-    pub(super) fn new(times: Times, priority: u32) -> Health {
+    pub(super) fn new(times: Times, election: Duration, priority: u32) -> Health {
         let own = Vitals {
             ailment: Some(Ailment::NoLeader),
             lacks_quorum: true,
@@ -58,6 +63,8 @@ impl Health {
             lag: Lag::default(),
             pacing: Pacing::default(),
             priorities: Priorities::default(),
+            last_handover: None,
+            disk_speed: DiskSpeed::new(election),
             disk_heard_at: 0,
             writing: None,
             committing: (Index(0), 0),
@@ -67,12 +74,14 @@ impl Health {
         }
     }
 
-    pub(super) fn on_write(&mut self, ticket: Ticket, now: u64) {
-        self.writing = Some((ticket, self.writing.map_or(now, |(_, since)| since)));
+    pub(super) fn on_write(&mut self, persist: &Persist, now: u64) {
+        self.disk_speed.on_write(persist);
+        self.writing = Some((persist.ticket, self.writing.map_or(now, |(_, since)| since)));
     }
 
     pub(super) fn on_persisted(&mut self, ticket: Ticket, now: u64) {
         self.disk_heard_at = now;
+        self.disk_speed.on_persisted(ticket);
         self.writing = self.writing.filter(|(last, _)| *last > ticket).map(|(last, _)| (last, now));
     }
 
@@ -92,6 +101,18 @@ impl Health {
     /// Returns the last entry that a peer has reported as applied and durable.
     pub(super) fn reached_by(&self, peer: NodeId) -> Index {
         self.peers.get(&peer).map_or(Index(0), |(_, vitals)| vitals.reached)
+    }
+
+    /// Iterates over the peers that report an impairment.
+    pub(super) fn peers_with(&self, impairment: Impairment) -> impl Iterator<Item = NodeId> {
+        self.peers
+            .iter()
+            .filter(move |(_, (_, it))| it.impairments.contains(impairment))
+            .map(|(id, _)| *id)
+    }
+
+    fn is_slow(&self, peer: NodeId) -> bool {
+        self.peers_with(Impairment::DiskSlow).any(|id| id == peer)
     }
 
     fn is_disk_stalled(&self, now: u64) -> bool {
@@ -147,20 +168,30 @@ impl Replica {
         let own_rank = self.health.seen.own.rank();
         let is_outranked = self.health.peers.values().any(|(_, it)| it.rank() > own_rank);
         let mut fit = if is_outranked { self.fit_to_lead() } else { BTreeMap::new() };
-        fit.retain(|_, rank| *rank > own_rank);
+        // A slow disk outweighs any priority, but not a leader that copies nothing from its source.
+        let lacks_source = self.health.following.lacks_source;
+        fit.retain(|id, rank| *rank > own_rank && (lacks_source || !self.health.is_slow(*id)));
+        self.health.priorities.note_leader(status.leader);
         let is_ready = |id| self.transfer.is_none() && self.context.node.keeps_up(id);
         if let Some(to) = self.health.priorities.tick(now, times, &fit, is_ready) {
             // It fails only for a member that is no voter, and those are not fit.
             let _ = self.context.node.transfer(Some(to));
+            (self.health.last_handover, self.published) = (Some((status.term, to)), None);
         }
     }
 
-    /// Returns the member that should follow this leader, unless ranks make no difference.
+    /// Returns the member that should follow this leader, unless disks and ranks make no difference.
     pub(super) fn preferred_successor(&self) -> Option<NodeId> {
         let mut fit = self.fit_to_lead();
         fit.retain(|id, _| self.context.node.keeps_up(*id));
-        let (best, highest) = fit.iter().max_by_key(|(_, rank)| **rank)?;
-        self.health.peers.values().any(|(_, it)| it.rank() < *highest).then_some(*best)
+        let merit = |id: &NodeId| (!self.health.is_slow(*id), self.health.peers[id].1.rank());
+        let best = fit.into_keys().max_by_key(merit)?;
+        self.health.peers.keys().any(|id| merit(id) < merit(&best)).then_some(best)
+    }
+
+    /// Returns this member's verdict on the cluster.
+    pub(super) fn cluster_health(&self) -> ClusterHealth {
+        judge_cluster(self.context.id, &self.health.seen, self.known_members(), Index(0))
     }
 
     /// Returns the rank of each peer that could take over from this leader, and would reach
@@ -204,7 +235,9 @@ impl Replica {
         let heard = peers.iter().map(|(id, (_, vitals))| (*id, vitals.reached)).collect();
         let (reached, priority) = (self.reached(), self.health.priority);
         let following = self.health.following;
-        let own = Vitals { ailment, lacks_quorum, reached, priority, following, heard };
+        let impairments = Impairments::of(|impairment| self.has(impairment));
+        let own =
+            Vitals { ailment, impairments, lacks_quorum, reached, priority, following, heard };
         let reported = peers.iter().map(|(id, (_, vitals))| (*id, Some(vitals.clone())));
         let peers = self.older_peers().map(|id| (id, None)).chain(reported).collect();
         if is_due {
@@ -215,6 +248,15 @@ impl Replica {
         let seen = Observations { own, peers, membership: self.membership().clone() };
         if seen != *self.health.seen {
             (self.health.seen, self.published) = (Arc::new(seen), None);
+        }
+    }
+
+    fn has(&self, impairment: Impairment) -> bool {
+        match impairment {
+            Impairment::DiskSlow => self.health.disk_speed.is_slow(),
+            Impairment::CheckpointsFail => self.checkpoints.failure.is_some(),
+            Impairment::ValuesLost => self.context.state.store().as_view().cache().has_lost(),
+            Impairment::EntryBlocked => self.is_entry_blocked(),
         }
     }
 

@@ -248,20 +248,22 @@ impl Replica {
         let is_strict = change.is_strict && voters != voters_before && !is_second;
         let has_started = |id| after.get(id).is_some_and(|member| !member.name.is_empty());
         require(!is_strict || is_majority(&voters, has_started), MemberRefusal::NotEnoughStarted)?;
+        let health = self.cluster_health();
+        let would_work = |voters: &BTreeSet<NodeId>| health.has_quorum_of(voters, keeps_up);
         match &change.change {
             Some(Change::Promote(_)) => {
                 require(keeps_up(NodeId(change.member_id)), MemberRefusal::Behind)?;
             }
             Some(Change::Add(add)) => {
                 require(!self.context.node.hears(NodeId(add.replaces)), MemberRefusal::Alive)?;
-                require(!is_strict || is_majority(&voters, keeps_up), MemberRefusal::NoQuorum)?;
+                require(!is_strict || would_work(&voters), MemberRefusal::NoQuorum)?;
             }
             _ => {}
         }
         let loses_voter = !voters.is_superset(&voters_before);
         // Who has never kept up is no voter yet.
         voters.retain(|id| self.membership().is_voter(*id) || keeps_up(*id));
-        require(!loses_voter || is_majority(&voters, keeps_up), MemberRefusal::NoQuorum)
+        require(!loses_voter || would_work(&voters), MemberRefusal::NoQuorum)
     }
 }
 

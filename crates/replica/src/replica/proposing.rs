@@ -49,8 +49,10 @@ impl Replica {
         let waits = self.context.proposals.is_waiting(leader, term);
         if leader != self.context.id {
             if waits {
-                let proposals = self.context.proposals.take_waiting(leader, term);
-                forward(leader, term, proposals, self.context.limits.forward_bytes_max, outbox);
+                let proposals = self.take_writes(leader, term, outbox);
+                if !proposals.is_empty() {
+                    forward(leader, term, proposals, self.context.limits.forward_bytes_max, outbox);
+                }
             }
             return;
         }
@@ -63,7 +65,7 @@ impl Replica {
             self.forwards.refuse(term, &forwarded, outbox);
             return;
         }
-        let own = self.context.proposals.take_waiting(leader, term);
+        let own = self.take_writes(leader, term, outbox);
         let mut all: Vec<Bytes> = forwarded.into_iter().chain(own).collect();
         self.leases.note_revocations(&all);
         self.judge_member_changes(&mut all);

@@ -7,6 +7,7 @@
 use super::Replica;
 use crate::outbox::Outbox;
 use crate::peer::message::PeerMessage;
+use crate::state::cluster::members::Member;
 use crate::state::feature_level::FeatureLevel;
 use raft::{Index, NodeId};
 use std::collections::BTreeMap;
@@ -77,13 +78,29 @@ impl Replica {
         }
     }
 
-    /// Returns whether a member is a voter, or has the space to become one. An older release does
-    /// not report that, and is trusted.
+    /// Returns whether a member is a voter, or may become one. An older release reports neither its
+    /// space nor its links, and is trusted.
     pub(super) fn is_fit_to_vote(&self, id: NodeId) -> bool {
         let mut reporting = self.context.supported_levels.supporting(FeatureLevel::READINESS);
         self.membership().is_voter(id)
             || !reporting.any(|peer| peer == id)
             || self.readiness.peers.get(&id).is_some_and(|(_, last)| last.can_vote)
+                && self.strengthens_quorum(id)
+    }
+
+    /// Returns whether a member is healthy, and reaches all healthy members that vote or are about to.
+    /// Any other would raise the quorum without counting for it.
+    fn strengthens_quorum(&self, id: NodeId) -> bool {
+        let will_vote = |other: &NodeId| {
+            // Of two joiners that do not reach each other, only the first is promoted.
+            let is_earlier =
+                |it: &Member| !it.is_learner && (it.id < id || self.membership().is_voter(it.id));
+            self.context.state.members().iter().any(|it| it.id == *other && is_earlier(it))
+        };
+        self.cluster_health()
+            .members
+            .get(&id)
+            .is_some_and(|it| it.ailment.is_none() && !it.cut_off_from.iter().any(will_vote))
     }
 
     /// Returns whether a removed member may still have writes of its clients in flight.

@@ -1,29 +1,27 @@
-//! Applies the decisions about space: refuses writes, and proposes alarms and compactions.
+//! Applies the decisions about space: proposes alarms and compactions.
 //!
 //! Each voter raises and clears its own NOSPACE alarm. A learner raises none, because the cluster
 //! does not depend on it. The leader raises CORRUPT, because a member with wrong data exits.
 
 use super::Replica;
+use super::admitting::is_refused_at;
 use crate::checkpoint::digests::Agreement;
 use crate::config::SpaceLimits;
 use crate::outbox::Outbox;
-use crate::reply::{AlarmKind, Reply, RequestId};
+use crate::reply::{AlarmKind, Reply};
 use crate::space::auto_compaction::AutoCompaction;
 use crate::space::disk::{DiskLevel, DiskPressure};
 use crate::space::quota::Quota;
 use crate::space::shortage::Shortage;
 use crate::state::cluster::alarms::{Alarm, AlarmCause, Alarms};
-use crate::state::entry::{Header, Proposal};
+use crate::state::entry::Proposal;
 use crate::state::feature_level::FeatureLevel;
 use crate::state::kind::RequestKind;
-use bytes::Bytes;
 use proto::etcdserverpb::CompactionRequest;
 use raft::{Index, NodeId};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use store::PUT_QUOTA_BYTES;
 use wire::log::AlarmChange;
-use wire::log::follow_change::Step;
 use wire::peer::ReadinessRequest;
 
 /// Election timeouts between two comparisons of the members' data while CORRUPT is active, and
@@ -77,65 +75,13 @@ impl Replica {
         self.published = None;
     }
 
-    /// Queues a client's write, unless there is no space for it.
-    pub(super) fn admit(&mut self, request: RequestId, proposal: Proposal, outbox: &mut Outbox) {
-        let bytes = proposal.request_bytes() as u64 + PUT_QUOTA_BYTES;
-        if self.space.disk.level() < DiskLevel::Full
-            && self.alarms().is_empty()
-            && self.write_quota().1.allows(self.charged_bytes(), bytes)
-        {
-            return self.context.proposals.push(request, proposal, self.context.deadline());
-        }
-        match self.judge(proposal) {
-            Ok(proposal) => self.context.proposals.push(request, proposal, self.context.deadline()),
-            Err(kind) => self.context.reply(outbox, request, Reply::Alarmed(kind)),
-        }
-    }
-
-    /// Returns what to propose for a write near a limit. If a write only meets an alarm, the log
-    /// decides, because this member may not have applied the entry that clears it.
-    #[cold]
-    fn judge(&self, proposal: Proposal) -> Result<Proposal, AlarmKind> {
-        let (alarms, store_bytes) = (self.alarms(), self.charged_bytes());
-        let is_corrupt = alarms.restrict(AlarmKind::Corrupt);
-        let refusal = if is_corrupt { AlarmKind::Corrupt } else { AlarmKind::NoSpace };
-        let bytes = quota_bytes(proposal.kind(), proposal.request());
-        if is_refused_at(self.strictest_disk(), proposal.kind(), proposal.request())
-            || is_corrupt && proposal.kind() == RequestKind::LeaseRevoke
-        {
-            return Err(refusal);
-        }
-        let (owner, quota) = self.write_quota();
-        if bytes == 0 || quota.allows(store_bytes, bytes) {
-            return Ok(proposal);
-        }
-        let is_raised = alarms.get(owner, AlarmKind::NoSpace).is_some();
-        if is_raised || is_corrupt || self.context.state.feature_level() < FeatureLevel::ALARMS {
-            return Err(refusal);
-        }
-        if !self.membership().is_voter(owner) {
-            return Err(refusal);
-        }
-        // In place of the write, so that its client finds the alarm active.
-        Ok(self.proposal_of(&quota.alarm(owner, store_bytes).raising()))
-    }
-
-    /// Returns the quota for the writes of this member's clients, and the member that it belongs
-    /// to. A learner applies the leader's, because its own limits nothing.
-    fn write_quota(&self) -> (NodeId, Quota) {
-        match self.demand() {
-            Some((leader, demand)) => (leader, Quota::new(demand.quota_bytes)),
-            None => (self.context.id, self.quota()),
-        }
-    }
-
-    fn quota(&self) -> Quota {
+    pub(super) fn quota(&self) -> Quota {
         let store = self.context.state.store();
         Quota::new(self.space.limits.quota_for(store.size(), store.memory()))
     }
 
     /// Returns the leader's report, unless this member is a voter.
-    fn demand(&self) -> Option<(NodeId, ReadinessRequest)> {
+    pub(super) fn demand(&self) -> Option<(NodeId, ReadinessRequest)> {
         self.space.demand.filter(|_| !self.membership().is_voter(self.context.id))
     }
 
@@ -182,25 +128,14 @@ impl Replica {
         })
     }
 
-    /// Returns whether this leader's disk has space for a write that a peer forwards.
-    pub(super) fn has_space_for(&self, entry: &Bytes) -> bool {
-        let Some(disk) = Some(&self.space.disk).filter(|disk| disk.level() > DiskLevel::Ample)
-        else {
-            return true;
-        };
-        let in_flight = self.context.node.status().pinned_bytes + self.forwards.accepted_bytes();
-        in_flight < disk.write_window()
-            && (disk.level() < DiskLevel::Full
-                || Header::decode(entry).is_ok_and(|(header, request)| {
-                    !is_refused_at(disk.level(), header.kind, &request)
-                }))
-    }
-
     /// Updates the level of the disk from its last measurement and the writes since.
     pub(super) fn update_disk(&mut self) {
         let (disk, context) = (&mut self.space.disk, &mut self.context);
         let (before, leads) = (disk.level(), context.node.status().leader == Some(context.id));
-        let needed = self.checkpoints.next_bytes(context.state.store_bytes());
+        let needed = match self.checkpoints.lacks_space(context) {
+            true => u64::MAX,
+            false => self.checkpoints.next_bytes(context.state.store_bytes()),
+        };
         disk.update(needed, leads, (context.now, context.after_elections(1)));
         context.proposals.set_disk_window(disk.write_window());
         self.leases.is_log_full = disk.level() == DiskLevel::Exhausted;
@@ -244,11 +179,11 @@ impl Replica {
             if is_active { bytes } else { bytes.min(self.space.alarmed_bytes) };
     }
 
-    fn proposal_of(&self, change: &AlarmChange) -> Proposal {
+    pub(super) fn proposal_of(&self, change: &AlarmChange) -> Proposal {
         Proposal::of_member(self.context.state.feature_level(), RequestKind::AlarmChange, change)
     }
 
-    fn charged_bytes(&self) -> u64 {
+    pub(super) fn charged_bytes(&self) -> u64 {
         self.context.state.charged_bytes(self.space.limits.tombstone_bytes_max)
     }
 
@@ -276,7 +211,7 @@ impl Replica {
         }
     }
 
-    fn alarms(&self) -> &Alarms {
+    pub(super) fn alarms(&self) -> &Alarms {
         &self.context.state.cluster().alarms
     }
 
@@ -286,7 +221,7 @@ impl Replica {
 
     /// Returns the level of this member's disk, and at least `Full` if another member's is. Refused
     /// writes would still fill that member's log.
-    fn strictest_disk(&self) -> DiskLevel {
+    pub(super) fn strictest_disk(&self) -> DiskLevel {
         let is_any_full = self.alarms().iter().any(|alarm| alarm.cause == AlarmCause::Disk);
         self.space.disk.level().max(if is_any_full { DiskLevel::Full } else { DiskLevel::Ample })
     }
@@ -383,22 +318,5 @@ impl Replica {
             self.space.judged.insert(member, checkpoint);
         }
         None
-    }
-}
-
-/// Returns whether a disk at this level refuses a request.
-fn is_refused_at(level: DiskLevel, kind: RequestKind, request: &[u8]) -> bool {
-    match level {
-        DiskLevel::Ample | DiskLevel::Low | DiskLevel::Short => false,
-        DiskLevel::Full => quota_bytes(kind, request) > 0,
-        DiskLevel::Exhausted => kind.is_of_store() || quota_bytes(kind, request) > 0,
-    }
-}
-
-fn quota_bytes(kind: RequestKind, request: &[u8]) -> u64 {
-    let body = Bytes::copy_from_slice(request);
-    match kind.decode_for_following(body.clone()) {
-        Ok(Step::Copy(_)) => request.len() as u64,
-        _ => kind.decode_command(body).map_or(0, |command| command.quota_bytes()),
     }
 }

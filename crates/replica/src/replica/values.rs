@@ -1,15 +1,16 @@
 //! A member's separate values: the size of their cache, and the times when applying waits for them.
 //!
 //! An entry waits until the values that it compares or keeps are read, or until a checkpoint has
-//! written enough new ones. Heartbeats and replication continue meanwhile. No entry is ever skipped:
-//! if a value cannot be read, the member retries, and takes a peer's checkpoint once there is one.
+//! written enough new ones. Heartbeats and replication continue meanwhile. An entry does without a value
+//! whose file is bad, unless it compares the order of that value and does not record the result. The
+//! member then retries, and takes a peer's checkpoint.
 
 use super::Replica;
 use crate::checkpoint::work::CheckpointWork;
+use crate::health::impairment::Impairment;
 use crate::outbox::Outbox;
 use crate::space::disk::DiskLevel;
-use crate::state::entry::Proposal;
-use crate::state::kind::RequestKind;
+use crate::state::entry::orders_of;
 use raft::{Body, Index, Message, NodeId};
 use store::CommandValues;
 
@@ -21,6 +22,9 @@ const UNWRITTEN_PART_MIN: u64 = 4;
 
 /// Longest election timeouts, each twice the configured one, after which a leader transfers its leadership.
 const TRANSFER_ELECTIONS: u64 = 1;
+
+/// Longest election timeouts between two checkpoints for a peer that cannot apply an entry.
+const RESCUE_ELECTIONS: u64 = 2;
 
 /// The current wait of the next entry. Times are ticks.
 #[derive(Debug, Default)]
@@ -44,7 +48,9 @@ impl Replica {
             return state.store().is_waiting();
         }
         // A full disk refuses puts, and needs deletes and compactions to recover.
-        self.checkpoints.unwritten.is_exceeded(state) && self.space.disk.level() < DiskLevel::Full
+        self.checkpoints.unwritten.is_exceeded(state)
+            && self.space.disk.level() < DiskLevel::Full
+            && !self.checkpoints.lacks_space(&self.context)
     }
 
     /// Returns whether an append must be dropped, because entries stay in memory until they are applied.
@@ -60,9 +66,10 @@ impl Replica {
         let (next, now) = (self.context.state.applied().index.next(), self.context.now);
         let store = self.context.state.store_mut();
         if self.value_wait.failed.is_none_or(|(entry, retry_at)| entry != next || retry_at <= now)
+            && let Some(entry) = self.committed.front()
             && let Some(request) = store.take_request()
         {
-            outbox.values = Some((next, request));
+            outbox.values = Some((next, request.with_orders(orders_of(&entry.payload))));
         }
         if store.adopt_moved(ADOPTED_BLOCKS_MAX) {
             self.published = None;
@@ -93,23 +100,23 @@ impl Replica {
         // The files that are arriving replace all others, which may be gone already.
         if !self.checkpoints.receiving.is_needed(&self.context) {
             cache.take_corruption().for_each(|it| self.checkpoints.on_damage(&self.context, it));
+            self.checkpoints.record_changed_losses(&self.context);
         }
         self.give_way_if_stalled();
-        // The peers may have compacted the value. Their next checkpoint leads past this entry.
-        if self.has_unreadable_value() && !self.context.has_own_proposal {
-            self.context.propose_own(Proposal::encoded(RequestKind::TakeCheckpoint, &[]));
+        if self.health.peers_with(Impairment::EntryBlocked).next().is_some() {
+            self.checkpoints.request_after(RESCUE_ELECTIONS, &self.context);
         }
     }
 
     /// Fetches a checkpoint that a peer has just written, if this member cannot apply its way there.
     pub(super) fn skip_unreadable(&mut self, checkpoint: (NodeId, Index), outbox: &mut Outbox) {
-        if self.has_unreadable_value() && checkpoint.1 > self.context.node.status().applied {
+        if self.is_entry_blocked() && checkpoint.1 > self.context.node.status().applied {
             let members = self.known_members().clone();
             self.checkpoints.receiving.on_offer(&self.context, checkpoint, &members, outbox);
         }
     }
 
-    fn has_unreadable_value(&self) -> bool {
+    pub(super) fn is_entry_blocked(&self) -> bool {
         let next = self.context.state.applied().index.next();
         self.value_wait.failed.is_some_and(|(entry, _)| entry == next)
     }

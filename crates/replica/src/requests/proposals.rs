@@ -30,6 +30,8 @@ pub(crate) struct Proposals {
     /// Proposed or forwarded, by sequence; so their terms never go back.
     pending: BTreeMap<u64, Pending>,
     pending_bytes: usize,
+    /// Bytes of the stored values that `pending` keep. They count in each window.
+    kept_bytes: usize,
     /// How many of `pending` nobody waits for.
     abandoned: usize,
     /// The leader, and its term.
@@ -81,6 +83,8 @@ pub(crate) struct Pending {
     /// The write itself, in case it has to be proposed again.
     kind: RequestKind,
     encoded: Bytes,
+    /// Bytes of the stored values that it keeps.
+    kept: usize,
 }
 
 impl Proposals {
@@ -93,6 +97,7 @@ impl Proposals {
             waiting_bytes: 0,
             pending: BTreeMap::new(),
             pending_bytes: 0,
+            kept_bytes: 0,
             abandoned: 0,
             leadership: None,
             lost: BTreeMap::new(),
@@ -109,6 +114,26 @@ impl Proposals {
         self.waiting.push_back(Waiting { request, deadline, before: u64::MAX, proposal });
     }
 
+    /// Takes a write ahead of all that wait.
+    pub(crate) fn push_first(&mut self, request: RequestId, proposal: Proposal, deadline: u64) {
+        self.waiting_bytes += proposal.bytes();
+        self.waiting.push_front(Waiting { request, deadline, before: 0, proposal });
+    }
+
+    /// Returns the first write that waits.
+    pub(crate) fn first(&self) -> Option<&Proposal> {
+        self.waiting.front().map(|first| &first.proposal)
+    }
+
+    /// Removes that write, and returns its request and its deadline.
+    pub(crate) fn remove_first(&mut self) -> Option<(RequestId, u64)> {
+        self.pop().map(|first| (first.request, first.deadline))
+    }
+
+    fn pop(&mut self) -> Option<Waiting> {
+        self.waiting.pop_front().inspect(|first| self.waiting_bytes -= first.proposal.bytes())
+    }
+
     /// Bytes of the writes that wait for a leader.
     pub(crate) fn waiting_bytes(&self) -> usize {
         self.waiting_bytes
@@ -121,47 +146,47 @@ impl Proposals {
 
     /// Whether this leader is to be given something now.
     pub(crate) fn is_waiting(&self, leader: NodeId, term: Term) -> bool {
-        let has_room = self.pending_bytes < self.window_of(leader);
+        let has_room = self.pending_bytes + self.kept_bytes < self.window_of(leader);
         !self.waiting.is_empty() && has_room && self.refused_by != Some((leader, term))
     }
 
     /// Hands out those that wait, as far as this leader is to be given them now: from now on its log
     /// decides about them.
-    pub(crate) fn take_waiting(&mut self, leader: NodeId, term: Term) -> Vec<Bytes> {
+    ///
+    /// `admit` gets each write, and the number and the bytes of those in flight. It returns the bytes
+    /// that the write keeps, or `None` if it must wait.
+    pub(crate) fn take_waiting(
+        &mut self,
+        leader: NodeId,
+        term: Term,
+        admit: impl Fn(&Proposal, (usize, usize)) -> Option<usize>,
+    ) -> Vec<Bytes> {
         let leadership = (leader, term);
         assert!(self.leadership == Some(leadership), "only who leads is given something");
-        let (mut bytes, bytes_max) = (self.pending_bytes, self.window_of(leader));
-        let fits = |waiting: &&Waiting| {
-            let has_room = bytes < bytes_max;
-            bytes += waiting.proposal.bytes();
-            has_room
-        };
-        let count = self.waiting.iter().take_while(fits).count();
-        let (member, boot_id) = (self.member, self.boot_id);
-        let hand_out = |Waiting { request, deadline, proposal, .. }: Waiting| {
-            self.waiting_bytes -= proposal.bytes();
+        let mut taken = Vec::new();
+        while let bytes = self.pending_bytes + self.kept_bytes
+            && bytes < self.window_of(leader)
+            && let Some(kept) = self.first().and_then(|it| admit(it, (self.pending.len(), bytes)))
+            && let Some(Waiting { request, deadline, proposal, .. }) = self.pop()
+        {
             self.pending_bytes += proposal.bytes();
-            self.last_sequence += 1;
-            let sequence = self.last_sequence;
-            let (kind, physical) = (proposal.kind(), proposal.physical);
-            let encoded = proposal.encode(Origin { member, boot_id, sequence });
-            let request = Some(request);
-            let handed = encoded.clone();
-            self.pending.insert(
-                sequence,
-                Pending {
-                    request,
-                    deadline,
-                    physical,
-                    is_repeated: false,
-                    leadership,
-                    kind,
-                    encoded,
-                },
-            );
-            handed
-        };
-        self.waiting.drain(..count).map(hand_out).collect()
+            self.kept_bytes += kept;
+            let (kind, physical, origin) = (proposal.kind(), proposal.physical, self.next_origin());
+            let (request, is_repeated, encoded) = (Some(request), false, proposal.encode(origin));
+            taken.push(encoded.clone());
+            let pending = Pending {
+                request,
+                deadline,
+                physical,
+                is_repeated,
+                leadership,
+                kind,
+                encoded,
+                kept,
+            };
+            self.pending.insert(origin.sequence, pending);
+        }
+        taken
     }
 
     /// Names a request that no client waits for.
@@ -209,6 +234,7 @@ impl Proposals {
         let pending = ours.then(|| self.pending.remove(&origin.sequence)).flatten()?;
         self.abandoned -= usize::from(pending.request.is_none());
         self.pending_bytes -= pending.encoded.len();
+        self.kept_bytes -= pending.kept;
         self.window = WINDOW_MAX.min(self.window + pending.encoded.len());
         self.refused_by = None;
         Some(pending)
@@ -288,7 +314,8 @@ impl Proposals {
         }
         let handed_before = self.waiting.partition_point(|waiting| waiting.before < u64::MAX);
         let mut again: Vec<Waiting> = self.waiting.drain(..handed_before).collect();
-        for (before, Pending { request, deadline, physical, kind, encoded, .. }) in lost {
+        for (before, Pending { request, deadline, physical, kind, encoded, kept, .. }) in lost {
+            self.kept_bytes -= kept;
             self.pending_bytes -= encoded.len();
             let Some(request) = request else {
                 self.abandoned -= 1;
@@ -318,6 +345,7 @@ impl Proposals {
             let over = given_up || pending.deadline <= now;
             if over {
                 self.pending_bytes -= pending.encoded.len();
+                self.kept_bytes -= pending.kept;
                 self.abandoned -= usize::from(pending.request.is_none());
                 let leads = Some(pending.leadership) == self.leadership;
                 let reply = if leads { Reply::TimedOut } else { Reply::OutcomeUnknown };
@@ -331,7 +359,7 @@ impl Proposals {
     /// Gives up the writes whose outcome the log decides: this member will not see all of it. Returns those that
     /// somebody waits for.
     pub(crate) fn take_pending(&mut self) -> Vec<RequestId> {
-        (self.pending_bytes, self.abandoned) = (0, 0);
+        (self.pending_bytes, self.kept_bytes, self.abandoned) = (0, 0, 0);
         let pending = std::mem::take(&mut self.pending);
         pending.into_values().filter_map(|pending| pending.request).collect()
     }
@@ -392,8 +420,11 @@ mod tests {
         proposals.lead(Some(leader), term, 0);
         let forward = |proposals: &mut Proposals| {
             let is_waiting = proposals.is_waiting(leader, term);
-            let encoded =
-                if is_waiting { proposals.take_waiting(leader, term) } else { Vec::new() };
+            let encoded = if is_waiting {
+                proposals.take_waiting(leader, term, |_, _| Some(0))
+            } else {
+                Vec::new()
+            };
             let origin = |encoded| Header::decode(encoded).expect("known").0.origin;
             encoded.iter().map(origin).collect::<Vec<Origin>>()
         };
@@ -431,14 +462,14 @@ mod tests {
         proposals.lead(Some(leader), term, 0);
         // A blip of the connection: one forward was not sent.
         proposals.push(RequestId(0), Proposal::encoded(RequestKind::Put, &write), 1000);
-        let sent = proposals.take_waiting(leader, term);
+        let sent = proposals.take_waiting(leader, term, |_, _| Some(0));
         let sequence = Header::decode(&sent[0]).expect("known").0.origin.sequence;
         proposals.not_sent(leader, boot_id, &[sequence]);
         proposals.tick();
         for number in 1..7 {
             proposals.push(RequestId(number), Proposal::encoded(RequestKind::Put, &write), 1000);
         }
-        assert_eq!(proposals.take_waiting(leader, term).len(), 7);
+        assert_eq!(proposals.take_waiting(leader, term, |_, _| Some(0)).len(), 7);
         // These are lost with the next blip, and their clients give up.
         proposals.cancel(&(0..7).map(RequestId).collect());
         // The next connection, which is well.
@@ -469,7 +500,7 @@ mod tests {
             );
         };
         (0..MANY).for_each(|number| push(&mut proposals, number));
-        assert_eq!(proposals.take_waiting(leader, term).len() as u64, MANY);
+        assert_eq!(proposals.take_waiting(leader, term, |_, _| Some(0)).len() as u64, MANY);
         proposals.lead(None, term, 1000);
         (MANY..2 * MANY).for_each(|number| push(&mut proposals, number));
         proposals.cancel(&BTreeSet::from([RequestId(7)]));

@@ -13,7 +13,7 @@ pub enum DiskLevel {
     Ample,
     /// The member keeps one checkpoint and as little log as possible.
     Low,
-    /// Writes wait, because a checkpoint may free space in a moment.
+    /// Writes that add data wait, because a checkpoint may free space in a moment.
     Short,
     /// Writes that add data are refused, and the member raises NOSPACE.
     Full,
@@ -102,8 +102,9 @@ impl DiskPressure {
     pub(crate) fn write_window(&self) -> usize {
         let bytes = match self.level {
             DiskLevel::Ample | DiskLevel::Low => (self.margin - self.reserve_bytes / 2) / 2 + 1,
-            DiskLevel::Short => 0,
-            DiskLevel::Full | DiskLevel::Exhausted => self.reserve_bytes / 32 + 1,
+            DiskLevel::Short | DiskLevel::Full | DiskLevel::Exhausted => {
+                self.reserve_bytes / 32 + 1
+            }
         };
         usize::try_from(bytes).unwrap_or(usize::MAX)
     }

@@ -3,5 +3,6 @@
 
 pub(crate) mod auto_compaction;
 pub(crate) mod disk;
+pub(crate) mod growth;
 pub(crate) mod quota;
 pub(crate) mod shortage;

@@ -11,6 +11,11 @@ pub(crate) struct Committed {
 }
 
 impl Committed {
+    /// Returns the next entry.
+    pub(crate) fn front(&self) -> Option<&Entry> {
+        self.entries.front()
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }

@@ -26,7 +26,8 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use proto::etcdserverpb::LeaseRevokeRequest;
 use raft::NodeId;
 use std::fmt;
-use store::LeaseId;
+use store::{LeaseId, Orders};
+use wire::log::ValueOrders;
 
 /// The layout of anonymous requests.
 const LAYOUT: u8 = 1;
@@ -129,6 +130,17 @@ impl Proposal {
         self
     }
 
+    /// Adds the orders of a transaction's compares, if it has any and a log of this level may hold them.
+    pub fn with_orders(mut self, orders: &Orders, level: FeatureLevel) -> Proposal {
+        if !orders.is_empty() && level >= RequestKind::TxnWithOrders.level() {
+            // The last field of a number counts, so a client cannot supply its own.
+            let orders = ValueOrders { orders: orders.encode().into() };
+            self.buffer.put_slice(&prost::Message::encode_to_vec(&orders));
+            self.kind = RequestKind::TxnWithOrders;
+        }
+        self
+    }
+
     /// Returns the kind of the request.
     pub fn kind(&self) -> RequestKind {
         self.kind
@@ -145,7 +157,7 @@ impl Proposal {
     }
 
     /// Returns the request.
-    pub(crate) fn request(&self) -> &[u8] {
+    pub fn request(&self) -> &[u8] {
         let header_bytes = u16::from_le_bytes([self.buffer[2], self.buffer[3]]);
         &self.buffer[HEADER_BYTES.max(header_bytes.into())..]
     }
@@ -212,6 +224,13 @@ impl Actor {
             },
         }
     }
+}
+
+/// Returns the orders that an entry has.
+pub(crate) fn orders_of(entry: &Bytes) -> Orders {
+    let decoded = Header::decode(entry).ok().filter(|it| it.0.kind == RequestKind::TxnWithOrders);
+    let orders: Option<ValueOrders> = decoded.and_then(|(_, body)| parse(body).ok());
+    orders.map(|it| Orders::decode(&it.orders)).unwrap_or_default()
 }
 
 /// Returns the lease that an entry revokes, if it does.

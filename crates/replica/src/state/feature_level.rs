@@ -24,6 +24,7 @@
 //! | 13 | quotas of prefixes, and rates of users |
 //! | 14 | the same; long values are separate from their records, and may leave memory |
 //! | 15 | steps of following another cluster, and fences |
+//! | 16 | transactions with the orders of the values that they compare |
 
 use store::CostLimits;
 
@@ -35,7 +36,7 @@ impl FeatureLevel {
     /// The level at which every log starts.
     pub const FIRST: FeatureLevel = FeatureLevel(1);
     /// The highest level that this release supports.
-    pub const LATEST: FeatureLevel = FeatureLevel(15);
+    pub const LATEST: FeatureLevel = FeatureLevel(16);
     /// Since this level entries may have layout 2.
     pub(crate) const CALLERS: FeatureLevel = FeatureLevel(2);
     /// Since this level all members can take a checkpoint of another one, so logs may be cut.
@@ -76,6 +77,8 @@ impl FeatureLevel {
     pub const SEPARATE_VALUES: FeatureLevel = FeatureLevel(14);
     /// Since this level a cluster may follow another, or be fenced.
     pub const FOLLOWING: FeatureLevel = FeatureLevel(15);
+    /// Since this level entries may have the orders of values, and a manifest may lack values.
+    pub const MISSING_VALUES: FeatureLevel = FeatureLevel(16);
 
     /// Returns the limits of a command's cost at this level, given those of one step.
     pub fn cost_limits(self, one_step: CostLimits) -> CostLimits {

@@ -142,6 +142,8 @@ request_kinds! {
     SetRates = 15, SHARING, Any, Cluster, ClusterCommand::SetRates;
     /// `raftkv.log.v1.FollowChange`: a step of following another cluster, or of being followed.
     Follow = 16, FOLLOWING, Any, Following, |it: FollowChange| it.step.ok_or(Malformed);
+    /// `etcdserverpb.TxnRequest`, followed by `raftkv.log.v1.ValueOrders`.
+    TxnWithOrders = 17, MISSING_VALUES, Any, Store, |request| Command::Txn(txn(request));
 }
 
 /// The members that may propose a kind.

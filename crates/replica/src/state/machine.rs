@@ -4,7 +4,7 @@ use crate::reply::{AlarmKind, Reply};
 use crate::state::auth::{Action, Actor, AuthRefusal, LeaseChecks};
 use crate::state::cluster::members::{Member, Members};
 use crate::state::cluster::{ClusterCommand, ClusterState};
-use crate::state::entry::{Header, Origin, is_of_level, revoked_lease};
+use crate::state::entry::{Header, Origin, is_of_level, orders_of, revoked_lease};
 use crate::state::feature_level::FeatureLevel;
 use crate::state::frozen::FrozenState;
 use crate::state::kind::{Part, RequestKind};
@@ -328,7 +328,7 @@ impl StateMachine {
     pub(crate) fn replay(&mut self, entry: &Entry) -> io::Result<()> {
         self.apply(entry, |_| false)?;
         while self.is_applying() {
-            self.store.supply_now()?;
+            self.store.supply_now(orders_of(&entry.payload))?;
             self.resume(entry);
         }
         if self.is_sweeping {

@@ -6,7 +6,7 @@ use crate::node::health::{describe, summary, tolerated_failures};
 use crate::node::shared::Shared;
 use crate::node::threads::pending_requests;
 use proto::members::{HealthReport, HealthRequest, MemberHealth};
-use raft::Index;
+use raft::{Index, NodeId};
 use replica::{Ailment, Input, ReadState, Reply};
 use std::sync::Arc;
 use tokio::time::{Instant, timeout_at};
@@ -23,14 +23,15 @@ impl Shared {
         self: Arc<Self>,
         request: HealthRequest,
     ) -> Result<HealthReport, Status> {
-        let since = if request.verify { self.test_cluster().await } else { Index(0) };
+        let since = if request.verify { self.test_cluster(None).await } else { Index(0) };
         let state = self.published.load();
         Ok(report(&state, since, self.needs_source(&state)))
     }
 
     /// Commits a test entry, and waits until the members have reported it to each other. Returns an
     /// index that is not below the entry's, or one that no member reaches if it was not committed.
-    async fn test_cluster(&self) -> Index {
+    /// It does not wait for a member that is `leaving`.
+    pub(super) async fn test_cluster(&self, leaving: Option<NodeId>) -> Index {
         // The last space of a full disk is kept for elections.
         if self.ailment() == Some(Ailment::DiskFull) {
             return Index(u64::MAX);
@@ -44,8 +45,18 @@ impl Shared {
             return Index(u64::MAX);
         }
         let since = self.published.load().status.applied;
-        let is_confirmed =
-            |state: &ReadState| state.cluster_health(since) == state.cluster_health(Index(0));
+        let findings = |state: &ReadState, since| {
+            let staying = state
+                .cluster_health(since)
+                .members
+                .into_iter()
+                .filter(|(id, _)| Some(*id) != leaving);
+            Vec::from_iter(staying.map(|(_, mut member)| {
+                member.cut_off_from.retain(|id| Some(*id) != leaving);
+                (member.ailment, member.cut_off_from)
+            }))
+        };
+        let is_confirmed = |state: &ReadState| findings(state, since) == findings(state, Index(0));
         while !is_confirmed(&self.published.load()) && Instant::now() < deadline {
             tokio::time::sleep(VERIFY_POLL_INTERVAL).await;
         }

@@ -92,7 +92,7 @@ impl Shared {
             }),
             other => Err(unexpected(&other)),
         };
-        after_check(self, call, check, move |service, call| {
+        after_check(self, call, (proposal, check), move |service, call, proposal| {
             service.propose(call, proposal, answer)
         });
     }
@@ -132,7 +132,7 @@ impl Shared {
                 other => Err(unexpected(&other)),
             };
             let check = self.value_check(&caller.actor, &Command::Txn(txn));
-            return after_check(self, call, check, move |service, call| {
+            return after_check(self, call, (proposal, check), move |service, call, proposal| {
                 service.propose_costly(call, proposal, cost, answer)
             });
         }

@@ -6,7 +6,7 @@ use crate::base::fair_queue::Holder;
 use crate::base::workers::Length;
 use crate::node::shared::Shared;
 use crate::rpc::call::{Call, Responses, status};
-use replica::{Action, Actor};
+use replica::{Action, Actor, Proposal};
 use std::sync::Arc;
 use store::{Command, HasValues, Purpose, Unreadable, ValueRequest};
 use tonic::Status;
@@ -66,21 +66,23 @@ pub(super) async fn read_for_member<T: HasValues + Send + 'static>(
     readers.run(Holder::default(), Length::Long, read).await.map_err(status::unreadable)
 }
 
-/// Calls `propose` unless the `check` finds a value that cannot be read. Every member would wait for
-/// that value, and apply nothing else.
+/// Calls `propose` with the proposal and the orders that the `check` finds, unless a value cannot be read.
 #[inline]
 pub(super) fn after_check(
     service: &Arc<Shared>,
     call: Call,
-    check: Option<ValueRequest>,
-    propose: impl FnOnce(&Arc<Shared>, Call) + Send + 'static,
+    (proposal, check): (Result<Proposal, Status>, Option<ValueRequest>),
+    propose: impl FnOnce(&Arc<Shared>, Call, Result<Proposal, Status>) + Send + 'static,
 ) {
-    let Some(check) = check else { return propose(service, call) };
+    let Some(check) = check else { return propose(service, call, proposal) };
     let checked = call
         .budget
         .on_disk(Purpose::Scan, move |_| check.check().map_err(|it| status::refused(&it)));
     let service = Arc::clone(service);
-    call.after(checked, move |call, ()| propose(&service, call));
+    call.after(checked, move |call, orders| {
+        let level = service.published.load().cluster.feature_level;
+        propose(&service, call, proposal.map(|it| it.with_orders(&orders, level)));
+    });
 }
 
 impl Shared {

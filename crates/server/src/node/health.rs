@@ -5,11 +5,11 @@ use crate::base::limits::{HEALTH_LOG_POLLS, HEALTH_POLL_INTERVAL};
 use crate::node::shared::Shared;
 use crate::node::space::alarm_type;
 use raft::{Index, NodeId};
-use replica::{Ailment, ClusterHealth, ReadState};
+use replica::{Ailment, ClusterHealth, Impairment, ReadState};
 use std::sync::Arc;
 use tracing::{info, warn};
 
-/// The words for an ailment.
+/// The words for an ailment or an impairment.
 pub struct Description {
     /// The name in metrics and responses. Programs match it, so it never changes.
     pub name: &'static str,
@@ -58,6 +58,16 @@ pub fn describe(ailment: Ailment) -> Description {
     Description { name, cause, advice }
 }
 
+pub fn describe_impairment(impairment: Impairment) -> Description {
+    let (name, cause) = match impairment {
+        Impairment::DiskSlow => ("disk_slow", "its disk is slow"),
+        Impairment::CheckpointsFail => ("checkpoints_fail", "it cannot write a checkpoint"),
+        Impairment::ValuesLost => ("values_lost", "it has values that it cannot read"),
+        Impairment::EntryBlocked => ("entry_blocked", "it cannot apply its next entry"),
+    };
+    Description { name, cause, advice: "" }
+}
+
 impl Shared {
     /// Returns this member's verdict on itself.
     pub fn ailment(&self) -> Option<Ailment> {
@@ -90,6 +100,8 @@ fn problems(state: &ReadState, health: &ClusterHealth) -> Vec<String> {
     for (id, member) in &health.members {
         let name = name_of(state, *id);
         problems.extend(member.ailment.map(|it| format!("{name}: {}", describe(it).cause)));
+        let impairments = Impairment::ALL.into_iter().filter(|it| member.impairments.contains(*it));
+        problems.extend(impairments.map(|it| format!("{name}: {}", describe_impairment(it).cause)));
         for other in member.cut_off_from.range(id..) {
             problems.push(format!("{name} and {} do not reach each other", name_of(state, *other)));
         }
@@ -104,7 +116,7 @@ fn name_of(state: &ReadState, id: NodeId) -> String {
 
 /// Logs the changes of this member's health, and those of the cluster's while it leads.
 pub async fn log_changes(member: Arc<Shared>) {
-    let (mut ailment, mut is_pacing) = (None, false);
+    let (mut ailment, mut is_pacing, mut handover) = (None, false, None);
     let (mut logged, mut pending, mut polls) = (Vec::new(), Vec::new(), 0);
     loop {
         tokio::time::sleep(HEALTH_POLL_INTERVAL).await;
@@ -120,6 +132,14 @@ pub async fn log_changes(member: Arc<Shared>) {
             (false, true) => info!("slowing writes, so that a member that is behind can catch up"),
             (true, false) => info!("writes run at full speed again"),
             _ => {}
+        }
+        if std::mem::replace(&mut handover, state.last_handover) != handover
+            && let Some((_, to)) = handover
+        {
+            info!(
+                to = name_of(&state, to),
+                "offered the leadership to a member that has a higher --leader-priority, or reaches the source"
+            );
         }
         if state.status.leader != Some(state.status.id) {
             logged.clear();

@@ -37,11 +37,17 @@ pub struct Write {
     body: Vec<u8>,
     /// Whether a compaction is answered only after its sweep.
     pub(crate) is_physical: bool,
+    pub(crate) orders: store::Orders,
 }
 
 impl Write {
     pub(crate) fn new(kind: RequestKind, request: &impl prost::Message) -> Write {
-        Write { kind, body: request.encode_to_vec(), is_physical: false }
+        Write {
+            kind,
+            body: request.encode_to_vec(),
+            is_physical: false,
+            orders: store::Orders::default(),
+        }
     }
 }
 
@@ -166,13 +172,16 @@ impl Cluster {
         actor: &Actor,
         write: Write,
     ) -> RequestId {
-        let Write { kind, body, is_physical } = write;
+        let Write { kind, body, is_physical, orders } = write;
+        let level = self
+            .process(member)
+            .map_or(replica::FeatureLevel::FIRST, |it| it.published.cluster.feature_level);
+        let checked = Proposal::encoded_for(actor, kind, &body).with_orders(&orders, level);
         let request = self.request(member, purpose);
         let pending = self.requests.pending.get_mut(&request).expect("it was just added");
         pending.is_physical = is_physical;
-        pending.fingerprint = Some(fingerprint(member, actor, kind, &body));
-        let proposal = Proposal::encoded_for(actor, kind, &body);
-        let proposal = if is_physical { proposal.physical() } else { proposal };
+        pending.fingerprint = Some(fingerprint(member, actor, checked.kind(), checked.request()));
+        let proposal = if is_physical { checked.physical() } else { checked };
         self.push(member, Input::Propose { request, proposal });
         request
     }

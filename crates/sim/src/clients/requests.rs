@@ -12,7 +12,7 @@ use store::{Outcome, Refusal};
 
 impl Cluster {
     pub(crate) fn on_next(&mut self, client: u32) {
-        if !self.faults.is_active() && !self.is_healthy {
+        if !self.faults.is_active() && !self.is_healthy && !self.is_loaded {
             return;
         }
         let asking = self.clients.ask(client, self.events.now());
@@ -51,11 +51,29 @@ impl Cluster {
                 let request = self.request(member, Purpose::Operation(operation));
                 self.push(member, Input::Read { request });
             }
-            Route::Propose(write) => {
+            Route::Propose(mut write) => {
+                match self.check_write(member, operation) {
+                    Some(orders) => write.orders = orders,
+                    None => return self.tell(operation, ClientOutcome::Nothing),
+                }
                 let actor = if is_of_phase { self.auth.root() } else { self.draw_actor() };
                 self.propose(member, Purpose::Operation(operation), &actor, write);
             }
         }
+    }
+
+    /// Reads the values of a write before it is proposed, as the server does. `None` if that fails.
+    fn check_write(&mut self, member: NodeId, operation: usize) -> Option<store::Orders> {
+        let Request::Command(command) = &self.clients.operation(operation).request else {
+            return None;
+        };
+        let Some(check) = self.process(member)?.published.view.value_check(command) else {
+            return Some(store::Orders::default());
+        };
+        self.read_values(member, || match check.check() {
+            Err(Refusal::Unreadable(error)) => Err(*error),
+            checked => Ok(checked.expect("no write compares too many bytes")),
+        })
     }
 
     fn note_request(&mut self, member: NodeId, route: &Route) {

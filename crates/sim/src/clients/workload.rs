@@ -41,7 +41,7 @@ struct Client {
 
 /// A request as it travels.
 #[derive(Clone, Debug)]
-enum Wire {
+pub(crate) enum Wire {
     Put(pb::PutRequest),
     DeleteRange(pb::DeleteRangeRequest),
     Txn(pb::TxnRequest),
@@ -193,7 +193,13 @@ impl Clients {
         self.begin(0, member, Wire::Put(put), now)
     }
 
-    fn begin(&mut self, client: u32, member: NodeId, wire: Wire, now: Micros) -> ClientRequest {
+    pub(crate) fn begin(
+        &mut self,
+        client: u32,
+        member: NodeId,
+        wire: Wire,
+        now: Micros,
+    ) -> ClientRequest {
         let operation = self.history.len();
         let (request, route) = wire.to_request();
         let void = matches!(route, Route::Local);

@@ -38,7 +38,7 @@ impl Cluster {
     /// Draws the time that work at the checkpoints takes: it may be done before a write of the log that was asked
     /// for earlier.
     fn checkpoint_time(&mut self, id: NodeId) -> Micros {
-        if self.timing.one_in(3) { 1 } else { 3 * self.disk_time(id) }
+        self.machine(id).sync_time + if self.timing.one_in(3) { 1 } else { 3 * self.disk_time(id) }
     }
 
     /// Carries out work at the checkpoints. It happens in one moment, unless the process dies in it.
@@ -73,7 +73,7 @@ impl Cluster {
             failed.is_none() || may_fail,
             "n{id}: a sound disk takes no checkpoint: {failed:?}"
         );
-        let event = done.unwrap_or(Some(CheckpointEvent::GivenUp));
+        let event = done.unwrap_or_else(|error| Some(CheckpointEvent::Failed(error.kind())));
         if !process.checkpoint_work.is_empty() {
             self.events.add(takes, Event::Checkpointed(id, boot));
         }
@@ -138,7 +138,7 @@ impl Cluster {
                 );
                 self.marks.sometimes(Mark::CheckpointMisfits, true);
             }
-            CheckpointEvent::GivenUp => {}
+            CheckpointEvent::GivenUp | CheckpointEvent::Failed(_) => {}
         }
     }
 

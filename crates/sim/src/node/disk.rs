@@ -11,6 +11,9 @@ use replica::{Input, NodeEvent};
 impl Cluster {
     /// Begins a write of all that is queued, if the disk thread is free.
     pub(crate) fn begin_write(&mut self, id: NodeId) {
+        if self.machine(id).syncing_until > self.events.now() {
+            return;
+        }
         let Some(process) = &mut self.machine(id).process else { return };
         if !process.begin_write() {
             return;
@@ -60,7 +63,9 @@ impl Cluster {
         }
         let (oldest, newest) = process.writer.storage().segment_numbers();
         let had_lied = disk.had_silent_fault();
+        let syncs = disk.consecutive_syncs();
         let finished = process.finish_write();
+        let syncs = disk.consecutive_syncs() - syncs;
         let lied = disk.had_silent_fault() && !had_lied;
         let (oldest_now, newest_now) = process.writer.storage().segment_numbers();
         let (has_more, is_cut) = (newest_now > newest, oldest_now > oldest);
@@ -77,7 +82,7 @@ impl Cluster {
         self.marks.sometimes(Mark::LogWaitsForSpace, is_blocked);
         match finished {
             Ok(done) if is_blocked && done.persisted.is_none() => {}
-            Ok(done) => self.on_done(id, done, lied),
+            Ok(done) => self.on_done(id, done, lied, syncs),
             Err(error) => return self.disk_failed(id, &error),
         }
         if is_blocked {
@@ -88,16 +93,16 @@ impl Cluster {
         }
     }
 
-    /// Has a member measure its disk's space, and again soon as long as that is limited. With
-    /// priorities it always continues, because a member whose disk is silent never gets to lead.
+    /// Has a member measure its disk's space, and again soon as long as that is limited. It
+    /// always continues where health matters, because a silent disk counts as stalled.
     pub(crate) fn on_measure(&mut self, id: NodeId, boot: u64) {
         let (now, interval) = (self.events.now(), self.scenario.members.election() / 5);
-        let has_priorities = self.scenario.has_priorities;
+        let (needs_health, sync_time) = (self.needs_health, self.machine(id).sync_time);
         let Machine { process: Some(process), disk, .. } = self.machine(id) else { return };
         if process.boot != boot {
             return;
         }
-        let repeats = has_priorities || disk.has_limited_capacity() || process.writer.is_blocked();
+        let repeats = needs_health || disk.has_limited_capacity() || process.writer.is_blocked();
         let is_next = repeats && process.measure_at <= now;
         if is_next {
             process.measure_at = now + interval;
@@ -105,6 +110,9 @@ impl Cluster {
         match process.writer.measure_space() {
             Ok(input) => self.push(id, input),
             Err(error) => return self.disk_failed(id, &error),
+        }
+        if is_next && sync_time > 0 {
+            self.push(id, Input::DiskProbed(std::time::Duration::from_micros(sync_time)));
         }
         if is_next {
             self.events.add(interval, Event::Measure(id, boot));
@@ -134,7 +142,7 @@ impl Cluster {
     }
 
     /// Writes are done, as far as the disk says; it `lied` if it did one of them wrong.
-    fn on_done(&mut self, id: NodeId, done: Done, lied: bool) {
+    fn on_done(&mut self, id: NodeId, done: Done, lied: bool, syncs: u64) {
         let now = self.events.now();
         let machine = self.machine(id);
         let is_late = |write: &crate::node::expected_log::Write| {
@@ -157,6 +165,13 @@ impl Cluster {
             self.trace.line(now, || format!("n{id} {}", write.persist));
         }
         if let Some(persisted) = done.persisted {
+            let takes = syncs * self.machine(id).sync_time;
+            if takes > 0
+                && let Some(boot) = self.process(id).map(|process| process.boot)
+            {
+                self.machine(id).syncing_until = now + takes;
+                return self.events.add(takes, Event::Synced(id, boot, Box::new(persisted)));
+            }
             self.push_event(id, NodeEvent::Persisted(persisted));
         }
         self.begin_write(id);
@@ -164,6 +179,13 @@ impl Cluster {
             self.process(id).filter(|process| !process.has_node()).map(|process| process.boot)
         {
             self.events.add(0, Event::Stop(id, boot));
+        }
+    }
+
+    pub(crate) fn on_synced(&mut self, id: NodeId, boot: u64, persisted: replica::Persisted) {
+        if self.machine(id).process(boot).is_some() {
+            self.push_event(id, NodeEvent::Persisted(persisted));
+            self.begin_write(id);
         }
     }
 

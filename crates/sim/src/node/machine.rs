@@ -39,6 +39,10 @@ pub struct Machine {
     pub starved_until: Micros,
     /// The disk is slow until then.
     pub slow_until: Micros,
+    /// The time that each sync takes, if the disk is slow for good.
+    pub sync_time: Micros,
+    /// The end of the syncs of the last write.
+    pub syncing_until: Micros,
     /// The disk does nothing until then.
     pub hung_until: Micros,
     /// Whether the last process ended in good order.
@@ -111,6 +115,8 @@ impl Machine {
             paused_until: 0,
             starved_until: 0,
             slow_until: 0,
+            sync_time: 0,
+            syncing_until: 0,
             hung_until: 0,
             stopped: false,
             next_checkpoint_fails: false,
@@ -266,7 +272,7 @@ impl Machine {
             self.interrupted = process.current;
         }
         // A process that died paused is not continued.
-        (self.paused_until, self.starved_until) = (0, 0);
+        (self.paused_until, self.starved_until, self.syncing_until) = (0, 0, 0);
         if !death.of_power {
             self.disk.process_died();
             return Loss::default();

@@ -77,7 +77,9 @@ impl Cluster {
         let view_of =
             |peer| Some(self.process(peer).filter(|_| reaches(peer))?.published.view.clone());
         let peers = self.ids().into_iter().filter(|peer| *peer != id).map(view_of).collect();
-        let is_helped = self.may_lack_values(id) && (must_succeed || !self.faults.is_active());
+        let is_helped = !self.scenario.is_lasting
+            && self.may_lack_values(id)
+            && (must_succeed || !self.faults.is_active());
         let of_operator = if is_helped { self.all_values() } else { Vec::new() };
         *suppliers.lock().expect("there is one thread") = Suppliers { peers, of_operator };
         let result = work(self);

@@ -41,11 +41,11 @@ impl Cluster {
         self.wait_for(DETECTION_TIME, is_reported, "the leader reports the disk that hangs");
     }
 
-    fn verdict(&self, observer: NodeId) -> Option<ClusterHealth> {
+    pub(super) fn verdict(&self, observer: NodeId) -> Option<ClusterHealth> {
         self.process(observer).map(|process| process.published.cluster_health(Index(0)))
     }
 
-    fn wait_for(&mut self, time: u64, holds: impl Fn(&Cluster) -> bool, what: &str) {
+    pub(super) fn wait_for(&mut self, time: u64, holds: impl Fn(&Cluster) -> bool, what: &str) {
         let end = self.events.now() + time;
         while !holds(self) {
             let verdicts = || self.ids().into_iter().map(|id| self.verdict(id)).collect::<Vec<_>>();

@@ -13,6 +13,7 @@ use crate::marks::Mark;
 use crate::node::process::Death;
 use crate::scenario::{Micros, SECOND};
 use raft::NodeId;
+use replica::Impairment;
 use requests::{delete, get, keep, put};
 
 /// A key below those of the workload, which therefore never changes it.
@@ -45,12 +46,19 @@ impl Cluster {
         let election = self.scenario.members.election();
         let mut slow = self.faults.shuffled(&self.ids());
         slow.truncate(1 + self.faults.rng.below(slow.len() as u64) as usize);
+        let sync_max = election * self.faults.rng.pick(&[1, 1, 1, 3]);
         for id in &slow {
-            self.machine(*id).sync_time = self.faults.rng.between(election / 4, election);
+            self.machine(*id).sync_time = self.faults.rng.between(election / 4, sync_max);
         }
         self.marks.sometimes(Mark::AllDisksSlow, slow.len() == self.ids().len());
         self.gets_done_by_majority();
-        //SLOW
+        // Faster syncs are normal for some disks, whatever the election timeout.
+        slow.retain(|id| self.machine(*id).sync_time > SECOND / 4);
+        for id in slow {
+            self.names(NodeId(1), id, "the slow disk", |_, it| {
+                it.impairments.contains(Impairment::DiskSlow)
+            });
+        }
     }
 
     fn loses_leader_or_link(&mut self) {

@@ -19,6 +19,12 @@ impl Cluster {
         if !self.faults.rng.one_in(4) {
             return;
         }
+        self.needs_health = true;
+        for id in self.ids() {
+            if let Some(boot) = self.process(id).map(|process| process.boot) {
+                self.on_measure(id, boot);
+            }
+        }
         let mut faults = if self.faults.rng.one_in(2) { 0 } else { 1 + self.faults.rng.below(8) };
         let old = self.ids();
         let new = self.nodes.add();

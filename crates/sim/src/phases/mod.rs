@@ -9,13 +9,14 @@ pub(crate) mod full_disk;
 pub(crate) mod heal;
 pub(crate) mod health;
 pub(crate) mod healthy_cluster;
+pub(crate) mod lasting;
 pub(crate) mod leases;
 pub(crate) mod lost_file;
 pub(crate) mod members;
 pub(crate) mod quiesce;
 
 use crate::check::linearizability::Answer;
-use crate::clients::workload::Probe;
+use crate::clients::workload::{ClientRequest, Probe};
 use crate::cluster::{Cluster, Event};
 use crate::digest::Digest;
 use crate::scenario::{Micros, SECOND};
@@ -42,6 +43,7 @@ impl Cluster {
         self.start_faults();
         match self.scenario.churn {
             Some(voters_min) => self.churn(voters_min),
+            None if self.scenario.is_lasting => self.serves_under_lasting_faults(),
             None => self.run_with_first_members(),
         }
         self.check_history();
@@ -114,12 +116,6 @@ impl Cluster {
     /// Asks something of a member. Returns whether that was done.
     pub(crate) fn probe_once(&mut self, member: NodeId, probe: Probe) -> bool {
         let asking = self.clients.probe(member, probe, self.events.now());
-        let operation = asking.operation;
-        self.post(asking);
-        while self.clients.waits_for(operation) {
-            self.let_pass(16);
-        }
-        let answer = &self.clients.operation(operation).answer;
         // What is to be compacted may have been meanwhile, by a client that has given up.
         let is_done = |answer: &Answer| match answer {
             Answer::Refused(refusal) => {
@@ -127,7 +123,17 @@ impl Cluster {
             }
             _ => true,
         };
-        answer.as_ref().is_some_and(is_done)
+        self.response_to(asking).is_some_and(is_done)
+    }
+
+    /// Sends a request, and waits until its client has a response or gives up.
+    fn response_to(&mut self, request: ClientRequest) -> Option<&Answer> {
+        let operation = request.operation;
+        self.post(request);
+        while self.clients.waits_for(operation) {
+            self.let_pass(16);
+        }
+        self.clients.operation(operation).answer.as_ref()
     }
 
     fn have_converged(&self, members: &[NodeId]) -> bool {

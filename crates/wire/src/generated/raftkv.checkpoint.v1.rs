@@ -209,6 +209,19 @@ pub struct Store {
     /// The revision of etcd's record of a bump, or 0. Feature level 15.
     #[prost(int64, tag = "15")]
     pub bump_revision: i64,
+    /// The addresses of the values for which `values` has zeros, because this
+    /// member lacks them. Feature level 16.
+    #[prost(uint64, repeated, tag = "16")]
+    pub lost: ::prost::alloc::vec::Vec<u64>,
+    /// As in `DataFile`, for those values.
+    #[prost(message, repeated, tag = "17")]
+    pub origins: ::prost::alloc::vec::Vec<DataFile>,
+    /// The addresses of lost values, here or in a data file, that a put has kept,
+    /// and for each the address of the version that was written with those bytes.
+    #[prost(uint64, repeated, tag = "18")]
+    pub inherited: ::prost::alloc::vec::Vec<u64>,
+    #[prost(uint64, repeated, tag = "19")]
+    pub inherited_from: ::prost::alloc::vec::Vec<u64>,
 }
 /// The limits of the live keys below a prefix, where 0 stands for none, and their usage.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -400,3 +400,12 @@ pub struct Promote {
     #[prost(message, optional, tag = "3")]
     pub settings: ::core::option::Option<CopiedSettings>,
 }
+/// Follows the bytes of an `etcdserverpb.TxnRequest` in the same entry, and uses
+/// none of its field numbers. Feature level 16.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ValueOrders {
+    /// How stored values compared with the transaction's operands before it was
+    /// proposed, for a member that cannot read one of them.
+    #[prost(bytes = "bytes", tag = "1000")]
+    pub orders: ::prost::bytes::Bytes,
+}

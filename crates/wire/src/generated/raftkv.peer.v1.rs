@@ -265,6 +265,9 @@ pub struct Vitals {
     /// The sender's cluster follows another, and the sender could not copy it.
     #[prost(bool, tag = "8")]
     pub lacks_source: bool,
+    /// Bit n is set if the sender has the impairment with the number n.
+    #[prost(uint32, tag = "9")]
+    pub impairments: u32,
 }
 /// From the leader to a member that has no vote, or that is leaving.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

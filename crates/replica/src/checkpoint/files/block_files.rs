@@ -6,7 +6,7 @@ use crate::checkpoint::files::{CheckpointFiles, UNFINISHED, data_name};
 use crate::checkpoint::work::Pace;
 use bytes::Bytes;
 use std::io;
-use store::{Checkpoint, CheckpointBlock, Moves, ReadError};
+use store::{Checkpoint, CheckpointBlock, Moves};
 use wal::{CheckedWriter, ContentId, Disk};
 use wire::checkpoint::DataFile;
 
@@ -142,10 +142,10 @@ fn values_of(
     for (value, found) in values {
         match found {
             Ok(bytes) => all.push(bytes),
-            Err(error) if !matches!(error.error, ReadError::Corrupt | ReadError::Lost) => {
+            Err(error) if !error.error.is_of_bad_file() => {
                 return Err(error.into());
             }
-            Err(_) if purpose == Purpose::Repair || value.is_known_lost() => {
+            Err(_) if purpose == Purpose::Repair || !value.is_in_file() => {
                 all.push(vec![0; value.stub.len as usize].into());
                 lost.push(value.address);
             }

@@ -24,7 +24,7 @@ const OPENED_VALUE_FILES: usize = 256;
 /// Checks a member's files beside the threads that use them.
 #[derive(Clone)]
 pub struct FileCheck<D: Disk> {
-    log: Reader<D>,
+    pub(super) log: Reader<D>,
     disk: D,
 }
 
@@ -59,6 +59,7 @@ impl<D: Disk> CheckpointFiles<D> {
     /// Has each later checkpoint check the files of the log, too.
     pub(crate) fn check_log_with(&mut self, check: FileCheck<D>) {
         self.log_check = Some(check);
+        self.note_copies();
     }
 
     /// Checks the data files of the checkpoint that is about to be completed. Unless that `repairs`,

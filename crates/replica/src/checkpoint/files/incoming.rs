@@ -238,18 +238,6 @@ impl<D: Disk> CheckpointFiles<D> {
         }
     }
 
-    /// Keeps this member's copies of the values that a peer's checkpoint lacks: the files that have
-    /// them, and the bytes of those that no file has yet.
-    fn keep_lost_values(&mut self, manifest: &mut Manifest, own: &store::View) {
-        manifest.files.iter_mut().for_each(|file| self.note_origins(file));
-        let files = self.kept.last().into_iter().flat_map(|newest| &newest.files);
-        let written = files.flat_map(|file| file.blocks.iter().copied()).max();
-        let lost = manifest.files.iter().flat_map(|file| &file.lost);
-        let unwritten = lost.filter(|at| Some(store::block_of(**at)) > written);
-        self.unwritten_lost
-            .extend(unwritten.filter_map(|at| own.values_for_peer(&[*at])).flatten());
-    }
-
     /// Looks for data files that were here and are damaged. Returns whether there are any.
     fn note_damaged(&mut self, manifest: &Manifest) -> io::Result<bool> {
         let Some(incoming) = &mut self.incoming else { return Ok(false) };

@@ -28,7 +28,8 @@ pub fn corrupt_values<D: Disk>(
     progress: &mut dyn FnMut(u64, u64),
 ) -> io::Result<Vec<CorruptValues>> {
     let cluster = wal::owner(disk).map_err(io::Error::other)?.cluster;
-    let files = newest_readable_manifest(disk, cluster)?.map(|it| it.1.files).unwrap_or_default();
+    let Manifest { files, store, index, .. } =
+        newest_readable_manifest(disk, cluster)?.unwrap_or_default().1;
     let (mut buffer, mut corrupt) = (Vec::new(), Vec::new());
     let (mut done, total) = (0_u64, files.iter().fold(0, |sum, file| file.len.saturating_add(sum)));
     for file in &files {
@@ -37,12 +38,14 @@ pub fn corrupt_values<D: Disk>(
         let name = data_name(file.digest);
         if file.blocks_len > 0
             && (!file.lost.is_empty() || check_file(disk, &name, &mut buffer).is_err())
-            && let Some(mut versions) = stored_versions(disk, file)
+            && let Ok(mut versions) = stored_versions(disk, file, &file.reachable)
         {
             let is_readable = |value: &ValueRef| value.read(Purpose::Rewrite).is_ok();
             versions.retain(|(value, _)| !is_readable(value));
             // A member reads lost values from their origins again.
-            for old in file.origins.iter().filter_map(|it| stored_versions(disk, it)) {
+            for old in
+                file.origins.iter().filter_map(|it| stored_versions(disk, it, &it.reachable).ok())
+            {
                 let intact = old.iter().map(|(value, _)| value).filter(|it| is_readable(it));
                 let intact: BTreeSet<u64> = intact.map(|value| value.address).collect();
                 versions.retain(|(value, _)| !intact.contains(&value.address));
@@ -51,6 +54,10 @@ pub fn corrupt_values<D: Disk>(
                 versions.into_iter().map(|(value, revision)| (value.key, revision)).collect();
             corrupt.push(CorruptValues { file: name, versions });
         }
+    }
+    if let Some(store) = store.filter(|store| !store.lost.is_empty()) {
+        let versions = manifest::remainder(&store).lost_versions();
+        corrupt.push(CorruptValues { file: manifest::name(raft::Index(index)), versions });
     }
     Ok(corrupt)
 }

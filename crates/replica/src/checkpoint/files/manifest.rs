@@ -61,12 +61,14 @@ pub(super) fn encode_store(store: &Checkpoint, digest: u64) -> pb::Store {
         records: remainder.records,
         record_ends: remainder.record_ends,
         values: remainder.values,
+        lost: remainder.lost,
         reachable: remainder.reachable,
         digest,
         memory_bytes: store.memory(),
         leases: remainder.leases.iter().map(|(id, _)| id.0).collect(),
         lease_ttls: remainder.leases.iter().map(|(_, ttl)| *ttl).collect(),
         quotas: remainder.quotas.iter().map(encode_quota).collect(),
+        ..pb::Store::default()
     }
 }
 
@@ -139,6 +141,25 @@ pub(super) fn memory_bytes(manifest: &pb::Manifest) -> u64 {
     if recorded > 0 { recorded } else { files / 2 }
 }
 
+/// Iterates over the addresses of the values that the checkpoint lacks.
+pub(crate) fn lost(manifest: &pb::Manifest) -> impl Iterator<Item = u64> {
+    manifest
+        .files
+        .iter()
+        .flat_map(|file| &file.lost)
+        .chain(manifest.store.iter().flat_map(|store| &store.lost))
+        .copied()
+}
+
+/// Iterates over the files that may have those values.
+pub(super) fn origins(manifest: &pb::Manifest) -> impl Iterator<Item = &pb::DataFile> {
+    manifest
+        .files
+        .iter()
+        .flat_map(|file| &file.origins)
+        .chain(manifest.store.iter().flat_map(|store| &store.origins))
+}
+
 pub(super) fn schedule(manifest: &pb::Manifest) -> Schedule {
     Schedule::decode(manifest.schedule.clone().unwrap_or_default())
 }
@@ -154,6 +175,7 @@ pub(super) fn remainder(store: &pb::Store) -> Remainder {
         records: store.records.clone(),
         record_ends: store.record_ends.clone(),
         values: store.values.clone(),
+        lost: store.lost.clone(),
         reachable: store.reachable,
         leases: store.leases.iter().map(|id| LeaseId(*id)).zip(store.lease_ttls.clone()).collect(),
         quotas: store.quotas.iter().map(decode_quota).collect(),

@@ -1,6 +1,7 @@
 //! The files of checkpoints, beside the log.
 
 mod block_files;
+mod copies;
 #[cfg(test)]
 mod crash_tests;
 mod file_check;
@@ -8,6 +9,7 @@ mod fitting;
 mod incoming;
 mod inspect;
 pub(crate) mod loader;
+mod logged_values;
 pub(crate) mod manifest;
 pub(crate) mod pieces;
 mod value_files;
@@ -22,7 +24,7 @@ use crate::checkpoint::digests::{Divergence, Verdict};
 use crate::checkpoint::files::block_files::Purpose;
 use crate::checkpoint::files::incoming::{ARRIVING, Incoming};
 use crate::checkpoint::files::loader::load;
-use crate::checkpoint::files::value_files::{Origins, ValueFiles, check_blocks};
+use crate::checkpoint::files::value_files::{ValueFiles, check_blocks};
 use crate::checkpoint::work::{CheckpointEvent, CheckpointWork, Pace, Progress, RestoredState};
 use bytes::Bytes;
 use prost::Message as _;
@@ -162,25 +164,13 @@ impl<D: Disk> CheckpointFiles<D> {
                 Err(error) => return Err(in_file(name, &error)),
             }
         }
-        files.note_lost();
+        files.note_copies();
         Ok((files, restored, warnings))
     }
 
     /// Returns the cache of the values in these files.
     pub(crate) fn cache(&self) -> &Arc<store::Cache> {
         &self.values.cache
-    }
-
-    fn note_lost(&mut self) {
-        let files = self.kept.last().into_iter().flat_map(|newest| &newest.files);
-        let lost: Vec<u64> = files.clone().flat_map(|file| &file.lost).copied().collect();
-        self.unwritten_lost.retain(|address, _| lost.contains(address));
-        let origins = Origins {
-            disk: self.disk.clone(),
-            files: files.flat_map(|file| &file.origins).cloned().collect(),
-            unwritten: self.unwritten_lost.clone(),
-        };
-        self.cache().set_lost(lost, Arc::new(origins));
     }
 
     /// Renames the manifests that cannot be used. Until the next checkpoint removes them,
@@ -329,7 +319,7 @@ impl<D: Disk> CheckpointFiles<D> {
         self.kept.insert(place, manifest);
         self.kept.drain(..self.kept.len().saturating_sub(KEPT));
         self.rewritten.retain(|other| manifest::position(other) != position);
-        self.note_lost();
+        self.note_copies();
         self.end_obsolete()?;
         self.remove_unneeded(pace)
     }
@@ -344,7 +334,7 @@ impl<D: Disk> CheckpointFiles<D> {
         needed.extend(self.kept.iter().map(|kept| manifest::name(manifest::position(kept).index)));
         needed.extend(self.pinned.values().flatten().map(|digest| data_name(*digest)));
         needed.extend(self.incoming.iter().map(|_| ARRIVING.to_owned()));
-        let origins = self.kept.iter().flat_map(|kept| &kept.files).flat_map(|file| &file.origins);
+        let origins = self.kept.iter().flat_map(manifest::origins);
         needed.extend(origins.map(|origin| data_name(origin.digest)));
         // A received checkpoint need not be installed, so the store may have all its values elsewhere.
         let is_received = self.kept.last().is_some_and(|newest| newest.is_received);
@@ -506,7 +496,11 @@ fn data_name(digest: u64) -> String {
 
 /// Adds the name of the file to an error, which says as before whether it is damage.
 pub(crate) fn in_file(name: &str, error: &io::Error) -> io::Error {
-    let kind = if is_damage(error) { io::ErrorKind::InvalidData } else { error.kind() };
+    let kind = if is_damage(error) && !wal::is_inaccessible(error) {
+        io::ErrorKind::InvalidData
+    } else {
+        error.kind()
+    };
     io::Error::new(kind, format!("{name}: {error}"))
 }
 

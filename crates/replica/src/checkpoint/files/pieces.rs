@@ -112,7 +112,7 @@ impl<'a, D: Disk> DataFileFetcher<'a, D> {
             }
         }
         // Values that this member has lost may be intact in a source's copy of their old file.
-        for origin in manifest.files.iter().flat_map(|file| &file.origins) {
+        for origin in manifest::origins(manifest) {
             if self.checks_values
                 && check_file(self.disk, &data_name(origin.digest), &mut buffer).is_err()
             {

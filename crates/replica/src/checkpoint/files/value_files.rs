@@ -1,15 +1,15 @@
 //! The data files that have separate values, as the store reads them.
 
+use crate::checkpoint::files::loader::malformed;
 use crate::checkpoint::files::{
     check_file, damaged, data_name, in_file, read_data_file, read_unless_removed,
 };
-use bytes::Bytes;
 use hash64::Hasher;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
-use store::{Cache, PeerValues, Peers, Purpose, ValueFile, ValueRef, ValueSection};
+use store::{Cache, ValueFile, ValueRef, ValueSection};
 use wal::{Disk, DiskFile, is_damage};
 use wire::checkpoint::DataFile;
 
@@ -79,6 +79,7 @@ impl<D: Disk> ValueFile for Handle<D> {
             }
             io::ErrorKind::NotFound => damaged("the file is missing"),
             io::ErrorKind::UnexpectedEof => damaged("the file is truncated"),
+            _ if wal::is_inaccessible(&error) => error,
             _ if is_damage(&error) => damaged(&error.to_string()),
             _ => in_file(&self.name, &error),
         })
@@ -93,40 +94,15 @@ impl<D: Disk> Drop for Handle<D> {
     }
 }
 
-/// The files from which lost values could not be read. The cause may have been temporary.
-pub(super) struct Origins<D: Disk> {
-    pub(super) disk: D,
-    pub(super) files: Vec<DataFile>,
-    /// The lost values that are in memory, by address.
-    pub(super) unwritten: BTreeMap<u64, Bytes>,
-}
-
-impl<D: Disk> Peers for Origins<D> {
-    fn fetch<'a>(&'a self, addresses: &'a [u64]) -> Box<dyn Iterator<Item = PeerValues> + 'a> {
-        let has_block = |file: &&DataFile| {
-            addresses.iter().any(|at| file.blocks.contains(&store::block_of(*at)))
-        };
-        let in_memory =
-            addresses.iter().filter_map(|at| Some((*at, self.unwritten.get(at)?.clone())));
-        let in_files = self.files.iter().filter(has_block).map(|file| {
-            let versions = stored_versions(&self.disk, file).unwrap_or_default().into_iter();
-            let wanted =
-                versions.map(|(value, _)| value).filter(|it| addresses.contains(&it.address));
-            Some(
-                wanted
-                    .filter_map(|it| Some((it.address, it.read(Purpose::Rewrite).ok()?)))
-                    .collect(),
-            )
-        });
-        Box::new([Some(in_memory.collect())].into_iter().chain(in_files))
-    }
-}
-
-/// Returns the separate values of a file, each with its revision; `None` if its blocks are corrupt.
-pub(super) fn stored_versions<D: Disk>(disk: &D, file: &DataFile) -> Option<Vec<(ValueRef, i64)>> {
-    let (section, mut buffer) = (ValueFiles::new(disk.clone()).section(file)?, Vec::new());
-    store::stored_versions(read_blocks(disk, file, &mut buffer).ok()?, &file.reachable, section)
-        .ok()
+/// Returns the separate values of a file's `reachable` records, each with its revision.
+pub(super) fn stored_versions<D: Disk>(
+    disk: &D,
+    file: &DataFile,
+    reachable: &[u64],
+) -> io::Result<Vec<(ValueRef, i64)>> {
+    let Some(section) = ValueFiles::new(disk.clone()).section(file) else { return Ok(Vec::new()) };
+    store::stored_versions(read_blocks(disk, file, &mut Vec::new())?, reachable, section)
+        .map_err(malformed)
 }
 
 /// Returns the hash of a file's blocks. The file's own checksums would mix them with values.

@@ -6,6 +6,7 @@ use crate::checkpoint::files::file_check::{check_data_file, content_id};
 use crate::checkpoint::files::value_files::read_blocks;
 use crate::checkpoint::files::{CheckpointFiles, check_file, damaged, data_name, manifest};
 use crate::checkpoint::work::{CheckpointEvent, Pace, Written};
+use crate::state::feature_level::FeatureLevel;
 use crate::state::frozen::FrozenState;
 use prost::Message as _;
 use raft::Position;
@@ -22,6 +23,11 @@ const SMALL_FILE_PART: u64 = 32;
 /// values stay in memory until it is complete.
 const REWRITTEN_FILES_MAX: u64 = 16;
 
+/// A checkpoint that frees space rewrites a file of which at least this part is no longer needed.
+const WORTHWHILE_PART: u64 = 16;
+/// A repair verifies the values in this many of the newest files, because it removes their other
+/// copies: the older checkpoint and the log.
+const VERIFIED_FILES: usize = 48;
 /// Disk space that a small file takes beyond its content, at most.
 const FILE_OVERHEAD_BYTES: u64 = 32 << 10;
 
@@ -79,6 +85,11 @@ impl<D: Disk> CheckpointFiles<D> {
         if blocks.iter().any(|(_, block)| block.is_known_corrupt()) {
             return Ok(memory_changed(at));
         }
+        if !store.complete_remainder() && cluster.feature_level < FeatureLevel::MISSING_VALUES {
+            return Err(io::Error::other(
+                "a kept value is missing, which an older member could not load",
+            ));
+        }
         let digest = store.digest_of(blocks.iter().map(|(_, block)| *block));
         let mut new = NewFiles::of(&store);
         blocks.iter().for_each(|(_, block)| new.moves.add_if_emptied(block, self.cache()));
@@ -89,8 +100,7 @@ impl<D: Disk> CheckpointFiles<D> {
             Some(Abort::Corrupt(damage)) => return Ok(CheckpointEvent::Damaged(damage)),
             None => {}
         }
-        let NewFiles { mut files, moves, .. } = new;
-        files[kept..].iter_mut().for_each(|file| self.note_origins(file));
+        let NewFiles { files, moves, .. } = new;
         let sum = |files: &[DataFile]| files.iter().map(|file| file.len).sum();
         let (bytes, bytes_in_all) = (sum(&files[kept..]), sum(&files));
         let digests = files.iter().map(|file| file.digest).collect();
@@ -101,7 +111,8 @@ impl<D: Disk> CheckpointFiles<D> {
         let before = self.kept.iter().find(|kept| manifest::position(kept) == at);
         let is_received = is_beyond_log || before.is_some_and(|before| before.is_received);
         let manifest = manifest::encode(self.cluster, (base, &cluster, &schedule), rest, files);
-        let manifest = Manifest { is_received, ..manifest };
+        let mut manifest = Manifest { is_received, ..manifest };
+        self.note_origins(&mut manifest);
         match self.check_presence(&manifest, repairs, pace) {
             Err(error) if is_damage(&error) && !repairs => {
                 return Ok(CheckpointEvent::Damaged(error.to_string()));
@@ -157,21 +168,6 @@ impl<D: Disk> CheckpointFiles<D> {
             return Err(damaged("a rewritten data file is corrupt; check the disk"));
         }
         Ok(None)
-    }
-
-    /// Names the files that had the lost values of a new one, so that they stay.
-    pub(super) fn note_origins(&self, file: &mut DataFile) {
-        let before = self.kept.last().map_or(&[][..], |manifest| &manifest.files);
-        for old in before.iter().filter(|_| !file.lost.is_empty()) {
-            let lost: Vec<&u64> =
-                file.lost.iter().filter(|at| old.blocks.contains(&store::block_of(**at))).collect();
-            let is_origin = lost.iter().any(|at| !old.lost.contains(at));
-            let own = is_origin.then(|| DataFile { origins: Vec::new(), ..old.clone() });
-            file.origins
-                .extend(old.origins.iter().filter(|_| !lost.is_empty()).cloned().chain(own));
-        }
-        let mut seen = BTreeSet::new();
-        file.origins.retain(|origin| seen.insert(origin.digest));
     }
 
     /// Puts a checkpoint that was just written in the place of older ones.
@@ -248,19 +244,20 @@ impl<D: Disk> CheckpointFiles<D> {
             let longest = before.iter().map(|file| file.len).fold(self.file_bytes, u64::max);
             bytes_max = bytes_max.min(longest.max(REWRITTEN_FILES_MAX * self.file_bytes));
         }
-        let sparse = sparse_files(&uses, bytes_max);
+        let sparse = sparse_files(purpose, &uses, bytes_max);
         let can_free_more =
-            !sparse.is_empty() && sparse.len() < sparse_files(&uses, u64::MAX).len();
+            !sparse.is_empty() && sparse.len() < sparse_files(purpose, &uses, u64::MAX).len();
         for (nth, (file, found)) in before.iter().zip(found).enumerate() {
             let of_file = || found.iter().flatten().map(|at| &blocks[*at].1);
             let is_kept = !sparse.contains(&nth)
-                && (purpose != Purpose::Repair || self.survives_repair(file, corrupt, &mut buffer))
+                && (purpose != Purpose::Repair
+                    || self.survives_repair(file, (corrupt, before.len() - nth), &mut buffer))
                 && self.is_read_by(of_file(), file, new);
             let place = if is_kept {
                 let reachable = found.iter().map(|at| at.map_or(0, |at| blocks[at].1.reachable()));
                 let mut kept = DataFile { reachable: reachable.collect(), ..file.clone() };
                 kept.lost.retain(|address| of_file().any(|block| block.needs(*address)));
-                kept.origins.retain(|_| !kept.lost.is_empty());
+
                 new.files.push(kept);
                 Place::Kept
             } else if uses[nth].needed >= self.file_bytes / SMALL_FILE_PART {
@@ -275,17 +272,18 @@ impl<D: Disk> CheckpointFiles<D> {
     }
 
     /// Returns whether a repair may keep a file. Reading all separate values would take minutes, so it
-    /// reads only those in `corrupt` files.
+    /// reads only those in `corrupt` files, and in those of a low `age`.
     fn survives_repair(
         &self,
         file: &DataFile,
-        corrupt: &BTreeSet<u64>,
+        (corrupt, age): (&BTreeSet<u64>, usize),
         buffer: &mut Vec<u8>,
     ) -> bool {
-        if file.blocks_len > 0 && !corrupt.contains(&file.digest) {
+        let is_reported = corrupt.contains(&file.digest);
+        if file.blocks_len > 0 && !is_reported && age > VERIFIED_FILES {
             return check_data_file(&self.disk, content_id(file)).is_ok();
         }
-        file.lost.is_empty() && self.is_intact(file, buffer)
+        (!is_reported || file.lost.is_empty()) && self.is_intact(file, buffer)
     }
 
     /// Returns whether these blocks of a file read their values from it once the `new` checkpoint is
@@ -363,10 +361,11 @@ struct FileUse {
 /// until half of all bytes are.
 ///
 /// Where keys are overwritten at random the first rule suffices, and each byte is written 4/3 times; with a half in its place it
-/// would be twice. The second one bounds the room whatever is overwritten.
+/// would be twice. The second one bounds the room whatever is overwritten. To free space, every file with
+/// a [worthwhile part](WORTHWHILE_PART) is rewritten.
 ///
 /// The needed parts of these files have at most `bytes_max`, because the old files go only afterwards.
-fn sparse_files(files: &[FileUse], mut bytes_max: u64) -> BTreeSet<usize> {
+fn sparse_files(purpose: Purpose, files: &[FileUse], mut bytes_max: u64) -> BTreeSet<usize> {
     let dead_of = |file: &FileUse| file.len.saturating_sub(file.needed);
     let needed: u64 = files.iter().map(|file| file.needed).sum();
     let mut dead: u64 = files.iter().map(dead_of).sum();
@@ -374,7 +373,11 @@ fn sparse_files(files: &[FileUse], mut bytes_max: u64) -> BTreeSet<usize> {
     sparsest.sort_by_key(|(_, file)| 1024 * file.needed / file.len.max(1));
     let mut sparse = BTreeSet::new();
     for (nth, file) in sparsest {
-        if (4 * file.needed < file.len || dead > needed) && file.needed <= bytes_max {
+        let is_worthwhile =
+            purpose == Purpose::Reclaim && dead_of(file) > file.len / WORTHWHILE_PART;
+        if (is_worthwhile || 4 * file.needed < file.len || dead > needed)
+            && file.needed <= bytes_max
+        {
             bytes_max -= file.needed;
             dead -= dead_of(file);
             sparse.insert(nth);
@@ -403,7 +406,7 @@ mod tests {
     #[test]
     fn sparsest_files_are_rewritten_as_far_as_there_is_space() {
         let files = [20, 0, 10, 15].map(|needed| FileUse { len: 100, needed });
-        let sparse = |bytes_max| Vec::from_iter(sparse_files(&files, bytes_max));
+        let sparse = |bytes_max| Vec::from_iter(sparse_files(Purpose::Ordinary, &files, bytes_max));
         assert_eq!([0, 24, 25].map(sparse), [vec![1], vec![1, 2], vec![1, 2, 3]]);
     }
 }

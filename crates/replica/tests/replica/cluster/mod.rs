@@ -288,7 +288,7 @@ impl Cluster {
         }
         for work in outbox.checkpoints {
             let event = match life.checkpoints.carry_out(work, &mut |_| Ok(false)) {
-                Err(error) if wal::is_full(&error) => Some(CheckpointEvent::GivenUp),
+                Err(error) if wal::is_full(&error) => Some(CheckpointEvent::Failed(error.kind())),
                 event => event.unwrap(),
             };
             let Some(mut event) = event else { continue };

@@ -4,12 +4,12 @@ use crate::base::limits::QUOTA_SERIES_MAX;
 use crate::base::os::process_stats::ProcessStats;
 use crate::base::version::{API_VERSION, VERSION};
 use crate::net::connections::shares::Resource;
-use crate::node::health::{describe, tolerated_failures};
+use crate::node::health::{describe, describe_impairment, tolerated_failures};
 use crate::node::shared::Shared;
 use crate::node::space::alarm_type;
 use prometheus::{Counter, Gauge, IntCounterVec, Opts, Registry, TextEncoder};
 use proto::backup::{ArchivedState, State};
-use replica::{Ailment, DiskLevel, ReadState};
+use replica::{Ailment, DiskLevel, Impairment, ReadState};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
@@ -76,6 +76,10 @@ impl Page {
         for ailment in Ailment::OWN {
             let is_current = state.health.own.ailment == Some(ailment);
             self.labelled("raftkv_member_ailment", "1 for the reason why this member is unhealthy.", &[("ailment", describe(ailment).name)], is_current.into());
+        }
+        for impairment in Impairment::ALL {
+            let is_current = state.health.own.impairments.contains(impairment);
+            self.labelled("raftkv_impairment", "1 for each lasting fault with which this member still serves.", &[("impairment", describe_impairment(impairment).name)], is_current.into());
         }
         let failures = tolerated_failures(&state.cluster_health(raft::Index(0)));
         self.labelled("raftkv_tolerated_failures", "Voters that can still fail, as this member sees it; -1 without a working quorum.", &[], failures.into());

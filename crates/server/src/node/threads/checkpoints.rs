@@ -97,7 +97,7 @@ fn run<D: Disk>(
             }
             // The next chunk is asked for after this.
             CheckpointWork::Take(chunk) => pacer.admit_chunk(chunk.bytes.len()),
-            CheckpointWork::Repair(_, damage, _) => {
+            CheckpointWork::Repair(_, damage, _) if !damage.is_empty() => {
                 setup.metrics.disk.repairs.inc();
                 warn!(
                     error = %damage,
@@ -116,8 +116,9 @@ fn run<D: Disk>(
             return;
         }
         let event = done.unwrap_or_else(|error| {
+            let kind = error.kind();
             on_error(setup, error, is_received, &mut is_full);
-            Some(CheckpointEvent::GivenUp)
+            Some(CheckpointEvent::Failed(kind))
         });
         service.missing_bytes.store(files.missing_bytes(), Ordering::Relaxed);
         let Some(event) = event else { continue };
@@ -167,7 +168,8 @@ fn note(setup: &Setup, event: &CheckpointEvent, began: Instant) {
         CheckpointEvent::Wants { .. }
         | CheckpointEvent::Diverged(_)
         | CheckpointEvent::Misfit(_)
-        | CheckpointEvent::GivenUp => {}
+        | CheckpointEvent::GivenUp
+        | CheckpointEvent::Failed(_) => {}
     }
 }
 

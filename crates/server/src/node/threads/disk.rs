@@ -116,7 +116,9 @@ fn write<D: Disk>(
         if first.is_some() {
             probe_at = Instant::now() + DISK_PROBE_INTERVAL;
         } else if Instant::now() >= probe_at {
+            let began = Instant::now();
             writer.probe()?;
+            let _ = inbox.send(NodeEvent::Inputs(vec![Input::DiskProbed(began.elapsed())]).into());
             probe_at = Instant::now() + DISK_PROBE_INTERVAL;
         }
         for write in first.into_iter().chain(queue.try_iter()) {
@@ -245,7 +247,7 @@ mod tests {
                 [Input::Fetched(fetch, entries)] => {
                     format!("{:?}: {} entries", fetch.purpose, entries.len())
                 }
-                [Input::DiskSpace(_)] => next(messages),
+                [Input::DiskSpace(_) | Input::DiskProbed(_)] => next(messages),
                 [Input::Damaged(_), Input::Fetched(..)] => "damaged".to_owned(),
                 other => panic!("{other:?}"),
             },

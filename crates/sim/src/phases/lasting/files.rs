@@ -7,9 +7,10 @@ use crate::cluster::Cluster;
 use crate::faults::disks::SECTOR;
 use crate::marks::Mark;
 use crate::node::checkpoints::DATA_SUFFIX;
+use crate::node::machine::identity;
 use bytes::Bytes;
 use raft::NodeId;
-use replica::Input;
+use replica::{Impairment, Input, Storage};
 use wal::MemoryDisk;
 
 /// Linux's EIO, ENXIO, EACCES, ENODATA, EBADMSG and EUCLEAN; and ETIMEDOUT, with which the real disk
@@ -56,22 +57,37 @@ impl Cluster {
         self.recovers(victim, has_copy);
     }
 
-    /// Makes a data file of a running member fail or hang.
+    /// Makes a file fail or hang, mostly one with values. Its member runs, or restarts beside peers.
     pub(super) fn makes_file_unreadable(&mut self) {
         let (ids, value) =
             (self.faults.shuffled(&self.ids()), Bytes::from("unreadable ".repeat(1500)));
         let (victim, disk) = (ids[0], self.machine(ids[0]).disk.clone());
         let segment = self.stores_in_file(victim, &value);
-        let Some((name, ..)) = holders(&disk, &value).pop() else { return };
-        let file = disk.file_number(&name);
+        let name = match self.faults.rng.pick(&[
+            DATA_SUFFIX,
+            DATA_SUFFIX,
+            DATA_SUFFIX,
+            ".wal",
+            ".checkpoint",
+            "META.2",
+        ]) {
+            DATA_SUFFIX => holders(&disk, &value).pop().map(|(name, ..)| name),
+            suffix => disk.files().into_keys().rfind(|name| name.ends_with(suffix)),
+        };
+        let name = name.expect("a member with a checkpoint has such a file");
         disk.make_unreadable(&name, self.faults.rng.pick(&ERRORS));
         self.machine(victim).has_lost_file = true;
         let has_copy = ids.len() > 1 || self.log_has(victim, segment);
+        if ids.len() > 1 && self.faults.rng.one_in(3) {
+            self.crash(victim);
+        }
         self.recovers(victim, has_copy);
-        // A sole member keeps the file for the workload's values.
-        if ids.len() > 1 {
-            let is_replaced = |_: &Cluster| disk.file_number(&name) != file;
-            self.wait_for(4 * self.good_time(), is_replaced, &format!("n{victim} replaces {name}"));
+        let (options, end) = (self.options(), self.events.now() + 4 * self.good_time());
+        while !Storage::start(disk.copy(), identity(victim), options.clone(), 1)
+            .is_ok_and(|it| it.warnings.is_empty())
+        {
+            assert!(self.events.now() < end, "n{victim} still depends on {name}");
+            self.run_until(self.events.now() + 6 * self.scenario.members.election());
         }
     }
 
@@ -103,7 +119,9 @@ impl Cluster {
             self.must_do(id, &get(PRECIOUS));
             self.marks.sometimes(Mark::SoleMemberKeepsValue, self.ids().len() == 1);
         } else if !self.try_once(id, &get(PRECIOUS)) {
-            //LOST
+            self.names(id, id, "the lost value", |_, it| {
+                it.impairments.contains(Impairment::ValuesLost)
+            });
             self.must_do(id, &delete(PRECIOUS));
         }
         self.gets_done_by_majority();

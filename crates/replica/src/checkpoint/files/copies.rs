@@ -1,0 +1,139 @@
+//! The other copies of values on a member's own disk, and the files that stay for lost values.
+
+use crate::checkpoint::files::logged_values::LoggedValues;
+use crate::checkpoint::files::value_files::stored_versions;
+use crate::checkpoint::files::{CheckpointFiles, manifest};
+use bytes::Bytes;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use store::{LocalCopies, PeerValues, Peers, Purpose, ReadError, ValueRef, block_of};
+use wal::Disk;
+use wire::checkpoint::{DataFile, Manifest};
+
+/// Everything beside the newest checkpoint that may have one of its values.
+struct Copies<D: Disk> {
+    disk: D,
+    /// The origins of lost values, and the files that only the older checkpoint has.
+    files: Vec<DataFile>,
+    /// The lost values that are in memory, by address.
+    unwritten: BTreeMap<u64, Bytes>,
+    log: Option<LoggedValues<D>>,
+}
+
+impl<D: Disk> CheckpointFiles<D> {
+    /// Gives the cache the lost values of the newest checkpoint, and the places to search.
+    pub(super) fn note_copies(&mut self) {
+        let Some((newest, older)) = self.kept.split_last() else { return };
+        self.note_inherited(newest);
+        let lost: Vec<u64> = manifest::lost(newest).collect();
+        let wanted = self.with_sources(&lost);
+        self.unwritten_lost.retain(|address, _| wanted.contains(address));
+        let current: BTreeSet<u64> = newest.files.iter().map(|file| file.digest).collect();
+        let older = older
+            .iter()
+            .flat_map(|it| &it.files)
+            .filter(|it| it.blocks_len > 0 && !current.contains(&it.digest));
+        let copies = Copies {
+            disk: self.disk.clone(),
+            files: manifest::origins(newest).chain(older).cloned().collect(),
+            unwritten: self.unwritten_lost.clone(),
+            log: self.log_check.as_ref().map(|it| LoggedValues::new(it.log.clone(), newest.index)),
+        };
+        self.cache().set_lost(lost, Arc::new(copies));
+    }
+
+    /// Names the *origins* in a new manifest: the files that may have its lost values. They stay,
+    /// because their fault may be temporary.
+    pub(super) fn note_origins(&self, next: &mut Manifest) {
+        self.note_inherited(next);
+        let inherited =
+            manifest::lost(next).filter_map(|at| Some((at, self.cache().source_of(at)?))).unzip();
+        for file in &mut next.files {
+            file.origins = self.origins_of(&file.lost, &file.origins);
+        }
+        if let Some(store) = &mut next.store {
+            store.origins = self.origins_of(&store.lost, &store.origins);
+            (store.inherited, store.inherited_from) = inherited;
+        }
+    }
+
+    /// Keeps this member's copies of the values that a peer's checkpoint lacks: the files that have
+    /// them, and the bytes of those that no file has yet.
+    pub(super) fn keep_lost_values(&mut self, received: &mut Manifest, own: &store::View) {
+        self.note_origins(received);
+        let files = self.kept.last().into_iter().flat_map(|newest| &newest.files);
+        let written = files.flat_map(|file| file.blocks.iter().copied()).max();
+        let wanted = self.with_sources(&Vec::from_iter(manifest::lost(received)));
+        let unwritten = wanted.into_iter().filter(|at| Some(block_of(*at)) > written);
+        self.unwritten_lost.extend(unwritten.filter_map(|at| own.values_for_peer(&[at])).flatten());
+    }
+
+    fn note_inherited(&self, manifest: &Manifest) {
+        let pairs =
+            manifest.store.iter().flat_map(|it| it.inherited.iter().zip(&it.inherited_from));
+        pairs.for_each(|(address, source)| self.cache().note_inherited(*address, *source));
+    }
+
+    /// Returns all addresses under which these values may be stored.
+    fn with_sources(&self, lost: &[u64]) -> BTreeSet<u64> {
+        lost.iter()
+            .filter_map(|at| self.cache().source_of(*at))
+            .chain(lost.iter().copied())
+            .collect()
+    }
+
+    fn origins_of(&self, lost: &[u64], known: &[DataFile]) -> Vec<DataFile> {
+        if lost.is_empty() {
+            return Vec::new();
+        }
+        let wanted = self.with_sources(lost);
+        let blocks: BTreeSet<u64> = wanted.iter().copied().map(block_of).collect();
+        let has_one = |file: &&DataFile| {
+            let shared = BTreeSet::from_iter(file.blocks.iter().filter(|it| blocks.contains(it)));
+            let zeros = BTreeSet::from_iter(&file.lost);
+            !shared.is_empty()
+                && wanted.iter().any(|at| shared.contains(&block_of(*at)) && !zeros.contains(at))
+        };
+        let own = self.kept.iter().flat_map(|it| it.files.iter().chain(manifest::origins(it)));
+        let origins =
+            BTreeMap::from_iter(own.chain(known).filter(has_one).map(|it| (it.digest, it)));
+        origins.into_values().map(|it| DataFile { origins: Vec::new(), ..it.clone() }).collect()
+    }
+}
+
+impl<D: Disk> Peers for Copies<D> {
+    fn fetch<'a>(&'a self, addresses: &'a [u64]) -> Box<dyn Iterator<Item = PeerValues> + 'a> {
+        let has_block =
+            |file: &&DataFile| addresses.iter().any(|at| file.blocks.contains(&block_of(*at)));
+        let in_memory =
+            addresses.iter().filter_map(|at| Some((*at, self.unwritten.get(at)?.clone())));
+        let in_files = self.files.iter().filter(has_block).map(|file| self.read(file, addresses));
+        Box::new([Some(in_memory.collect())].into_iter().chain(in_files))
+    }
+}
+
+impl<D: Disk> LocalCopies for Copies<D> {
+    fn find_in_log(&self, value: &ValueRef) -> Option<Bytes> {
+        self.log.as_ref()?.find(value)
+    }
+}
+
+impl<D: Disk> Copies<D> {
+    fn read(&self, file: &DataFile, addresses: &[u64]) -> PeerValues {
+        let versions = match stored_versions(&self.disk, file, &vec![u64::MAX; file.blocks.len()]) {
+            Ok(versions) => versions,
+            Err(error) => {
+                use std::io::ErrorKind::{InvalidData, NotFound};
+                return matches!(error.kind(), InvalidData | NotFound).then(Vec::new);
+            }
+        };
+        let (mut found, mut is_certain) = (Vec::new(), true);
+        for (value, _) in versions.iter().filter(|it| addresses.contains(&it.0.address)) {
+            match value.read(Purpose::Rewrite) {
+                Ok(bytes) => found.push((value.address, bytes)),
+                Err(unreadable) => is_certain &= unreadable.error == ReadError::Lost,
+            }
+        }
+        (is_certain || !found.is_empty()).then_some(found)
+    }
+}

@@ -1,0 +1,41 @@
+//! Lasting faults with which a member still serves. They are named, and fail no probe: a fault that
+//! all members share must not take the whole cluster out of service.
+
+/// A fault that needs attention. The numbers are sent to peers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Impairment {
+    /// Syncs take a good part of the election timeout.
+    DiskSlow = 0,
+    /// A checkpoint or a repair has failed, and none has succeeded since.
+    CheckpointsFail = 1,
+    /// The member lacks values, and has found no intact copy.
+    ValuesLost = 2,
+    /// The member cannot decide its next entry, and needs a peer's checkpoint.
+    EntryBlocked = 3,
+}
+
+/// A set of impairments.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Impairments(pub(super) u32);
+
+impl Impairment {
+    /// All impairments.
+    pub const ALL: [Impairment; 4] = [
+        Impairment::DiskSlow,
+        Impairment::CheckpointsFail,
+        Impairment::ValuesLost,
+        Impairment::EntryBlocked,
+    ];
+}
+
+impl Impairments {
+    /// Returns the set of those for which `holds` is true.
+    pub(crate) fn of(holds: impl Fn(Impairment) -> bool) -> Impairments {
+        Impairments(Impairment::ALL.iter().map(|it| u32::from(holds(*it)) << *it as u32).sum())
+    }
+
+    /// Returns whether the set has an impairment.
+    pub fn contains(self, impairment: Impairment) -> bool {
+        self.0 & 1 << impairment as u32 != 0
+    }
+}
