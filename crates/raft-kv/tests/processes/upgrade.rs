@@ -11,6 +11,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use proto::etcdserverpb as pb;
+use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use proto::etcdserverpb::request_op::Request;
 use raft_kv_client::{Client, Options};
 use replica::FeatureLevel;
 use splitmix64::SplitMix64;
@@ -20,7 +22,7 @@ use crate::backup::{assert_restorable, revision, start_load};
 use crate::support::archive::{self, Archive, connect, stdout, until_archived};
 use crate::support::cluster::{Cluster, Kind, Member, START_LIMIT, wait_until_member_serves};
 use crate::support::kv::{Connection, status};
-use crate::support::store::{all_keys, delete_all, load, put, puts, until};
+use crate::support::store::{all_keys, delete_all, load, op, put, puts, until};
 use crate::support::{print_note, run_alone, seed};
 
 const LEVEL_RAISED: &str = "cluster feature level raised";
@@ -30,6 +32,76 @@ const LEASE_TTL: i64 = 86_400;
 
 /// Maximum number of filler entries of 1 MiB that a checkpoint or a cut of the log may take.
 const FILLERS_MAX: usize = 1000;
+
+#[test]
+#[ignore = "needs a binary of commit 50e6af11 in RAFT_KV_BINARY_50E6AF11"]
+fn rolling_upgrade_from_50e6af11_loses_nothing() {
+    run_alone(upgrade_from(&binary("50e6af11"), FeatureLevel(15)));
+}
+
+#[test]
+#[ignore = "needs a binary of commit 50e6af11 in RAFT_KV_BINARY_50E6AF11"]
+fn rolling_upgrade_from_50e6af11_continues_the_backup_without_a_gap() {
+    run_alone(upgrade_with_backup(&binary("50e6af11")));
+}
+
+#[test]
+#[ignore = "needs a binary of commit 50e6af11 in RAFT_KV_BINARY_50E6AF11"]
+fn rolling_upgrade_from_50e6af11_keeps_the_tokens_of_both_builds_valid() {
+    run_alone(upgrade_with_tokens(&binary("50e6af11")));
+}
+
+#[test]
+#[ignore = "needs a binary of commit 50e6af11 in RAFT_KV_BINARY_50E6AF11"]
+fn members_go_back_to_50e6af11_before_the_feature_level_rises() {
+    run_alone(async {
+        let (earlier, level) = (binary("50e6af11"), FeatureLevel(15));
+        let mut cluster = start_cluster_of(&earlier, &[]).await;
+        until("the level is reached", async || logged_level(&cluster.members[2]) == level).await;
+        put(&connect(&cluster.members[2]), "key", 4000).await.unwrap();
+        // The second upgrade is completed, and replays the entries of both builds.
+        for (program, count) in [(None, 2), (Some(earlier), 2), (None, 3)] {
+            assert!(cluster.members.iter().all(|member| logged_level(member) <= level));
+            for member in &mut cluster.members[..count] {
+                stop_member(member).await;
+                member.program.clone_from(&program);
+                member.start();
+                wait_until_member_serves(member).await;
+            }
+            move_leader(&cluster, 0).await;
+            // The next build finds such a write both in a checkpoint and in the log.
+            compare_and_keep_value(&cluster).await;
+            stdout(archive::client(&cluster, "defrag --command-timeout=60s").await);
+            compare_and_keep_value(&cluster).await;
+        }
+        for log in cluster.members.iter().map(Member::log) {
+            assert!(!log.contains(" ERROR "), "{log}");
+        }
+    });
+}
+
+/// Sends each member a write that needs the separate value of `key`, and checks that all agree.
+async fn compare_and_keep_value(cluster: &Cluster) {
+    let compare = pb::Compare {
+        key: "key".into(),
+        result: CompareResult::Greater.into(),
+        target: CompareTarget::Value.into(),
+        target_union: Some(TargetUnion::Value("a".into())),
+        ..Default::default()
+    };
+    let keep = pb::PutRequest { key: "key".into(), ignore_value: true, ..Default::default() };
+    let success = vec![op(Request::RequestPut(keep))];
+    let txn = pb::TxnRequest { compare: vec![compare], success, failure: vec![] };
+    for member in &cluster.members {
+        assert!(connect(member).txn(txn.clone()).await.unwrap().succeeded);
+    }
+    let mut hashes = BTreeSet::new();
+    for connection in cluster.members.iter().map(connect) {
+        assert!(connection.range(all_keys()).await.unwrap().kvs[0].value == vec![b'v'; 4000]);
+        hashes.insert(connection.hash_kv(0).await.unwrap().hash);
+    }
+    assert_eq!(hashes.len(), 1);
+}
 
 #[test]
 #[ignore = "needs a binary of commit 53932d2a in RAFT_KV_BINARY_53932D2A"]
@@ -64,68 +136,72 @@ fn rolling_upgrade_from_53932d2a_loses_nothing() {
 #[test]
 #[ignore = "needs a binary of commit 53932d2a in RAFT_KV_BINARY_53932D2A"]
 fn rolling_upgrade_from_53932d2a_continues_the_backup_without_a_gap() {
-    run_alone(async {
-        let folder = tempfile::tempdir().unwrap();
-        let archive = Archive::in_directory(folder.path());
-        let url = format!("--backup-url=file://{}", folder.path().display());
-        let flags = [&url, "--backup-interval=100ms"];
-        let mut cluster = start_cluster_of(&binary("53932d2a"), &flags).await;
-        until_archived(&cluster, 1, "").await;
-        let random = &mut SplitMix64::new(seed("upgrade"));
-        let load = start_load(&cluster, random);
-        upload_from(&cluster, 2).await;
-        let before = archive.histories().await.remove(0);
-        for n in 0..3 {
-            upgrade(&mut cluster.members[n]).await;
-            cluster.wait_until_serving().await;
-            // Each build continues after the other's objects, until the last member is upgraded.
-            for leader in [n, 2] {
-                upload_from(&cluster, leader).await;
-            }
-        }
-        let is_raised = |member: &Member| logged_level(member) == FeatureLevel::LATEST;
-        until("the feature level rises", async || cluster.members.iter().all(is_raised)).await;
-        upload_from(&cluster, 0).await;
-        drop(load);
+    run_alone(upgrade_with_backup(&binary("53932d2a")));
+}
 
-        assert_restorable((&archive, &cluster), 8, random).await;
-        let after = archive.histories().await.remove(0);
-        for field in ["/name", "/ranges/0/first/revision"] {
-            assert_eq!(after.pointer(field).unwrap(), before.pointer(field).unwrap());
+async fn upgrade_with_backup(earlier: &Path) {
+    let folder = tempfile::tempdir().unwrap();
+    let archive = Archive::in_directory(folder.path());
+    let url = format!("--backup-url=file://{}", folder.path().display());
+    let flags = [&url, "--backup-interval=100ms"];
+    let mut cluster = start_cluster_of(earlier, &flags).await;
+    until_archived(&cluster, 1, "").await;
+    let random = &mut SplitMix64::new(seed("upgrade"));
+    let load = start_load(&cluster, random);
+    upload_from(&cluster, 2).await;
+    let before = archive.histories().await.remove(0);
+    for n in 0..3 {
+        upgrade(&mut cluster.members[n]).await;
+        cluster.wait_until_serving().await;
+        // Each build continues after the other's objects, until the last member is upgraded.
+        for leader in [n, 2] {
+            upload_from(&cluster, leader).await;
         }
-        for log in cluster.members.iter().map(Member::log) {
-            assert!(!log.contains(" ERROR ") && !log.contains("starting a new base"), "{log}");
-        }
-    });
+    }
+    let is_raised = |member: &Member| logged_level(member) == FeatureLevel::LATEST;
+    until("the feature level rises", async || cluster.members.iter().all(is_raised)).await;
+    upload_from(&cluster, 0).await;
+    drop(load);
+
+    assert_restorable((&archive, &cluster), 8, random).await;
+    let after = archive.histories().await.remove(0);
+    for field in ["/name", "/ranges/0/first/revision"] {
+        assert_eq!(after.pointer(field).unwrap(), before.pointer(field).unwrap());
+    }
+    for log in cluster.members.iter().map(Member::log) {
+        assert!(!log.contains(" ERROR ") && !log.contains("starting a new base"), "{log}");
+    }
 }
 
 #[test]
 #[ignore = "needs a binary of commit 53932d2a in RAFT_KV_BINARY_53932D2A"]
 fn rolling_upgrade_from_53932d2a_keeps_the_tokens_of_both_builds_valid() {
-    run_alone(async {
-        let key = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(&key, "a shared secret").unwrap();
-        let jwt = format!("--auth-token=jwt,sign-method=HS256,priv-key={}", key.path().display());
-        for kind in ["--auth-token=simple", &jwt] {
-            let flags = [kind, "--bcrypt-cost=4"];
-            let mut cluster = start_cluster_of(&binary("53932d2a"), &flags).await;
-            for words in ["user add root:secret", "user grant-role root root", "auth enable"] {
-                stdout(archive::client(&cluster, words).await);
-            }
-            let login = async |member: &Member| connect(member).login("root", "secret").await;
-            let mut tokens = vec![login(&cluster.members[0]).await.unwrap()];
-            for n in 0..3 {
-                upgrade(&mut cluster.members[n]).await;
-                until("root logs in", async || login(&cluster.members[n]).await.is_ok()).await;
-                tokens.push(login(&cluster.members[n]).await.unwrap());
-                for member in &cluster.members {
-                    for token in &tokens {
-                        put(&connect(member).with_token(token), "key", 1).await.unwrap();
-                    }
+    run_alone(upgrade_with_tokens(&binary("53932d2a")));
+}
+
+async fn upgrade_with_tokens(earlier: &Path) {
+    let key = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&key, "a shared secret").unwrap();
+    let jwt = format!("--auth-token=jwt,sign-method=HS256,priv-key={}", key.path().display());
+    for kind in ["--auth-token=simple", &jwt] {
+        let flags = [kind, "--bcrypt-cost=4"];
+        let mut cluster = start_cluster_of(earlier, &flags).await;
+        for words in ["user add root:secret", "user grant-role root root", "auth enable"] {
+            stdout(archive::client(&cluster, words).await);
+        }
+        let login = async |member: &Member| connect(member).login("root", "secret").await;
+        let mut tokens = vec![login(&cluster.members[0]).await.unwrap()];
+        for n in 0..3 {
+            upgrade(&mut cluster.members[n]).await;
+            until("root logs in", async || login(&cluster.members[n]).await.is_ok()).await;
+            tokens.push(login(&cluster.members[n]).await.unwrap());
+            for member in &cluster.members {
+                for token in &tokens {
+                    put(&connect(member).with_token(token), "key", 1).await.unwrap();
                 }
             }
         }
-    });
+    }
 }
 
 #[test]
@@ -200,6 +276,11 @@ async fn upgrade(member: &mut Member) {
 
 /// Makes a member the leader, and waits until it has uploaded some writes of a running load.
 async fn upload_from(cluster: &Cluster, leader: usize) {
+    move_leader(cluster, leader).await;
+    until_archived(cluster, revision(cluster).await + 50, "").await;
+}
+
+async fn move_leader(cluster: &Cluster, leader: usize) {
     until("the leadership moves", async || {
         let Some(status) = status(&cluster.members[leader].endpoint()).await else { return false };
         let id = status.header.unwrap().member_id;
@@ -209,7 +290,6 @@ async fn upload_from(cluster: &Cluster, leader: usize) {
         status.leader == id
     })
     .await;
-    until_archived(cluster, revision(cluster).await + 50, "").await;
 }
 
 /// Upgrades a cluster of the `earlier` binary, which supports feature levels up to `level`.
